@@ -50,12 +50,9 @@ def test_a_node_is_described_without_the_addresses_of_a_private_one(cluster):
 
 def test_assignments_agree_with_the_topic_and_are_filtered(cluster):
     admin, (topic, _) = cluster[1].admin, cluster.topic_led_by(3)
-    name, partitions = topic_name(topic), admin.items(f"{topic}/partitions")
-    expected = [
-        {"topic": name, "partition": one["partition"], "leader": one["replicas"][0], "replicas": one["replicas"]}
-        for one in partitions
-    ]
     until(lambda: all([one["leader"]] == one["replicas"] for one in admin.items(f"{topic}/partitions")))
+    name, keys = topic_name(topic), ("partition", "leader", "leader_epoch", "replicas")
+    expected = [{"topic": name} | {key: one[key] for key in keys} for one in admin.items(f"{topic}/partitions")]
     until(lambda: admin.items("/v1/assignments", topic=name) == expected)
     on_node_2 = [one for one in expected if one["replicas"] == [2]]
     assert on_node_2

@@ -43,6 +43,12 @@ pub const RECOVERY_OFFSETS: u64 = 1 << 16;
 pub const CACHE_TRANSACTIONS: u64 = 1 << 17;
 /// The message in which a cache's follower reports its memory limit.
 pub const CACHE_LIMITS: u64 = 1 << 18;
+/// Placement constraints, moves by size and disk space, and the operator's moves with their pins.
+pub const PLACEMENT: u64 = 1 << 19;
+/// Tenants' quotas, the reports of their usage, and `min_ack`.
+pub const QUOTAS: u64 = 1 << 20;
+/// Lag measurements, and searches, activity reports and closing connections across nodes.
+pub const MONITORING: u64 = 1 << 21;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -63,7 +69,10 @@ pub const SUPPORTED: u64 = FORWARDING
     | COMPACTION
     | RECOVERY_OFFSETS
     | CACHE_TRANSACTIONS
-    | CACHE_LIMITS;
+    | MONITORING
+    | CACHE_LIMITS
+    | PLACEMENT
+    | QUOTAS;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -87,6 +96,9 @@ pub fn names(features: u64) -> String {
         (RECOVERY_OFFSETS, "recovery offsets"),
         (CACHE_TRANSACTIONS, "cache transactions"),
         (CACHE_LIMITS, "cache limits"),
+        (PLACEMENT, "placement"),
+        (QUOTAS, "quotas"),
+        (MONITORING, "monitoring"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

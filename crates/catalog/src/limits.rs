@@ -15,6 +15,8 @@ pub const MAX_LABEL_BYTES: usize = 253;
 pub const DEFAULT_WEIGHT: u32 = 100;
 /// The highest weight of a node.
 pub const MAX_WEIGHT: u32 = 10_000;
+/// How long balancing leaves a partition alone after the operator has moved it.
+pub const PIN_MS: i64 = 24 * 3_600_000;
 /// Partition changes in one command.
 pub const MAX_PARTITION_CHANGES: usize = 1_024;
 /// Listeners of a node, and addresses of each.

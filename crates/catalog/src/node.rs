@@ -8,7 +8,7 @@ use lockgate_wire::{NodeId, ReplicaId};
 use prost::Message;
 
 use crate::limits::DEFAULT_WEIGHT;
-use crate::{ClusterView, NodeView};
+use crate::{ClusterView, NodeView, Selector, TopicConfig};
 
 /// A node's configuration. The default is that of a node that registered before membership was enabled.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -104,6 +104,25 @@ impl NodeView {
         !self.profile.lacks_broker_role && !self.is_being_removed()
     }
 
+    /// Whether it meets every condition. `region` and `zone` mean its settings, if it has them; other names are labels.
+    pub fn matches(&self, selector: &Selector) -> bool {
+        selector.matches(|name| match name {
+            "region" if !self.profile.region.is_empty() => Some(&self.profile.region),
+            "zone" if !self.zone.is_empty() => Some(&self.zone),
+            _ => self.profile.labels.get(name),
+        })
+    }
+
+    /// Whether a topic's `require` allows replicas on it.
+    pub fn may_hold(&self, topic: &TopicConfig) -> bool {
+        topic.require.as_ref().is_none_or(|selector| self.matches(selector))
+    }
+
+    /// Whether it meets a topic's `require` and `prefer_leader`.
+    pub fn should_lead(&self, topic: &TopicConfig) -> bool {
+        self.may_hold(topic) && topic.prefer_leader.as_ref().is_none_or(|selector| self.matches(selector))
+    }
+
     /// Its share of the replicas, relative to other nodes.
     pub fn weight(&self) -> u32 {
         if self.profile.weight == 0 { DEFAULT_WEIGHT } else { self.profile.weight }
@@ -130,6 +149,11 @@ impl ClusterView {
     /// The nodes that have the broker role and are not being removed.
     pub fn lasting_brokers(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().filter(|(_, known)| known.is_lasting_broker()).map(|(node, _)| *node)
+    }
+
+    /// The lasting brokers on which a topic's `require` allows replicas.
+    pub fn brokers_for(&self, topic: &TopicConfig) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().filter(|(_, known)| known.is_lasting_broker() && known.may_hold(topic)).map(|(node, _)| *node)
     }
 
     /// Removes every node's client and peer addresses. In a clone they lead to the cluster that it was copied from.

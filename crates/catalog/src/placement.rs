@@ -14,7 +14,8 @@ use lockgate_wire::{Error, ErrorKind, NodeId};
 
 use crate::features::MEMBERSHIP;
 use crate::limits::{MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR};
-use crate::{Assignment, ClusterView};
+use crate::node::NodeProfile;
+use crate::{Assignment, ClusterView, NodeView, TopicConfig};
 
 /// The nodes of each partition of a new topic, the preferred leader first. `name` is the full name: it spreads topics.
 pub fn place(
@@ -23,7 +24,26 @@ pub fn place(
     partitions: u32,
     replication_factor: u32,
 ) -> Result<Vec<Vec<NodeId>>, Error> {
-    extend(view, name, &[], partitions, replication_factor)
+    extend(view, name, None, &[], partitions, replication_factor)
+}
+
+/// Checks that enough brokers match a topic's `require` for this replication factor.
+pub fn check_required(view: &ClusterView, config: &TopicConfig, replication_factor: u32) -> Result<(), Error> {
+    let Some(selector) = &config.require else { return Ok(()) };
+    let matching = view.brokers_for(config).count();
+    if matching >= replication_factor as usize {
+        return Ok(());
+    }
+    // A founder serves before it has registered its profile.
+    let is_registering = |node: &NodeView| node.is_running() && node.profile == NodeProfile::default();
+    if !view.founders.is_empty() && view.nodes.values().any(is_registering) {
+        return Err(Error::new(ErrorKind::Recovering, "a node has not registered its region and labels yet; retry"));
+    }
+    let message = format!(
+        "require = {selector} matches {matching} of the cluster's brokers, and the replication factor is \
+         {replication_factor}; set node.region or node.labels on more brokers, change `require`, or use fewer replicas"
+    );
+    Err(Error::new(ErrorKind::NotSupported, message).with_limit(matching as u64))
 }
 
 /// Whether so many more replicas would take a node above its `node.max_replicas`.
@@ -32,10 +52,11 @@ pub(crate) fn exceeds_cap(view: &ClusterView, node: NodeId, added: usize) -> boo
     cap > 0 && view.load(node).held + added > cap
 }
 
-/// As [`place`], for the partitions that follow the `existing` ones, up to `partitions` in all.
+/// As [`place`], within the constraints of `config`, for the partitions that follow the `existing` ones, up to `partitions` in all.
 pub(crate) fn extend(
     view: &ClusterView,
     name: &str,
+    config: Option<&TopicConfig>,
     existing: &[Arc<Assignment>],
     partitions: u32,
     replication_factor: u32,
@@ -47,9 +68,10 @@ pub(crate) fn extend(
         let message = format!("{replication_factor} replicas require as many brokers; the cluster has {brokers}");
         return Err(Error::new(ErrorKind::NotSupported, message).with_limit(all as u64));
     }
+    config.map_or(Ok(()), |config| check_required(view, config, replication_factor))?;
     let added = existing.len() as u32..partitions;
     if view.has_features(MEMBERSHIP) {
-        return balanced::place(view, name, existing, added.len(), replication_factor as usize);
+        return balanced::place(view, name, config, existing, added.len(), replication_factor as usize);
     }
     let place_one = |partition| {
         let mut nodes: Vec<NodeId> = view.nodes.keys().copied().collect();

@@ -14,7 +14,7 @@ use crate::access::{Grant, in_words};
 use crate::apply::{check_growth, find};
 use crate::change::ClusterChange;
 use crate::limits::DEFAULT_REPLICATION_FACTOR;
-use crate::placement::{extend, place};
+use crate::placement::{check_required, extend, place};
 use crate::settings::{self, TopicLimits};
 use crate::view::{CATALOG, catalog_replica_parts};
 use crate::work_group::{WorkGroupChange, with_overrides};
@@ -47,8 +47,10 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
         Some(topic) => Error::new(ErrorKind::TopicExists, format!("topic {name} already exists (id {})", topic.id)),
         None => error,
     };
-    let placement = place(view, name.as_str(), partitions, replication_factor).map_err(exists)?;
-    let settings = settings::parse(kind, &settings, limits).map_err(exists)?.canonical(settings);
+    let config = settings::parse(kind, &settings, limits);
+    let placement =
+        extend(view, name.as_str(), config.as_ref().ok(), &[], partitions, replication_factor).map_err(exists)?;
+    let settings = config.map_err(exists)?.canonical(settings);
     let name = name.to_string();
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
 }
@@ -83,7 +85,11 @@ pub fn alter_topic(
 ) -> Result<Command, Error> {
     let name = users_topic(name)?;
     let topic = find(view, &name)?;
-    let set = settings::alter(topic.kind, &topic.config, &set, limits)?.canonical(set);
+    let config = settings::alter(topic.kind, &topic.config, &set, limits)?;
+    if config.require != topic.config.require {
+        check_required(view, &config, topic.replication_factor)?;
+    }
+    let set = config.canonical(set);
     Ok(Command::AlterTopic { name: name.to_string(), set, if_version, time })
 }
 
@@ -92,7 +98,8 @@ pub fn add_partitions(view: &ClusterView, name: &str, partitions: u32, time: Wal
     let name = users_topic(name)?;
     let topic = find(view, &name)?;
     check_growth(topic, partitions)?;
-    let placement = extend(view, name.as_str(), &topic.partitions, partitions, topic.replication_factor)?;
+    let placement =
+        extend(view, name.as_str(), Some(&topic.config), &topic.partitions, partitions, topic.replication_factor)?;
     Ok(Command::AddPartitions { name: name.to_string(), partitions, placement, time })
 }
 

@@ -1,23 +1,35 @@
 //! Placement as a pure function: from a view and what the controller observes, to the next steps for partitions.
 //!
-//! Required moves come first, then replicas are balanced, then preferred leaders. Nodes that are down, drained or
+//! The passes run in the order of their priority: required moves, leader preferences, filling disks, replica counts,
+//! sizes, leader traffic and leader counts. No pass undoes what an earlier one needs. Nodes that are down, drained or
 //! impaired for a while are left out of balancing, and keep what they have.
 
+mod affinity;
+mod constraints;
 mod draft;
+mod evacuation;
 mod index;
 mod leaders;
+mod manual;
 pub(crate) mod nodes;
 mod repair;
 mod replicas;
+mod sizes;
+mod space;
+mod targets;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use lockgate_wire::{NodeId, PartitionId};
+use lockgate_wire::{NodeId, PartitionId, WallMs};
 
 use self::draft::Draft;
+pub use self::manual::check_move;
 use self::nodes::{Node, Nodes};
 use crate::ClusterView;
 use crate::change::PartitionChange;
+use crate::usage::Usage;
 
 /// The most partitions in [`Plan::unplaceable`].
 pub const MAX_UNPLACEABLE_LISTED: usize = 100;
@@ -40,6 +52,14 @@ pub struct Observations {
     pub impaired: BTreeMap<NodeId, String>,
     /// Nodes that have been down for so long that their replicas are rebuilt elsewhere.
     pub expired: BTreeSet<NodeId>,
+    /// Sizes, traffic and disk space.
+    pub usage: Arc<Usage>,
+    /// [`Plan::has_uneven_sizes`] has lasted long enough to act on it.
+    pub evens_sizes: bool,
+    /// [`Plan::has_uneven_traffic`] has.
+    pub evens_traffic: bool,
+    /// The approximate time, for the expiry of pins.
+    pub time: WallMs,
 }
 
 /// The next steps, and the state of placement.
@@ -57,25 +77,46 @@ pub struct Plan {
     pub moves_in_flight: usize,
     /// Whether a move is due, even if pacing or a pause holds it back.
     pub has_work: bool,
+    /// Whether a move would even out the stored bytes.
+    pub has_uneven_sizes: bool,
+    /// Whether another preferred leader would even out the traffic.
+    pub has_uneven_traffic: bool,
 }
 
 /// Plans the next steps.
 pub fn plan(view: &ClusterView, policy: &Policy, observations: &Observations) -> Plan {
     let nodes = Nodes::new(view, observations);
-    let evens = |nodes: &Nodes, count| policy.balances && !nodes.is_even(count);
+    let usage = &observations.usage;
+    let balances = policy.balances && !usage.is_partial;
+    let evens = |nodes: &Nodes, count| balances && !nodes.is_even(count);
     let is_sound = |node: &Node| node.is_running && node.eviction.is_none() && node.load.held <= node.max_replicas;
     let may_need_repair = view.loads.unsettled > 0
         || nodes.zones_matter()
+        || view.topics().any(|topic| topic.config.has_constraints())
         || !nodes.iter().all(|node| node.load.held == 0 || is_sound(node));
-    if !may_need_repair && !evens(&nodes, |load| load.replicas) && !evens(&nodes, |load| load.leaders) {
+    let is_measured = policy.balances && (usage.is_partial || !usage.partitions.is_empty());
+    if !may_need_repair && !is_measured && !evens(&nodes, |load| load.replicas) && !evens(&nodes, |load| load.leaders) {
         return Plan::default();
     }
     let share = nodes.share(view.partition_count());
-    let mut draft = Draft::new(view, *policy, nodes);
-    // Required moves change the loads, so balancing waits until all of them have started.
-    let is_repair_waiting = repair::plan(&mut draft, share);
-    if !is_repair_waiting && evens(&draft.nodes, |load| load.replicas) {
+    // While a node restarts, the others carry its traffic and its sizes may be unknown.
+    let evens_load = balances
+        && is_measured
+        && nodes.iter().all(|node| node.is_running || node.eviction.is_some() || node.load.held == 0);
+    let mut draft = Draft::new(view, *policy, nodes, observations);
+    draft.plan.has_work = policy.balances && usage.is_partial;
+    // These moves change the loads, so balancing waits until all of them have started.
+    let mut is_waiting = repair::plan(&mut draft, share);
+    is_waiting |= affinity::plan(&mut draft);
+    is_waiting |= balances && evacuation::plan(&mut draft);
+    if !is_waiting && evens(&draft.nodes, |load| load.replicas) {
         replicas::balance(&mut draft, share);
+    }
+    if evens_load && !draft.plan.has_work {
+        sizes::balance(&mut draft, observations.evens_sizes);
+    }
+    if evens_load {
+        traffic::balance(&mut draft, observations.evens_traffic);
     }
     if evens(&draft.nodes, |load| load.leaders) {
         leaders::balance(&mut draft);

@@ -20,7 +20,7 @@ mod table;
 mod tests;
 mod value;
 
-pub use config::{Cleanup, Eviction, Fsync, MultiPartition, Ordering, Overflow, Timestamps, TopicConfig};
+pub use config::{Cleanup, Eviction, Fsync, MinAck, MultiPartition, Ordering, Overflow, Timestamps, TopicConfig};
 pub use durability::durability_words;
 pub use table::{SEGMENT_BYTES_DEFAULT, SETTINGS, Setting};
 use value::Unit;

@@ -474,6 +474,8 @@ struct StoredAssignment {
     movement: Option<Move>,
     #[prost(message, optional, tag = "8")]
     recovery: Option<Recovery>,
+    #[prost(int64, optional, tag = "9")]
+    pinned_until_ms: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -494,6 +496,7 @@ impl From<&Assignment> for StoredAssignment {
             joining: assignment.joining.map(|replica| replica.0),
             movement: assignment.movement,
             recovery: assignment.recovery,
+            pinned_until_ms: assignment.pinned_until.map(|time| time.0),
             group: assignment.group.0,
             generation: assignment.generation.0,
             replicas: assignment.replicas.iter().map(stored).collect(),
@@ -532,6 +535,7 @@ impl StoredAssignment {
             joining: self.joining.map(ReplicaId),
             movement: self.movement,
             recovery: self.recovery,
+            pinned_until: self.pinned_until_ms.map(WallMs),
             preferred_leader: NodeId(self.preferred_leader),
         })
     }

@@ -71,6 +71,8 @@ pub struct ClusterView {
     pub(crate) skipped_groups: Arc<IdRanges>,
     /// Nodes that whoever plans with this view does not reach. A hint that is in no log: what is new goes to others, if there are enough.
     pub away: BTreeSet<NodeId>,
+    /// Nodes whose disks are filling, which new partitions avoid. In no log either.
+    pub filling: BTreeSet<NodeId>,
     /// The newest replica of a partition that this node may have begun before it started. In no log either.
     pub begun_before: ReplicaId,
     /// What this node's own log of the catalog had when it started, as long as it may have gone by that before, and it may be newer than this
@@ -198,6 +200,8 @@ pub struct Assignment {
     pub movement: Option<Move>,
     /// The last recovery from a minority.
     pub recovery: Option<Recovery>,
+    /// Until then balancing does not move its replicas, because the operator has moved one.
+    pub pinned_until: Option<WallMs>,
 }
 
 /// One replica of a partition.

@@ -33,7 +33,7 @@ pub(crate) struct Global {
     /// API key or token; prefer the environment variable, which other users cannot see
     #[arg(long, global = true, env = "LOCKGATE_API_KEY", help_heading = CONNECTION, hide_env_values = true, value_name = "KEY")]
     pub(crate) api_key: Option<String>,
-    /// File containing the API key or token
+    /// File containing the API key or token; reread when it changes
     #[arg(long, global = true, env = "LOCKGATE_API_KEY_FILE", help_heading = CONNECTION, value_name = "F")]
     pub(crate) api_key_file: Option<OsString>,
     /// User name; requires --password-file

@@ -42,7 +42,7 @@ pub(crate) async fn connect(global: &Global) -> Result<Client, Failure> {
 
 /// Connects as the global options describe. Also returns the accepted configuration, for further connections.
 pub(crate) async fn log_in(global: &Global) -> Result<(Client, ClientConfig), Failure> {
-    let Login { credentials, fallback } = credentials::select(global)?;
+    let Login { credentials, fallback, key_file } = credentials::select(global)?;
     let mut config = ClientConfig { credentials, tls: global.tls.config(), ..client_config(global.server.clone()) };
     let client = match Client::connect(config.clone()).await {
         Err(ClientError::Refused(error)) if error.kind == ErrorKind::Unauthenticated && fallback.is_some() => {
@@ -50,8 +50,11 @@ pub(crate) async fn log_in(global: &Global) -> Result<(Client, ClientConfig), Fa
             Client::connect(config.clone()).await
         }
         result => result,
-    };
-    Ok((client?, config))
+    }?;
+    if let Some(file) = key_file {
+        client.follow_key_file(file);
+    }
+    Ok((client, config))
 }
 
 /// The configuration for a connection without TLS and credentials.

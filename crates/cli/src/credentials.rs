@@ -20,6 +20,8 @@ pub(crate) struct Login {
     pub(crate) credentials: Option<Credentials>,
     /// Tried if `credentials` are rejected. Earlier versions stored a file's UTF-8 byte order mark as part of the password.
     pub(crate) fallback: Option<Credentials>,
+    /// The file that the key came from, in which it may be renewed.
+    pub(crate) key_file: Option<PathBuf>,
 }
 
 /// Options override the environment, also across methods: `--user` disables `LOCKGATE_API_KEY`. Blank values are unset.
@@ -43,15 +45,16 @@ pub(crate) fn select(global: &Global) -> Result<Login, Failure> {
             ));
         }
     }
-    let key = match (key, key_file) {
-        (None, Some(file)) => secret_of(&file)?,
-        (key, _) => key.map(|key| key.trim().to_owned()),
+    let key_file = key_file.filter(|_| key.is_none());
+    let key = match &key_file {
+        Some(file) => secret_of(file)?,
+        None => key.map(|key| key.trim().to_owned()),
     };
     match (key, user) {
         (None, None) if password_flag => Err(Failure::Usage(
             "--password-file requires --user; to set a user's password, use --new-password-file".into(),
         )),
-        (key, None) => Ok(Login { credentials: key.map(Credentials::ApiKey), fallback: None }),
+        (key, None) => Ok(Login { credentials: key.map(Credentials::ApiKey), fallback: None, key_file }),
         (None, Some(user)) => {
             let missing = || Failure::Usage(format!("--user {} requires --password-file", user.escape_debug()));
             password_login(&user, &password_file.ok_or_else(missing)?)
@@ -71,7 +74,7 @@ fn password_login(user: &str, file: &Path) -> Result<Login, Failure> {
         return Err(Failure::Usage(format!("{} contains no password", file.display())));
     }
     let with_mark = std::str::from_utf8(&bytes).ok().filter(|raw| raw.starts_with('\u{feff}'));
-    Ok(Login { credentials: Some(login(&text)), fallback: with_mark.map(login) })
+    Ok(Login { credentials: Some(login(&text)), fallback: with_mark.map(login), key_file: None })
 }
 
 /// The text of a file without surrounding whitespace, unless it is blank.

@@ -77,6 +77,8 @@ fn the_placement_benchmark_reports_costs_and_the_balance_after_a_join() {
         assert!(figure.as_f64().unwrap() > 0.0, "{found}");
     }
     assert_eq!((&found["peer_links"], &found["after_join"]["moved"]), (&220.into(), &15.into()), "{found}");
+    let found = standalone("placement --nodes 20 --partitions 300 --uneven");
+    assert!(found["after_join"]["moved"].as_u64().unwrap() > 0, "{found}");
 }
 
 #[test]

@@ -27,6 +27,7 @@ pub use crate::health::{Health, Problem, Severity};
 pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 #[doc(hidden)]
 pub use crate::shell::LocalConnection;
+pub use crate::shell::SearchPage;
 pub use crate::shell::{
     Access, Admin, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
     TopicSpec,
@@ -34,7 +35,7 @@ pub use crate::shell::{
 pub use crate::shell::{
     Cache, CacheChange, CacheEntry, CacheStats, CacheWatcher, Condition, KeyCursor, KeyPage, PutOptions,
 };
-pub use crate::shell::{Connector, Transport};
+pub use crate::shell::{ConnectOptions, Connector, Transport};
 pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 pub use crate::shell::{Message, Peek, PeekedMessage, Redrive, RedriveReport, Settlement, WorkGroups, Worker};
 pub use crate::work::{SettleError, WorkerConfig, WorkerReport};

@@ -63,11 +63,27 @@ declare namespace Api {
     latency_bounds_us: number[];
     publish_latencies: number[];
     connections: number;
+    memory_bytes: number;
+    memory_limit_bytes: number;
+    volume_bytes: number;
+    volume_free_bytes: number;
   };
+  type Rates = Record<"published_records" | "published_bytes" | "delivered_records" | "delivered_bytes", number>;
+  type TopicActivity = { name: string; size_bytes: number; replica_bytes: number; rates: Rates; ready: number };
+  type GroupLag = { group: string; topic: string; lag: number; lag_ms: number };
+  type Activity = { topics: TopicActivity[]; groups: GroupLag[]; is_truncated: boolean; unavailable_nodes: number[] };
+  type ActivityPoint = { time_ms: number; rates: Rates; backlog: number; backlog_age_ms: number };
+  type History = { items: ActivityPoint[]; unavailable_nodes: number[] };
   type Problem = { severity: string; message: string; node: number | null; topic: string | null };
   type Health = { status: string; problems: Problem[] };
   type Event = { event: string; time_ms: number; level: string; message: string };
   type Connection = {
+    id: string | null;
+    protocol: string | null;
+    age_ms: number;
+    requests: number;
+    received_bytes: number;
+    sent_bytes: number;
     node: number;
     address: string;
     via_node: number | null;
@@ -123,6 +139,15 @@ declare namespace Api {
     failures?: number;
   };
   type Records = { items: Message[]; next: string; unavailable_partitions: number[] };
+  type SearchResults = {
+    items: Message[];
+    next: string | null;
+    searched_records: number;
+    remaining_records: number;
+    scanned_bytes: number;
+    unreadable_records: number;
+    unavailable_partitions: number[];
+  };
   type Messages = { items: Message[]; more: boolean };
   type WorkGroup = { name: string; paused: boolean; settings: Record<string, string>; overridden: string[] };
   type WorkCounts = {
@@ -156,7 +181,7 @@ declare namespace Api {
     high_watermark: number | null;
     lag: number | null;
   };
-  type Member = { id: string; assigned: PartitionName[]; revoking: PartitionName[] };
+  type Member = { id: string; host: string | null; assigned: PartitionName[]; revoking: PartitionName[] };
   type Group = {
     name: string;
     state: string;
@@ -179,6 +204,7 @@ declare namespace Api {
     mappings: RoleMapping[];
     token_lifetime_ms: number;
   };
+  type SignInOption = { provider: string; issuer: string; url: string; state: string; code_verifier: string };
   type SigningKey = { id: number; created_ms: number };
   type CertificateRule = { name: string; kind: string; principal: string };
 }

@@ -6,6 +6,7 @@ import { shortName } from "./lib/format.js";
 import { identity, isDevelopmentMode, may } from "./lib/identity.js";
 import { currentRoute, href } from "./lib/route.js";
 import { Scope, asError } from "./lib/scope.js";
+import { isReturning } from "./lib/sso.js";
 import { loginPage } from "./pages/login.js";
 import { closeDialogs } from "./ui/dialog.js";
 import { LazyPage } from "./ui/lazy.js";
@@ -201,6 +202,8 @@ addEventListener("hashchange", ({ oldURL, newURL }) => {
   }
   redraw();
 });
+
+if (isReturning()) login = loginPage(undefined, signIn);
 
 // The first page loads while the credentials are checked. The others follow soon, so that navigation needs no more
 // code from a node that has since stopped or been upgraded.

@@ -26,6 +26,7 @@ fn is_data_route(method: &Method, path: &str) -> bool {
         ["", "v1", "tenants", _, "namespaces", _, "topics", _, in_topic @ ..] => match in_topic {
             ["records" | "dead-letters" | "cursors" | "cache"]
             | ["dead-letters", "redrive"]
+            | ["records", "search"]
             | ["partitions", _, "cursors", _]
             | ["cache", "keys" | "entry" | "get" | "incr" | "touch" | "changes"]
             | ["groups", _, "lease" | "settle" | "extend" | "messages" | "cancel"] => true,

@@ -34,6 +34,9 @@ pub(crate) struct ErrorDetails {
     /// The limit that was exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u64>,
+    /// The least delay before a retry, if a rate quota is exhausted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after_ms: Option<u32>,
     /// The first readable offset, if an offset was out of range.
     #[serde(skip_serializing_if = "Option::is_none")]
     earliest_offset: Option<u64>,
@@ -117,6 +120,7 @@ impl From<Error> for ApiError {
             advice,
             message,
             limit: details.limit,
+            retry_after_ms: details.retry_after_ms,
             earliest_offset: details.earliest_offset,
             high_watermark: details.high_watermark,
             version: details.version,
@@ -155,7 +159,8 @@ impl From<ClientError> for ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let code = StatusCode::from_u16(self.error.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut response = (code, Json(self)).into_response();
+        let delay = self.error.retry_after_ms.map(|ms| [(header::RETRY_AFTER, ms.div_ceil(1_000))]);
+        let mut response = (code, delay, Json(self)).into_response();
         // Never `Basic`: a browser would prompt for a password, and then send it with other pages' requests.
         let (name, value) = match code {
             StatusCode::UNAUTHORIZED => (header::WWW_AUTHENTICATE, "Bearer"),

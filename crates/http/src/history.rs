@@ -1,15 +1,20 @@
-//! The node's latest view of the catalog, and which objects changed in recent versions.
+//! The node's latest view of the catalog and of the leaders, and which objects changed recently.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use lockgate_catalog::ClusterView;
+use lockgate_wire::{NodeId, PartitionId, Term};
 use serde::Serialize;
 use tokio::sync::watch;
 use utoipa::ToSchema;
 
+use crate::leaders::{Assignment, Leaders};
+
 /// Changes that are kept. A client that is further behind has to take a snapshot.
 const MAX_CHANGES: usize = 10_000;
+/// This many changed partitions count as one change.
+const PARTITIONS_PER_CHANGE: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -18,19 +23,24 @@ pub(crate) enum ChangedObject {
     Node,
     Settings,
     Access,
+    Tenant,
+    Assignment,
 }
 
 response! {
-    /// An object that changed. Its own route returns its current state.
+    /// An object that changed. An assignment is included; the route of any other object returns its current state.
     #[derive(Debug)]
     Change {
         /// The catalog version that has the change.
         version: u64,
-        /// A topic includes its work groups and replica assignments; `access` is tenants, principals and roles.
+        /// A topic includes its work groups and replicas, and a tenant its namespaces; `access` is tenants, principals
+        /// and roles.
         object: ChangedObject,
-        /// A topic's full name or a node's id.
+        /// A topic's full name, also for an assignment; a tenant's name; or a node's id.
         name: Option<String>,
+        /// For an assignment: those of all the topic's partitions are gone.
         deleted: bool,
+        assignment: Option<Assignment>,
     }
 }
 
@@ -39,11 +49,20 @@ response! {
 struct Step {
     from: u64,
     changes: Vec<Change>,
+    /// The partitions that are new or have other replicas.
+    reassigned: Vec<PartitionId>,
+}
+
+impl Step {
+    fn size(&self) -> usize {
+        1 + self.changes.len() + self.reassigned.len() / PARTITIONS_PER_CHANGE
+    }
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Recent {
     pub(crate) view: Option<Arc<ClusterView>>,
+    pub(crate) leaders: Leaders,
     steps: VecDeque<Step>,
     /// The steps and their changes together.
     size: usize,
@@ -58,15 +77,43 @@ impl History {
     pub fn record(&self, view: &Arc<ClusterView>) {
         let before =
             self.latest().filter(|before| timeline(before) == timeline(view) && before.version <= view.version);
-        let step = before.map(|before| Step { from: before.version, changes: changes(&before, view) });
+        let step = before.map(|before| Step {
+            from: before.version,
+            changes: changes(&before, view),
+            reassigned: reassigned(&before, view),
+        });
         self.0.send_modify(|recent| {
             match step {
                 Some(step) if step.from == view.version => {}
                 Some(step) => recent.push(step),
-                None => *recent = Recent::default(),
+                None => (recent.steps, recent.size) = (VecDeque::new(), 0),
+            }
+            if recent.view.as_ref().is_none_or(|before| before.deleted_topics() != view.deleted_topics()) {
+                let deleted = recent.leaders.table.keys().filter(|id| view.deleted_topics().contains(id.topic.0));
+                deleted.copied().collect::<Vec<_>>().into_iter().for_each(|id| recent.leaders.set(id, None));
             }
             recent.view = Some(view.clone());
         });
+    }
+
+    /// Records the terms and leaders of partitions, which the latest view may not have yet.
+    pub fn record_leaders(&self, changes: &[(PartitionId, Term, Option<NodeId>)]) {
+        self.0.send_modify(|recent| {
+            for &(id, term, leader) in changes {
+                let is_deleted = recent.view.as_ref().is_some_and(|view| view.deleted_topics().contains(id.topic.0));
+                recent.leaders.set(id, (!is_deleted).then_some((term, leader)));
+            }
+        });
+    }
+
+    /// All assignments, and the digest of their leaders.
+    pub(crate) fn assignments(&self) -> (Vec<Assignment>, u64) {
+        // Shards wait for this lock, so it is held only for the copy.
+        let (view, table, digest) = {
+            let recent = self.0.borrow();
+            (recent.view.clone().unwrap_or_default(), recent.leaders.table.clone(), recent.leaders.digest)
+        };
+        (Assignment::all(&view, &table), digest)
     }
 
     /// The newest view, once there is one.
@@ -81,13 +128,19 @@ impl History {
 
 impl Recent {
     fn push(&mut self, step: Step) {
-        self.size += 1 + step.changes.len();
+        self.size += step.size();
         self.steps.push_back(step);
         while self.size > MAX_CHANGES
             && let Some(oldest) = self.steps.pop_front()
         {
-            self.size -= 1 + oldest.changes.len();
+            self.size -= oldest.size();
         }
+    }
+
+    /// The partitions whose assignments have changed after a version and a digest. `None`: any may have.
+    pub(crate) fn reassigned_since(&self, version: u64, digest: Option<u64>) -> Option<Vec<PartitionId>> {
+        let steps = self.steps.iter().rev().take_while(|step| step.from >= version);
+        Some(self.leaders.since(digest?)?.chain(steps.flat_map(|step| step.reassigned.iter().copied())).collect())
     }
 
     /// The changes after a version. `None`: some are not known.
@@ -107,13 +160,20 @@ pub(crate) fn timeline(view: &ClusterView) -> String {
 
 fn changes(before: &ClusterView, view: &ClusterView) -> Vec<Change> {
     let mut changes = Vec::new();
-    let mut add = |object, name, deleted| changes.push(Change { version: view.version, object, name, deleted });
+    let mut add =
+        |object, name, deleted| changes.push(Change { version: view.version, object, name, deleted, assignment: None });
+    // A tenant lists its namespaces with their topic counts.
+    let mut tenants: BTreeSet<&str> = BTreeSet::new();
     if before.deleted_topics() != view.deleted_topics() {
-        let deleted = before.topics().filter(|topic| view.topic(topic.id).is_none());
-        deleted.for_each(|topic| add(ChangedObject::Topic, Some(topic.name.clone()), true));
+        for topic in before.topics().filter(|topic| view.topic(topic.id).is_none()) {
+            add(ChangedObject::Topic, Some(topic.name.clone()), true);
+            add(ChangedObject::Assignment, Some(topic.name.clone()), true);
+            tenants.extend(topic.name.split('/').next());
+        }
     }
     for topic in view.changed_topics(before).filter(|topic| !topic.is_system()) {
         add(ChangedObject::Topic, Some(topic.name.clone()), false);
+        tenants.extend(topic.name.split('/').next().filter(|_| before.topic(topic.id).is_none()));
     }
     if !Arc::ptr_eq(&before.nodes, &view.nodes) {
         let removed = before.nodes.keys().filter(|id| !view.nodes.contains_key(id));
@@ -127,7 +187,24 @@ fn changes(before: &ClusterView, view: &ClusterView) -> Vec<Change> {
     if before.access.version != view.access.version {
         add(ChangedObject::Access, None, false);
     }
+    if !Arc::ptr_eq(&before.access, &view.access) {
+        let (old, new) = (&before.access.tenants, &view.access.tenants);
+        tenants
+            .extend(old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).map(String::as_str));
+    }
+    for tenant in tenants {
+        let prefix = format!("{tenant}/");
+        let has_topic = view.topics_after(&prefix).next().is_some_and(|topic| topic.name.starts_with(&prefix));
+        add(ChangedObject::Tenant, Some(tenant.to_owned()), !has_topic && !view.access.tenants.contains_key(tenant));
+    }
     changes
+}
+
+fn reassigned(before: &ClusterView, view: &ClusterView) -> Vec<PartitionId> {
+    let partitions = view.changed_topics(before).flat_map(|topic| &topic.partitions);
+    let changed =
+        partitions.filter(|new| before.assignment(new.partition).is_none_or(|old| old.replicas != new.replicas));
+    changed.map(|new| new.partition).collect()
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ mod data_routes;
 mod error;
 mod extract;
 mod history;
+mod leaders;
 mod openapi;
 pub mod outbound;
 mod publisher;
@@ -44,6 +45,7 @@ pub use crate::session::is_local_host;
 
 use crate::error::ApiError;
 use crate::session::Pool;
+use crate::token::code_flow::CodeFlow;
 use crate::token::provider_keys::ProviderKeys;
 
 /// The memory of the request bodies that are held at once, including their parsed items.
@@ -113,6 +115,7 @@ struct Shared {
     settings: Settings,
     sessions: Pool,
     provider_keys: ProviderKeys,
+    code_flow: CodeFlow,
     body_bytes: Arc<Semaphore>,
 }
 
@@ -120,8 +123,9 @@ impl Api {
     /// Creates the API of a node.
     pub fn new(node: Arc<dyn Node>, settings: Settings) -> Self {
         let provider_keys = ProviderKeys::new(settings.trusted_providers.clone());
+        let code_flow = CodeFlow::new(settings.trusted_providers.clone());
         let body_bytes = Arc::new(Semaphore::new(BODY_BYTES_IN_FLIGHT));
-        Self(Arc::new(Shared { node, settings, sessions: Pool::default(), provider_keys, body_bytes }))
+        Self(Arc::new(Shared { node, settings, sessions: Pool::default(), provider_keys, code_flow, body_bytes }))
     }
 
     /// The routes of the API and the dashboard. Each authenticates its own requests. The server must run them

@@ -26,12 +26,15 @@ pub(crate) struct Base;
 const ERRORS: &[(&str, &str)] = &[
     ("400", "The request is malformed, or a value is out of range."),
     ("401", "Credentials are missing or invalid."),
-    ("403", "The principal lacks the permission, or the request comes from a web page of another origin."),
+    (
+        "403",
+        "The principal lacks the permission, the tenant is at a quota, or the request is from another origin's page.",
+    ),
     ("404", "The object does not exist."),
     ("410", "The position is no longer available."),
     ("413", "The request is too large."),
     ("421", "A request without credentials has a Host other than localhost or an IP address."),
-    ("429", "A limit on a count is reached."),
+    ("429", "A limit on a count, or the tenant's rate quota, is reached."),
     ("500", "Stored data is damaged."),
     ("503", "Not applied; retry."),
 ];

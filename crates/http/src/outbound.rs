@@ -1,23 +1,22 @@
-//! Outgoing HTTP requests: fetching an identity provider's keys, and the command line's token exchange.
+//! Outgoing HTTP requests: to identity providers, to a metrics collector, and the command line's token exchange.
 
+use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
-use axum::http::{Request, Uri, header};
 use bytes::Bytes;
-use hyper_util::rt::TokioIo;
-use lockgate_client::Transport;
 use lockgate_wire::HostPort;
-use rustls::pki_types::ServerName;
+use reqwest::{Client, ClientBuilder, StatusCode, Url, header, redirect};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::net::{TcpStream, lookup_host};
-use tokio_rustls::TlsConnector;
+use tokio::net::lookup_host;
 
 /// The time for a whole request.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest response.
+/// The time to connect. A host's addresses share it, so that a silent one leaves time for the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+const JSON: &str = "application/json";
+/// The largest response, after decompression.
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
 
 /// Where a request may go.
@@ -31,78 +30,107 @@ pub enum Destinations<'a> {
 }
 
 /// Sends a GET request, or a POST request if there is a JSON body, and returns the response's status and body. Redirects
-/// are not followed. Certificates are verified against the system's trust store, or `SSL_CERT_FILE`.
+/// are not followed. Certificates are verified against the system's trust store, or `SSL_CERT_FILE`. The proxy
+/// variables apply, except to loopback.
 ///
 /// # Errors
 /// Why there is no response.
 pub async fn send(url: &str, json: Option<String>, destinations: Destinations<'_>) -> Result<(u16, Bytes), String> {
-    let url: Uri = url.parse().map_err(|error| format!("invalid URL: {error}"))?;
+    send_as(url, json.map(|json| (JSON, json)), destinations).await
+}
+
+/// Like [`send`], with a body of any content type.
+pub(crate) async fn send_as(
+    url: &str,
+    body: Option<(&str, String)>,
+    destinations: Destinations<'_>,
+) -> Result<(u16, Bytes), String> {
+    let url: Url = url.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let exchange = async {
-        let stream = connect(&url, destinations).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let request = match json {
-            Some(_) => Request::builder().method("POST").header(header::CONTENT_TYPE, "application/json"),
-            None => Request::builder(),
+        let client = client(&url, destinations).await?;
+        let request = match body {
+            Some((content_type, body)) => client.post(url).header(header::CONTENT_TYPE, content_type).body(body),
+            None => client.get(url),
         };
-        let request = request
-            .uri(url.path_and_query().map_or("/", |path| path.as_str()))
-            .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
-            .header(header::ACCEPT, "application/json")
-            .header(header::USER_AGENT, concat!("lockgate/", env!("CARGO_PKG_VERSION")))
-            .body(Body::from(json.unwrap_or_default()))?;
-        // The connection ends once the sender and the response are dropped.
-        let response = async move {
-            let (head, body) = sender.send_request(request).await?.into_parts();
-            Ok::<_, Failure>((head.status.as_u16(), to_bytes(Body::new(body), MAX_RESPONSE_BYTES).await?))
-        };
-        tokio::join!(response, connection).0
+        let mut response = request.header(header::ACCEPT, JSON).send().await.map_err(reqwest::Error::without_url)?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await? {
+            body.extend_from_slice(&chunk);
+            if body.len() > MAX_RESPONSE_BYTES {
+                return Err(format!("the response exceeds the limit of {MAX_RESPONSE_BYTES} bytes").into());
+            }
+        }
+        Ok((response.status().as_u16(), body.into()))
     };
     let response =
         tokio::time::timeout(TIMEOUT, exchange).await.map_err(|_| format!("no response within {TIMEOUT:?}"))?;
-    response.map_err(|error| error.to_string())
+    response.map_err(with_causes)
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-async fn connect(url: &Uri, destinations: Destinations<'_>) -> Result<Box<dyn Transport>, Failure> {
-    let (has_tls, default_port) = match url.scheme_str() {
-        Some("https") => (true, 443),
-        Some("http") => (false, 80),
-        _ => return Err("the URL must start with https:// or http://".into()),
+/// Posts JSON to an `http://` URL in the node's own network, without a proxy. The caller sets the deadline.
+///
+/// # Errors
+/// Why there is no response.
+pub async fn post_directly(url: &str, json: String) -> Result<StatusCode, String> {
+    let exchange = async {
+        let request = builder(RootCertStore::empty())?.no_proxy().build()?.post(url);
+        Ok(request.header(header::CONTENT_TYPE, JSON).body(json).send().await?.status())
     };
-    let (host, port) =
-        (url.host().unwrap_or_default().trim_matches(['[', ']']), url.port_u16().unwrap_or(default_port));
-    let is_trusted = match destinations {
-        Destinations::Any => true,
-        Destinations::PublicOr(trusted) => {
-            trusted.iter().any(|one| one.port == port && one.host.eq_ignore_ascii_case(host))
+    exchange.await.map_err(with_causes)
+}
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+fn with_causes(error: Failure) -> String {
+    let causes = std::iter::successors(Some(&*error as &dyn Error), |&error| error.source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+/// A client for this URL, if the destination is allowed.
+async fn client(url: &Url, destinations: Destinations<'_>) -> Result<Client, Failure> {
+    let ("http" | "https", Some(host), Some(port)) = (url.scheme(), url.host_str(), url.port_or_known_default()) else {
+        return Err("the URL must start with https:// or http://".into());
+    };
+    let host = host.trim_matches(['[', ']']);
+    let literal = host.parse::<IpAddr>().ok();
+    let is_host =
+        |other: &str| other.eq_ignore_ascii_case(host) || (literal.is_some() && other.parse().ok() == literal);
+    let mut client = builder(tokio::task::spawn_blocking(system_roots).await?)?;
+    if let Destinations::PublicOr(trusted) = destinations
+        && !trusted.iter().any(|one| one.port == port && is_host(&one.host))
+    {
+        let remedy =
+            format!("only public HTTPS addresses are allowed; an operator can add {host}:{port} to oidc.trusted_hosts");
+        if url.scheme() != "https" {
+            return Err(remedy.into());
         }
-    };
-    let untrusted =
-        || format!("only public HTTPS addresses are allowed; an operator can add {host}:{port} to oidc.trusted_hosts");
-    if !is_trusted && !has_tls {
-        return Err(untrusted().into());
+        let resolved = lookup_host((host, port)).await.map_err(|error| format!("{error}; {remedy}"))?;
+        let addresses: Vec<SocketAddr> = resolved.collect();
+        if !addresses.iter().all(|address| is_public(address.ip())) {
+            return Err(remedy.into());
+        }
+        // Resolved once, so that the addresses that were checked are the ones connected to.
+        client = client.resolve_to_addrs(host, &addresses);
     }
-    // Resolved once, so that the addresses that were checked are the ones connected to.
-    let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
-    if !is_trusted && !addresses.iter().all(|address| is_public(address.ip())) {
-        return Err(untrusted().into());
-    }
-    let stream = TcpStream::connect(&addresses[..]).await?;
-    if !has_tls {
-        return Ok(Box::new(stream));
-    }
-    let connector = TlsConnector::from(tokio::task::spawn_blocking(tls_config).await??);
-    Ok(Box::new(connector.connect(ServerName::try_from(host.to_owned())?, stream).await?))
+    let is_loopback = host == "localhost" || literal.is_some_and(|address| address.is_loopback());
+    Ok(if is_loopback { client.no_proxy() } else { client }.build()?)
 }
 
-fn tls_config() -> Result<Arc<ClientConfig>, rustls::Error> {
+fn system_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
+}
+
+fn builder(roots: RootCertStore) -> Result<ClientBuilder, rustls::Error> {
     #[expect(deprecated, reason = "ring has no post-quantum key exchange; see the server's provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
+    let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    Ok(Client::builder()
+        .tls_backend_preconfigured(tls.with_root_certificates(roots).with_no_client_auth())
+        .redirect(redirect::Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION"))))
 }
 
 fn is_public(address: IpAddr) -> bool {

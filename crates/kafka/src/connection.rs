@@ -28,6 +28,9 @@ const STALL_TIMEOUT_MS: u64 = 60_000;
 /// How long a connection stays open after a failed login. Some clients discard a response that arrives with the close.
 const LINGER_MS: u64 = 1_000;
 
+/// The longest pause that a client is asked for, so that it notices a raised quota.
+const MAX_THROTTLE_MS: u64 = 10_000;
+
 /// How often a connection checks its reservation, which other shards may unblock.
 const MEMORY_POLL_MS: u64 = 10;
 /// How long a large request may wait for memory, and then how long it may take to arrive.
@@ -124,8 +127,10 @@ impl Connection {
 
     /// The engine has sent an unsolicited message.
     pub fn pushed(&mut self, push: Push) {
-        if let Push::PartitionsAdded(_) = push {
-            self.cx.topics.borrow_mut().clear();
+        match push {
+            Push::PartitionsAdded(_) => self.cx.topics.borrow_mut().clear(),
+            Push::Throttled { ms } => self.cx.throttle_ms.set(ms.min(MAX_THROTTLE_MS) as i32),
+            _ => {}
         }
     }
 

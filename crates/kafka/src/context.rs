@@ -58,6 +58,8 @@ pub(crate) struct Context {
     pub(crate) awaits_leaders_from: Cell<MonoTime>,
     /// From when a metadata request may ask leaders for their in-sync replicas.
     pub(crate) requests_reports_from: Cell<MonoTime>,
+    /// The throttle time for the next Produce or Fetch response.
+    pub(crate) throttle_ms: Cell<i32>,
     calls: RefCell<Calls>,
     draws: Cell<u64>,
 }
@@ -79,6 +81,7 @@ impl Context {
             new_member: RefCell::default(),
             awaits_leaders_from: now.into(),
             requests_reports_from: now.into(),
+            throttle_ms: Cell::default(),
             calls: RefCell::default(),
             draws: Cell::default(),
         })

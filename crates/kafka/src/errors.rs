@@ -33,6 +33,7 @@ impl Failure {
             (Kind::InvalidName, _) => Code::InvalidTopicException,
             (Kind::OffsetOutOfRange, _) => Code::OffsetOutOfRange,
             (Kind::BatchTooLarge | Kind::FrameTooLarge, _) => Code::MessageTooLarge,
+            (Kind::QuotaExceeded, _) => Code::PolicyViolation,
             (Kind::BadBatch, _) => Code::InvalidRecord,
             (Kind::SequenceInvalid, _) => Code::OutOfOrderSequenceNumber,
             (Kind::ProducerFenced, _) => Code::InvalidProducerEpoch,

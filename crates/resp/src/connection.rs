@@ -17,7 +17,7 @@ use crate::session::Session;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// How long a client may leave a reply unread, or a command unfinished.
 const STALL_TIMEOUT_MS: u64 = 60_000;
-/// The same once both directions are full, where a client that writes before it reads would wait in vain.
+/// The same once both directions are full, where a client that writes before it reads would deadlock.
 const DEADLOCK_TIMEOUT_MS: u64 = 5_000;
 
 /// Why a connection has to be closed, after its replies.

@@ -173,8 +173,8 @@ fn failure_of(shape: Shape, status: CacheStatus) -> Option<Failure> {
         (CacheStatus::NotANumber, _) => NOT_AN_INTEGER.into(),
         (CacheStatus::Overflow, _) => "increment or decrement would overflow".into(),
         (CacheStatus::Full, _) => Failure(
-            "OOM the cache partition is at its max_bytes or a broker's cache.max_memory_bytes; delete keys, raise the \
-             limit, or set eviction=evict_lru"
+            "OOM the cache partition is at its max_bytes, a broker's cache.max_memory_bytes or its tenant's \
+             stored_bytes quota; delete keys, raise the limit, or set eviction=evict_lru"
                 .into(),
         ),
     })

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
-use lockgate_engine::{ClusterView, FileToken, MeshFrame, PeerLink, SecretResult, SecretToken, database};
+use lockgate_engine::{ClusterView, FileToken, MeshFrame, PeerLink, Resources, SecretResult, SecretToken, database};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::typed::{Outcome, Request};
-use lockgate_wire::{ConnectionId, ShardId};
+use lockgate_wire::{ConnectionId, ShardId, WallMs};
 use tokio::sync::oneshot;
 
 use crate::driver::{EventFd, Signal, Wake};
@@ -27,6 +27,8 @@ pub(crate) enum Message {
     Local(ConnectionId, LocalEvent),
     /// A client's connection was rejected for this reason.
     Rejected(String),
+    /// See [`lockgate_engine::Input::Sample`].
+    Sample(WallMs, Resources),
     /// A new peer connection, on which only the preamble has been read or sent.
     Peer {
         connection: ConnectionId,
@@ -46,6 +48,10 @@ pub(crate) enum Message {
         frame: MeshFrame,
     },
     View(Arc<ClusterView>),
+    DiskSpace {
+        capacity_bytes: u64,
+        free_bytes: u64,
+    },
     JournalWritten {
         journal: JournalKind,
         result: DiskResult<()>,

@@ -134,6 +134,8 @@ kinds! {
     CacheFull = "cache_full", 507, Retry;
     /// A resent cache write may have been applied, but the partition no longer has its result.
     ResultForgotten = "result_forgotten", 504, Unknown;
+    /// The tenant is at its quota of stored bytes or partitions.
+    QuotaExceeded = "quota_exceeded", 403, Terminal;
 }
 
 /// An error as sent on the wire.

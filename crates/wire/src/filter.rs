@@ -74,7 +74,7 @@ impl Filter {
     }
 
     /// `headers` gives them anew for each pattern. Without steps left, they count as fitting.
-    fn fits_headers<'a, I: Iterator<Item = (&'a [u8], Option<&'a [u8]>)>>(
+    pub(crate) fn fits_headers<'a, I: Iterator<Item = (&'a [u8], Option<&'a [u8]>)>>(
         &self,
         headers: impl Fn() -> I,
         steps: &mut usize,

@@ -3,6 +3,7 @@
 //! Pure: no I/O, no clock, no randomness. Everything that comes from outside is decoded here, checked once, and
 //! trusted behind the door. Lives in clients and brokers alike.
 
+mod activity;
 pub mod address;
 pub mod batch;
 pub mod cache;
@@ -17,6 +18,7 @@ pub mod op;
 pub mod partitioner;
 pub mod queue;
 pub mod replication;
+pub mod search;
 mod secret;
 pub mod text;
 pub mod transaction;

@@ -87,6 +87,10 @@ ops! {
     DeleteCursor = 58,
     /// Push: partitions were added to a topic.
     PartitionsAdded = 59,
+    /// Searches a part of a partition for records.
+    Search = 60,
+    /// Returns how far an offset is behind, in records and time.
+    MeasureLag = 61,
     /// Leases messages of a work group once.
     Lease = 64,
     /// Acknowledges, requeues, retries or fails leased messages.
@@ -173,10 +177,16 @@ ops! {
     ChangeCertificateRule = 172,
     /// List certificate rules, paginated.
     ListCertificateRules = 173,
+    /// Sets or removes a tenant's quotas.
+    ChangeQuota = 174,
+    /// Returns a tenant's quotas and their usage.
+    DescribeQuota = 175,
     /// Lists the runtime settings.
     ListSettings = 176,
     /// Changes runtime settings.
     ChangeSettings = 177,
+    /// Fails if a request for a topic would be throttled now.
+    CheckQuota = 178,
     /// Creates, replaces or deletes a tenant's identity provider.
     ChangeIdentityProvider = 180,
     /// Lists a tenant's identity providers and signing keys.
@@ -203,6 +213,12 @@ ops! {
     RecoverCatalog = 200,
     /// Returns a node's traffic, problems and connections.
     InspectNode = 201,
+    /// Moves a replica to another node.
+    MoveReplica = 202,
+    /// Returns a node's rates, sizes and lag, or their history.
+    ReadActivity = 203,
+    /// Closes a client's connection on any node.
+    CloseConnection = 204,
     /// Opens a connection between two nodes.
     PeerHello = 224,
     /// Proves that the connecting node belongs to the cluster.
@@ -235,6 +251,8 @@ ops! {
     Compacted = 238,
     /// Reports the size that a cache replica has memory for.
     CacheLimit = 239,
+    /// Reports what tenants use of their quotas.
+    QuotaUsage = 250,
     /// Returns a node's copy of the catalog.
     ExportCatalog = 270,
     /// Continues the catalog from an export, or restores one into a new cluster.
@@ -294,6 +312,7 @@ bodies! {
     Lagging: Lagging;
     Compacted: Compacted;
     CacheLimit: CacheLimit;
+    QuotaUsage: QuotaUsage;
     CopyLog: CopyLog;
     Forward: Forward;
     ForwardedSession: ForwardedSession;

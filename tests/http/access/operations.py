@@ -108,6 +108,7 @@ def in_tenant(allows, needs, **options):
 GRANT = {"grant": ["publish:topic:$tenant/$namespace/granted"]}
 PROVIDER = {"issuer": "$issuer/$name", "audience": "matrix", "mappings": [{"role": "member"}]}
 RECEIPTS = {"receipts": ["$receipt"]}
+SIGN_IN = {"tenant": "$tenant", "redirect_uri": "http://localhost/"}
 KEY = {"key": "k"}
 RULE = {"name": "cn:$name"}
 # The listed name of a topic, with the closing quote.
@@ -119,6 +120,10 @@ OPERATIONS = {
     "starting": of_cluster(anyone),
     "get_jwks": Operation(anyone, scopes=(OWN,)),
     "exchange_token": Operation(anyone, body={"tenant": "$tenant", "subject_token": "$subject_token"}, scopes=(OWN,)),
+    "start_sign_in": Operation(anyone, body=SIGN_IN, scopes=(OWN,)),
+    "complete_sign_in": Operation(
+        anyone, body={**SIGN_IN, "provider": "sso", "code": "c", "code_verifier": "v"}, scopes=(OWN,)
+    ),
     "who_am_i": of_cluster(authenticated),
     "get_info": of_cluster(authenticated),
     # The cluster
@@ -127,6 +132,9 @@ OPERATIONS = {
     "get_health": of_cluster(cluster_viewer),
     "get_traffic": of_cluster(cluster_viewer),
     "list_connections": of_cluster(cluster_viewer),
+    "close_connection": of_cluster(cluster_manager, path={"connection": "2-0-1"}, statuses=(404,)),
+    "get_activity": of_cluster(authenticated),
+    "get_activity_history": of_cluster(cluster_viewer),
     "list_nodes": of_cluster(cluster_viewer),
     "list_moves": of_cluster(cluster_viewer),
     "list_settings": of_cluster(cluster_viewer),
@@ -135,6 +143,9 @@ OPERATIONS = {
     "list_assignments": of_cluster(cluster_viewer),
     "change_settings": of_cluster(cluster_manager, body={"set": {"scrub.every": "8d"}}),
     "cancel_moves": of_cluster(cluster_manager, body={}),
+    "start_move": of_cluster(
+        cluster_manager, body={"topic": "missing", "partition": 0, "from_node": 1, "to_node": 2}, statuses=(404,)
+    ),
     "get_node": of_node(cluster_viewer),
     "drain_node": of_node(node_manager),
     "resume_node": of_node(node_manager),
@@ -156,6 +167,8 @@ OPERATIONS = {
     "delete_tenant": of_tenant(cluster_manager, statuses=(400,)),
     "create_namespace": in_tenant(tenant_manager, "namespace", body={"name": "$name"}, creates=True),
     "delete_namespace": in_tenant(tenant_manager, "namespace", path={"namespace": "$name"}),
+    "list_quotas": of_tenant(tenant_viewer),
+    "change_quotas": of_tenant(cluster_manager, body={"limits": {"partitions": None}}),
     "list_identity_providers": of_tenant(tenant_viewer),
     "put_identity_provider": in_tenant(tenant_manager, "provider", path={"provider": "$name"}, body=PROVIDER),
     "delete_identity_provider": in_tenant(tenant_manager, "provider", path={"provider": "$name"}),
@@ -189,6 +202,7 @@ OPERATIONS = {
     "purge_partition": of_topic(topic_manager, "stream", body={}),
     # Records
     "publish": of_topic(publisher, body={"records": [{"value": "job"}]}),
+    "search_records": of_topic(subscriber, query=KEY),
     "fetch": of_topic(subscriber),
     "list_cursors": of_topic(subscriber, "stream"),
     "commit_cursor": of_topic(subscriber, "stream", body={"offset": 0}),

@@ -146,8 +146,10 @@ def test_a_tenant_admin_reaches_no_other_tenant_through_a_name_in_a_request(worl
         assert failure(admin.send(method, path, body))[0] in (400, 403), path
 
 
-def test_a_cluster_viewer_sees_no_topic_in_the_clusters_listings(world):
+def test_a_cluster_viewer_sees_topics_only_in_the_assignments(world):
     viewer = next(clients[2] for principal, clients in world.clients.items() if principal.name == "cluster-viewer")
-    for path in ("/v1/snapshot", "/v1/assignments", "/v1/moves", "/v1/system/health", "/v1/connections"):
+    assert {scope.topic("orders") for scope in SCOPES} <= {one["topic"] for one in viewer.items("/v1/assignments")}
+    assert viewer.get("/v1/snapshot")["topics"] == []
+    for path in ("/v1/moves", "/v1/system/health", "/v1/connections"):
         text = str(viewer.get(path))
         assert [scope for scope in SCOPES if scope.topic("orders") in text] == [], path

@@ -5,6 +5,7 @@
 
 mod credential;
 mod grant;
+pub mod quota;
 pub(crate) mod stored;
 pub mod tenant;
 pub mod token;

@@ -6,8 +6,9 @@ use lockgate_wire::{WallMs, proto};
 use prost::Message;
 
 use super::Grant;
+use super::quota::QuotaChange;
 use super::token::{KeyRotation, ProviderChange, Seed, SigningKey};
-use crate::features::{TENANTS, TOKENS};
+use crate::features::{QUOTAS, TENANTS, TOKENS};
 
 /// The tenant of a principal or a role, whose name is then `TENANT/NAME`. `None`: it belongs to the cluster.
 pub fn tenant_of(name: &str) -> Option<&str> {
@@ -35,6 +36,9 @@ pub struct Tenant {
     /// By provider name: the log index at which it got its issuer. Tokens from before that are revoked.
     #[prost(btree_map = "string, uint64", tag = "6")]
     pub provider_ids: BTreeMap<String, u64>,
+    /// The limits, by the name of their quota.
+    #[prost(btree_map = "string, uint64", tag = "7")]
+    pub quotas: BTreeMap<String, u64>,
 }
 
 // The generated provider has no floating-point field, but derives only `PartialEq`.
@@ -70,12 +74,21 @@ pub enum TenancyChange {
     /// A signing key.
     #[prost(message, tag = "6")]
     Key(KeyRotation),
+    /// A tenant's quotas.
+    #[prost(message, tag = "7")]
+    Quota(QuotaChange),
 }
 
 impl TenancyChange {
     /// The cluster feature without which an older build could not decode it.
     pub fn feature(&self) -> u64 {
-        if matches!(self, Self::Provider(_) | Self::Key(_)) { TOKENS } else { TENANTS }
+        if matches!(self, Self::Provider(_) | Self::Key(_)) {
+            TOKENS
+        } else if matches!(self, Self::Quota(_)) {
+            QUOTAS
+        } else {
+            TENANTS
+        }
     }
 
     /// Its random bytes, if it needs any.
@@ -89,7 +102,7 @@ impl TenancyChange {
     /// Whether it may give a principal a credential or a permission.
     pub fn gives(&self) -> bool {
         match self {
-            Self::Tenant(_) | Self::Namespace(_) => false,
+            Self::Tenant(_) | Self::Namespace(_) | Self::Quota(_) => false,
             Self::Role(change) => !change.grant.is_empty(),
             Self::Certificate(change) => change.rule.is_some(),
             Self::Provider(change) => change.request.provider.is_some(),
@@ -101,7 +114,7 @@ impl TenancyChange {
     pub fn withdraws(&self) -> bool {
         match self {
             Self::Tenant(change) => change.delete,
-            Self::Namespace(_) => false,
+            Self::Namespace(_) | Self::Quota(_) => false,
             Self::Role(change) => change.delete || !change.revoke.is_empty(),
             Self::Certificate(_) | Self::Provider(_) | Self::Key(_) => true,
         }
@@ -110,7 +123,7 @@ impl TenancyChange {
     /// The tenant whose managers may make this change. `None`: only the cluster's may.
     pub fn scope(&self) -> Option<&str> {
         match self {
-            Self::Tenant(_) | Self::Certificate(_) => None,
+            Self::Tenant(_) | Self::Certificate(_) | Self::Quota(_) => None,
             Self::Namespace(change) => Some(&change.tenant),
             Self::Role(change) => tenant_of(&change.name),
             Self::Provider(change) => Some(&change.request.tenant),

@@ -4,7 +4,8 @@
 use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, TopicId};
 
-use super::topic::{assign, check_partitions_room, check_placement, find};
+use super::topic::{assign, check_constraints, check_partitions_room, check_placement, find};
+use crate::access::quota;
 use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_PARTITIONS_PER_TOPIC};
 use crate::{Catalog, Growth, Outcome, TopicKind, TopicView};
 
@@ -19,7 +20,9 @@ impl Catalog {
         check_growth(&topic, partitions)?;
         let before = topic.partitions.len() as u32;
         check_placement(&self.view, partitions - before, topic.replication_factor, placement)?;
+        check_constraints(&self.view, &topic.config, placement)?;
         check_partitions_room(&self.view, placement.len())?;
+        quota::check_partitions(&self.view, &topic.name, placement.len())?;
         let mut ids = self.ids;
         let mut grown = TopicView::clone(&topic);
         for (partition, nodes) in (before..).zip(placement) {

@@ -7,7 +7,7 @@ use lockgate_wire::{Error, ErrorKind, Generation, NodeId, Offset, ReplicaId, Top
 
 use super::membership::invalid;
 use crate::change::{PartitionChange, ReplicationChange, StartMove, Step};
-use crate::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR};
+use crate::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR, PIN_MS};
 use crate::movement::{Move, MoveReason, Recovery};
 use crate::placement::{check_counts, exceeds_cap};
 use crate::{Assignment, Catalog, NodeView, ReplicaPlacement, TopicView};
@@ -29,6 +29,12 @@ impl Catalog {
                 continue;
             }
             // Other commands may have been committed since the move was planned.
+            if let Step::Start(StartMove { to, .. }) | Step::GiveUp(to) = step
+                && let Some((node, topic)) = self.view.nodes.get(&NodeId(to)).zip(self.view.topic(id.topic))
+                && !node.may_hold(&topic.config)
+            {
+                continue;
+            }
             if let Step::Start(StartMove { to: to @ 1.., .. }) = step {
                 let (node, added) = (NodeId(to), added.entry(NodeId(to)).or_default());
                 if self.view.nodes.get(&node).is_some_and(NodeView::is_drained)
@@ -111,6 +117,9 @@ impl Catalog {
             let replica = ids.replica().ok()?;
             (self.ids, adding) = (ids, Some(replica.0));
             next.replicas.push(ReplicaPlacement { node, replica });
+        }
+        if start.reason() == MoveReason::Operator {
+            next.pinned_until = Some(WallMs(time.0.saturating_add(PIN_MS)));
         }
         // A replacement on a node that is given up would never catch up.
         next.joining.take_if(|joining| Some(joining.0) == removing);

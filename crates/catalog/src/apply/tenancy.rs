@@ -25,6 +25,9 @@ impl Catalog {
             TenancyChange::Role(change) => change_role(&mut access, change, time)?,
             TenancyChange::Certificate(change) => change_rule(&mut access, change)?,
             TenancyChange::Provider(change) => change_provider(&mut access, change, time)?,
+            TenancyChange::Quota(change) => {
+                change.apply(&mut tenant_mut(&mut access, &change.request.tenant)?.quotas)?
+            }
             TenancyChange::Key(rotation) => rotate_key(&mut access, rotation, time)?,
         }
         self.put_access(access)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, Generation, NodeId, PartitionId};
 
+use crate::access::quota;
 use crate::ids::Ids;
 use crate::limits::{MAX_PARTITIONS, MAX_TOPICS};
 use crate::settings::{self, TopicConfig, TopicLimits};
@@ -27,7 +28,9 @@ impl Catalog {
         check_placement(&self.view, *partitions, *replication_factor, placement)?;
         let config = settings::parse(*kind, settings, &TopicLimits::WIDEST)?;
         check_dead_letter(&name, &config)?;
+        check_constraints(&self.view, &config, placement)?;
         check_room(&self.view, placement.len())?;
+        quota::check_partitions(&self.view, name.as_str(), placement.len())?;
 
         let mut ids = self.ids;
         let id = ids.topic()?;
@@ -111,6 +114,7 @@ pub(super) fn assign(ids: &mut Ids, partition: PartitionId, nodes: &[NodeId]) ->
         preferred_leader,
         movement: None,
         recovery: None,
+        pinned_until: None,
     }))
 }
 
@@ -148,6 +152,17 @@ pub(super) fn check_placement(
         }
     }
     Ok(())
+}
+
+/// A node's labels or the topic's `require` may have changed since the placement was planned.
+pub(super) fn check_constraints(
+    view: &ClusterView,
+    config: &TopicConfig,
+    placement: &[Vec<NodeId>],
+) -> Result<(), Error> {
+    let is_excluded = |node: &&NodeId| view.nodes.get(node).is_some_and(|known| !known.may_hold(config));
+    let Some(node) = placement.iter().flatten().find(is_excluded) else { return Ok(()) };
+    Err(Error::new(ErrorKind::Overloaded, format!("node {node} no longer matches the topic's `require`; retry")))
 }
 
 fn check_room(view: &ClusterView, partitions: usize) -> Result<(), Error> {

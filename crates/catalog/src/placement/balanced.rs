@@ -8,7 +8,7 @@ use lockgate_wire::{Error, ErrorKind, NodeId};
 use super::{mix, partition_key};
 use crate::planner::Observations;
 use crate::planner::nodes::{Nodes, is_worthwhile};
-use crate::{Assignment, ClusterView};
+use crate::{Assignment, ClusterView, TopicConfig};
 
 /// Nodes of a later tier are used only if the earlier ones do not suffice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,11 +19,20 @@ enum Tier {
     Down,
 }
 
+/// What matters more than load, most important first. Lower is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    tier: Tier,
+    misses_preference: bool,
+    /// The partition's other replicas in the zone.
+    crowd: usize,
+    is_filling: bool,
+}
+
 /// One way to place a replica or a preferred leader. Nodes are named by position.
 struct Choice {
     node: usize,
-    /// What matters more than load.
-    rank: (Tier, usize),
+    rank: Rank,
     cost: u64,
     /// The cost within the topic.
     topic_cost: u64,
@@ -35,6 +44,8 @@ struct Placer {
     /// The nodes that may hold replicas.
     brokers: Vec<usize>,
     tiers: Vec<Tier>,
+    should_lead: Vec<bool>,
+    is_filling: Vec<bool>,
     topic_replicas: Vec<usize>,
     topic_leaders: Vec<usize>,
 }
@@ -43,11 +54,12 @@ struct Placer {
 pub(super) fn place(
     view: &ClusterView,
     name: &str,
+    config: Option<&TopicConfig>,
     existing: &[Arc<Assignment>],
     count: usize,
     replication_factor: usize,
 ) -> Result<Vec<Vec<NodeId>>, Error> {
-    let mut placer = Placer::new(view, existing);
+    let mut placer = Placer::new(view, config, existing);
     let (needed, capacity) = (count * replication_factor, placer.capacity(count));
     if capacity < needed {
         let message = format!(
@@ -61,7 +73,7 @@ pub(super) fn place(
 }
 
 impl Placer {
-    fn new(view: &ClusterView, existing: &[Arc<Assignment>]) -> Self {
+    fn new(view: &ClusterView, config: Option<&TopicConfig>, existing: &[Arc<Assignment>]) -> Self {
         let nodes = Nodes::new(view, &Observations::default());
         let tiers = nodes.iter().map(|node| match node.is_running && !view.away.contains(&node.id) {
             true if node.is_serving => Tier::Serving,
@@ -73,8 +85,13 @@ impl Placer {
             assignment.target().for_each(|placed| topic_replicas[nodes.position(placed.node)] += 1);
             topic_leaders[nodes.position(assignment.preferred_leader)] += 1;
         }
-        let brokers = (0..nodes.len()).filter(|node| nodes[*node].eviction.is_none()).collect();
-        Self { tiers: tiers.collect(), nodes, brokers, topic_replicas, topic_leaders }
+        let allowed =
+            view.nodes.values().enumerate().filter(|(_, known)| config.is_none_or(|topic| known.may_hold(topic)));
+        let brokers = allowed.map(|(at, _)| at).filter(|at| nodes[*at].eviction.is_none()).collect();
+        let should_lead =
+            view.nodes.values().map(|known| config.is_none_or(|topic| known.should_lead(topic))).collect();
+        let is_filling = view.nodes.keys().map(|node| view.filling.contains(node)).collect();
+        Self { tiers: tiers.collect(), nodes, brokers, should_lead, is_filling, topic_replicas, topic_leaders }
     }
 
     fn free(&self, node: usize) -> usize {
@@ -114,7 +131,12 @@ impl Placer {
         let leaders = if placed.is_empty() { node.cost(node.load.leaders + 1) } else { 0 };
         Choice {
             node: at,
-            rank: (self.tiers[at], self.nodes.crowd(placed.iter().copied(), node.zone)),
+            rank: Rank {
+                tier: self.tiers[at],
+                misses_preference: placed.is_empty() && !self.should_lead[at],
+                crowd: self.nodes.crowd(placed.iter().copied(), node.zone),
+                is_filling: self.is_filling[at],
+            },
             cost: node.cost(node.load.replicas + 1),
             topic_cost: node.cost(self.topic_replicas[at] + 1),
             tie_break: (leaders, Reverse(mix(key ^ u64::from(node.id.0)))),
@@ -125,7 +147,7 @@ impl Placer {
         let node = &self.nodes[at];
         Choice {
             node: at,
-            rank: (self.tiers[at], 0),
+            rank: Rank { tier: self.tiers[at], misses_preference: !self.should_lead[at], crowd: 0, is_filling: false },
             cost: node.cost(node.load.leaders + 1),
             topic_cost: node.cost(self.topic_leaders[at] + 1),
             tie_break: (0, Reverse(mix(key ^ u64::from(node.id.0)))),

@@ -2,14 +2,19 @@
 
 use std::ops::Range;
 
+use super::constraints::{Constraints, Fit};
 use super::index::Index;
 use super::nodes::Nodes;
-use super::{MAX_UNPLACEABLE_LISTED, Plan, Policy};
+use super::{MAX_UNPLACEABLE_LISTED, Observations, Plan, Policy};
 use crate::change::{PartitionChange, StartMove, Step};
 use crate::limits::MAX_PARTITION_CHANGES;
 use crate::load::final_leader;
 use crate::movement::MoveReason;
-use crate::{Assignment, ClusterView};
+use crate::usage::PartitionUsage;
+use crate::{Assignment, ClusterView, TopicConfig, TopicView};
+
+/// From this rate on, a partition's leader is placed by traffic instead of by count.
+const HOT_BYTES_PER_SECOND: u64 = 64 << 10;
 
 /// Whether a partition may be changed for the sake of balance.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -17,7 +22,7 @@ pub(super) enum Availability {
     Free,
     /// After a change that is in flight, planned or due.
     Busy,
-    /// Not while a replica is down or being rebuilt.
+    /// Not while a replica is down, damaged or being rebuilt.
     Degraded,
 }
 
@@ -31,10 +36,20 @@ pub(super) struct Partition<'a> {
     pub(super) voting: usize,
     /// Its preferred leader once its move has completed.
     pub(super) leader: usize,
+    pub(super) config: &'a TopicConfig,
+    pub(super) size_bytes: u64,
+    pub(super) bytes_per_second: u64,
+    /// The operator has moved it lately.
+    pub(super) is_pinned: bool,
+    rule: usize,
     members: Range<usize>,
 }
 
 impl Partition<'_> {
+    pub(super) fn is_hot(&self) -> bool {
+        self.bytes_per_second >= HOT_BYTES_PER_SECOND
+    }
+
     pub(super) fn has_majority(&self) -> bool {
         2 * self.voting > self.assignment.established()
     }
@@ -46,26 +61,40 @@ pub(super) struct Draft<'a> {
     pub(super) nodes: Nodes,
     pub(super) partitions: Vec<Partition<'a>>,
     pub(super) replicas: Index,
+    pub(super) constraints: Constraints<'a>,
+    observations: &'a Observations,
     /// The members of all partitions, in one allocation.
     members: Vec<usize>,
     policy: Policy,
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn new(view: &'a ClusterView, policy: Policy, nodes: Nodes) -> Self {
+    pub(super) fn new(view: &'a ClusterView, policy: Policy, nodes: Nodes, observations: &'a Observations) -> Self {
         let (partitions, replicas) = (Vec::with_capacity(view.partition_count()), Index::new(nodes.len()));
         let members = Vec::with_capacity(nodes.iter().map(|node| node.load.replicas).sum());
-        let mut draft = Self { plan: Plan::default(), nodes, partitions, replicas, members, policy };
+        let mut draft = Self {
+            plan: Plan::default(),
+            constraints: Constraints::default(),
+            observations,
+            nodes,
+            partitions,
+            replicas,
+            members,
+            policy,
+        };
         for topic in view.topics() {
             let positions = draft.partitions.len()..draft.partitions.len() + topic.partitions.len();
+            let rule = draft.constraints.add(view, &topic.config);
             for assignment in &topic.partitions {
-                draft.add(assignment, positions.clone(), topic.replication_factor as usize);
+                draft.add(assignment, positions.clone(), topic, rule);
             }
         }
         draft
     }
 
-    fn add(&mut self, assignment: &'a Assignment, topic: Range<usize>, replication_factor: usize) {
+    fn add(&mut self, assignment: &'a Assignment, topic: Range<usize>, of: &'a TopicView, rule: usize) {
+        let replication_factor = of.replication_factor as usize;
+        let PartitionUsage { size_bytes, bytes_per_second } = self.observations.usage.of(assignment.partition);
         let (first, removing) = (self.members.len(), assignment.movement.and_then(|movement| movement.removing));
         let (mut running, mut voting) = (0, 0);
         for placed in &assignment.replicas {
@@ -77,15 +106,34 @@ impl<'a> Draft<'a> {
             if removing != Some(placed.replica.0) {
                 self.members.push(node);
                 self.replicas.push(node, self.partitions.len());
+                self.nodes[node].space.bytes += size_bytes;
+            } else {
+                self.nodes[node].space.leaving_bytes += size_bytes;
             }
         }
         let availability = match assignment.movement {
             _ if voting < assignment.established() => Availability::Degraded,
             Some(_) => Availability::Busy,
+            None if self.members[first..].iter().any(|node| self.is_damaged(assignment, *node)) => {
+                Availability::Degraded
+            }
             None => Availability::Free,
         };
         let (leader, members) = (self.nodes.position(final_leader(assignment)), first..self.members.len());
-        let partition = Partition { assignment, topic, replication_factor, availability, voting, leader, members };
+        let partition = Partition {
+            assignment,
+            topic,
+            replication_factor,
+            availability,
+            voting,
+            leader,
+            config: &of.config,
+            size_bytes,
+            bytes_per_second,
+            is_pinned: assignment.pinned_until.is_some_and(|until| self.observations.time < until),
+            rule,
+            members,
+        };
         self.plan.under_replicated += usize::from(running < replication_factor);
         self.plan.moves_in_flight += usize::from(assignment.movement.is_some());
         // A move without a majority makes no progress, and must not hold up others.
@@ -108,8 +156,63 @@ impl<'a> Draft<'a> {
 
     /// How many replicas of a partition stay in a zone if the one on `from` leaves.
     pub(super) fn crowd(&self, partition: usize, from: Option<usize>, zone: usize) -> usize {
-        let stays = |node: &usize| Some(*node) != from && self.nodes[*node].eviction.is_none();
+        let stays = |node: &usize| Some(*node) != from && self.eviction(partition, *node).is_none();
         self.nodes.crowd(self.members(partition).iter().copied().filter(stays), zone)
+    }
+
+    pub(super) fn is_damaged(&self, assignment: &Assignment, node: usize) -> bool {
+        self.observations.usage.damaged.contains(&(assignment.partition, self.nodes[node].id))
+    }
+
+    pub(super) fn fit(&self, partition: usize, node: usize) -> Fit {
+        self.constraints.fit(self.partitions[partition].rule, node)
+    }
+
+    /// Why a partition cannot keep a replica on a node.
+    pub(super) fn eviction(&self, partition: usize, node: usize) -> Option<MoveReason> {
+        self.nodes[node].eviction.or((self.fit(partition, node) == Fit::Excluded).then_some(MoveReason::Constraint))
+    }
+
+    /// The fit that the target of an optional move must have. It succeeds a source that is the preferred leader.
+    pub(super) fn needed_fit(&self, partition: usize, from: usize) -> Fit {
+        let leads = self.partitions[partition].leader == from && self.fit(partition, from) == Fit::Leader;
+        if leads { Fit::Leader } else { Fit::Follower }
+    }
+
+    /// Whether a move to a node without a replica of the partition leaves it spread at least as well.
+    pub(super) fn keeps_zones_spread(&self, partition: usize, from: usize, to: usize) -> bool {
+        let crowd = |node: usize| self.crowd(partition, Some(from), self.nodes[node].zone);
+        !self.nodes[to].has_zone || crowd(to) <= crowd(from)
+    }
+
+    /// Whether pins, constraints and zones allow a move for the sake of balance.
+    pub(super) fn permits(&self, partition: usize, from: usize, to: usize) -> bool {
+        !self.partitions[partition].is_pinned
+            && self.fit(partition, to) >= self.needed_fit(partition, from)
+            && self.keeps_zones_spread(partition, from, to)
+    }
+
+    /// Whether the partition is free, and has no replica on this node.
+    pub(super) fn is_free_for(&self, partition: usize, to: usize) -> bool {
+        self.partitions[partition].availability == Availability::Free && !self.members(partition).contains(&to)
+    }
+
+    /// Whether balancing may make this member the preferred leader.
+    pub(super) fn may_lead(&self, partition: usize, to: usize) -> bool {
+        let state = &self.partitions[partition];
+        state.availability == Availability::Free && self.fit(partition, to) >= self.needed_fit(partition, state.leader)
+    }
+
+    /// Whether a node may take part in the two moves of an exchange, once its other moves have completed.
+    pub(super) fn may_exchange(&self, node: usize) -> bool {
+        self.policy.max_moves_per_node >= 2 && self.nodes[node].is_eligible()
+    }
+
+    /// Whether pacing allows that now.
+    pub(super) fn can_exchange(&self, node: usize) -> bool {
+        self.free_changes() >= 2
+            && self.can_receive(node)
+            && self.nodes[node].moves + 2 <= self.policy.max_moves_per_node
     }
 
     /// How many more changes fit into the plan.
@@ -136,16 +239,19 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn start(&mut self, partition: usize, from: Option<usize>, to: Option<usize>, reason: MoveReason) {
-        let Partition { leader, ref topic, .. } = self.partitions[partition];
+        let Partition { leader, ref topic, size_bytes, .. } = self.partitions[partition];
         if let Some(from) = from {
             self.nodes[from].load.replicas -= 1;
             self.nodes[from].moves += 1;
+            self.nodes[from].space.bytes -= size_bytes;
+            self.nodes[from].space.leaving_bytes += size_bytes;
             self.replicas.adjust(from, topic, -1);
         }
         if let Some(to) = to {
             let node = &mut self.nodes[to];
             (node.load.held, node.load.replicas) = (node.load.held + 1, node.load.replicas + 1);
             node.moves += 1;
+            node.space.bytes += size_bytes;
             self.replicas.adjust(to, topic, 1);
         }
         if from == Some(leader)
@@ -158,7 +264,12 @@ impl<'a> Draft<'a> {
         self.plan.has_work = true;
     }
 
-    pub(super) fn set_leader(&mut self, partition: usize, to: usize) {
+    pub(super) fn prefer(&mut self, partition: usize, to: usize) {
+        self.set_leader(partition, to);
+        self.push(partition, Step::Prefer(self.nodes[to].id.0));
+    }
+
+    fn set_leader(&mut self, partition: usize, to: usize) {
         let from = std::mem::replace(&mut self.partitions[partition].leader, to);
         self.nodes[from].load.leaders -= 1;
         self.nodes[to].load.leaders += 1;

@@ -1,14 +1,14 @@
 //! Balancing preferred leaders, which copies no data.
 //!
 //! A preference can only go to another replica of the partition. If the overloaded node shares no partition with an
-//! underloaded one, preferences are passed along a chain of nodes, which a breadth-first search finds.
+//! underloaded one, preferences are passed along a chain of nodes, which a breadth-first search finds. Hot partitions
+//! count, but only [traffic](super::traffic) moves their leaders.
 
 use std::cmp::Reverse;
 
 use super::draft::{Availability, Draft};
 use super::index::{Index, SAMPLE};
 use super::nodes::is_worthwhile;
-use crate::change::Step;
 
 /// Once a plan has changes and has examined this many partitions, the rest is left to the next plan.
 const MAX_EXAMINED: usize = 500_000;
@@ -57,12 +57,15 @@ impl Search {
             let known = reached.len();
             for partition in self.led.scattered(node, self.examined) {
                 self.examined += 1;
-                if draft.partitions[partition].availability != Availability::Free {
+                if draft.partitions[partition].availability != Availability::Free
+                    || draft.partitions[partition].is_hot()
+                {
                     continue;
                 }
                 let before = reached.len();
                 for &to in draft.members(partition) {
-                    if to != from && previous[to].is_none() && !self.is_exhausted[to] && nodes[to].is_eligible() {
+                    let is_new = to != from && previous[to].is_none() && !self.is_exhausted[to];
+                    if is_new && nodes[to].is_eligible() && draft.may_lead(partition, to) {
                         previous[to] = Some(node);
                         reached.push(to);
                     }
@@ -84,7 +87,9 @@ impl Search {
     /// Passes on the preference whose topic gains most from it.
     fn pass(&mut self, draft: &mut Draft, from: usize, to: usize) {
         let is_shared = |&partition: &usize| {
-            draft.partitions[partition].availability == Availability::Free && draft.members(partition).contains(&to)
+            draft.members(partition).contains(&to)
+                && !draft.partitions[partition].is_hot()
+                && draft.may_lead(partition, to)
         };
         let shared = self.led.scattered(from, self.examined).inspect(|_| self.examined += 1).filter(is_shared);
         let gain = |partition: &usize| self.led.gain(&draft.nodes, &draft.partitions[*partition].topic, from, to);
@@ -92,7 +97,6 @@ impl Search {
         let topic = &draft.partitions[partition].topic;
         self.led.adjust(from, topic, -1);
         self.led.adjust(to, topic, 1);
-        draft.set_leader(partition, to);
-        draft.push(partition, Step::Prefer(draft.nodes[to].id.0));
+        draft.prefer(partition, to);
     }
 }

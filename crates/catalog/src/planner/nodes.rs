@@ -6,6 +6,7 @@ use std::ops::{Deref, DerefMut};
 use lockgate_wire::{NodeId, Uid};
 
 use super::Observations;
+use super::space::Space;
 use crate::limits::MAX_NODE_ID;
 use crate::load::Load;
 use crate::movement::MoveReason;
@@ -35,6 +36,8 @@ pub(crate) struct Node {
     pub(crate) moves: usize,
     /// Replicas that are to leave it, in moves that cannot complete. They keep their places.
     pub(crate) stuck: usize,
+    pub(super) space: Space,
+    pub(super) is_private: bool,
     weight: u64,
     /// `SCALE` divided by the weight.
     unit: u64,
@@ -44,6 +47,11 @@ impl Node {
     /// Whether it may get replicas and preferred leaders.
     pub(crate) fn is_eligible(&self) -> bool {
         self.is_serving && self.load.replicas + self.stuck < self.max_replicas
+    }
+
+    /// An amount divided by its weight, on the scale of [`Self::cost`].
+    pub(super) fn per_weight(&self, amount: f64) -> f64 {
+        amount * self.unit as f64
     }
 
     /// What its `count`th replica or leader adds to the sum of count² / weight over all nodes. Balancing only ever
@@ -102,6 +110,8 @@ impl Nodes {
                 load: view.load(id),
                 moves: 0,
                 stuck: 0,
+                space: Space::new(observations.usage.disks.get(&id).copied().unwrap_or_default()),
+                is_private: known.is_private,
                 weight,
                 unit: SCALE / weight,
             });

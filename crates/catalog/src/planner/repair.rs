@@ -1,7 +1,8 @@
-//! Required moves: those that restore the replication factor, empty a node, or enforce caps and zones.
+//! Required moves: those that restore the replication factor, empty a node, or enforce `require`, caps and zones.
 
 use std::cmp::Reverse;
 
+use super::constraints::Fit;
 use super::draft::{Availability, Draft};
 use super::nodes::Share;
 use crate::change::Step;
@@ -13,6 +14,7 @@ enum Need {
     TooFew,
     NodeFailure,
     NodeRemoval,
+    Constraint,
     TooMany,
     Zones,
 }
@@ -73,12 +75,17 @@ impl Repair<'_, '_> {
         }
     }
 
-    /// Cancels a move whose target is gone, and reports one that cannot complete.
+    /// Cancels a move whose target is gone, excluded or out of space, and reports one that cannot complete.
     fn supervise(&mut self, partition: usize) {
         let (nodes, assignment) = (&self.draft.nodes, self.draft.partitions[partition].assignment);
         let target = assignment.adding().and_then(|replica| assignment.node_of(replica));
-        let target = target.map(|node| &nodes[nodes.position(node)]);
-        if target.is_some_and(|target| !target.is_running || target.eviction.is_some()) {
+        let has_data = self.draft.partitions[partition].size_bytes > 0;
+        let is_unfit = |to: usize| {
+            !nodes[to].is_running
+                || self.draft.eviction(partition, to).is_some()
+                || (has_data && nodes[to].space.fill(0) > 1.0)
+        };
+        if target.is_some_and(|node| is_unfit(nodes.position(node))) {
             if self.draft.free_changes() > 0 {
                 self.draft.push(partition, Step::Cancel(()));
             }
@@ -89,9 +96,11 @@ impl Repair<'_, '_> {
 
     fn need(&self, partition: usize, zones_matter: bool) -> Option<Need> {
         let (members, wanted) = (self.draft.members(partition), self.draft.partitions[partition].replication_factor);
-        let evicted = members.iter().filter_map(|node| self.draft.nodes[*node].eviction);
-        let evicted =
-            evicted.map(|why| if why == MoveReason::NodeFailure { Need::NodeFailure } else { Need::NodeRemoval });
+        let evicted = members.iter().filter_map(|node| self.draft.eviction(partition, *node)).map(|why| match why {
+            MoveReason::NodeFailure => Need::NodeFailure,
+            MoveReason::Constraint => Need::Constraint,
+            _ => Need::NodeRemoval,
+        });
         if members.len() < wanted {
             Some(Need::TooFew)
         } else if let Some(need) = evicted.min() {
@@ -116,7 +125,8 @@ impl Repair<'_, '_> {
             },
             _ => {
                 let from = rebuilding.or_else(|| self.most_dispensable(partition, has_surplus));
-                (from, from.and_then(|from| nodes[from].eviction).unwrap_or(MoveReason::ReplicationFactor))
+                let eviction = from.and_then(|from| self.draft.eviction(partition, from));
+                (from, eviction.unwrap_or(MoveReason::ReplicationFactor))
             }
         };
         if let Err(obstacle) = self.try_move(partition, from, !has_surplus, reason) {
@@ -135,11 +145,16 @@ impl Repair<'_, '_> {
         let can_spare_a_vote = !is_dropped || 2 * state.voting.saturating_sub(1) > members.len() - 1;
         members.iter().copied().max_by_key(|&at| {
             let node = &self.draft.nodes[at];
-            let standing = (can_spare_a_vote || !node.is_running, node.eviction.is_some(), !node.is_running);
+            let is_evicted = self.draft.eviction(partition, at).is_some();
+            let standing = (can_spare_a_vote || !node.is_running, is_evicted, !node.is_running);
+            let flaws = (
+                self.draft.is_damaged(state.assignment, at),
+                self.draft.needed_fit(partition, at) < Fit::Leader || state.config.prefer_leader.is_none(),
+            );
             let crowd = self.draft.crowd(partition, Some(at), node.zone);
-            let is_ready = node.eviction.is_some() && self.draft.can_send(Some(at));
+            let is_ready = is_evicted && self.draft.can_send(Some(at));
             let load = (node.load.replicas > node.max_replicas, node.cost(node.load.replicas));
-            (standing, is_ready, crowd, load, at != state.leader)
+            (standing, flaws, is_ready, crowd, load, at != state.leader)
         })
     }
 
@@ -151,16 +166,24 @@ impl Repair<'_, '_> {
         let nodes = &self.draft.nodes;
         let is_crowded = |&from: &usize| {
             let crowd = self.draft.crowd(partition, Some(from), nodes[from].zone);
-            crowd > 0 && self.least_crowd(partition, Some(from)).is_some_and(|least| least < crowd)
+            let fit = self.draft.needed_fit(partition, from);
+            crowd > 0 && self.least_crowd(partition, Some(from), fit).is_some_and(|least| least < crowd)
         };
         let sources = self.draft.members(partition).iter().copied().filter(|from| nodes[*from].is_serving);
         sources.filter(is_crowded).max_by_key(|from| (nodes[*from].cost(nodes[*from].load.replicas), Reverse(*from)))
     }
 
+    /// Whether an eligible node can take a replica of the partition.
+    fn can_take(&self, partition: usize, to: usize, fit: Fit) -> bool {
+        self.draft.fit(partition, to) >= fit
+            && !self.draft.members(partition).contains(&to)
+            && self.draft.nodes[to].space.fits(self.draft.partitions[partition].size_bytes)
+    }
+
     /// The fewest replicas of the partition in any zone that could take one. `None`: no node can.
-    fn least_crowd(&self, partition: usize, from: Option<usize>) -> Option<usize> {
-        let (members, mut least) = (self.draft.members(partition), None);
-        for zone in self.zones.iter().filter(|zone| zone.iter().any(|node| !members.contains(node))) {
+    fn least_crowd(&self, partition: usize, from: Option<usize>, fit: Fit) -> Option<usize> {
+        let mut least = None;
+        for zone in self.zones.iter().filter(|zone| zone.iter().any(|node| self.can_take(partition, *node, fit))) {
             match self.draft.crowd(partition, from, self.draft.nodes[zone[0]].zone) {
                 0 => return Some(0),
                 crowd => least = Some(crowd.min(least.unwrap_or(crowd))),
@@ -209,23 +232,36 @@ impl Repair<'_, '_> {
         if let Some(node) = self.rebuilding(partition).filter(|node| !is_given_up(*node)) {
             return Err(Obstacle::Rebuilding(node));
         }
-        let crowd = adds.then(|| self.least_crowd(partition, from).ok_or(Obstacle::NoTarget)).transpose()?;
+        // Only a move that can wait keeps to `prefer_leader`.
+        let fit = from
+            .filter(|_| reason == MoveReason::Zones)
+            .map_or(Fit::Follower, |from| self.draft.needed_fit(partition, from));
+        let crowd = adds.then(|| self.least_crowd(partition, from, fit).ok_or(Obstacle::NoTarget)).transpose()?;
         if !self.draft.can_send(from) {
             return Err(Obstacle::Pacing);
         }
-        let is_urgent = from.is_none_or(|from| !self.draft.nodes[from].is_running);
-        let to =
-            crowd.map(|crowd| self.target(partition, from, crowd, is_urgent).ok_or(Obstacle::Pacing)).transpose()?;
+
+        let to = crowd.map(|crowd| self.target(partition, from, crowd, fit).ok_or(Obstacle::Pacing)).transpose()?;
         self.draft.start(partition, from, to, reason);
         self.list_targets();
         Ok(())
     }
 
     /// The least loaded node that can receive the replica now, in a zone with `crowd` replicas of the partition.
-    fn target(&self, partition: usize, from: Option<usize>, crowd: usize, is_urgent: bool) -> Option<usize> {
-        let (nodes, members) = (&self.draft.nodes, self.draft.members(partition));
-        let fits = |to: &usize| !members.contains(to) && self.draft.crowd(partition, from, nodes[*to].zone) == crowd;
-        let cost = |to: usize| nodes[to].cost(nodes[to].load.replicas + 1);
+    fn target(&self, partition: usize, from: Option<usize>, crowd: usize, fit: Fit) -> Option<usize> {
+        let (nodes, size) = (&self.draft.nodes, self.draft.partitions[partition].size_bytes);
+        let is_urgent = from.is_none_or(|from| !nodes[from].is_running);
+        let fits = |to: &usize| {
+            self.can_take(partition, *to, fit) && self.draft.crowd(partition, from, nodes[*to].zone) == crowd
+        };
+        let ideal = from.map_or(fit, |from| self.draft.needed_fit(partition, from));
+        let cost = |to: usize| {
+            (
+                nodes[to].space.is_filling(size),
+                self.draft.fit(partition, to) < ideal,
+                nodes[to].cost(nodes[to].load.replicas + 1),
+            )
+        };
         let least = self.ready.iter().copied().filter(fits).map(cost).min()?;
         let topic = &self.draft.partitions[partition].topic;
         let cheapest = self.ready.iter().copied().filter(|to| cost(*to) == least).filter(fits);
@@ -258,9 +294,19 @@ fn no_target(draft: &Draft, partition: usize, from: Option<usize>) -> String {
         Some(from) => format!("its replica on node {} has to move", draft.nodes[from].id),
         None => format!("it has {} of {wanted} replicas", members.len()),
     };
-    let is_full = |at: usize| draft.nodes[at].is_serving && !members.contains(&at);
-    if (0..draft.nodes.len()).any(is_full) {
+    let state = &draft.partitions[partition];
+    let is_candidate =
+        |at: &usize| draft.nodes[*at].is_serving && !members.contains(at) && draft.fit(partition, *at) > Fit::Excluded;
+    let mut candidates = (0..draft.nodes.len()).filter(is_candidate);
+    if candidates.clone().any(|at| draft.nodes[at].is_eligible()) {
+        format!(
+            "{need}, but no eligible node has disk space for its {} bytes; free some or add a node",
+            state.size_bytes
+        )
+    } else if candidates.next().is_some() {
         format!("{need}, but every node that could take one has reached node.max_replicas; raise it or add a node")
+    } else if let Some(selector) = &state.config.require {
+        format!("{need}, but no other eligible node matches require = {selector}; add one, or change the setting")
     } else {
         format!(
             "{need}, but no other node is eligible (see `lockgate node list`); add a node, bring one back, or lower the \

@@ -1,4 +1,5 @@
-//! Balancing replicas: from the most loaded node to the least loaded one, without crowding a zone.
+//! Balancing replicas: from the most loaded node to the least loaded one, without crowding a zone or
+//! undoing the balance of [sizes](super::sizes).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -6,6 +7,8 @@ use std::collections::BTreeSet;
 use super::draft::{Availability, Draft};
 use super::index::SAMPLE;
 use super::nodes::{Node, Share, is_worthwhile};
+use super::sizes::Scale;
+use super::targets::Targets;
 use crate::movement::MoveReason;
 
 /// Whether a node has a replica that could go to another one.
@@ -14,8 +17,7 @@ enum Supply {
     Now,
     /// After the partition's current move.
     Later,
-    NotForNode,
-    NotForZone,
+    Never,
 }
 
 enum Relief {
@@ -26,12 +28,12 @@ enum Relief {
 
 pub(super) fn balance(draft: &mut Draft, share: Share) {
     let mut sources: Vec<usize> = (0..draft.nodes.len()).filter(|node| draft.nodes[*node].is_serving).collect();
-    let mut waiting = BTreeSet::new();
+    let (mut waiting, mut bounds, scale) = (BTreeSet::new(), Targets::new(draft), Scale::new(draft));
     loop {
         sources.sort_by_key(|&at| (draft.nodes[at].cost(draft.nodes[at].load.replicas), Reverse(at)));
         let Some(&from) = sources.last() else { return };
         let peers = peer_group(&draft.nodes[from]);
-        match relieve(draft, share, from, !waiting.contains(&peers)) {
+        match relieve(draft, share, scale, &mut bounds, from, !waiting.contains(&peers)) {
             Relief::Started => continue,
             Relief::Waiting => (_, draft.plan.has_work) = (waiting.insert(peers), true),
             Relief::Impossible => {}
@@ -49,65 +51,63 @@ fn peer_group(node: &Node) -> Option<usize> {
 ///
 /// Moves may overtake those that pacing holds back only if both nodes approach their share. Others could be undone
 /// later, which would copy data twice.
-fn relieve(draft: &mut Draft, share: Share, from: usize, is_first: bool) -> Relief {
+fn relieve(draft: &mut Draft, share: Share, scale: Scale, bounds: &mut Targets, from: usize, is_first: bool) -> Relief {
     let nodes = &draft.nodes;
     let cost = |to: &usize| nodes[*to].cost(nodes[*to].load.replicas + 1);
     let saved = nodes[from].cost(nodes[from].load.replicas);
     let mut targets: Vec<usize> = nodes.eligible().filter(|to| is_worthwhile(saved, cost(to))).collect();
     targets.sort_by_key(cost);
-    let (mut closed_zones, mut waiting) = (BTreeSet::new(), BTreeSet::new());
+    let mut waiting = BTreeSet::new();
     for to in targets {
-        let (zone, peers) = (nodes[to].zone, peer_group(&nodes[to]));
+        let peers = peer_group(&nodes[to]);
         let is_next = is_first && !waiting.contains(&peers);
         let is_direct = share.can_give(&nodes[from]) && share.can_take(&nodes[to]);
         let can_start = draft.can_send(Some(from)) && draft.can_receive(to) && (is_next || is_direct);
-        if closed_zones.contains(&zone) || (!can_start && waiting.contains(&peers)) {
+        let is_open = bounds.smallest(from, to).is_some_and(|size| scale.tolerates(&nodes[from], &nodes[to], size));
+        if !is_open || (!can_start && waiting.contains(&peers)) {
             continue;
         }
-        match supply(draft, from, to) {
+        match supply(draft, scale, from, to) {
             Supply::Now if can_start => {
-                let partition = choose(draft, from, to).expect("the node has a replica for this target");
+                let partition = choose(draft, scale, from, to).expect("the node has a replica for this target");
                 draft.start(partition, Some(from), Some(to), MoveReason::Balance);
                 return Relief::Started;
             }
             Supply::Now | Supply::Later => _ = waiting.insert(peers),
-            Supply::NotForZone => _ = closed_zones.insert(zone),
-            Supply::NotForNode => {}
+            Supply::Never => bounds.note_failure(draft, from, to),
         }
     }
     if waiting.is_empty() { Relief::Impossible } else { Relief::Waiting }
 }
 
-fn keeps_zones_spread(draft: &Draft, partition: usize, from: usize, to: usize) -> bool {
-    let crowd = |node: usize| draft.crowd(partition, Some(from), draft.nodes[node].zone);
-    crowd(to) <= crowd(from)
+fn is_movable(draft: &Draft, scale: Scale, partition: usize, from: usize, to: usize) -> bool {
+    !draft.members(partition).contains(&to)
+        && draft.permits(partition, from, to)
+        && scale.tolerates(&draft.nodes[from], &draft.nodes[to], draft.partitions[partition].size_bytes)
 }
 
-fn supply(draft: &Draft, from: usize, to: usize) -> Supply {
-    let mut supply = Supply::NotForZone;
-    for partition in draft.replicas.scattered(from, 0).filter(|at| keeps_zones_spread(draft, *at, from, to)) {
-        match (draft.members(partition).contains(&to), draft.partitions[partition].availability) {
-            (false, Availability::Free) => return Supply::Now,
-            (false, Availability::Busy) => supply = Supply::Later,
-            _ if supply == Supply::NotForZone => supply = Supply::NotForNode,
-            _ => {}
+fn supply(draft: &Draft, scale: Scale, from: usize, to: usize) -> Supply {
+    let mut supply = Supply::Never;
+    for partition in draft.replicas.scattered(from, 0).filter(|at| is_movable(draft, scale, *at, from, to)) {
+        match draft.partitions[partition].availability {
+            Availability::Free => return Supply::Now,
+            Availability::Busy => supply = Supply::Later,
+            Availability::Degraded => {}
         }
     }
     supply
 }
 
-/// The replica whose move spreads its topic best. Among equals, a preferred leader goes along if that evens out leaders.
-fn choose(draft: &Draft, from: usize, to: usize) -> Option<usize> {
+/// Of the replicas whose size also evens out the bytes, the one whose move spreads its topic best. Among equals, a
+/// preferred leader goes along if that evens out leaders.
+fn choose(draft: &Draft, scale: Scale, from: usize, to: usize) -> Option<usize> {
     let nodes = &draft.nodes;
     let wants_leader = nodes[from].cost(nodes[from].load.leaders) > nodes[to].cost(nodes[to].load.leaders + 1);
-    let is_movable = |&partition: &usize| {
-        draft.partitions[partition].availability == Availability::Free
-            && !draft.members(partition).contains(&to)
-            && keeps_zones_spread(draft, partition, from, to)
-    };
+    let is_ready = |at: &usize| draft.is_free_for(*at, to) && is_movable(draft, scale, *at, from, to);
     let seed = nodes[from].load.replicas + nodes[to].load.replicas * nodes.len();
-    draft.replicas.scattered(from, seed).filter(is_movable).take(SAMPLE).max_by_key(|partition| {
+    draft.replicas.scattered(from, seed).filter(is_ready).take(SAMPLE).max_by_key(|partition| {
         let state = &draft.partitions[*partition];
-        (draft.replicas.gain(nodes, &state.topic, from, to), (state.leader == from) == wants_leader)
+        let misfit = scale.misfit(&nodes[from], &nodes[to], state.size_bytes);
+        (Reverse(misfit), draft.replicas.gain(nodes, &state.topic, from, to), (state.leader == from) == wants_leader)
     })
 }

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use crate::Selector;
+
 /// The typed settings of a topic. Those of another kind have their defaults and mean nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicConfig {
     /// When a batch counts as durable.
     pub fsync: Fsync,
+    /// The lowest acknowledgement level; a publish that asks for less is raised to it.
+    pub min_ack: MinAck,
     /// Largest batch that is taken.
     pub max_batch_bytes: u64,
     /// How long a stream keeps a record; `None`: for ever.
@@ -67,11 +71,20 @@ pub struct TopicConfig {
     pub hash_tags: bool,
     /// The policy for a transaction whose keys span partitions.
     pub multi_partition: MultiPartition,
+    /// The nodes that may hold replicas; `None`: all brokers.
+    pub require: Option<Selector>,
+    /// The nodes that should lead; `None`: any.
+    pub prefer_leader: Option<Selector>,
     /// The settings that the topic gives itself; the others follow the defaults.
     pub(super) own: BTreeSet<&'static str>,
 }
 
 impl TopicConfig {
+    /// Whether it restricts the nodes of its replicas or leaders.
+    pub fn has_constraints(&self) -> bool {
+        self.require.is_some() || self.prefer_leader.is_some()
+    }
+
     /// Whether only the last record of each key has to be kept.
     pub fn compacts(&self) -> bool {
         self.cleanup != Cleanup::Delete
@@ -86,6 +99,7 @@ impl TopicConfig {
     /// What stands here before the table's defaults are written over it: every field is in the table.
     pub(super) const BLANK: Self = Self {
         fsync: Fsync::Always,
+        min_ack: MinAck::None,
         max_batch_bytes: 0,
         retention_ms: None,
         retention_bytes: None,
@@ -116,6 +130,8 @@ impl TopicConfig {
         eviction: Eviction::Reject,
         hash_tags: false,
         multi_partition: MultiPartition::Reject,
+        require: None,
+        prefer_leader: None,
         own: BTreeSet::new(),
     };
 }
@@ -210,5 +226,17 @@ choice! {
         Reject = "reject",
         /// It runs as one transaction per partition.
         Split = "split",
+    }
+}
+
+choice! {
+    /// The lowest acknowledgement level of a topic.
+    MinAck {
+        /// The producer decides.
+        None = "none",
+        /// The leader has appended the batch.
+        Leader = "leader",
+        /// The batch is committed.
+        Quorum = "quorum",
     }
 }

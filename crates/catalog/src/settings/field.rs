@@ -5,6 +5,7 @@ use lockgate_wire::value;
 
 use super::config::{Fsync, TopicConfig};
 use super::value::Unit;
+use crate::Selector;
 
 /// Shortest and longest interval of `fsync = interval(…)`, in milliseconds.
 pub(super) const FSYNC_INTERVAL_MS: (u64, u64) = (1, 60_000);
@@ -37,6 +38,8 @@ pub(super) enum Field {
     Topic(At<Option<String>>),
     /// `NAME=VALUE` pairs between semicolons, or `none`.
     Pairs(At<Option<String>>),
+    /// A node selector, or `none`.
+    Nodes(At<Option<Selector>>),
 }
 
 impl Field {
@@ -58,6 +61,8 @@ impl Field {
             }
             Self::Flag(at) => (at.set)(config, value::boolean(text).ok_or("not a boolean")?),
             Self::Topic(at) | Self::Pairs(at) if is_none(text) => (at.set)(config, None),
+            Self::Nodes(at) if is_none(text) => (at.set)(config, None),
+            Self::Nodes(at) => (at.set)(config, Some(Selector::parse(text)?)),
             Self::Pairs(at) => {
                 if text.contains(char::is_control) || !text.split(';').all(|pair| pair.contains('=')) {
                     return Err("not a list of pairs".into());
@@ -85,6 +90,7 @@ impl Field {
             Self::Choice { get, .. } => get(config).into(),
             Self::Ratio(at) => ((at.get)(config) as f64 / 1e6).to_string(),
             Self::Flag(at) => (at.get)(config).to_string(),
+            Self::Nodes(at) => or_none((at.get)(config).map(|selector| selector.to_string())),
             Self::Topic(at) | Self::Pairs(at) => or_none((at.get)(config)),
         }
     }
@@ -102,6 +108,7 @@ impl Field {
             Self::Choice { words, .. } => words.join(", "),
             Self::Ratio(_) => "0 to 1".into(),
             Self::Flag(_) => "true, false".into(),
+            Self::Nodes(_) => "conditions such as region=eu,tier=hot, or none".into(),
             Self::Pairs(_) => "NAME=VALUE pairs between semicolons, or none".into(),
             Self::Topic(_) => "a topic of the same tenant, or none".into(),
         }

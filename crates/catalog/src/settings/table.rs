@@ -1,10 +1,10 @@
 //! The one table of topic settings. Reading, checking, defaults, `topic describe` and the documentation come from it.
 
-use super::config::{Cleanup, Eviction, MultiPartition, Ordering, Overflow, Timestamps, TopicConfig};
+use super::config::{Cleanup, Eviction, MinAck, MultiPartition, Ordering, Overflow, Timestamps, TopicConfig};
 use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
-use crate::features::{CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES};
+use crate::features::{CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUOTAS};
 use crate::limits::BATCH_HEADROOM_BYTES;
 
 /// A setting of a topic.
@@ -201,6 +201,14 @@ pub static SETTINGS: &[Setting] = &[
         "source of record timestamps: the producer, or the leader at append time",
     ),
     setting(
+        "min_ack",
+        LOGS,
+        "none",
+        choice!(MinAck, min_ack),
+        "lowest acknowledgement level; a publish that asks for less is acknowledged at this one",
+    )
+    .since(QUOTAS),
+    setting(
         "kafka_configs",
         LOGS,
         "none",
@@ -322,4 +330,20 @@ pub static SETTINGS: &[Setting] = &[
         "policy for a MULTI block whose keys span partitions: reject it or run it partition by partition",
     )
     .since(CACHE_TRANSACTIONS),
+    setting(
+        "require",
+        ALL,
+        "none",
+        Field::Nodes(at!(require)),
+        "region, zone or labels that a broker must have to hold a replica",
+    )
+    .since(PLACEMENT),
+    setting(
+        "prefer_leader",
+        ALL,
+        "none",
+        Field::Nodes(at!(prefer_leader)),
+        "region, zone or labels of the brokers that lead the partitions whenever one of them can",
+    )
+    .since(PLACEMENT),
 ];

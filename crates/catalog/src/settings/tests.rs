@@ -179,7 +179,17 @@ fn a_kind_has_its_own_settings_and_no_others() {
     let names = |kind| settings_of(kind).map(|setting| setting.name).collect::<Vec<_>>();
     assert_eq!(
         names(TopicKind::Cache),
-        ["fsync", "max_batch_bytes", "max_bytes", "ttl_ms", "eviction", "hash_tags", "multi_partition"],
+        [
+            "fsync",
+            "max_batch_bytes",
+            "max_bytes",
+            "ttl_ms",
+            "eviction",
+            "hash_tags",
+            "multi_partition",
+            "require",
+            "prefer_leader"
+        ],
         "what a cache cannot honour it does not offer"
     );
     for kind in KINDS {

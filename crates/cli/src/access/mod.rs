@@ -3,6 +3,7 @@
 pub(crate) mod certificate;
 mod password;
 pub(crate) mod provider;
+mod quota;
 pub(crate) mod role;
 pub(crate) mod tenant;
 pub(crate) mod token;

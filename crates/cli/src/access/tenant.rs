@@ -32,6 +32,14 @@ pub(crate) enum TenantCommand {
         #[arg(long, value_name = "TEXT")]
         description: String,
     },
+    /// Show a tenant's quotas and their usage, or set them
+    Quota {
+        /// Tenant name
+        name: String,
+        /// publish_rate, read_rate (such as 10MiB/s), stored_bytes, partitions or connections; `none` removes a limit
+        #[arg(value_name = "KEY=VALUE")]
+        limits: Vec<String>,
+    },
     /// List tenants, including unregistered ones that have topics
     List,
     /// Delete a tenant that has no topics, with its users, API keys and roles
@@ -82,6 +90,7 @@ pub(crate) async fn tenant(command: TenantCommand, global: &Global) -> Result<()
             tenants.set_description(&name, &description).await?;
             done(global, &name, format!("changed the description of tenant {name}"))
         }
+        TenantCommand::Quota { name, limits } => super::quota::run(&tenants, &name, &limits, global).await,
         TenantCommand::List => {
             let tenants = tenants.list().await?;
             let header = ["NAME", "REGISTERED", "NAMESPACES", "TOPICS", "DESCRIPTION"];

@@ -27,6 +27,7 @@ mod spread;
 mod stop;
 mod table;
 mod target;
+mod uneven;
 
 use clap::Subcommand;
 

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::machine::Machine;
 use super::spread::Spread;
-use super::stop;
+use super::{stop, uneven};
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::output;
@@ -47,6 +47,10 @@ pub(crate) struct Placement {
     /// Shards per node, for the number of peer links
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = value_parser!(u16).range(1..))]
     shards: u16,
+    /// Give the partitions uneven sizes and traffic, the nodes uneven disks, and half of the topics constraints; needs
+    /// 15 nodes
+    #[arg(long)]
+    uneven: bool,
 }
 
 pub(crate) fn run(args: &Placement, global: &Global) -> Result<(), Failure> {
@@ -54,21 +58,25 @@ pub(crate) fn run(args: &Placement, global: &Global) -> Result<(), Failure> {
     let before = resident_bytes()?;
     let mut cluster = Cluster::create(args)?;
     let memory_bytes = resident_bytes()?.saturating_sub(before);
-    cluster.settle()?;
+    if args.uneven {
+        cluster.observations.usage = uneven::usage(&cluster.catalog.view()).into();
+    }
+    let (_, slowest_before_ms) = cluster.settle()?;
     let settled_ms = median_ms(|| Ok(cluster.plan()))?;
     let snapshot_bytes = cluster.catalog.snapshot().len();
     let update_us = 1e3 * median_ms(|| cluster.change_one_partition())?;
 
     output::note(global, "adding a node");
-    cluster.register(args.nodes + 1, args.zones)?;
+    cluster.register(args.nodes + 1, args)?;
     let join_ms = median_ms(|| Ok(cluster.plan()))?;
     let (moved, slowest_ms) = cluster.settle()?;
+    let slowest_ms = slowest_ms.max(slowest_before_ms);
     let view = cluster.catalog.view();
     let loads = view.nodes.keys().map(|node| view.load(*node));
     let (replicas, leaders) = loads.map(|load| (load.held as u64, load.leaders as u64)).unzip();
     let spread = Spread { replicas, leaders, joined: 1, moved };
 
-    let Placement { nodes, partitions, topic_partitions, zones, shards } = *args;
+    let Placement { nodes, partitions, topic_partitions, zones, shards, uneven } = *args;
     let links = u64::from(shards) * u64::from(nodes) * u64::from(nodes - 1);
     let machine = Machine::here(&std::env::temp_dir());
     let text = || {
@@ -92,7 +100,7 @@ pub(crate) fn run(args: &Placement, global: &Global) -> Result<(), Failure> {
             "bench": "placement", "machine": machine.to_string(),
             "asked": {
                 "nodes": nodes, "partitions": partitions, "topic_partitions": topic_partitions, "zones": zones,
-                "shards": shards,
+                "shards": shards, "uneven": uneven,
             },
             "plan_ms": { "settled": settled_ms, "after_join": join_ms, "max": slowest_ms },
             "snapshot_bytes": snapshot_bytes, "view_memory_bytes": memory_bytes, "update_us": update_us,
@@ -105,21 +113,23 @@ pub(crate) fn run(args: &Placement, global: &Global) -> Result<(), Failure> {
 /// A catalog whose moves complete at once.
 struct Cluster {
     catalog: Catalog,
+    observations: Observations,
 }
 
 impl Cluster {
     fn create(args: &Placement) -> Result<Self, Failure> {
-        let mut cluster = Self { catalog: Catalog::default() };
+        let observations = Observations { evens_sizes: true, evens_traffic: true, ..Observations::default() };
+        let mut cluster = Self { catalog: Catalog::default(), observations };
         cluster.apply(&Command::InitCluster { cluster_id: Uid([1; 16]), node: NodeId(1), time: TIME })?;
         cluster.change(ClusterChange::Enable(Founders { nodes: vec![1] }))?;
-        (1..=args.nodes).try_for_each(|node| cluster.register(node, args.zones))?;
+        (1..=args.nodes).try_for_each(|node| cluster.register(node, args))?;
         for first in (0..args.partitions).step_by(args.topic_partitions as usize) {
             let topic = NewTopic {
                 name: format!("topic-{first}"),
                 kind: TopicKind::Stream,
                 partitions: args.topic_partitions.min(args.partitions - first),
                 replication_factor: REPLICAS,
-                settings: BTreeMap::new(),
+                settings: if args.uneven { uneven::settings(first / args.topic_partitions) } else { BTreeMap::new() },
             };
             let command = create_topic(&cluster.catalog.view(), &TopicLimits::WIDEST, topic, TIME).map_err(refused)?;
             cluster.apply(&command)?;
@@ -136,18 +146,21 @@ impl Cluster {
         self.apply(&Command::ChangeCluster { change, time: TIME })
     }
 
-    fn register(&mut self, node: u32, zones: u32) -> Result<(), Failure> {
-        let own = NodeView {
+    fn register(&mut self, node: u32, args: &Placement) -> Result<(), Failure> {
+        let mut own = NodeView {
             disk: Uid(u128::from(node).to_le_bytes()),
-            zone: node.checked_rem(zones).map_or(String::new(), |zone| format!("zone-{zone}")),
+            zone: node.checked_rem(args.zones).map_or(String::new(), |zone| format!("zone-{zone}")),
             profile: NodeProfile { peer_address: format!("node-{node}:7401"), ..NodeProfile::default() },
             ..NodeView::default()
         };
+        if args.uneven {
+            uneven::configure(node, &mut own);
+        }
         self.change(ClusterChange::Register(Box::new(Registration::new(NodeId(node), &own))))
     }
 
     fn plan(&self) -> Plan {
-        planner::plan(&self.catalog.view(), &POLICY, &Observations::default())
+        planner::plan(&self.catalog.view(), &POLICY, &self.observations)
     }
 
     /// What a node does for one catalog entry: it applies it while the former view is in use, and finds the difference.

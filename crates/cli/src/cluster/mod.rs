@@ -1,6 +1,7 @@
 //! `lockgate cluster`: creating, inspecting and recovering a cluster.
 
 mod credential;
+mod move_replica;
 mod moves;
 mod recover;
 mod secret;
@@ -33,6 +34,8 @@ pub(crate) enum ClusterCommand {
     Credential(credential::Credential),
     /// Show the health of the catalog, the nodes and the partitions
     Status,
+    /// Move a partition's replica to another node
+    Move(move_replica::Move),
     /// List, pause, resume or cancel replica moves
     Moves(moves::Moves),
     /// Continue the catalog and partitions that have lost a majority of their replicas; may lose acknowledged data
@@ -48,6 +51,7 @@ pub(crate) fn run(command: ClusterCommand, global: &Global) -> Result<(), Failur
         ClusterCommand::Secret(args) => secret::run(&args, global),
         ClusterCommand::Credential(args) => credential::run(&args, global),
         ClusterCommand::Status => connect::run(global, status(global)),
+        ClusterCommand::Move(args) => connect::run(global, move_replica::run(&args, global)),
         ClusterCommand::Moves(args) => {
             connect::run(global, async { moves::run(args, &connect(global).await?, global).await })
         }

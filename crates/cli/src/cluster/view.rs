@@ -30,7 +30,10 @@ pub(super) fn status_text(health: &Health) -> String {
             if status.catalog_leader == 0 { "unknown".into() } else { status.unplaceable.to_string() },
             moves_summary(status),
         ),
-        output::table(["NODE", "STATE", "CATALOG", "HEARTBEAT", "LEADS", "HOLDS", "PLACEMENT"], node_rows(status)),
+        output::table(
+            ["NODE", "STATE", "CATALOG", "HEARTBEAT", "LEADS", "HOLDS", "STORED", "DISK", "PLACEMENT"],
+            node_rows(status),
+        ),
     ];
     parts.extend(unplaceable_table(status));
     if !status.stalled_partitions.is_empty() {
@@ -62,7 +65,7 @@ fn severity_name(severity: Severity) -> &'static str {
     }
 }
 
-fn node_rows(status: &DescribeClusterOk) -> impl Iterator<Item = [String; 7]> {
+fn node_rows(status: &DescribeClusterOk) -> impl Iterator<Item = [String; 9]> {
     status.nodes.iter().map(|node| {
         let catalog = match (node.node_id == status.catalog_leader, node.is_voter) {
             (true, _) => "leader",
@@ -76,9 +79,15 @@ fn node_rows(status: &DescribeClusterOk) -> impl Iterator<Item = [String; 7]> {
             node.heartbeat_age_ms.map_or("unknown".into(), |ms| format!("{:.1} s ago", ms as f64 / 1e3)),
             node.leads.to_string(),
             node.holds.to_string(),
+            node.replica_bytes.map_or("-".into(), |bytes| output::bytes(bytes as f64)),
+            disk_use(node).unwrap_or("-".into()),
             eligibility(node),
         ]
     })
+}
+
+fn disk_use(node: &NodeStatus) -> Option<String> {
+    Some(format!("{:.0}%", 100.0 - 100.0 * node.disk_free_bytes? as f64 / node.disk_capacity_bytes? as f64))
 }
 
 fn known_state(node: &NodeStatus) -> Option<NodeState> {
@@ -107,6 +116,8 @@ pub(super) fn status_json(health: &Health) -> Value {
             "voter": node.is_voter, "heartbeat_age_ms": node.heartbeat_age_ms, "eligible": node.ineligible.is_empty(),
             "ineligible_reasons": node.ineligible, "cannot_reach": node.cannot_reach, "leads": node.leads,
             "holds": node.holds, "preferred": node.preferred, "leads_alone": node.leads_alone,
+            "disk_capacity_bytes": node.disk_capacity_bytes, "disk_free_bytes": node.disk_free_bytes,
+            "replica_bytes": node.replica_bytes, "leader_bytes_per_second": node.leader_bytes_per_second,
             "catalog_version": Some(node.catalog_version).filter(|version| *version != 0),
         })
     });
@@ -169,6 +180,10 @@ fn reason(one: &ReplicaMove) -> &'static str {
         MoveReason::Zones => "zones",
         MoveReason::Capacity => "capacity",
         MoveReason::Cancelled => "cancelled",
+        MoveReason::Constraint => "constraint",
+        MoveReason::DiskSpace => "disk_space",
+        MoveReason::Size => "size",
+        MoveReason::Operator => "operator",
     }
 }
 

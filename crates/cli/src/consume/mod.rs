@@ -4,6 +4,7 @@ mod commits;
 pub(crate) mod format;
 mod group;
 mod outages;
+mod search;
 mod template;
 
 use std::io::{self, BufWriter, Write};
@@ -61,6 +62,8 @@ pub(crate) struct Consume {
     output: FormatArgs,
     #[command(flatten)]
     group: group::GroupArgs,
+    #[command(flatten)]
+    search: search::SearchArgs,
 }
 
 pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> {
@@ -70,6 +73,9 @@ pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> 
     let mut interrupt = Interrupt::with_deadline(global, &Failure::Incomplete { what, unknown: false })?;
     if let Some(name) = &args.group.group {
         return group::run(args, name, format, global, interrupt).await;
+    }
+    if args.search.is_requested() {
+        return search::run(args, format, global, interrupt).await;
     }
     let mut reader = interrupt.or_abort("no records were read", args.open(global)).await?;
     let mut printing = Printing::new(args, global, format, &reader);

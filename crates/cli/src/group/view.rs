@@ -68,7 +68,7 @@ pub(super) fn description_json(group: &GroupDescription) -> Value {
     let members = group.members.iter().map(|member| {
         let topics: Vec<&str> = member.topics.iter().map(|topic| &**topic).collect();
         json!({
-            "member": member.id, "topics": topics,
+            "member": member.id, "host": member.host, "topics": topics,
             "assigned": named(&member.assigned), "revoking": named(&member.revoking),
         })
     });

@@ -20,6 +20,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("resp", &["wire"]),
     ("server", &["engine", "storage", "http", "kafka", "resp"]),
     ("client", &["wire"]),
+    ("binding", &["client"]),
     ("sim", &["engine", "client", "resp", "storage", "wire"]),
     ("fuzz", &["server"]),
     ("cli", &["server", "client", "storage"]),
@@ -36,6 +37,7 @@ const PURE: &[(&str, &[&str])] = &[
             "encoding_rs",
             "flate2",
             "lz4_flex",
+            "memchr",
             "prost",
             "prost-build",
             "protox",
@@ -181,7 +183,9 @@ fn nothing_is_unsafe_but_in_the_files_that_are_listed() {
 fn every_crate_takes_lints_and_third_party_versions_from_the_workspace() {
     let workspace = workspace_dependencies();
     let mut used = BTreeSet::new();
-    for (name, manifest) in crates() {
+    let bindings = ["../clients/node", "../clients/python"]
+        .map(|name| (name.to_owned(), Manifest::parse(read(&root().join("crates").join(name).join("Cargo.toml")))));
+    for (name, manifest) in crates().into_iter().chain(bindings) {
         assert!(
             manifest.text.contains("[lints]\nworkspace = true"),
             "crates/{name} does not take the workspace's lints"

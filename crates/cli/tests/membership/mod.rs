@@ -7,4 +7,5 @@ mod joining;
 mod placement;
 mod recovery;
 mod roles;
+mod sizes;
 mod snapshots;

@@ -98,6 +98,10 @@ fn a_gateway_counts_sessions_operations_and_bytes() {
     }
     cluster.wait_until_positive(r#"lockgate_forward_bytes_total{direction="sent"}"#);
     cluster.wait_until_positive(r#"lockgate_forward_bytes_total{direction="received"}"#);
+    for name in ["sessions", "sent_bytes_total", "received_bytes_total"] {
+        wait_until(name, || cluster.gateway().metric_sum(&format!("lockgate_forward_owner_{name}")) > 0.0);
+    }
+    wait_until("the owner logs the session", || cluster.owner().log().contains("forwarded session of"));
     wait_until("the owner counts the session", || cluster.owner().metric("lockgate_forwarded_sessions") == 1.0);
     assert_eq!(cluster.gateway().metric_sum("lockgate_publish_records_total"), 0.0, "the publish is the owner's");
 

@@ -125,6 +125,13 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         See: DescribeWork -> DescribeWorkOk { topic_id, partition, };
         See: DescribeGroup -> DescribeGroupOk { topic_id: groups_id, partition: at, group: group(), };
         Subscribe: Fetch -> FetchOk { topic_id, partition, };
+        Subscribe: CheckQuota -> CheckQuotaOk { topic_id, is_read: true, };
+        Subscribe: Search -> SearchOk { topic_id, partition, };
+        Subscribe: MeasureLag -> MeasureLagOk { topic_id, partition, };
+        Nothing: ReadActivity -> ReadActivityOk { node_id: 1 + partition, };
+        See: ReadActivity -> ReadActivityOk { node_id: 1 + partition, window: 1, topic_ids: vec![topic_id], };
+        ViewCluster: ReadActivity -> ReadActivityOk { window: 1, };
+        ManageCluster: CloseConnection -> CloseConnectionOk { node_id: 1 + partition, };
         Subscribe: ListOffsets -> ListOffsetsOk { topic_id, partition, };
         Subscribe: CommitCursor -> CommitCursorOk { topic_id, partition, name: name(), };
         Subscribe: GetCursor -> GetCursorOk { topic_id, partition, name: name(), };
@@ -170,6 +177,8 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         ManageTopic: AddPartitions -> AddPartitionsOk { name: topic(), };
         ManageTopic: ChangeReplication -> ChangeReplicationOk { name: missing(), };
         ViewTenant: ListIdentityProviders -> ListIdentityProvidersOk { tenant: tenant.into(), };
+        ViewTenant: DescribeQuota -> DescribeQuotaOk { tenant: tenant.into(), };
+        ManageCluster: ChangeQuota -> ChangeQuotaOk { tenant: name(), };
         ManageTenant: CreateUser -> CreateUserOk { name: principal(), };
         ManageTenant: SetPassword -> SetPasswordOk { user: principal(), };
         ManageTenant: CreateApiKey -> CreateApiKeyOk { name: principal(), grants: vec![name()], };
@@ -196,6 +205,7 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         ManageCluster: ChangeSettings -> ChangeSettingsOk { set: [(name(), name())].into(), };
         ManageCluster: ReplaceNode -> ReplaceNodeOk { node_id: 9, };
         ManageCluster: CancelMoves -> CancelMovesOk {};
+        ManageCluster: MoveReplica -> MoveReplicaOk {};
         ManageCluster: RecoverPartition -> RecoverPartitionOk { topic: missing(), };
         ManageCluster: RecoverCatalog -> RecoverCatalogOk { dry_run: true, };
     }

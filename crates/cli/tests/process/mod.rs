@@ -24,6 +24,7 @@ mod load;
 mod memory;
 mod memory_limits;
 mod metrics;
+mod monitoring;
 mod other_owner;
 mod otlp;
 mod out_of_the_way;

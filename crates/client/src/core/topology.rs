@@ -12,6 +12,7 @@ use lockgate_wire::{HostPort, MonoTime, PartitionId, TopicId, proto};
 
 use super::ids::Way;
 use super::io::MAX_PARTITIONS;
+use crate::config::Ack;
 
 /// Maximum redirects that one attempt follows.
 pub const MAX_HOPS: usize = 3;
@@ -53,6 +54,7 @@ struct Known {
     leaders: Vec<Leader>,
     /// 0 = any.
     max_batch_records: u32,
+    requires_ack: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -71,6 +73,15 @@ impl Topology {
     pub(super) fn cap_batch_records(&self, topic: TopicId, wanted: usize) -> usize {
         let limit = self.topics.get(&topic).map(|known| known.max_batch_records).filter(|limit| *limit > 0);
         limit.map_or(wanted, |limit| wanted.min(limit as usize))
+    }
+
+    /// Makes a producer wait for responses if the topic has a `min_ack`. The broker raises the level further.
+    pub(super) fn raise_ack(&self, topic: TopicId, ack: Ack) -> Ack {
+        if ack == Ack::None && self.topics.get(&topic).is_some_and(|known| known.requires_ack) {
+            Ack::Leader
+        } else {
+            ack
+        }
     }
 
     /// Everywhere that a topic's leaders are.
@@ -149,6 +160,7 @@ impl Topology {
         let mut is_news = version > known.version;
         known.name.clone_from(&topic.name);
         is_news |= std::mem::replace(&mut known.max_batch_records, topic.max_batch_records) != topic.max_batch_records;
+        known.requires_ack = topic.requires_ack;
         known.leaders.resize(topic.partitions.len().min(MAX_PARTITIONS as usize), Leader::default());
         let mut last: Option<Arc<Place>> = None;
         for told in &topic.partitions {

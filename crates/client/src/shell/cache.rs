@@ -284,8 +284,8 @@ impl Cache {
             CacheStatus::Full => (
                 ErrorKind::CacheFull,
                 format!(
-                    "does not fit partition {partition}; delete keys, raise max_bytes or the brokers' \
-                     cache.max_memory_bytes, or set eviction=evict_lru"
+                    "does not fit partition {partition}; delete keys, raise max_bytes, the brokers' \
+                     cache.max_memory_bytes or the tenant's stored_bytes quota, or set eviction=evict_lru"
                 ),
             ),
         };

@@ -168,13 +168,17 @@ impl Client {
     /// A client like this one, which ends with it at the latest. It has a session of its own, and so may read what this one
     /// reads.
     pub(super) async fn beside(&self) -> Result<Self, ClientError> {
+        self.beside_as(self.inner.shared.look(|state| state.core.credentials().cloned())).await
+    }
+
+    /// Like [`Self::beside`], with other credentials.
+    pub(super) async fn beside_as(&self, credentials: Option<Credentials>) -> Result<Self, ClientError> {
         // Those that are configured may be away for long, and this one be connected to others. Each gets as long to answer as here, and
         // all of them together as long as a call.
         let (seeds, own) = (self.endpoints(), &self.inner.config);
         let share = own.connect_timeout / own.seeds.len().max(1) as u32;
         let in_all = own.call_timeout.max(own.connect_timeout);
         let connect_timeout = share.saturating_mul(seeds.len() as u32).min(in_all);
-        let credentials = self.inner.shared.look(|state| state.core.credentials().cloned());
         let config = ClientConfig { seeds, connect_timeout, credentials, ..own.clone() };
         let cluster = self.cluster();
         let client = Self::connect_to(&cluster, config, self.inner.shared.connector.clone()).await?;
@@ -556,6 +560,7 @@ async fn keep_time(timekeeper: Timekeeper) {
 
 /// A number that no other client has, from what the standard library seeds its maps with.
 pub(super) fn seed() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
+    use std::hash::{BuildHasher, RandomState};
+    // Forked processes inherit the same random state.
+    RandomState::new().hash_one((std::process::id(), Instant::now()))
 }

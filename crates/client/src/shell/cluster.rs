@@ -95,6 +95,19 @@ impl ClusterAdmin {
         self.client.call::<_, proto::ChangeSettingsOk>(&change, Resend::Repeatable).await.map(drop)
     }
 
+    /// Starts moving a partition's replica to another node. Balancing then leaves the partition alone for a day.
+    /// Rejected if it would break the topic's `require`, crowd a zone or fill the target's disk.
+    pub async fn move_replica(
+        &self,
+        topic: &str,
+        partition: u32,
+        from_node: u32,
+        to_node: u32,
+    ) -> Result<(), ClientError> {
+        let request = proto::MoveReplica { topic: topic.to_owned(), partition, from_node, to_node };
+        self.client.call::<_, proto::MoveReplicaOk>(&request, Resend::Never).await.map(drop)
+    }
+
     /// Cancels the moves that are still copying, of all topics, one topic or one of its partitions, and returns their
     /// number, at most 1024 per call. [Pause](Self::pause_moves) first, or they are planned again.
     pub async fn cancel_moves(&self, topic: Option<&str>, partition: Option<u32>) -> Result<u32, ClientError> {

@@ -40,6 +40,20 @@ impl Tenants {
         self.change(proto::ChangeTenant { name, description, create: false, delete: false }).await
     }
 
+    /// Sets quotas by name: `publish_rate`, `read_rate`, `stored_bytes`, `partitions` or `connections`. `None` removes one.
+    pub async fn set_quotas(&self, tenant: &str, limits: &[(&str, Option<u64>)]) -> Result<(), ClientError> {
+        let set = limits.iter().filter_map(|&(name, limit)| Some((name.into(), limit?))).collect();
+        let remove = limits.iter().filter(|(_, limit)| limit.is_none()).map(|&(name, _)| name.into()).collect();
+        let change = proto::ChangeQuota { tenant: tenant.into(), set, remove };
+        self.client.call(&change, Resend::Never).await.map(|proto::ChangeQuotaOk {}| ())
+    }
+
+    /// Returns every quota of a tenant, with its limit and usage.
+    pub async fn quotas(&self, tenant: &str) -> Result<Vec<proto::QuotaStatus>, ClientError> {
+        let describe = proto::DescribeQuota { tenant: tenant.into() };
+        self.client.call(&describe, Resend::Safe).await.map(|proto::DescribeQuotaOk { quotas }| quotas)
+    }
+
     /// Deletes a tenant that has no topics, with its users, API keys and roles, and every grant within it.
     pub async fn delete(&self, name: &str) -> Result<(), ClientError> {
         self.change(proto::ChangeTenant { name: name.into(), delete: true, ..Default::default() }).await

@@ -18,7 +18,7 @@ use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, NodeId, PartitionId, SubscriptionId, WallMs, proto};
 
 pub(crate) use self::identity::{Identity, current, find_partition};
-use crate::api::{ControllerRequest, PartitionRequest, SecretRequest, not_enabled};
+use crate::api::{ControllerRequest, NodeRequest, PartitionRequest, SecretRequest, not_enabled};
 use crate::config::NodeConfig;
 use crate::config::limits::{
     CHECKED_COMPRESSION_RATIO, CHECKED_DECOMPRESSED_BYTES_MIN, FIRST_FORWARDED_SUBSCRIPTION, PAGE,
@@ -47,7 +47,11 @@ pub(crate) enum Admitted<'a> {
         name: String,
     },
     Query(Query<'a>),
-    Inspect(proto::InspectNode),
+    Quotas {
+        tenant: &'a str,
+    },
+    CheckQuota(proto::CheckQuota),
+    Inspect(NodeRequest),
     Controller(ControllerRequest),
     Secret(SecretRequest),
     Partition(PartitionId, PartitionRequest),
@@ -87,6 +91,8 @@ impl Admitted<'_> {
             | Self::Topology(_)
             | Self::Describe { .. }
             | Self::Query(_)
+            | Self::Quotas { .. }
+            | Self::CheckQuota(_)
             | Self::Inspect(_)
             | Self::Credit { .. }
             | Self::Unsubscribe { .. } => false,

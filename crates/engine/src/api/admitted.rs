@@ -1,6 +1,7 @@
 //! Requests after admission: validated, authorized and checked against the view, so their handlers can trust them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use lockgate_catalog::Command;
@@ -13,10 +14,12 @@ use lockgate_consensus::Base;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, Ack};
+use lockgate_wire::search::Matcher;
 use lockgate_wire::{LogIndex, NodeId, Offset, PartitionId, ProducerId, ReplicaId, SubscriptionId, WallMs};
 
 use super::groups::{GroupRequest, WorkRequest};
 use super::secrets::Password;
+use crate::config::limits::CACHE_OPERATION_BYTES;
 
 /// Where a reader starts.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,6 +70,15 @@ pub(crate) enum StreamRequest {
         offset: Offset,
         max_bytes: usize,
         max_wait_ms: u32,
+    },
+    Search {
+        matcher: Box<Matcher>,
+        offsets: Range<Offset>,
+        max_records: usize,
+    },
+    MeasureLag {
+        offset: Offset,
+        may_read: bool,
     },
     ListOffsets {
         time: Option<WallMs>,
@@ -134,8 +146,15 @@ pub(crate) struct Needs {
 const KEYS_RESPONSE_BYTES: usize = 256 << 10;
 /// A watcher of a large topic has a poll waiting in every partition.
 const WATCH_RESPONSE_BYTES: usize = 32 << 10;
+/// Reserved for what a search has read from disk.
+const SEARCH_BYTES: usize = 2 << 20;
 
 impl PartitionRequest {
+    pub(crate) fn heartbeat_mut(&mut self) -> Option<&mut super::Heartbeat> {
+        let Self::Service(ServiceRequest::Group(request)) = self else { return None };
+        if let super::GroupOp::Heartbeat(heartbeat) = &mut request.op { Some(heartbeat) } else { None }
+    }
+
     /// The table has no default, so a new request does not compile without its row.
     pub(crate) fn needs(&self) -> Needs {
         use Precondition::{Elected, Readable, Serving, ServingAndReadable};
@@ -149,6 +168,8 @@ impl PartitionRequest {
                 Stream::Publish { .. } => new_work(Serving, 0),
                 Stream::Subscribe { .. } => new_work(Readable, 0),
                 Stream::Fetch { max_bytes, .. } => new_work(Readable, *max_bytes),
+                Stream::Search { .. } => new_work(Readable, SEARCH_BYTES),
+                Stream::MeasureLag { may_read, .. } => new_work(Readable, usize::from(*may_read) * SEARCH_BYTES),
                 Stream::Credit { .. } | Stream::Unsubscribe { .. } => needs(Precondition::None),
                 Stream::CommitCursor { .. } | Stream::DeleteCursor { .. } | Stream::Purge { .. } => needs(Serving),
                 Stream::ListOffsets { .. }
@@ -201,6 +222,21 @@ pub(crate) enum CacheRequest {
     Transact(Box<proto::CacheTransaction>),
     Scan(proto::ScanCache),
     Watch(proto::WatchCache),
+}
+
+impl ServiceRequest {
+    /// An estimate of its traffic, unless the partition's log accounts for that.
+    pub(crate) fn unlogged_traffic_bytes(&self) -> usize {
+        match self {
+            Self::Cache(CacheRequest::Execute(ops, _)) => {
+                ops.iter().map(|op| op.key.len() + op.value.len() + CACHE_OPERATION_BYTES).sum()
+            }
+            Self::Cache(CacheRequest::Transact(request)) => {
+                prost::Message::encoded_len(request) + CACHE_OPERATION_BYTES
+            }
+            _ => 0,
+        }
+    }
 }
 
 /// A subscription of a resumed session, which continues without a Subscribe.
@@ -277,6 +313,7 @@ pub(crate) enum ClusterRequest {
     ChangeNode(proto::ChangeNode),
     ChangeReplication(proto::ChangeReplication),
     CancelMoves(proto::CancelMoves),
+    MoveReplica(proto::MoveReplica),
     RecoverPartition(proto::RecoverPartition),
     RecoverCatalog(proto::RecoverCatalog),
     ExportCatalog,
@@ -310,4 +347,22 @@ pub(crate) enum SecretRequest {
     SetPassword { user: String, password: Password },
     CreateApiKey { name: String, grants: BTreeSet<Grant> },
     ChangeTenancy(TenancyChange),
+}
+
+/// A request that all shards of one node respond to together.
+#[derive(Clone, Debug)]
+pub(crate) enum NodeRequest {
+    Inspect(proto::InspectNode),
+    Activity(proto::ReadActivity),
+    Close(proto::CloseConnection),
+}
+
+impl From<NodeRequest> for super::Request {
+    fn from(request: NodeRequest) -> Self {
+        match request {
+            NodeRequest::Inspect(body) => body.into(),
+            NodeRequest::Activity(body) => body.into(),
+            NodeRequest::Close(body) => body.into(),
+        }
+    }
 }

@@ -104,6 +104,8 @@ pub(crate) enum GroupOp {
 
 #[derive(Debug)]
 pub(crate) struct Heartbeat {
+    /// The client's IP address.
+    pub(crate) host: String,
     pub(crate) member: String,
     pub(crate) instance: u64,
     pub(crate) epoch: u64,

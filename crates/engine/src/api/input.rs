@@ -8,9 +8,10 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::frame::FrameError;
-use lockgate_wire::{ConnectionId, Frame, ShardId};
+use lockgate_wire::{ConnectionId, Frame, ShardId, WallMs};
 
 use super::mesh::MeshFrame;
+use super::metrics::Resources;
 use super::output::{FileToken, PeerLink};
 use super::secrets::{SecretResult, SecretToken};
 use super::{Request, database};
@@ -153,8 +154,23 @@ pub enum Input {
     DatabaseDone(Result<database::Response, database::Failure>),
     /// A newer view of the cluster, from the shard that follows the metadata.
     View(Arc<ClusterView>),
+    /// A measurement of the data directory's volume. Every shard of a cluster member gets one at its start and then
+    /// about every second, and measures its replicas at the same time. Without any, placement goes by counts.
+    DiskSpace {
+        /// 0 if the file system reports none.
+        capacity_bytes: u64,
+        /// What the broker can still write.
+        free_bytes: u64,
+    },
     /// Time passed: [`next_deadline`](crate::Shard::next_deadline) was reached.
     Tick,
+    /// Ends a period of the rates, backlogs and their history.
+    Sample {
+        /// The same for all shards, and for nodes whose clocks agree.
+        time: WallMs,
+        /// The node's memory and volume.
+        resources: Resources,
+    },
     /// Shut down gracefully: reject new requests, finish accepted ones, flush and checkpoint to shorten the next
     /// startup, then emit [`Stopped`](crate::Output::Stopped).
     Stop,

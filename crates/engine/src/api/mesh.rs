@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use lockgate_catalog::Command;
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{NodeId, PartitionId, ReplicaId, SubscriptionId, Term, proto};
+use lockgate_wire::{NodeId, PartitionId, ReplicaId, ShardId, SubscriptionId, Term, proto};
 
-use super::admitted::{ControllerRequest, Fence, PartitionRequest, Resubscribe};
+use super::admitted::{ControllerRequest, Fence, NodeRequest, PartitionRequest, Resubscribe};
 use super::origin::{Departure, Origin, Serial, SessionKey, Subscriptions};
 use super::response::Reply;
 
@@ -23,6 +24,13 @@ pub(crate) struct ShardHealth {
     /// Why its disk accepts no new replicas; empty: it does.
     pub(crate) impairment: &'static str,
     pub(crate) leaderless: Vec<proto::LeaderlessReplica>,
+}
+
+/// The source of a report on tenants' usage: a shard of this node, or another node as a whole.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Reporter {
+    Shard(ShardId),
+    Node(NodeId),
 }
 
 /// A message between two shards. Opaque outside the engine.
@@ -72,6 +80,8 @@ pub(crate) enum Message {
     OfNode(Command),
     /// The sender's health has changed.
     Health(ShardHealth),
+    /// The sender's measurements of its replicas and the disk.
+    Usage(proto::NodeUsage),
     /// Raft messages from another node for replicas of the target.
     Replicas {
         from: NodeId,
@@ -81,6 +91,7 @@ pub(crate) enum Message {
     Compacted(PartitionId, proto::Compacted),
     /// A cache replica on another node reports its memory limit.
     CacheLimit(PartitionId, proto::CacheLimit),
+    QuotaUsage(Reporter, Arc<proto::QuotaUsage>),
     /// A replica of the target needs a snapshot transfer.
     Lagging {
         from: NodeId,
@@ -101,11 +112,11 @@ pub(crate) enum Message {
     /// Requests the target's part of a node inspection. Answered by `Inspected`.
     Inspect {
         gather: u64,
-        max_connections: usize,
+        request: Box<NodeRequest>,
     },
     Inspected {
         gather: u64,
-        part: Box<proto::InspectNodeOk>,
+        part: Box<super::Response>,
     },
     /// Requests the description of a partition of the target. Answered by `Described`.
     Describe {
@@ -166,11 +177,15 @@ impl fmt::Debug for MeshFrame {
                 write!(f, "partition {partition} has its fence for version {} at {}", fence.version, fence.offset)
             }
             Message::OfNode(command) => write!(f, "for the controller: {command:?}"),
+            Message::Usage(usage) => write!(f, "usage of {} replicas", usage.replicas.len()),
             Message::Health(health) => {
                 write!(f, "{} leaderless replicas; {}", health.leaderless.len(), health.impairment)
             }
             Message::Replicas { from, envelopes } => write!(f, "{} Raft messages from node {from}", envelopes.len()),
             Message::CacheLimit(partition, report) => write!(f, "partition {partition}: {report:?}"),
+            Message::QuotaUsage(by, report) => {
+                write!(f, "{by:?} reports the usage of {} tenants", report.tenants.len())
+            }
             Message::Compacted(partition, report) => write!(f, "partition {partition}: {report:?}"),
             Message::Lagging { from, partition, .. } => write!(f, "partition {partition} lags behind node {from}"),
             Message::LeaderIs { partition, term, node } => {

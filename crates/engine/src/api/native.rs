@@ -50,6 +50,7 @@ pub(crate) fn encode_push(push: Push) -> OutFrame {
         Push::TopologyUpdate(body) => OutFrame::push(&body),
         Push::PartitionsAdded(body) => OutFrame::push(&body),
         Push::GoingAway(body) => OutFrame::push(&body),
+        Push::Throttled { .. } => OutFrame::push(&proto::Ping {}),
     }
 }
 

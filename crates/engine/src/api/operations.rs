@@ -2,10 +2,12 @@
 //!
 //! The table has no default, so a new operation does not compile until it says whether it is forwarded and audited.
 
+use bytes::Bytes;
 use lockgate_wire::group::MAX_HEARTBEAT_WAIT_MS;
-use lockgate_wire::proto;
+use lockgate_wire::{TopicId, proto};
+use prost::Message;
 
-use super::Request;
+use super::{Request, Response};
 
 /// How the broker treats a request, whichever component handles it.
 #[derive(Clone, Copy)]
@@ -48,9 +50,12 @@ impl Properties {
             | Request::ListWorkGroups(_)
             | Request::DescribeCluster(_)
             | Request::ListTenants(_)
+            | Request::DescribeQuota(_)
+            | Request::CheckQuota(_)
             | Request::ListRoles(_)
             | Request::ListCertificateRules(_)
             | Request::ListIdentityProviders(_)
+            | Request::ReadActivity(_)
             | Request::InspectNode(_) => LOCAL,
             Request::CreateTopic(_)
             | Request::DeleteTopic(_)
@@ -65,11 +70,14 @@ impl Properties {
             | Request::ChangeSettings(_)
             | Request::ReplaceNode(_)
             | Request::ChangeNode(_)
+            | Request::CloseConnection(_)
             | Request::ChangeReplication(_)
             | Request::CancelMoves(_)
+            | Request::MoveReplica(_)
             | Request::RecoverPartition(_)
             | Request::ExportCatalog(_)
             | Request::ChangeTenant(_)
+            | Request::ChangeQuota(_)
             | Request::ChangeNamespace(_)
             | Request::ChangeRole(_)
             | Request::ChangeCertificateRule(_)
@@ -86,6 +94,8 @@ impl Properties {
             | Request::DeleteCursor(_) => PARTITION_WRITE,
             Request::Subscribe(_)
             | Request::ListOffsets(_)
+            | Request::Search(_)
+            | Request::MeasureLag(_)
             | Request::GetCursor(_)
             | Request::ListCursors(_)
             | Request::AdoptProducer(_) => PARTITION_READ,
@@ -110,5 +120,60 @@ impl Properties {
             Request::Cache(_) | Request::CacheTransaction(_) | Request::ScanCache(_) => PARTITION_READ,
             Request::WatchCache(body) => poll(body.max_wait_ms, PARTITION_READ),
         }
+    }
+}
+
+/// The bytes that count against each rate quota that applies. A read costs 0 until its response is known.
+#[derive(Clone, Copy)]
+pub(crate) struct Cost {
+    pub(crate) publish: Option<u64>,
+    pub(crate) read: Option<u64>,
+}
+
+impl Cost {
+    pub(crate) const fn read(bytes: u64) -> Self {
+        Self { publish: None, read: Some(bytes) }
+    }
+}
+
+/// A request that moves a topic's data.
+pub(crate) struct Metered {
+    pub(crate) topic: TopicId,
+    pub(crate) cost: Cost,
+    /// It has to keep its place among the session's writes to the topic.
+    pub(crate) is_ordered: bool,
+}
+
+impl Metered {
+    /// `None` for a request that is never throttled, such as a settle or a commit.
+    pub(crate) fn of(request: &Request) -> Option<Self> {
+        let (topic, stores, reads, is_ordered) = match request {
+            Request::Publish(body, _) => (body.topic_id, true, false, true),
+            Request::Cache(proto::Cache { topic_id, ops, .. }) => {
+                (*topic_id, ops.iter().any(proto::CacheOp::stores_data), ops.iter().any(|op| op.return_value), true)
+            }
+            Request::CacheTransaction(body) => {
+                (body.topic_id, body.writer.is_some() && !body.stores_nothing, !body.write_only, true)
+            }
+            Request::Fetch(proto::Fetch { topic_id, .. })
+            | Request::Lease(proto::Lease { topic_id, .. })
+            | Request::Search(proto::Search { topic_id, .. })
+            | Request::WatchCache(proto::WatchCache { topic_id, .. }) => (*topic_id, false, true, false),
+            _ => return None,
+        };
+        let publish = stores.then(|| request.sizes()).map(|(body, payload)| (body + payload) as u64);
+        Some(Self { topic: TopicId(topic), cost: Cost { publish, read: reads.then_some(0) }, is_ordered })
+    }
+
+    pub(crate) fn response_cost(response: &Response) -> Cost {
+        Cost::read(match response {
+            Response::Fetch(_, payload) | Response::Lease(_, payload) | Response::Search(_, payload) => {
+                payload.iter().map(Bytes::len).sum()
+            }
+            Response::Cache(body) => body.encoded_len(),
+            Response::CacheTransaction(body) => body.encoded_len(),
+            Response::WatchCache(body) => body.encoded_len(),
+            _ => 0,
+        } as u64)
     }
 }

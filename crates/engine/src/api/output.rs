@@ -6,7 +6,7 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_storage::disk::{DiskError, FileOp, Path};
 use lockgate_storage::journal::JournalWrite;
 use lockgate_wire::proto::LinkClass;
-use lockgate_wire::{ConnectionId, HostPort, NodeId, OutFrame, PartitionId, ShardId};
+use lockgate_wire::{ConnectionId, HostPort, NodeId, OutFrame, PartitionId, ShardId, Term};
 
 use super::mesh::MeshFrame;
 use super::secrets::{SecretJob, SecretToken};
@@ -214,6 +214,8 @@ pub enum Output {
     Database(database::Request),
     /// A newer view of the cluster for all other shards (only from shard 0).
     View(Arc<ClusterView>),
+    /// Changes of the leaders that this node knows, each with its term. A partition is always reported by one shard.
+    Leaders(Vec<(PartitionId, Term, Option<NodeId>)>),
     /// All of this shard's replicas are open and serving, or their failure was logged. Sent once.
     Ready,
     /// The node's configuration cannot work in this cluster: end the process with this reason.

@@ -34,6 +34,7 @@ impl ControllerRequest {
             Self::Cluster(ClusterRequest::ChangeNode(body)) => (Op::ChangeNode, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::ChangeReplication(body)) => (Op::ChangeReplication, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::CancelMoves(body)) => (Op::CancelMoves, body.encode_to_vec()),
+            Self::Cluster(ClusterRequest::MoveReplica(body)) => (Op::MoveReplica, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::RecoverPartition(body)) => (Op::RecoverPartition, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::RecoverCatalog(body)) => (Op::RecoverCatalog, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::ExportCatalog) => (Op::ExportCatalog, Vec::new()),
@@ -97,6 +98,7 @@ impl ControllerRequest {
             Some(Op::DescribeCluster) => Self::Cluster(ClusterRequest::DescribeCluster(read(body)?)),
             Some(Op::ChangeNode) => Self::Cluster(ClusterRequest::ChangeNode(read(body)?)),
             Some(Op::ChangeReplication) => Self::Cluster(ClusterRequest::ChangeReplication(read(body)?)),
+            Some(Op::MoveReplica) => Self::Cluster(ClusterRequest::MoveReplica(read(body)?)),
             Some(Op::CancelMoves) => Self::Cluster(ClusterRequest::CancelMoves(read(body)?)),
             Some(Op::RecoverPartition) => Self::Cluster(ClusterRequest::RecoverPartition(read(body)?)),
             Some(Op::ImportCatalog) => {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{ConnectionId, Error, Frame, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
 
-use crate::api::{CopyRequest, Fence, Outcome};
+use crate::api::{CopyRequest, Fence, NodeRequest, Outcome};
 
 /// An authenticated peer that waits for a response.
 #[derive(Clone, Copy)]
@@ -47,7 +47,7 @@ pub(crate) enum PeerEvent {
     /// The response to this node's poll, with the snapshot if it has one.
     Watched { request_id: u64, result: Result<(proto::WatchCatalogOk, Bytes), Error> },
     /// The peer relays a client's inspection of this node.
-    Inspect { from: Caller, request: proto::InspectNode },
+    Inspect { from: Caller, request: NodeRequest },
     /// The outcome of an inspection that this shard relayed.
     Inspected { request_id: u64, outcome: Outcome },
     /// The peer leads these partitions.
@@ -62,6 +62,8 @@ pub(crate) enum PeerEvent {
     Compacted(PartitionId, proto::Compacted),
     /// A cache replica on the peer reports its memory limit.
     CacheLimit(PartitionId, proto::CacheLimit),
+    /// The peer reports what tenants use of their quotas.
+    QuotaUsage(NodeId, proto::QuotaUsage),
     /// A replica on the peer requests a snapshot chunk.
     Copy { by: ConnectionId, request_id: u64, partition: PartitionId, request: CopyRequest },
     /// A snapshot chunk that this shard requested.

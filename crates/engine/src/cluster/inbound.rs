@@ -14,7 +14,7 @@ use super::handshake::{Handshake, check_removed};
 use super::proof::Transcript;
 use crate::api::native::open_envelope;
 use crate::api::output::Output;
-use crate::api::{Fence, chunk_request};
+use crate::api::{Fence, NodeRequest, chunk_request};
 use crate::config::limits::{DIAL_MS, PEER_KEEPALIVE_MS, PEER_SILENCE_MS};
 use crate::runtime::{Env, Outbox, Raft};
 
@@ -173,7 +173,9 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
         }
         Some(Op::AskController) => PeerEvent::ControllerRequest { from, relayed: frame.message()? },
         Some(Op::NodeHeartbeat) => PeerEvent::Heartbeat { from, heartbeat: frame.message()? },
-        Some(Op::InspectNode) => PeerEvent::Inspect { from, request: frame.message()? },
+        Some(Op::InspectNode) => PeerEvent::Inspect { from, request: NodeRequest::Inspect(frame.message()?) },
+        Some(Op::ReadActivity) => PeerEvent::Inspect { from, request: NodeRequest::Activity(frame.message()?) },
+        Some(Op::CloseConnection) => PeerEvent::Inspect { from, request: NodeRequest::Close(frame.message()?) },
         Some(Op::WatchCatalog) => PeerEvent::Watch { from, watch: frame.message()? },
         Some(Op::AskLeader) => {
             PeerEvent::Rpc { by, request_id, frame: Frame::nested(frame.payload).map_err(|error| error.to_error())? }
@@ -187,6 +189,7 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
             let proto::DescribePartition { topic_id, partition: number } = frame.message()?;
             PeerEvent::Describe { by, request_id, partition: partition(topic_id, number) }
         }
+        Some(Op::QuotaUsage) => PeerEvent::QuotaUsage(node, frame.message()?),
         Some(Op::CacheLimit) => {
             let report: proto::CacheLimit = frame.message()?;
             PeerEvent::CacheLimit(partition(report.topic_id, report.partition), report)

@@ -445,7 +445,9 @@ fn decode_event(from: NodeId, frame: Frame) -> Result<FrameOutcome, Error> {
             PeerEvent::NotCopied { from, partition: partition_of_chunk_request(request_id) }
         }
         Some(Op::CopyLog) => PeerEvent::Copied { from, piece: frame.message()?, payload: frame.payload },
-        Some(Op::InspectNode) => PeerEvent::Inspected { request_id, outcome: decode_response(frame)? },
+        Some(Op::InspectNode | Op::ReadActivity | Op::CloseConnection) => {
+            PeerEvent::Inspected { request_id, outcome: decode_response(frame)? }
+        }
         Some(Op::NodeHeartbeat) if !is_error => PeerEvent::HeartbeatDone { from, response: frame.message()? },
         Some(Op::WatchCatalog) if is_error => PeerEvent::Watched { request_id, result: Err(error_of(&frame)) },
         Some(Op::WatchCatalog) => PeerEvent::Watched { request_id, result: Ok((frame.message()?, frame.payload)) },

@@ -78,7 +78,7 @@ impl Peers {
         let Some(inbound) = self.inbound.get_mut(&link) else { return };
         let frame = encode_response(origin.op, origin.request_id, outcome);
         let frame = match Op::from_number(origin.op) {
-            Some(Op::DescribePartition | Op::InspectNode) => frame,
+            Some(Op::DescribePartition | Op::InspectNode | Op::ReadActivity | Op::CloseConnection) => frame,
             Some(Op::AskLeader) => {
                 OutFrame::new(FrameKind::Response, origin.request_id, &proto::AskLeaderOk {}, frame.into_pieces())
             }

@@ -37,6 +37,11 @@ impl MemoryBudget {
         Self { max_bytes, process_bytes, ledger: SharedLedger::default() }
     }
 
+    /// The memory that the whole process may use.
+    pub fn process_bytes(&self) -> u64 {
+        self.process_bytes
+    }
+
     fn usable_bytes(&self) -> u64 {
         self.process_bytes - BASE_BYTES.min(self.process_bytes / 2)
     }

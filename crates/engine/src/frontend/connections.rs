@@ -281,6 +281,7 @@ impl Connections {
                 connection.blocked_since.is_some_and(|at| env.now.mono.ms_since(at) >= BACKPRESSURE_REPORTED_AFTER_MS);
             if is_long
                 && session.credit.publishes
+                && !session.credit.is_throttled()
                 && session.phase == Phase::Open
                 && let Some(bound) = sessions.bound(env, key, session)
             {

@@ -33,6 +33,9 @@ impl Frontend {
             let typed = session.as_ref().filter(|session| session.is_typed).map(|_| key.connection());
             let frame = match message {
                 Outgoing::Response { request_id, outcome, .. } if let Some(connection) = typed => {
+                    if let (Some(session), Ok(response)) = (session, &outcome) {
+                        session.transferred.sent_bytes += response.size() as u64;
+                    }
                     outbox.outputs.push(Output::Response { connection, request_id, outcome });
                     continue;
                 }
@@ -52,6 +55,7 @@ impl Frontend {
                 }
             };
             let Some(session) = session else { continue };
+            session.transferred.sent_bytes += frame.size() as u64;
             if key.is_forwarded() {
                 self.tunnels.send(outbox, key, session, frame);
             } else {
@@ -71,11 +75,21 @@ impl Frontend {
 }
 
 /// Whether a session accepts this message next. One that violates the protocol closes the transport.
-pub(crate) fn accepts(outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey, kind: FrameKind, op: u16) -> bool {
-    let is_first = match sessions.get(key).map(|session| session.phase) {
-        Some(Phase::Handshake) => true,
-        Some(Phase::Open) => false,
-        Some(Phase::Resuming | Phase::Closing(_) | Phase::Closed) | None => return false,
+pub(crate) fn accepts(
+    outbox: &mut Outbox,
+    sessions: &mut Sessions,
+    key: SessionKey,
+    kind: FrameKind,
+    op: u16,
+    bytes: usize,
+) -> bool {
+    let Some(session) = sessions.get_mut(key) else { return false };
+    session.transferred.requests += 1;
+    session.transferred.received_bytes += bytes as u64;
+    let is_first = match session.phase {
+        Phase::Handshake => true,
+        Phase::Open => false,
+        Phase::Resuming | Phase::Closing(_) | Phase::Closed => return false,
     };
     let violation = if kind != FrameKind::Request {
         Error::new(ErrorKind::BadFrame, "clients may send only requests, but the frame has another kind")

@@ -9,7 +9,7 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{self, ForwardEnd};
-use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, NodeId, Op, OutFrame};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, MonoTime, NodeId, Op, OutFrame};
 
 use super::egress::{Address, Egress};
 use crate::api::metrics::ShardMetrics;
@@ -33,6 +33,9 @@ pub(crate) struct Tunnels {
     /// Tunnels that have ended, until their sessions are detached.
     ended: Vec<SessionKey>,
     created: u64,
+    /// When a new session may next be logged at the info level, and `created` at the last such line.
+    next_log: MonoTime,
+    logged: u64,
     egress: Egress,
 }
 
@@ -113,10 +116,22 @@ impl Tunnels {
         self.by_address.insert(address, key);
         let client = format!("{}{VIA_NODE}{gateway}", shown(&request.remote_address));
         let principal = request.principal.as_ref().map_or("anonymous".into(), |principal| shown(&principal.name));
-        outbox.log(Level::Debug, format!("forwarded session of {client} opened for {principal}"));
+        self.log_opened(env, outbox, format!("forwarded session of {client} opened for {principal}"));
         sessions.attach(key, Session::new(env, client.into(), Listener::default()));
         let origin = Origin::new(env.shard, ReplyTo::Session(key), frame.request_id, frame.op);
         sessions.open_forwarded(env, outbox, view, origin, &request);
+    }
+
+    fn log_opened(&mut self, env: &Env, outbox: &mut Outbox, line: String) {
+        const LOG_EVERY_MS: u64 = 10_000;
+        if env.now.mono < self.next_log {
+            return outbox.log(Level::Debug, line);
+        }
+        self.next_log = env.now.mono.plus_ms(LOG_EVERY_MS);
+        match self.created - 1 - std::mem::replace(&mut self.logged, self.created) {
+            0 => outbox.log(Level::Info, line),
+            others => outbox.log(Level::Info, format!("{line} ({others} more since the previous line)")),
+        }
     }
 
     /// The tunnels with queued frames.

@@ -163,6 +163,7 @@ impl Client {
         upstream.unreturned_bytes += frame.size();
         upstream.last_used = cx.env.now.mono;
         cx.outbox.metrics.forward.bytes_received += frame.size() as u64;
+        cx.outbox.metrics.forward.owners.entry(upstream.owner.0).or_default().bytes_received += frame.size() as u64;
         if frame.kind == FrameKind::Push {
             native::decode_push(frame)?.into_iter().for_each(|push| upstream.push(cx.outbox, push));
             return Ok(());

@@ -113,6 +113,9 @@ impl Pool {
 
     pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
         metrics.forward.sessions = self.sessions.len() as u64;
+        for (node, owner) in &mut metrics.forward.owners {
+            owner.sessions = self.owners.get(&NodeId(*node)).map_or(0, |known| known.sessions.into());
+        }
         metrics.forward.in_flight_bytes = self.in_flight_bytes;
     }
 }

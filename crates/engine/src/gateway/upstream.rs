@@ -211,7 +211,7 @@ impl Upstream {
                     self.relay_closed(outbox, Closed { subscription, ..closed });
                 }
             }
-            Push::TopologyUpdate(_) | Push::PartitionsAdded(_) | Push::GoingAway(_) => {}
+            Push::TopologyUpdate(_) | Push::PartitionsAdded(_) | Push::GoingAway(_) | Push::Throttled { .. } => {}
         }
     }
 
@@ -269,6 +269,7 @@ impl Upstream {
 
     fn transmit(&self, cx: &mut Context<'_>, frame: OutFrame) {
         cx.outbox.metrics.forward.bytes_sent += frame.size() as u64;
+        cx.outbox.metrics.forward.owners.entry(self.owner.0).or_default().bytes_sent += frame.size() as u64;
         self.envelope(cx, proto::Forward::default(), Some(frame));
     }
 

@@ -8,6 +8,7 @@ mod damage;
 pub(crate) mod readers;
 mod scan;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use lockgate_catalog::settings::{Cleanup, TopicConfig};
@@ -45,6 +46,8 @@ pub(crate) struct Log {
     last_append_time: WallMs,
     /// Queues are compacted without being asked to, so their readers must not need to know sparse batches.
     pub(crate) serves_dense_batches: bool,
+    /// The bytes appended and read since the last measurement.
+    traffic_bytes: Cell<u64>,
 }
 
 /// The age at which a compacted stream rolls without `segment_ms`.
@@ -91,6 +94,7 @@ impl Log {
             flush: None,
             ahead: None,
             serves_dense_batches: false,
+            traffic_bytes: Cell::new(0),
             last_append_time,
         }
     }
@@ -143,6 +147,15 @@ impl Log {
         self.unflushed_bytes
     }
 
+    pub(crate) fn count_traffic(&self, bytes: usize) {
+        self.traffic_bytes.set(self.traffic_bytes.get().saturating_add(bytes as u64));
+    }
+
+    /// The traffic since the last call.
+    pub(crate) fn take_traffic(&self) -> u64 {
+        self.traffic_bytes.take()
+    }
+
     /// Bytes of the log, wherever they are.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.segments.size_bytes() + self.unplanned().map(|batch| batch.batch.len() as u64).sum::<u64>()
@@ -162,6 +175,7 @@ impl Log {
         let bytes = batch.batch.len() as u64;
         self.last_append_time = self.last_append_time.max(batch.append_time);
         self.tail_bytes += bytes;
+        self.count_traffic(batch.batch.len());
         if self.segments.staged_from(self.end).is_some_and(|staged| staged.end() != batch.end()) {
             self.segments.unstage(self.end);
         }

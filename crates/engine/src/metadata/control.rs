@@ -2,7 +2,7 @@
 
 use lockgate_catalog::Command;
 use lockgate_catalog::change::ClusterChange;
-use lockgate_catalog::features::{BACKENDS, MEMBERSHIP};
+use lockgate_catalog::features::{BACKENDS, MEMBERSHIP, PLACEMENT};
 use lockgate_catalog::view::{CATALOG, catalog_replica_parts};
 use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame, proto};
 
@@ -12,7 +12,7 @@ use super::follower::diverged;
 use super::membership::advance_replacement;
 use super::planner::Planner;
 use super::{Context, Metadata, operations, report};
-use crate::api::{ClusterRequest, Origin};
+use crate::api::{self, ClusterRequest, Origin};
 use crate::cluster::{Caller, PeerEvent};
 use crate::config::limits::PEER_PAUSE_MS_MAX;
 use crate::config::placement::METADATA_GROUP;
@@ -137,7 +137,7 @@ impl Metadata {
         response.leader_node = cx.env.node.node.0;
         response.is_outside_quorum = planner.is_outside_quorum(cx.raft, &self.controller.catalog().view(), from);
         match self.controller.register(cx.env, cx.outbox, cx.raft, from, &registration) {
-            Ok(()) => planner.liveness.receive(cx.env.now.mono, from, heartbeat),
+            Ok(()) => planner.receive(cx.env.now.mono, from, heartbeat),
             Err(error) => {
                 cx.outbox.metrics.cluster.registrations_rejected += 1;
                 response.rejection = Some(error.to_proto());
@@ -200,6 +200,9 @@ impl Metadata {
                 let error = not_enabled(cx);
                 return cx.outbox.reject(origin, &error);
             }
+            ClusterRequest::MoveReplica(_) if !view.has_features(PLACEMENT) => {
+                return cx.outbox.reject(origin, &api::not_enabled(PLACEMENT, ErrorKind::NotSupported));
+            }
             ClusterRequest::RecoverCatalog(request) => match self.recover(cx, origin, request.dry_run) {
                 Ok(()) => return,
                 Err(error) => return cx.outbox.reject(origin, &error),
@@ -207,6 +210,7 @@ impl Metadata {
             ClusterRequest::ChangeNode(request) => operations::change_node(&view, request),
             ClusterRequest::ChangeReplication(request) => operations::change_replication(&view, &request),
             ClusterRequest::CancelMoves(request) => operations::cancel_moves(&view, &request),
+            ClusterRequest::MoveReplica(request) => operations::move_replica(cx.env, &view, planner, &request),
             ClusterRequest::RecoverPartition(request) => {
                 let reports = planner.map(|planner| planner.liveness.leaderless(cx.env.now.mono, &view));
                 let seen = planner.map(|planner| planner.liveness.observations(cx.env, &view));

@@ -8,6 +8,7 @@ use lockgate_wire::{Error, MonoTime, NodeId, ShardId, proto};
 
 use super::Context;
 use super::registration::registration;
+use super::usage::OwnUsage;
 use crate::api::mesh::ShardHealth;
 use crate::api::output::{Level, Output};
 use crate::config::limits::{REPEAT_WARNING_MS, SURVEY_MS, WATCH_RETRY_MS};
@@ -19,6 +20,7 @@ pub(super) struct Heartbeats {
     /// The announced leader and whether this node was stopping, at the last heartbeat. A change makes the next one due.
     last: (Option<NodeId>, bool),
     health: BTreeMap<ShardId, ShardHealth>,
+    pub(super) usage: OwnUsage,
     /// The last response of each peer.
     responses: BTreeMap<NodeId, Response>,
     /// The node that last responded as the leader.
@@ -79,6 +81,7 @@ impl Heartbeats {
             registration: registration(cx).map(|command| command.encode()).unwrap_or_default(),
             catalog_version: cx.view.version,
             lineage: cx.view.lineage,
+            usage: self.usage.report(cx.env, confirmed),
             position: cx.view.has_features(BACKENDS).then(|| cx.view.position()),
             cannot_reach: peers.unreachable().filter(is_running).map(|node| node.0).collect(),
             impairment: impairment.unwrap_or_default().to_owned(),

@@ -111,7 +111,7 @@ impl Liveness {
         };
         let expired: BTreeSet<NodeId> =
             view.nodes.iter().filter(|(_, known)| is_expired(known)).map(|(node, _)| *node).collect();
-        Observations { impaired: running.filter_map(impairment).collect(), expired }
+        Observations { impaired: running.filter_map(impairment).collect(), expired, ..Observations::default() }
     }
 
     pub(super) fn leaderless(&self, now: MonoTime, view: &ClusterView) -> Leaderless {

@@ -5,6 +5,7 @@ mod clone;
 mod control;
 pub(crate) mod controller;
 mod database;
+mod debounce;
 mod export;
 mod feed;
 mod follower;
@@ -21,13 +22,14 @@ mod refresh;
 mod registration;
 mod report;
 mod tenancy;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_catalog::Command;
-use lockgate_catalog::features::{BACKENDS, MEMBERSHIP};
+use lockgate_catalog::features::{BACKENDS, MEMBERSHIP, PLACEMENT};
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::view::{CATALOG, ClusterView, catalog_replica_parts};
 use lockgate_consensus::Event;
@@ -142,6 +144,9 @@ impl Metadata {
                 (leader.is_none(), leader)
             }
             // An older build does not know these requests.
+            ControllerRequest::Cluster(ClusterRequest::MoveReplica(_)) if !cx.view.has_features(PLACEMENT) => {
+                (true, None)
+            }
             ControllerRequest::Cluster(_) => (!cx.view.has_features(MEMBERSHIP), self.heartbeats.leader(cx)),
             _ => (false, None),
         };
@@ -197,6 +202,10 @@ impl Metadata {
         if places && (is_small || !cx.view.has_features(MEMBERSHIP)) && self.controller.has_pending_registration() {
             let message = "a node is joining or rejoining the cluster; retry shortly";
             return cx.outbox.reject(origin, &Error::new(ErrorKind::Recovering, message));
+        }
+        if places {
+            self.controller.filling =
+                self.planner.as_ref().map(|planner| planner.usage.current().filling()).unwrap_or_default();
         }
         let avoided = if places { cx.unusable() } else { cx.unreachable() };
         self.controller.handle(cx.env, cx.outbox, cx.raft, origin, request, avoided);
@@ -318,6 +327,10 @@ impl Metadata {
 
     pub(crate) fn set_health(&mut self, shard: ShardId, health: ShardHealth) {
         self.heartbeats.set_health(shard, health);
+    }
+
+    pub(crate) fn set_usage(&mut self, shard: ShardId, usage: proto::NodeUsage) {
+        self.heartbeats.usage.shards.insert(shard, usage);
     }
 
     pub(crate) fn view_stored(&mut self, env: &Env, outbox: &mut Outbox, result: DiskResult<Bytes>) {

@@ -1,16 +1,19 @@
 //! Operators' requests about nodes and placement: each is checked against the newest view and becomes one change.
 
-use lockgate_catalog::change::{ClusterChange, IntentChange, PartitionChange, ReplicationChange, Step};
+use lockgate_catalog::change::{ClusterChange, IntentChange, PartitionChange, ReplicationChange, StartMove, Step};
 use lockgate_catalog::features::{GIVE_UP, RECOVERY_OFFSETS};
 use lockgate_catalog::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR};
 use lockgate_catalog::node::NodeIntent;
-use lockgate_catalog::planner::{Observations, ineligibility};
+use lockgate_catalog::placement::check_required;
+use lockgate_catalog::planner::{Observations, check_move, ineligibility};
 use lockgate_catalog::view::{Assignment, ClusterView, TopicView};
 use lockgate_wire::{Error, ErrorKind, NodeId, proto};
 
 use super::liveness::{Leaderless, survivors};
+use super::planner::{Planner, policy};
 use crate::admission::find_topic;
 use crate::api::{Response, not_enabled};
+use crate::runtime::Env;
 
 /// The change, if one is needed, and the response for when it is applied.
 pub(super) type Planned = Result<(Option<ClusterChange>, Response), Error>;
@@ -35,6 +38,18 @@ pub(super) fn change_node(view: &ClusterView, request: proto::ChangeNode) -> Pla
                 needs(topic)
             )));
         }
+        for topic in view.topics().filter(|topic| view.nodes[&node].may_hold(&topic.config)) {
+            if let Some(selector) = &topic.config.require
+                && view.brokers_for(&topic.config).count() <= needs(topic)
+            {
+                return Err(invalid(format!(
+                    "node {node} cannot be removed: topic {} needs {} brokers that match require = {selector}; add \
+                     one first, or change the setting",
+                    topic.name,
+                    needs(topic)
+                )));
+            }
+        }
     }
     let change = ClusterChange::Intent(IntentChange { node: node.0, intent: request.intent });
     Ok((Some(change), proto::ChangeNodeOk {}.into()))
@@ -55,8 +70,35 @@ pub(super) fn change_replication(view: &ClusterView, request: &proto::ChangeRepl
             format!("{wanted} replicas require as many brokers; the cluster has {brokers}, so add more first");
         return Err(Error::new(ErrorKind::NotSupported, message).with_limit(brokers as u64));
     }
+    if wanted > topic.replication_factor {
+        check_required(view, &topic.config, wanted)?;
+    }
     let change = ClusterChange::Replication(ReplicationChange { topic: topic.id.0, replication_factor: wanted });
     Ok(((wanted != topic.replication_factor).then_some(change), proto::ChangeReplicationOk {}.into()))
+}
+
+pub(super) fn move_replica(
+    env: &Env,
+    view: &ClusterView,
+    planner: Option<&Planner>,
+    request: &proto::MoveReplica,
+) -> Planned {
+    let &proto::MoveReplica { ref topic, partition, from_node: from, to_node: to } = request;
+    let assignment = find_partition(view, topic, partition)?;
+    let is_informed =
+        |planner: &&Planner| planner.liveness.has_heard_all(env.now.mono, view) && !planner.usage.current().is_partial;
+    let Some(planner) = planner.filter(is_informed) else {
+        return Err(Error::new(
+            ErrorKind::Recovering,
+            "the catalog leader is waiting for the nodes' heartbeats; retry",
+        ));
+    };
+    let seen = planner.with_usage(env, planner.liveness.observations(env, view));
+    check_move(view, &policy(env), &seen, assignment.partition, NodeId(from), NodeId(to)).map_err(|reason| {
+        invalid(format!("partition {partition} of topic {topic} cannot move from node {from} to node {to}: {reason}"))
+    })?;
+    let step = Step::Start(StartMove { from, to, reason: proto::MoveReason::Operator.into() });
+    Ok((Some(ClusterChange::of_partitions([PartitionChange::new(assignment, step)])), proto::MoveReplicaOk {}.into()))
 }
 
 pub(super) fn cancel_moves(view: &ClusterView, request: &proto::CancelMoves) -> Planned {
@@ -112,8 +154,11 @@ fn empty_replica_node(view: &ClusterView, seen: &Observations, lost: &Assignment
     }
     let is_eligible = |node: &NodeId| ineligibility(view, seen, *node, view.load(*node).held).is_empty();
     let rank = |node: &NodeId| (lost.replica_on(*node).is_some(), view.load(*node).held);
-    view.lasting_brokers().filter(is_eligible).min_by_key(rank).ok_or_else(|| {
-        invalid(format!("no broker can take {name} (see `lockgate cluster status`); add one, or delete the topic"))
+    let brokers = view.topic(lost.partition.topic).into_iter().flat_map(|topic| view.brokers_for(&topic.config));
+    brokers.filter(is_eligible).min_by_key(rank).ok_or_else(|| {
+        invalid(format!(
+            "no broker can take {name} (see `lockgate cluster status`); add one that it may use, or delete the topic"
+        ))
     })
 }
 

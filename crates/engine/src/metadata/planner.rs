@@ -1,20 +1,23 @@
 //! The active controller's reconciliation loop. It proposes what the pure planners decide, one batch at a time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use lockgate_catalog::change::{ClusterChange, ReplicationChange};
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::planner::{self, Observations, Plan, Policy};
-use lockgate_catalog::view::{ClusterView, catalog_replica_parts};
+use lockgate_catalog::view::{ClusterView, NodeView, catalog_replica_parts};
 use lockgate_catalog::voters;
 use lockgate_consensus::Configuration;
 use lockgate_wire::group::GROUPS_TOPIC;
-use lockgate_wire::{MonoTime, NodeId, Term};
+use lockgate_wire::{MonoTime, NodeId, Term, WallMs, proto};
 
 use super::controller::Controller;
+use super::debounce::Debounce;
 use super::liveness::Liveness;
 use super::membership::wanted_replicas;
-use crate::config::limits::{PLAN_EVERY_MS, PLAN_PARTITIONS_PER_MS};
+use super::usage::UsageReports;
+use crate::config::limits::{PIN_STEP_MS, PLAN_EVERY_MS, PLAN_PARTITIONS_PER_MS, UNEVEN_SIZES_MS, UNEVEN_TRAFFIC_MS};
 use crate::config::placement::METADATA_GROUP;
 use crate::runtime::{Env, Outbox, Raft};
 
@@ -22,6 +25,11 @@ use crate::runtime::{Env, Outbox, Raft};
 pub(super) struct Planner {
     pub(super) term: Term,
     pub(super) liveness: Liveness,
+    pub(super) usage: UsageReports,
+    sizes: Debounce,
+    traffic: Debounce,
+    /// The nodes at the last plan. An imbalance that follows a change of them is no fluctuation.
+    nodes: Arc<BTreeMap<NodeId, NodeView>>,
     next_check: MonoTime,
     next_plan: MonoTime,
     next_step: MonoTime,
@@ -39,6 +47,10 @@ impl Planner {
         Self {
             term,
             liveness: Liveness::new(now),
+            usage: UsageReports::default(),
+            sizes: Debounce::new(UNEVEN_SIZES_MS),
+            traffic: Debounce::new(UNEVEN_TRAFFIC_MS),
+            nodes: Arc::default(),
             next_check: now,
             next_plan: now,
             next_step: now,
@@ -46,6 +58,22 @@ impl Planner {
             plan: Plan::default(),
             is_changing_nodes: true,
             members: (Configuration::default(), now),
+        }
+    }
+
+    pub(super) fn receive(&mut self, now: MonoTime, from: NodeId, mut heartbeat: proto::NodeHeartbeat) {
+        heartbeat.usage.take().into_iter().for_each(|report| self.usage.receive(from, report));
+        self.liveness.receive(now, from, heartbeat);
+    }
+
+    /// Completes the observations of liveness.
+    pub(super) fn with_usage(&self, env: &Env, observations: Observations) -> Observations {
+        Observations {
+            usage: self.usage.current().clone(),
+            evens_sizes: self.sizes.is_due(env.now.mono),
+            evens_traffic: self.traffic.is_due(env.now.mono),
+            time: WallMs(env.now.wall.0 / PIN_STEP_MS * PIN_STEP_MS),
+            ..observations
         }
     }
 
@@ -115,12 +143,23 @@ impl Planner {
     }
 
     fn place(&mut self, env: &Env, view: &ClusterView, observations: Observations) -> Option<ClusterChange> {
-        let inputs = (view.version, policy(env), observations);
-        if self.inputs.as_ref() == Some(&inputs) || env.now.mono < self.next_plan {
+        let now = env.now.mono;
+        if now < self.next_plan {
             return None;
         }
-        self.next_plan = env.now.mono.plus_ms(view.partition_count() as u64 / PLAN_PARTITIONS_PER_MS);
+        if !Arc::ptr_eq(&std::mem::replace(&mut self.nodes, view.nodes.clone()), &view.nodes) {
+            self.sizes.reset_backoff();
+            self.traffic.reset_backoff();
+        }
+        self.usage.merge(now, view);
+        let inputs = (view.version, policy(env), self.with_usage(env, observations));
+        if self.inputs.as_ref() == Some(&inputs) {
+            return None;
+        }
+        self.next_plan = now.plus_ms(view.partition_count() as u64 / PLAN_PARTITIONS_PER_MS);
         self.plan = planner::plan(view, &inputs.1, &inputs.2);
+        self.sizes.observe(now, self.plan.has_uneven_sizes, self.plan.has_work || self.plan.moves_in_flight > 0);
+        self.traffic.observe(now, self.plan.has_uneven_traffic, false);
         self.inputs = Some(inputs);
         (!self.plan.changes.is_empty()).then(|| ClusterChange::of_partitions(self.plan.changes.iter().copied()))
     }
@@ -153,7 +192,7 @@ impl Planner {
     }
 }
 
-fn policy(env: &Env) -> Policy {
+pub(super) fn policy(env: &Env) -> Policy {
     let limits = &env.node.limits.cluster;
     let max_moves_per_node = limits.max_moves_per_node as usize;
     Policy { balances: limits.balances, is_paused: limits.moves_paused, max_moves_per_node }

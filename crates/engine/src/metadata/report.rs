@@ -86,7 +86,10 @@ pub(super) fn describe(
         all.unplaceable_partitions = plan.unplaceable.iter().take(DESCRIBED_ITEMS).map(describe).collect();
     }
     let observations = planner.map(|planner| planner.liveness.observations(env, view)).unwrap_or_default();
-    for ((node, known), counts) in view.nodes.iter().zip(nodes.into_values()) {
+    for ((node, known), mut counts) in view.nodes.iter().zip(nodes.into_values()) {
+        if let Some(planner) = planner.filter(|_| known.is_running()) {
+            planner.usage.describe(*node, &mut counts);
+        }
         let last = planner.and_then(|planner| planner.liveness.last(env.now.mono, *node, known));
         // A standalone broker places replicas without the planner's conditions.
         let ineligible =

@@ -46,6 +46,7 @@ impl Partition {
                 {
                     return outbox.reject(origin, &error);
                 }
+                self.log.count_traffic(request.unlogged_traffic_bytes());
                 self.start_service(true);
                 self.with_service(env, outbox, raft, |service, leader| service.handle(leader, origin, request));
             }
@@ -73,7 +74,7 @@ impl Partition {
     /// This replica's journal has its log up to `index`. Without a lease, the acknowledgement waits for the commit.
     pub(crate) fn persisted(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, index: LogIndex) {
         if self.replica.may_be_read(env, raft) {
-            self.stream.pipeline.persisted(outbox, self.id.partition, index);
+            self.stream.pipeline.persisted(outbox, self.id, index);
         }
     }
 
@@ -102,7 +103,7 @@ impl Partition {
                 }
             }
             outbox.metrics.entries_applied += 1;
-            self.stream.pipeline.applied(outbox, self.id.partition, index, term);
+            self.stream.pipeline.applied(outbox, self.id, index, term);
         }
         // Not the state's index: a checkpoint may have it beyond what the log has handed out since the start.
         raft.host.applied(self.replica.group, last);

@@ -4,11 +4,11 @@ use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, LogIndex, MonoTime, Now, Offset, ReplicaId, WallMs, proto};
 
 use super::Partition;
-use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::config::limits::{PACE_AGAIN_MS, TRANSFER_RESTART_MS};
 use crate::recovery::set_aside::Applied;
 use crate::replica::{Phase, is_placed};
-use crate::runtime::{Env, Raft};
+use crate::runtime::{Env, Outbox, Raft};
 use crate::service::stream::{PossibleLoss, storage_refusal};
 
 impl Partition {
@@ -123,6 +123,11 @@ impl Partition {
         self.log.size_bytes() + self.state.data_bytes()
     }
 
+    /// The size without purged or settled records whose segments are not deleted yet.
+    pub(crate) fn retained_bytes(&self) -> u64 {
+        self.log.bytes_from(self.log.start()) + self.state.data_bytes()
+    }
+
     /// Adds this replica to the gauges of its shard and its topic.
     pub(crate) fn gauge(&self, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
         self.service.iter().for_each(|service| service.gauge(&self.state, shard, topic));
@@ -133,6 +138,17 @@ impl Partition {
             topic.end_offsets += self.log.end().0;
             topic.records += self.log.end().0.saturating_sub(self.log.start().0);
         }
+    }
+
+    /// Adds this replica's size, and the backlogs that its service knows.
+    pub(crate) fn sample(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, sample: &mut Sample) {
+        let bytes = self.size_bytes();
+        if bytes > 0 {
+            let size = sample.sizes.entry(self.id.topic).or_default();
+            size.replica_bytes += bytes;
+            size.led_bytes += if self.replica.is_serving() { bytes } else { 0 };
+        }
+        self.with_service(env, outbox, raft, |service, leader| service.sample(leader, sample));
     }
 
     /// Whether a sync of its segments failed, so that only a restart brings them and the journal together again.

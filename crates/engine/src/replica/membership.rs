@@ -87,10 +87,26 @@ impl Replica {
         assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != self.id)
     }
 
+    /// Whether the topic's constraints, if it has any, favour a replica as the leader.
+    pub(crate) fn suits_as_leader(&self, env: &Env, replica: ReplicaId) -> bool {
+        let Some((assignment, topic)) = self.placed.as_ref().filter(|(_, topic)| topic.config.has_constraints()) else {
+            return true;
+        };
+        let node = assignment.node_of(replica).and_then(|node| env.view.nodes.get(&node));
+        node.is_some_and(|node| node.should_lead(&topic.config) && !node.is_drained())
+    }
+
+    /// Whether a transfer to this replica keeps to those constraints. The assignment may lag behind them.
+    pub(super) fn may_yield_to(&self, env: &Env, replica: ReplicaId) -> bool {
+        self.suits_as_leader(env, replica) || !self.suits_as_leader(env, self.id)
+    }
+
     /// Transfers the leadership back to the preferred replica once it has been eligible for a while. Otherwise, after a
     /// rolling restart, the last node would lead nothing until another one fails.
     pub(crate) fn return_lead(&mut self, env: &Env, raft: &mut Raft) {
-        let can_lead = |replica: &ReplicaId| !self.is_changing && self.can_lead(raft, *replica);
+        let can_lead = |replica: &ReplicaId| {
+            !self.is_changing && self.can_lead(raft, *replica) && self.may_yield_to(env, *replica)
+        };
         let Some(preferred) = self.stands_in_for().filter(can_lead) else {
             self.may_return_since = None;
             return;

@@ -15,6 +15,8 @@ pub(crate) struct Leaders {
     known: BTreeMap<PartitionId, (Term, Option<NodeId>)>,
     /// Unreachable nodes. Their partitions are reported as leaderless, so that no client is sent there.
     lost: BTreeSet<NodeId>,
+    /// The partitions whose entries have changed in this round.
+    changed: BTreeSet<PartitionId>,
 }
 
 impl Leaders {
@@ -24,6 +26,7 @@ impl Leaders {
         let is_news = !self.known.get(&partition).is_some_and(is_known);
         if is_news {
             self.known.insert(partition, (term, Some(node)));
+            self.changed.insert(partition);
         }
         is_news
     }
@@ -34,12 +37,25 @@ impl Leaders {
             && *known <= term
         {
             (*known, *leader) = (term, None);
+            self.changed.insert(partition);
         }
     }
 
     /// Marks a node as unreachable.
     pub(crate) fn lost(&mut self, node: NodeId) {
-        self.lost.insert(node);
+        if self.lost.insert(node) {
+            self.reachability_changed(node);
+        }
+    }
+
+    fn reachability_changed(&mut self, node: NodeId) {
+        let led = self.known.iter().filter(|(_, (_, leader))| *leader == Some(node));
+        self.changed.extend(led.map(|(partition, _)| *partition));
+    }
+
+    /// The entries that have changed since the last call.
+    pub(crate) fn take_changes(&mut self) -> impl Iterator<Item = (PartitionId, Term, Option<NodeId>)> {
+        std::mem::take(&mut self.changed).into_iter().filter_map(|id| Some((id, self.known.get(&id)?.0, self.of(id))))
     }
 
     /// Marks a node as unreachable if it is known to lead something.
@@ -52,6 +68,9 @@ impl Leaders {
     /// Marks a node as reachable again. Returns the topics in which it is known to lead a partition.
     pub(crate) fn found(&mut self, node: NodeId) -> impl Iterator<Item = TopicId> {
         let was_lost = self.lost.remove(&node);
+        if was_lost {
+            self.reachability_changed(node);
+        }
         let led = self.known.iter().filter(move |(_, (_, leader))| was_lost && *leader == Some(node));
         led.map(|(partition, _)| partition.topic).filter(|topic| *topic != CATALOG.topic)
     }

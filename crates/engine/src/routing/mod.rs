@@ -21,10 +21,11 @@ pub(crate) use self::describe::undescribed;
 pub(crate) use self::leaders::Leaders;
 use self::mesh::MeshSlots;
 use crate::api::mesh::Message;
-use crate::api::output::{About, EventKind, Level};
+use crate::api::output::{About, EventKind, Level, Output};
 use crate::api::{NO_LEADER_ADVICE, SessionKey};
 use crate::cluster::Peers;
 use crate::config::limits::{NO_GATEWAY_WARNING_AFTER_MS, REPEAT_WARNING_MS};
+use crate::config::placement::shard_of;
 use crate::config::{HTTP_LISTENER, NodeConfig};
 use crate::runtime::{Env, Outbox};
 use crate::session::{BROKER_LIST, TopologyQueue};
@@ -111,6 +112,11 @@ impl Router {
             return redirect(None);
         }
         if let Some(region) = self.forbidden_region(view, leader) {
+            if self.expects_permitted_leader(view, assignment, leader) {
+                let message =
+                    format!("the leadership of partition {partition} is moving out of region {region:?}; retry");
+                return Route::Reject(Error::new(ErrorKind::LeaderUnknown, message));
+            }
             let message = format!(
                 "partition {partition} is led by node {leader} in region {region:?}, to which this broker does not route; \
                  connect to a broker in that region, or add it to routing.allowed_regions"
@@ -178,6 +184,17 @@ impl Router {
         (*region != own.profile.region && !own.allowed_regions.contains(region)).then_some(region)
     }
 
+    /// Whether the topic's constraints are about to move the leadership to a region that this broker routes to.
+    fn expects_permitted_leader(&self, view: &ClusterView, assignment: &Assignment, leader: NodeId) -> bool {
+        let Some(topic) = view.topic(assignment.partition.topic) else { return false };
+        let matching = |node: NodeId| view.nodes.get(&node).filter(|known| known.should_lead(&topic.config));
+        let can_take_over = |node: NodeId| {
+            matching(node).is_some_and(|known| known.is_running() && !known.is_drained())
+                && self.forbidden_region(view, node).is_none()
+        };
+        matching(leader).is_none() && assignment.wanted().any(|placed| can_take_over(placed.node))
+    }
+
     /// The first address that this broker does not advertise itself.
     fn first_foreign<'a>(&self, addresses: &'a [String], listener: &str) -> Option<&'a String> {
         let own = self.node.advertised(listener);
@@ -232,6 +249,15 @@ impl Router {
             outbox.broadcast(|| Message::LeaderIs { partition, term, node });
         }
         true
+    }
+
+    /// Reports the round's leader changes for the change feed. Only a partition's own shard sees it step down.
+    pub(crate) fn report_leaders(&mut self, env: &Env, outbox: &mut Outbox) {
+        let is_own = |id: PartitionId| id != CATALOG && shard_of(id, env.node.shards) == env.shard;
+        let changes: Vec<_> = self.leaders.take_changes().filter(|(id, ..)| is_own(*id)).collect();
+        if !changes.is_empty() {
+            outbox.outputs.push(Output::Leaders(changes));
+        }
     }
 
     /// A node is reachable again.

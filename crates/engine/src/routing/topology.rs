@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lockgate_catalog::access::Action;
-use lockgate_catalog::settings::MultiPartition;
+use lockgate_catalog::settings::{MinAck, MultiPartition};
 use lockgate_catalog::view::{Assignment, ClusterView, Growth, TopicView};
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::name::TopicName;
@@ -105,6 +105,7 @@ impl Router {
             max_batch_records: topic.max_batch_records(),
             hash_tags: topic.config.hash_tags,
             splits_transactions: topic.config.multi_partition == MultiPartition::Split,
+            requires_ack: topic.config.min_ack != MinAck::None,
         }
     }
 

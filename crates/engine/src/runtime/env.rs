@@ -1,10 +1,11 @@
 //! What a shard knows about its node, its cluster and the time. Only the shard changes it, between calls to components.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::{Now, ShardId};
+use lockgate_wire::{Error, Now, ShardId};
 
 use super::executor::Executor;
 use crate::api::{SessionKey, SessionRef};
@@ -29,6 +30,8 @@ pub(crate) struct Env {
     pub(crate) now: Now,
     /// The operator has drained this node, or is removing it.
     pub(crate) is_drained: bool,
+    /// The tenants that have reached their quota of stored bytes, each with the error for its publishes.
+    pub(crate) full_tenants: BTreeMap<Arc<str>, Error>,
     /// Counts the subscriptions that read from segments; each holds a clone.
     pub(crate) catching_up: Arc<()>,
     /// Likewise counts the partitions that cache records for work groups.
@@ -50,6 +53,7 @@ impl Env {
             shard,
             now,
             is_drained: false,
+            full_tenants: BTreeMap::new(),
             catching_up: Arc::default(),
             caching: Arc::default(),
             compacting: Arc::default(),

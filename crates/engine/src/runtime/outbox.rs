@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use lockgate_catalog::Command;
 use lockgate_storage::disk::{DiskError, FileOp};
 use lockgate_storage::journal::JournalKind;
-use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId, TopicId};
+use rustc_hash::FxHashMap;
 
 use super::Env;
 use super::leader_rpc::LeaderRpc;
 use crate::api::mesh::{MeshFrame, Message};
-use crate::api::metrics::ShardMetrics;
+use crate::api::metrics::{ShardMetrics, Traffic};
 use crate::api::output::{About, FileToken, Lane, Level, Output};
 use crate::api::{Closed, Origin, Outcome, ReaderId, Reply, Response};
 use crate::config::limits::REPEAT_WARNING_MS;
@@ -31,6 +32,8 @@ pub(crate) struct Outbox {
     pub(crate) reports: Vec<Command>,
     pub(crate) leader_rpc: LeaderRpc,
     pub(crate) metrics: ShardMetrics,
+    /// Since the last sample.
+    pub(crate) traffic: FxHashMap<TopicId, Traffic>,
     /// In-flight file operations and their owners.
     pub(crate) files: BTreeMap<FileToken, FileOwner>,
     next_token: u64,
@@ -49,6 +52,16 @@ impl Outbox {
     pub(crate) fn removed(&mut self, reason: String) {
         if !std::mem::replace(&mut self.is_removed, true) {
             self.outputs.push(Output::Removed(reason));
+        }
+    }
+
+    pub(crate) fn count_delivery(&mut self, topic: TopicId, records: u64, bytes: usize) {
+        if records > 0 {
+            self.metrics.delivered_records += records;
+            self.metrics.delivered_bytes += bytes as u64;
+            let traffic = self.traffic.entry(topic).or_default();
+            traffic.delivered_records += records;
+            traffic.delivered_bytes += bytes as u64;
         }
     }
 

@@ -11,7 +11,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, PartitionId, S
 
 use super::clock::offset_ms;
 use super::{Change, Effects, State, entry};
-use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
 use crate::log::Log;
@@ -52,6 +52,9 @@ pub(crate) trait Service: Send {
 
     /// Adds its gauges to those of the shard and the topic.
     fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics);
+
+    /// Adds its groups' backlogs, once per `metrics.sample_interval`.
+    fn sample(&mut self, _cx: &mut Leader<'_>, _sample: &mut Sample) {}
 
     /// Ends what these sessions had.
     fn sessions_detached(&mut self, _env: &Env, outbox: &mut Outbox, departures: &Departures) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{Advice, NodeIntent, PrincipalKind};
-use lockgate_wire::{MonoTime, Op, TopicId};
+use lockgate_wire::{MonoTime, Op, TopicId, proto};
 
 use super::state::Session;
 use crate::api::Properties;
@@ -79,6 +79,7 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
     let set_or_delete = |is_deletion: bool| if is_deletion { "delete" } else { "set" };
     Some(match request {
         Request::CreateTopic(body) => format!("create topic {} with {}", shown(&body.name), settings(&body.settings)),
+        Request::CloseConnection(body) => format!("close connection {} on node {}", body.connection_id, body.node_id),
         Request::DeleteTopic(body) => format!("delete topic {}", shown(&body.name)),
         Request::AlterTopic(body) => format!("set {} on topic {}", settings(&body.set), shown(&body.name)),
         Request::AddPartitions(body) => format!("expand topic {} to {} partitions", shown(&body.name), body.partitions),
@@ -135,6 +136,9 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         Request::ChangeReplication(body) => {
             format!("set the replication factor of topic {} to {}", shown(&body.name), body.replication_factor)
         }
+        Request::MoveReplica(proto::MoveReplica { topic, partition, from_node, to_node }) => {
+            format!("move partition {partition} of topic {} from node {from_node} to node {to_node}", shown(topic))
+        }
         Request::CancelMoves(body) if body.topic.is_empty() => "cancel all moves".to_owned(),
         Request::CancelMoves(body) => format!("cancel moves of topic {}", shown(&body.topic)),
         Request::RecoverPartition(body) if body.give_up => {
@@ -160,6 +164,11 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
                 Some(provider) => format!("set {name} to issuer {}", shown(&provider.issuer)),
                 None => format!("delete {name}"),
             }
+        }
+        Request::ChangeQuota(proto::ChangeQuota { tenant, set, remove }) => {
+            let set = set.iter().map(|(name, limit)| format!("{}={limit}", shown(name)));
+            let all: Vec<_> = set.chain(remove.iter().map(|name| format!("{}=none", shown(name)))).take(10).collect();
+            format!("set the quotas of tenant {} to [{}]", shown(tenant), all.join(", "))
         }
         Request::RotateSigningKey(body) => {
             let previous = if body.revoke_previous { " and revoke the previous ones" } else { "" };

@@ -6,6 +6,9 @@ use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, SessionKey};
 use crate::config::limits::Limits;
 
+/// A session is not read while this much waits for quotas. Below that, its other requests overtake.
+const MAX_THROTTLED_BYTES: u64 = 256 << 10;
+
 /// What one session holds.
 #[derive(Default)]
 pub(crate) struct Credit {
@@ -13,6 +16,8 @@ pub(crate) struct Credit {
     pub(crate) requests: u32,
     /// Bytes charged for them.
     pub(crate) charged_bytes: u64,
+    /// The size of the requests that wait for a tenant's quota.
+    pub(crate) throttled_bytes: u64,
     /// Bytes that the transport has not passed on: to the kernel, or from a gateway to its client.
     pub(crate) unsent_bytes: usize,
     /// Whether its last frame had to queue for a forward link.
@@ -22,6 +27,14 @@ pub(crate) struct Credit {
 }
 
 impl Credit {
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.throttled_bytes > 0
+    }
+
+    pub(super) fn may_throttle_more(&self) -> bool {
+        self.throttled_bytes < MAX_THROTTLED_BYTES
+    }
+
     pub(super) fn charge(&mut self, origin: Origin) {
         self.requests += 1;
         self.charged_bytes += u64::from(origin.charge);

@@ -45,6 +45,12 @@ impl Sessions {
             theirs => theirs,
         };
         session.client.id = shown(&hello.client_id);
+        session.protocol = match hello.client_name.as_str() {
+            _ if !session.is_typed => "native",
+            "kafka" => "kafka",
+            "resp" => "resp",
+            _ => "http",
+        };
         session.always_forwards = hello.features & ALWAYS_FORWARD != 0;
         session.switches_principal = session.is_typed && hello.features & SWITCHES_PRINCIPAL != 0;
         session.needs_dense_offsets = hello.features & ACCEPTS_GAPS == 0;

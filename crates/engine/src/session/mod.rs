@@ -35,6 +35,7 @@ use self::registry::Registry;
 pub(crate) use self::state::{Client, Listener, Phase, Session, VIA_NODE};
 pub(crate) use self::subscriptions::Delivered;
 use crate::api::metrics::ShardMetrics;
+use crate::api::output::Level;
 use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey};
 use crate::config::limits::CLOSE_FLUSH_MS;
 use crate::runtime::{Env, Outbox};
@@ -235,6 +236,21 @@ impl Sessions {
         }
     }
 
+    /// Closes a client's connection for an operator, without a reconnect grace. Returns whether it was open here.
+    pub(crate) fn disconnect(&mut self, env: &Env, outbox: &mut Outbox, connection: ConnectionId) -> bool {
+        let key = SessionKey::direct(connection);
+        let open = self.attached.get_mut(&key).filter(|session| !key.is_forwarded() && session.phase != Phase::Closed);
+        let Some(session) = open else { return false };
+        // Before the handshake its protocol is unknown, so it must not get a native frame.
+        session.is_typed |= session.phase == Phase::Handshake;
+        let Client { address, id, .. } = &session.client;
+        outbox.log(Level::Info, format!("connection from {address} (client '{id}') closed by an operator"));
+        outbox.metrics.connections_by_operator += 1;
+        self.terminate(env, outbox, key);
+        self.abort(outbox, key, &Error::new(ErrorKind::ConnectionLost, "an operator closed this connection"));
+        true
+    }
+
     /// Returns the number of client connections that this closes: 0 or 1.
     fn close_transport(&mut self, key: SessionKey, flush_ms: u32) -> u64 {
         let Some(session) = self.attached.get_mut(&key).filter(|session| session.phase != Phase::Closed) else {
@@ -304,8 +320,9 @@ impl Sessions {
     }
 
     /// The first sessions, and how many there are.
-    pub(crate) fn describe(&self, max: usize) -> (Vec<proto::ConnectionSummary>, u32) {
-        (self.attached.values().take(max).map(Session::summary).collect(), self.attached.len() as u32)
+    pub(crate) fn describe(&self, env: &Env, max: usize) -> (Vec<proto::ConnectionSummary>, u32) {
+        let summaries = self.attached.iter().take(max).map(|(key, session)| session.summary(*key, env.now.mono));
+        (summaries.collect(), self.attached.len() as u32)
     }
 
     /// Applies changed access rules and expired tokens. Returns the sessions whose permissions may have changed.

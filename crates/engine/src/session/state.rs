@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use lockgate_wire::{ShardId, proto};
+use lockgate_wire::{MonoTime, ShardId, proto};
 
 use super::credit::Credit;
 use super::interests::Interests;
 use super::subscriptions::SubscriptionTable;
 use crate::admission::Identity;
 use crate::api::mesh::Message;
-use crate::api::{Departure, Incoming, Serial, Subscriptions};
+use crate::api::{Departure, Incoming, Serial, SessionKey, Subscriptions};
 use crate::runtime::Env;
 
 /// Separates a forwarded session's client address from its gateway's id.
@@ -48,11 +48,30 @@ pub(crate) struct Client {
     pub(crate) certificate: Option<Arc<[String]>>,
 }
 
+impl Client {
+    /// Its IP address.
+    pub(crate) fn host(&self) -> String {
+        self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host).trim_matches(['[', ']']).into()
+    }
+}
+
+/// What a session has transferred, as native messages.
+#[derive(Default)]
+pub(crate) struct Transferred {
+    pub(crate) requests: u64,
+    pub(crate) received_bytes: u64,
+    pub(crate) sent_bytes: u64,
+}
+
 /// A session that is attached to a transport on this shard.
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) listener: Listener,
     pub(crate) phase: Phase,
+    /// The client's protocol, once it has sent Hello.
+    pub(crate) protocol: &'static str,
+    opened_at: MonoTime,
+    pub(crate) transferred: Transferred,
     pub(crate) identity: Identity,
     /// Large frames stay allowed after a credential is revoked, so that the client can be told why it is rejected.
     pub(crate) was_authenticated: bool,
@@ -90,6 +109,9 @@ impl Session {
             client: Client { address, id: String::new(), certificate: None },
             listener,
             phase: Phase::Handshake,
+            protocol: "",
+            opened_at: env.now.mono,
+            transferred: Transferred::default(),
             identity: Identity::unauthenticated(env.now.mono),
             was_authenticated: false,
             is_authenticating: false,
@@ -119,7 +141,7 @@ impl Session {
         (self.identity, self.was_authenticated) = (identity, true);
     }
 
-    pub(super) fn summary(&self) -> proto::ConnectionSummary {
+    pub(super) fn summary(&self, key: SessionKey, now: MonoTime) -> proto::ConnectionSummary {
         let (address, gateway) = self.client.address.rsplit_once(VIA_NODE).unwrap_or((&self.client.address, ""));
         proto::ConnectionSummary {
             address: address.to_owned(),
@@ -130,6 +152,13 @@ impl Session {
             subscriptions: self.subscriptions.len() as u32,
             requests_in_flight: self.credit.requests,
             unsent_bytes: self.credit.unsent_bytes as u64,
+            // The HTTP API pools its sessions, so none stands for a client's connection.
+            connection_id: if key.is_forwarded() || self.protocol == "http" { 0 } else { key.connection().0 },
+            protocol: self.protocol.into(),
+            requests: self.transferred.requests,
+            received_bytes: self.transferred.received_bytes,
+            sent_bytes: self.transferred.sent_bytes,
+            age_ms: now.ms_since(self.opened_at),
         }
     }
 
@@ -138,7 +167,10 @@ impl Session {
         let is_open = matches!(self.phase, Phase::Handshake | Phase::Open) && !self.is_authenticating;
         // An unauthenticated client may have no more buffered for it than it may send.
         let max = env.node.limits.max_frame_bytes_before_hello as usize;
-        is_open && self.refreshing.is_none() && (self.was_authenticated || self.credit.unsent_bytes <= max)
+        is_open
+            && self.refreshing.is_none()
+            && self.credit.may_throttle_more()
+            && (self.was_authenticated || self.credit.unsent_bytes <= max)
     }
 
     /// Gives up the resumable state.

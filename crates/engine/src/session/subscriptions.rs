@@ -279,6 +279,7 @@ pub(super) fn fit_response(outbox: &mut Outbox, origin: Origin, outcome: Outcome
     let payload_bytes = |payload: &[bytes::Bytes]| payload.iter().map(|piece| piece.len()).sum();
     let (bytes, next) = match &outcome {
         Ok(Response::Fetch(body, payload)) => (frame_bytes(body, payload_bytes(payload)), Some(body.next_offset)),
+        Ok(Response::Search(body, payload)) => (frame_bytes(body, payload_bytes(payload)), Some(body.next_offset)),
         Ok(Response::Lease(body, payload)) => (frame_bytes(body, payload_bytes(payload)), None),
         _ => return outcome,
     };

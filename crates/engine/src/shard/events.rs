@@ -1,4 +1,4 @@
-//! Raft events, new views and completed file operations, dispatched to the components that they concern.
+//! Raft events, new views and completed file and credential jobs, dispatched to the components that they concern.
 
 use std::sync::Arc;
 
@@ -7,18 +7,22 @@ use lockgate_catalog::features;
 use lockgate_catalog::view::{CATALOG, ClusterView};
 use lockgate_consensus::{Damage, Event};
 use lockgate_storage::disk::DiskResult;
-use lockgate_wire::{Error, MonoTime, proto};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, WallMs, proto};
 
 use super::Shard;
-use crate::api::Origin;
-use crate::api::mesh::Message;
+use super::node_inspection::Requester;
+use crate::api::mesh::{AccessChanges, Message};
+use crate::api::metrics::{Resources, Sample};
 use crate::api::output::{About, EventKind, FileToken, Level, Output};
+use crate::api::secrets::{SecretResult, SecretToken};
+use crate::api::{ControllerRequest, NodeRequest, Origin, Response};
 use crate::cluster::{Peers, removal_reason};
 use crate::config::limits::REPLACE_EVERY_MS;
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::config::settings;
-use crate::metadata::{advance_replacement, locate_replicas};
+use crate::metadata::{advance_replacement, in_doubt, locate_replicas};
 use crate::partition::replicas::contradiction;
+use crate::quota::Quotas;
 use crate::runtime::FileOwner;
 use crate::store::wants_space;
 
@@ -148,6 +152,7 @@ impl Shard {
         }
         if self.view.access != before.access {
             self.apply_access();
+            self.with_quotas(Quotas::follow_view);
         }
         if !Arc::ptr_eq(&before.nodes, &self.view.nodes)
             || before.features != self.view.features
@@ -222,14 +227,42 @@ impl Shard {
         }
     }
 
-    pub(super) fn inspect(&mut self, origin: Origin, request: proto::InspectNode) -> Result<(), Error> {
-        if let Some(id) =
-            self.status.node_inspections.start(&self.env, &mut self.outbox, self.peers.as_mut(), origin, request)?
-        {
-            let part = self.health().inspection(request.max_connections as usize);
+    pub(super) fn inspect(&mut self, origin: Origin, request: NodeRequest) -> Result<(), Error> {
+        let principal = self.sessions.get(origin.key()).and_then(|session| session.identity.principal().cloned());
+        let (requester, peers) = (Requester { origin, principal }, self.peers.as_mut());
+        if let Some(id) = self.status.node_inspections.start(&self.env, &mut self.outbox, peers, requester, &request)? {
+            let part = self.inspect_shard(&request);
             self.status.node_inspections.add(&self.env, &mut self.outbox, id, part);
         }
         Ok(())
+    }
+
+    /// This shard's part of the response.
+    pub(super) fn inspect_shard(&mut self, request: &NodeRequest) -> Response {
+        match request {
+            NodeRequest::Inspect(body) => {
+                let Resources { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes } =
+                    self.monitor.sample.resources;
+                let part = self.health().inspection(body.max_connections as usize);
+                proto::InspectNodeOk { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes, ..part }
+                    .into()
+            }
+            NodeRequest::Activity(body) => self.monitor.report(body).into(),
+            NodeRequest::Close(body) => {
+                let existed = body.incarnation == self.env.node.incarnation
+                    && self.sessions.disconnect(&self.env, &mut self.outbox, ConnectionId(body.connection_id));
+                proto::CloseConnectionOk { existed }.into()
+            }
+        }
+    }
+
+    pub(super) fn sample(&mut self, time: WallMs, resources: Resources) {
+        let (env, outbox, raft) = (&self.env, &mut self.outbox, &mut self.raft);
+        let mut sample = Sample { resources, max_series: env.node.limits.max_series as usize, ..Sample::default() };
+        if !self.shutdown.has_begun() {
+            self.replicas.partitions.for_each(|partition| partition.sample(env, outbox, raft, &mut sample));
+        }
+        self.monitor.record(env.now.mono, time, sample, outbox.traffic.drain().collect());
     }
 
     /// Reports a view to the controller once its replicas are open. The first report makes the shard ready.
@@ -251,6 +284,15 @@ impl Shard {
             self.replicas.health().check_clock(&self.env, &mut self.outbox);
             self.status.catch_up.start(&self.env, &self.raft, &self.replicas);
             self.outbox.outputs.push(Output::Ready);
+        }
+    }
+
+    /// Measures the replicas together with the disk, so that the difference is the space that other files take.
+    pub(super) fn measure(&mut self, disk_capacity_bytes: u64, disk_free_bytes: u64) {
+        if !self.shutdown.has_begun() {
+            let replicas = self.status.usage_meter.measure(self.env.now.mono, &self.replicas);
+            let usage = proto::NodeUsage { is_omitted: false, disk_capacity_bytes, disk_free_bytes, replicas };
+            self.notify(METADATA_SHARD, Message::Usage(usage));
         }
     }
 
@@ -290,12 +332,92 @@ impl Shard {
         self.outbox.reports.extend(reports);
         if self.env.is_drained {
             self.replicas.shed_leaderships(&mut self.raft);
+        } else {
+            self.replicas.follow_leader_preferences(&self.env, &mut self.raft);
         }
         let health = self.replicas.health().heartbeat(&self.env, &self.raft);
         if health != self.status.health {
             self.status.health = health.clone();
             self.notify(METADATA_SHARD, Message::Health(health));
         }
+    }
+
+    // ── authentication and access ────────────────────────────────────────────────────────────────────────────────
+
+    pub(super) fn secret_done(&mut self, token: SecretToken, result: SecretResult) {
+        let done = self.authenticator.job_done(
+            &self.env,
+            &mut self.outbox,
+            (&mut self.sessions, &self.view.access),
+            token,
+            result,
+        );
+        let Some((origin, request)) = done else { return };
+        // It must not wait: the permission that was just checked could be revoked meanwhile.
+        if !self.can_reach_controller() {
+            let message = "too many catalog requests are in flight; nothing was changed, retry shortly";
+            return self.outbox.reject(origin, &Error::new(ErrorKind::Overloaded, message));
+        }
+        self.controller_request_now(origin, request);
+    }
+
+    pub(super) fn refresh_for_logins(&mut self) {
+        if self.can_reach_controller()
+            && !self.refresh.is_in_doubt(&self.env)
+            && let Some(origin) = self.authenticator.next_refresh(self.env.now.mono)
+        {
+            self.controller_request_now(origin, ControllerRequest::Newest);
+        }
+    }
+
+    /// Bypasses the session's parked requests. The caller has checked that there is a slot.
+    fn controller_request_now(&mut self, origin: Origin, request: ControllerRequest) {
+        match self.metadata {
+            Some(_) => self.controller_request(origin, request),
+            None => self.router.mesh.send(&mut self.outbox, METADATA_SHARD, Message::Controller { origin, request }),
+        }
+    }
+
+    pub(super) fn reject_failed_logins(&mut self) {
+        while let Some((origin, error, is_certain)) =
+            self.authenticator.next_rejection(&self.env, &mut self.outbox, &mut self.sessions)
+        {
+            self.outbox.reject(origin, &if is_certain { error } else { in_doubt(&error) });
+            // A client whose time is up gets no further guess.
+            self.settle();
+            self.frontend.connections.check_timeouts(&self.env, &mut self.outbox, &mut self.sessions, origin.key());
+        }
+    }
+
+    /// The access rules have changed, or a token has expired. Sessions lose what they are no longer permitted, and
+    /// requests that were authorized under the old rules and have not left yet are rejected.
+    pub(super) fn apply_access(&mut self) {
+        let message = "this connection's permissions changed while the request was waiting; retry";
+        let (error, mut changes) = (Error::new(ErrorKind::Overloaded, message), AccessChanges::new());
+        for key in self.sessions.refresh_identities(&self.env, &self.view) {
+            let ended = self.sessions.end_unauthorized(key, &self.view);
+            let Some(session) = self.sessions.get_mut(key) else { continue };
+            for origin in self.router.mesh.cancel(&self.env, &mut self.outbox, key, session, true) {
+                self.outbox.reject(origin, &error);
+            }
+            self.with_gateway(|gateway, cx| {
+                gateway.cancel(cx, key, &error);
+                ended
+                    .iter()
+                    .for_each(|&(partition, subscription)| gateway.unsubscribe(cx, key, partition, subscription));
+            });
+            changes.insert(key, ended);
+        }
+        // Once for all: thousands of sessions may share a key, and every partition is asked.
+        if !changes.is_empty() {
+            self.outbox.broadcast(|| Message::AccessChanged(changes.clone()));
+            let shard = self.env.shard;
+            self.replicas.access_changed(&self.env, &mut self.outbox, &self.raft, shard, &changes);
+        }
+    }
+
+    fn can_reach_controller(&self) -> bool {
+        self.metadata.is_some() || self.router.mesh.has_slot(&self.env, METADATA_SHARD)
     }
 }
 

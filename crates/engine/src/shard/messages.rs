@@ -1,5 +1,7 @@
 //! Messages from other shards and from other nodes, dispatched to the components that they concern.
 
+use std::sync::Arc;
+
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::replication::{Envelope, Message as RaftMessage};
 use lockgate_wire::{
@@ -9,7 +11,8 @@ use lockgate_wire::{
 use super::Shard;
 use crate::admission::{Admission, Admitted, Identity, Source};
 use crate::api::input::Input;
-use crate::api::mesh::Message;
+use crate::api::mesh::{Message, Reporter};
+use crate::api::output::Output;
 use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request, SessionRef, native};
 use crate::cluster::{Caller, PeerEvent};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
@@ -60,6 +63,7 @@ impl Shard {
                 self.with_metadata(|metadata, _| metadata.controller.view_taken(usize::from(from.0), version));
             }
             Message::OfNode(command) => self.with_metadata(|metadata, cx| metadata.report(cx, &command)),
+            Message::Usage(usage) => self.with_metadata(|metadata, _| metadata.set_usage(from, usage)),
             Message::Health(health) => self.with_metadata(|metadata, _| metadata.set_health(from, health)),
             Message::Fenced { partition, fence } => {
                 self.with_metadata(|metadata, cx| metadata.report_fence(cx, partition, fence));
@@ -68,6 +72,7 @@ impl Shard {
                 envelopes.into_iter().for_each(|envelope| self.step(from, envelope))
             }
             Message::CacheLimit(id, report) => replicas.with(id, |one| one.memory.reported(env, &one.replica, report)),
+            Message::QuotaUsage(by, report) => self.quotas.ledger.reported(env, by, &report),
             Message::Compacted(id, report) => replicas.with(id, |one| one.tombstones.reported(&one.replica, report)),
             Message::Lagging { from, partition, replica } => {
                 replicas.lagging(env, outbox, raft, partition, from, replica);
@@ -81,8 +86,8 @@ impl Shard {
                 let description = replicas.describe(env, raft, view, partition);
                 outbox.send_mesh(from, Message::Described { gather, description });
             }
-            Message::Inspect { gather, max_connections } => {
-                let part = Box::new(self.health().inspection(max_connections));
+            Message::Inspect { gather, request } => {
+                let part = Box::new(self.inspect_shard(&request));
                 self.outbox.send_mesh(from, Message::Inspected { gather, part });
             }
             Message::Inspected { gather, part } => self.status.node_inspections.add(env, outbox, gather, *part),
@@ -157,11 +162,11 @@ impl Shard {
             PeerEvent::Rpc { by, request_id, frame } => self.rpc_from_peer(by, request_id, frame),
             PeerEvent::RpcDone { request_id, outcome } => self.rpc_done(Ticket(request_id), outcome),
             PeerEvent::Inspect { from, request } => {
-                let origin = origin(from.link, from.request_id, Op::InspectNode);
+                let origin = origin(from.link, from.request_id, Request::from(request.clone()).op());
                 self.inspect(origin, request).unwrap_or_else(|error| self.outbox.reject(origin, &error));
             }
             PeerEvent::Inspected { request_id, outcome } => {
-                self.status.node_inspections.responded(outbox, request_id, outcome);
+                self.status.node_inspections.responded(env, outbox, request_id, outcome);
             }
             PeerEvent::Led { by, partitions } => {
                 partitions.into_iter().for_each(|(partition, term)| self.leader_is(partition, (term, by), true));
@@ -174,6 +179,11 @@ impl Shard {
                 self.router.descriptions.responded(outbox, &self.view, request_id, response)
             }
             PeerEvent::CacheLimit(id, report) => self.notify_shard_of(id, Message::CacheLimit(id, report)),
+            PeerEvent::QuotaUsage(node, report) => {
+                let report = Arc::new(report);
+                outbox.broadcast(|| Message::QuotaUsage(Reporter::Node(node), report.clone()));
+                self.quotas.ledger.reported(env, Reporter::Node(node), &report);
+            }
             PeerEvent::Compacted(id, report) => self.notify_shard_of(id, Message::Compacted(id, report)),
             PeerEvent::Lagging { from, partition, replica } => {
                 self.notify_shard_of(partition, Message::Lagging { from, partition, replica })
@@ -244,7 +254,10 @@ impl Shard {
 
     /// This shard has become the leader of a partition or the catalog.
     pub(super) fn announce_leadership(&mut self, partition: PartitionId, term: Term) {
-        let Some(peers) = &mut self.peers else { return };
+        let Some(peers) = &mut self.peers else {
+            let own = Output::Leaders(vec![(partition, term, Some(self.env.node.node))]);
+            return self.outbox.outputs.extend((partition != CATALOG).then_some(own));
+        };
         for node in peers.reachable().collect::<Vec<_>>() {
             self.router.announcer.announce(&mut self.outbox, peers, node, &[(partition, term)]);
         }

@@ -30,7 +30,9 @@ use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::frontend::Frontend;
 use crate::gateway::{self, Gateway};
 use crate::metadata::{self, Metadata, Refresh, wanted_replicas};
+use crate::monitor::Monitor;
 use crate::partition::replicas::{Replicas, contradiction};
+use crate::quota::Quotas;
 use crate::recovery::RecoveredShard;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::Router;
@@ -48,6 +50,7 @@ pub struct Shard {
     sessions: Sessions,
     authenticator: Authenticator,
     refresh: Refresh,
+    quotas: Quotas,
     router: Router,
     gateway: Gateway,
     /// `None` on a standalone node.
@@ -56,6 +59,7 @@ pub struct Shard {
     /// On shard 0 only.
     metadata: Option<Metadata>,
     store: Store,
+    monitor: Monitor,
     status: Status,
     shutdown: Shutdown,
 }
@@ -109,12 +113,14 @@ impl Shard {
             sessions: Sessions::default(),
             authenticator: Authenticator::default(),
             refresh: Refresh::default(),
+            quotas: Quotas::default(),
             router: Router::new(node),
             gateway: Gateway::default(),
             peers,
             replicas,
             metadata,
             store: Store::default(),
+            monitor: Monitor::default(),
             status: Status::default(),
             shutdown: Shutdown::default(),
         };
@@ -199,7 +205,9 @@ impl Shard {
             Input::SecretDone { token, result } => self.secret_done(token, result),
             Input::DatabaseDone(result) => self.with_metadata(|metadata, cx| metadata.database_done(cx, result)),
             Input::View(view) => self.apply_view(view),
+            Input::DiskSpace { capacity_bytes, free_bytes } => self.measure(capacity_bytes, free_bytes),
             Input::Tick => {}
+            Input::Sample { time, resources } => self.sample(time, resources),
             Input::Stop => self.stop(),
         }
     }
@@ -225,6 +233,7 @@ impl Shard {
         self.store.journals.update_eligibility(&self.env, &mut self.outbox, &mut self.raft, self.shutdown.has_begun());
         self.raft.host.tick(now.mono);
         self.tick_cluster();
+        self.tick_quotas();
         self.frontend.tunnels.fill_links(&mut self.outbox);
         self.drain_tunnels();
         self.forward();
@@ -254,6 +263,7 @@ impl Shard {
         self.store.write(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas, controller);
         // A client learns of a new leader before the rejection that makes it look for one.
         self.router.push_updates(&self.env, &self.view, &mut self.sessions);
+        self.router.report_leaders(&self.env, &mut self.outbox);
         self.settle();
         out.append(&mut self.outbox.outputs);
     }
@@ -292,6 +302,7 @@ impl Shard {
             self.sessions.deadline(),
             self.sessions.expiry.deadline(env.now),
             self.authenticator.deadline(),
+            self.quotas.deadline(now),
             self.gateway.deadline(now),
             self.peers.as_ref().and_then(Peers::deadline),
             self.replicas.deadline(),
@@ -440,6 +451,7 @@ impl Shard {
             metrics.forward.public_brokers = if self.peers.is_some() { self.router.public_brokers() as u64 } else { 1 };
         }
         metrics.publish_in_flight_max_bytes = self.env.node.limits.publish_bytes_per_shard;
+        metrics.sample = self.monitor.sample.clone();
         metrics.view_version = self.view.version;
         metrics.clone()
     }

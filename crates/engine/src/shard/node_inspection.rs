@@ -1,17 +1,21 @@
-//! InspectNode: one node's traffic, problems and connections, gathered from its shards, for a client of any node.
+//! Requests about one node, such as for its traffic, problems and connections. The response is gathered from its shards,
+//! for a client of any node.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use lockgate_catalog::features::INSPECTION;
-use lockgate_wire::proto::{InspectNode, InspectNodeOk, Severity};
-use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame};
+use lockgate_catalog::access::Principal;
+use lockgate_catalog::features::{self, INSPECTION, MONITORING};
+use lockgate_wire::proto::{InspectNodeOk, Severity};
+use lockgate_wire::{Error, ErrorKind, NodeId};
 use prost::Message as _;
 
 use crate::api::mesh::Message;
 use crate::api::metrics::{LATENCY_BOUNDS_US, Latencies};
-use crate::api::{Origin, Outcome, ReplyTo};
+use crate::api::{NodeRequest, Origin, Outcome, ReplyTo, Request, Response};
 use crate::cluster::Peers;
 use crate::config::limits::GATHERS;
+use crate::monitor;
 use crate::runtime::{Env, Outbox};
 use crate::session::Sessions;
 
@@ -20,14 +24,31 @@ use crate::session::Sessions;
 pub(crate) struct NodeInspections {
     last: u64,
     local: BTreeMap<u64, Gather>,
-    remote: BTreeMap<u64, (NodeId, Origin)>,
+    remote: BTreeMap<u64, (NodeId, Requester)>,
+}
+
+/// A client, or another node that relays a client's request and redacts the response itself.
+pub(crate) struct Requester {
+    pub(crate) origin: Origin,
+    /// `None`: it may view everything.
+    pub(crate) principal: Option<Arc<Principal>>,
+}
+
+impl Requester {
+    fn reply(self, env: &Env, outbox: &mut Outbox, mut outcome: Outcome) {
+        if let Ok(Response::ReadActivity(report)) = &mut outcome {
+            self.principal.iter().for_each(|principal| monitor::redact(report, &env.view, principal));
+            monitor::truncate(report, env.node.limits.listing_bytes());
+        }
+        outbox.reply(self.origin, outcome);
+    }
 }
 
 struct Gather {
-    origin: Origin,
+    requester: Requester,
     missing: u16,
     max_connections: usize,
-    sum: InspectNodeOk,
+    sum: Option<Response>,
 }
 
 impl NodeInspections {
@@ -37,67 +58,80 @@ impl NodeInspections {
         env: &Env,
         outbox: &mut Outbox,
         peers: Option<&mut Peers>,
-        origin: Origin,
-        request: InspectNode,
+        requester: Requester,
+        request: &NodeRequest,
     ) -> Result<Option<u64>, Error> {
-        let node = NodeId(request.node_id);
+        let (node, feature, max_connections) = match request {
+            NodeRequest::Inspect(body) => (NodeId(body.node_id), INSPECTION, body.max_connections as usize),
+            NodeRequest::Activity(body) => (NodeId(body.node_id), MONITORING, 0),
+            NodeRequest::Close(body) => (NodeId(body.node_id), MONITORING, 0),
+        };
         let is_local = node.0 == 0 || node == env.node.node;
         // Counted per node, so that a silent one does not keep the others from being inspected.
         let pending =
             if is_local { self.local.len() } else { self.remote.values().filter(|(to, _)| *to == node).count() };
-        if pending >= GATHERS {
-            let message = format!("the limit of {GATHERS} concurrent inspections of a node is reached; retry shortly");
-            return Err(Error::new(ErrorKind::Overloaded, message).with_limit(GATHERS as u64));
+        // Any principal may read activity, and must not crowd out the health checks.
+        let max = if matches!(request, NodeRequest::Activity(_)) { GATHERS / 2 } else { GATHERS };
+        if pending >= max {
+            let message = format!("the limit of {max} concurrent inspections of a node is reached; retry shortly");
+            return Err(Error::new(ErrorKind::Overloaded, message).with_limit(max as u64));
         }
         self.last += 1;
         let id = self.last;
         if is_local {
-            let (missing, max_connections) = (env.node.shards, request.max_connections as usize);
-            self.local.insert(id, Gather { origin, missing, max_connections, sum: InspectNodeOk::default() });
-            outbox.broadcast(|| Message::Inspect { gather: id, max_connections });
+            self.local.insert(id, Gather { requester, missing: env.node.shards, max_connections, sum: None });
+            outbox.broadcast(|| Message::Inspect { gather: id, request: request.clone().into() });
             return Ok(Some(id));
         }
-        if !env.view.nodes.contains_key(&node) || matches!(origin.reply_to, ReplyTo::Peer(_)) {
+        if !env.view.nodes.contains_key(&node) || matches!(requester.origin.reply_to, ReplyTo::Peer(_)) {
             return Err(Error::new(ErrorKind::InvalidRequest, format!("node {node} is not a member of the cluster")));
         }
-        if !env.view.has_features(INSPECTION) {
-            let message = "inspecting another node needs the cluster feature \"inspection\"; connect to that node";
+        if !env.view.has_features(feature) {
+            let name = features::names(feature);
+            let message = format!("inspecting another node needs the cluster feature \"{name}\"; connect to that node");
             return Err(Error::new(ErrorKind::NotSupported, message));
         }
-        if !peers.is_some_and(|peers| peers.send(outbox, node, OutFrame::request(id, &request))) {
+        if !peers.is_some_and(|peers| peers.send(outbox, node, Request::from(request.clone()).encode(id))) {
             return Err(unreachable(node));
         }
-        self.remote.insert(id, (node, origin));
+        self.remote.insert(id, (node, requester));
         Ok(None)
     }
 
     /// Adds a shard's part. The last one completes the request.
-    pub(crate) fn add(&mut self, env: &Env, outbox: &mut Outbox, id: u64, part: InspectNodeOk) {
+    pub(crate) fn add(&mut self, env: &Env, outbox: &mut Outbox, id: u64, mut part: Response) {
         let Some(mut gather) = self.local.remove(&id) else { return };
-        gather.sum = merge(part, gather.sum);
-        let (mut bytes, max_bytes) = (0, env.node.limits.listing_bytes());
-        gather.sum.connections.truncate(gather.max_connections);
-        gather.sum.connections.retain(|connection| {
-            bytes += connection.encoded_len();
-            bytes <= max_bytes
-        });
+        match (&mut part, gather.sum.take()) {
+            (Response::InspectNode(sum), Some(Response::InspectNode(other))) => merge(sum, other),
+            (Response::ReadActivity(sum), Some(Response::ReadActivity(other))) => sum.add(other),
+            (Response::CloseConnection(sum), Some(Response::CloseConnection(other))) => sum.existed |= other.existed,
+            _ => {}
+        }
+        if let Response::InspectNode(sum) = &mut part {
+            let (mut bytes, max_bytes) = (0, env.node.limits.listing_bytes());
+            sum.connections.truncate(gather.max_connections);
+            sum.connections.retain(|connection| {
+                bytes += connection.encoded_len();
+                bytes <= max_bytes
+            });
+        }
         gather.missing -= 1;
         if gather.missing == 0 {
-            return outbox.respond(gather.origin, gather.sum);
+            return gather.requester.reply(env, outbox, Ok(part));
         }
-        self.local.insert(id, gather);
+        self.local.insert(id, Gather { sum: Some(part), ..gather });
     }
 
     /// Another node has responded.
-    pub(crate) fn responded(&mut self, outbox: &mut Outbox, id: u64, outcome: Outcome) {
-        if let Some((_, origin)) = self.remote.remove(&id) {
-            outbox.reply(origin, outcome);
+    pub(crate) fn responded(&mut self, env: &Env, outbox: &mut Outbox, id: u64, outcome: Outcome) {
+        if let Some((_, requester)) = self.remote.remove(&id) {
+            requester.reply(env, outbox, outcome);
         }
     }
 
     pub(crate) fn node_lost(&mut self, outbox: &mut Outbox, node: NodeId) {
         let lost = self.remote.extract_if(.., |_, (requested, _)| *requested == node);
-        lost.for_each(|(_, (_, origin))| outbox.reject(origin, &unreachable(node)));
+        lost.for_each(|(_, (_, requester))| outbox.reject(requester.origin, &unreachable(node)));
     }
 }
 
@@ -112,7 +146,7 @@ pub(crate) fn part(
     let metrics = &outbox.metrics;
     let mut latencies = Latencies::default();
     [&metrics.publish_quorum, &metrics.publish_leader].into_iter().for_each(|part| latencies.add(part));
-    let (connections, connection_count) = sessions.describe(max_connections);
+    let (connections, connection_count) = sessions.describe(env, max_connections);
     let (severities, impairments) =
         impairments.into_iter().map(|(severity, message)| (severity as i32, message)).unzip();
     InspectNodeOk {
@@ -121,7 +155,7 @@ pub(crate) fn part(
         time_ms: env.now.wall.0,
         published_records: metrics.publish_records.iter().sum(),
         published_bytes: metrics.publish_bytes.iter().sum(),
-        delivered_records: metrics.delivered_records + metrics.work.deliveries,
+        delivered_records: metrics.delivered_records,
         delivered_bytes: metrics.delivered_bytes,
         forwarded_requests: metrics.forward.operations.iter().sum(),
         forwarded_bytes: metrics.forward.bytes_sent + metrics.forward.bytes_received,
@@ -132,10 +166,11 @@ pub(crate) fn part(
         severities,
         connection_count,
         connections,
+        ..InspectNodeOk::default()
     }
 }
 
-fn merge(mut sum: InspectNodeOk, other: InspectNodeOk) -> InspectNodeOk {
+fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
     sum.published_records += other.published_records;
     sum.published_bytes += other.published_bytes;
     sum.delivered_records += other.delivered_records;
@@ -148,7 +183,6 @@ fn merge(mut sum: InspectNodeOk, other: InspectNodeOk) -> InspectNodeOk {
     sum.impairments.extend(other.impairments);
     sum.severities.extend(other.severities);
     sum.connections.extend(other.connections);
-    sum
 }
 
 fn unreachable(node: NodeId) -> Error {

@@ -7,29 +7,36 @@ use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, PartitionId, Subscri
 
 use super::Shard;
 use crate::admission::{Admission, Admitted, Source};
-use crate::api::mesh::{AccessChanges, Message};
-use crate::api::secrets::{SecretResult, SecretToken};
+use crate::api::mesh::Message;
 use crate::api::{
     Closed, ControllerRequest, Delivery, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo,
     Request, Response, SessionKey, StreamRequest, native,
 };
 use crate::config::placement::{METADATA_SHARD, shard_of};
 use crate::frontend;
-use crate::metadata::{Queries, in_doubt, redact};
+use crate::metadata::{Queries, redact};
+use crate::quota::{Context, Deferred, Quotas};
 use crate::routing::Route;
 use crate::runtime::Ticket;
 use crate::session::{Continued, Delivered, Phase, admit, reconcile};
 
 impl Shard {
     pub(super) fn frame(&mut self, key: SessionKey, frame: Frame) {
-        if frontend::accepts(&mut self.outbox, &mut self.sessions, key, frame.kind, frame.op) {
-            self.request(key, native::decode_request(frame));
+        if frontend::accepts(&mut self.outbox, &mut self.sessions, key, frame.kind, frame.op, frame.size()) {
+            self.metered_request(key, native::decode_request(frame));
         }
     }
 
     pub(super) fn typed_request(&mut self, key: SessionKey, incoming: Incoming) {
-        if frontend::accepts(&mut self.outbox, &mut self.sessions, key, FrameKind::Request, incoming.op) {
-            self.request(key, incoming);
+        if frontend::accepts(
+            &mut self.outbox,
+            &mut self.sessions,
+            key,
+            FrameKind::Request,
+            incoming.op,
+            incoming.bytes as usize,
+        ) {
+            self.metered_request(key, incoming);
         }
     }
 
@@ -136,6 +143,13 @@ impl Shard {
                 sessions.respond(env, outbox, origin, topology);
             }
             Admitted::Inspect(request) => return self.inspect(origin, request),
+            Admitted::Quotas { tenant } => {
+                sessions.respond(env, outbox, origin, self.quotas.ledger.describe(env, tenant))
+            }
+            Admitted::CheckQuota(check) => {
+                self.quotas.ledger.check(env, outbox, check)?;
+                sessions.respond(env, outbox, origin, proto::CheckQuotaOk {});
+            }
             Admitted::Query(query) => {
                 let Some(session) = sessions.get(key) else { return Ok(()) };
                 let (leaders, peers) = (&self.router.leaders, self.peers.as_ref());
@@ -229,7 +243,10 @@ impl Shard {
     }
 
     /// Hands a request to this node's replica, on whichever shard it is.
-    fn serve(&mut self, origin: Origin, partition: PartitionId, request: PartitionRequest) {
+    fn serve(&mut self, origin: Origin, partition: PartitionId, mut request: PartitionRequest) {
+        if let Some(heartbeat) = request.heartbeat_mut() {
+            heartbeat.host = self.sessions.get(origin.key()).map(|session| session.client.host()).unwrap_or_default();
+        }
         let shard = shard_of(partition, self.env.node.shards);
         if shard == self.env.shard {
             return self.replicas.handle(&self.env, &mut self.outbox, &mut self.raft, origin, partition, request);
@@ -355,10 +372,6 @@ impl Shard {
         );
     }
 
-    fn can_reach_controller(&self) -> bool {
-        self.metadata.is_some() || self.router.mesh.has_slot(&self.env, METADATA_SHARD)
-    }
-
     // ── replies ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     /// Routes pending replies, sends what sessions have queued, and detaches sessions whose tunnels have ended.
@@ -390,10 +403,18 @@ impl Shard {
                     self.sessions.get(key).into_iter().for_each(|session| redact(&mut body, &session.identity));
                     self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(body.into())));
                 }
-                (ReplyTo::Session(_), outcome) => self.sessions.complete(&self.env, &mut self.outbox, origin, outcome),
+                (ReplyTo::Session(_), outcome) => self.metered_response(origin, outcome),
             },
-            Reply::Deliver { session, delivery } => self.deliver(session.key, delivery),
-            Reply::Closed { session, closed } => self.sessions.end_subscription(session.key, closed),
+            Reply::Deliver { session, delivery } => {
+                self.pace(session.key, delivery.subscription(), Deferred::Delivery(delivery))
+            }
+            Reply::Closed { session, closed } => {
+                self.quotas
+                    .flush(session.key, closed.subscription)
+                    .into_iter()
+                    .for_each(|one| self.deliver(session.key, one));
+                self.sessions.end_subscription(session.key, closed);
+            }
             Reply::Waiting { .. } => {}
         }
     }
@@ -402,7 +423,7 @@ impl Shard {
         let subscription = delivery.subscription();
         match self.sessions.deliver(key, delivery) {
             Delivered::Held => {}
-            Delivered::Taken(partition) => self.delivery_taken(key, partition, subscription),
+            Delivered::Taken(partition) => self.pace(key, subscription, Deferred::Slot(partition, subscription)),
             Delivered::Ended(partition) => self.unsubscribe_silently(key, partition, subscription),
         }
     }
@@ -410,7 +431,7 @@ impl Shard {
     /// A session's transport has passed on bytes.
     pub(super) fn sent(&mut self, key: SessionKey, bytes: usize) {
         for (partition, subscription) in self.sessions.sent(key, bytes) {
-            self.delivery_taken(key, partition, subscription);
+            self.pace(key, subscription, Deferred::Slot(partition, subscription));
         }
         self.gateway.client_drained(key);
     }
@@ -435,6 +456,7 @@ impl Shard {
             self.sessions.complete(&self.env, &mut self.outbox, origin, None);
         }
         self.router.updates.remove(key);
+        self.with_quotas(|quotas, cx| quotas.detached(cx, key));
         let departure = session.departure;
         self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, departure == Departure::Closed));
         // No partition knows a session that never authenticated.
@@ -490,77 +512,66 @@ impl Shard {
         self.sessions.complete(&self.env, &mut self.outbox, origin, None);
     }
 
-    // ── authentication and access ────────────────────────────────────────────────────────────────────────────────
+    // ── quotas ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    pub(super) fn secret_done(&mut self, token: SecretToken, result: SecretResult) {
-        let done = self.authenticator.job_done(
-            &self.env,
-            &mut self.outbox,
-            (&mut self.sessions, &self.view.access),
-            token,
-            result,
-        );
-        let Some((origin, request)) = done else { return };
-        // It must not wait: the permission that was just checked could be revoked meanwhile.
-        if !self.can_reach_controller() {
-            let message = "too many catalog requests are in flight; nothing was changed, retry shortly";
-            return self.outbox.reject(origin, &Error::new(ErrorKind::Overloaded, message));
-        }
-        self.controller_request_now(origin, request);
+    pub(super) fn with_quotas<T>(&mut self, act: impl FnOnce(&mut Quotas, Context<'_>) -> T) -> T {
+        act(&mut self.quotas, Context { env: &mut self.env, outbox: &mut self.outbox, sessions: &mut self.sessions })
     }
 
-    pub(super) fn refresh_for_logins(&mut self) {
-        if self.can_reach_controller()
-            && !self.refresh.is_in_doubt(&self.env)
-            && let Some(origin) = self.authenticator.next_refresh(self.env.now.mono)
+    fn metered_request(&mut self, key: SessionKey, incoming: Incoming) {
+        if !self.quotas.is_active() || key.is_forwarded() {
+            return self.request(key, incoming);
+        }
+        // A certificate or a SCRAM proof authenticates without Auth.
+        let request = Some((incoming.op, incoming.request_id));
+        if (incoming.op == Op::Auth.number()
+            || self.with_quotas(|quotas, cx| quotas.admit_connection(cx, key, request)))
+            && let Some(incoming) = self.with_quotas(|quotas, cx| quotas.request(cx, key, incoming))
         {
-            self.controller_request_now(origin, ControllerRequest::Newest);
+            self.request(key, incoming);
         }
     }
 
-    /// Bypasses the session's parked requests. The caller has checked that there is a slot.
-    fn controller_request_now(&mut self, origin: Origin, request: ControllerRequest) {
-        match self.metadata {
-            Some(_) => self.controller_request(origin, request),
-            None => self.router.mesh.send(&mut self.outbox, METADATA_SHARD, Message::Controller { origin, request }),
-        }
-    }
-
-    pub(super) fn reject_failed_logins(&mut self) {
-        while let Some((origin, error, is_certain)) =
-            self.authenticator.next_rejection(&self.env, &mut self.outbox, &mut self.sessions)
-        {
-            self.outbox.reject(origin, &if is_certain { error } else { in_doubt(&error) });
-            // A client whose time is up gets no further guess.
-            self.settle();
-            self.frontend.connections.check_timeouts(&self.env, &mut self.outbox, &mut self.sessions, origin.key());
-        }
-    }
-
-    /// The access rules have changed, or a token has expired. Sessions lose what they are no longer permitted, and
-    /// requests that were authorized under the old rules and have not left yet are rejected.
-    pub(super) fn apply_access(&mut self) {
-        let message = "this connection's permissions changed while the request was waiting; retry";
-        let (error, mut changes) = (Error::new(ErrorKind::Overloaded, message), AccessChanges::new());
-        for key in self.sessions.refresh_identities(&self.env, &self.view) {
-            let ended = self.sessions.end_unauthorized(key, &self.view);
-            let Some(session) = self.sessions.get_mut(key) else { continue };
-            for origin in self.router.mesh.cancel(&self.env, &mut self.outbox, key, session, true) {
-                self.outbox.reject(origin, &error);
+    fn metered_response(&mut self, origin: Origin, outcome: Option<Outcome>) {
+        self.with_quotas(|quotas, cx| match &outcome {
+            Some(Ok(Response::Auth(_))) => {
+                quotas.admit_connection(cx, origin.key(), Some((origin.op, origin.request_id)));
             }
-            self.with_gateway(|gateway, cx| {
-                gateway.cancel(cx, key, &error);
-                ended
-                    .iter()
-                    .for_each(|&(partition, subscription)| gateway.unsubscribe(cx, key, partition, subscription));
-            });
-            changes.insert(key, ended);
+            outcome => quotas.responded(cx, origin, outcome.as_ref()),
+        });
+        self.sessions.complete(&self.env, &mut self.outbox, origin, outcome);
+    }
+
+    /// Passes on a subscription's delivery or free slot, now or once its tenant's read rate allows it.
+    fn pace(&mut self, key: SessionKey, subscription: SubscriptionId, work: Deferred) {
+        let session = if self.quotas.is_active() { self.sessions.get(key) } else { None };
+        let partition = session.and_then(|session| session.subscriptions.partition(subscription).ok());
+        let ready = match partition.filter(|partition| !self.gateway.relays(key, *partition, subscription)) {
+            Some(partition) => self.with_quotas(|quotas, cx| quotas.pace(cx, key, (partition, subscription), work)),
+            None => Some(work),
+        };
+        ready.into_iter().for_each(|work| self.proceed(key, work));
+    }
+
+    pub(super) fn tick_quotas(&mut self) {
+        if self.quotas.is_active() {
+            let cx = Context { env: &mut self.env, outbox: &mut self.outbox, sessions: &mut self.sessions };
+            self.quotas.tick(cx, &self.replicas, self.peers.as_mut());
         }
-        // Once for all: thousands of sessions may share a key, and every partition is asked.
-        if !changes.is_empty() {
-            self.outbox.broadcast(|| Message::AccessChanged(changes.clone()));
-            let shard = self.env.shard;
-            self.replicas.access_changed(&self.env, &mut self.outbox, &self.raft, shard, &changes);
+        while let Some((key, work)) = self.with_quotas(Quotas::release) {
+            self.proceed(key, work);
+        }
+    }
+
+    fn proceed(&mut self, key: SessionKey, work: Deferred) {
+        match work {
+            Deferred::Request(incoming, stand_in) => {
+                // In this order, or a closing session would end in between.
+                self.request(key, incoming);
+                self.sessions.complete(&self.env, &mut self.outbox, stand_in, None);
+            }
+            Deferred::Delivery(delivery) => self.deliver(key, delivery),
+            Deferred::Slot(partition, subscription) => self.delivery_taken(key, partition, subscription),
         }
     }
 }

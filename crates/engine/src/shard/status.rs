@@ -10,7 +10,7 @@ use crate::cluster::Peers;
 use crate::config::limits::NAMED_MAX;
 use crate::frontend::Frontend;
 use crate::metadata::Metadata;
-use crate::partition::replicas::{CatchUp, LagWatch, LeaderWatch, Replicas};
+use crate::partition::replicas::{CatchUp, LagWatch, LeaderWatch, Replicas, UsageMeter};
 use crate::routing::Router;
 use crate::runtime::{Env, Outbox, Raft};
 use crate::session::Sessions;
@@ -28,6 +28,7 @@ pub(super) struct Status {
     pub(super) catch_up: CatchUp,
     /// What shard 0 was last told for the heartbeats.
     pub(super) health: ShardHealth,
+    pub(super) usage_meter: UsageMeter,
     pub(super) node_inspections: NodeInspections,
 }
 
@@ -68,6 +69,8 @@ impl HealthReport<'_> {
             .extend(self.metadata.iter().flat_map(|metadata| metadata.controller.blocked_expansions()).take(NAMED_MAX));
         warnings.extend(self.replicas.health().impairments(env));
         let mut all: Vec<_> = warnings.into_iter().map(|message| (Severity::Warning, message)).collect();
+        let full = env.full_tenants.values().filter(|_| self.metadata.is_some()).take(NAMED_MAX);
+        all.extend(full.map(|error| (Severity::Notice, error.message.clone())));
         all.extend(self.router.impairment(env).map(|message| (Severity::Critical, message)));
         all.extend(self.replicas.health().clock_skew(env).map(|message| (Severity::Notice, message)));
         all

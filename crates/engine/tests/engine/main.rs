@@ -35,6 +35,7 @@ mod newest;
 mod nodes;
 mod possible_loss;
 mod publish;
+mod quotas;
 mod readers;
 mod recovery;
 mod repairs;

@@ -49,10 +49,13 @@ export function pathOf(kind, name) {
   return `tenants/${tenant}/namespaces/${namespace}/${kind}/${own}`;
 }
 
-/** Makes a query string of the values that are set. @param {Record<string, string | number | undefined>} values */
+/**
+ * Makes a query string of the values that are set. A list repeats its name.
+ * @param {Record<string, string | string[] | number | undefined>} values
+ */
 export function query(values) {
   const given = Object.entries(values).filter(([, value]) => value !== undefined && value !== "");
-  return `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}`;
+  return `?${new URLSearchParams(given.flatMap(([name, value]) => [value].flat().map((one) => [name, String(one)])))}`;
 }
 
 /**

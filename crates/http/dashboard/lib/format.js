@@ -36,6 +36,7 @@ export function duration(ms) {
   if (ms > 0 && ms < 1) return `${rounded.format(ms * 1000)} µs`;
   if (ms < 1000) return `${rounded.format(ms)} ms`;
   if (ms < 60_000) return `${rounded.format(ms / 1000)} s`;
+  if (ms < 600_000) return `${Math.round(ms / 6000) / 10} min`;
   if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`;
   return ms < 172_800_000 ? `${Math.round(ms / 3_600_000)} h` : `${Math.round(ms / 86_400_000)} d`;
 }

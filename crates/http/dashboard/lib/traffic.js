@@ -3,8 +3,8 @@
 import { get } from "./api.js";
 import { sum } from "./format.js";
 
-export const INTERVAL_MS = 2000;
-export const HISTORY_MS = 300_000;
+const INTERVAL_MS = 2000;
+const HISTORY_MS = 300_000;
 
 /** @typedef {Record<Api.Counter, number>} Rates Per second. */
 /** @typedef {{ time: number, total: Rates, nodes: Map<number, Rates>, p50?: number, p99?: number }} Sample */

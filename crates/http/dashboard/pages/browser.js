@@ -4,15 +4,13 @@ import { ApiError, get, pathOf, query } from "../lib/api.js";
 import { gapsBefore, isCompacted } from "../lib/compaction.js";
 import { h, withValue } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
-import { readMerged } from "../lib/merge.js";
 import { Scope } from "../lib/scope.js";
 import { MAX_VALUE_BYTES, recordKey, recordTable } from "../ui/record.js";
 import { button, loaded, notice, select } from "../ui/widgets.js";
 
 /** @import { Resource } from "../lib/scope.js" */
 /** @typedef {{ start: string, partition: string, offset: string, time: string }} Selection */
-/** @typedef {{ next?: string, cursors?: import("../lib/merge.js").Cursors }} Continuation */
-/** @typedef {Omit<Api.Records, "next"> & Continuation & { hasSkipped?: boolean }} Batch */
+/** @typedef {Api.Records & { hasSkipped?: boolean }} Batch */
 
 const LIMIT = 100;
 /** The most records that the live tail keeps. */
@@ -63,12 +61,10 @@ export function messageBrowser(parent, name, topic, changes) {
     return get(`${pathOf("topics", name)}/records${query({ ...defaults, ...parameters })}`, signal);
   };
 
-  /** @param {Continuation | undefined} after @param {AbortSignal} signal @returns {Promise<Batch>} */
+  /** @param {Batch | undefined} after @param {AbortSignal} signal @returns {Promise<Batch>} */
   const readPage = async (after, signal) => {
     const from = startOf(selection);
-    if (from !== "newest" && !selection.partition)
-      return readMerged((parameters) => read(parameters, signal), from, LIMIT, after?.cursors);
-    const page = await read({ from, positions: after?.next }, signal);
+    const page = await read({ from, positions: after?.next, order: from === "newest" ? undefined : "time" }, signal);
     return from === "newest" ? { ...page, items: page.items.toReversed() } : page;
   };
 
@@ -89,7 +85,7 @@ export function messageBrowser(parent, name, topic, changes) {
     return { ...fresh, items, hasSkipped: hasSkipped || last.hasSkipped };
   };
 
-  /** @param {{ after?: Continuation, keep?: Batch }} [options] Where to continue, or what to show meanwhile. */
+  /** @param {{ after?: Batch, keep?: Batch }} [options] Where to continue, or what to show meanwhile. */
   const load = ({ after, keep } = {}) => {
     scope?.close();
     scope = new Scope(parent);

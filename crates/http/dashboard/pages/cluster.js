@@ -2,12 +2,12 @@
 
 import { get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, count, duration, isInternal, plural, sentence, shortName, since, time } from "../lib/format.js";
+import { NONE, bytes, count, duration, isInternal, plural, sentence, shortName, since, time } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { pollTraffic } from "../lib/traffic.js";
 import { confirm, perform } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
-import { badge, card, chips, facts, loaded, nameLink, pageHeader, rowButton } from "../ui/widgets.js";
+import { badge, card, chips, facts, loaded, meter, nameLink, pageHeader, rowButton } from "../ui/widgets.js";
 import { clusterMap, nodeState } from "./cluster-map.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
@@ -76,6 +76,35 @@ const nodeTable = (refresh) =>
     ],
   });
 
+const NEARLY_FULL = 0.85;
+
+/**
+ * @param {string} title @param {(node: Api.NodeTraffic) => [used: number, total: number]} read
+ * @returns {import("../ui/table.js").Column<Api.NodeTraffic>}
+ */
+const usageColumn = (title, read) => ({
+  title,
+  sort: (node) => read(node)[0] / read(node)[1] || 0,
+  cell(node) {
+    const [used, total] = read(node);
+    const bar = meter(used / total, used / total >= NEARLY_FULL ? "bad" : "info");
+    return total ? h("div.usage", h("span", `${bytes(used)} `, h("span.nowrap", `of ${bytes(total)}`)), bar) : NONE;
+  },
+});
+
+/** @returns {Table<Api.NodeTraffic>} */
+const resourceTable = () =>
+  new Table({
+    noun: "responding nodes",
+    key: ({ node }) => String(node),
+    columns: [
+      { title: "Node", class: "nowrap", cell: ({ node }) => h("strong", `Node ${node}`) },
+      usageColumn("Disk", (node) => [node.volume_bytes - node.volume_free_bytes, node.volume_bytes]),
+      usageColumn("Memory", (node) => [node.memory_bytes, node.memory_limit_bytes]),
+      { title: "Connections", class: "num wide", cell: (node) => count(node.connections) },
+    ],
+  });
+
 /** @param {Api.Move} move */
 function direction({ from_node: from, to_node: to }) {
   if (from && to) return `node ${from} → node ${to}`;
@@ -108,12 +137,16 @@ export function clusterPage(scope) {
   const nodes = scope.poll(3000, (signal) => get("nodes", signal));
   /** @type {Resource<Api.Moves>} */
   const moves = scope.poll(5000, (signal) => get("moves", signal));
-  const [nodeRows, moveRows] = [nodeTable(nodes.refresh), moveTable()];
+  const [nodeRows, resourceRows, moveRows] = [nodeTable(nodes.refresh), resourceTable(), moveTable()];
   return () => [
     pageHeader("Cluster", "Public brokers serve clients, and forward their requests to private ones."),
     h(
       "div.stack",
       loaded(nodes, ({ items }) => [card("Map", clusterMap(items, traffic.data)), card("Nodes", nodeRows.draw(items))]),
+    ),
+    card(
+      "Disk and memory",
+      loaded(traffic, ({ counters }) => resourceRows.draw(counters)),
     ),
     card(
       "Replica moves",

@@ -1,13 +1,20 @@
 // Client connections, and the sessions that gateways forward for them.
 
-import { get } from "../lib/api.js";
+import { get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { bytes, count, plural } from "../lib/format.js";
+import { NONE, byteRate, bytes, compact, count, duration, plural } from "../lib/format.js";
+import { may } from "../lib/identity.js";
+import { confirm } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
-import { loaded, muted, notice, pageHeader, select } from "../ui/widgets.js";
+import { facts, loaded, muted, notice, pageHeader, rowButton, select } from "../ui/widgets.js";
 
-/** @import { Resource, Scope } from "../lib/scope.js" */
+/** @import { Scope } from "../lib/scope.js" */
+/** @typedef {"requests" | "received_bytes" | "sent_bytes"} Total */
+/** @typedef {Api.Connection & { key: string }} Keyed */
+/** @typedef {Keyed & { rates: Record<"requests" | "in" | "out", number> }} Row */
 
+/** @type {Record<string, string>} */
+const PROTOCOLS = { native: "Native", kafka: "Kafka", resp: "Redis", http: "HTTP" };
 /** @type {[string, string][]} */
 const KINDS = [
   ["", "All"],
@@ -25,37 +32,105 @@ function route(connection) {
   return connection.principal ? `${way} for ${connection.principal}` : way;
 }
 
+/** Sessions of the HTTP API can share an address, so they are numbered. @param {Api.Connection[]} all */
+function withKeys(all) {
+  const seen = new Map();
+  return all.map((one) => {
+    const name = `${one.node} ${one.via_node} ${one.address}`;
+    seen.set(name, (seen.get(name) ?? 0) + 1);
+    return { ...one, key: one.id ?? `${name} ${seen.get(name)}` };
+  });
+}
+
+/** Adds the rates since the previous reading, or else since it opened. @param {Keyed} now @param {Row} [last] */
+function withRates(now, last) {
+  const then = last && last.age_ms < now.age_ms ? last : undefined;
+  const seconds = Math.max(1, (now.age_ms - (then?.age_ms ?? 0)) / 1000);
+  const rate = (/** @type {Total} */ name) => Math.max(0, now[name] - (then?.[name] ?? 0)) / seconds;
+  return { ...now, rates: { requests: rate("requests"), in: rate("received_bytes"), out: rate("sent_bytes") } };
+}
+
+/**
+ * @param {string} title @param {keyof Row["rates"]} rate @param {(value: number) => string} format
+ * @returns {import("../ui/table.js").Column<Row>}
+ */
+const rateColumn = (title, rate, format) => ({
+  title,
+  class: "num wide",
+  cell: ({ rates }) => format(rates[rate]),
+  sort: ({ rates }) => rates[rate],
+});
+
+/** @param {Api.Connection} one */
+const protocolOf = (one) => PROTOCOLS[one.protocol ?? ""] ?? NONE;
+
+/** @param {Row} one */
+const details = (one) =>
+  facts([
+    ["Protocol", protocolOf(one)],
+    ["Node", one.node],
+    ["Open for", duration(one.age_ms)],
+    ["Subscriptions", count(one.subscriptions)],
+    ["Requests", `${count(one.requests)}, with ${count(one.requests_in_flight)} in flight`],
+    ["Received", `${bytes(one.received_bytes)}, now ${byteRate(one.rates.in)}`],
+    ["Sent", `${bytes(one.sent_bytes)}, now ${byteRate(one.rates.out)}`],
+  ]);
+
+/** @param {Api.Connection} connection @param {() => Promise<void>} refresh */
+const close = ({ id, address, node, subscriptions }, refresh) =>
+  confirm({
+    title: `Close the connection from ${address}?`,
+    text:
+      `This closes 1 connection to node ${node} with ${plural(subscriptions, "subscription")}, and releases its ` +
+      "leases. Most clients reconnect; to keep one out, delete its user or key.",
+    submit: "Close connection",
+    action: async () => {
+      await send("DELETE", `connections/${id}`);
+      await refresh();
+      return `Closed the connection from ${address}`;
+    },
+  });
+
 /** @param {Scope} scope */
 export function connectionsPage(scope) {
-  /** @type {Resource<Api.Connections>} */
-  const connections = scope.poll(5000, (signal) => get("connections?limit=1000", signal));
+  /** @type {Map<string, Row>} */
+  let previous = new Map();
+  const connections = scope.poll(5000, async (signal) => {
+    /** @type {Api.Connections} */
+    const all = await get("connections?limit=1000", signal);
+    const items = withKeys(all.items).map((one) => withRates(one, previous.get(one.key)));
+    previous = new Map(items.map((one) => [one.key, one]));
+    return { ...all, items };
+  });
   let kind = "";
-  /** @type {Table<Api.Connection>} */
+  /** @type {Table<Row>} */
   const table = new Table({
     noun: "connections",
-    key: (one) => `${one.node} ${one.via_node} ${one.address}`,
-    search: (one) => `${one.client_id} ${one.address} node ${one.node} ${route(one)}`,
+    key: (one) => one.key,
+    expand: details,
+    search: (one) => `${one.client_id} ${one.address} node ${one.node} ${protocolOf(one)} ${route(one)}`,
     columns: [
       {
         title: "Client",
-        cell: (one) => [h("strong", one.client_id || muted("unnamed")), h("small.muted.mono.description", one.address)],
+        cell: (one) => [
+          h("strong", one.client_id || muted("unnamed")),
+          h("small.muted.mono.description", one.address),
+          h("div.narrow", route(one)),
+        ],
         sort: (one) => one.client_id,
       },
-      { title: "Node", class: "num", cell: (one) => one.node, sort: (one) => one.node },
-      { title: "Route", cell: route, sort: route },
-      {
-        title: "Subscriptions",
-        class: "num wide",
-        cell: (one) => count(one.subscriptions),
-        sort: (one) => one.subscriptions,
-      },
-      {
-        title: "In flight",
-        class: "num wide",
-        cell: (one) => count(one.requests_in_flight),
-        sort: (one) => one.requests_in_flight,
-      },
+      { title: "Protocol", class: "wide", cell: protocolOf, sort: protocolOf },
+      { title: "Node", class: "num wide", cell: (one) => one.node, sort: (one) => one.node },
+      { title: "Route", class: "wide", cell: route, sort: route },
+      rateColumn("Requests/s", "requests", compact),
+      rateColumn("In", "in", byteRate),
+      rateColumn("Out", "out", byteRate),
       { title: "Unsent", class: "num wide", cell: (one) => bytes(one.unsent_bytes), sort: (one) => one.unsent_bytes },
+      {
+        title: "",
+        cell: (one) =>
+          one.id && may.manageCluster() && rowButton("Close", one.address, () => close(one, connections.refresh)),
+      },
     ],
   });
   return () => [

@@ -2,11 +2,11 @@
 
 import { pathOf, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, compact, count, plural, shortName } from "../lib/format.js";
+import { NONE, compact, count, duration, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
-import { lagTrend, sampleGroup } from "../lib/lag.js";
+import { describeGroup, topicsOf } from "../lib/lag.js";
 import { href } from "../lib/route.js";
-import { chart } from "../ui/chart.js";
+import { backlogCharts, historyView } from "../ui/activity.js";
 import { confirm, field, fieldRow, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import {
@@ -25,7 +25,6 @@ import {
   tiles,
 } from "../ui/widgets.js";
 
-/** @import { LagSample } from "../lib/lag.js" */
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
 /** @type {Record<string, import("../ui/widgets.js").Tone>} */
@@ -40,20 +39,19 @@ const TARGETS = [
 const MAX_NAMED = 12;
 /** A lag that changes by fewer records per second is steady. */
 const MIN_TREND = 0.05;
+/** Periodic commits alone cause this much lag. */
+const COMMIT_DELAY_MS = 6000;
 
-/** @param {LagSample[]} samples */
-function trend(samples) {
-  const rate = lagTrend(samples);
-  if (rate === undefined) return muted(samples.at(-1)?.lag === undefined ? "unknown" : "measuring…");
+/** @param {{ rate?: number, ageMs?: number }} group */
+function trend({ rate, ageMs = Infinity }) {
+  if (rate === undefined) return muted("measuring…");
+  if (ageMs < COMMIT_DELAY_MS) return badge("keeping up", "good");
   if (Math.abs(rate) < MIN_TREND) return badge("steady");
   return rate > 0 ? badge(`rising ${compact(rate)}/s`, "warn") : badge(`falling ${compact(-rate)}/s`, "good");
 }
 
 /** @param {{ state: string }} group */
 const stateBadge = ({ state }) => badge(state, STATES[state]);
-
-/** @param {Api.Group} group */
-const topicsOf = (group) => [...new Set(group.partitions.map((one) => one.topic))];
 
 /** @param {string[]} names */
 const some = (names) =>
@@ -64,8 +62,8 @@ export function groupsPage(scope) {
   /** @type {Resource<Api.GroupSummary[]>} */
   const groups = scope.list(5000, "groups");
   const details = scope.rows(5000, async (name, signal) => {
-    const group = await sampleGroup(name, signal);
-    return { lag: group.lag, samples: group.samples, topics: topicsOf(group).map(shortName) };
+    const group = await describeGroup(name, signal);
+    return { lag: group.lag, ageMs: group.ageMs, rate: group.rate, topics: topicsOf(group).map(shortName) };
   });
   /** @type {Table<Api.GroupSummary>} */
   const table = new Table({
@@ -85,7 +83,12 @@ export function groupsPage(scope) {
       { title: "Members", class: "num wide", cell: (group) => count(group.members), sort: (group) => group.members },
       { title: "Clients", class: "wide", cell: (group) => (group.protocol_type ? "Kafka" : group.members ? "Native" : "") },
       { title: "Lag", class: "num", cell: ({ name }) => lazyCell(details.get(name), ({ lag }) => count(lag)) },
-      { title: "Trend", class: "num", cell: ({ name }) => lazyCell(details.get(name), (one) => trend(one.samples)) },
+      {
+        title: "Behind by",
+        class: "num wide",
+        cell: ({ name }) => lazyCell(details.get(name), ({ ageMs }) => duration(ageMs)),
+      },
+      { title: "Trend", class: "num", cell: ({ name }) => lazyCell(details.get(name), trend) },
     ],
   });
   return () => [
@@ -187,6 +190,7 @@ function memberTable() {
     key: (member) => member.id,
     columns: [
       { title: "Member", cell: (member) => h("span.mono", member.id) },
+      { title: "Host", class: "nowrap", cell: (member) => h("span.mono", member.host ?? NONE) },
       { title: "Assigned", cell: (member) => names(member.assigned) },
       { title: "Releasing", class: "wide", cell: (member) => names(member.revoking) },
     ],
@@ -195,8 +199,10 @@ function memberTable() {
 
 /** @param {Scope} scope @param {string} name */
 export function groupPage(scope, name) {
-  const group = scope.poll(3000, (signal) => sampleGroup(name, signal));
-  const lagChart = chart("Lag over time", [["Records", (/** @type {LagSample} */ sample) => sample.lag]], compact);
+  const group = scope.poll(3000, (signal) => describeGroup(name, signal));
+  const subject = () => ({ group: name, topic: group.data ? topicsOf(group.data) : [] });
+  /** @type {import("../lib/dom.js").View | undefined} */
+  let history;
   let highest = 0;
   const [partitions, members] = [progressTable(() => highest), memberTable()];
   return () => {
@@ -218,12 +224,13 @@ export function groupPage(scope, name) {
         own.partitions.some((one) => one.high_watermark === null) &&
           notice("warn", "The lag leaves out unavailable partitions."),
         tiles(
-          ["Lag", count(own.lag), trend(own.samples)],
+          ["Lag", count(own.lag), trend(own)],
+          ["Behind by", duration(own.ageMs), "oldest unread record"],
           ["Members", count(own.members.length)],
           ["Partitions", count(own.partitions.length)],
           ["Generation", count(own.generation)],
         ),
-        lagChart(own.samples),
+        (history ??= historyView(scope, subject, backlogCharts("Lag over time", "Records", "Time behind")))(),
         card("Partitions", partitions.draw(own.partitions)),
         card("Members", members.draw(own.members)),
       ]),

@@ -3,6 +3,7 @@
 import { h, redraw } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { asError } from "../lib/scope.js";
+import { completeSignIn, findProviders, isReturning, lastTenant } from "../lib/sso.js";
 import { field, valuesOf } from "../ui/dialog.js";
 import { button, notice } from "../ui/widgets.js";
 
@@ -19,25 +20,37 @@ function header({ key, user, password }) {
  * @param {(authorization: string) => Promise<void>} signIn
  */
 export function loginPage(reason, signIn) {
-  let [usesKey, error, isBusy] = [true, "", false];
+  let [chosen, error, isBusy] = [lastTenant() ? "sso" : "key", "", false];
+  /** Offered if a tenant has several. @type {Awaited<ReturnType<typeof findProviders>>} */
+  let providers = [];
   document.title = "Sign in · Lockgate";
 
-  /** @param {Event} event */
-  const onsubmit = async (event) => {
-    event.preventDefault();
+  /** @param {() => Promise<void>} action */
+  const attempt = async (action) => {
     if (isBusy) return;
-    [error, isBusy] = ["", true];
+    [error, isBusy, providers] = ["", true, []];
     try {
-      await signIn(header(valuesOf(event)));
+      await action();
     } catch (thrown) {
       error = `${sentence(asError(thrown).message)}.`;
     }
     isBusy = false;
     redraw();
   };
-  /** @param {string} label @param {boolean} isKey */
-  const method = (label, isKey) =>
-    button(label, () => ([usesKey, error] = [isKey, ""]), { "aria-pressed": String(usesKey === isKey) });
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    attempt(async () => {
+      if (chosen !== "sso") return signIn(header(valuesOf(event)));
+      providers = await findProviders(valuesOf(event).tenant.trim());
+      if (providers.length === 1) providers.pop()?.go();
+    });
+  };
+  if (isReturning()) attempt(async () => signIn(await completeSignIn()));
+  /** @param {string} label @param {string} id */
+  const method = (label, id) =>
+    button(label, () => ([chosen, error, providers] = [id, "", []]), { "aria-pressed": String(chosen === id) });
+  const name = { required: true, maxlength: 512, autocapitalize: "none" };
   const secret = { type: "password", required: true, maxlength: 16384 };
   const hint = "The initial key is in the file admin-key in the server's data directory.";
 
@@ -50,18 +63,15 @@ export function loginPage(reason, signIn) {
         h("img", { src: "dashboard/logo.svg", alt: "" }),
         h("h1", "Sign in to Lockgate"),
         reason && notice("warn", reason),
-        h("div.segmented", method("API key", true), method("Password", false)),
-        usesKey
-          ? field("key", "API key or token", { ...secret, hint, autofocus: true })
-          : [
-              field("user", "User", {
-                required: true,
-                maxlength: 512,
-                autocomplete: "username",
-                autocapitalize: "none",
-              }),
-              field("password", "Password", { ...secret, autocomplete: "current-password" }),
-            ],
+        h("div.segmented", method("API key", "key"), method("Password", "password"), method("SSO", "sso")),
+        chosen === "key" && field("key", "API key or token", { ...secret, hint, autofocus: true }),
+        chosen === "password" && [
+          field("user", "User", { ...name, autocomplete: "username" }),
+          field("password", "Password", { ...secret, autocomplete: "current-password" }),
+        ],
+        chosen === "sso" &&
+          field("tenant", "Tenant", { ...name, value: lastTenant(), hint: "You continue at its identity provider." }),
+        providers.map(({ provider, go }) => button(`Continue with ${provider}`, go)),
         error && notice("bad", error),
         h("button.primary", { "aria-busy": String(isBusy) }, "Sign in"),
         h("small.muted", "Credentials are kept only in this browser tab."),

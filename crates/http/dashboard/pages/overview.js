@@ -1,13 +1,15 @@
 // Live traffic, problems and recent events.
 
+import { pollActivity } from "../lib/activity.js";
 import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { followEvents } from "../lib/events.js";
-import { byteRate, clock, compact, count, duration, isInternal, plural, sentence, sum, time } from "../lib/format.js";
+import { bytes, clock, compact, count, duration, isInternal, plural, sentence, sum, time } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { pollTraffic } from "../lib/traffic.js";
+import { historyView, rateCharts } from "../ui/activity.js";
 import { chart } from "../ui/chart.js";
-import { badge, card, empty, loaded, pageHeader, tiles } from "../ui/widgets.js";
+import { badge, card, empty, loaded, nameLink, pageHeader, select, switcher, tiles } from "../ui/widgets.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
 /** @import { Tone } from "../ui/widgets.js" */
@@ -18,6 +20,38 @@ const STATUS = { ok: ["Healthy", "good"], warning: ["Degraded", "warn"], critica
 const UNKNOWN = ["Unknown", "warn"];
 /** @type {Record<string, Tone>} */
 const LEVELS = { error: "bad", warn: "warn" };
+/** @type {[string, string][]} */
+const PERIODS = [
+  ["live", "Live"],
+  ["hour", "Last hour"],
+];
+const RANKED = 5;
+
+/** @param {string} section @param {{ name: string, value: number }[]} all @param {(value: number) => string} format */
+function ranking(section, all, format) {
+  const top = all.filter(({ value }) => value > 0).sort((a, b) => b.value - a.value);
+  if (top.length === 0) return empty("None");
+  return h(
+    "ul.feed",
+    top
+      .slice(0, RANKED)
+      .map(({ name, value }) => h("li", h("span.text", nameLink(section, name)), h("span.nowrap", format(value)))),
+  );
+}
+
+/** @param {Api.Activity} activity */
+function rankings({ topics, groups }) {
+  const ages = new Map(groups.toSorted((a, b) => a.lag_ms - b.lag_ms).map(({ group, lag_ms }) => [group, lag_ms]));
+  const behind = [...ages].map(([name, value]) => ({ name, value }));
+  const busy = topics.map(({ name, rates }) => ({ name, value: rates.published_records + rates.delivered_records }));
+  const large = topics.map(({ name, replica_bytes }) => ({ name, value: replica_bytes }));
+  return h(
+    "div.columns.three",
+    card("Busiest topics", ranking("topics", busy, compact), h("span.muted", "records/s, in and out")),
+    card("Largest topics", ranking("topics", large, bytes), h("span.muted", "all replicas")),
+    card("Groups furthest behind", ranking("groups", behind, duration)),
+  );
+}
 
 /** @param {Api.Health} health */
 function problems({ problems }) {
@@ -99,25 +133,10 @@ export function overviewPage(scope) {
   const health = scope.poll(5000, (signal) => get("system/health", signal));
   /** @type {Resource<Api.Cluster>} */
   const cluster = scope.poll(5000, (signal) => get("cluster", signal));
+  const activity = pollActivity(scope);
   const feed = followEvents(scope);
   const charts = [
-    chart(
-      "Records per second",
-      [
-        ["Published", ({ total }) => total.published_records],
-        ["Delivered", ({ total }) => total.delivered_records],
-      ],
-      compact,
-    ),
-    chart(
-      "Throughput",
-      [
-        ["In", ({ total }) => total.published_bytes],
-        ["Out", ({ total }) => total.delivered_bytes],
-      ],
-      byteRate,
-      1024,
-    ),
+    ...rateCharts((/** @type {import("../lib/traffic.js").Sample} */ sample) => sample.total),
     chart(
       "Publish latency",
       [
@@ -127,30 +146,34 @@ export function overviewPage(scope) {
       duration,
     ),
   ];
+  const live = () =>
+    loaded(traffic, ({ samples }) =>
+      h(
+        "div.columns.three",
+        charts.map((draw) => draw(samples)),
+      ),
+    );
+  const hourly = rateCharts((/** @type {import("../lib/activity.js").Point} */ point) => point.rates);
+  const show = switcher(scope);
+  let period = "live";
   return () => {
     const status = health.error ? UNKNOWN : health.data && STATUS[health.data.status];
     const moves = current(cluster)?.moves_in_flight;
     return [
       pageHeader(
         ["Overview", status && badge(...status)],
-        "Live traffic of the whole cluster.",
+        "Traffic of the whole cluster.",
         Boolean(moves) && h("a", { href: href("cluster") }, `${plural(moves ?? 0, "replica move")} in flight`),
+        select("Period", PERIODS, period, (value) => (period = value)),
       ),
       summary(current(cluster), current(traffic)),
-      h(
-        "div.stack",
-        loaded(traffic, ({ samples }) =>
-          h(
-            "div.columns.three",
-            charts.map((draw) => draw(samples)),
-          ),
-        ),
-      ),
+      show(period, (inner) => (period === "live" ? live : historyView(inner, () => ({}), hourly, period))),
       h(
         "div.columns",
         card("Needs attention", loaded({ ...health, data: current(health) }, problems)),
         card("Recent events", recentEvents(feed), h("span.muted", "on this node")),
       ),
+      !activity.error && loaded(activity, rankings),
     ];
   };
 }

@@ -4,6 +4,7 @@ import { get, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { duration, lines, time } from "../lib/format.js";
 import { may } from "../lib/identity.js";
+import { redirectUri } from "../lib/sso.js";
 import { confirm, field, fieldRow, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import { badge, button, card, chips, facts, loaded, rowButton } from "../ui/widgets.js";
@@ -86,12 +87,13 @@ const rotateKey = (path, refresh) =>
   });
 
 /**
+ * @param {string} tenant
  * @param {string} path
  * @param {boolean} mayEdit
  * @param {() => Promise<unknown>} refresh
  * @returns {Table<Api.Provider>}
  */
-function providerTable(path, mayEdit, refresh) {
+function providerTable(tenant, path, mayEdit, refresh) {
   /** @param {string} name */
   const remove = (name) =>
     confirm({
@@ -111,6 +113,7 @@ function providerTable(path, mayEdit, refresh) {
       facts([
         ["Issuer", one.issuer],
         ["Audience", one.audience],
+        ["Sign-in redirect URI", !one.jwks && h("span.mono", redirectUri(tenant))],
         ["Keys", one.jwks ? "a fixed key set" : (one.jwks_url ?? "discovered from the issuer")],
         ["Token lifetime", duration(one.token_lifetime_ms)],
         ["Role mappings", chips(one.mappings.map(formatMapping))],
@@ -140,7 +143,7 @@ export function tokenSettings(scope, tenant) {
   const keys = scope.poll(15_000, (signal) => get(keysPath, signal));
   const refresh = () => Promise.all([providers.refresh(), keys.refresh()]);
   const mayEdit = may.manageTenant(tenant);
-  const providerRows = providerTable(providersPath, mayEdit, refresh);
+  const providerRows = providerTable(tenant, providersPath, mayEdit, refresh);
   /** @type {Table<Api.SigningKey>} */
   const keyRows = new Table({
     noun: "signing keys",

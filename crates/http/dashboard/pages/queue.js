@@ -5,6 +5,7 @@ import { h } from "../lib/dom.js";
 import { NONE, count, duration, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { currentRoute, href, hrefWith } from "../lib/route.js";
+import { activityTab } from "../ui/activity.js";
 import { confirm, field, loadThenOpen, openDialog, perform } from "../ui/dialog.js";
 import { MAX_VALUE_BYTES, recordKey, recordTable } from "../ui/record.js";
 import { settingsTable } from "../ui/settings.js";
@@ -25,6 +26,7 @@ import {
 import { publishRecord } from "./publish.js";
 import { chooseGroup, queueBadge } from "./queues.js";
 import { deadHeader, redrive, redriveOne } from "./redrive.js";
+import { searchTab } from "./search.js";
 import { fullName } from "./topic.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
@@ -238,6 +240,8 @@ function groupView(scope, shared, picker) {
   const views = tabs(scope, [
     mayRead && ["messages", "Messages", (tab) => messagesTab(tab, queue)],
     mayRead && ["dead-letters", "Dead letters", (tab) => deadLettersTab(tab, queue)],
+    mayRead && ["search", "Search", (tab) => searchTab(tab, queue.name)],
+    ["activity", "Activity", (tab) => activityTab(tab, queue.name, true)],
     ["settings", "Settings", () => settingsTab(queue)],
   ]);
   return () =>

@@ -1,9 +1,11 @@
 // The list of queues with their message counts.
 
+import { pollActivity } from "../lib/activity.js";
 import { get, pathOf, segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { count, shortName } from "../lib/format.js";
+import { count, duration, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
+import { gapNotice, rateColumns } from "../ui/activity.js";
 import { Table } from "../ui/table.js";
 import { badge, button, lazyCell, loaded, muted, nameLink, pageHeader } from "../ui/widgets.js";
 import { createTopic, listingNote } from "./topics.js";
@@ -40,6 +42,7 @@ async function describe(name, signal) {
 export function queuesPage(scope) {
   /** @type {Resource<Api.TopicSummary[]>} */
   const topics = scope.list(15_000, "topics");
+  const activity = pollActivity(scope);
   const details = scope.rows(5000, describe);
   /** @type {(title: string, value: (counts: Api.WorkCounts) => number, kind?: string) => import("../ui/table.js").Column<Api.TopicSummary>} */
   const number = (title, value, kind = "num wide") => ({
@@ -62,10 +65,15 @@ export function queuesPage(scope) {
         cell: ({ name }) =>
           lazyCell(details.get(name), ({ group, others }) => [group?.name, others > 0 && muted(` +${others}`)]),
       },
-      number("Ready", (counts) => counts.ready, "num"),
+      { ...number("Ready", (counts) => counts.ready, "num"), sort: ({ name }) => activity.data?.of(name).ready ?? 0 },
+      {
+        title: "Oldest",
+        class: "num wide",
+        cell: ({ name }) => lazyCell(details.get(name), ({ group }) => duration(group?.counts.oldest_age_ms)),
+      },
       number("Leased", (counts) => counts.leased),
       number("Delayed", (counts) => counts.delayed),
-      number("Acked", (counts) => counts.acked),
+      ...rateColumns(activity),
       number("Dead-lettered", (counts) => counts.dead_lettered),
       number("Workers", (counts) => counts.members),
       {
@@ -78,9 +86,10 @@ export function queuesPage(scope) {
   return () => [
     pageHeader(
       "Queues",
-      "Acked and dead-lettered are totals since a group's creation.",
+      "Rates cover all work groups. Dead-lettered is the total since a group's creation.",
       may.topic("manage") && button("Create queue", () => createTopic("queue"), { class: "primary" }),
     ),
+    gapNotice(activity.data),
     h(
       "div.card",
       loaded(topics, (all) =>

@@ -1,16 +1,15 @@
 // The consumer groups that read a topic.
 
-import { ApiError, get } from "../lib/api.js";
+import { ApiError, get, pathOf, query } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { count, plural, sum } from "../lib/format.js";
-import { sampleGroup } from "../lib/lag.js";
 import { mapConcurrently } from "../lib/scope.js";
 import { Table } from "../ui/table.js";
 import { loaded, muted, nameLink, notice } from "../ui/widgets.js";
 
 /** @typedef {{ name: string, state: string, members: number, lag: number | undefined }} Reader */
 
-/** The listing does not name a group's topics, so each group costs a request. */
+/** Each group costs a request. */
 const MAX_DESCRIBED = 200;
 
 /** @param {Api.Group} group @param {string} topic @returns {Reader[]} Empty if the group does not read the topic. */
@@ -23,13 +22,10 @@ function asReader({ name, state, members, partitions }, topic) {
 /** @param {string} topic @param {AbortSignal} signal */
 async function findReaders(topic, signal) {
   /** @type {Api.List<Api.GroupSummary>} */
-  const { items } = await get("groups", signal);
-  // A group reads only topics of its own namespace.
-  const namespace = topic.slice(0, topic.lastIndexOf("/") + 1);
-  const candidates = items.filter(({ name }) => name.startsWith(namespace));
+  const { items: candidates } = await get(`groups${query({ topic })}`, signal);
   const results = await mapConcurrently(candidates.slice(0, MAX_DESCRIBED), async ({ name }) => {
     try {
-      return asReader(await sampleGroup(name, signal), topic);
+      return asReader(await get(pathOf("groups", name), signal), topic);
     } catch (error) {
       if (!(error instanceof ApiError) || error.status === 0) throw error;
       return error.status === 404 ? [] : undefined;
@@ -61,7 +57,7 @@ export function groupsTab(scope, topic) {
   });
   return () =>
     loaded(found, ({ readers, unchecked }) => [
-      unchecked > 0 && notice("warn", `${plural(unchecked, "group")} of this namespace could not be checked.`),
+      unchecked > 0 && notice("warn", `${plural(unchecked, "group")} of this topic could not be listed.`),
       h("div.card", table.draw(readers)),
     ]);
 }

@@ -6,12 +6,14 @@ import { h } from "../lib/dom.js";
 import { NONE, bytes, count, plural, sentence, shortName, time } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
+import { activityTab } from "../ui/activity.js";
 import { confirm, field, loadThenOpen, openDialog } from "../ui/dialog.js";
 import { settingsTable } from "../ui/settings.js";
 import { Table } from "../ui/table.js";
 import { backLink, badge, button, loaded, pageHeader, switcher, tabs, tiles } from "../ui/widgets.js";
 import { messageBrowser } from "./browser.js";
 import { publishRecord } from "./publish.js";
+import { searchTab } from "./search.js";
 import { groupsTab } from "./topic-groups.js";
 import { healthBadge, recordCount, totals } from "./topics.js";
 
@@ -189,7 +191,9 @@ export function topicPage(scope, given) {
     tabs(inner, [
       kind !== "cache" &&
         may.topic("subscribe", name) && ["messages", "Messages", (tab) => messageBrowser(tab, name, topic, published)],
+      kind !== "cache" && may.topic("subscribe", name) && ["search", "Search", (tab) => searchTab(tab, name)],
       ["partitions", "Partitions", () => partitionsTab(topic)],
+      kind !== "cache" && ["activity", "Activity", (tab) => activityTab(tab, name, kind === "queue")],
       kind === "stream" && ["groups", "Groups", (tab) => groupsTab(tab, name)],
       ["settings", "Settings", () => settingsTab(name, topic)],
     ]);

@@ -1,11 +1,13 @@
 // The list of topics, and the form that creates one.
 
+import { pollActivity } from "../lib/activity.js";
 import { MAX_PAGES, get, nameParts, pathOf, segment, send } from "../lib/api.js";
 import { CLEANUPS, isCompacted } from "../lib/compaction.js";
 import { h } from "../lib/dom.js";
 import { NONE, bytes, count, pairs, plural, shortName, sum } from "../lib/format.js";
 import { identity, may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
+import { gapNotice, rateColumns } from "../ui/activity.js";
 import { field, fieldRow, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import { badge, button, lazyCell, loaded, nameLink, pageHeader } from "../ui/widgets.js";
@@ -107,6 +109,7 @@ export function createTopic(kind) {
 export function topicsPage(scope) {
   /** @type {Resource<Api.TopicSummary[]>} */
   const topics = scope.list(15_000, "topics");
+  const activity = pollActivity(scope);
   const details = scope.rows(15_000, async (name, signal) => totals(await get(pathOf("topics", name), signal)));
   /** @type {Table<Api.TopicSummary>} */
   const table = new Table({
@@ -130,7 +133,13 @@ export function topicsPage(scope) {
         class: "num wide",
         cell: ({ name, kind }) => (kind === "cache" ? NONE : lazyCell(details.get(name), recordCount)),
       },
-      { title: "Size", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
+      ...rateColumns(activity),
+      {
+        title: "Size",
+        class: "num",
+        cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)),
+        sort: ({ name }) => activity.data?.of(name).size_bytes ?? 0,
+      },
       { title: "Health", cell: ({ name }) => lazyCell(details.get(name), healthBadge) },
     ],
   });
@@ -144,6 +153,7 @@ export function topicsPage(scope) {
         )}.`,
       may.topic("manage") && button("Create topic", () => createTopic("stream"), { class: "primary" }),
     ),
+    gapNotice(activity.data),
     h(
       "div.card",
       loaded(topics, (all) => table.draw(all, undefined, listingNote(topics))),

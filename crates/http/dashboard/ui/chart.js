@@ -2,13 +2,12 @@
 
 import { h } from "../lib/dom.js";
 import { clock } from "../lib/format.js";
-import { INTERVAL_MS } from "../lib/traffic.js";
 
 /** @template Sample @typedef {[label: string, value: (sample: Sample) => number | undefined]} Series */
 
 const MIN_SPAN_MS = 30_000;
-/** Samples further apart than this are not connected. */
-const GAP_MS = 8 * INTERVAL_MS;
+/** Samples are not connected if they are further apart than this, and than twice their shortest distance. */
+const GAP_MS = 16_000;
 
 /** The next round number of at least this value. @param {number} value @param {number} base 1000 or 1024. */
 function roundUp(value, base) {
@@ -86,10 +85,11 @@ export function chart(title, series, format, base = 1000) {
 function curves(samples, value, x, top) {
   /** @type {Sample[][]} */
   const runs = [];
+  const gapMs = Math.max(GAP_MS, 2 * Math.min(...samples.slice(1).map(({ time }, at) => time - samples[at].time)));
   samples.forEach((sample, at) => {
     if (value(sample) === undefined) return;
     const previous = samples[at - 1];
-    if (!previous || value(previous) === undefined || sample.time - previous.time > GAP_MS) runs.push([]);
+    if (!previous || value(previous) === undefined || sample.time - previous.time > gapMs) runs.push([]);
     runs.at(-1)?.push(sample);
   });
   return runs.map((run) => {

@@ -135,7 +135,9 @@ export function recordTable(noun, hint, columns = [], compaction) {
     key: recordKey,
     expand: details,
     searchLabel: "Filter loaded messages",
-    searchHint: `Other messages, binary data and text after the first ${bytes(MAX_VALUE_BYTES)} were not searched.`,
+    searchHint:
+      `The filter skips other messages, binary data and text after the first ${bytes(MAX_VALUE_BYTES)}. ` +
+      "A topic's Search tab covers all of its records.",
     search: (record) =>
       [record.key, record.value, ...record.headers.map((one) => `${one.name}=${one.value}`)].join("\n"),
     columns: [

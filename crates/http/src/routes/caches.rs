@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use bytes::Bytes;
 use futures_util::future::select_all;
+use lockgate_catalog::access::quota::Quota;
 use lockgate_client::{Cache, CacheEntry, Condition, KeyCursor, PutOptions};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{CacheEventKind, WatchCacheOk};
@@ -13,6 +14,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::quotas::check_rate;
 use super::record::{MAX_RESPONSE_BYTES, decode, encode};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
@@ -237,6 +239,7 @@ async fn get_cache_entry(
     Query(query): Query<KeyQuery>,
 ) -> Result<Json<CacheItem>> {
     let key = required("key", query.key, query.key_base64)?;
+    check_rate(&session, &path.name(), Quota::ReadRate).await?;
     let entry = session.cache(&path.name()).await?.get(&key).await?.ok_or_else(|| not_found(&key))?;
     Ok(Json(CacheItem::new(&key, entry)))
 }
@@ -255,6 +258,7 @@ async fn put_cache_entry(
         (true, None) => Condition::IfAbsent,
         (false, version) => version.map_or(Condition::Always, Condition::IfVersion),
     };
+    check_rate(&session, &path.name(), Quota::PublishRate).await?;
     let options = PutOptions { ttl: ttl(put.ttl_ms)?, condition };
     Ok(Json(CacheVersion { version: session.cache(&path.name()).await?.put_with(key, value, options).await? }))
 }
@@ -283,6 +287,7 @@ async fn get_cache_entries(
     bounded("the number of keys", (get.keys.len() + get.keys_base64.len()) as u32, 0..=MAX_KEYS as u32)?;
     let binary = get.keys_base64.into_iter().map(|key| required("key", None, Some(key)));
     let keys = get.keys.into_iter().map(|key| Ok(key.into())).chain(binary).collect::<Result<Vec<Bytes>>>()?;
+    check_rate(&session, &path.name(), Quota::ReadRate).await?;
     let (cache, mut items, mut bytes) = (session.cache(&path.name()).await?, Vec::new(), 0);
     for keys in keys.chunks(KEYS_AT_ONCE) {
         let entries = cache.get_many(keys.to_vec()).await?;
@@ -305,6 +310,7 @@ async fn increment_cache_entry(
     Body(incr, _): Body<CacheIncrement>,
 ) -> Result<Json<CacheSum>> {
     let (key, ttl) = (required("key", incr.key, incr.key_base64)?, ttl(incr.ttl_ms)?);
+    check_rate(&session, &path.name(), Quota::PublishRate).await?;
     let (value, version) = session.cache(&path.name()).await?.incr(key, incr.by.unwrap_or(1), ttl).await?;
     Ok(Json(CacheSum { value, version }))
 }

@@ -1,5 +1,7 @@
-//! A snapshot of the catalog, and the changes after it.
+//! A snapshot of the catalog and the leaders, and the changes after it.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use axum::Json;
@@ -8,15 +10,16 @@ use lockgate_wire::proto;
 use tokio::time::{Instant, sleep_until};
 use utoipa_axum::routes;
 
-use super::cluster::{Assignment, assignments};
 use super::nodes::{self, Node};
 use super::settings::Settings;
+use super::tenants::Tenant;
 use super::topics::TopicSummary;
 use super::{MAX_WAIT_MS, Routes};
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::Query;
 use crate::history::{Change, ChangedObject, timeline};
 use crate::json::all;
+use crate::leaders::Assignment;
 use crate::session::Session;
 
 /// How long a node waits for a version that the caller has seen on another node.
@@ -32,8 +35,38 @@ response! {
         cursor: String,
         nodes: Vec<Node>,
         topics: Vec<TopicSummary>,
+        /// Of all topics, including those on which the caller has no grant.
         assignments: Vec<Assignment>,
+        /// With their namespaces.
+        tenants: Vec<Tenant>,
         settings: Settings,
+    }
+}
+
+/// What a client has seen: `TIMELINE-VERSION_LEADERS`.
+#[derive(Clone, Copy)]
+struct Cursor<'a> {
+    timeline: &'a str,
+    version: u64,
+    /// The digest of the leaders. The cursor of an older broker has none.
+    leaders: Option<u64>,
+}
+
+impl<'a> Cursor<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let (timeline, position) = text.rsplit_once('-')?;
+        let (version, leaders) = match position.split_once('_') {
+            Some((version, digest)) => (version, Some(u64::from_str_radix(digest, 16).ok()?)),
+            None => (position, None),
+        };
+        Some(Self { timeline, version: version.parse().ok()?, leaders })
+    }
+}
+
+impl fmt::Display for Cursor<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.timeline, self.version)?;
+        self.leaders.map_or(Ok(()), |digest| write!(f, "_{digest:x}"))
     }
 }
 
@@ -42,14 +75,19 @@ async fn session_version(session: &Session) -> Result<u64> {
     session.read(proto::Topology::default()).await.map(|topology: proto::TopologyOk| topology.version)
 }
 
-/// Get nodes, topics, assignments and settings
+/// Get nodes, tenants, topics, assignments and settings
 #[utoipa::path(get, path = "/v1/snapshot", responses((status = 200, description = "What the caller can see.", body = Snapshot)))]
 async fn get_snapshot(session: Session) -> Result<Json<Snapshot>> {
+    let (timeline, version) = (&timeline(&*session.api.view()?), session_version(&session).await?);
+    // This also checks the permission for the assignments.
+    let nodes = nodes::describe(&session).await?;
+    let (assignments, digest) = session.api.0.node.history().assignments();
     Ok(Json(Snapshot {
-        cursor: format!("{}-{}", timeline(&*session.api.view()?), session_version(&session).await?),
-        nodes: nodes::describe(&session).await?,
+        cursor: Cursor { timeline, version, leaders: Some(digest) }.to_string(),
+        nodes,
         topics: all(session.admin().list_topics().await?),
-        assignments: assignments(&session).await?,
+        assignments,
+        tenants: all(session.tenants().list().await?),
         settings: session.admin().settings().await?.into(),
     }))
 }
@@ -67,16 +105,15 @@ response! { Changes { cursor: String, items: Vec<Change>, } }
 
 /// List the objects that changed after a cursor
 ///
-/// Status 410 with the kind `gap` means that changes are missing; take a new snapshot. Leader elections are not catalog
-/// changes.
+/// Status 410 with the kind `gap` means that changes are missing; take a new snapshot. An assignment may be repeated
+/// without having changed.
 #[utoipa::path(get, path = "/v1/changes", params(Since), responses((status = 200, description = "Oldest first.", body = Changes)))]
 async fn list_changes(session: Session, Query(query): Query<Since>) -> Result<Json<Changes>> {
     session.admin().settings().await?;
     let wait = Duration::from_millis(bounded("wait_ms", query.wait_ms.unwrap_or(0), 0..=MAX_WAIT_MS)?.into());
-    let parsed = query.since.rsplit_once('-').and_then(|(timeline, version)| Some((timeline, version.parse().ok()?)));
-    let (own_timeline, since) =
-        parsed.ok_or_else(|| ApiError::invalid("`since` is not a cursor; get one from /v1/snapshot"))?;
-    let (version, mut items) = wait_for_changes(&session, own_timeline, since, wait).await?;
+    let since = Cursor::parse(&query.since)
+        .ok_or_else(|| ApiError::invalid("`since` is not a cursor; get one from /v1/snapshot"))?;
+    let (next, mut items) = wait_for_changes(&session, since, wait).await?;
     // Asked again, because the permission may have been revoked during the wait.
     session.admin().settings().await?;
     let proto::WhoAmIOk { is_anonymous, grants, .. } = session.access().who_am_i().await?;
@@ -87,26 +124,46 @@ async fn list_changes(session: Session, Query(query): Query<Since>) -> Result<Js
         }
         _ => true,
     });
-    Ok(Json(Changes { cursor: format!("{own_timeline}-{version}"), items }))
+    Ok(Json(Changes { cursor: next.to_string(), items }))
 }
 
-async fn wait_for_changes(
+async fn wait_for_changes<'a>(
     session: &Session,
-    own_timeline: &str,
-    since: u64,
+    since: Cursor<'a>,
     wait: Duration,
-) -> Result<(u64, Vec<Change>)> {
+) -> Result<(Cursor<'a>, Vec<Change>)> {
     let gap = || ApiError::http(410, "this node does not have all changes since that cursor; take a new snapshot");
     let (mut recent, start) = (session.api.0.node.history().subscribe(), Instant::now());
     loop {
-        let (view, changes) = {
+        // Shards wait for this lock, so it is held only for the copies.
+        let (view, mut changes, digest, reassigned, table) = {
             let recent = recent.borrow_and_update();
-            (recent.view.clone().filter(|view| timeline(view) == own_timeline).ok_or_else(gap)?, recent.since(since))
+            let view = recent.view.clone().filter(|view| timeline(view) == since.timeline).ok_or_else(gap)?;
+            let (reassigned, table) = (recent.reassigned_since(since.version, since.leaders), &recent.leaders.table);
+            let table: BTreeMap<_, _> = match &reassigned {
+                Some(ids) => ids.iter().filter_map(|id| Some((*id, *table.get(id)?))).collect(),
+                None => table.clone(),
+            };
+            (view, recent.since(since.version), recent.leaders.digest, reassigned, table)
         };
+        if let Some(changes) = &mut changes {
+            let mut ids = reassigned.unwrap_or_else(|| view.assignments().map(|placed| placed.partition).collect());
+            ids.sort_unstable();
+            ids.dedup();
+            let assignments = ids.into_iter().filter_map(|id| Assignment::of(&view, id, table.get(&id).copied()));
+            changes.extend(assignments.map(|assignment| Change {
+                version: view.version,
+                object: ChangedObject::Assignment,
+                name: Some(assignment.topic.clone()),
+                deleted: false,
+                assignment: Some(assignment),
+            }));
+        }
+        let next = Cursor { version: view.version, leaders: Some(digest), ..since };
         let (deadline, outcome) = match changes {
-            Some(changes) if !changes.is_empty() => return Ok((view.version, changes)),
-            Some(changes) => (start + wait, Ok((view.version, changes))),
-            None if since > view.version => (start + CATCH_UP, Err(gap())),
+            Some(changes) if !changes.is_empty() => return Ok((next, changes)),
+            Some(changes) => (start + wait, Ok((next, changes))),
+            None if since.version > view.version => (start + CATCH_UP, Err(gap())),
             None => return Err(gap()),
         };
         tokio::select! {

@@ -1,8 +1,7 @@
 //! The cluster's state, replica assignments and moves.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
+use axum::http::StatusCode;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::proto;
 use utoipa_axum::routes;
@@ -11,6 +10,7 @@ use super::Routes;
 use crate::error::Result;
 use crate::extract::{Body, Query};
 use crate::json::{all, node_id};
+use crate::leaders::Assignment;
 use crate::session::Session;
 
 pub(super) fn routes() -> Routes {
@@ -18,7 +18,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(get_info))
         .routes(routes!(get_cluster))
         .routes(routes!(list_assignments))
-        .routes(routes!(list_moves))
+        .routes(routes!(list_moves, start_move))
         .routes(routes!(cancel_moves))
 }
 
@@ -75,28 +75,15 @@ parameters! {
         topic: Option<String>,
     }
 }
-response! { Assignment { topic: String, partition: u32, leader: Option<u32>, replicas: Vec<u32>, } }
 response! { Assignments { items: Vec<Assignment>, } }
-
-pub(super) async fn assignments(session: &Session) -> Result<Vec<Assignment>> {
-    let mut by_partition = BTreeMap::new();
-    for node in session.admin().nodes().await?.nodes {
-        for proto::ReplicaSummary { topic, partition, leader_node, .. } in
-            session.admin().replicas_of(node.node_id).await?
-        {
-            let key = (topic.clone(), partition);
-            let new = || Assignment { topic, partition, leader: node_id(leader_node), replicas: Vec::new() };
-            by_partition.entry(key).or_insert_with(new).replicas.push(node.node_id);
-        }
-    }
-    Ok(by_partition.into_values().collect())
-}
 
 /// List each partition's leader and replicas
 #[utoipa::path(get, path = "/v1/assignments", params(AssignmentFilter),
-    responses((status = 200, description = "Those of the topics that the caller can see.", body = Assignments)))]
+    responses((status = 200, description = "By topic and partition.", body = Assignments)))]
 async fn list_assignments(session: Session, Query(filter): Query<AssignmentFilter>) -> Result<Json<Assignments>> {
-    let mut items = assignments(&session).await?;
+    // This checks the permission to view the cluster.
+    session.admin().settings().await?;
+    let (mut items, _) = session.api.0.node.history().assignments();
     let topic = filter.topic.as_deref().map(TopicName::parse).transpose()?;
     items.retain(|one| {
         (filter.leader.is_none() || filter.leader == one.leader)
@@ -106,7 +93,12 @@ async fn list_assignments(session: Session, Query(filter): Query<AssignmentFilte
     Ok(Json(Assignments { items }))
 }
 
-enumeration! { MoveReason { Balance, NodeRemoval, NodeFailure, ReplicationFactor, Zones, Capacity, Cancelled } }
+enumeration! {
+    MoveReason {
+        Balance, NodeRemoval, NodeFailure, ReplicationFactor, Zones, Capacity, Cancelled, Constraint, DiskSpace, Size,
+        Operator,
+    }
+}
 response! {
     Move from one: proto::ReplicaMove {
         topic: String,
@@ -130,6 +122,7 @@ response! {
         paused: bool = cluster.moves_paused,
     }
 }
+body! { NewMove { topic: String, partition: u32, from_node: u32, to_node: u32, } }
 body! { MoveSelection { topic: Option<String>, partition: Option<u32>, } }
 response! { CancelledMoves { cancelled: u32, } }
 
@@ -137,6 +130,15 @@ response! { CancelledMoves { cancelled: u32, } }
 #[utoipa::path(get, path = "/v1/moves", responses((status = 200, description = "The moves.", body = Moves)))]
 async fn list_moves(session: Session) -> Result<Json<Moves>> {
     Ok(Json(session.admin().cluster().describe().await?.into()))
+}
+
+/// Move a replica to another node
+///
+/// Balancing then leaves the partition alone for a day.
+#[utoipa::path(post, path = "/v1/moves", request_body = NewMove, responses((status = 204, description = "Started.")))]
+async fn start_move(session: Session, Body(new, _): Body<NewMove>) -> Result<StatusCode> {
+    session.admin().cluster().move_replica(&new.topic, new.partition, new.from_node, new.to_node).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Cancel moves that are still copying

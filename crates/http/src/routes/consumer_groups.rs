@@ -9,7 +9,7 @@ use utoipa_axum::routes;
 use super::Routes;
 use super::reading::parse_start;
 use crate::error::Result;
-use crate::extract::{Body, Path};
+use crate::extract::{Body, Path, Query};
 use crate::json::{all, text};
 use crate::session::Session;
 
@@ -45,6 +45,8 @@ response! { PartitionName from one: TopicPartition { topic: String = one.topic.t
 response! {
     GroupMember from member: lockgate_client::GroupMember {
         id: String,
+        /// Its IP address as a broker sees it.
+        host: Option<String>,
         assigned: Vec<PartitionName> = all(member.assigned),
         /// The partitions that it has yet to release.
         revoking: Vec<PartitionName> = all(member.revoking),
@@ -77,10 +79,23 @@ response! {
     }
 }
 
+parameters! {
+    GroupFilter in Query {
+        /// Only the groups that read the topic with this full name, or have offsets in it.
+        topic: Option<String>,
+    }
+}
+
 /// List the consumer groups that the caller can see
-#[utoipa::path(get, path = "/v1/groups", responses((status = 200, description = "Ordered by name.", body = ConsumerGroups)))]
-async fn list_consumer_groups(session: Session) -> Result<Json<ConsumerGroups>> {
-    Ok(Json(ConsumerGroups { items: all(session.groups().list().await?) }))
+#[utoipa::path(get, path = "/v1/groups", params(GroupFilter),
+    responses((status = 200, description = "Ordered by name.", body = ConsumerGroups)))]
+async fn list_consumer_groups(session: Session, Query(filter): Query<GroupFilter>) -> Result<Json<ConsumerGroups>> {
+    let mut groups = session.groups().list().await?;
+    if let Some(topic) = filter.topic {
+        let id = session.topology(&topic).await?.id;
+        groups.retain(|group| group.topics.contains(&id.0));
+    }
+    Ok(Json(ConsumerGroups { items: all(groups) }))
 }
 
 /// Describe a consumer group

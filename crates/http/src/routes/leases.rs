@@ -12,6 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use lockgate_catalog::access::quota::Quota;
 use lockgate_client::core::Resend;
 use lockgate_client::{ClientError, Topic};
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode};
@@ -23,6 +24,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 use utoipa_axum::routes;
 
+use super::quotas::check_rate;
 use super::reading::{CONCURRENCY, if_available};
 use super::record::{MAX_RESPONSE_BYTES, Record};
 use super::{GroupPath, MAX_WAIT_MS, PAGE, Routes};
@@ -121,6 +123,7 @@ async fn lease(
     let max_messages = bounded("max_messages", lease.max_messages.unwrap_or(1), 1..=PAGE)?;
     let wait = Duration::from_millis(bounded("wait_ms", lease.wait_ms.unwrap_or(0), 0..=MAX_WAIT_MS)?.into());
     let topic = session.topology(&path.name()).await?;
+    check_rate(&session, &topic.name, Quota::ReadRate).await?;
     let named = named_member(&session, &topic, &path.group, lease.worker)?;
     let request = proto::Lease {
         topic_id: topic.id.0,

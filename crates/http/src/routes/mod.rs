@@ -28,6 +28,7 @@ macro_rules! topic_path {
 }
 
 mod access;
+mod activity;
 mod caches;
 mod changes;
 mod cluster;
@@ -35,12 +36,16 @@ mod consumer_groups;
 mod cursors;
 mod dead_letters;
 mod leases;
+mod merge;
 mod monitoring;
 mod nodes;
 mod publishing;
+mod quotas;
 mod reading;
 mod record;
+mod search;
 mod settings;
+mod sign_in;
 mod tenants;
 mod tokens;
 mod topics;
@@ -87,6 +92,7 @@ fn next<T>(items: &[T], more: bool, name: impl Fn(&T) -> &String) -> Option<Stri
 pub(crate) fn all() -> Routes {
     let modules = [
         access::routes,
+        activity::routes,
         caches::routes,
         changes::routes,
         cluster::routes,
@@ -97,8 +103,11 @@ pub(crate) fn all() -> Routes {
         monitoring::routes,
         nodes::routes,
         publishing::routes,
+        quotas::routes,
         reading::routes,
+        search::routes,
         settings::routes,
+        sign_in::routes,
         tenants::routes,
         tokens::routes,
         topics::routes,

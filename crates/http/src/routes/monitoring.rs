@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use axum::Json;
+use axum::http::StatusCode;
 use futures_util::future::join_all;
 use lockgate_client::core::Resend;
 use lockgate_wire::proto;
 use utoipa_axum::routes;
 
 use super::{PAGE, Routes};
-use crate::error::{Result, bounded};
-use crate::extract::Query;
+use crate::error::{ApiError, Result, bounded};
+use crate::extract::{Path, Query};
 use crate::json::{node_id, text};
 use crate::session::Session;
 
@@ -18,7 +19,11 @@ use crate::session::Session;
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Routes {
-    Routes::new().routes(routes!(get_traffic)).routes(routes!(list_connections)).routes(routes!(get_health))
+    Routes::new()
+        .routes(routes!(get_traffic))
+        .routes(routes!(list_connections))
+        .routes(routes!(close_connection))
+        .routes(routes!(get_health))
 }
 
 /// Returns the reports of these nodes, and the ids of those that gave none.
@@ -59,6 +64,12 @@ response! {
         publish_latencies: Vec<u64>,
         /// Current connections and forwarded sessions.
         connections: u32 = report.connection_count,
+        /// Resident. This and the next three are 0 if they are unknown.
+        memory_bytes: u64,
+        memory_limit_bytes: u64,
+        /// The capacity of the data directory's volume.
+        volume_bytes: u64,
+        volume_free_bytes: u64,
     }
 }
 response! { Traffic { items: Vec<NodeTraffic>, unavailable_nodes: Vec<u32>, } }
@@ -82,6 +93,15 @@ parameters! {
 response! {
     /// A client's connection to a node, or a session that a gateway forwards to it.
     Connection {
+        /// Absent for a forwarded session and for this API, which cannot be closed.
+        id: Option<String>,
+        /// `native`, `kafka`, `resp` or `http`; absent before the handshake, and for a forwarded session.
+        protocol: Option<String>,
+        age_ms: u64,
+        /// This and the next two are totals of native messages, after any translation.
+        requests: u64,
+        received_bytes: u64,
+        sent_bytes: u64,
         node: u32,
         /// The client's address.
         address: String,
@@ -119,6 +139,13 @@ async fn list_connections(session: Session, Query(filter): Query<ConnectionFilte
     let items = reports.into_iter().flat_map(|report| {
         report.connections.into_iter().map(move |one| Connection {
             node: report.node_id,
+            id: (one.connection_id != 0)
+                .then(|| format!("{}-{}-{}", report.node_id, report.incarnation, one.connection_id)),
+            protocol: text(one.protocol),
+            age_ms: one.age_ms,
+            requests: one.requests,
+            received_bytes: one.received_bytes,
+            sent_bytes: one.sent_bytes,
             address: one.address,
             via_node: node_id(one.via_node),
             client_id: one.client_id,
@@ -130,6 +157,29 @@ async fn list_connections(session: Session, Query(filter): Query<ConnectionFilte
         })
     });
     Ok(Json(Connections { items: items.collect(), total, unavailable_nodes }))
+}
+
+parameters! { ConnectionPath in Path { connection: String, } }
+
+/// Close a client's connection
+///
+/// Its session ends, which releases its leases. The client may connect again.
+#[utoipa::path(delete, path = "/v1/connections/{connection}", params(ConnectionPath),
+    responses((status = 204, description = "Closed.")))]
+async fn close_connection(session: Session, Path(path): Path<ConnectionPath>) -> Result<StatusCode> {
+    let parse = |id: &str| {
+        let (node, rest) = id.split_once('-')?;
+        let (incarnation, connection) = rest.split_once('-')?;
+        Some(proto::CloseConnection {
+            node_id: node.parse().ok()?,
+            incarnation: incarnation.parse().ok()?,
+            connection_id: connection.parse().ok()?,
+        })
+    };
+    // A malformed id matches no connection, and is authorized like any other.
+    let proto::CloseConnectionOk { existed } = session.change(parse(&path.connection).unwrap_or_default()).await?;
+    let missing = || ApiError::http(404, "no open connection has this id; /v1/connections lists them");
+    existed.then_some(StatusCode::NO_CONTENT).ok_or_else(missing)
 }
 
 #[derive(Clone, Copy, serde::Serialize, utoipa::ToSchema)]

@@ -59,6 +59,7 @@ parameters! {
         #[param(inline)]
         state: Option<NodeState>,
         zone: Option<String>,
+        region: Option<String>,
         /// `NAME=VALUE`; all must match.
         #[serde(default)]
         #[param(required = false)]
@@ -94,6 +95,12 @@ response! {
         leads: u32,
         /// The replicas that it hosts.
         holds: u32,
+        /// Of its data directory's volume. This and the next three are null unless it reports to a catalog leader.
+        disk_capacity_bytes: Option<u64>,
+        disk_free_bytes: Option<u64>,
+        replica_bytes: Option<u64>,
+        /// The client traffic of the partitions that it leads.
+        leader_bytes_per_second: Option<u64>,
         zone: Option<String>,
         region: Option<String>,
         labels: BTreeMap<String, String>,
@@ -132,6 +139,10 @@ pub(super) async fn describe(session: &Session) -> Result<Vec<Node>> {
             leads_catalog: node.node_id == cluster.catalog_leader,
             leads: node.leads,
             holds: node.holds,
+            disk_capacity_bytes: status.disk_capacity_bytes,
+            disk_free_bytes: status.disk_free_bytes,
+            replica_bytes: status.replica_bytes,
+            leader_bytes_per_second: status.leader_bytes_per_second,
             zone: text(node.zone),
             region: text(node.region),
             labels: node.labels,
@@ -155,7 +166,9 @@ async fn list_nodes(session: Session, Query(filter): Query<NodeFilter>) -> Resul
         items.retain(|node| node.labels.get(name).is_some_and(|own| own == value));
     }
     items.retain(|node| {
-        filter.state.is_none_or(|state| state == node.state) && (filter.zone.is_none() || filter.zone == node.zone)
+        filter.state.is_none_or(|state| state == node.state)
+            && (filter.zone.is_none() || filter.zone == node.zone)
+            && (filter.region.is_none() || filter.region == node.region)
     });
     Ok(Json(Nodes { items }))
 }

@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use axum::Json;
+use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::{TopicKind, TopicView};
 use lockgate_client::{ClientError, Record, Topic};
 use lockgate_wire::ErrorKind;
@@ -11,6 +12,7 @@ use lockgate_wire::batch::{self, BatchBuilder, Codec};
 use lockgate_wire::queue::{MAX_DEDUP_ID_BYTES, MAX_TAGS, Schedule, header};
 use utoipa_axum::routes;
 
+use super::quotas::check_rate;
 use super::record::{Header, decode};
 use super::{Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
@@ -85,6 +87,7 @@ async fn publish(
 ) -> Result<Json<Published>> {
     bounded("the number of records", body.records.len() as u32, 1..=MAX_TAGS as u32)?;
     let topic = session.cached_topic(&path.name()).await?;
+    check_rate(&session, &topic.name, Quota::PublishRate).await?;
     let known = session.api.view()?.topic(topic.id).cloned();
     let convert = |(at, record)| {
         to_item(&topic, known.as_deref(), record).map_err(|mut error| {

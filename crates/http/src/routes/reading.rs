@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
+use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_client::{ClientError, Fetched, Start, Topic};
 use lockgate_wire::Offset;
@@ -12,6 +14,8 @@ use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode, split};
 use lockgate_wire::name::shown;
 use utoipa_axum::routes;
 
+use super::merge::Merge;
+use super::quotas::check_rate;
 use super::record::{MAX_RESPONSE_BYTES, Record};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded, too_many};
@@ -25,11 +29,20 @@ const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const CONCURRENCY: usize = 256;
 /// The bytes of one fetch.
 const FETCH_BYTES: u32 = 512 << 10;
+/// A merge reads this many partitions at once, and this much of each.
+const MERGE_CONCURRENCY: usize = 16;
+const MERGE_FETCH_BYTES: u32 = 64 << 10;
 /// A search for the newest records examines this many times the limit, over all partitions.
 const NEWEST_EFFORT: usize = 16;
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(fetch))
+}
+
+#[derive(serde::Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Order {
+    Time,
 }
 
 parameters! {
@@ -39,6 +52,10 @@ parameters! {
         from: Option<String>,
         /// The `next` of an earlier response. It overrides `from` for the partitions that it names.
         positions: Option<String>,
+        /// `time` returns the records with the earliest timestamps of all partitions, which costs a read of each. By
+        /// default, a response is filled from one partition after another.
+        #[param(inline)]
+        order: Option<Order>,
         /// Only this partition.
         partition: Option<u32>,
         /// Default: 100.
@@ -111,6 +128,7 @@ async fn fetch(mut session: Session, Path(path): Path<TopicPath>, Query(read): Q
     let limit = bounded("limit", read.limit.unwrap_or(100), 1..=PAGE)? as usize;
     let wait = Duration::from_millis(bounded("wait_ms", read.wait_ms.unwrap_or(0), 0..=MAX_WAIT_MS)?.into());
     let topic = session.topology(&path.name()).await?;
+    check_rate(&session, &topic.name, Quota::ReadRate).await?;
     let partitions: Vec<u32> = read.partition.map_or_else(|| (0..topic.partitions).collect(), |one| vec![one]);
     let given = parse_positions(read.positions.as_deref().unwrap_or_default())?;
     let is_newest = read.from.as_deref() == Some("newest");
@@ -131,7 +149,13 @@ async fn fetch(mut session: Session, Path(path): Path<TopicPath>, Query(read): Q
         bytes: 0,
     };
     scan.locate(&session, &from, given).await?;
-    scan.read(&session).await?;
+    match read.order {
+        Some(Order::Time) if is_newest => {
+            return Err(ApiError::invalid("order=time reads forward; use another `from` than newest"));
+        }
+        Some(Order::Time) => scan.merge(&session).await?,
+        None => scan.read(&session).await?,
+    }
     if scan.records.is_empty() && !wait.is_zero() && !scan.ranges.is_empty() {
         session.is_reusable = false;
         session.is_reusable = scan.wait(&session, wait).await?;
@@ -205,6 +229,46 @@ impl Scan {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Reads each partition until its records are too late for this response.
+    async fn merge(&mut self, session: &Session) -> Result<()> {
+        let (mut merge, deadline) =
+            (Merge::new(self.limit, self.max_value_bytes), tokio::time::Instant::now() + TIMEOUT);
+        let (topic, count) = (&self.topic, self.partitions.len());
+        let mut open: Vec<u32> = self.ranges.keys().copied().collect();
+        loop {
+            open.retain(|partition| {
+                self.ranges[partition].0 < self.ranges[partition].1 && !merge.stops.contains_key(partition)
+            });
+            if open.is_empty() || tokio::time::Instant::now() >= deadline {
+                break;
+            }
+            let fetches = open.split_off(open.len().saturating_sub(MERGE_CONCURRENCY)).into_iter().map(|partition| {
+                let (position, end) = self.ranges[&partition];
+                let fetch = async move {
+                    Ok(session.fetch(topic, partition, position, MERGE_FETCH_BYTES, Duration::ZERO).await?)
+                };
+                async move { (partition, position..end, if_available(count, fetch).await) }
+            });
+            for (partition, offsets, fetched) in join_all(fetches).await {
+                match fetched? {
+                    Some(fetched) if fetched.next_offset > offsets.start => {
+                        self.ranges.insert(partition, (fetched.next_offset, offsets.end));
+                        merge.add(partition, offsets.start, fetched).await?;
+                        open.push(partition);
+                    }
+                    Some(_) => {}
+                    None => self.unavailable.push(partition),
+                }
+            }
+        }
+        self.unavailable.extend(open);
+        for (partition, stop) in &merge.stops {
+            self.ranges.entry(*partition).and_modify(|(position, _)| *position = *stop);
+        }
+        self.records = merge.finish();
         Ok(())
     }
 

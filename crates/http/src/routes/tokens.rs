@@ -205,7 +205,11 @@ async fn exchange_token(
     ConnectInfo(peer): ConnectInfo<Peer>,
     Body(request, _): Body<Exchange>,
 ) -> Result<impl IntoResponse> {
-    let (access_token, claims) = exchange(&api, &request.tenant, request.subject_token.trim(), peer.address).await?;
+    issue(&api, &request.tenant, request.subject_token.trim(), &peer).await
+}
+
+pub(super) async fn issue(api: &Api, tenant: &str, token: &str, peer: &Peer) -> Result<impl IntoResponse + use<>> {
+    let (access_token, claims) = exchange(api, tenant, token, peer.address).await?;
     let (expires_ms, expires_in) = (claims.expires_ms, (claims.expires_ms - now_ms()) / 1_000);
     let token = Token { access_token, token_type: "Bearer", expires_in, expires_ms, roles: claims.roles };
     Ok(([(header::CACHE_CONTROL, "no-store")], Json(token)))

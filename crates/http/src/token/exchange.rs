@@ -74,6 +74,7 @@ fn verify(token: &str, header: &Header, provider: &IdentityProvider, keys: &[Jwk
     validation.set_audience(&[&provider.audience]);
     validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
     let candidates = keys.iter().filter(|key| header.kid.is_none() || key.common.key_id == header.kid);
+    let candidates = candidates.filter(|key| key.common.key_algorithm.is_none_or(|own| own == header.alg.into()));
     for key in candidates.filter_map(|key| DecodingKey::from_jwk(key).ok()).take(MAX_CANDIDATES) {
         match jsonwebtoken::decode(token, &key, &validation).map_err(jsonwebtoken::errors::Error::into_kind) {
             Ok(verified) => return Ok(verified.claims),
@@ -86,7 +87,7 @@ fn verify(token: &str, header: &Header, provider: &IdentityProvider, keys: &[Jwk
     Err(rejected("no key of the provider verifies it"))
 }
 
-/// Whether a claim is or contains a value. Dots lead into nested objects, unless a claim has that very name.
+/// Whether a claim is or contains a value. A name that starts with a slash may be a JSON Pointer.
 fn has(claims: &Value, claim: &str, value: &str) -> bool {
     let is = |found: &Value| match found {
         Value::String(text) if claim == "scope" || claim == "scp" => text.split(' ').any(|scope| scope == value),
@@ -95,10 +96,16 @@ fn has(claims: &Value, claim: &str, value: &str) -> bool {
         Value::Number(number) => value.parse().is_ok_and(|parsed: serde_json::Number| parsed == *number),
         _ => false,
     };
-    match claims.get(claim).or_else(|| claim.split('.').try_fold(claims, |object, name| object.get(name))) {
+    match find(claims, claim).or_else(|| claims.pointer(claim)) {
         Some(Value::Array(items)) => items.iter().any(is),
         found => found.is_some_and(is),
     }
+}
+
+/// Dots lead into nested objects, and can also be part of a name, as in `kubernetes.io.namespace`.
+fn find<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
+    let nested = |(dot, _)| find(object.get(&path[..dot])?, &path[dot + 1..]);
+    object.get(path).or_else(|| path.match_indices('.').find_map(nested))
 }
 
 fn rejected(why: &str) -> ApiError {

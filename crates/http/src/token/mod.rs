@@ -1,5 +1,6 @@
 //! Lockgate's tokens: JSON Web Tokens that are signed with a tenant's Ed25519 key.
 
+pub(crate) mod code_flow;
 mod crypto;
 pub(crate) mod exchange;
 pub(crate) mod provider_keys;

@@ -1,14 +1,15 @@
 //! The public keys of identity providers: discovered, fetched and cached.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::{Jwk, KeyOperations, PublicKeyUse};
 use lockgate_wire::HostPort;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::IdentityProvider;
 use serde_json::Value;
+use tokio::sync::watch;
 
 use crate::outbound::{self, Destinations};
 
@@ -16,7 +17,9 @@ use crate::outbound::{self, Destinations};
 const MAX_AGE: Duration = Duration::from_secs(300);
 /// While a provider is unreachable, its keys are used up to this age.
 const MAX_STALE_AGE: Duration = Duration::from_secs(3_600);
-/// The least time between two fetches from one provider. Anyone can cause one by presenting an unknown key id.
+/// How long a token waits for such a refresh before the old keys verify it. Once a fetch has failed, none waits.
+const REFRESH_WAIT: Duration = Duration::from_secs(1);
+/// The pause after a failed fetch, and after one for an unknown key id, which anyone can cause.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 /// Providers whose keys are cached.
 const MAX_CACHED: usize = 1_024;
@@ -26,52 +29,94 @@ const MAX_KEYS: usize = 128;
 #[derive(Default)]
 struct Cached {
     keys: Option<(Arc<[Jwk]>, Instant)>,
-    attempted: Option<Instant>,
+    /// Closes when the fetch in flight ends.
+    fetch: Option<watch::Receiver<()>>,
+    paused_until: Option<Instant>,
+    /// Whether the last fetch failed.
+    has_failed: bool,
 }
 
-/// By issuer and configured URL. An entry is locked while it is fetched, so concurrent exchanges share one request.
-type Cache = BTreeMap<(String, String), Arc<tokio::sync::Mutex<Cached>>>;
+impl Cached {
+    /// The keys, if they include this one and are younger than `max_age`.
+    fn with(&self, key_id: Option<&str>, max_age: Duration) -> Option<Arc<[Jwk]>> {
+        let (keys, _) = self.keys.as_ref().filter(|(_, fetched)| fetched.elapsed() < max_age)?;
+        keys.iter().any(|key| key_id.is_none() || key.common.key_id.as_deref() == key_id).then(|| keys.clone())
+    }
+}
+
+/// By issuer and configured URL.
+type Cache = BTreeMap<(String, String), Arc<Mutex<Cached>>>;
 
 pub(crate) struct ProviderKeys {
-    trusted: Vec<HostPort>,
+    fetcher: Arc<Fetcher>,
     cache: Mutex<Cache>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ProviderKeys {
     pub(crate) fn new(trusted: Vec<HostPort>) -> Self {
-        Self { trusted, cache: Mutex::default() }
+        Self { fetcher: Arc::new(Fetcher { trusted }), cache: Mutex::default() }
     }
 
-    /// A provider's keys, refreshed if they are old or lack `key_id`. `None`: they are unavailable, and the log says why.
+    /// A provider's keys, refreshed if they are old or lack `key_id`. `None`: the provider is unavailable and that key is
+    /// not cached. The log says why.
     pub(super) async fn get(&self, provider: &IdentityProvider, key_id: Option<&str>) -> Option<Arc<[Jwk]>> {
-        let entry = self.entry(provider);
-        let mut cached = entry.lock().await;
         if !provider.jwks.is_empty()
             && let Ok(keys) = parse(provider.jwks.as_bytes())
         {
             return Some(keys);
         }
-        let is_current = cached.keys.as_ref().is_some_and(|(keys, fetched)| {
-            fetched.elapsed() < MAX_AGE
-                && keys.iter().any(|key| key_id.is_none() || key.common.key_id.as_deref() == key_id)
-        });
-        if !is_current && cached.attempted.is_none_or(|at| at.elapsed() >= MIN_INTERVAL) {
-            // Set before as well, because the caller may disconnect during the fetch.
-            cached.attempted = Some(Instant::now());
-            match self.fetch(provider).await {
+        let entry = self.entry(provider);
+        let (fetch, is_cached) = {
+            let mut cached = lock(&entry);
+            if let Some(keys) = cached.with(key_id, MAX_AGE) {
+                return Some(keys);
+            }
+            let is_cached = cached.with(key_id, MAX_STALE_AGE).is_some();
+            if cached.fetch.is_none() && cached.paused_until.is_none_or(|until| until <= Instant::now()) {
+                cached.fetch = Some(self.refresh(provider.clone(), entry.clone(), key_id.map(str::to_owned)));
+            }
+            (cached.fetch.clone().filter(|_| !(is_cached && cached.has_failed)), is_cached)
+        };
+        match fetch {
+            Some(mut fetch) if is_cached => drop(tokio::time::timeout(REFRESH_WAIT, fetch.changed()).await),
+            Some(mut fetch) => drop(fetch.changed().await),
+            None => {}
+        }
+        let cached = lock(&entry);
+        cached.with(key_id.filter(|_| cached.has_failed), MAX_STALE_AGE)
+    }
+
+    /// Fetches in a task, which concurrent exchanges share and a disconnecting caller does not cancel.
+    fn refresh(
+        &self,
+        provider: IdentityProvider,
+        entry: Arc<Mutex<Cached>>,
+        key_id: Option<String>,
+    ) -> watch::Receiver<()> {
+        let ((running, ended), fetcher) = (watch::channel(()), self.fetcher.clone());
+        tokio::spawn(async move {
+            let fetched = fetcher.fetch(&provider).await;
+            let mut cached = lock(&entry);
+            (cached.fetch, cached.has_failed) = (None, fetched.is_err());
+            match fetched {
                 Ok(keys) => cached.keys = Some((keys, Instant::now())),
                 Err(why) => {
                     tracing::warn!("cannot get the keys of identity provider {}: {why}", shown(&provider.issuer))
                 }
             }
-            cached.attempted = Some(Instant::now());
-        }
-        let usable = cached.keys.as_ref().filter(|(_, fetched)| fetched.elapsed() < MAX_STALE_AGE);
-        usable.map(|(keys, _)| keys.clone())
+            let is_missing = cached.with(key_id.as_deref(), MAX_AGE).is_none();
+            cached.paused_until = is_missing.then(|| Instant::now() + MIN_INTERVAL);
+            drop(running);
+        });
+        ended
     }
 
-    fn entry(&self, provider: &IdentityProvider) -> Arc<tokio::sync::Mutex<Cached>> {
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+    fn entry(&self, provider: &IdentityProvider) -> Arc<Mutex<Cached>> {
+        let mut cache = lock(&self.cache);
         // A provider with its own key set shares no entry with one that fetches.
         let source = if provider.jwks.is_empty() { &provider.jwks_url } else { "inline" };
         let id = (provider.issuer.clone(), source.to_owned());
@@ -80,7 +125,13 @@ impl ProviderKeys {
         }
         cache.entry(id).or_default().clone()
     }
+}
 
+struct Fetcher {
+    trusted: Vec<HostPort>,
+}
+
+impl Fetcher {
     async fn fetch(&self, provider: &IdentityProvider) -> Result<Arc<[Jwk]>, String> {
         if !provider.jwks.is_empty() {
             return parse(provider.jwks.as_bytes());
@@ -114,7 +165,10 @@ pub(super) fn parse(json: &[u8]) -> Result<Arc<[Jwk]>, String> {
     let set: Value = serde_json::from_slice(json).map_err(|error| format!("the key set is not JSON: {error}"))?;
     let keys =
         set["keys"].as_array().into_iter().flatten().filter_map(|key| serde_json::from_value::<Jwk>(key.clone()).ok());
-    let signs = |key: &Jwk| matches!(key.common.public_key_use, None | Some(PublicKeyUse::Signature));
+    let signs = |key: &Jwk| {
+        matches!(key.common.public_key_use, None | Some(PublicKeyUse::Signature))
+            && key.common.key_operations.as_ref().is_none_or(|allowed| allowed.contains(&KeyOperations::Verify))
+    };
     let keys: Arc<[Jwk]> = keys.filter(signs).take(MAX_KEYS).collect();
     if keys.is_empty() { Err("the key set has no signing key in its list `keys`".into()) } else { Ok(keys) }
 }

@@ -128,7 +128,7 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
     // Clients leave out partitions whose records they still hold. What a poll of those has returned is read again.
     parked.retain(|_, read| !read.call.is_done());
     cx.parked.borrow_mut().reads = parked;
-    Ok(write(request, &names, fetch.slots))
+    Ok(write(request, &names, fetch.slots, cx.throttle_ms.take()))
 }
 
 impl Fetch<'_> {
@@ -242,10 +242,9 @@ impl Fetch<'_> {
 }
 
 /// Clients discard a response that omits a requested partition, so one that was not reached has no records and offsets of -1.
-fn write(request: &Reader, names: &[(Address, usize)], slots: Vec<Slot>) -> Body {
+fn write(request: &Reader, names: &[(Address, usize)], slots: Vec<Slot>, throttle_ms: i32) -> Body {
     let (version, mut out, mut slots) = (request.version, Writer::new(request.is_flexible), slots.into_iter());
-    // No throttling.
-    out.bytes.put_i32(0);
+    out.bytes.put_i32(throttle_ms);
     if version >= 7 {
         // No error, and no session.
         out.bytes.put_bytes(0, 6);

@@ -157,6 +157,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
         };
         response.responses.push(topic.with_partition_responses(partitions));
     }
+    response.throttle_time_ms = cx.throttle_ms.take();
     if acks == 0 { Ok(Body::new()) } else { encode(&response, version) }
 }
 

@@ -1,9 +1,11 @@
 //! Metric exposition. `/metrics` and its documentation are generated from one [table](METRICS). Per-shard values are
 //! summed unless the table specifies otherwise.
 
+mod breakdowns;
 mod caches;
 mod cluster;
 mod groups;
+mod quotas;
 mod table;
 
 use std::borrow::Cow;
@@ -19,10 +21,32 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
+use self::breakdowns::{BREAKDOWN_METRICS, Backlogs, Series};
+use self::caches::CACHE_METRICS;
+use self::cluster::CLUSTER_METRICS;
+use self::groups::GROUP_METRICS;
+use self::quotas::QUOTA_METRICS;
+use self::table::BROKER_METRICS;
 use super::process::Process;
 use crate::driver::handshake::Refusal;
 use crate::status::{NodeStatus, Published, ShardStatus};
-pub use table::METRICS;
+
+/// Every metric of a node.
+pub const METRICS: &[Metric] = &{
+    const PARTS: &[&[Metric]] =
+        &[BROKER_METRICS, GROUP_METRICS, CACHE_METRICS, QUOTA_METRICS, CLUSTER_METRICS, BREAKDOWN_METRICS];
+    const fn count(parts: &[&[Metric]]) -> usize {
+        if let [first, rest @ ..] = parts { first.len() + count(rest) } else { 0 }
+    }
+    let mut all = [BROKER_METRICS[0]; count(PARTS)];
+    let (mut rest, mut part) = (all.as_mut_slice(), 0);
+    while part < PARTS.len() {
+        let (head, tail) = rest.split_at_mut(PARTS[part].len());
+        head.copy_from_slice(PARTS[part]);
+        (rest, part) = (tail, part + 1);
+    }
+    all
+};
 
 /// The type of a metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,6 +98,8 @@ enum Source {
     Topics(fn(&TopicMetrics) -> u64),
     /// One value per combination of label values, taken from shard 0.
     Series(fn(&Published) -> Vec<(String, u64)>),
+    /// One value per combination of label values, computed from all shards.
+    Breakdown(fn(&Snapshot) -> Series),
     /// A node-wide value.
     Node(fn(&Snapshot) -> u64),
     /// A node-wide value that may be absent.
@@ -93,6 +119,7 @@ pub(super) struct Snapshot {
     status: Arc<NodeStatus>,
     shards: Vec<Arc<Published>>,
     process: Process,
+    backlogs: Backlogs,
 }
 
 /// The value of one time series.
@@ -139,8 +166,9 @@ impl Collector for Snapshot {
 
 impl Snapshot {
     pub(super) fn capture(status: &Arc<NodeStatus>) -> Self {
-        let shards = status.shards.iter().map(|shard| shard.published.load_full()).collect();
-        Self { status: status.clone(), shards, process: Process::capture() }
+        let shards: Vec<_> = status.shards.iter().map(|shard| shard.published.load_full()).collect();
+        let backlogs = Backlogs::of(&shards, &status.history.latest().unwrap_or_default());
+        Self { status: status.clone(), shards, backlogs, process: Process::capture() }
     }
 
     /// Reads a metric's series, keyed by label value ("" if it has no label).
@@ -151,6 +179,9 @@ impl Snapshot {
             Source::Series(read) => {
                 let series = self.shards.first().map(|shard| read(shard)).unwrap_or_default();
                 return series.into_iter().map(|(values, number)| (values.into(), Reading::Number(number))).collect();
+            }
+            Source::Breakdown(read) => {
+                return read(self).into_iter().map(|(values, reading)| (values.into(), reading)).collect();
             }
             Source::Shards(read) => one(Reading::Number(shards(*read).sum())),
             Source::Min(read) => one(Reading::Number(shards(*read).min().unwrap_or(0))),

@@ -9,6 +9,7 @@ mod client_port;
 mod event_stream;
 pub mod metrics;
 mod process;
+mod sampler;
 mod telemetry;
 #[cfg(test)]
 mod tests;
@@ -40,8 +41,10 @@ use self::api_node::ApiNode;
 use self::api_thread::{ApiHandle, ApiThread};
 use self::bounded::{Bounded, MIN_CONNECTIONS};
 use self::client_port::ClientPort;
+use self::sampler::Sampler;
 use crate::accept::Admission;
 use crate::config::{Config, Telemetry};
+use crate::inbox::InboxSender;
 use crate::net::http::HttpServer;
 use crate::status::{NodeStatus, Phase};
 use crate::tls::{Certificate, Certificates, RELOAD_INTERVAL};
@@ -176,6 +179,11 @@ impl Admin {
     /// Lets the HTTP API reach the shards.
     pub(crate) fn open_api(&self, admission: Arc<Admission>) {
         self.node.admission.get_or_init(|| admission);
+    }
+
+    /// Has the shards take samples until the admin thread stops.
+    pub(crate) fn start_sampling(&self, config: &Config, status: Arc<NodeStatus>, shards: Arc<[InboxSender]>) {
+        self.runtime.spawn(Sampler::of(config).run(status, shards));
     }
 
     /// The server for the client listeners' HTTP connections, which do not count against the admin port's limit.

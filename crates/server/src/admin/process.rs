@@ -17,10 +17,6 @@ pub(super) struct Process {
 impl Process {
     pub(super) fn capture() -> Self {
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
-        let resident_kib = std::fs::read_to_string("/proc/self/status").ok().and_then(|text| {
-            let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-            line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()
-        });
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
         let descriptors_max = limit.current.unwrap_or(u64::MAX);
         let open_descriptors = match std::fs::read_dir("/proc/self/fd") {
@@ -31,9 +27,17 @@ impl Process {
         };
         Self {
             cpu: Duration::new(cpu.tv_sec as u64, cpu.tv_nsec as u32),
-            resident_bytes: resident_kib.unwrap_or(0) * 1024,
+            resident_bytes: resident_bytes(),
             open_descriptors,
             descriptors_max,
         }
     }
+}
+
+pub(super) fn resident_bytes() -> u64 {
+    let resident_kib = std::fs::read_to_string("/proc/self/status").ok().and_then(|text| {
+        let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+        line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()
+    });
+    resident_kib.unwrap_or(0) * 1024
 }

@@ -2,19 +2,14 @@
 //!
 //! A failed export is counted but not retried: values are cumulative, so the next export supersedes it.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use axum::body::Body;
-use axum::http::{Request, header};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use lockgate_engine::Latencies;
+use lockgate_http::outbound;
 use lockgate_wire::NodeId;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -53,20 +48,7 @@ pub(super) async fn report(telemetry: Telemetry, status: Arc<NodeStatus>, mut en
 }
 
 async fn send(collector: &str, body: Value) -> Result<(), String> {
-    let stream = TcpStream::connect(collector).await.map_err(|error| error.to_string())?;
-    let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    let request = Request::post("/v1/metrics")
-        .header(header::HOST, collector)
-        .header(header::CONTENT_TYPE, "application/json")
-        .body(Body::from(body.to_string()))
-        .map_err(|error| error.to_string())?;
-    let mut response = pin!(requests.send_request(request));
-    let response = tokio::select! {
-        response = &mut response => response,
-        // After `Connection: close` the connection ends first. It has delivered the response, or its error, by then.
-        _ = connection => response.await,
-    };
-    match response.map_err(|error| error.to_string())?.status() {
+    match outbound::post_directly(&format!("http://{collector}/v1/metrics"), body.to_string()).await? {
         status if status.is_success() => Ok(()),
         status => Err(format!("it responded with {status}")),
     }

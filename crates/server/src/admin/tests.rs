@@ -140,6 +140,7 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
             Published { io: LoopMetrics { rounds: 10, ..LoopMetrics::default() }, ..Published::default() };
         published.engine.publish_requests = [requests, 0, 1];
         published.engine.journal.writes = 1;
+        Arc::make_mut(&mut published.engine.sample).resources.volume_bytes = 1;
         published.engine.view_version = requests;
         shard.published.store(Arc::new(published));
         shard.synced_writes.record(Duration::from_micros(90));
@@ -151,7 +152,12 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
         assert!(text.contains(&format!("# HELP {family} {}\n", metric.help)), "{} has no help\n{text}", metric.name);
         let shown = text.lines().filter(|line| !line.starts_with('#') && line.starts_with(metric.name)).count();
         let needs_certificate = metric.name.ends_with("certificate_expires_at_seconds");
-        assert_eq!(shown > 0, !needs_certificate && metric.label != Some("topic"), "{}", metric.name);
+        assert_eq!(
+            shown > 0,
+            !needs_certificate && !matches!(metric.label, Some("topic" | "group,topic" | "owner")),
+            "{}",
+            metric.name
+        );
     }
     for line in [
         "lockgate_publish_requests_total{level=\"quorum\"} 7",

@@ -423,6 +423,8 @@ impl Config {
                     replace_after_ms: values.number("placement.replace_after"),
                 },
                 per_topic_metrics: values.word("metrics.per_topic") == "on",
+                max_series: values.number("metrics.max_series") as u32,
+                sample_interval_ms: values.number("metrics.sample_interval"),
                 hold_features: values.word("cluster.finalize_features") == "manual",
                 ..Limits::default()
             },

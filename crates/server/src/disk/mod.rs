@@ -12,6 +12,7 @@ mod lock;
 #[cfg(test)]
 mod tests;
 mod time_slice;
+mod volume;
 mod write_back;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ use cold_read::ColdReads;
 pub(crate) use direct::MIN_BYTES as DIRECT_MIN_BYTES;
 use handles::Handles;
 pub(crate) use lock::DirectoryLock;
+pub(crate) use volume::volume_space;
 
 /// The maximum number of slices per system call; the kernel's limit (`IOV_MAX`) is 1024.
 const MAX_SLICES: usize = 512;

@@ -115,6 +115,7 @@ impl Node {
         }
         let admission = Arc::new(Admission::new(self.inboxes.clone(), self.status.clone(), limits));
         self.admin.open_api(admission.clone());
+        self.admin.start_sampling(config, self.status.clone(), self.inboxes.clone());
         let acceptor = Acceptor::start(sockets, admission.clone(), on_failure);
         self.acceptor = Some(acceptor.map_err(|error| Failure::of("acceptor", error))?);
         if !by_quic.is_empty() {

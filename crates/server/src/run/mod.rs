@@ -3,6 +3,7 @@
 //! Every failure is reported, and shuts the node down in the same way.
 
 mod clients;
+mod disk_space;
 mod peers;
 mod pending;
 mod resharding;
@@ -70,6 +71,7 @@ fn run_node(
     let (client, peer) = (client_listeners.address(), peer_listener.as_ref().map(PeerListener::address));
     let started = node
         .start_shards(config, peer_listener, &sender)
+        .and_then(|()| node.measure_disk_space(config))
         .and_then(|()| node.wait_until_ready())
         .and_then(|()| node.accept_clients(client_listeners, config, &sender));
     if let Err(error) = started {

@@ -12,7 +12,7 @@ use lockgate_engine::Level;
 use lockgate_wire::ShardId;
 
 use super::pending::{PendingMessages, RETRY};
-use super::{Failure, ServerError, panic_text};
+use super::{Failure, ServerError, disk_space, panic_text};
 use crate::accept::Acceptor;
 use crate::admin::access::Access;
 use crate::admin::{Admin, AdminSettings, OnSignal, SIGTERM};
@@ -75,6 +75,8 @@ pub(super) struct Node {
     pub(super) quic: Option<Quic>,
     /// The peer thread, if the node is a cluster member.
     pub(super) peers: Option<Peers>,
+    /// Keeps the thread that measures the disk running.
+    disk_space: Option<Sender<()>>,
     /// The shards' threads, by number. If one could not be spawned, it and the later ones are missing.
     threads: Vec<JoinHandle<()>>,
     running: BTreeSet<ShardId>,
@@ -132,11 +134,19 @@ impl Node {
             acceptor: None,
             quic: None,
             peers: None,
+            disk_space: None,
             threads: Vec::new(),
             running: BTreeSet::new(),
             interrupts_recovery: false,
             events,
         })
+    }
+
+    /// Starts the measurements for placement, which a standalone node does not need.
+    pub(super) fn measure_disk_space(&mut self, config: &Config) -> Result<(), ServerError> {
+        let started = self.peers.is_some().then(|| disk_space::start(config.data_dir.clone(), self.inboxes.clone()));
+        self.disk_space = started.transpose().map_err(ServerError::Thread)?;
+        Ok(())
     }
 
     /// Registers the thread of the next shard.

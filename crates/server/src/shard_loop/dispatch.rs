@@ -67,6 +67,7 @@ impl<D: Driver> ShardLoop<D> {
                         self.send(other, Message::View(view.clone()));
                     }
                 }
+                Output::Leaders(changes) => self.status.history.record_leaders(&changes),
                 Output::Ready => {
                     // Publish first, so that the readiness probe sees any remaining catch-up.
                     self.publish_now();

@@ -396,10 +396,14 @@ impl<D: Driver> ShardLoop<D> {
                     let now = if self.has_peers { self.clock.now() } else { now };
                     self.local.handle(now, connection, event, &mut self.shard, &mut self.out);
                 }
+                Message::Sample(time, resources) => self.handle(now, Input::Sample { time, resources }),
                 Message::Rejected(why) => self.handle(now, Input::ConnectionRejected { why }),
                 Message::DialFailed { link, why } => self.handle(now, Input::DialFailed { link, why }),
                 Message::Mesh { from, frame } => self.handle(now, Input::Mesh { from, frame }),
                 Message::View(view) => self.handle(now, Input::View(view)),
+                Message::DiskSpace { capacity_bytes, free_bytes } => {
+                    self.handle(now, Input::DiskSpace { capacity_bytes, free_bytes })
+                }
                 Message::JournalWritten { journal, result } => {
                     self.handle(now, Input::JournalWritten { journal, result })
                 }

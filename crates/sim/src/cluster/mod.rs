@@ -128,6 +128,10 @@ enum SimEvent {
     StartSpike { partition: PartitionId, until: Time },
     /// The operator of an elastic cluster makes a random change.
     OperatorChanges { rng: Rng },
+    /// The operator changes a topic's constraints, or moves a replica.
+    OperatorPlaces { rng: Rng },
+    /// Every node measures its disk.
+    MeasureDisks,
     /// A node fails permanently, or a disaster begins.
     NodesAreLost { rng: Rng },
     /// These nodes go down together.
@@ -336,6 +340,8 @@ impl Cluster {
             SimEvent::BlockClient { client, node, until } => self.on_block_client(client, node, until),
             SimEvent::StartSpike { partition, until } => self.start_spike(partition, until),
             SimEvent::OperatorChanges { mut rng } => self.operator_changes(&mut rng),
+            SimEvent::OperatorPlaces { mut rng } => self.operator_places(&mut rng),
+            SimEvent::MeasureDisks => self.measure_disks(),
             SimEvent::NodesAreLost { mut rng } => self.nodes_are_lost(&mut rng),
             SimEvent::Disaster { victims, mut rng } => self.disaster(&victims, &mut rng),
             SimEvent::CheckStage => self.check_stage(),

@@ -81,7 +81,7 @@ impl Cluster {
                 Output::Log { about, .. } if about.event == Some(EventKind::JournalAtBound) => {
                     self.faults.count("full journals");
                 }
-                Output::Settings(_) | Output::Log { .. } => {}
+                Output::Settings(_) | Output::Leaders(_) | Output::Log { .. } => {}
             }
         }
     }

@@ -40,6 +40,8 @@ const LAST_PUBLISH: Time = SECOND;
 const AUDIT_BOUND: Time = 20 * SECOND;
 /// The time that followers get to catch up.
 const CATCH_UP: Time = 3 * SECOND;
+/// How long placement must not change in a cluster that balances sizes, which starts only after a delay.
+const BALANCE_QUIET: Time = 15 * SECOND;
 /// The time allowed for detecting damage and replicating the lost data again.
 const REPAIR_TIME: Time = 15 * SECOND;
 /// The time limit for shards to release all client state. Some connections died silently.
@@ -178,7 +180,8 @@ impl Cluster {
             return false;
         }
         let since = self.views.settled.get_or_insert_with(|| (self.catalog.clone(), self.now)).1;
-        self.now >= since + CATCH_UP && self.find_leftover().is_none()
+        let quiet = if self.is_uneven() { BALANCE_QUIET } else { CATCH_UP };
+        self.now >= since + quiet && self.find_leftover().is_none()
     }
 
     /// The time limit of the current stage. It is longer if a partition may depend on a node that was just told to shut
@@ -230,6 +233,7 @@ impl Cluster {
                 self.schedule_path_faults();
                 self.schedule_spikes();
                 self.schedule_changes();
+                self.schedule_placement();
                 if let Some((node, after)) = self.plan.faults.loses_disk {
                     self.queue.push(self.now + after, SimEvent::DiskIsLost { node });
                 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lockgate_catalog::movement::MoveReason;
 use lockgate_catalog::view::{CATALOG, catalog_replica_parts};
 use lockgate_engine::ClusterView;
 use lockgate_storage::disk::Disk;
@@ -13,7 +14,10 @@ use super::outputs::viewed;
 use super::stages::directory_of;
 use crate::history::Observation;
 use crate::invariants::follower_views_never_go_back::{self, LastViews, Published};
-use crate::invariants::{Verdict, only_eligible_nodes_get_replicas, the_cluster_converges};
+use crate::invariants::{
+    Verdict, constraints_are_never_broken, only_eligible_nodes_get_replicas, partitions_stay_within_quotas,
+    pins_stop_balancing, the_cluster_converges,
+};
 use crate::time::Time;
 
 /// The catalog's Raft group.
@@ -46,7 +50,10 @@ impl Views {
 impl Cluster {
     pub(super) fn check_view(&mut self, node: usize, view: &Arc<ClusterView>) {
         let id = NodeId(node as u32 + 1);
-        self.record(viewed(ClusterView::clone(view)));
+        // A restarted node uses the newest access rules in its log before it has applied them.
+        if view.presumed.is_none() || view.access.version <= view.version {
+            self.record(viewed(ClusterView::clone(view)));
+        }
         if view.epoch > self.catalog.epoch {
             self.catalog_is_recovered(id);
         }
@@ -74,11 +81,18 @@ impl Cluster {
     fn catalog_advances(&mut self, view: &Arc<ClusterView>) {
         let before = std::mem::replace(&mut self.catalog, view.clone());
         self.views.appeared.push((view.version, self.now));
+        self.enforce(partitions_stay_within_quotas::NAME, partitions_stay_within_quotas::check(view));
         if view.epoch == before.epoch {
+            self.enforce(constraints_are_never_broken::NAME, constraints_are_never_broken::check(&before, view));
             self.enforce(
                 only_eligible_nodes_get_replicas::NAME,
                 only_eligible_nodes_get_replicas::check(&before, view),
             );
+        }
+        self.enforce(pins_stop_balancing::NAME, view.assignments().try_for_each(|one| pins_stop_balancing::check(one)));
+        // Retention changes the sizes even of an idle cluster, which only has to become quiet within the stage.
+        if self.is_uneven() {
+            self.views.settled = None;
         }
         if let Some((settled, _)) = &self.views.settled {
             self.enforce(the_cluster_converges::NAME, the_cluster_converges::check_unchanged(settled, view));
@@ -90,8 +104,16 @@ impl Cluster {
                     self.record(Observation::ReplicaRenewed { partition, node: placed.node });
                 }
             }
-            if assignment.movement.is_some() && earlier.is_some_and(|earlier| earlier.movement.is_none()) {
-                self.faults.count("replica moves");
+            if let Some(movement) = assignment.movement
+                && earlier.is_some_and(|earlier| earlier.movement.is_none())
+            {
+                self.faults.count(match movement.reason() {
+                    MoveReason::Constraint => "constraint replica moves",
+                    MoveReason::DiskSpace => "disk space replica moves",
+                    MoveReason::Size => "size replica moves",
+                    MoveReason::Operator => "manual replica moves",
+                    _ => "replica moves",
+                });
             }
             if assignment.recovery != earlier.and_then(|earlier| earlier.recovery) {
                 let is_given_up = assignment.recovery.is_some_and(|recovery| recovery.given_up_in.is_some());
@@ -110,6 +132,8 @@ impl Cluster {
         let mut limits = self.plan.nodes[0].limits.cluster;
         let controllers = view.settings.values.get("cluster.controllers").and_then(|value| value.parse().ok());
         limits.controllers = controllers.unwrap_or(limits.controllers);
+        // Only the controller has the measurements that balance depends on.
+        limits.balances &= !self.is_uneven();
         the_cluster_converges::check(view, &running, &limits)?;
         for (node, id) in members.into_iter().zip(running) {
             let version = self.views.last.version(id);

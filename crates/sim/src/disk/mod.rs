@@ -124,6 +124,12 @@ impl SimDisk {
         self.state.borrow().is_cut
     }
 
+    /// The size of all files below a directory, without counting as a call of the process.
+    pub fn bytes_below(&self, directory: &str) -> u64 {
+        let state = self.state.borrow();
+        state.names.files_below(directory).filter_map(|inode| state.files.get(&inode)).map(File::size).sum()
+    }
+
     /// Counts a directory's files, without counting as a call of the process.
     pub fn count_files(&self, directory: &str) -> u64 {
         self.state.borrow().names.count(directory)

@@ -126,6 +126,11 @@ impl Names {
         self.now.files.values().copied()
     }
 
+    /// The files at any depth below a directory.
+    pub(super) fn files_below(&self, directory: &str) -> impl Iterator<Item = Inode> {
+        self.now.files.iter().filter(move |(path, _)| is_below(path, directory)).map(|(_, inode)| *inode)
+    }
+
     /// The entries of a directory in name order. `size` returns a file's size.
     pub(super) fn list(&self, directory: &str, size: impl Fn(Inode) -> u64) -> Vec<Entry> {
         let child = |path: &Path| {

@@ -16,5 +16,6 @@ pub(super) fn assignment(replicas: &[(u32, u64)]) -> Assignment {
         preferred_leader: NodeId(replicas[0].0),
         movement: None,
         recovery: None,
+        pinned_until: None,
     }
 }

@@ -1,14 +1,16 @@
 //! After the faults the catalog reaches the state that the operator asked for: exactly the running nodes are members,
 //! the right number of them vote, and every partition has its replicas. From then on placement does not change.
 
+use lockgate_catalog::change::{PartitionChange, Step};
+use lockgate_catalog::movement::MoveReason;
 use lockgate_catalog::node::NodeState;
 use lockgate_catalog::planner::{self, Observations, Policy};
 use lockgate_catalog::{Assignment, TopicView};
 use lockgate_engine::{ClusterLimits, ClusterView};
 use lockgate_wire::NodeId;
 
-use super::Verdict;
 use super::all_replicas_recover::REPLICAS;
+use super::{Verdict, constraints_are_never_broken};
 
 /// The invariant's name.
 pub const NAME: &str = "the_cluster_converges";
@@ -27,7 +29,12 @@ pub fn check(view: &ClusterView, running: &[NodeId], limits: &ClusterLimits) -> 
     let max_moves_per_node = limits.max_moves_per_node as usize;
     let policy = Policy { balances: limits.balances, is_paused: false, max_moves_per_node };
     let plan = planner::plan(view, &policy, &Observations::default());
-    if !plan.changes.is_empty() || plan.unplaceable_count > 0 {
+    // The operator may have removed every node that a topic prefers.
+    let unmet_preferences = plan.unplaceable.iter().filter(|(_, reason)| reason.contains("prefer_leader")).count();
+    // Without measurements, the plan has moves to preferred nodes whose disks are too full.
+    let is_optional = |change: &PartitionChange| matches!(change.step, Some(Step::Start(start)) if start.reason() == MoveReason::Constraint);
+    constraints_are_never_broken::check_converged(view)?;
+    if !plan.changes.iter().all(is_optional) || plan.unplaceable_count > unmet_preferences {
         return Err(format!("the planner is not done: {plan:?}"));
     }
     Ok(())

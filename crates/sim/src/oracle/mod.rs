@@ -19,6 +19,7 @@ mod partition_admin;
 mod payload;
 mod plain;
 mod prober;
+mod quotas;
 mod replacer;
 mod session;
 mod settings;
@@ -147,6 +148,11 @@ pub fn cluster_oracles(
         let number = first + actors.len() as ClientNo;
         actors.push(Box::new(library::LibraryClient::new(number, seeds, rng.fork())));
     }
+    let mut own = rng.clone();
+    if own.per_mille(200) {
+        let role = Box::<quotas::QuotaSetter>::default();
+        actors.push(Box::new(Client::new(first + actors.len() as ClientNo, role, own.fork(), now).self_contained()));
+    }
     actors
 }
 
@@ -222,6 +228,10 @@ pub fn node_oracles(topics: Vec<TopicPlan>, rng: &mut Rng) -> Vec<Box<dyn Actor>
     let mut own = rng.clone();
     if own.per_mille(250) {
         let role = Box::<signing_keys::KeyRotator>::default();
+        actors.push(Box::new(Client::new(actors.len() as ClientNo, role, own.fork(), 0)));
+    }
+    if own.per_mille(200) {
+        let role = Box::<quotas::QuotaSetter>::default();
         actors.push(Box::new(Client::new(actors.len() as ClientNo, role, own.fork(), 0)));
     }
     actors

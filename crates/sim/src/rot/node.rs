@@ -235,7 +235,7 @@ impl<'a> OfflineNode<'a> {
             }
             Output::ResumeReading { .. } | Output::Close { .. } | Output::Secret { .. } => {}
             Output::Response { .. } | Output::Push { .. } => unreachable!("simulated clients send frames"),
-            Output::Ready | Output::Stopped | Output::Settings(_) | Output::Log { .. } => {}
+            Output::Ready | Output::Stopped | Output::Settings(_) | Output::Leaders(_) | Output::Log { .. } => {}
         }
     }
 }

@@ -101,6 +101,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ListSettings ListSettingsOk, ChangeSettings ChangeSettingsOk,
         ChangeIdentityProvider ChangeIdentityProviderOk, ListIdentityProviders ListIdentityProvidersOk,
         RotateSigningKey RotateSigningKeyOk, InspectNode InspectNodeOk,
+        Search SearchOk, MeasureLag MeasureLagOk, ReadActivity ReadActivityOk, CloseConnection CloseConnectionOk,
         AdoptProducer AdoptProducerOk, ClassicGroup ClassicGroupOk, DeleteOffsets DeleteOffsetsOk,
         Cache CacheOk, ScanCache ScanCacheOk, WatchCache WatchCacheOk, CacheTransaction CacheTransactionOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
@@ -109,6 +110,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ChangeCertificateRule ChangeCertificateRuleOk,
         ListCertificateRules ListCertificateRulesOk,
         DescribeCluster DescribeClusterOk, ChangeNode ChangeNodeOk, ChangeReplication ChangeReplicationOk,
+        MoveReplica MoveReplicaOk,
         CancelMoves CancelMovesOk, RecoverPartition RecoverPartitionOk, RecoverCatalog RecoverCatalogOk,
         ExportCatalog ExportCatalogOk, ImportCatalog ImportCatalogOk,
         NodeHeartbeat NodeHeartbeatOk, WatchCatalog WatchCatalogOk,
@@ -118,6 +120,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         Forward, ForwardedSession ForwardedSessionOk,
         Lease LeaseOk, Settle SettleOk, Extend ExtendOk, DescribeWork DescribeWorkOk, ListMessages ListMessagesOk,
         Redrive RedriveOk, Compacted, CacheLimit,
+        QuotaUsage, ChangeQuota ChangeQuotaOk, DescribeQuota DescribeQuotaOk, CheckQuota CheckQuotaOk,
         Discard DiscardOk, ChangeWorkGroup ChangeWorkGroupOk, ListWorkGroups ListWorkGroupsOk, OpenGroups OpenGroupsOk,
         GroupHeartbeat GroupHeartbeatOk, LeaveGroup LeaveGroupOk, CommitOffsets CommitOffsetsOk,
         DescribeGroup DescribeGroupOk, ListGroups ListGroupsOk, DeleteGroup DeleteGroupOk, AskLeader AskLeaderOk

@@ -79,6 +79,10 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::View(view) => {
             trace.step(at, origin, "< view", &[view.version], format_args!("version {}", view.version))
         }
+        Input::Sample { .. } => trace.step(at, origin, "< sample", &[], format_args!("")),
+        Input::DiskSpace { capacity_bytes, free_bytes } => {
+            trace.step(at, origin, "< disk", &[*free_bytes], format_args!("{free_bytes} of {capacity_bytes} free"))
+        }
         Input::Tick => trace.step(at, origin, "< tick", &[], format_args!("")),
         Input::Stop => trace.step(at, origin, "< STOP", &[], format_args!("graceful")),
     }
@@ -132,6 +136,7 @@ pub(crate) fn trace_output(trace: &mut Trace, at: Time, origin: Origin, output: 
         Output::Ready => trace.step(at, origin, "> READY", &[], format_args!("")),
         Output::Response { .. } | Output::Push { .. } => unreachable!("simulated clients send frames"),
         Output::Stopped => trace.step(at, origin, "> STOPPED", &[], format_args!("")),
+        Output::Leaders(_) => {}
         Output::Settings(_) => trace.step(at, origin, "> settings", &[], format_args!("")),
         Output::Log { level, message, .. } => {
             let kind = match level {

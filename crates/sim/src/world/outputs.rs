@@ -58,7 +58,7 @@ impl World {
                 Output::Ready => self.shard_is_ready(shard),
                 Output::Response { .. } | Output::Push { .. } => unreachable!("simulated clients send frames"),
                 Output::Stopped => self.shard_has_stopped(shard),
-                Output::Settings(_) | Output::Log { .. } => {}
+                Output::Settings(_) | Output::Leaders(_) | Output::Log { .. } => {}
             }
         }
     }

@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 31] = [
+const REQUIRED_FAULTS: [&str; 33] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -41,6 +41,8 @@ const REQUIRED_FAULTS: [&str; 31] = [
     "cancellations",
     "controller changes",
     "disasters",
+    "uneven clusters",
+    "constraint changes",
 ];
 
 #[test]
@@ -168,6 +170,7 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "forced gateways",
             "evicting clusters",
             "elastic clusters",
+            "uneven clusters",
             "a sole founder",
             "a standalone node",
             "replica moves",

@@ -126,6 +126,8 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         ChangeReplicationOk,
         CancelMoves,
         CancelMovesOk,
+        MoveReplica,
+        MoveReplicaOk,
         RecoverPartition,
         RecoverPartitionOk,
         RecoverCatalog,
@@ -136,6 +138,14 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         ImportCatalogOk,
         InspectNode,
         InspectNodeOk,
+        Search,
+        SearchOk,
+        MeasureLag,
+        MeasureLagOk,
+        ReadActivity,
+        ReadActivityOk,
+        CloseConnection,
+        CloseConnectionOk,
         PeerHello,
         PeerHelloOk,
         PeerProof,
@@ -169,6 +179,13 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         RedriveOk,
         Compacted,
         CacheLimit,
+        QuotaUsage,
+        ChangeQuota,
+        ChangeQuotaOk,
+        DescribeQuota,
+        DescribeQuotaOk,
+        CheckQuota,
+        CheckQuotaOk,
         ChangeWorkGroup,
         ChangeWorkGroupOk,
         ListWorkGroups,
@@ -216,7 +233,7 @@ fn every_operation_has_one_number_and_one_name() {
     for op in Op::ALL {
         assert_eq!(Op::from_number(op.number()), Some(*op));
     }
-    for number in [0, 7, 60, 127, 135, u16::MAX] {
+    for number in [0, 7, 63, 127, 135, u16::MAX] {
         assert_eq!(Op::from_number(number), None, "{number}");
     }
 }

@@ -17,6 +17,11 @@ pub enum Push {
     PartitionsAdded(proto::PartitionsAdded),
     /// The broker is shutting down.
     GoingAway(proto::GoingAway),
+    /// A tenant's rate is exhausted. A native client sees a ping.
+    Throttled {
+        /// How long the next request would wait.
+        ms: u64,
+    },
 }
 
 /// Record batches for a subscription.

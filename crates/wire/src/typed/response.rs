@@ -1,6 +1,7 @@
 //! Responses to clients and peers.
 
 use bytes::Bytes;
+use prost::Message;
 
 use crate::op::Body;
 use crate::{Error, ErrorKind, Frame, FrameKind, Op, OutFrame, proto};
@@ -28,6 +29,15 @@ macro_rules! responses {
                     $(Some(Op::$op) => frame.message().map(Self::$op),)+
                     $(Some(Op::$bulk_op) => Ok(Self::$bulk_op(frame.message()?, super::pieces(frame.payload))),)+
                     _ => Err(Error::new(ErrorKind::BadFrame, format!("operation {} has no response", frame.op))),
+                }
+            }
+
+            /// The encoded size of the body and the payload.
+            pub fn size(&self) -> usize {
+                match self {
+                    Self::Credit => 0,
+                    $(Self::$op(body) => body.encoded_len(),)+
+                    $(Self::$bulk_op(body, payload) => body.encoded_len() + payload.iter().map(Bytes::len).sum::<usize>(),)+
                 }
             }
 
@@ -74,12 +84,13 @@ responses! {
     ListSettings(ListSettingsOk), ChangeSettings(ChangeSettingsOk), ListNodes(ListNodesOk),
     ListReplicas(ListReplicasOk), ReplaceNode(ReplaceNodeOk), AskController(AskControllerOk),
     DescribePartition(DescribePartitionOk), ForwardedSession(ForwardedSessionOk), Settle(SettleOk), Extend(ExtendOk),
-    Redrive(RedriveOk),
+    Redrive(RedriveOk), MeasureLag(MeasureLagOk), ReadActivity(ReadActivityOk), CloseConnection(CloseConnectionOk), ChangeQuota(ChangeQuotaOk), DescribeQuota(DescribeQuotaOk), CheckQuota(CheckQuotaOk),
     DescribeWork(DescribeWorkOk), ListMessages(ListMessagesOk), Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk),
     ListWorkGroups(ListWorkGroupsOk), OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk),
     LeaveGroup(LeaveGroupOk), CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
     DeleteGroup(DeleteGroupOk), DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk),
     ChangeReplication(ChangeReplicationOk), CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk),
+    MoveReplica(MoveReplicaOk),
     RecoverCatalog(RecoverCatalogOk), ImportCatalog(ImportCatalogOk), WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk),
     ChangeNamespace(ChangeNamespaceOk), ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
     ChangeCertificateRule(ChangeCertificateRuleOk), ListCertificateRules(ListCertificateRulesOk),
@@ -89,7 +100,8 @@ responses! {
     CacheTransaction(CacheTransactionOk),
     WatchCache(WatchCacheOk);
 
-    Publish(PublishOk), Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk)
+    Publish(PublishOk), Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk),
+    Search(SearchOk)
 }
 
 impl Response {

@@ -131,6 +131,11 @@ impl Cluster {
         self.apply(&plan::create_topic(&self.view(), &TopicLimits::WIDEST, topic, TIME)?)
     }
 
+    pub(crate) fn alter(&mut self, name: &str, setting: &str, value: &str) -> Result<(), Error> {
+        let set = [(setting.into(), value.into())].into();
+        self.apply(&plan::alter_topic(&self.view(), &TopicLimits::WIDEST, name, set, None, TIME)?)
+    }
+
     /// Creates a topic whose partitions are on the given nodes.
     pub(crate) fn create_on(&mut self, name: &str, placement: &[&[u32]]) {
         let command = Command::CreateTopic {

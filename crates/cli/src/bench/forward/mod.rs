@@ -21,7 +21,9 @@ use crate::failure::Failure;
 use crate::output;
 use crate::units;
 
-const BROKER_SETTINGS: [(&str, &str); 3] = [
+const BROKER_SETTINGS: [(&str, &str); 4] = [
+    // Balancing would give the busy partitions to the public broker.
+    ("LOCKGATE_PLACEMENT_BALANCE", "off"),
     ("LOCKGATE_SHARDS_COUNT", "1"),
     // Idle sessions send no heartbeats, and the stalled subscriber must stay connected while it is measured.
     ("LOCKGATE_SESSIONS_HEARTBEAT", "300s"),

@@ -93,6 +93,7 @@ impl Producer {
         let max_batch_bytes = (topic.max_batch_bytes as usize).min(MAX_BATCH_BYTES);
         let batch_bytes = config.batch_bytes.min(max_batch_bytes);
         let batch_records = context.topology.cap_batch_records(topic.id, config.batch_records);
+        let config = ProducerConfig { ack: context.topology.raise_ack(topic.id, config.ack), ..config };
         let partitions = (0..topic.partitions).map(Partition::new).collect();
         let sticky = context.rng.up_to(u64::from(topic.partitions) - 1) as u32;
         Self {
@@ -227,6 +228,7 @@ impl Producer {
     pub(super) fn leaders_told(&mut self, context: &mut Context, calls: &mut Calls) {
         self.terms.batch_records =
             context.topology.cap_batch_records(self.terms.topic.id, self.terms.config.batch_records);
+        self.terms.config.ack = context.topology.raise_ack(self.terms.topic.id, self.terms.config.ack);
         self.partitions.iter_mut().for_each(|partition| partition.leaders_told(context, &self.terms));
         self.go_on(context, calls);
     }

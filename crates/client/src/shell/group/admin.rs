@@ -49,6 +49,8 @@ pub struct GroupDescription {
 pub struct GroupMember {
     /// Its id.
     pub id: String,
+    /// Its IP address as a broker sees it; `None` until the coordinator has had a heartbeat.
+    pub host: Option<String>,
     /// The full names of the topics that it reads.
     pub topics: Vec<Arc<str>>,
     /// The partitions that it reads.
@@ -291,6 +293,7 @@ fn name_member(member: &proto::GroupMember, names: &BTreeMap<u64, Arc<str>>) -> 
     };
     GroupMember {
         id: member.member.clone(),
+        host: Some(member.host.clone()).filter(|host| !host.is_empty()),
         topics: member.topics.iter().filter_map(|id| names.get(id).cloned()).collect(),
         assigned: named(&member.assigned),
         revoking: named(&member.revoking),

@@ -2,8 +2,10 @@
 
 mod cluster;
 mod latencies;
+mod sample;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use lockgate_storage::journal::JournalCounters;
 use lockgate_wire::proto::Ack;
@@ -11,10 +13,14 @@ use lockgate_wire::{ErrorKind, MonoTime, Op};
 
 pub use self::cluster::{ClusterMetrics, DatabaseMetrics};
 pub use self::latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
+pub(crate) use self::sample::Traffic;
+pub use self::sample::{GroupTopic, Lag, OwnerMetrics, QueueDepth, Resources, Sample};
 
 /// A snapshot of a shard's metrics. Fields are counters since startup unless marked otherwise.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ShardMetrics {
+    /// The last sample.
+    pub sample: Arc<Sample>,
     /// Gauges by full topic name; empty unless `metrics.per_topic` is on.
     pub topics: BTreeMap<String, TopicMetrics>,
     /// Publishes taken, by level, in the order of [`Ack`]. So are the next two.
@@ -58,6 +64,8 @@ pub struct ShardMetrics {
     pub delivered_bytes: u64,
     /// Records that were not delivered since nothing in their batch fits the subscription's filter.
     pub filtered_records: u64,
+    /// Bytes of batches that searches examined.
+    pub searched_bytes: u64,
     /// Reads from segments.
     pub cold_reads: u64,
     /// Times a reader had data and no credit.
@@ -82,6 +90,8 @@ pub struct ShardMetrics {
     pub connections_stalled: u64,
     /// Connections closed because they stalled in the middle of a frame.
     pub connections_half_frame: u64,
+    /// Connections that an operator closed.
+    pub connections_by_operator: u64,
     /// Gauge: connections that are not read at the moment.
     pub connections_paused: u64,
     /// Gauge: sessions that began here and have a connection.
@@ -214,6 +224,8 @@ pub struct ShardMetrics {
     pub groups: GroupMetrics,
     /// Cache partitions that this shard leads.
     pub cache: CacheMetrics,
+    /// The effects of tenants' quotas.
+    pub quotas: QuotaMetrics,
     /// Membership and placement.
     pub cluster: ClusterMetrics,
 }
@@ -340,6 +352,8 @@ impl ForwardLimit {
 /// See [`ShardMetrics::forward`].
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ForwardMetrics {
+    /// By the owner's node id.
+    pub owners: BTreeMap<u32, OwnerMetrics>,
     /// Gauge: upstream sessions.
     pub sessions: u64,
     /// Upstream sessions opened.
@@ -423,6 +437,21 @@ impl ShardMetrics {
         (self.cache.keys, self.cache.bytes) = (0, 0);
         (self.groups.active, self.groups.members, self.groups.unowned_partitions) = (0, 0, 0);
     }
+}
+
+/// See [`ShardMetrics::quotas`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct QuotaMetrics {
+    /// Writes that were delayed or told to retry.
+    pub throttled_publishes: u64,
+    /// The same for reads and deliveries.
+    pub throttled_reads: u64,
+    /// Publishes that were rejected at the stored bytes.
+    pub rejected_publishes: u64,
+    /// Connections that were closed at the limit.
+    pub rejected_connections: u64,
+    /// Tenants at their stored bytes; on shard 0 only.
+    pub full_tenants: u64,
 }
 
 /// See [`ShardMetrics::cache`].

@@ -87,3 +87,25 @@ pub const RECOVERY_TERMS: u64 = 1 << 16;
 pub const RECOVERY_INDEXES: u64 = 1 << 24;
 /// How long a controller waits for the nodes' catalog positions before it takes over a database.
 pub const SURVEY_MS: u64 = 2_000;
+/// The time constant of a replica's average traffic.
+pub const TRAFFIC_AVERAGE_MS: u64 = 5_000;
+/// What a cache operation counts as traffic besides its request, for its response and its CPU time.
+pub const CACHE_OPERATION_BYTES: usize = 128;
+/// The most replicas whose usage a node reports. Smaller ones count as other files.
+pub const USAGE_REPLICAS_MAX: usize = 20_000;
+/// A node with at most this many reports them in every heartbeat. Above it, each adds a millisecond to the interval.
+pub const USAGE_REPLICAS_ALWAYS: usize = 200;
+/// The shortest interval at which the catalog leader merges those reports, and plans because of them.
+pub const USAGE_MERGE_MS: u64 = 1_000;
+/// Each this many partitions add a millisecond to that interval.
+pub const USAGE_PARTITIONS_PER_MS: u64 = 4;
+/// How long sizes must be uneven before replicas move.
+pub const UNEVEN_SIZES_MS: u64 = 3_000;
+/// How long traffic must be uneven before leaders move. A burst has left the average by then.
+pub const UNEVEN_TRAFFIC_MS: u64 = 30_000;
+/// Each round of balancing doubles those delays, up to this.
+pub const UNEVEN_MS_MAX: u64 = 600_000;
+/// After this long without balancing, they start over.
+pub const UNEVEN_RESET_MS: u64 = 3_600_000;
+/// The precision with which a pin expires. Each step causes a plan.
+pub const PIN_STEP_MS: i64 = 600_000;

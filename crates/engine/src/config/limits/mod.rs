@@ -83,6 +83,10 @@ pub struct Limits {
     pub hold_features: bool,
     /// Whether metrics have series per topic.
     pub per_topic_metrics: bool,
+    /// The limit on the series of each lag and queue metric, and on those with a history.
+    pub max_series: u32,
+    /// How often the server has the shards take a sample.
+    pub sample_interval_ms: u64,
 }
 
 /// The `routing.*` settings of a broker. Each shard enforces an equal share of the counts and bytes.
@@ -158,6 +162,8 @@ impl Default for Limits {
             cluster: ClusterLimits::default(),
             hold_features: false,
             per_topic_metrics: false,
+            max_series: 1_000,
+            sample_interval_ms: 5_000,
         }
     }
 }

@@ -160,19 +160,33 @@ pub const SETTINGS: &[RuntimeSetting] = &[
             }
         },
     },
+    number!(
+        "metrics.max_series",
+        Plain::Count { min: 0, max: 100_000 },
+        "1000",
+        limits.max_series: u32,
+        "Maximum series per broker of each lag and queue metric, and topics and groups per shard with a history; the largest are kept."
+    ),
     RuntimeSetting {
         name: "metrics.per_topic",
         kind: Plain::Choice(&["off", "on"]),
         default: "off",
-        help: "Exports the metrics with a topic label, which have one series per topic and broker.",
+        help: "Exports the lockgate_topic metrics, which have one series per topic and broker.",
         get: |node| PlainValue::Word(if node.limits.per_topic_metrics { "on" } else { "off" }),
         set: |node, value| node.limits.per_topic_metrics = value == PlainValue::Word("on"),
     },
+    number!(
+        "metrics.sample_interval",
+        duration(100, 60_000),
+        "5s",
+        limits.sample_interval_ms: u64,
+        "How often lag, queue depth, rates and sizes are sampled. Use the same value on all nodes."
+    ),
     RuntimeSetting {
         name: "placement.balance",
         kind: Plain::Choice(&["auto", "off"]),
         default: "auto",
-        help: "auto moves replicas and preferred leaders to even out the brokers; off makes only the moves that are required.",
+        help: "auto evens out bytes, replicas and leaders, and relieves filling disks; off makes only the moves that are required.",
         get: |node| PlainValue::Word(if node.limits.cluster.balances { "auto" } else { "off" }),
         set: |node, value| node.limits.cluster.balances = value == PlainValue::Word("auto"),
     },

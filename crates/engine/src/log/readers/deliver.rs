@@ -6,7 +6,7 @@ use lockgate_wire::filter::FILTERED_BYTES_MAX;
 use lockgate_wire::proto::{self, CloseReason};
 use lockgate_wire::{Error, ErrorKind, Offset, PartitionId};
 
-use super::inspection::Inspection;
+use super::inspection::{Inspection, Place};
 use super::payload::payload;
 use super::{Chunk, Copy, Fetch, Next, Subscription};
 use crate::api::output::Lane;
@@ -86,7 +86,7 @@ pub(super) fn deliver(
             let most = credit.min(env.node.limits.delivery_bytes as usize);
             // Progress is reported even if no batch matches, which also bounds the work per round.
             let batches = take_fitting(outbox, inspection, log, reader, most);
-            send(env, outbox, log, id, reader, &batches, partitioning_version);
+            send(env, outbox, log, (partition, id), reader, &batches, partitioning_version);
             if reader.credit > 0
                 && let Some(op) = reader.scan.read_ahead(log)
             {
@@ -121,7 +121,7 @@ fn send(
     env: &Env,
     outbox: &mut Outbox,
     log: &Log,
-    id: ReaderId,
+    (partition, id): Place,
     reader: &mut Subscription,
     batches: &[StoredBatch],
     partitioning_version: u32,
@@ -131,9 +131,10 @@ fn send(
         let ms = u64::try_from(env.now.wall.0.saturating_sub(oldest.append_time.0)).unwrap_or(0);
         outbox.metrics.delivery.record_us(ms.saturating_add(1).saturating_mul(1_000));
     }
-    let payload = payload(outbox, batches);
+    let payload = payload(outbox, partition.topic, batches);
     reader.credit = reader.credit.saturating_sub_unsigned(payload.bytes as u64);
     reader.slot_is_free = false;
+    log.count_traffic(payload.bytes);
     let body = proto::Deliver {
         subscription_id: subscription.0,
         next_offset: reader.scan.next().0,
@@ -172,7 +173,8 @@ pub(super) fn serve_fetch(
         }
         Found::Batches => fetch.scan.take_records(log, fetch.max_bytes),
     };
-    let payload = payload(outbox, &batches);
+    let payload = payload(outbox, partition.topic, &batches);
+    log.count_traffic(payload.bytes);
     let body = proto::FetchOk {
         next_offset: fetch.scan.next().0,
         earliest_offset: log.start().0,

@@ -1,4 +1,4 @@
-//! Fair scheduling of record inspection, for filters and timestamp searches.
+//! Fair scheduling of record inspection, for filters and searches.
 //!
 //! A small batch may decompress to a large one, which blocks the whole shard. So each round has a byte budget, and the
 //! next round starts with the first reader that exceeded it.
@@ -9,7 +9,7 @@ use crate::api::ReaderId;
 use crate::config::limits::{INSPECT_AGAIN_MS, INSPECTED_BYTES};
 
 /// A reader of a partition. A round serves readers in this order.
-type Place = (PartitionId, ReaderId);
+pub(super) type Place = (PartitionId, ReaderId);
 
 /// See the module.
 #[derive(Default)]
@@ -38,8 +38,17 @@ impl Inspection {
         if !had_turn {
             self.next.get_or_insert(place);
         }
-        self.again_at = Some(now.plus_ms(INSPECT_AGAIN_MS));
+        self.again_at.get_or_insert(now.plus_ms(INSPECT_AGAIN_MS));
         false
+    }
+
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.capacity > 0
+    }
+
+    /// Requests the next round without a pause, for readers whose turns are short.
+    pub(crate) fn continue_at_once(&mut self, now: MonoTime) {
+        self.again_at = Some(now);
     }
 
     /// Charges inspected bytes to the round's budget.

@@ -1,4 +1,4 @@
-//! A partition's readers: subscriptions, long-polling fetches and timestamp searches.
+//! A partition's readers: subscriptions, long-polling fetches, searches and lag probes.
 //!
 //! A subscription has one slot: after a delivery it gets nothing until its connection has taken that one. So a slow
 //! connection holds one delivery per subscription and delays no other reader. Deliveries stay within the credit that
@@ -7,6 +7,8 @@
 
 mod deliver;
 mod inspection;
+mod lag;
+mod matching;
 mod payload;
 mod search;
 
@@ -24,6 +26,8 @@ use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, 
 pub(crate) use self::deliver::out_of_range;
 use self::deliver::{deliver, read_chunk, serve_fetch, start_read};
 pub(crate) use self::inspection::Inspection;
+pub(crate) use self::lag::LagProbe;
+pub(crate) use self::matching::Matching;
 use self::search::Searched;
 pub(crate) use self::search::{Goal, Search};
 use super::Log;
@@ -40,6 +44,8 @@ enum Reader {
     Subscription(Subscription),
     Fetch(Fetch),
     Search(Search),
+    Matching(Box<Matching>),
+    Lag(LagProbe),
     Copy(Copy),
 }
 
@@ -187,6 +193,14 @@ impl Readers {
     /// Starts a search for a time.
     pub(crate) fn search(&mut self, search: Search) {
         self.once(Reader::Search(search));
+    }
+
+    pub(crate) fn find_matches(&mut self, search: Matching) {
+        self.once(Reader::Matching(search.into()));
+    }
+
+    pub(crate) fn measure_lag(&mut self, probe: LagProbe) {
+        self.once(Reader::Lag(probe));
     }
 
     /// Reads a snapshot chunk for a follower.
@@ -340,6 +354,8 @@ impl Readers {
                     deliver(env, outbox, inspection, (partition, id), log, subscription, version)
                 }
                 Reader::Fetch(fetch) => serve_fetch(env, outbox, partition, log, id, fetch),
+                Reader::Matching(search) => search.run(env, outbox, inspection, partition, id, log),
+                Reader::Lag(probe) => probe.run(outbox, partition, id, log),
                 Reader::Copy(copy) => read_chunk(outbox, partition, log, id, copy, &mut self.chunks),
                 Reader::Search(search) if !inspection.has_turn((partition, id), env.now.mono) => {
                     outbox.waits(search.goal.origin_mut());
@@ -408,6 +424,8 @@ impl Reader {
             Self::Subscription(_) => None,
             Self::Fetch(fetch) => Some(fetch.origin),
             Self::Search(search) => Some(search.goal.origin()),
+            Self::Matching(search) => Some(search.origin),
+            Self::Lag(probe) => Some(probe.origin),
             Self::Copy(copy) => Some(copy.origin),
         }
     }
@@ -423,6 +441,8 @@ impl Reader {
             Self::Subscription(subscription) => &subscription.scan,
             Self::Fetch(fetch) => &fetch.scan,
             Self::Search(search) => &search.scan,
+            Self::Matching(search) => &search.scan,
+            Self::Lag(probe) => &probe.scan,
             Self::Copy(copy) => &copy.scan,
         }
     }
@@ -432,6 +452,8 @@ impl Reader {
             Self::Subscription(subscription) => &mut subscription.scan,
             Self::Fetch(fetch) => &mut fetch.scan,
             Self::Search(search) => &mut search.scan,
+            Self::Matching(search) => &mut search.scan,
+            Self::Lag(probe) => &mut probe.scan,
             Self::Copy(copy) => &mut copy.scan,
         }
     }
@@ -445,6 +467,8 @@ fn end(outbox: &mut Outbox, id: ReaderId, reader: &Reader, reason: CloseReason, 
         }
         (_, Reader::Fetch(fetch)) => outbox.reject(fetch.origin, error),
         (_, Reader::Search(search)) => outbox.reject(search.goal.origin(), error),
+        (_, Reader::Matching(search)) => outbox.reject(search.origin, error),
+        (_, Reader::Lag(probe)) => outbox.reject(probe.origin, error),
         (_, Reader::Copy(copy)) => outbox.reject(copy.origin, error),
         (ReaderId::Once(_), Reader::Subscription(_)) => unreachable!("a subscription has a subscription's id"),
     }

@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use lockgate_storage::segment::StoredBatch;
+use lockgate_wire::TopicId;
 use lockgate_wire::batch::{PREFIX_BYTES, delivery_prefix};
 
 use crate::runtime::Outbox;
@@ -17,7 +18,7 @@ pub(crate) struct Payload {
 }
 
 /// Builds the payload of a delivery or a fetch, and counts it.
-pub(crate) fn payload(outbox: &mut Outbox, batches: &[StoredBatch]) -> Payload {
+pub(crate) fn payload(outbox: &mut Outbox, topic: TopicId, batches: &[StoredBatch]) -> Payload {
     let copied: usize = batches.iter().map(|b| b.batch.len()).filter(|len| *len < COPY_BELOW).sum();
     let mut collected = BytesMut::with_capacity(copied + batches.len() * PREFIX_BYTES);
     let mut pieces = Vec::new();
@@ -27,7 +28,6 @@ pub(crate) fn payload(outbox: &mut Outbox, batches: &[StoredBatch]) -> Payload {
         let prefix = delivery_prefix(stored.base_offset, stored.batch.len(), epoch);
         collected.put_slice(&prefix);
         bytes += stored.batch.len();
-        outbox.metrics.delivered_records += u64::from(stored.count);
         if stored.batch.len() < COPY_BELOW {
             collected.put_slice(&stored.batch[PREFIX_BYTES..]);
         } else {
@@ -38,6 +38,6 @@ pub(crate) fn payload(outbox: &mut Outbox, batches: &[StoredBatch]) -> Payload {
     if !collected.is_empty() {
         pieces.push(collected.freeze());
     }
-    outbox.metrics.delivered_bytes += bytes as u64;
+    outbox.count_delivery(topic, batches.iter().map(|stored| u64::from(stored.count)).sum(), bytes);
     Payload { pieces, append_times: batches.iter().map(|b| b.append_time.0).collect(), bytes }
 }

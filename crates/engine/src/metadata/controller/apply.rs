@@ -125,6 +125,7 @@ impl Controller {
                 TenancyChange::Role(_) => proto::ChangeRoleOk {}.into(),
                 TenancyChange::Certificate(_) => proto::ChangeCertificateRuleOk {}.into(),
                 TenancyChange::Provider(_) => proto::ChangeIdentityProviderOk {}.into(),
+                TenancyChange::Quota(_) => proto::ChangeQuotaOk {}.into(),
                 TenancyChange::Key(_) => proto::RotateSigningKeyOk {}.into(),
             }),
             (_, Command::CreatePrincipal { .. }) => Ok(proto::CreateUserOk {}.into()),

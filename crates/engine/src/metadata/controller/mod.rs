@@ -12,7 +12,7 @@ mod replica;
 mod requests;
 mod view_barrier;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use lockgate_catalog::access::{ApiKey, Grant, PrincipalKind};
@@ -76,6 +76,8 @@ pub(crate) struct Controller {
     proposed: VecDeque<(LogIndex, Wanted)>,
     /// The last proposed grant. Until it is applied, the full scope of a revocation is unknown.
     gives_at: LogIndex,
+    /// The nodes whose disks are filling, for the placement of new partitions.
+    pub(crate) filling: BTreeSet<NodeId>,
     /// The last proposed revocation. Until it is applied, the principal's requests are still admitted.
     shuts_out_at: LogIndex,
     expansions: Expansions,
@@ -113,6 +115,7 @@ impl Controller {
             view_is_out: false,
             proposed: VecDeque::new(),
             gives_at: LogIndex(0),
+            filling: BTreeSet::new(),
             shuts_out_at: LogIndex(0),
 
             expansions: Expansions::default(),

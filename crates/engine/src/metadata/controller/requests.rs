@@ -36,7 +36,7 @@ impl Controller {
         let time = env.now.wall;
         let limits = env.node.topic_limits();
         let mut view = self.catalog.view();
-        view.away = away;
+        (view.away, view.filling) = (away, self.filling.clone());
         let mut wanted = Wanted::Request(origin);
         // A node's own requests have version 0. So has a client's that was admitted before there was any key.
         let first_access_version = u64::from(!matches!(request, ControllerRequest::ChangeAccess { .. }));

@@ -1,4 +1,4 @@
-//! Replicas that have moved away or were fenced, and leaderships on a drained node.
+//! Replicas that have moved away or were fenced, and leaderships that belong on other nodes.
 
 use lockgate_catalog::view::{Assignment, ClusterView};
 use lockgate_consensus::Configuration;
@@ -88,5 +88,14 @@ impl Replicas {
     pub(crate) fn shed_leaderships(&self, raft: &mut Raft) {
         let led = self.partitions.values().filter(|partition| partition.replica.is_serving());
         led.for_each(|partition| raft.shed_leadership(partition.replica.group, |_| true));
+    }
+
+    /// Elections ignore `prefer_leader`, so a winner that does not match it transfers the leadership to one that does.
+    pub(crate) fn follow_leader_preferences(&self, env: &Env, raft: &mut Raft) {
+        for replica in self.partitions.values().map(|partition| &partition.replica) {
+            if replica.is_serving() && !replica.suits_as_leader(env, replica.id) {
+                raft.shed_leadership(replica.group, |other| replica.suits_as_leader(env, other));
+            }
+        }
     }
 }

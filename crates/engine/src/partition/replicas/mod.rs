@@ -8,6 +8,7 @@ mod lag;
 mod replacement;
 mod schedule;
 mod table;
+mod usage;
 mod write_ahead;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ pub(crate) use self::health::{CatchUp, LeaderWatch};
 pub(crate) use self::lag::LagWatch;
 use self::schedule::Schedule;
 use self::table::Partitions;
+pub(crate) use self::usage::UsageMeter;
 use self::write_ahead::WrittenAhead;
 use super::Partition;
 use super::snapshot_transfer::TransferScheduler;

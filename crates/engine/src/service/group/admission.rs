@@ -104,6 +104,7 @@ pub(crate) fn heartbeat(admission: &mut Admission<'_>, body: &proto::GroupHeartb
         owned.partitions.iter().map(|&partition| PartitionId { topic: TopicId(owned.topic_id), partition })
     });
     let heartbeat = Heartbeat {
+        host: String::new(),
         member: body.member.clone(),
         instance: body.instance,
         epoch: body.epoch,

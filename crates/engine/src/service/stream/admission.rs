@@ -2,16 +2,20 @@
 
 use bytes::Bytes;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::{DURABLE_LEASES, KAFKA};
+use lockgate_catalog::features::{DURABLE_LEASES, KAFKA, MONITORING};
+use lockgate_catalog::settings::MinAck;
 use lockgate_wire::filter::Filter;
 use lockgate_wire::name::check_cursor_name;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, Ack};
+use lockgate_wire::search::{MAX_MATCHES, Matcher};
 use lockgate_wire::{Error, ErrorKind, Offset, PartitionId, ProducerId, WallMs};
 
 use super::dedup::{ID_BYTES, PAIR_BYTES_MAX};
 use super::inspection::inspect;
-use crate::admission::{Admission, Admitted, Source, check_feature, find_partition, invalid, page, with_records};
+use crate::admission::{
+    Admission, Admitted, Source, at_most, check_feature, find_partition, invalid, page, with_records,
+};
 use crate::api::{PartitionRequest, Start, StreamRequest};
 
 pub(crate) fn publish(
@@ -46,6 +50,12 @@ pub(crate) fn publish(
     if ack != Ack::Quorum && header.producer().is_some() {
         return Err(invalid("a batch from an idempotent producer requires acknowledgement level quorum"));
     }
+    // Raised, not rejected: a client that waits for no response would never learn that its records are lost.
+    let ack = match (topic.config.min_ack, ack) {
+        (MinAck::Quorum, _) => Ack::Quorum,
+        (MinAck::Leader, Ack::None) => Ack::Leader,
+        _ => ack,
+    };
     let (partitioning_version, batch) = (body.partitioning_version, batch.clone());
     Ok(stream(partition, StreamRequest::Publish { ack, partitioning_version, header, ids: ids.into(), batch }))
 }
@@ -61,6 +71,22 @@ pub(crate) fn fetch(admission: &mut Admission<'_>, body: &proto::Fetch) -> Resul
     let partition = admission.locate(body.topic_id, body.partition, Action::Subscribe)?;
     let (max_bytes, max_wait_ms) = (admission.long_poll(body.max_bytes, body.max_wait_ms)?, body.max_wait_ms);
     Ok(stream(partition, StreamRequest::Fetch { offset: Offset(body.offset), max_bytes, max_wait_ms }))
+}
+
+pub(crate) fn search(admission: &mut Admission<'_>, body: &proto::Search) -> Result<Admitted<'static>, Error> {
+    let partition = admission.locate(body.topic_id, body.partition, Action::Subscribe)?;
+    check_feature(admission, MONITORING)?;
+    at_most("records", body.max_records.into(), MAX_MATCHES.into())?;
+    let max_records = if body.max_records == 0 { MAX_MATCHES } else { body.max_records } as usize;
+    let matcher = Box::new(Matcher::new(&body.query.clone().unwrap_or_default())?);
+    let offsets = Offset(body.offset)..Offset(body.end_offset.unwrap_or(u64::MAX));
+    Ok(stream(partition, StreamRequest::Search { matcher, offsets, max_records }))
+}
+
+pub(crate) fn measure_lag(admission: &mut Admission<'_>, body: &proto::MeasureLag) -> Result<Admitted<'static>, Error> {
+    let partition = admission.locate(body.topic_id, body.partition, Action::Subscribe)?;
+    check_feature(admission, MONITORING)?;
+    Ok(stream(partition, StreamRequest::MeasureLag { offset: Offset(body.offset), may_read: body.may_read }))
 }
 
 pub(crate) fn adopt_producer(

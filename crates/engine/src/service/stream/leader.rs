@@ -21,7 +21,7 @@ use super::reads::{list_cursors, list_offsets, subscribe};
 use super::state::{CommitCursor, DeleteCursor};
 use crate::api::{Origin, ReaderId, StreamRequest};
 use crate::config::limits::{LEAD_UNFLUSHED_MS, LEAD_WITHOUT_SPACE_MS, PROPOSE_EARLY_BYTES, SHARED_ENTRY_BYTES};
-use crate::log::readers::Subscribe;
+use crate::log::readers::{LagProbe, Matching, Subscribe};
 use crate::replica::{Phase, Replica};
 use crate::runtime::Raft;
 use crate::service::entry::Stamp;
@@ -95,6 +95,12 @@ impl StreamService {
             }
             StreamRequest::Fetch { offset, max_bytes, max_wait_ms } => {
                 cx.readers.fetch(origin, offset, max_bytes, cx.env.now.mono.plus_ms(max_wait_ms.into()));
+            }
+            StreamRequest::Search { matcher, offsets, max_records } => {
+                cx.readers.find_matches(Matching::new(cx.log, origin, matcher, offsets, max_records));
+            }
+            StreamRequest::MeasureLag { offset, may_read } => {
+                cx.readers.measure_lag(LagProbe::new(cx.log, origin, offset, may_read, cx.clock.stamp(cx.env.now)));
             }
             StreamRequest::ListOffsets { time } => list_offsets(cx, origin, time),
             StreamRequest::CommitCursor { name, offset, force } => self.commit_cursor(cx, origin, name, offset, force),

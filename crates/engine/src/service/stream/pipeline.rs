@@ -11,7 +11,7 @@ use lockgate_consensus::ProposeError;
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::batch::{BatchHeader, rewrite_append_time};
 use lockgate_wire::proto::{Ack, PublishOk};
-use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, Term, WallMs};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, Term, WallMs};
 
 use super::dedup::{DedupChange, Deduplicator, Filtered, Id, PAIR_BYTES_MAX, Repeats, Window};
 use super::producers::Serial;
@@ -266,7 +266,7 @@ impl Pipeline {
     }
 
     /// The local log is durable up to this entry: acknowledges publishes at level `leader`.
-    pub(crate) fn persisted(&mut self, outbox: &mut Outbox, partition: u32, index: LogIndex) {
+    pub(crate) fn persisted(&mut self, outbox: &mut Outbox, partition: PartitionId, index: LogIndex) {
         while let Some(proposed) = self.proposed.get_mut(self.persisted)
             && proposed.index <= index
         {
@@ -280,7 +280,7 @@ impl Pipeline {
     }
 
     /// Acknowledges the publishes of an applied entry. Other leaders' entries contain none of this leader's.
-    pub(crate) fn applied(&mut self, outbox: &mut Outbox, partition: u32, index: LogIndex, term: Term) {
+    pub(crate) fn applied(&mut self, outbox: &mut Outbox, partition: PartitionId, index: LogIndex, term: Term) {
         while let Some(front) = self.proposed.front()
             && front.index <= index
         {
@@ -293,7 +293,7 @@ impl Pipeline {
             }
             for origin in &done.resends {
                 outbox.metrics.publish_duplicates += 1;
-                respond(outbox, *origin, partition, &done, true);
+                respond(outbox, *origin, partition.partition, &done, true);
             }
             if let Some((change, repeats)) = done.dedup.as_deref() {
                 self.deduplicator.applied(change);
@@ -345,11 +345,14 @@ fn stamp_of(publish: &Publish, base_offset: Offset, append_time: WallMs) -> Stam
     Stamp { base_offset, append_time, count, bytes }
 }
 
-fn acknowledge_appended(outbox: &mut Outbox, origin: Origin, partition: u32, proposed: &Proposed) {
+fn acknowledge_appended(outbox: &mut Outbox, origin: Origin, partition: PartitionId, proposed: &Proposed) {
     let Proposed { ack, stamp, .. } = proposed;
     outbox.metrics.publish_records[*ack as usize] += u64::from(stamp.count);
     outbox.metrics.publish_bytes[*ack as usize] += u64::from(stamp.bytes);
-    respond(outbox, origin, partition, proposed, false);
+    let traffic = outbox.traffic.entry(partition.topic).or_default();
+    traffic.published_records += u64::from(stamp.count);
+    traffic.published_bytes += u64::from(stamp.bytes);
+    respond(outbox, origin, partition.partition, proposed, false);
 }
 
 fn respond(

@@ -9,7 +9,7 @@ use lockgate_wire::{Error, ErrorKind, NodeId, PartitionId, SubscriptionId, Topic
 
 use crate::admission::{Admission, Admitted, Query, Source, at_most, find_topic, invalid, page};
 use crate::api::Properties;
-use crate::api::{ClusterRequest, ControllerRequest, Request, SecretRequest};
+use crate::api::{ClusterRequest, ControllerRequest, NodeRequest, Request, SecretRequest};
 use crate::config::limits::{Limits, PAGE};
 use crate::service::cache::admission as cache;
 use crate::service::group::admission as group;
@@ -61,7 +61,12 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::InspectNode(body) => {
             admission.identity.check_cluster(Action::View)?;
             at_most("connections", body.max_connections.into(), PAGE as u64)?;
-            Admitted::Inspect(*body)
+            Admitted::Inspect(NodeRequest::Inspect(*body))
+        }
+        Request::ReadActivity(body) => read_activity(admission, body)?,
+        Request::CloseConnection(body) => {
+            admission.identity.check_cluster(Action::Manage)?;
+            Admitted::Inspect(NodeRequest::Close(*body))
         }
         Request::ReplaceNode(body) => admission.manage_cluster(ControllerRequest::ReplaceNode(NodeId(body.node_id)))?,
         Request::DescribeCluster(body) => {
@@ -73,6 +78,9 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::ChangeNode(body) => {
             admission.identity.check_node(NodeId(body.node_id))?;
             Admitted::Controller(ControllerRequest::Cluster(ClusterRequest::ChangeNode(*body)))
+        }
+        Request::MoveReplica(body) => {
+            admission.manage_cluster(ControllerRequest::Cluster(ClusterRequest::MoveReplica(body.clone())))?
         }
         Request::CancelMoves(body) => {
             admission.manage_cluster(ControllerRequest::Cluster(ClusterRequest::CancelMoves(body.clone())))?
@@ -105,6 +113,8 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         }
         Request::Unsubscribe(body) => Admitted::Unsubscribe { subscription: SubscriptionId(body.subscription_id) },
         Request::Fetch(body) => stream::fetch(admission, body)?,
+        Request::Search(body) => stream::search(admission, body)?,
+        Request::MeasureLag(body) => stream::measure_lag(admission, body)?,
         Request::AdoptProducer(body) => stream::adopt_producer(admission, body)?,
         Request::ListOffsets(body) => stream::list_offsets(admission, body)?,
         Request::CommitCursor(body) => stream::commit_cursor(admission, body)?,
@@ -146,6 +156,14 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             admission.view_cluster(Query::CertificateRules { after: &body.after, limit: page(body.limit) })?
         }
         Request::ChangeTenant(body) => tenancy::change(admission, TenancyChange::Tenant(body.clone()))?,
+        Request::ChangeQuota(body) => tenancy::change(admission, TenancyChange::Quota(body.clone().into()))?,
+        Request::DescribeQuota(proto::DescribeQuota { tenant }) => {
+            tenancy::overseen(admission, tenant).map(|_| Admitted::Quotas { tenant })?
+        }
+        Request::CheckQuota(body) => {
+            let action = if body.is_read { Action::Subscribe } else { Action::Publish };
+            admission.identity.topic(admission.view, body.topic_id, action).map(|_| Admitted::CheckQuota(*body))?
+        }
         Request::ChangeNamespace(body) => tenancy::change(admission, TenancyChange::Namespace(body.clone()))?,
         Request::ChangeRole(body) => tenancy::change(admission, TenancyChange::Role(body.clone()))?,
         Request::ChangeCertificateRule(body) => tenancy::change(admission, TenancyChange::Certificate(body.clone()))?,
@@ -159,6 +177,22 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::DeletePrincipal(body) => access::delete(admission, body)?,
         Request::ChangeGrants(body) => access::change_grants(admission, body)?,
     })
+}
+
+/// A listing needs no permission, because its response is redacted.
+fn read_activity(admission: &mut Admission<'_>, body: &proto::ReadActivity) -> Result<Admitted<'static>, Error> {
+    const MAX_TOPICS: u64 = 100;
+    at_most("topics in one history", body.topic_ids.len() as u64, MAX_TOPICS)?;
+    if body.topic_ids.is_empty() && body.window() != proto::ActivityWindow::Now {
+        if !body.group.is_empty() {
+            return Err(invalid("the history of a group's lag needs at least one topic"));
+        }
+        admission.identity.check_cluster(Action::View)?;
+    }
+    for id in &body.topic_ids {
+        admission.identity.topic(admission.view, *id, Action::View)?;
+    }
+    Ok(Admitted::Inspect(NodeRequest::Activity(body.clone())))
 }
 
 fn topology<'r>(body: &'r proto::Topology, limits: &Limits) -> Result<Admitted<'r>, Error> {

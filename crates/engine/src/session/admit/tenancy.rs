@@ -1,7 +1,9 @@
 //! Admission of requests about tenants, roles, certificate rules and identity providers. The catalog validates them.
 
+use std::sync::Arc;
+
 use lockgate_catalog::Command;
-use lockgate_catalog::access::tenant::TenancyChange;
+use lockgate_catalog::access::tenant::{TenancyChange, Tenant};
 use lockgate_catalog::access::token::{KeyRotation, ProviderChange, Seed};
 use lockgate_catalog::limits::MAX_GRANTS;
 use lockgate_wire::name::shown;
@@ -34,11 +36,14 @@ pub(super) fn rotate_key(admission: &Admission<'_>, body: &proto::RotateSigningK
 }
 
 pub(super) fn list_providers(admission: &Admission<'_>, body: &proto::ListIdentityProviders) -> Result {
-    if !admission.identity.oversees(Some(&body.tenant)) {
-        admission.identity.check_manager_of(Some(&body.tenant))?;
+    overseen(admission, &body.tenant).map(|tenant| Admitted::Query(Query::Providers(tenant)))
+}
+
+/// A registered tenant whose configuration the principal may see.
+pub(super) fn overseen(admission: &Admission<'_>, name: &str) -> Result<Arc<Tenant>> {
+    if !admission.identity.oversees(Some(name)) {
+        admission.identity.check_manager_of(Some(name))?;
     }
-    let missing =
-        || Error::new(ErrorKind::PrincipalNotFound, format!("tenant {} is not registered", shown(&body.tenant)));
-    let tenant = admission.view.access.tenants.get(&body.tenant).ok_or_else(missing)?;
-    Ok(Admitted::Query(Query::Providers(tenant.clone())))
+    let missing = || Error::new(ErrorKind::PrincipalNotFound, format!("tenant {} is not registered", shown(name)));
+    admission.view.access.tenants.get(name).cloned().ok_or_else(missing)
 }

@@ -84,7 +84,9 @@ fn members_and_offsets_survive_a_failover_with_a_fresh_session_timeout() {
     for layout in Layout::ALL {
         let (mut g, [mut alive, silent]) = pair(layout);
         g.commit(&silent, &[(silent.partitions()[0], 9)]).unwrap();
-        let (before, epoch) = (g.describe(), alive.epoch);
+        let (mut before, epoch) = (g.describe(), alive.epoch);
+        // Hosts are not replicated, so the next coordinator lacks the silent member's.
+        assert_ne!(std::mem::take(&mut before.members[1].host), "");
         g.brokers.advance(SESSION_TIMEOUT_MS - 2_000);
         g.fail_over();
         g.heartbeat(&mut alive).unwrap();

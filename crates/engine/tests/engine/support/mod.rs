@@ -402,7 +402,7 @@ impl Node {
             }
             Output::ResumeReading { connection } => self.read_socket(connection),
             Output::Ready => self.ready += 1,
-            Output::Settings(_) => {}
+            Output::Settings(_) | Output::Leaders(_) => {}
             Output::Dial { link, shard: to, address } => self.wishes.push(Wish::Dial { shard, link, to, address }),
             Output::StartRefused(reason) | Output::Removed(reason) => self.refusal = Some(reason),
             Output::Close { connection, .. } => {

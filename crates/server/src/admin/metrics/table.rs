@@ -5,9 +5,6 @@ use std::sync::atomic::Ordering;
 use lockgate_engine::{ForwardLimit, ForwardOp, ForwardOutcome};
 use lockgate_wire::proto::Ack;
 
-use super::caches::CACHE_METRICS;
-use super::cluster::CLUSTER_METRICS;
-use super::groups::GROUP_METRICS;
 use super::{Metric, MetricKind, Read, ReadLatencies, Snapshot, Source};
 use crate::driver::handshake::{Refusal, TransportKind};
 use crate::status::Phase;
@@ -67,20 +64,7 @@ pub(super) const fn topic(
     Metric { name, kind: MetricKind::Gauge, label: Some("topic"), help, source: Source::Topics(read) }
 }
 
-/// Every metric of a node.
-pub const METRICS: &[Metric] = &{
-    const PARTS: [&[Metric]; 4] = [BROKER_METRICS, GROUP_METRICS, CACHE_METRICS, CLUSTER_METRICS];
-    let mut all = [BROKER_METRICS[0]; PARTS[0].len() + PARTS[1].len() + PARTS[2].len() + PARTS[3].len()];
-    let (mut rest, mut part) = (all.as_mut_slice(), 0);
-    while part < PARTS.len() {
-        let (head, tail) = rest.split_at_mut(PARTS[part].len());
-        head.copy_from_slice(PARTS[part]);
-        (rest, part) = (tail, part + 1);
-    }
-    all
-};
-
-const BROKER_METRICS: &[Metric] = &[
+pub(super) const BROKER_METRICS: &[Metric] = &[
     publishes(
         "lockgate_publish_requests_total",
         "Publish requests accepted.",
@@ -325,6 +309,7 @@ const BROKER_METRICS: &[Metric] = &[
             ("silent", |p| p.engine.connections_dead),
             ("stalled", |p| p.engine.connections_stalled),
             ("half_frame", |p| p.engine.connections_half_frame),
+            ("operator", |p| p.engine.connections_by_operator),
         ]),
     },
     Metric {

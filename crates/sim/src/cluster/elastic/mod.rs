@@ -5,6 +5,7 @@ mod duty;
 mod operator;
 mod operator_requests;
 mod recovery;
+mod uneven;
 
 use lockgate_engine::NodeConfig;
 use lockgate_engine::node::NodeProfile;
@@ -47,6 +48,7 @@ pub(super) struct Elasticity {
     full_nodes: usize,
     /// The mean time between the operator's changes.
     change_every: Time,
+    uneven: Option<uneven::Uneven>,
     rng: Rng,
 }
 
@@ -77,6 +79,7 @@ impl Elasticity {
             founders: if matches!(scenario, SoleFounder | Standalone) { 1 } else { fixed },
             full_nodes: fixed.max(FULL_NODES_MIN),
             change_every: *rng.pick(&[SECOND / 2, SECOND, 3 * SECOND]),
+            uneven: uneven::Uneven::draw(seed),
             rng,
         })
     }
@@ -114,6 +117,7 @@ impl Elasticity {
                 max_replicas: if is_limited && rng.coin() { rng.within(1..=6) as u32 } else { 0 },
                 ..NodeProfile::default()
             };
+            self.uneven.iter_mut().for_each(|uneven| uneven.add_node(&mut peers.member.profile, is_limited));
         }
     }
 }

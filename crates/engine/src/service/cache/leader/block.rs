@@ -76,8 +76,9 @@ impl Keyspace for Block<'_, '_> {
         self.counts.misses += u64::from(!op.is_write() && !result.existed);
         if result.status() == CacheStatus::Full {
             self.counts.rejected += 1;
-            let message = "the cache partition is at its max_bytes or a broker's cache.max_memory_bytes, and the \
-                           transaction had no effect; delete keys, raise the limit, or set eviction=evict_lru";
+            let message = "the cache partition is at its max_bytes, a broker's cache.max_memory_bytes or its tenant's \
+                           stored_bytes quota, and the transaction had no effect; delete keys, raise the \
+                           limit, or set eviction=evict_lru";
             return Err(Error::new(ErrorKind::CacheFull, message));
         }
         Ok(result)

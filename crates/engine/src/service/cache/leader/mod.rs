@@ -10,6 +10,7 @@ mod watch;
 
 use std::collections::VecDeque;
 
+use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::features::CACHE_TRANSACTIONS;
 use lockgate_catalog::settings::Eviction;
 use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ScanCacheOk};
@@ -139,12 +140,14 @@ fn is_far_over(cx: &Leader<'_>) -> bool {
 
 /// An empty entry with the current time and settings.
 fn entry(cx: &Leader<'_>) -> CacheChange {
-    let (evicts, default_ttl_ms) = (evicts(cx), cx.topic.config.ttl_ms);
+    // Without capacity, a tenant at its quota can still read, delete, and overwrite with no larger values.
+    let is_full = tenant_of(&cx.topic.name).is_some_and(|tenant| cx.env.full_tenants.contains_key(tenant));
+    let (evicts, default_ttl_ms) = (evicts(cx) && !is_full, cx.topic.config.ttl_ms);
     let marks_default_ttl = default_ttl_ms.is_some() && cx.env.has_features(CACHE_TRANSACTIONS);
     CacheChange {
         time_ms: cx.time,
         marks_default_ttl,
-        max_bytes: max_bytes(cx),
+        max_bytes: if is_full { 0 } else { max_bytes(cx) },
         evicts,
         default_ttl_ms,
         ..CacheChange::default()

@@ -35,6 +35,7 @@ pub(super) struct Roster {
 
 /// What is known of a member beside its replicated state.
 struct Presence {
+    host: String,
     expires_at: MonoTime,
     /// When it has to have released its revoked partitions.
     release_by: Option<MonoTime>,
@@ -52,8 +53,12 @@ struct Poll {
 
 impl Presence {
     fn new(now: MonoTime, member: &Member) -> Self {
-        let mut presence =
-            Self { expires_at: now.plus_ms(member.session_timeout_ms.into()), release_by: None, poll: None };
+        let mut presence = Self {
+            expires_at: now.plus_ms(member.session_timeout_ms.into()),
+            release_by: None,
+            poll: None,
+            host: String::new(),
+        };
         presence.follow(now, member);
         presence
     }
@@ -90,6 +95,10 @@ impl Roster {
         self.members.len()
     }
 
+    pub(super) fn host_of(&self, member: &str) -> String {
+        self.presences.get(member).map(|presence| presence.host.clone()).unwrap_or_default()
+    }
+
     pub(super) fn is_unused(&self) -> bool {
         self.members.is_empty() && self.changed.is_empty() && self.in_flight.is_none() && self.leaving.is_empty()
     }
@@ -113,6 +122,7 @@ impl Roster {
         let (Some(member), Some(presence)) = (self.members.get_mut(id), self.presences.get_mut(id)) else {
             return Err(unknown_member(&self.name, id));
         };
+        presence.host.clone_from(&beat.host);
         let before = member.owned.len();
         // With an older epoch, the member may not know yet that it was given what it does not list.
         if beat.epoch == member.epoch {

@@ -7,6 +7,7 @@
 mod assignor;
 mod classic;
 mod expiry;
+mod lag;
 mod live;
 mod membership;
 mod queries;
@@ -18,12 +19,13 @@ use lockgate_wire::proto::{self, ClassicOutcome, CloseReason, GroupState};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
 use self::expiry::Expiry;
+use self::lag::LagMeter;
 use self::live::{LiveGroup, Protocol};
 use self::queries::Access;
 use super::state::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
-use crate::api::metrics::{ShardMetrics, TopicMetrics};
-use crate::api::{GroupOp, GroupRequest, Origin, Response, ServiceRequest};
-use crate::runtime::Outbox;
+use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
+use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
+use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::{Leader, Round, Service};
 use crate::service::{Change, Effects, State};
 
@@ -45,6 +47,7 @@ pub(crate) struct Coordinator {
     /// Commits and deletions in flight, with their groups.
     proposed: VecDeque<(LogIndex, Origin, String)>,
     expiry: Expiry,
+    lag: LagMeter,
     /// An entry was proposed late in the round, so another round has to write it.
     has_unwritten: bool,
 }
@@ -69,6 +72,9 @@ impl Coordinator {
                 let mut body = queries::describe(&access, groups, &name)?;
                 if self.rosters.get(&name).is_some_and(LiveGroup::is_rebalancing) {
                     body.summary.get_or_insert_default().set_state(GroupState::Rebalancing);
+                }
+                if let Some(Protocol::Native(roster)) = self.rosters.get(&name).map(|group| &group.protocol) {
+                    body.members.iter_mut().for_each(|member| member.host = roster.host_of(&member.member));
                 }
                 cx.outbox.respond(origin, body);
                 return Ok(());
@@ -227,6 +233,14 @@ impl Service for Coordinator {
         let unknown = Error::new(ErrorKind::OutcomeUnknown, "the coordinator stopped before the change was committed");
         proposed.into_iter().for_each(|(_, origin, _)| outbox.reject(origin, &unknown));
         rosters.into_values().for_each(|roster| roster.end(outbox, error, &unknown));
+    }
+
+    fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
+        self.lag.sample(cx, sample);
+    }
+
+    fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {
+        self.lag.responded(cx, ticket, outcome);
     }
 
     fn gauge(&self, _: &State, metrics: &mut ShardMetrics, _: &mut TopicMetrics) {

@@ -70,7 +70,8 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
     let (generation, members) = (group.generation, group.members.len() as u32);
     let classic = group.members.values().next().and_then(|member| member.classic.as_ref());
     let protocol_type = classic.map(|member| member.protocol_type.clone()).unwrap_or_default();
-    proto::GroupSummary { name: name.to_owned(), generation, members, state: state as i32, protocol_type }
+    let topics = topics_of(group).into_iter().collect();
+    proto::GroupSummary { name: name.to_owned(), generation, members, state: state as i32, protocol_type, topics }
 }
 
 pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usize) -> proto::ListGroupsOk {
@@ -89,6 +90,7 @@ pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Resu
     let topic_names: BTreeMap<u64, String> = named.collect();
     let member = |(id, member): (&String, &Member)| proto::GroupMember {
         member: id.clone(),
+        host: member.classic.as_ref().map_or("", |classic| classic.client_host.trim_start_matches('/')).into(),
         topics: member.topics.clone(),
         assigned: by_topic(member, false),
         revoking: by_topic(member, true),

@@ -44,6 +44,8 @@ pub(super) struct Head {
 pub(super) struct Dispatcher {
     pub(super) id: u64,
     pub(super) name: String,
+    /// The ledger's count of dead letters at the last sample.
+    pub(super) sampled_dead_letters: u64,
     pub(super) config: TopicConfig,
     pub(super) is_paused: bool,
     pub(super) backlog: Backlog,
@@ -70,6 +72,7 @@ impl Dispatcher {
         let mut this = Self {
             id: group.id,
             name: name.to_owned(),
+            sampled_dead_letters: ledger.progress.dead_lettered,
             lease_log: LeaseLog::inherit(cx, (ledger, config.lease_ms), &mut members, &mut backlog),
             fencing: Fencing::new(ledger.progress.fencing),
             redrives: Redrives::default(),

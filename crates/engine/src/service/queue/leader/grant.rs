@@ -29,8 +29,7 @@ impl Grant {
         let metrics = &mut cx.outbox.metrics;
         metrics.work.deliveries += leases.offsets.len() as u64;
         metrics.work.redeliveries += leases.redelivered.iter().filter(|is| **is).count() as u64;
-        metrics.delivered_records += leases.offsets.len() as u64;
-        metrics.delivered_bytes += batch.len() as u64;
+        cx.outbox.count_delivery(cx.id.topic, leases.offsets.len() as u64, batch.len());
         match link {
             Link::Subscribed { subscription: (session, subscription), .. } => {
                 let body = proto::Deliver {

@@ -33,7 +33,7 @@ use self::dispatcher::Dispatcher;
 use self::records::Records;
 use super::capacity::Retention;
 use super::state::WorkChange;
-use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
 use crate::log::Log;
@@ -191,6 +191,13 @@ impl Service for WorkGroups {
     fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
         for gauges in self.dispatchers.values().map(|dispatcher| report::gauges(dispatcher, state)) {
             (shard.work.gauges, topic.work) = (shard.work.gauges.plus(gauges), topic.work.plus(gauges));
+        }
+    }
+
+    fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
+        for dispatcher in self.dispatchers.values_mut() {
+            let key = (dispatcher.name.as_str().into(), cx.id.topic);
+            sample.queues.entry(key).or_default().add(&report::sample(dispatcher, cx));
         }
     }
 

@@ -8,7 +8,7 @@ use lockgate_wire::proto;
 use super::backlog::Backlog;
 use super::dispatcher::Dispatcher;
 use super::expansion::unsettled_keys;
-use crate::api::metrics::WorkGauges;
+use crate::api::metrics::{QueueDepth, WorkGauges};
 use crate::service::State;
 use crate::service::leader::Leader;
 use crate::service::queue::state::Ledger;
@@ -72,6 +72,19 @@ pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) ->
         next_due_ms: backlog.next_due().filter(|_| delayed > 0).map(|due| between(cx.time, due)),
         waiting: reasons(group, cx),
         keys: unsettled_keys(backlog, keys, group.config.exclusive).filter(|_| group.is_ordered()),
+    }
+}
+
+/// Its dead letters are those since the previous sample.
+pub(super) fn sample(group: &mut Dispatcher, cx: &Leader<'_>) -> QueueDepth {
+    let now = describe(group, cx, 0..0);
+    let before = std::mem::replace(&mut group.sampled_dead_letters, now.dead_lettered);
+    QueueDepth {
+        ready: now.ready,
+        unsettled: now.ready + now.delayed + now.leased + now.blocked + now.dead,
+        oldest_age_ms: now.oldest_age_ms.unwrap_or(0),
+        ready_age_ms: now.ready_age_ms.unwrap_or(0),
+        dead_letters: now.dead_lettered.saturating_sub(before),
     }
 }
 

@@ -1,0 +1,109 @@
+//! The figures that a shard collects once per `metrics.sample_interval`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_wire::TopicId;
+
+/// The node's memory and data volume, as the server has measured them. 0: unknown.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Resources {
+    /// The process's resident memory.
+    pub memory_bytes: u64,
+    /// The memory of the machine, or the limit of the process's control group.
+    pub memory_limit_bytes: u64,
+    /// The capacity of the data directory's volume.
+    pub volume_bytes: u64,
+    /// The part of it that is available.
+    pub volume_free_bytes: u64,
+}
+
+/// A consumer group's full name or a work group's name, and a topic that it reads.
+pub type GroupTopic = (Arc<str>, TopicId);
+
+/// A consumer group's lag in one topic.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Lag {
+    /// The retained records from the committed offsets on.
+    pub records: u64,
+    /// The time since the oldest of them was appended.
+    pub age_ms: u64,
+}
+
+/// A work group's messages in some partitions of a topic.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct QueueDepth {
+    /// Those that wait for a worker.
+    pub ready: u64,
+    /// Those in any state.
+    pub unsettled: u64,
+    /// The time since the oldest unsettled one was published.
+    pub oldest_age_ms: u64,
+    /// The time since the next ready one became due.
+    pub ready_age_ms: u64,
+    /// Counts those that were moved to the dead-letter topic.
+    pub dead_letters: u64,
+}
+
+impl QueueDepth {
+    /// Adds other partitions.
+    pub fn add(&mut self, other: &Self) {
+        self.ready += other.ready;
+        self.unsettled += other.unsettled;
+        self.oldest_age_ms = self.oldest_age_ms.max(other.oldest_age_ms);
+        self.ready_age_ms = self.ready_age_ms.max(other.ready_age_ms);
+        self.dead_letters += other.dead_letters;
+    }
+}
+
+/// See the module.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Sample {
+    /// The same on all shards.
+    pub resources: Resources,
+    /// The current value of `metrics.max_series`.
+    pub max_series: usize,
+    /// The consumer groups that the shard coordinates.
+    pub lags: BTreeMap<GroupTopic, Lag>,
+    /// The entries that `lags` lacks because a coordinator has too many offsets to measure.
+    pub unmeasured: u64,
+    /// The work groups of the partitions that the shard leads.
+    pub queues: BTreeMap<GroupTopic, QueueDepth>,
+    /// Only topics that are not empty.
+    pub(crate) sizes: BTreeMap<TopicId, TopicSize>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct TopicSize {
+    pub(crate) led_bytes: u64,
+    pub(crate) replica_bytes: u64,
+}
+
+/// The records that entered and left a topic's partitions in some period.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Traffic {
+    pub(crate) published_records: u64,
+    pub(crate) published_bytes: u64,
+    pub(crate) delivered_records: u64,
+    pub(crate) delivered_bytes: u64,
+}
+
+impl Traffic {
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.published_records += other.published_records;
+        self.published_bytes += other.published_bytes;
+        self.delivered_records += other.delivered_records;
+        self.delivered_bytes += other.delivered_bytes;
+    }
+}
+
+/// A gateway's traffic with one owner.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct OwnerMetrics {
+    /// Gauge: upstream sessions.
+    pub sessions: u64,
+    /// Bytes sent to it.
+    pub bytes_sent: u64,
+    /// Bytes received from it.
+    pub bytes_received: u64,
+}

@@ -1,0 +1,63 @@
+//! Delays balancing until an imbalance has lasted, and backs off if it keeps returning.
+//!
+//! Queues and topics with retention grow and shrink all the time. Following every swing would copy data for nothing.
+
+use lockgate_wire::MonoTime;
+
+use crate::config::limits::{UNEVEN_MS_MAX, UNEVEN_RESET_MS};
+
+/// See the module.
+pub(super) struct Debounce {
+    first_delay_ms: u64,
+    delay_ms: u64,
+    uneven_since: Option<MonoTime>,
+    last_round: MonoTime,
+}
+
+impl Debounce {
+    pub(super) fn new(delay_ms: u64) -> Self {
+        Self { first_delay_ms: delay_ms, delay_ms, uneven_since: None, last_round: MonoTime(0) }
+    }
+
+    pub(super) fn is_due(&self, now: MonoTime) -> bool {
+        self.uneven_since.is_some_and(|since| now.ms_since(since) >= self.delay_ms)
+    }
+
+    /// Takes a plan's finding. A round lasts while `is_moving`, because moves in flight can hide what is left to do.
+    pub(super) fn observe(&mut self, now: MonoTime, is_uneven: bool, is_moving: bool) {
+        if now.ms_since(self.last_round) >= UNEVEN_RESET_MS {
+            self.reset_backoff();
+        }
+        if is_uneven {
+            self.uneven_since.get_or_insert(now);
+        } else if !self.is_due(now) {
+            self.uneven_since = None;
+        } else if !is_moving {
+            (self.uneven_since, self.last_round) = (None, now);
+            self.delay_ms = (2 * self.delay_ms).min(UNEVEN_MS_MAX);
+        }
+    }
+
+    pub(super) fn reset_backoff(&mut self) {
+        self.delay_ms = self.first_delay_ms;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_brief_imbalance_is_ignored_and_a_recurring_one_waits_longer() {
+        let (mut debounce, at) = (Debounce::new(10), |ms| MonoTime(0).plus_ms(ms));
+        for (ms, is_uneven) in [(0, true), (5, false), (8, true)] {
+            debounce.observe(at(ms), is_uneven, false);
+        }
+        assert_eq!([17, 18].map(|ms| debounce.is_due(at(ms))), [false, true]);
+        debounce.observe(at(20), false, true);
+        assert!(debounce.is_due(at(20)));
+        debounce.observe(at(25), false, false);
+        debounce.observe(at(30), true, false);
+        assert_eq!([49, 50].map(|ms| debounce.is_due(at(ms))), [false, true]);
+    }
+}

@@ -1,0 +1,156 @@
+//! A shard's rates, sizes and backlogs by topic and group, with an hour of history in memory.
+//!
+//! The server asks for a sample at multiples of the interval, so the periods of all shards and nodes line up.
+
+mod period;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use lockgate_catalog::access::{Action, Principal};
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::proto::{ActivityWindow, GroupLag, ReadActivity, ReadActivityOk};
+use lockgate_wire::{MonoTime, TopicId, WallMs};
+use prost::Message;
+
+use self::period::Period;
+use crate::api::metrics::{Sample, Traffic};
+
+/// The periods of each window.
+const PERIODS: usize = 61;
+const MINUTE_MS: i64 = 60_000;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Monitor {
+    pub(crate) sample: Arc<Sample>,
+    sampled_at: Option<MonoTime>,
+    /// The last period, without a limit on its series.
+    current: Period,
+    recent: VecDeque<Period>,
+    minutes: VecDeque<Period>,
+}
+
+impl Monitor {
+    /// Ends a period. The traffic and the sample's dead letters are those since the previous call.
+    pub(crate) fn record(
+        &mut self,
+        now: MonoTime,
+        time: WallMs,
+        mut sample: Sample,
+        traffic: BTreeMap<TopicId, Traffic>,
+    ) {
+        for (key, depth) in &mut sample.queues {
+            depth.dead_letters += self.sample.queues.get(key).map_or(0, |before| before.dead_letters);
+        }
+        self.sample = Arc::new(sample);
+        let Some(start) = self.sampled_at.replace(now) else { return };
+        self.current = Period::new(now.ms_since(start), &self.sample, traffic);
+        let minute = (time.0 - 1).div_euclid(MINUTE_MS) * MINUTE_MS;
+        for (periods, time_ms) in [(&mut self.recent, time.0), (&mut self.minutes, minute)] {
+            // The wall clock may have been set back.
+            periods.retain(|period| period.time_ms <= time_ms);
+            let earlier = periods.pop_back_if(|period| period.time_ms == time_ms).unwrap_or_default();
+            periods.push_back(earlier.followed_by(&self.current, time_ms, self.sample.max_series));
+            periods.drain(..periods.len().saturating_sub(PERIODS));
+        }
+    }
+
+    /// This shard's part of the response.
+    pub(crate) fn report(&self, request: &ReadActivity) -> ReadActivityOk {
+        let periods = match request.window() {
+            ActivityWindow::Now => return self.listing(),
+            ActivityWindow::Recent => &self.recent,
+            ActivityWindow::Hour => &self.minutes,
+        };
+        let topics: BTreeSet<TopicId> = request.topic_ids.iter().copied().map(TopicId).collect();
+        let group: Arc<str> = request.group.as_str().into();
+        let history = periods.iter().filter_map(|period| Some((period.time_ms, period.select(&group, &topics)?)));
+        let sampled_ms = periods.back().map(|period| period.time_ms);
+        ReadActivityOk { history: history.collect(), sampled_ms, ..ReadActivityOk::default() }
+    }
+
+    fn listing(&self) -> ReadActivityOk {
+        let mut report = ReadActivityOk { is_truncated: self.sample.unmeasured > 0, ..ReadActivityOk::default() };
+        for (id, size) in &self.sample.sizes {
+            let topic = report.topics.entry(id.0).or_default();
+            (topic.size_bytes, topic.replica_bytes) = (size.led_bytes, size.replica_bytes);
+        }
+        for (id, activity) in self.current.topics() {
+            report.topics.entry(id.0).or_default().activity = Some(activity);
+        }
+        report.groups.extend(self.sample.lags.iter().map(|((group, topic), lag)| GroupLag {
+            group: group.to_string(),
+            topic_id: topic.0,
+            records: lag.records,
+            age_ms: lag.age_ms,
+        }));
+        report
+    }
+}
+
+/// Removes the topics that a principal may not view, and the groups that read any of them.
+pub(crate) fn redact(report: &mut ReadActivityOk, view: &ClusterView, principal: &Principal) {
+    let is_visible =
+        |id| view.topic(TopicId(id)).is_some_and(|topic| principal.topic_rights(&topic.name).allow(Action::View));
+    report.topics.retain(|id, _| is_visible(*id));
+    let hidden = report.groups.iter().filter(|lag| !is_visible(lag.topic_id));
+    let hidden: BTreeSet<String> = hidden.map(|lag| lag.group.clone()).collect();
+    report.groups.retain(|lag| !hidden.contains(&lag.group));
+}
+
+/// Shortens a report to about `max_bytes`. A group keeps all of its topics or none, which [`redact`] relies on.
+pub(crate) fn truncate(report: &mut ReadActivityOk, max_bytes: usize) {
+    const FRAMING_BYTES: usize = 16;
+    let (entries, mut bytes) = (report.groups.len() + report.topics.len(), 0);
+    let mut fits = |entry: usize, max| {
+        bytes += entry + FRAMING_BYTES;
+        bytes <= max
+    };
+    if let Some(at) = report.groups.iter().position(|lag| !fits(lag.encoded_len(), max_bytes / 2)) {
+        let split = report.groups.split_off(at).swap_remove(0).group;
+        report.groups.retain(|lag| lag.group != split);
+    }
+    report.topics.retain(|_, topic| fits(topic.encoded_len(), max_bytes));
+    report.is_truncated |= report.groups.len() + report.topics.len() < entries;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Topic N receives N records per second.
+    fn run(monitor: &mut Monitor, seconds: u64, max_series: usize) {
+        for ms in (0..=seconds * 1_000).step_by(5_000) {
+            let traffic = [1, 2].map(|id| (TopicId(id), Traffic { published_records: 5 * id, ..Traffic::default() }));
+            let sample = Sample { max_series, ..Sample::default() };
+            monitor.record(MonoTime(0).plus_ms(ms), WallMs(ms as i64), sample, traffic.into());
+        }
+    }
+
+    fn rates(monitor: &Monitor, window: ActivityWindow, topic_ids: &[u64]) -> Vec<f64> {
+        let request = ReadActivity { window: window as i32, topic_ids: topic_ids.into(), ..ReadActivity::default() };
+        monitor.report(&request).history.values().map(|point| point.published_records).collect()
+    }
+
+    #[test]
+    fn the_history_covers_an_hour_and_no_more() {
+        let mut monitor = Monitor::default();
+        run(&mut monitor, 7_215, 10);
+        assert_eq!(rates(&monitor, ActivityWindow::Hour, &[2, 2]), [2.0; PERIODS]);
+        assert_eq!(rates(&monitor, ActivityWindow::Recent, &[]), [3.0; PERIODS]);
+        assert_eq!(monitor.minutes[PERIODS - 1].time_ms - monitor.minutes[0].time_ms, 3_600_000);
+    }
+
+    #[test]
+    fn beyond_the_limit_the_busiest_topics_and_the_total_are_kept() {
+        let mut monitor = Monitor::default();
+        run(&mut monitor, 60, 1);
+        let of = |topics| rates(&monitor, ActivityWindow::Hour, topics);
+        assert_eq!((of(&[1]), of(&[2]), of(&[])), (vec![], vec![2.0], vec![3.0]));
+        let mut listing = monitor.listing();
+        assert_eq!(listing.topics.len(), 2);
+        truncate(&mut listing, 40);
+        assert_eq!((listing.topics.len(), listing.is_truncated), (1, true));
+    }
+}

@@ -1,0 +1,93 @@
+//! The traffic of one period, and the backlogs at its end.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use lockgate_wire::TopicId;
+use lockgate_wire::proto::Activity;
+
+use crate::api::metrics::{GroupTopic, Lag, Sample, Traffic};
+
+/// See the module. Idle topics have no entry.
+#[derive(Default)]
+pub(super) struct Period {
+    pub(super) time_ms: i64,
+    duration_ms: u64,
+    total: Traffic,
+    /// With the ready messages of all work groups.
+    topics: BTreeMap<TopicId, (Traffic, Lag)>,
+    /// Some topics without an entry were not idle.
+    is_truncated: bool,
+    groups: BTreeMap<GroupTopic, Lag>,
+}
+
+impl Period {
+    pub(super) fn new(duration_ms: u64, sample: &Sample, traffic: BTreeMap<TopicId, Traffic>) -> Self {
+        let mut period = Self { duration_ms, groups: sample.lags.clone(), ..Self::default() };
+        traffic.values().for_each(|traffic| period.total.add(traffic));
+        period.topics = traffic.into_iter().map(|(id, traffic)| (id, (traffic, Lag::default()))).collect();
+        for ((_, id), depth) in sample.queues.iter().filter(|(_, depth)| depth.ready > 0) {
+            let (_, backlog) = period.topics.entry(*id).or_default();
+            *backlog = Lag { records: backlog.records + depth.ready, age_ms: backlog.age_ms.max(depth.ready_age_ms) };
+        }
+        period
+    }
+
+    /// Joins two consecutive periods, and keeps their largest series.
+    pub(super) fn followed_by(mut self, next: &Self, time_ms: i64, max_series: usize) -> Self {
+        let mut topics = next.topics.clone();
+        self.topics.iter().for_each(|(id, (traffic, _))| topics.entry(*id).or_default().0.add(traffic));
+        self.total.add(&next.total);
+        Self {
+            time_ms,
+            duration_ms: self.duration_ms + next.duration_ms,
+            total: self.total,
+            is_truncated: self.is_truncated || topics.len() > max_series,
+            topics: largest(topics, max_series, |(traffic, backlog)| {
+                traffic.published_records + traffic.delivered_records + backlog.records
+            }),
+            groups: largest(next.groups.clone(), max_series, |lag| lag.records),
+        }
+    }
+
+    pub(super) fn topics(&self) -> impl Iterator<Item = (TopicId, Activity)> {
+        self.topics.iter().map(|(id, (traffic, backlog))| (*id, self.activity(traffic, *backlog)))
+    }
+
+    /// The activity of these topics, or of all; with a group's name, its lag in them. `None`: it is not known here.
+    pub(super) fn select(&self, group: &Arc<str>, topics: &BTreeSet<TopicId>) -> Option<Activity> {
+        if topics.is_empty() {
+            return Some(self.activity(&self.total, Lag::default()));
+        }
+        let parts = topics.iter().filter_map(|id| match group.is_empty() {
+            true => self.topics.get(id).copied().or((!self.is_truncated).then(Default::default)),
+            false => self.groups.get(&(group.clone(), *id)).map(|lag| (Traffic::default(), *lag)),
+        });
+        parts.map(|(traffic, backlog)| self.activity(&traffic, backlog)).reduce(|mut sum, part| {
+            sum.add(&part);
+            sum
+        })
+    }
+
+    fn activity(&self, traffic: &Traffic, backlog: Lag) -> Activity {
+        let rate = |count: u64| count as f64 * 1_000.0 / self.duration_ms.max(1) as f64;
+        Activity {
+            published_records: rate(traffic.published_records),
+            published_bytes: rate(traffic.published_bytes),
+            delivered_records: rate(traffic.delivered_records),
+            delivered_bytes: rate(traffic.delivered_bytes),
+            backlog: backlog.records,
+            backlog_age_ms: backlog.age_ms,
+        }
+    }
+}
+
+fn largest<K: Ord, V>(all: BTreeMap<K, V>, max: usize, size: impl Fn(&V) -> u64) -> BTreeMap<K, V> {
+    if all.len() <= max {
+        return all;
+    }
+    let mut entries: Vec<_> = all.into_iter().collect();
+    entries.sort_by_key(|(_, value)| Reverse(size(value)));
+    entries.into_iter().take(max).collect()
+}

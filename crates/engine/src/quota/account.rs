@@ -1,0 +1,124 @@
+//! One tenant's limits on one shard, with its usage here and elsewhere.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::access::quota::{Quota, Quotas};
+use lockgate_wire::proto::{RateDemand, TenantUsage};
+use lockgate_wire::{MonoTime, NodeId};
+
+use super::bucket::Bucket;
+use crate::api::Cost;
+use crate::api::mesh::Reporter;
+
+/// An unchanged report is repeated at this interval.
+const REPEAT_MS: u64 = 1_000;
+const REPORT_LAPSES_MS: u64 = 3 * REPEAT_MS;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Direction {
+    Publish,
+    Read,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Account {
+    pub(super) limits: Quotas,
+    pub(super) publish: Bucket,
+    pub(super) read: Bucket,
+    pub(super) own: TenantUsage,
+    reports: BTreeMap<Reporter, (TenantUsage, MonoTime)>,
+    to_shards: LastReport,
+    to_nodes: LastReport,
+}
+
+#[derive(Default)]
+struct LastReport(TenantUsage, MonoTime);
+
+impl LastReport {
+    fn next(&mut self, now: MonoTime, usage: TenantUsage) -> Option<TenantUsage> {
+        let is_due = usage != self.0 || (usage != TenantUsage::default() && now.ms_since(self.1) >= REPEAT_MS);
+        is_due.then(|| *self = Self(usage, now)).map(|()| usage)
+    }
+}
+
+impl Account {
+    pub(super) fn limit(&self, quota: Quota) -> Option<u64> {
+        self.limits.get(quota.name()).copied()
+    }
+
+    pub(super) fn bucket(&self, direction: Direction) -> &Bucket {
+        match direction {
+            Direction::Publish => &self.publish,
+            Direction::Read => &self.read,
+        }
+    }
+
+    /// The longest wait among the rates that a cost counts against, and that rate.
+    pub(super) fn wait(&self, now: MonoTime, cost: Cost) -> Option<(u64, Direction)> {
+        let publish = cost.publish.map(|_| (self.publish.wait_ms(now), Direction::Publish));
+        publish.max(cost.read.map(|_| (self.read.wait_ms(now), Direction::Read)))
+    }
+
+    pub(super) fn spend(&mut self, now: MonoTime, cost: Cost) {
+        cost.publish.into_iter().for_each(|bytes| self.publish.spend(now, bytes));
+        cost.read.into_iter().for_each(|bytes| self.read.spend(now, bytes));
+    }
+
+    pub(super) fn reported(&mut self, now: MonoTime, by: Reporter, usage: TenantUsage) {
+        self.reports.insert(by, (usage, now));
+    }
+
+    /// Forgets stale reports, and measures the rates.
+    pub(super) fn measure(&mut self, now: MonoTime, is_reachable: impl Fn(NodeId) -> bool) {
+        self.reports.retain(|by, (_, at)| {
+            now.ms_since(*at) < REPORT_LAPSES_MS && !matches!(by, Reporter::Node(node) if !is_reachable(*node))
+        });
+        let measure = |bucket: &mut Bucket| Some(bucket.measure(now)).filter(|one| *one != RateDemand::default());
+        (self.own.publish, self.own.read) = (measure(&mut self.publish), measure(&mut self.read));
+        self.update_shares(now);
+    }
+
+    pub(super) fn update_shares(&mut self, now: MonoTime) {
+        let others = self.others();
+        self.publish.share(now, self.limit(Quota::PublishRate), others.publish.unwrap_or_default());
+        self.read.share(now, self.limit(Quota::ReadRate), others.read.unwrap_or_default());
+    }
+
+    fn others(&self) -> TenantUsage {
+        self.reports.values().map(|(usage, _)| *usage).fold(TenantUsage::default(), add)
+    }
+
+    /// The usage in the whole cluster.
+    pub(super) fn total(&self) -> TenantUsage {
+        add(self.own, self.others())
+    }
+
+    /// This shard's usage, if the node's other shards need it now.
+    pub(super) fn shard_report(&mut self, now: MonoTime) -> Option<TenantUsage> {
+        self.to_shards.next(now, self.own)
+    }
+
+    /// This node's usage, if the other nodes need it now.
+    pub(super) fn node_report(&mut self, now: MonoTime) -> Option<TenantUsage> {
+        let local = self.reports.range(..Reporter::Node(NodeId(0)));
+        self.to_nodes.next(now, local.map(|(_, (usage, _))| *usage).fold(self.own, add))
+    }
+}
+
+fn add(a: TenantUsage, b: TenantUsage) -> TenantUsage {
+    let demand = |a: Option<RateDemand>, b| {
+        a.into_iter().chain(b).reduce(|a, b| RateDemand {
+            rate: a.rate.saturating_add(b.rate),
+            satisfied_rate: a.satisfied_rate.saturating_add(b.satisfied_rate),
+            active_shards: a.active_shards.saturating_add(b.active_shards),
+            saturated_shards: a.saturated_shards.saturating_add(b.saturated_shards),
+        })
+    };
+    TenantUsage {
+        publish: demand(a.publish, b.publish),
+        read: demand(a.read, b.read),
+        stored_bytes: a.stored_bytes.saturating_add(b.stored_bytes),
+        connections: a.connections.saturating_add(b.connections),
+    }
+}

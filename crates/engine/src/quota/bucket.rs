@@ -1,0 +1,78 @@
+//! A shard's share of a rate, as a token bucket that can go into debt. A batch of any size therefore passes eventually.
+
+use lockgate_wire::MonoTime;
+use lockgate_wire::proto::RateDemand;
+
+/// See the module. It holds one second of its share.
+#[derive(Default)]
+pub(super) struct Bucket {
+    /// Bytes per second; `None`: unlimited.
+    share: Option<f64>,
+    /// Negative: a debt.
+    tokens: f64,
+    refilled_at: MonoTime,
+    period: Period,
+}
+
+/// The activity since the last measurement.
+#[derive(Default)]
+struct Period {
+    start: MonoTime,
+    spent: u64,
+    refilled: f64,
+    was_full: bool,
+}
+
+impl Bucket {
+    fn refill(&mut self, now: MonoTime) {
+        let ms = now.ms_since(self.refilled_at);
+        self.refilled_at = self.refilled_at.plus_ms(ms);
+        let Some(share) = self.share else { return };
+        let (earned, missing) = (share * ms as f64 / 1e3, share - self.tokens);
+        self.period.was_full |= earned >= missing;
+        self.period.refilled += earned.min(missing);
+        self.tokens += earned.min(missing);
+    }
+
+    pub(super) fn spend(&mut self, now: MonoTime, bytes: u64) {
+        self.refill(now);
+        self.tokens -= bytes as f64;
+        self.period.spent += bytes;
+    }
+
+    /// The time until the debt is paid.
+    pub(super) fn wait_ms(&self, now: MonoTime) -> u64 {
+        let ms = self.share.map_or(0, |share| (-self.tokens * 1e3 / share).ceil() as u64);
+        ms.saturating_sub(now.ms_since(self.refilled_at))
+    }
+
+    /// Takes its max-min fair share: the saturated shards divide equally what the others leave.
+    pub(super) fn share(&mut self, now: MonoTime, rate: Option<u64>, others: RateDemand) {
+        self.refill(now);
+        let share = rate.map(|rate| {
+            let left = rate.saturating_sub(others.satisfied_rate) as f64 / (others.saturated_shards as f64 + 1.0);
+            left.max(rate as f64 / (others.active_shards as f64 + 1.0))
+        });
+        if let Some(share) = share {
+            // A full bucket stays full, or an idle shard would seem active whenever its share grows.
+            let is_full = self.share.is_none_or(|before| self.tokens >= before);
+            self.tokens = if is_full { share } else { self.tokens.min(share) };
+        }
+        self.share = share;
+    }
+
+    /// Ends the period. Demand counts the refill, so that a large batch weighs for as long as it takes to pay for it.
+    pub(super) fn measure(&mut self, now: MonoTime) -> RateDemand {
+        self.refill(now);
+        let period = std::mem::replace(&mut self.period, Period { start: now, ..Period::default() });
+        let per_second = |bytes: f64| (bytes * 1e3 / now.ms_since(period.start).max(1) as f64) as u64;
+        let is_active = period.refilled >= 1.0 || self.wait_ms(now) > 0;
+        let is_saturated = is_active && (!period.was_full || self.tokens < 0.0);
+        RateDemand {
+            rate: per_second(period.spent as f64),
+            satisfied_rate: if is_saturated { 0 } else { per_second(period.refilled) },
+            active_shards: is_active.into(),
+            saturated_shards: is_saturated.into(),
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Enforces tenants' rates, stored bytes and connections. The catalog enforces their partitions.
+//!
+//! Requests are metered on the client's own broker, before admission, so a flood costs the cluster nothing further.
+//! Deliveries are metered on the partition's broker, where holding one back stops the next.
+
+mod account;
+mod bucket;
+mod connections;
+mod lanes;
+mod ledger;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_catalog::TopicView;
+use lockgate_catalog::access::Action;
+use lockgate_catalog::access::quota::Quota;
+use lockgate_wire::batch::find_record;
+use lockgate_wire::{Error, ErrorKind, MonoTime, PartitionId, SubscriptionId, proto};
+
+use self::connections::Connections;
+pub(crate) use self::lanes::Deferred;
+use self::lanes::{Lane, Lanes, Waiting};
+use self::ledger::{Ledger, throttled};
+use crate::admission::decompression_budget;
+use crate::api::output::Level;
+use crate::api::{Cost, Delivery, Incoming, Metered, Origin, Outcome, Push, ReplyTo, Request, SessionKey};
+use crate::cluster::Peers;
+use crate::config::HTTP_LISTENER;
+use crate::partition::replicas::Replicas;
+use crate::runtime::{Env, Outbox};
+use crate::session::Sessions;
+
+/// A read that has waited this long is rejected, so that the tenant does not pay for one that its client has abandoned.
+const MAX_READ_WAIT_MS: u64 = 5_000;
+/// A fetch asks for at most this part of a second's quota…
+const FETCH_PART: u64 = 4;
+/// …and at most this much, which is also reserved for the response of any read that waits.
+const READ_BYTES: u32 = 1 << 20;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Quotas {
+    pub(crate) ledger: Ledger,
+    connections: Connections,
+    lanes: Lanes,
+    /// The tenants of the reads in flight, by request id.
+    reads: BTreeMap<(SessionKey, u64), Arc<str>>,
+}
+
+/// The parts of a shard that quotas act on.
+pub(crate) struct Context<'a> {
+    pub(crate) env: &'a mut Env,
+    pub(crate) outbox: &'a mut Outbox,
+    pub(crate) sessions: &'a mut Sessions,
+}
+
+impl Quotas {
+    /// Whether any tenant has a quota.
+    pub(crate) fn is_active(&self) -> bool {
+        !self.ledger.accounts.is_empty()
+    }
+
+    /// The access rules have changed.
+    pub(crate) fn follow_view(&mut self, cx: Context<'_>) {
+        self.ledger.follow_view(cx.env);
+        self.ledger.update_full_tenants(cx.env, cx.outbox);
+        self.connections.recount(&mut self.ledger, cx.sessions);
+    }
+
+    pub(crate) fn tick(&mut self, cx: Context<'_>, replicas: &Replicas, peers: Option<&mut Peers>) {
+        let Context { env, outbox, sessions } = cx;
+        if self.ledger.measure(env, replicas, peers.as_deref()) {
+            self.ledger.update_full_tenants(env, outbox);
+            self.expire_reads(env, outbox, sessions);
+            // A connection that is not read gets no response to its pings.
+            for key in self.lanes.sessions() {
+                if sessions.get(key).is_some_and(|session| session.credit.is_throttled() && !session.is_typed) {
+                    sessions.push(key, Push::Throttled { ms: 0 });
+                }
+            }
+        }
+        self.ledger.report(env, outbox, peers);
+    }
+
+    fn expire_reads(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
+        for (topic, waiting) in self.lanes.expire_reads(env.now.mono, MAX_READ_WAIT_MS) {
+            let Deferred::Request(incoming, origin) = waiting.work else { continue };
+            let error = match self.ledger.of_topic(env, topic) {
+                Some((tenant, account)) if let Some(limit) = account.limit(Quota::ReadRate) => {
+                    let wait_ms = account.read.wait_ms(env.now.mono).min(MAX_READ_WAIT_MS);
+                    throttled(ErrorKind::Overloaded, (tenant, Quota::ReadRate, limit), wait_ms)
+                }
+                _ => Error::new(ErrorKind::Overloaded, "the read waited too long for its tenant's quota; retry"),
+            };
+            unthrottle(sessions, origin.key(), &incoming);
+            outbox.reject(Origin { request_id: incoming.request_id, ..origin }, &error);
+        }
+    }
+
+    pub(crate) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        self.ledger.deadline().into_iter().chain(self.lanes.deadline(&self.ledger, now)).min()
+    }
+
+    /// Counts a connection that may have authenticated. One above its tenant's limit is closed, after its request in
+    /// flight, given as operation and id, is rejected. Returns whether it stays.
+    pub(crate) fn admit_connection(&mut self, cx: Context<'_>, key: SessionKey, request: Option<(u16, u64)>) -> bool {
+        let Some(session) = cx.sessions.get(key).filter(|_| self.is_active()) else { return true };
+        let Err(error) = self.connections.admit(&mut self.ledger, key, session) else { return true };
+        cx.outbox.metrics.quotas.rejected_connections += 1;
+        cx.outbox.log(Level::Info, format!("connection from {} closed: {}", session.client.address, error.message));
+        if let Some((op, request_id @ 1..)) = request {
+            cx.sessions.reject_uncharged(key, op, request_id, error.clone());
+        }
+        cx.sessions.abort(cx.outbox, key, &error);
+        false
+    }
+
+    /// Returns a client's request, unless it has to wait. One that exceeds the stored bytes becomes an error.
+    pub(crate) fn request(&mut self, cx: Context<'_>, key: SessionKey, mut incoming: Incoming) -> Option<Incoming> {
+        let (env, now) = (&*cx.env, cx.env.now.mono);
+        let (Ok(request), Some(session)) = (&mut incoming.request, cx.sessions.get_mut(key)) else {
+            return Some(incoming);
+        };
+        // A new subscription must not get the delivery of an earlier one with its id.
+        if let Request::Subscribe(proto::Subscribe { subscription_id: id, .. }) = *request
+            && session.subscriptions.partition(SubscriptionId(id)).is_err()
+        {
+            self.lanes.remove((key, Lane::Subscription(SubscriptionId(id))));
+        }
+        let Some(Metered { topic, cost, is_ordered }) = Metered::of(request) else { return Some(incoming) };
+        // An unauthorized request must neither use nor reveal a quota.
+        let action = if cost.publish.is_none() && cost.read.is_some() { Action::Subscribe } else { Action::Publish };
+        let Ok(topic) = session.identity.topic(&env.view, topic.0, action) else { return Some(incoming) };
+        let Some((tenant, account)) = self.ledger.find(&topic.name) else { return Some(incoming) };
+        if let Some(error) = env.full_tenants.get(tenant).filter(|_| adds_records(topic, request)) {
+            cx.outbox.metrics.quotas.rejected_publishes += 1;
+            return Some(Incoming { request: Err(error.clone()), ..incoming });
+        }
+        let response_bytes = limit_response(request, account.limit(Quota::ReadRate)).filter(|_| cost.read.is_some());
+        // An HTTP request has passed CheckQuota as a whole, and must not time out between its batches.
+        let is_cleared = matches!(request, Request::Publish(..)) && &*session.listener.name == HTTP_LISTENER;
+        let lane = (key, if is_ordered { Lane::Ordered(topic.id) } else { Lane::Reads(topic.id) });
+        let tenant = tenant.clone();
+        if is_cleared || !self.lanes.blocks(&self.ledger, now, &tenant, lane, cost) {
+            self.start(cx, key, tenant, (incoming.request_id, cost));
+            return Some(incoming);
+        }
+        let counts = &mut cx.outbox.metrics.quotas;
+        *if cost.publish.is_some() { &mut counts.throttled_publishes } else { &mut counts.throttled_reads } += 1;
+        session.credit.throttled_bytes += u64::from(incoming.bytes);
+        let charge = incoming.bytes.saturating_add(response_bytes.unwrap_or(0));
+        let origin = Origin { charge, ..Origin::new(env.shard, ReplyTo::Session(key), 0, incoming.op) };
+        cx.sessions.charge(origin);
+        self.lanes.push(
+            &self.ledger,
+            tenant,
+            lane,
+            Waiting { work: Deferred::Request(incoming, origin), cost, since: now },
+        );
+        None
+    }
+
+    fn start(&mut self, cx: Context<'_>, key: SessionKey, tenant: Arc<str>, (request_id, cost): (u64, Cost)) {
+        self.spend(cx, key, &tenant, cost);
+        if cost.read.is_some() {
+            self.reads.insert((key, request_id), tenant);
+        }
+    }
+
+    fn spend(&mut self, cx: Context<'_>, key: SessionKey, tenant: &str, cost: Cost) {
+        let Some(account) = self.ledger.accounts.get_mut(tenant) else { return };
+        account.spend(cx.env.now.mono, cost);
+        if let Some((ms @ 1.., _)) = account.wait(cx.env.now.mono, cost)
+            && cx.sessions.get(key).is_some_and(|session| session.is_typed)
+        {
+            cx.sessions.push(key, Push::Throttled { ms });
+        }
+    }
+
+    /// Charges a read for its response.
+    pub(crate) fn responded(&mut self, cx: Context<'_>, origin: Origin, outcome: Option<&Outcome>) {
+        if let (Some(tenant), Some(Ok(response))) = (self.reads.remove(&(origin.key(), origin.request_id)), outcome) {
+            self.spend(cx, origin.key(), &tenant, Metered::response_cost(response));
+        }
+    }
+
+    /// Returns a subscription's delivery or slot, unless it has to wait. Leased messages never do, since their leases
+    /// are running; the slot that follows them does.
+    pub(crate) fn pace(
+        &mut self,
+        cx: Context<'_>,
+        key: SessionKey,
+        (partition, subscription): (PartitionId, SubscriptionId),
+        work: Deferred,
+    ) -> Option<Deferred> {
+        let Some((tenant, _)) = self.ledger.of_topic(cx.env, partition.topic) else { return Some(work) };
+        let (tenant, lane, now) = (tenant.clone(), (key, Lane::Subscription(subscription)), cx.env.now.mono);
+        let delivery = if let Deferred::Delivery(delivery) = &work { Some(delivery) } else { None };
+        let cost = Cost::read(delivery.map_or(0, Delivery::payload_bytes) as u64);
+        if delivery.is_some_and(|one| one.body.leases.is_some())
+            || !self.lanes.blocks(&self.ledger, now, &tenant, lane, cost)
+        {
+            self.spend(cx, key, &tenant, cost);
+            return Some(work);
+        }
+        cx.outbox.metrics.quotas.throttled_reads += 1;
+        self.lanes.push(&self.ledger, tenant, lane, Waiting { work, cost, since: now });
+        None
+    }
+
+    /// The next work whose wait is over. The caller completes a request's stand-in charge.
+    pub(crate) fn release(&mut self, cx: Context<'_>) -> Option<(SessionKey, Deferred)> {
+        let (tenant, key, Waiting { work, cost, .. }) =
+            self.lanes.pop(&self.ledger, cx.env.now.mono, cx.sessions.is_draining)?;
+        if let Deferred::Request(incoming, _) = &work {
+            unthrottle(cx.sessions, key, incoming);
+            self.start(cx, key, tenant, (incoming.request_id, cost));
+        } else {
+            self.spend(cx, key, &tenant, cost);
+        }
+        Some((key, work))
+    }
+
+    /// The deliveries that have to precede a subscription's end.
+    pub(crate) fn flush(&mut self, key: SessionKey, subscription: SubscriptionId) -> Vec<Delivery> {
+        let lane = self.lanes.remove((key, Lane::Subscription(subscription))).into_iter();
+        lane.filter_map(|one| if let Deferred::Delivery(delivery) = one.work { Some(delivery) } else { None }).collect()
+    }
+
+    /// Drops the waiting work of a session whose transport is gone.
+    pub(crate) fn detached(&mut self, cx: Context<'_>, key: SessionKey) {
+        self.connections.remove(&mut self.ledger, key);
+        self.reads.extract_if((key, 0)..=(key, u64::MAX), |_, _| true).for_each(drop);
+        for waiting in self.lanes.remove_session(key) {
+            if let Deferred::Request(_, origin) = waiting.work {
+                cx.sessions.complete(cx.env, cx.outbox, origin, None);
+            }
+        }
+    }
+}
+
+fn unthrottle(sessions: &mut Sessions, key: SessionKey, incoming: &Incoming) {
+    sessions.get_mut(key).into_iter().for_each(|session| session.credit.throttled_bytes -= u64::from(incoming.bytes));
+}
+
+/// Tombstones are deletions. A cache's leader rejects only the writes that need more space.
+fn adds_records(topic: &TopicView, request: &Request) -> bool {
+    let Request::Publish(_, batch) = request else { return false };
+    let value = || find_record(batch, &mut decompression_budget(batch), |record| record.value.map(drop));
+    !topic.config.compacts() || !matches!(value(), Ok(None))
+}
+
+/// Keeps one response from causing a long debt. Returns the memory to reserve for it.
+fn limit_response(request: &mut Request, read_rate: Option<u64>) -> Option<u32> {
+    match request {
+        Request::Fetch(proto::Fetch { max_bytes, .. }) | Request::Lease(proto::Lease { max_bytes, .. }) => {
+            let most = (read_rate? / FETCH_PART).clamp(1, READ_BYTES.into()) as u32;
+            *max_bytes = if *max_bytes == 0 { most } else { most.min(*max_bytes) };
+            Some(*max_bytes)
+        }
+        _ => Some(READ_BYTES),
+    }
+}

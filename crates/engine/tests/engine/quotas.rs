@@ -1,0 +1,182 @@
+//! Tenants' quotas and `min_ack`, in simulated time.
+
+use bytes::Bytes;
+use lockgate_wire::batch::{BatchBuilder, Codec, Record};
+use lockgate_wire::proto::start_position::At;
+use lockgate_wire::proto::{Ack, TopicKind};
+use lockgate_wire::{Error, ErrorKind, proto};
+
+use crate::support::{Brokers, Client, Layout, batch, publish, publish_at, subscribe};
+
+const TOPIC: &str = "acme/shop/orders";
+const FIRST: (&str, u32) = (TOPIC, 0);
+const RATE: u64 = 100_000;
+
+fn with_tenant(layout: Layout) -> Brokers {
+    let mut brokers = Brokers::new(layout);
+    let tenant = proto::ChangeTenant { name: "acme".into(), create: true, ..Default::default() };
+    let _: proto::ChangeTenantOk = brokers.manage(&tenant).unwrap();
+    brokers
+}
+
+fn limit(brokers: &mut Brokers, name: &str, limit: Option<u64>) {
+    let set = limit.into_iter().map(|limit| (name.to_owned(), limit)).collect();
+    let change = proto::ChangeQuota { tenant: "acme".into(), set, remove: vec![name.into()] };
+    let _: proto::ChangeQuotaOk = brokers.manage(&change).unwrap();
+    brokers.advance(1_000);
+}
+
+/// A tenth of a second's rate.
+fn block() -> Bytes {
+    batch(&[&"x".repeat(9_900)])
+}
+
+fn store(brokers: &mut Brokers, topic: u64, batch: Bytes) -> Result<(), Error> {
+    brokers.call_with(FIRST, &publish(topic, 0), batch).map(drop)
+}
+
+fn acknowledged(brokers: &mut Brokers, client: &Client) -> Vec<u64> {
+    let responses = std::iter::from_fn(|| brokers.cluster.node(client.node).oldest_answer(client.connection));
+    responses.map(|frame| frame.unwrap().message::<proto::PublishOk>().unwrap().base_offset).collect()
+}
+
+#[test]
+fn all_shards_share_a_publish_rate_fairly_and_keep_the_order() {
+    for layout in Layout::ALL {
+        let mut brokers = with_tenant(layout);
+        let topic = brokers.create(TOPIC, TopicKind::Stream, 4, &[]);
+        limit(&mut brokers, "publish_rate", Some(RATE));
+        let clients: Vec<_> = (0..4).map(|partition| brokers.connect((TOPIC, partition))).collect();
+        for (client, partition) in clients.iter().zip(0..) {
+            for _ in 0..150 {
+                brokers.send(client, &publish(topic, partition), block());
+            }
+        }
+        let mut offsets = vec![Vec::new(); 4];
+        let mut count = |brokers: &mut Brokers, ms| -> Vec<usize> {
+            brokers.advance(ms);
+            let new: Vec<_> = clients.iter().map(|client| acknowledged(brokers, client)).collect();
+            offsets.iter_mut().zip(&new).for_each(|(all, new)| all.extend_from_slice(new));
+            new.iter().map(Vec::len).collect()
+        };
+        count(&mut brokers, 2_000);
+        let counts = count(&mut brokers, 10_000);
+        assert!((95..=105).contains(&counts.iter().sum::<usize>()) && counts.iter().all(|one| *one > 12), "{counts:?}");
+        limit(&mut brokers, "publish_rate", None);
+        count(&mut brokers, 1_000);
+        assert_eq!(offsets, vec![Vec::from_iter(0..150); 4]);
+        brokers.assert_idle();
+    }
+}
+
+#[test]
+fn other_requests_overtake_throttled_ones_which_end_with_their_connection() {
+    let mut brokers = with_tenant(Layout::Standalone);
+    let [topic, other] = [TOPIC, "other"].map(|name| brokers.create(name, TopicKind::Stream, 1, &[]));
+    limit(&mut brokers, "publish_rate", Some(1_000));
+    let client = brokers.connect(FIRST);
+    let [_, waiting] = [(); 2].map(|()| brokers.send(&client, &publish(topic, 0), block()));
+    brokers.request(&client, &publish(other, 0), block()).unwrap();
+    brokers.request(&client, &proto::Fetch { topic_id: topic, ..Default::default() }, Bytes::new()).unwrap();
+    assert!(brokers.response(&client, waiting).is_none());
+    brokers.disconnect(&client);
+    brokers.advance(12_000);
+    let offsets: proto::ListOffsetsOk =
+        brokers.call(FIRST, &proto::ListOffsets { topic_id: topic, ..Default::default() }).unwrap();
+    assert_eq!(offsets.high_watermark, 1);
+    brokers.assert_idle();
+}
+
+#[test]
+fn a_read_rate_paces_fetches_subscriptions_and_workers() {
+    for layout in [Layout::Standalone, Layout::Gateway] {
+        let mut brokers = with_tenant(layout);
+        let topic_id = brokers.create(TOPIC, TopicKind::Queue, 1, &[("lease_ms", "1h")]);
+        (0..1_000).for_each(|_| store(&mut brokers, topic_id, block()).unwrap());
+        limit(&mut brokers, "read_rate", Some(5 * RATE));
+        let (start, mut offset) = (brokers.now_ms(), 0);
+        while brokers.now_ms() < start + 5_000 && offset < 1_000 {
+            let fetch = proto::Fetch { topic_id, offset, ..Default::default() };
+            offset = brokers.call::<_, proto::FetchOk>(FIRST, &fetch).unwrap().next_offset;
+        }
+        assert!((250..350).contains(&offset), "{offset}");
+        for work in [None, Some(proto::WorkSubscription { member: 1, prefetch: 1_000, ..Default::default() })] {
+            let client = brokers.connect(FIRST);
+            let request = proto::Subscribe { work, ..subscribe(1, (topic_id, 0), At::Offset(0), 1 << 30) };
+            brokers.request(&client, &request, Bytes::new()).unwrap();
+            brokers.advance(10_000);
+            let early = brokers.cluster.node(client.node).delivered(client.connection).len();
+            assert!((400..700).contains(&early), "{early} for {request:?}");
+            brokers.advance(14_000);
+            assert_eq!(early + brokers.cluster.node(client.node).delivered(client.connection).len(), 1_000);
+        }
+    }
+}
+
+#[test]
+fn a_full_tenant_can_read_and_delete_across_a_failover() {
+    for layout in Layout::ALL {
+        let mut brokers = with_tenant(layout);
+        let topic_id = brokers.create(TOPIC, TopicKind::Stream, 1, &[]);
+        let table = brokers.create("acme/shop/table", TopicKind::Stream, 1, &[("cleanup", "compact")]);
+        limit(&mut brokers, "stored_bytes", Some(45_000));
+        for _ in 0..5 {
+            store(&mut brokers, topic_id, block()).unwrap();
+            brokers.advance(1_000);
+        }
+        brokers.fail_over(FIRST);
+        brokers.advance(2_000);
+        let error = store(&mut brokers, topic_id, block()).unwrap_err();
+        assert_eq!((error.kind, error.details.limit), (ErrorKind::QuotaExceeded, Some(45_000)));
+        for value in [None, Some(Bytes::from("v"))] {
+            let mut builder = BatchBuilder::new(Codec::None);
+            builder.push(&Record { key: Some("k".into()), value: value.clone(), ..Default::default() }).unwrap();
+            let outcome = brokers.call_with(("acme/shop/table", 0), &publish(table, 0), builder.build(None));
+            assert_eq!(outcome.is_ok(), value.is_none());
+        }
+        let fetched: proto::FetchOk = brokers.call(FIRST, &proto::Fetch { topic_id, ..Default::default() }).unwrap();
+        assert_eq!(fetched.next_offset, 5);
+        let _: proto::PurgeOk = brokers.call(FIRST, &proto::Purge { topic_id, ..Default::default() }).unwrap();
+        brokers.advance(1_500);
+        store(&mut brokers, topic_id, block()).unwrap();
+    }
+}
+
+#[test]
+fn connections_are_counted_across_nodes_and_after_a_restart() {
+    let mut brokers = with_tenant(Layout::Direct);
+    limit(&mut brokers, "connections", Some(2));
+    brokers.create_key("root", &["manage:cluster:*"]);
+    let key = brokers.create_key("acme/app", &["manage:tenant:acme"]);
+    brokers.restart_gracefully();
+    brokers.advance(2_000);
+    let auth = proto::Auth { credential: Some(proto::auth::Credential::ApiKey(key)) };
+    let connect = |brokers: &mut Brokers, node: usize| {
+        brokers.advance(100);
+        let node = brokers.cluster.node(node);
+        let connection = node.connect(1);
+        node.try_ask(connection, &auth).map(|proto::AuthOk {}| connection).map_err(|error| error.kind)
+    };
+    let [first, _] = [0, 1].map(|node| connect(&mut brokers, node).unwrap());
+    assert_eq!(connect(&mut brokers, 2), Err(ErrorKind::LimitReached));
+    brokers.cluster.node(0).disconnect(first);
+    connect(&mut brokers, 2).unwrap();
+}
+
+#[test]
+fn min_ack_withholds_the_acknowledgement_until_a_quorum_has_the_batch() {
+    for layout in Layout::CLUSTERS {
+        for (min_ack, waits) in [("none", false), ("quorum", true)] {
+            let mut brokers = Brokers::new(layout);
+            let topic = brokers.create(TOPIC, TopicKind::Stream, 1, &[("min_ack", min_ack)]);
+            store(&mut brokers, topic, block()).unwrap();
+            let (client, leader) = (brokers.connect(FIRST), brokers.leader(FIRST));
+            (0..3).for_each(|node| brokers.cluster.node(node).hold_journal = node != leader);
+            let id = brokers.send(&client, &publish_at(topic, 0, Ack::Leader), block());
+            brokers.advance(100);
+            assert_eq!(brokers.response(&client, id).is_none(), waits);
+            (0..3).for_each(|node| brokers.cluster.node(node).release());
+            assert!(!waits || brokers.wait(&client, id).is_ok());
+        }
+    }
+}

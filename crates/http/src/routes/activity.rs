@@ -1,0 +1,175 @@
+//! Rates, sizes and lag by topic and group, with their history, added up over all nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::Json;
+use futures_util::future::join_all;
+use lockgate_client::core::Resend;
+use lockgate_wire::proto::{self, ActivityWindow};
+use lockgate_wire::{TopicId, TopicName};
+use utoipa_axum::routes;
+
+use super::Routes;
+use crate::error::{ApiError, Result};
+use crate::extract::Query;
+use crate::session::{Session, TIMEOUT};
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(get_activity)).routes(routes!(get_activity_history))
+}
+
+/// Returns the sum of the nodes' reports, and the ids of those that gave none.
+async fn gather(session: &Session, request: proto::ReadActivity) -> Result<(proto::ReadActivityOk, Vec<u32>)> {
+    let view = session.api.view()?;
+    let own = session.api.0.settings.node;
+    let (running, stopped): (Vec<_>, Vec<_>) =
+        view.nodes.iter().partition(|(id, node)| **id == own || node.is_running());
+    let reports = join_all(running.into_iter().map(|(node, _)| {
+        let request = proto::ReadActivity { node_id: node.0, ..request.clone() };
+        // Another node gets a single attempt, so that an unreachable one does not delay the response.
+        let timeout = if *node == own { TIMEOUT } else { Duration::ZERO };
+        async move { (node.0, session.request(&request, timeout, Resend::Safe).await) }
+    }));
+    let (mut sum, mut unavailable) =
+        (proto::ReadActivityOk::default(), stopped.iter().map(|(id, _)| id.0).collect::<Vec<_>>());
+    for (node, report) in reports.await {
+        match report.map_err(ApiError::from) {
+            Ok((report, _)) => sum.add(report),
+            Err(error) if node == own.0 => return Err(error),
+            Err(_) => unavailable.push(node),
+        }
+    }
+    Ok((sum, unavailable))
+}
+
+response! {
+    /// Averages per second.
+    Rates from activity: proto::Activity {
+        published_records: f64,
+        published_bytes: f64,
+        delivered_records: f64,
+        delivered_bytes: f64,
+    }
+}
+response! {
+    TopicActivity {
+        name: String,
+        /// Of one replica per partition.
+        size_bytes: u64,
+        /// Of all replicas.
+        replica_bytes: u64,
+        rates: Rates,
+        /// The ready messages of all work groups.
+        ready: u64,
+    }
+}
+response! {
+    GroupLag {
+        group: String,
+        topic: String,
+        lag: u64,
+        /// The time since the oldest record of the lag was appended.
+        lag_ms: u64,
+    }
+}
+response! {
+    Activity {
+        /// Topics that are empty and idle are left out.
+        topics: Vec<TopicActivity>,
+        groups: Vec<GroupLag>,
+        /// A node had more topics or groups than it can report.
+        is_truncated: bool,
+        /// Their partitions and groups are missing.
+        unavailable_nodes: Vec<u32>,
+    }
+}
+
+/// Get the rates and sizes of the topics, and the lag of the consumer groups, that the caller can see
+#[utoipa::path(get, path = "/v1/activity", responses((status = 200, description = "As of the last sample.", body = Activity)))]
+async fn get_activity(session: Session) -> Result<Json<Activity>> {
+    let (report, unavailable_nodes) = gather(&session, proto::ReadActivity::default()).await?;
+    let view = session.api.view()?;
+    let name = |id| view.topic(TopicId(id)).filter(|topic| !topic.is_system()).map(|topic| topic.name.clone());
+    let topics =
+        report.topics.into_iter().filter_map(|(id, proto::TopicActivity { size_bytes, replica_bytes, activity })| {
+            let activity = activity.unwrap_or_default();
+            Some(TopicActivity {
+                name: name(id)?,
+                size_bytes,
+                replica_bytes,
+                rates: activity.into(),
+                ready: activity.backlog,
+            })
+        });
+    // Two nodes may report a group whose coordinator has just moved.
+    let groups: BTreeMap<_, _> = report.groups.iter().map(|lag| ((&lag.group, lag.topic_id), lag)).collect();
+    let groups = groups.values().filter_map(|lag| {
+        Some(GroupLag { group: lag.group.clone(), topic: name(lag.topic_id)?, lag: lag.records, lag_ms: lag.age_ms })
+    });
+    Ok(Json(Activity {
+        topics: topics.collect(),
+        groups: groups.collect(),
+        is_truncated: report.is_truncated,
+        unavailable_nodes,
+    }))
+}
+
+#[derive(serde::Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Window {
+    Recent,
+    Hour,
+}
+
+parameters! {
+    Selection in Query {
+        /// A topic's full name. Repeatable. Default: all topics, which needs `view:cluster:*`.
+        #[serde(default)]
+        topic: Vec<String>,
+        /// A consumer group's full name. It selects the group's lag in the named topics.
+        group: Option<String>,
+        /// `hour` (default) has a point per minute, and `recent` one for each of the last 61 samples.
+        #[param(inline)]
+        window: Option<Window>,
+    }
+}
+response! {
+    ActivityPoint {
+        time_ms: i64,
+        /// 0 for a group.
+        rates: Rates,
+        /// The named topics' ready messages, or the group's lag.
+        backlog: u64,
+        /// How long the oldest of them has waited.
+        backlog_age_ms: u64,
+    }
+}
+response! { ActivityHistory { items: Vec<ActivityPoint>, unavailable_nodes: Vec<u32>, } }
+
+/// Get up to an hour of rates, queue depth or lag
+///
+/// Each node keeps its share in memory, and loses it when it restarts.
+#[utoipa::path(get, path = "/v1/activity/history", params(Selection),
+    responses((status = 200, description = "Oldest first.", body = ActivityHistory)))]
+async fn get_activity_history(session: Session, Query(selection): Query<Selection>) -> Result<Json<ActivityHistory>> {
+    let mut request = proto::ReadActivity::default();
+    request.set_window(match selection.window {
+        Some(Window::Recent) => ActivityWindow::Recent,
+        Some(Window::Hour) | None => ActivityWindow::Hour,
+    });
+    for topic in &selection.topic {
+        request.topic_ids.push(session.topology(topic).await?.id.0);
+    }
+    if let Some(group) = &selection.group {
+        request.group = TopicName::parse(group)?.to_string();
+    }
+    let (report, unavailable_nodes) = gather(&session, request).await?;
+    let items = report.history.into_iter().map(|(time_ms, point)| ActivityPoint {
+        time_ms,
+        rates: point.into(),
+        backlog: point.backlog,
+        backlog_age_ms: point.backlog_age_ms,
+    });
+    Ok(Json(ActivityHistory { items: items.collect(), unavailable_nodes }))
+}
