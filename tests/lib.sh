@@ -43,6 +43,19 @@ require_node_modules() {
     )
 }
 
+# Assembles the Python and Node.js packages in DIRECTORY from the libraries in a Cargo output directory. Programs in
+# DIRECTORY can then import them. Usage: assemble_clients CARGO_OUTPUT DIRECTORY
+assemble_clients() {
+    local node=$2/node_modules/lockgate
+    require_node_modules clients/node
+    mkdir -p "$node"
+    cp -r clients/python/lockgate "$2"
+    cp "$1/liblockgate_python.so" "$2/lockgate/_native.abi3.so"
+    cp clients/node/package.json "$node"
+    cp "$1/liblockgate_node.so" "$node/lockgate.node"
+    clients/node/node_modules/.bin/tsc --project clients/node --outDir "$node/dist" >&2
+}
+
 # Installs the PostgreSQL server and puts its programs on PATH, where Debian does not.
 require_postgres() {
     local programs

@@ -1,33 +1,29 @@
-"""The example workers, run against a broker."""
+"""The example worker, run against a broker."""
 
 import base64
 import subprocess
 from pathlib import Path
 
-import pytest
 from launcher import free_address
-from timeouts import bound
 
 from support.api import topic_name, unique, values
 from support.broker import Broker, background, environment
 from support.waiting import PATIENCE, until
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
-each_worker = pytest.mark.parametrize("example", ["http-worker.sh", "http_worker.py"])
+WORKER = Path(__file__).parents[2] / "examples/http-worker.sh"
 
 
-def invocation(api, example, queue, script, directory, key=None):
+def invocation(api, queue, script, directory, key=None):
     key = key or api.create_key(unique("example"), f"subscribe:topic:{topic_name(queue)}")
-    command = [EXAMPLES / example, f"{api.url}{queue}/groups/default", "sh", "-c", script]
+    command = [WORKER, f"{api.url}{queue}/groups/default", "sh", "-c", script]
     return command, {"cwd": directory, "env": environment(LOCKGATE_API_KEY=key, TMPDIR=directory)}
 
 
-@each_worker
-def test_a_worker_acknowledges_successes_and_retries_failures(api, tmp_path, example):
+def test_a_worker_acknowledges_successes_and_retries_failures(api, tmp_path):
     failed, binary = api.create_queue(), bytes(range(256))
     queue = api.create_queue(dead_letter=topic_name(failed), max_attempts="2", retry_backoff_ms="1ms")
     script = "cat > value; ! grep -qx bad value && cat value >> handled"
-    command, options = invocation(api, example, queue, script, tmp_path)
+    command, options = invocation(api, queue, script, tmp_path)
     with background(command, **options):
         api.publish(queue, 'grüße "$HOME"\n\n', "bad", {"value_base64": base64.b64encode(binary).decode()}, {})
         until(lambda: {"acked": 3, "dead_lettered": 1}.items() <= api.counts(queue).items())
@@ -46,11 +42,10 @@ class FixedPortBroker(Broker):
         return [*super().server_command()[:-1], self.admin_address]
 
 
-@each_worker
-def test_a_worker_of_an_exclusive_group_survives_a_broker_crash(tmp_path, example):
+def test_a_worker_of_an_exclusive_group_survives_a_broker_crash(tmp_path):
     with FixedPortBroker(tmp_path / "broker") as broker:
         queue = broker.admin.create_queue(exclusive="true")
-        command, options = invocation(broker.admin, example, queue, "echo $LOCKGATE_FENCING >> seen", tmp_path)
+        command, options = invocation(broker.admin, queue, "echo $LOCKGATE_FENCING >> seen", tmp_path)
         with background(command, **options):
             broker.admin.publish(queue, "before")
             until(lambda: {"acked": 1, "members": 1}.items() <= broker.admin.counts(queue).items())
@@ -62,27 +57,7 @@ def test_a_worker_of_an_exclusive_group_survives_a_broker_crash(tmp_path, exampl
     assert before < after
 
 
-def test_the_python_worker_stops_a_cancelled_job(api, tmp_path):
-    queue = api.create_queue(lease_ms="1500ms")
-    command, options = invocation(api, "http_worker.py", queue, "touch started; sleep $(cat)", tmp_path)
-    api.publish(queue, "600", "0")
-    with background(command, **options):
-        until((tmp_path / "started").exists)
-        api.post(f"{queue}/groups/default/cancel", partition=0, offset=0)
-        until(lambda: api.counts(queue)["acked"] == 1)
-
-
-@each_worker
-def test_a_worker_without_permission_exits_with_the_error(api, tmp_path, example):
-    command, options = invocation(api, example, api.create_queue(), "true", tmp_path, api.create_key(unique("none")))
+def test_a_worker_without_permission_exits_with_the_error(api, tmp_path):
+    command, options = invocation(api, api.create_queue(), "true", tmp_path, api.create_key(unique("none")))
     result = subprocess.run(command, **options, capture_output=True, text=True, timeout=PATIENCE)
     assert (result.returncode, "forbidden" in result.stderr) == (1, True)
-
-
-def test_the_python_worker_extends_the_lease_of_a_slow_job(api, tmp_path):
-    queue = api.create_queue(lease_ms=f"{bound(4000):.0f}", max_attempts="1")
-    command, options = invocation(api, "http_worker.py", queue, f"sleep {bound(5)}", tmp_path)
-    api.publish(queue, "slow")
-    with background(command, **options):
-        until(lambda: api.items(f"{queue}/groups/default/messages") == [])
-    assert {"acked": 1, "dropped": 0}.items() <= api.counts(queue).items()

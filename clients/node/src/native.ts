@@ -1,0 +1,86 @@
+// Runs native calls on the event loop. Native code never blocks.
+
+import { createRequire } from "node:module";
+import { setImmediate as nextTurn } from "node:timers/promises";
+
+import * as errors from "./errors";
+import { type Abortable, encode } from "./options";
+
+export type Handle = { readonly native: unique symbol };
+type Outcome = [true, unknown] | [false, [errorClass: string, kind: string, message: string]];
+
+interface Calls {
+  start(id: number, target: Handle | null, operation: string, options: unknown): Outcome | null;
+  poll(id: number): Outcome | null;
+  cancel(id: number): void;
+  woken(): number[];
+}
+
+const ERRORS: Record<string, typeof errors.LockgateError> = {
+  outcome_unknown: errors.OutcomeUnknownError,
+  lease_lost: errors.LeaseLostError,
+  unavailable: errors.UnavailableError,
+  not_found: errors.NotFoundError,
+  refused: errors.RefusedError,
+  invalid_argument: errors.InvalidArgumentError,
+  closed: errors.ClosedError,
+};
+/** How long calls that complete at once may keep the event loop from timers, signals and I/O. */
+const TURN_MS = 5;
+export const MAX_TIMER_MS = 2 ** 31 - 1;
+
+const addon: { Calls: new (notify: () => void) => Calls } = createRequire(__filename)("../lockgate.node");
+const pending = new Map<number, (outcome: Outcome | null) => void>();
+/** A pending call keeps the process alive, and an idle client does not. */
+const keepAlive = setInterval(() => {}, MAX_TIMER_MS).unref();
+const calls = new addon.Calls(() => {
+  for (const id of calls.woken()) {
+    const outcome = calls.poll(id);
+    if (outcome) finish(id, outcome);
+  }
+});
+let lastId = 0;
+let turnEnds = 0;
+
+function finish(id: number, outcome: Outcome | null): void {
+  pending.get(id)?.(outcome);
+  pending.delete(id);
+  if (pending.size === 0) keepAlive.unref();
+}
+
+function unwrap<T>(outcome: Outcome): T {
+  if (outcome[0]) return (outcome[1] ?? undefined) as T;
+  const [errorClass, kind, message] = outcome[1];
+  throw new (ERRORS[errorClass] ?? errors.LockgateError)(kind, message);
+}
+
+/** Runs an operation that never waits. */
+export function callNow<T>(target: Handle | null, operation: string, options?: object): T {
+  return unwrap(calls.start(0, target, operation, options && encode(options))!);
+}
+
+export async function call<T>(target: Handle, operation: string, options?: object): Promise<T> {
+  const { signal }: Abortable = options ?? {};
+  // A publish does not yield before it starts, because a later one could overtake it.
+  if (operation === "next" && performance.now() > turnEnds) {
+    await nextTurn();
+    turnEnds = performance.now() + TURN_MS;
+  }
+  signal?.throwIfAborted();
+  const id = ++lastId;
+  const encoded = options && operation !== "next" ? encode(options) : null;
+  return unwrap(calls.start(id, target, operation, encoded) ?? (await wait(id, signal)));
+}
+
+async function wait(id: number, signal?: AbortSignal): Promise<Outcome> {
+  const abort = () => {
+    calls.cancel(id);
+    finish(id, null);
+  };
+  signal?.addEventListener("abort", abort);
+  keepAlive.ref();
+  const outcome = await new Promise<Outcome | null>((resolve) => pending.set(id, resolve));
+  signal?.removeEventListener("abort", abort);
+  if (!outcome) throw signal?.reason;
+  return outcome;
+}

@@ -1,0 +1,189 @@
+"""The conformance cases. Each runs in Rust, Python and Node.js at once, against one public and two private brokers.
+
+A driver runs each line of its input concurrently. It prefixes results with the command, and prints an error as its
+kind followed by `not_applied` or `unknown`.
+
+    publish TOPIC VALUE...   pipelines the values, each keyed by its first letter, and prints `ok`
+    read TOPIC               prints each value
+    consume TOPIC            the same, in a consumer group
+    work TOPIC               prints each value that one of 8 handlers completes. Values that end in 7 fail once, and
+                             `hold` prints `hold started` and runs until it prints `hold lost`.
+    incr CACHE               increments the key `count` and prints it
+"""
+
+import signal
+
+import pytest
+from launcher import BINARY
+from timeouts import bound
+
+from processes import DRIVERS
+from support.waiting import unique, until
+
+VALUES = [f"{key}{number}" for number in range(30) for key in "abcdefgh"]
+PARTS = VALUES[:80], VALUES[80:160], VALUES[160:]
+NAMESPACE = "acme/default"
+
+
+def by_key(values):
+    return sorted(values, key=lambda value: value[0])
+
+
+@pytest.fixture
+def launch(private, start):
+    """Creates a stream and a key-ordered queue per language, and returns a function that starts the drivers."""
+    private.cli("tenant", "create", "acme")
+    private.cli("role", "create", "acme/member", "--grant", "manage:tenant:acme")
+    for name in DRIVERS:
+        private.topic(3, f"{NAMESPACE}/{name}")
+        settings = ["--set=ordering=key", "--set=retry_backoff_ms=20"]
+        private.cli("queue", "create", f"{NAMESPACE}/{name}-jobs", "-p", 3, *settings)
+
+    def launch(**login):
+        drivers = {
+            name: start(private, *command, **login or {"api_key": private.nodes[1].key})
+            for name, command in DRIVERS.items()
+        }
+        for name, driver in drivers.items():
+            driver.stream, driver.queue = f"{NAMESPACE}/{name}", f"{NAMESPACE}/{name}-jobs"
+            driver.expect("ready")
+        return list(drivers.values())
+
+    return launch
+
+
+def subscribe(drivers):
+    for driver in drivers:
+        driver.send("read", driver.stream)
+        driver.send("consume", driver.stream)
+        driver.send("work", driver.queue)
+
+
+def publish(drivers, part):
+    for driver in drivers:
+        driver.send("publish", driver.stream, *PARTS[part])
+        driver.send("publish", driver.queue, *PARTS[part])
+
+
+def verify(drivers, part):
+    """Every value up to this part is stored and read once, and reaches the groups in key order."""
+    expected = by_key(value for values in PARTS[: part + 1] for value in values)
+    for driver in drivers:
+        assert set(driver.expect("publish", 2 * part + 2)) == {"ok"}, driver
+        assert by_key(driver.expect("read", len(expected))) == expected, driver
+        for command in ("consume", "work"):
+            driver.until(lambda: len(set(driver.lines(command))) >= len(expected))  # noqa: B023
+            assert by_key(dict.fromkeys(driver.lines(command))) == expected, driver
+
+
+def exchange(drivers, part):
+    publish(drivers, part)
+    verify(drivers, part)
+
+
+def test_key_order(launch):
+    subscribe(drivers := launch())
+    for part in range(3):
+        exchange(drivers, part)
+    for driver in drivers:
+        assert by_key(driver.lines("work")) == by_key(VALUES), driver
+
+
+def test_a_killed_owner(private, launch):
+    subscribe(drivers := launch())
+    exchange(drivers, 0)
+    topics = [topic for driver in drivers for topic in (driver.stream, driver.queue)]
+    leaders = [partition["leader"] for topic in topics for partition in private.partitions(topic)]
+    owner = max((2, 3), key=leaders.count)
+    assert owner in leaders
+    # The frozen owner dies with requests in flight.
+    private.nodes[owner].process.send_signal(signal.SIGSTOP)
+    publish(drivers, 1)
+    for driver in drivers:
+        driver.expect("read", len(PARTS[0]) + 1)
+    private.nodes[owner].kill()
+    verify(drivers, 1)
+    exchange(drivers, 2)
+
+
+def test_a_restarted_gateway(private, launch):
+    subscribe(drivers := launch())
+    exchange(drivers, 0)
+    for part, stop in ((1, private.nodes[1].kill), (2, private.nodes[1].stop)):
+        publish(drivers, part)
+        stop()
+        private.nodes[1].start()
+        verify(drivers, part)
+
+
+def test_a_504_is_never_replayed(private, launch):
+    def cache_on_node_2():
+        private.cli("topic", "create", name := unique("cache"), "--kind", "cache", "-p", 1, "--replicas", 1)
+        return until(lambda: private.partitions(name)[0]["leader"]) == 2 and name
+
+    caches = {driver: until(cache_on_node_2) for driver in launch()}
+    for driver, cache in caches.items():
+        assert driver.request("incr", cache) == "1"
+    private.cli("settings", "set", f"routing.forward_timeout_ms={bound(2000):.0f}")
+    private.nodes[2].process.send_signal(signal.SIGSTOP)
+    for driver, cache in caches.items():
+        driver.send("incr", cache)
+    for driver in caches:
+        assert driver.expect("incr", 2)[-1] == "outcome_unknown unknown", driver
+    private.nodes[2].process.send_signal(signal.SIGCONT)
+    for driver, cache in caches.items():
+        # The owner may apply the request that it finds in its socket, but gets no other.
+        assert private.cli("cache", "get", cache, "count").strip() in ("1", "2")
+        assert driver.request("incr", "missing") == "topic_not_found not_applied"
+
+
+def test_a_lost_lease(private, launch):
+    for driver in (drivers := launch()):
+        private.cli("queue", "create", f"{driver.queue}-held", "--set", f"lease_ms={bound(3000):.0f}")
+        driver.send("publish", f"{driver.queue}-held", "hold")
+        driver.send("work", f"{driver.queue}-held")
+        driver.expect("hold started")
+        private.cli("queue", "cancel", f"{driver.queue}-held", "--partition", 0, "--offset", 0)
+    for driver in drivers:
+        driver.expect("hold lost")
+
+
+def test_an_expired_token(private, launch, provider, tmp_path):
+    """On a slow machine, the token expires before the subscriptions open, with the same errors."""
+    file = tmp_path / "token"
+    file.write_text(provider.token(private.nodes[1], "acme", "member", token_lifetime_ms=3000))
+    subscribe(drivers := launch(api_key_file=file))
+    for driver in drivers:
+        for command in ("read", "work"):
+            assert driver.expect(command) == ["unauthenticated not_applied"], driver
+        assert driver.request("publish", driver.stream, "late") == "unauthenticated not_applied", driver
+        assert private.read(driver.stream) == []
+
+
+def test_a_renewed_token_file(private, launch, provider, start, tmp_path):
+    """Also covers the CLI. Retiring its signing key ends the first token at a known moment."""
+    file, gateway = tmp_path / "token", private.nodes[1]
+    file.write_text(provider.token(gateway, "acme", "member"))
+    subscribe(drivers := launch(api_key_file=file))
+    cli = start(private, BINARY, "consume", drivers[0].stream, "--follow", api_key_file=file)
+    exchange(drivers, 0)
+    cli.expect("", len(PARTS[0]))
+    for driver in drivers:
+        private.cli("queue", "create", f"{driver.queue}-held")
+        private.cli("queue", "put", f"{driver.queue}-held", stdin="hold\n")
+        driver.send("work", f"{driver.queue}-held")
+        driver.expect("hold started")
+
+    old = {program: program.connections() for program in [*drivers, cli]}
+    file.write_text(file.read_text()[:40])
+    until(lambda: "failed login" in gateway.log(), gateway.log)
+    exchange(drivers, 1)
+
+    private.cli("token", "rotate-key", "acme")
+    file.write_text(provider.token(gateway, "acme", "member"))
+    until(lambda: not any(sockets & program.connections() for program, sockets in old.items()))
+    for _ in range(2):
+        private.cli("token", "rotate-key", "acme")
+    exchange(drivers, 2)
+    assert by_key(cli.expect("", len(VALUES))) == by_key(VALUES)
+    assert [driver.lines("hold") for driver in drivers] == [["started"]] * len(drivers)
