@@ -1,5 +1,5 @@
 # Alert rules for Lockgate; docs/reference/metrics.md explains the conditions. Scrape all nodes of a cluster in one job.
-# Free disk space and memory need rules from your host monitoring.
+# Memory needs rules from your host monitoring.
 groups:
   - name: lockgate-critical
     rules:
@@ -179,6 +179,40 @@ groups:
         annotations:
           summary: A consumer on {{ $labels.instance }} does not release a revoked partition
           description: Find it with `lockgate group describe`, and restart it.
+      - alert: LockgateGroupFallingBehind
+        expr: max by (job, group, topic) (lockgate_group_lag_seconds) > 300
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Group {{ $labels.group }} is more than 5 minutes behind in {{ $labels.topic }}
+          description: See `lockgate group describe`; start or add consumers, or delete a group that is no longer used.
+      - alert: LockgateQueueFallingBehind
+        expr: max by (job, group, topic) (lockgate_queue_ready_age_seconds) > 300
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Messages in {{ $labels.topic }} wait more than 5 minutes for work group {{ $labels.group }}
+          description: See `lockgate queue stats` for the reason; start or add workers.
+      - alert: LockgateDeadLetters
+        expr: sum by (job, group, topic) (increase(lockgate_queue_dead_letters_total[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Work group {{ $labels.group }} of {{ $labels.topic }} has new dead letters
+          description: Read their errors in the dashboard, fix the cause, and redrive them.
+      - alert: LockgateSeriesOmitted
+        expr: lockgate_metrics_omitted_series > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The lag and queue metrics of {{ $labels.instance }} leave out some groups
+          description: Delete unused groups, or raise metrics.max_series.
+      - alert: LockgateDiskFilling
+        expr: lockgate_volume_free_bytes < 0.1 * lockgate_volume_bytes
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The data volume of {{ $labels.instance }} is more than 90% full
+          description: Shorten retention or enlarge the disk.
       - alert: LockgateSegmentSyncFailed
         expr: lockgate_partitions_unsynced > 0
         labels: { severity: warning }

@@ -66,6 +66,9 @@ test("the browser marks removed offsets, and record counts are upper bounds", as
   await page.keyboard.press("Enter");
   await listed(page, "td.fill", ["b4", "c5"]);
 
+  const { items } = await fixture.server.api("GET", `${pathOf("stock")}/records/search?key=b`);
+  assert.deepEqual([items.length, items[0].offset], [1, 4]);
+
   await shown(page, "≤ 9");
   await click(page, "Delete");
   await stated(page, "deletes at most 9 records");

@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { lagTrend } from "../../crates/http/dashboard/lib/lag.js";
-import { readMerged } from "../../crates/http/dashboard/lib/merge.js";
 import { click, fillDialog, notified, shown, stated } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
 import { pathOf, until } from "./support/server.js";
@@ -122,15 +121,15 @@ test("merged pages of uneven partitions are complete and repeatable", async () =
     times.map((timestamp_ms, n) => ({ value: "v", timestamp_ms, partition: n > 20 && n < 70 ? 3 : (n * n) % 11 })),
   );
   const read = (parameters) => server.api("GET", `${pathOf("uneven")}/records?${new URLSearchParams(parameters)}`);
-  let cursors;
+  let next = "";
   for (let at = 0; at <= 100; at += 20) {
-    for (const after of [cursors, cursors]) {
-      const page = await readMerged(read, "earliest", 20, after);
+    for (const positions of [next, next]) {
+      const page = await read({ order: "time", limit: 20, positions });
       assert.deepEqual(
         page.items.map((one) => one.timestamp_ms),
         times.slice(at, at + 20),
       );
-      cursors = page.cursors;
+      next = page.next;
     }
   }
 });
@@ -253,22 +252,15 @@ test("a queue says why a message waits and for how long, and cancels it", async 
   await listed(page, ["now"]);
 });
 
-test("a consumer group shows its lag and the trend, and is reset", async (t) => {
+test("a consumer group shows its lag, and is reset", async (t) => {
   const { server } = fixture;
   await server.createTopic("events");
   await server.publish("events", [{ value: "a" }]);
   await server.api("POST", `${pathOf("audit", "groups")}/reset`, { to: "earliest", topics: ["events"] });
-  const page = await fixture.open(t, "caches");
-  const now = Date.now();
-  await page.clock.setFixedTime(now);
-  await page.visit("groups");
-  await shown(page, "measuring");
   await server.publish("events", [{ value: "b" }, { value: "c" }]);
-  await page.clock.setFixedTime(now + 10_000);
+  const page = await fixture.open(t, "groups");
   await page.getByRole("link", { name: "audit" }).click();
   assert.equal(await tile(page, "Lag"), "3");
-  await shown(page, "rising");
-  assert.match(await page.getByLabel("Lag over time").innerText(), /Records 3/);
   await click(page, "Reset offsets");
   await stated(page, "resets 1 offset.");
   await fillDialog(page, { "Reset to": "An offset", Offset: "2" }, "Reset");
@@ -277,10 +269,10 @@ test("a consumer group shows its lag and the trend, and is reset", async (t) => 
   await stated(page, "1 committed offset.");
 });
 
-test("the lag trend covers the known samples of the last minute", () => {
-  const trend = (...lags) => lagTrend(lags.map((lag, at) => ({ time: at * 30_000, lag })));
-  assert.deepEqual([trend(9000, 0, 30, 60), trend(120, undefined, 0), trend(7, 7)], [1, -2, 0]);
-  assert.deepEqual([trend(), trend(5), trend(5, 5, undefined)], [undefined, undefined, undefined]);
+test("the lag trend covers the last minute", () => {
+  const trend = (...lags) => lagTrend(lags.map((lag, at) => ({ time: at * 30_000, backlog: lag })));
+  assert.deepEqual([trend(9000, 0, 30, 60), trend(120, 60, 0), trend(7, 7, 7)], [1, -2, 0]);
+  assert.deepEqual([trend(), trend(5), trend(5, 5)], [undefined, undefined, undefined]);
 });
 
 test("a topic lists the groups that read it, with their lag in it", async (t) => {

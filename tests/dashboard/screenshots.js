@@ -80,6 +80,12 @@ async function saveAll(page) {
     if (name === "messages") for (const at of [0, 1]) await page.locator(".chevron").nth(at).click();
     if (name === "tenant") await page.locator(".chevron").click();
     if (name === "cluster") await page.locator(".chevron").last().click();
+    if (name === "connections") await page.locator(".chevron").first().click();
+    if (name === "search") {
+      await page.getByLabel("Key").fill("customer-107");
+      await click(page, "Search");
+      await shown(page, "Finished");
+    }
     await save(page, name);
     if (name === "overview" || name === "cluster" || name === "messages") {
       await page.emulateMedia({ colorScheme: "dark" });
@@ -95,7 +101,7 @@ async function saveAll(page) {
 
 const browser = await launchBrowser();
 try {
-  const servers = await startCluster(VISIBILITY);
+  const servers = await startCluster(VISIBILITY, { metrics_sample_interval: "2s" });
   const [gateway] = servers;
   await addSampleData(gateway);
   const load = startLoad(gateway);
@@ -121,6 +127,7 @@ try {
   for (const width of [1280, 390]) {
     for (const one of [page, login]) await one.setViewportSize({ width, height: 800 });
     await shown(login, "Sign in");
+    await click(login, "SSO");
     await save(login, "login");
     await saveAll(page);
   }

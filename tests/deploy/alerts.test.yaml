@@ -59,12 +59,19 @@ tests:
         values: 1300000x9 1200000x29 9000000x40
       - { series: 'lockgate_metadata_database_unavailable{job="MetadataDatabaseUnavailable"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_internal_errors_total{job="InternalErrors"}', values: 0x9 1x70 }
+      - { series: 'lockgate_group_lag_seconds{job="GroupFallingBehind"}', values: 1x9 400x29 1x40 }
+      - { series: 'lockgate_queue_ready_age_seconds{job="QueueFallingBehind"}', values: 1x9 400x29 1x40 }
+      - { series: 'lockgate_queue_dead_letters_total{job="DeadLetters"}', values: 0x9 1x70 }
+      - { series: 'lockgate_metrics_omitted_series{job="SeriesOmitted"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_volume_free_bytes{job="DiskFilling"}', values: 50x9 5x29 50x40 }
+      - { series: 'lockgate_volume_bytes{job="DiskFilling"}', values: 100x80 }
     promql_expr_test:
       - expr: &firing count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 9m
       - expr: &new count by (alertname, job) (ALERTS{alertstate="firing"} unless ALERTS offset 1m)
         eval_time: 10m
         exp_samples:
+          - { labels: '{alertname="LockgateDeadLetters",job="DeadLetters"}', value: 1 }
           - { labels: '{alertname="LockgateJournalFailed",job="JournalFailed"}', value: 1 }
           - { labels: '{alertname="LockgateJournalStalled",job="JournalStalled"}', value: 1 }
           - { labels: '{alertname="LockgateDiskFull",job="DiskFull"}', value: 1 }
@@ -113,6 +120,10 @@ tests:
       - expr: *new
         eval_time: 20m
         exp_samples:
+          - { labels: '{alertname="LockgateDiskFilling",job="DiskFilling"}', value: 1 }
+          - { labels: '{alertname="LockgateSeriesOmitted",job="SeriesOmitted"}', value: 1 }
+          - { labels: '{alertname="LockgateQueueFallingBehind",job="QueueFallingBehind"}', value: 1 }
+          - { labels: '{alertname="LockgateGroupFallingBehind",job="GroupFallingBehind"}', value: 1 }
           - { labels: '{alertname="LockgateNodeNotReady",job="NodeNotReady"}', value: 1 }
           - { labels: '{alertname="LockgateJournalSlow",job="JournalSlow"}', value: 1 }
           - { labels: '{alertname="LockgatePublishesRejected",job="PublishesRejected"}', value: 1 }

@@ -79,7 +79,12 @@ def monitored(tmp_path_factory):
         client = release.outside_client(options=["--tls-ca", "/tls/ca.crt"], mounts=mounts)
         client.wait_for_nodes(3)
         client.create_topic("orders")
+        client.run("settings", "set", "metrics.sample_interval=200ms")
+        client.run("queue", "create", "jobs")
         client.publish_and_consume("orders")
+        client.run("group", "reset", "billing", "--topic", "orders", "--to", "latest")
+        for name in ("group_lag", "queue_ready", "forward_owner_sessions"):
+            until(lambda name=name: prometheus.query(f"count_over_time(lockgate_{name}[1m]) > 1"))
         until(lambda: len(prometheus.query("count_over_time(lockgate_ready[1m]) > 1")) == 3)
         yield release, prometheus
 
@@ -128,7 +133,7 @@ def test_alerts_are_quiet_until_a_broker_is_killed(monitored):
     until(lambda: {r["health"] for group in prometheus.get("rules")["groups"] for r in group["rules"]} == {"ok"})
     # On a loaded machine, these react to slow writes, to elections and to missed heartbeats.
     load = {"JournalSlow", "FrequentElections", "PublishesRejected", "ReplicationMessagesLost", "NodeFailed"}
-    until(lambda: prometheus.active_alerts() <= {f"Lockgate{name}" for name in load})
+    until(lambda: prometheus.active_alerts() <= {f"Lockgate{name}" for name in [*load, "DiskFilling"]})
 
     release.pods["lockgate-private-1002"].stop(SIGKILL)
     names = ["NodeUnreachable", "NodesNotLive", "PeersUnreachable", "ReplicasLagging", "PartitionsUnderReplicated"]

@@ -19,7 +19,7 @@ from support.waiting import PATIENCE, until
 
 DATA_ROUTES = re.compile(
     r"\w+ /v1/(whoami|token/exchange)"
-    r"|\w+ .*/topics/0/(records|cache.*|dead-letters.*|.*cursors.*|groups/0/(lease|settle|extend|messages|cancel))"
+    r"|\w+ .*/topics/0/(records.*|cache.*|dead-letters.*|.*cursors.*|groups/0/(lease|settle|extend|messages|cancel))"
     r"|get .*/topics/0/groups/0"
 )
 

@@ -16,7 +16,7 @@ const inherited = Object.fromEntries(Object.entries(process.env).filter(([name])
 const clients = new Set();
 /** The running instances of brokers.py. */
 const launchers = [];
-const SETTINGS = { shards_count: 1, journal_file_bytes: "8MiB" };
+const SETTINGS = { shards_count: 1, journal_file_bytes: "8MiB", metrics_sample_interval: "250ms" };
 
 function timeoutFactor() {
   const text = process.env.LOCKGATE_TEST_TIMEOUT_FACTOR || "1";
@@ -147,10 +147,10 @@ async function startBrokers(nodes) {
 export const startServer = async (settings = SETTINGS) => (await startBrokers([{ arguments: [], settings }]))[0];
 
 /** Starts a broker for each `public` or `private` in the list. */
-export const startCluster = (visibilities) =>
+export const startCluster = (visibilities, settings = {}) =>
   startBrokers(
     visibilities.map((visibility, at) => ({
       arguments: ["--visibility", visibility],
-      settings: { ...SETTINGS, node_zone: `rack-${at + 1}` },
+      settings: { ...SETTINGS, ...settings, node_zone: `rack-${at + 1}` },
     })),
   );

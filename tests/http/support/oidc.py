@@ -1,12 +1,15 @@
 """An OpenID Connect provider on loopback, and tenants that trust it."""
 
 import base64
+import gzip
+import hashlib
 import hmac
 import json
 import ssl
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qsl, urlsplit
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
@@ -55,7 +58,10 @@ class Issuer:
     def __init__(self, url, algorithm):
         self.url, self.algorithm, self.requests = url, algorithm, []
         self.metadata = {"issuer": url, "jwks_uri": f"{url}/keys"}
+        self.metadata |= {"authorization_endpoint": f"{url}/authorize", "token_endpoint": f"{url}/token"}
         self.redirect = None
+        self.status, self.compresses, self.may_respond = 200, False, threading.Event()
+        self.may_respond.set()
         self.rotate()
 
     def rotate(self):
@@ -74,13 +80,27 @@ class Issuer:
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        name, _, rest = self.path[1:].partition("/")
+        name, _, rest = urlsplit(self.path).path[1:].partition("/")
         issuer = self.server.issuers[name]
         issuer.requests.append(f"/{rest}")
         body = json.dumps({DISCOVERY: issuer.metadata, "/keys": issuer.jwks()}[f"/{rest}"]).encode()
-        self.send_response(302 if issuer.redirect else 200)
+        issuer.may_respond.wait(bound(10))
+        self.send_response(302 if issuer.redirect else issuer.status)
+        if issuer.compresses:
+            body = gzip.compress(body)
+            self.send_header("Content-Encoding", "gzip")
         if issuer.redirect:
             self.send_header("Location", issuer.redirect)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_POST(self):
+        """The token endpoint accepts any code. The dashboard's tests have a provider that checks it."""
+        form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        nonce = segment(hashlib.sha256(f"nonce {form.get('code_verifier')}".encode()).digest())
+        body = json.dumps({"id_token": self.server.issuers[self.path.split("/")[1]].token(nonce=nonce)}).encode()
+        self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

@@ -171,7 +171,7 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         name: "metrics.per_topic",
         kind: Plain::Choice(&["off", "on"]),
         default: "off",
-        help: "Exports the lockgate_topic metrics, which have one series per topic and broker.",
+        help: "Exports the metrics whose only label is the topic, which have one series per topic and broker.",
         get: |node| PlainValue::Word(if node.limits.per_topic_metrics { "on" } else { "off" }),
         set: |node, value| node.limits.per_topic_metrics = value == PlainValue::Word("on"),
     },
