@@ -2,6 +2,7 @@
 
 import json
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import jwt
 import pytest
@@ -98,6 +99,8 @@ def test_another_tenant_and_an_unknown_one_reject_a_token_alike(api, provider):
         ({"realm": {"roles": ["audit"]}}, ["auditor"]),
         ({"https://shop.example/team": "web"}, ["web"]),
         ({"scope": "openid write"}, ["writer"]),
+        ({"kubernetes.io": {"namespace": "shop", "serviceaccount": {"name": "api"}}}, ["api", "shop"]),
+        ({"kubernetes.io": {"namespace": "other"}, "namespace": "shop"}, None),
         ({"groups": ["ops-2", "dev ops"], "email_verified": False, "scope": "writer"}, None),
         ({"roles": ["operator"]}, None),
     ],
@@ -109,6 +112,8 @@ def test_claims_map_to_roles(api, provider, claims, roles):
         {"claim": "realm.roles", "value": "audit", "role": "auditor"},
         {"claim": "https://shop.example/team", "value": "web", "role": "web"},
         {"claim": "scope", "value": "write", "role": "writer"},
+        {"claim": "kubernetes.io.namespace", "value": "shop", "role": "shop"},
+        {"claim": "/kubernetes.io/serviceaccount/name", "value": "api", "role": "api"},
     ]
     tenant = Tenant(api, provider.issuer(), mappings=mappings)
     response = tenant.exchange(tenant.issuer.token(**claims))
@@ -138,9 +143,52 @@ def test_a_providers_new_key_is_fetched_and_its_old_one_dropped(api, provider):
     old = tenant.issuer.token()
     assert tenant.exchange(old).ok
     tenant.issuer.rotate()
-    until(lambda: tenant.exchange().ok)
-    assert tenant.issuer.requests.count("/keys") == 2, "an unknown key id must not cause a fetch each time"
-    assert tenant.exchange(old).status_code == 401
+    assert tenant.exchange().ok
+    assert [tenant.exchange(old).status_code for _ in range(10)] == [401] * 10
+    assert tenant.issuer.requests.count("/keys") < 6, "an unknown key id must not cause a fetch each time"
+
+
+def test_an_outage_fails_only_tokens_with_unknown_keys(api, provider):
+    tenant = Tenant(api, issuer := provider.issuer())
+    known = issuer.token()
+    assert tenant.exchange(known).ok
+    issuer.rotate()
+    issuer.status = 500
+    issuer.may_respond.clear()
+    with ThreadPoolExecutor() as pool:
+        unknown = pool.submit(tenant.exchange)
+        until(lambda: len(issuer.requests) == 3)
+        assert all(tenant.exchange(known).ok for _ in range(3))
+        assert not unknown.done()
+        issuer.may_respond.set()
+        assert failure(unknown.result()) == (503, "unavailable")
+    assert failure(tenant.exchange()) == (503, "unavailable")
+    assert tenant.exchange(known).ok
+
+
+@pytest.mark.parametrize(
+    ("fields", "status"), [({"alg": "PS256"}, 401), ({"key_ops": ["encrypt"]}, 401), ({"key_ops": ["verify"]}, 200)]
+)
+def test_a_key_is_used_only_as_its_provider_allows(api, provider, fields, status):
+    issuer = provider.issuer("RS256")
+    keys = [issuer.jwks()["keys"][0] | fields, *provider.issuer().jwks()["keys"]]
+    assert Tenant(api, issuer, jwks={"keys": keys}).exchange().status_code == status
+
+
+@pytest.mark.parametrize(("padding", "status"), [(0, 200), (1 << 20, 503)])
+def test_a_response_is_decompressed_up_to_the_limit(api, provider, padding, status):
+    issuer = provider.issuer()
+    issuer.compresses, issuer.metadata["padding"] = True, " " * padding
+    assert Tenant(api, issuer).exchange().status_code == status
+
+
+def test_a_proxy_is_used_for_trusted_hosts(provider, tmp_path):
+    environment = {"HTTP_PROXY": f"http://{provider.host}", "NO_PROXY": ""}
+    with Broker(tmp_path, environment, oidc_trusted_hosts="trusted.localhost:80") as broker:
+        for host, status, requests in [("trusted.localhost", 200, ["/keys"]), ("other.localhost", 503, [])]:
+            issuer = provider.issuer()
+            tenant = Tenant(broker.admin, issuer, jwks_url=f"{issuer.url}/keys".replace(provider.host, host))
+            assert (tenant.exchange().status_code, issuer.requests) == (status, requests)
 
 
 def test_an_https_provider_needs_a_trusted_certificate(api, https_provider, tmp_path):

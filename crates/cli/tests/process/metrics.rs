@@ -20,6 +20,8 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_metadata_database_errors_total", "../../../tests/postgres/test_outages.py"),
     ("lockgate_metadata_database_activations_total", "../../../tests/postgres/test_outages.py"),
     ("lockgate_metrics_omitted_series", "process/monitoring.rs"),
+    ("lockgate_quota_exceeded_total", "../../../tests/http/test_quotas.py"),
+    ("lockgate_quota_full_tenants", "../../../tests/http/test_quotas.py"),
     ("lockgate_search_bytes_total", "process/monitoring.rs"),
     ("lockgate_connections_closed_total{reason=\"operator\"}", "process/monitoring.rs"),
     ("lockgate_compactions_total", "process/compaction.rs"),

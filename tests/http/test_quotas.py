@@ -1,0 +1,88 @@
+"""Tenants' quotas over HTTP and the command line."""
+
+import json
+
+import pytest
+
+from support.api import failure, topic_name, unique
+from support.waiting import until
+
+# At the lowest rate, this takes minutes to pay for.
+LARGE = "x" * 500_000
+
+
+@pytest.fixture
+def tenant(api):
+    name = unique("tenant")
+    api.post("/v1/tenants", name=name)
+    return name
+
+
+def limit(api, tenant, **limits):
+    api.patch(f"/v1/tenants/{tenant}/quotas", limits=limits)
+
+
+def wait_for_metric(api, series):
+    def values():
+        lines = api.send("GET", "/metrics").text.splitlines()
+        return [float(line.split()[-1]) for line in lines if line.startswith(series)]
+
+    until(lambda: any(values()))
+
+
+def rejection(request):
+    """Repeats a request until it fails. Each shard has its own burst."""
+    return until(lambda: [response for response in [request()] if not response.ok])[0]
+
+
+@pytest.mark.parametrize("rate", ["publish_rate", "read_rate"])
+def test_an_exhausted_rate_rejects_whole_requests_with_429(api, tenant, rate):
+    topic = api.create_topic(f"{tenant}/shop/orders")
+    api.publish(topic, {"value": LARGE})
+    limit(api, tenant, **{rate: 1_000})
+    method, body = ("POST", {"records": [{"value": LARGE}] * 3}) if rate == "publish_rate" else ("GET", None)
+    response = rejection(lambda: api.send(method, f"{topic}/records", body))
+    assert failure(response) == (429, "limit_reached")
+    assert int(response.headers["Retry-After"]) > 60
+    assert rate in response.text
+    wait_for_metric(api, f'lockgate_quota_exceeded_total{{quota="{rate}"}}')
+    assert "applied" not in response.json()["error"]
+    limit(api, tenant, **{rate: None})
+    assert api.send(method, f"{topic}/records", body).ok
+
+
+def test_a_full_tenant_frees_space_by_settling_and_deleting(api, tenant):
+    queue, cache = api.create_queue(f"{tenant}/shop/jobs"), api.create_topic(f"{tenant}/shop/cache", kind="cache")
+    entry = f"{cache}/cache/entry"
+    api.publish(queue, {"value": LARGE})
+    api.put(entry, key="k", value="v")
+    limit(api, tenant, stored_bytes=400_000)
+
+    def publish():
+        return api.send("POST", f"{queue}/records", {"records": [{"value": "v"}]})
+
+    assert failure(rejection(publish)) == (403, "quota_exceeded")
+    wait_for_metric(api, "lockgate_quota_full_tenants")
+    assert "stored_bytes" in rejection(lambda: api.send("PUT", entry, {"key": unique("k"), "value": "v"})).text
+    assert api.get(entry, key="k")["value"] == "v"
+    assert api.delete(f"{entry}?key=k")["existed"]
+    api.settle(queue, api.lease(queue, max_messages=1_000, wait_ms=5_000))
+    until(lambda: publish().ok)
+
+
+def test_the_command_line_limits_partitions(broker, tenant):
+    listed = json.loads(broker.cli("tenant", "quota", tenant, "partitions=3", "publish_rate=2MiB/s", "--json"))
+    assert {one["name"]: one["limit"] for one in listed if one["limit"]} == {"partitions": 3, "publish_rate": 2 << 20}
+    broker.cli("topic", "create", f"{tenant}/a/first", "--partitions", 2)
+    for command in (["create", f"{tenant}/b/second"], ["alter", f"{tenant}/a/first"]):
+        assert "uses 2 of its partitions quota of 3" in broker.try_cli("topic", *command, "--partitions", 4).stderr
+    broker.cli("tenant", "quota", tenant, "partitions=none")
+    broker.cli("topic", "create", f"{tenant}/b/second", "--partitions", 4)
+    for wrong, hint in [("speed=1", "publish_rate"), ("read_rate=fast", "10MiB/s"), ("read_rate=0", "at least 1000")]:
+        assert hint in broker.try_cli("tenant", "quota", tenant, wrong).stderr
+
+
+def test_min_ack_makes_a_producer_without_acknowledgements_see_errors(broker, api, tenant):
+    topic = api.create_topic(f"{tenant}/shop/orders", settings={"min_ack": "quorum"})
+    limit(api, tenant, stored_bytes=0)
+    assert "stored_bytes quota" in broker.try_cli("produce", topic_name(topic), "--ack", "none", stdin="v\n").stderr
