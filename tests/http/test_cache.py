@@ -301,3 +301,15 @@ def test_every_node_serves_every_partition(cluster):
     changes, _ = caches[1].changes(position, 3 * len(keys))
     assert all([change["value"] for change in changes if change["key"] == key] == ["1", "2", "3"] for key in keys)
     assert cluster[2].cli("cache", "get", topic_name(topic), keys[0]).strip() == "3"
+
+
+def test_reads_and_writes_appear_in_the_rates(api):
+    cache = Cache(api, api.create_topic(kind="cache"))
+
+    def has_rates():
+        cache.put("k")
+        cache.get("k")
+        topics = api.get("/v1/activity")["topics"]
+        return any(one["name"] == topic_name(cache.topic) and all(one["rates"].values()) for one in topics)
+
+    until(has_rates)

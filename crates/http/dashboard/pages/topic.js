@@ -193,7 +193,7 @@ export function topicPage(scope, given) {
         may.topic("subscribe", name) && ["messages", "Messages", (tab) => messageBrowser(tab, name, topic, published)],
       kind !== "cache" && may.topic("subscribe", name) && ["search", "Search", (tab) => searchTab(tab, name)],
       ["partitions", "Partitions", () => partitionsTab(topic)],
-      kind !== "cache" && ["activity", "Activity", (tab) => activityTab(tab, name, kind === "queue")],
+      ["activity", "Activity", (tab) => activityTab(tab, name, kind === "queue")],
       kind === "stream" && ["groups", "Groups", (tab) => groupsTab(tab, name)],
       ["settings", "Settings", () => settingsTab(name, topic)],
     ]);

@@ -471,6 +471,10 @@ pub struct CacheMetrics {
     pub hits: u64,
     /// Reads that did not.
     pub misses: u64,
+    /// Bytes of the values that were returned.
+    pub read_bytes: u64,
+    /// Bytes of the keys and values that were written.
+    pub written_bytes: u64,
     /// Writes that took effect.
     pub writes: u64,
     /// Writes rejected at `max_bytes`.

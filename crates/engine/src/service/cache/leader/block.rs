@@ -72,6 +72,7 @@ impl Keyspace for Block<'_, '_> {
         to_partition_time(std::slice::from_mut(&mut op), self.cx.clock_offset_ms());
         let mut result = self.draft.execute(&op);
         result_to_wall_time(&mut result, self.cx.clock_offset_ms());
+        self.counts.count_bytes(&op, &result);
         self.counts.hits += u64::from(!op.is_write() && result.existed);
         self.counts.misses += u64::from(!op.is_write() && !result.existed);
         if result.status() == CacheStatus::Full {

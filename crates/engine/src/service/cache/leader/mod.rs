@@ -98,14 +98,15 @@ impl CacheLeader {
         let is_held = cx.holds_proposals() || (is_far_over(cx) && !self.is_stopping);
         if !is_held && cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
             let counts = self.transactions.propose(cx, entry(cx), shared_bytes);
-            self.count(cx.outbox, &counts);
+            self.count(cx, &counts);
         }
         self.next_turn = if self.transactions.are_waiting() { cx.now().plus_ms(TURN_AGAIN_MS) } else { cx.now() };
     }
 
-    fn count(&mut self, outbox: &mut Outbox, counts: &CacheMetrics) {
+    fn count(&mut self, cx: &mut Leader<'_>, counts: &CacheMetrics) {
         self.counts.add(counts);
-        outbox.metrics.cache.add(counts);
+        cx.outbox.metrics.cache.add(counts);
+        cx.outbox.traffic.entry(cx.id.topic).or_default().add(&counts.traffic());
     }
 
     fn usage(&self, cx: &Leader<'_>) -> CacheUsage {
@@ -170,8 +171,9 @@ impl Service for CacheLeader {
                 let batch = Batch { ops, writer };
                 let is_write = batch.ops.iter().any(CacheOp::is_write);
                 if !is_write && let Some(response) = cx.state.cache.read(&batch.ops, cx.time) {
-                    cx.outbox.metrics.cache.count(&batch.ops, &response);
-                    self.counts.count(&batch.ops, &response);
+                    let mut counts = CacheMetrics::default();
+                    counts.count(&batch.ops, &response);
+                    self.count(cx, &counts);
                     return cx.outbox.respond(origin, to_wall_time(response, offset_ms));
                 }
                 self.waiting.push_back((origin, batch));
@@ -224,7 +226,7 @@ impl Service for CacheLeader {
             }
         }
         self.transactions.applied(cx.outbox, index, effects.is_stale);
-        self.count(cx.outbox, &effects.counts);
+        self.count(cx, &effects.counts);
         self.watchers.record(cx, effects.events.unwrap_or_default());
         self.removing.take_if(|removing| *removing <= index);
         // The entry may have brought an earlier expiry.
