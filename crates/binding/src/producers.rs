@@ -1,8 +1,7 @@
 //! Publishing, with one producer per topic and configuration.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,14 +26,15 @@ pub(crate) struct Producers(std::sync::Mutex<BTreeMap<Key, Arc<Slot>>>);
 struct Slot {
     /// The mutex is fair, so records keep the order of their calls while the producer opens.
     producer: Mutex<Option<Arc<Producer>>>,
-    /// The topic was deleted, and may have been created again.
-    is_stale: AtomicBool,
+    /// A producer whose topic was deleted, and may have been created again.
+    stale: std::sync::Mutex<Weak<Producer>>,
 }
 
 /// A buffered record.
 pub(crate) struct Sent {
     delivery: Mutex<Delivery>,
     slot: Arc<Slot>,
+    producer: Weak<Producer>,
 }
 
 impl Producers {
@@ -48,19 +48,20 @@ impl Producers {
         let send = async {
             let mut open = slot.producer.lock().await;
             self.evict(evicted).await;
-            open.take_if(|_| slot.is_stale.swap(false, Ordering::Relaxed));
+            open.take_if(|producer| slot.stale.lock().is_ok_and(|stale| stale.as_ptr() == Arc::as_ptr(producer)));
             let client = connection.client().await?;
             let producer = match &mut *open {
                 Some(producer) => producer,
                 none => none.insert(Arc::new(Box::pin(client.producer(&topic, config)).await?)),
             };
-            slot.check(match partition {
+            let sent = match partition {
                 Some(partition) => producer.send_to(partition, record).await,
                 None => producer.send(record).await,
-            })
+            };
+            let producer = Arc::downgrade(producer);
+            Ok(Sent { delivery: slot.check(&producer, sent)?.into(), slot: slot.clone(), producer })
         };
-        let delivery = connection.bounded("waiting for a connection or for buffer space", send).await??;
-        Ok(Sent { delivery: delivery.into(), slot })
+        connection.bounded("waiting for a connection or for buffer space", send).await?
     }
 
     /// Waits until every buffered record has been acknowledged or has failed.
@@ -105,9 +106,12 @@ impl Producers {
 }
 
 impl Slot {
-    fn check<T>(&self, result: Result<T, ClientError>) -> Result<T, Failure> {
-        if let Err(ClientError::NotFound(_)) = result {
-            self.is_stale.store(true, Ordering::Relaxed);
+    /// A late failure of a replaced producer leaves its successor open, or a third could overtake that one's records.
+    fn check<T>(&self, producer: &Weak<Producer>, result: Result<T, ClientError>) -> Result<T, Failure> {
+        if let Err(ClientError::NotFound(_)) = result
+            && producer.strong_count() > 0
+        {
+            self.stale.lock().unwrap_or_else(PoisonError::into_inner).clone_from(producer);
         }
         Ok(result?)
     }
@@ -115,7 +119,7 @@ impl Slot {
 
 impl Sent {
     pub(crate) async fn receipt(&self) -> Outcome {
-        let receipt = self.slot.check((&mut *self.delivery.lock().await).await)?;
+        let receipt = self.slot.check(&self.producer, (&mut *self.delivery.lock().await).await)?;
         Ok(fields![receipt.partition, receipt.offset, receipt.duplicate])
     }
 }
