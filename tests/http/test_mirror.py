@@ -1,5 +1,7 @@
 """A mirror that is built from the snapshot and the changes equals the API."""
 
+import re
+
 from support.api import topic_name
 from support.broker import start_cluster
 from support.waiting import until
@@ -86,5 +88,5 @@ def test_a_mirror_stays_exact_through_moves_failovers_and_a_change_of_its_node(t
 
         until(lambda: mirror.is_exact(cluster[2].admin))
         # The cursor of an older broker says nothing about the leaders.
-        mirror.cursor, mirror.objects["assignment"] = mirror.cursor.split("_")[0], {}
+        mirror.cursor, mirror.objects["assignment"] = re.sub("_[0-9a-f]+", "", mirror.cursor), {}
         until(lambda: mirror.is_exact(cluster[2].admin))

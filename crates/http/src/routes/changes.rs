@@ -54,10 +54,10 @@ struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     fn parse(text: &'a str) -> Option<Self> {
-        let (timeline, position) = text.rsplit_once('-')?;
-        let (version, leaders) = match position.split_once('_') {
-            Some((version, digest)) => (version, Some(u64::from_str_radix(digest, 16).ok()?)),
-            None => (position, None),
+        let (prefix, version) = text.rsplit_once('-')?;
+        let (timeline, leaders) = match prefix.split_once('_') {
+            Some((timeline, digest)) => (timeline, Some(u64::from_str_radix(digest, 16).ok()?)),
+            None => (prefix, None),
         };
         Some(Self { timeline, version: version.parse().ok()?, leaders })
     }
@@ -65,8 +65,10 @@ impl<'a> Cursor<'a> {
 
 impl fmt::Display for Cursor<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.timeline, self.version)?;
-        self.leaders.map_or(Ok(()), |digest| write!(f, "_{digest:x}"))
+        // An older node takes the digest for part of another timeline, and responds with 410, which clients handle.
+        f.write_str(self.timeline)?;
+        self.leaders.map_or(Ok(()), |digest| write!(f, "_{digest:x}"))?;
+        write!(f, "-{}", self.version)
     }
 }
 
