@@ -86,3 +86,10 @@ def test_min_ack_makes_a_producer_without_acknowledgements_see_errors(broker, ap
     topic = api.create_topic(f"{tenant}/shop/orders", settings={"min_ack": "quorum"})
     limit(api, tenant, stored_bytes=0)
     assert "stored_bytes quota" in broker.try_cli("produce", topic_name(topic), "--ack", "none", stdin="v\n").stderr
+
+
+def test_a_lease_that_exhausts_the_rate_returns_all_that_it_takes(api, tenant):
+    queue = api.create_queue(f"{tenant}/shop/jobs", partitions=3)
+    api.publish(queue, *({"value": "x" * 10_000, "partition": partition} for partition in range(3)))
+    limit(api, tenant, read_rate=1_000)
+    assert len(api.lease(queue, max_messages=3)) == 3

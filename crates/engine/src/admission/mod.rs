@@ -34,7 +34,7 @@ pub(crate) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Ar
 }
 
 /// The payload of a fetch that names no limit.
-const DEFAULT_FETCH_BYTES: u32 = 1 << 20;
+pub(crate) const DEFAULT_FETCH_BYTES: u32 = 1 << 20;
 
 /// An admitted request, by the component that handles it.
 pub(crate) enum Admitted<'a> {

@@ -1,6 +1,6 @@
 //! One tenant's limits on one shard, with its usage here and elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::access::quota::{Quota, Quotas};
 use lockgate_wire::proto::{RateDemand, TenantUsage};
@@ -27,6 +27,8 @@ pub(super) struct Account {
     pub(super) publish: Bucket,
     pub(super) read: Bucket,
     pub(super) own: TenantUsage,
+    /// The rates at which waiting work has had a turn since an HTTP request had one. Those do not queue.
+    pub(super) owes_turn: BTreeSet<Direction>,
     reports: BTreeMap<Reporter, (TenantUsage, MonoTime)>,
     to_shards: LastReport,
     to_nodes: LastReport,

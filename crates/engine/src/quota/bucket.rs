@@ -40,6 +40,11 @@ impl Bucket {
         self.period.spent += bytes;
     }
 
+    pub(super) fn refund(&mut self, bytes: u64) {
+        self.tokens = self.share.map_or(0.0, |share| share.min(self.tokens + bytes as f64));
+        self.period.spent = self.period.spent.saturating_sub(bytes);
+    }
+
     /// The time until the debt is paid.
     pub(super) fn wait_ms(&self, now: MonoTime) -> u64 {
         let ms = self.share.map_or(0, |share| (-self.tokens * 1e3 / share).ceil() as u64);

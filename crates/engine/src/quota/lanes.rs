@@ -41,9 +41,15 @@ pub(super) struct Lanes {
     lanes: BTreeMap<LaneId, VecDeque<Waiting>>,
     /// By tenant, and by the rate that a lane's first item waits for. Removed lanes are skipped.
     turns: BTreeMap<(Arc<str>, Direction), VecDeque<LaneId>>,
+    write_bytes: u64,
 }
 
 impl Lanes {
+    /// The size of the writes that wait.
+    pub(super) fn write_bytes(&self) -> u64 {
+        self.write_bytes
+    }
+
     /// Whether new work of this cost has to queue.
     pub(super) fn blocks(&self, ledger: &Ledger, now: MonoTime, tenant: &Arc<str>, id: LaneId, cost: Cost) -> bool {
         let has_queue = |direction| !self.turns.is_empty() && self.turns.contains_key(&(tenant.clone(), direction));
@@ -55,6 +61,7 @@ impl Lanes {
         if !self.lanes.contains_key(&id) {
             self.take_turn(ledger, waiting.since, tenant, id, waiting.cost);
         }
+        self.write_bytes += waiting.cost.publish.unwrap_or(0);
         self.lanes.entry(id).or_default().push_back(waiting);
     }
 
@@ -69,16 +76,20 @@ impl Lanes {
         ledger: &Ledger,
         now: MonoTime,
         is_forced: bool,
+        has_capacity: impl Fn(SessionKey, &Deferred) -> bool,
     ) -> Option<(Arc<str>, SessionKey, Waiting)> {
         loop {
-            let mut all = self.turns.iter_mut();
-            let (rate, turns) = all.find(|(rate, _)| is_forced || wait_ms(ledger, now, rate) == 0)?;
-            let (rate, id) = (rate.clone(), turns.pop_front()?);
+            let is_ready = |id: &LaneId| self.lanes.get(id).is_none_or(|lane| has_capacity(id.0, &lane[0].work));
+            let mut due = self.turns.iter_mut().filter(|(rate, _)| is_forced || wait_ms(ledger, now, rate) == 0);
+            let (id, rate, turns) = due.find_map(|(rate, turns)| {
+                Some((turns.remove(turns.iter().position(is_ready)?)?, rate.clone(), turns))
+            })?;
             if turns.is_empty() {
                 self.turns.remove(&rate);
             }
             let Some(lane) = self.lanes.get_mut(&id) else { continue };
             let waiting = lane.pop_front()?;
+            self.write_bytes -= waiting.cost.publish.unwrap_or(0);
             match lane.front().map(|next| next.cost) {
                 Some(cost) => self.take_turn(ledger, now, rate.0.clone(), id, cost),
                 None => drop(self.lanes.remove(&id)),
@@ -88,7 +99,8 @@ impl Lanes {
     }
 
     pub(super) fn deadline(&self, ledger: &Ledger, now: MonoTime) -> Option<MonoTime> {
-        self.turns.keys().map(|rate| now.plus_ms(wait_ms(ledger, now, rate))).min()
+        // Work without a debt is waiting for capacity.
+        self.turns.keys().map(|rate| now.plus_ms(wait_ms(ledger, now, rate).max(1))).min()
     }
 
     pub(super) fn remove(&mut self, id: LaneId) -> VecDeque<Waiting> {
@@ -97,7 +109,9 @@ impl Lanes {
 
     pub(super) fn remove_session(&mut self, key: SessionKey) -> Vec<Waiting> {
         let own = (key, Lane::Ordered(TopicId(0)))..=(key, Lane::Subscription(SubscriptionId(u64::MAX)));
-        self.lanes.extract_if(own, |_, _| true).flat_map(|(_, lane)| lane).collect()
+        let removed: Vec<_> = self.lanes.extract_if(own, |_, _| true).flat_map(|(_, lane)| lane).collect();
+        self.write_bytes -= removed.iter().filter_map(|waiting| waiting.cost.publish).sum::<u64>();
+        removed
     }
 
     /// Removes the reads that have waited this long, and the turns of removed lanes.

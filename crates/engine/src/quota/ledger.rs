@@ -10,7 +10,7 @@ use lockgate_catalog::access::quota::{Quota, partitions_of};
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::features::QUOTAS;
 use lockgate_wire::proto::{QuotaUsage, TenantUsage};
-use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, TopicId, proto};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, ReplicaId, TopicId, proto};
 
 use super::account::{Account, Direction};
 use crate::api::Cost;
@@ -24,6 +24,8 @@ use crate::runtime::{Env, Outbox};
 const MEASURE_EVERY_MS: u64 = 250;
 /// The least time between two reports that connections cause.
 const REPORT_PAUSE_MS: u64 = 5;
+/// How often stored bytes are measured while no tenant has a limit on them.
+const UNLIMITED_SIZING_MS: u64 = 5_000;
 const TENANTS_PER_REPORT: usize = 200;
 
 /// See the module.
@@ -31,6 +33,7 @@ const TENANTS_PER_REPORT: usize = 200;
 pub(crate) struct Ledger {
     pub(super) accounts: BTreeMap<Arc<str>, Account>,
     next_measurement: MonoTime,
+    next_sizing: MonoTime,
     /// The tenants whose reports must not wait for the next measurement.
     pub(super) unreported: BTreeSet<Arc<str>>,
     next_report: MonoTime,
@@ -45,7 +48,7 @@ impl Ledger {
             account.update_shares(env.now.mono);
             self.accounts.insert(name.as_str().into(), account);
         }
-        self.next_measurement = env.now.mono;
+        (self.next_measurement, self.next_sizing) = (env.now.mono, env.now.mono);
     }
 
     /// The tenant of a topic's or a principal's name, if it has quotas.
@@ -70,21 +73,36 @@ impl Ledger {
         self.next_measurement = now.plus_ms(MEASURE_EVERY_MS);
         let is_reachable =
             |node: NodeId| node == env.node.node || peers.is_some_and(|all| all.shards_of(node).is_some());
-        for account in self.accounts.values_mut() {
-            account.own.stored_bytes = 0;
-            account.measure(now, is_reachable);
+        self.accounts.values_mut().for_each(|account| account.measure(now, is_reachable));
+        if self.next_sizing <= now || self.accounts.values().any(|account| account.limit(Quota::StoredBytes).is_some())
+        {
+            self.next_sizing = now.plus_ms(UNLIMITED_SIZING_MS);
+            self.measure_sizes(replicas, is_reachable);
         }
+        self.unreported.extend(self.accounts.keys().cloned());
+        true
+    }
+
+    fn measure_sizes(&mut self, replicas: &Replicas, is_reachable: impl Fn(NodeId) -> bool) {
+        self.accounts.values_mut().for_each(|account| account.own.stored_bytes = 0);
         // Each replica counts its part of the partition, so that a change of leaders counts nothing twice.
         for partition in replicas.partitions.values() {
             if let Some((assignment, topic)) = partition.replica.placed.as_ref().filter(|(_, topic)| !topic.is_system())
                 && let Some(account) = tenant_of(&topic.name).and_then(|name| self.accounts.get_mut(name))
             {
-                let copies = assignment.replicas.iter().filter(|placed| is_reachable(placed.node)).count().max(1);
-                account.own.stored_bytes += partition.retained_bytes() / copies as u64;
+                let is_complete = |replica: ReplicaId| {
+                    assignment.joining != Some(replica)
+                        && assignment.movement.is_none_or(|one| one.adding != Some(replica.0))
+                };
+                let copies = assignment
+                    .replicas
+                    .iter()
+                    .filter(|placed| is_reachable(placed.node) && is_complete(placed.replica));
+                if is_complete(partition.replica.id) {
+                    account.own.stored_bytes += partition.retained_bytes() / copies.count().max(1) as u64;
+                }
             }
         }
-        self.unreported.extend(self.accounts.keys().cloned());
-        true
     }
 
     /// Records which tenants may store no more, and logs the changes.
@@ -163,8 +181,13 @@ impl Ledger {
     }
 
     /// Fails if a request for the topic would be throttled now.
-    pub(crate) fn check(&self, env: &Env, outbox: &mut Outbox, check: proto::CheckQuota) -> Result<(), Error> {
-        let Some((tenant, account)) = self.of_topic(env, TopicId(check.topic_id)) else { return Ok(()) };
+    pub(crate) fn check(&mut self, env: &Env, outbox: &mut Outbox, check: proto::CheckQuota) -> Result<(), Error> {
+        let tenant =
+            env.view.topic(TopicId(check.topic_id)).and_then(|topic| tenant_of(&topic.name)).unwrap_or_default();
+        let Some(account) = self.accounts.get_mut(tenant) else { return Ok(()) };
+        if account.owes_turn.remove(&if check.is_read { Direction::Read } else { Direction::Publish }) {
+            return Ok(());
+        }
         let (quota, bucket, count) = match check.is_read {
             true => (Quota::ReadRate, &account.read, &mut outbox.metrics.quotas.throttled_reads),
             false => (Quota::PublishRate, &account.publish, &mut outbox.metrics.quotas.throttled_publishes),

@@ -1,4 +1,5 @@
-//! Enforces tenants' rates, stored bytes and connections. The catalog enforces their partitions.
+//! Enforces tenants' rates and connections, and measures the stored bytes that leaders enforce. The catalog enforces
+//! their partitions.
 //!
 //! Requests are metered on the client's own broker, before admission, so a flood costs the cluster nothing further.
 //! Deliveries are metered on the partition's broker, where holding one back stops the next.
@@ -12,31 +13,28 @@ mod ledger;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lockgate_catalog::TopicView;
 use lockgate_catalog::access::Action;
 use lockgate_catalog::access::quota::Quota;
-use lockgate_wire::batch::find_record;
 use lockgate_wire::{Error, ErrorKind, MonoTime, PartitionId, SubscriptionId, proto};
 
+use self::account::Direction;
 use self::connections::Connections;
 pub(crate) use self::lanes::Deferred;
 use self::lanes::{Lane, Lanes, Waiting};
 use self::ledger::{Ledger, throttled};
-use crate::admission::decompression_budget;
+use crate::admission::{Admission, DEFAULT_FETCH_BYTES, Source};
 use crate::api::output::Level;
 use crate::api::{Cost, Delivery, Incoming, Metered, Origin, Outcome, Push, ReplyTo, Request, SessionKey};
 use crate::cluster::Peers;
 use crate::config::HTTP_LISTENER;
 use crate::partition::replicas::Replicas;
 use crate::runtime::{Env, Outbox};
-use crate::session::Sessions;
+use crate::session::{Sessions, admit};
 
 /// A read that has waited this long is rejected, so that the tenant does not pay for one that its client has abandoned.
 const MAX_READ_WAIT_MS: u64 = 5_000;
-/// A fetch asks for at most this part of a second's quota…
+/// A fetch asks for at most this part of a second's quota.
 const FETCH_PART: u64 = 4;
-/// …and at most this much, which is also reserved for the response of any read that waits.
-const READ_BYTES: u32 = 1 << 20;
 
 /// See the module.
 #[derive(Default)]
@@ -44,8 +42,8 @@ pub(crate) struct Quotas {
     pub(crate) ledger: Ledger,
     connections: Connections,
     lanes: Lanes,
-    /// The tenants of the reads in flight, by request id.
-    reads: BTreeMap<(SessionKey, u64), Arc<str>>,
+    /// The reads in flight by request id, with their tenants and the bytes that they have paid in advance.
+    reads: BTreeMap<(SessionKey, u64), (Arc<str>, u64)>,
 }
 
 /// The parts of a shard that quotas act on.
@@ -116,7 +114,7 @@ impl Quotas {
         false
     }
 
-    /// Returns a client's request, unless it has to wait. One that exceeds the stored bytes becomes an error.
+    /// Returns a client's request, unless it has to wait. One that has no memory to wait in becomes an error.
     pub(crate) fn request(&mut self, cx: Context<'_>, key: SessionKey, mut incoming: Incoming) -> Option<Incoming> {
         let (env, now) = (&*cx.env, cx.env.now.mono);
         let (Ok(request), Some(session)) = (&mut incoming.request, cx.sessions.get_mut(key)) else {
@@ -128,18 +126,17 @@ impl Quotas {
         {
             self.lanes.remove((key, Lane::Subscription(SubscriptionId(id))));
         }
-        let Some(Metered { topic, cost, is_ordered }) = Metered::of(request) else { return Some(incoming) };
+        let Some(Metered { topic, mut cost, is_ordered }) = Metered::of(request) else { return Some(incoming) };
         // An unauthorized request must neither use nor reveal a quota.
         let action = if cost.publish.is_none() && cost.read.is_some() { Action::Subscribe } else { Action::Publish };
         let Ok(topic) = session.identity.topic(&env.view, topic.0, action) else { return Some(incoming) };
         let Some((tenant, account)) = self.ledger.find(&topic.name) else { return Some(incoming) };
-        if let Some(error) = env.full_tenants.get(tenant).filter(|_| adds_records(topic, request)) {
-            cx.outbox.metrics.quotas.rejected_publishes += 1;
-            return Some(Incoming { request: Err(error.clone()), ..incoming });
+        // An HTTP request has passed CheckQuota as a whole, and must not time out between its partitions.
+        let is_cleared = &*session.listener.name == HTTP_LISTENER
+            && matches!(request, Request::Publish(..) | Request::Fetch(_) | Request::Lease(_) | Request::Search(_));
+        if let Some(rate) = account.limit(Quota::ReadRate).filter(|_| !is_cleared) {
+            cost.read = cost.read.map(|_| limit_response(request, rate));
         }
-        let response_bytes = limit_response(request, account.limit(Quota::ReadRate)).filter(|_| cost.read.is_some());
-        // An HTTP request has passed CheckQuota as a whole, and must not time out between its batches.
-        let is_cleared = matches!(request, Request::Publish(..)) && &*session.listener.name == HTTP_LISTENER;
         let lane = (key, if is_ordered { Lane::Ordered(topic.id) } else { Lane::Reads(topic.id) });
         let tenant = tenant.clone();
         if is_cleared || !self.lanes.blocks(&self.ledger, now, &tenant, lane, cost) {
@@ -148,8 +145,22 @@ impl Quotas {
         }
         let counts = &mut cx.outbox.metrics.quotas;
         *if cost.publish.is_some() { &mut counts.throttled_publishes } else { &mut counts.throttled_reads } += 1;
+        let max = env.node.limits.publish_bytes_per_shard;
+        if cost.publish.is_some() && self.lanes.write_bytes() >= max {
+            let message =
+                format!("tenant {tenant} is above its publish_rate quota, and {max} bytes already wait; slow down");
+            return Some(Incoming {
+                request: Err(Error::new(ErrorKind::Overloaded, message).with_limit(max)),
+                ..incoming
+            });
+        }
         session.credit.throttled_bytes += u64::from(incoming.bytes);
-        let charge = incoming.bytes.saturating_add(response_bytes.unwrap_or(0));
+        let (view, node, identity) = (&*env.view, &*env.node, &mut session.identity);
+        let mut admission = Admission { view, node, identity, source: Source::Client, time: env.now.wall };
+        let charge = incoming.bytes.saturating_add(match request {
+            Request::Publish(..) => 0,
+            request => admit(&mut admission, request).map_or(0, |admitted| admitted.response_bytes()),
+        });
         let origin = Origin { charge, ..Origin::new(env.shard, ReplyTo::Session(key), 0, incoming.op) };
         cx.sessions.charge(origin);
         self.lanes.push(
@@ -163,15 +174,15 @@ impl Quotas {
 
     fn start(&mut self, cx: Context<'_>, key: SessionKey, tenant: Arc<str>, (request_id, cost): (u64, Cost)) {
         self.spend(cx, key, &tenant, cost);
-        if cost.read.is_some() {
-            self.reads.insert((key, request_id), tenant);
+        if let Some(advance) = cost.read {
+            self.reads.insert((key, request_id), (tenant, advance));
         }
     }
 
     fn spend(&mut self, cx: Context<'_>, key: SessionKey, tenant: &str, cost: Cost) {
         let Some(account) = self.ledger.accounts.get_mut(tenant) else { return };
         account.spend(cx.env.now.mono, cost);
-        if let Some((ms @ 1.., _)) = account.wait(cx.env.now.mono, cost)
+        if let Some((ms, _)) = account.wait(cx.env.now.mono, cost)
             && cx.sessions.get(key).is_some_and(|session| session.is_typed)
         {
             cx.sessions.push(key, Push::Throttled { ms });
@@ -180,9 +191,12 @@ impl Quotas {
 
     /// Charges a read for its response.
     pub(crate) fn responded(&mut self, cx: Context<'_>, origin: Origin, outcome: Option<&Outcome>) {
-        if let (Some(tenant), Some(Ok(response))) = (self.reads.remove(&(origin.key(), origin.request_id)), outcome) {
-            self.spend(cx, origin.key(), &tenant, Metered::response_cost(response));
+        let Some((tenant, advance)) = self.reads.remove(&(origin.key(), origin.request_id)) else { return };
+        if let Some(account) = self.ledger.accounts.get_mut(&tenant) {
+            account.read.refund(advance);
         }
+        let response = outcome.and_then(|outcome| outcome.as_ref().ok());
+        self.spend(cx, origin.key(), &tenant, response.map_or(Cost::read(0), Metered::response_cost));
     }
 
     /// Returns a subscription's delivery or slot, unless it has to wait. Leased messages never do, since their leases
@@ -211,8 +225,15 @@ impl Quotas {
 
     /// The next work whose wait is over. The caller completes a request's stand-in charge.
     pub(crate) fn release(&mut self, cx: Context<'_>) -> Option<(SessionKey, Deferred)> {
+        let has_capacity = |key, work: &Deferred| match work {
+            Deferred::Request(incoming, _) => cx.sessions.has_capacity(cx.env, key, incoming.op),
+            Deferred::Delivery(_) | Deferred::Slot(..) => true,
+        };
         let (tenant, key, Waiting { work, cost, .. }) =
-            self.lanes.pop(&self.ledger, cx.env.now.mono, cx.sessions.is_draining)?;
+            self.lanes.pop(&self.ledger, cx.env.now.mono, cx.sessions.is_draining, has_capacity)?;
+        if let Some(account) = self.ledger.accounts.get_mut(&tenant) {
+            account.owes_turn.insert(if cost.publish.is_some() { Direction::Publish } else { Direction::Read });
+        }
         if let Deferred::Request(incoming, _) = &work {
             unthrottle(cx.sessions, key, incoming);
             self.start(cx, key, tenant, (incoming.request_id, cost));
@@ -244,21 +265,15 @@ fn unthrottle(sessions: &mut Sessions, key: SessionKey, incoming: &Incoming) {
     sessions.get_mut(key).into_iter().for_each(|session| session.credit.throttled_bytes -= u64::from(incoming.bytes));
 }
 
-/// Tombstones are deletions. A cache's leader rejects only the writes that need more space.
-fn adds_records(topic: &TopicView, request: &Request) -> bool {
-    let Request::Publish(_, batch) = request else { return false };
-    let value = || find_record(batch, &mut decompression_budget(batch), |record| record.value.map(drop));
-    !topic.config.compacts() || !matches!(value(), Ok(None))
-}
-
-/// Keeps one response from causing a long debt. Returns the memory to reserve for it.
-fn limit_response(request: &mut Request, read_rate: Option<u64>) -> Option<u32> {
-    match request {
-        Request::Fetch(proto::Fetch { max_bytes, .. }) | Request::Lease(proto::Lease { max_bytes, .. }) => {
-            let most = (read_rate? / FETCH_PART).clamp(1, READ_BYTES.into()) as u32;
-            *max_bytes = if *max_bytes == 0 { most } else { most.min(*max_bytes) };
-            Some(*max_bytes)
-        }
-        _ => Some(READ_BYTES),
-    }
+/// Keeps reads from causing a long debt. Returns the bytes to pay in advance, which bounds how many start at once. A long
+/// poll pays none, since most return nothing.
+fn limit_response(request: &mut Request, rate: u64) -> u64 {
+    let (Request::Fetch(proto::Fetch { max_bytes, max_wait_ms, .. })
+    | Request::Lease(proto::Lease { max_bytes, max_wait_ms, .. })) = request
+    else {
+        return 0;
+    };
+    let requested = if *max_bytes == 0 { DEFAULT_FETCH_BYTES } else { *max_bytes };
+    *max_bytes = (rate / FETCH_PART).clamp(1, requested.into()) as u32;
+    if *max_wait_ms == 0 { (*max_bytes).into() } else { 0 }
 }

@@ -299,6 +299,12 @@ impl Sessions {
         self.get(key).is_some_and(|session| session.is_listening(env) && self.bound(env, key, session).is_none())
     }
 
+    /// Whether the shard can take a request that the session is already charged for.
+    pub(crate) fn has_capacity(&self, env: &Env, key: SessionKey, op: u16) -> bool {
+        self.get(key).is_none_or(|session| session.parked.is_empty() && session.refreshing.is_none())
+            && (op != Op::Publish.number() || self.totals.bound(&env.node.limits, key).is_none())
+    }
+
     /// The bound at which the session has to wait, if any.
     pub(crate) fn bound(&self, env: &Env, key: SessionKey, session: &Session) -> Option<Bound> {
         let limits = &env.node.limits;

@@ -276,6 +276,8 @@ impl Shard {
         self.with_metadata(|metadata, cx| metadata.maintain(cx, is_draining));
         self.report_view();
         self.reject_failed_logins();
+        // Before paused connections resume, or they would take all the capacity that this round has freed.
+        self.tick_quotas();
         if self.may_scrub() {
             self.store.scrubber.run(&self.env, &mut self.outbox, &self.raft, &self.replicas);
         }

@@ -1,12 +1,12 @@
 //! Tenants' quotas and `min_ack`, in simulated time.
 
 use bytes::Bytes;
-use lockgate_wire::batch::{BatchBuilder, Codec, Record};
+use lockgate_wire::batch::{BatchBuilder, Codec, Producer, Record};
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{Ack, TopicKind};
-use lockgate_wire::{Error, ErrorKind, proto};
+use lockgate_wire::{Error, ErrorKind, ProducerId, proto};
 
-use crate::support::{Brokers, Client, Layout, batch, publish, publish_at, subscribe};
+use crate::support::{Brokers, Client, Layout, batch, numbered_batch, publish, publish_at, subscribe};
 
 const TOPIC: &str = "acme/shop/orders";
 const FIRST: (&str, u32) = (TOPIC, 0);
@@ -120,6 +120,10 @@ fn a_full_tenant_can_read_and_delete_across_a_failover() {
         let topic_id = brokers.create(TOPIC, TopicKind::Stream, 1, &[]);
         let table = brokers.create("acme/shop/table", TopicKind::Stream, 1, &[("cleanup", "compact")]);
         limit(&mut brokers, "stored_bytes", Some(45_000));
+        let id: proto::InitProducerOk = brokers.manage(&proto::InitProducer {}).unwrap();
+        let resent =
+            numbered_batch(&["v"], Some(Producer { id: ProducerId(id.producer_id), epoch: 0, base_sequence: 0 }));
+        store(&mut brokers, topic_id, resent.clone()).unwrap();
         for _ in 0..5 {
             store(&mut brokers, topic_id, block()).unwrap();
             brokers.advance(1_000);
@@ -128,6 +132,7 @@ fn a_full_tenant_can_read_and_delete_across_a_failover() {
         brokers.advance(2_000);
         let error = store(&mut brokers, topic_id, block()).unwrap_err();
         assert_eq!((error.kind, error.details.limit), (ErrorKind::QuotaExceeded, Some(45_000)));
+        store(&mut brokers, topic_id, resent).expect("a stored batch is acknowledged again");
         for value in [None, Some(Bytes::from("v"))] {
             let mut builder = BatchBuilder::new(Codec::None);
             builder.push(&Record { key: Some("k".into()), value: value.clone(), ..Default::default() }).unwrap();
@@ -135,7 +140,7 @@ fn a_full_tenant_can_read_and_delete_across_a_failover() {
             assert_eq!(outcome.is_ok(), value.is_none());
         }
         let fetched: proto::FetchOk = brokers.call(FIRST, &proto::Fetch { topic_id, ..Default::default() }).unwrap();
-        assert_eq!(fetched.next_offset, 5);
+        assert_eq!(fetched.next_offset, 6);
         let _: proto::PurgeOk = brokers.call(FIRST, &proto::Purge { topic_id, ..Default::default() }).unwrap();
         brokers.advance(1_500);
         store(&mut brokers, topic_id, block()).unwrap();
@@ -179,4 +184,21 @@ fn min_ack_withholds_the_acknowledgement_until_a_quorum_has_the_batch() {
             assert!(!waits || brokers.wait(&client, id).is_ok());
         }
     }
+}
+
+#[test]
+fn concurrent_fetches_start_in_turn_and_leave_turns_for_http() {
+    let mut brokers = with_tenant(Layout::Standalone);
+    let topic_id = brokers.create(TOPIC, TopicKind::Stream, 1, &[]);
+    (0..5).for_each(|_| store(&mut brokers, topic_id, block()).unwrap());
+    limit(&mut brokers, "read_rate", Some(RATE));
+    let client = brokers.connect(FIRST);
+    let fetches =
+        [(); 50].map(|()| brokers.send(&client, &proto::Fetch { topic_id, ..Default::default() }, Bytes::new()));
+    brokers.advance(1_000);
+    assert!((5..15).contains(&fetches.iter().filter_map(|id| brokers.response(&client, *id)).count()));
+    let check = proto::CheckQuota { topic_id, is_read: true };
+    assert_eq!([(); 2].map(|()| brokers.request(&client, &check, Bytes::new()).is_ok()), [true, false]);
+    assert_eq!(brokers.wait(&client, fetches[49]).unwrap_err().kind, ErrorKind::Overloaded);
+    brokers.assert_idle();
 }

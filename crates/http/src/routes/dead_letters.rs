@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use axum::Json;
+use lockgate_catalog::access::quota::Quota;
 use lockgate_client::{PeekedMessage, Redrive, RedriveReport};
 use lockgate_wire::queue::{DEFAULT_GROUP, header};
 use lockgate_wire::{ErrorKind, Offset, TopicName, proto};
 use utoipa_axum::routes;
 
+use super::quotas::check_rate;
 use super::work_groups::{Messages, Peek, peek};
 use super::{Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
@@ -42,6 +44,7 @@ async fn list_dead_letters(
     Query(query): Query<Peek>,
 ) -> Result<Json<Messages>> {
     let (source, targets) = locate(&session, &path).await?;
+    check_rate(&session, &source, Quota::ReadRate).await?;
     let is_own = |message: &PeekedMessage| {
         let mut headers = message.record.headers.iter();
         headers.any(|one| one.name == header::DEAD_TOPIC && one.value.as_deref() == Some(source.as_bytes()))

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::http::StatusCode;
 use futures_util::stream::{self, StreamExt};
+use lockgate_catalog::access::quota::Quota;
 use lockgate_client::{PeekedMessage, Topic};
 use lockgate_wire::name::shown;
 use lockgate_wire::{ErrorKind, Offset, proto};
 use utoipa_axum::routes;
 
+use super::quotas::check_rate;
 use super::reading::{CONCURRENCY, if_available};
 use super::record::{MAX_RESPONSE_BYTES, Record};
 use super::{GroupPath, PAGE, Routes, TopicPath};
@@ -243,6 +245,7 @@ async fn list_messages(
     Path(path): Path<GroupPath>,
     Query(query): Query<Peek>,
 ) -> Result<Json<Messages>> {
+    check_rate(&session, &path.name(), Quota::ReadRate).await?;
     peek(&session, (&path.name(), &path.group), query, |_| true).await.map(Json)
 }
 

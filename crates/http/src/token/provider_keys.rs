@@ -17,8 +17,8 @@ use crate::outbound::{self, Destinations};
 const MAX_AGE: Duration = Duration::from_secs(300);
 /// While a provider is unreachable, its keys are used up to this age.
 const MAX_STALE_AGE: Duration = Duration::from_secs(3_600);
-/// How long a token waits for such a refresh before the old keys verify it. Once a fetch has failed, none waits.
-const REFRESH_WAIT: Duration = Duration::from_secs(1);
+/// Tokens wait for such a refresh until this long after its start, and not at all once a fetch has failed.
+const REFRESH_WAIT: Duration = Duration::from_millis(500);
 /// The pause after a failed fetch, and after one for an unknown key id, which anyone can cause.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 /// Providers whose keys are cached.
@@ -29,8 +29,8 @@ const MAX_KEYS: usize = 128;
 #[derive(Default)]
 struct Cached {
     keys: Option<(Arc<[Jwk]>, Instant)>,
-    /// Closes when the fetch in flight ends.
-    fetch: Option<watch::Receiver<()>>,
+    /// The fetch in flight: a channel that closes at its end, and its start.
+    fetch: Option<(watch::Receiver<()>, Instant)>,
     paused_until: Option<Instant>,
     /// Whether the last fetch failed.
     has_failed: bool,
@@ -77,13 +77,16 @@ impl ProviderKeys {
             }
             let is_cached = cached.with(key_id, MAX_STALE_AGE).is_some();
             if cached.fetch.is_none() && cached.paused_until.is_none_or(|until| until <= Instant::now()) {
-                cached.fetch = Some(self.refresh(provider.clone(), entry.clone(), key_id.map(str::to_owned)));
+                cached.fetch =
+                    Some((self.refresh(provider.clone(), entry.clone(), key_id.map(str::to_owned)), Instant::now()));
             }
             (cached.fetch.clone().filter(|_| !(is_cached && cached.has_failed)), is_cached)
         };
         match fetch {
-            Some(mut fetch) if is_cached => drop(tokio::time::timeout(REFRESH_WAIT, fetch.changed()).await),
-            Some(mut fetch) => drop(fetch.changed().await),
+            Some((mut fetch, start)) if is_cached => {
+                drop(tokio::time::timeout_at((start + REFRESH_WAIT).into(), fetch.changed()).await)
+            }
+            Some((mut fetch, _)) => drop(fetch.changed().await),
             None => {}
         }
         let cached = lock(&entry);

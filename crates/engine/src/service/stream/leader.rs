@@ -17,6 +17,7 @@ use super::loss::LossMarker;
 use super::pipeline::{Pipeline, Publish, response};
 use super::producer_expiry::{ProducerExpiry, warn_of_first_eviction};
 use super::producers::{Check, Remembered};
+use super::quota;
 use super::reads::{list_cursors, list_offsets, subscribe};
 use super::state::{CommitCursor, DeleteCursor};
 use crate::api::{Origin, ReaderId, StreamRequest};
@@ -227,6 +228,11 @@ impl StreamService {
         // The duplicate check precedes the fence check, so a resend of a batch appended under an older version still
         // succeeds.
         if let Some(error) = partitioning_refusal(cx.replica, cx.state, partitioning_version) {
+            return cx.refuse_by_log(origin, &error);
+        }
+        if let Some(error) = quota::refusal(cx.env, cx.replica.topic(), origin, &publish.batch) {
+            cx.outbox.metrics.quotas.rejected_publishes += 1;
+            publish.header.producer().into_iter().for_each(|producer| cx.state.stream.producers.rejected(&producer));
             return cx.refuse_by_log(origin, &error);
         }
         if let Some((_, topic)) = &cx.replica.placed

@@ -13,6 +13,7 @@ mod loss;
 mod pipeline;
 mod producer_expiry;
 mod producers;
+mod quota;
 mod reads;
 mod state;
 mod tombstones;
