@@ -54,6 +54,11 @@ impl Usage {
 
     /// The nodes whose disks are above the high watermark.
     pub fn filling(&self) -> BTreeSet<NodeId> {
+        // Nodes that share a volume measure it at different moments, and none is a better choice.
+        let mut known = self.disks.values().filter(|disk| disk.capacity_bytes > 0);
+        if known.all(|disk| (disk.used_bytes() as f64 / disk.capacity_bytes as f64 - HIGH_WATERMARK).abs() < 0.01) {
+            return BTreeSet::new();
+        }
         let is_filling = |disk: &Disk| disk.used_bytes() as f64 > HIGH_WATERMARK * disk.capacity_bytes as f64;
         self.disks.iter().filter(|(_, disk)| is_filling(disk)).map(|(node, _)| *node).collect()
     }

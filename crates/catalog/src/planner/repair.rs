@@ -146,9 +146,12 @@ impl Repair<'_, '_> {
         members.iter().copied().max_by_key(|&at| {
             let node = &self.draft.nodes[at];
             let is_evicted = self.draft.eviction(partition, at).is_some();
-            let standing = (can_spare_a_vote || !node.is_running, is_evicted, !node.is_running);
+            // An intact replica that has to leave is moved later, and must not be dropped in place of a damaged one.
+            let is_damaged = self.draft.is_damaged(state.assignment, at);
+            let standing =
+                (can_spare_a_vote || !node.is_running, is_dropped && is_damaged, is_evicted, !node.is_running);
             let flaws = (
-                self.draft.is_damaged(state.assignment, at),
+                is_damaged,
                 self.draft.needed_fit(partition, at) < Fit::Leader || state.config.prefer_leader.is_none(),
             );
             let crowd = self.draft.crowd(partition, Some(at), node.zone);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lockgate_wire::proto::{NodeIntent};
 use lockgate_catalog::change::Step;
 use lockgate_catalog::movement::MoveReason;
 use lockgate_catalog::placement;
@@ -124,6 +125,19 @@ fn a_lower_replication_factor_drops_the_damaged_replica() {
         cluster.settle();
         assert_eq!(nodes_of(&cluster.first()), [3 - damaged]);
     }
+}
+
+#[test]
+fn the_only_intact_replica_is_not_dropped_from_a_drained_node() {
+    let mut cluster = Cluster::of(3);
+    cluster.create_on("t", &[&[1, 2]]);
+    let partition = cluster.first().partition;
+    cluster.usage().damaged.insert((partition, NodeId(1)));
+    let damaged = cluster.first().replicas[0];
+    cluster.set_replication(1).unwrap();
+    cluster.set_intent(2, NodeIntent::Drain).unwrap();
+    cluster.settle();
+    assert!(!cluster.first().replicas.contains(&damaged));
 }
 
 #[test]
