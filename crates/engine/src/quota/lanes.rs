@@ -30,6 +30,7 @@ pub(super) enum Lane {
 pub(super) type LaneId = (SessionKey, Lane);
 
 pub(super) struct Waiting {
+    pub(super) tenant: Arc<str>,
     pub(super) work: Deferred,
     pub(super) cost: Cost,
     pub(super) since: MonoTime,
@@ -41,13 +42,22 @@ pub(super) struct Lanes {
     lanes: BTreeMap<LaneId, VecDeque<Waiting>>,
     /// By tenant, and by the rate that a lane's first item waits for. Removed lanes are skipped.
     turns: BTreeMap<(Arc<str>, Direction), VecDeque<LaneId>>,
-    write_bytes: u64,
+    /// The size of the writes that wait, by tenant.
+    write_bytes: BTreeMap<Arc<str>, u64>,
 }
 
 impl Lanes {
-    /// The size of the writes that wait.
-    pub(super) fn write_bytes(&self) -> u64 {
-        self.write_bytes
+    /// Whether another write may wait. A tenant may hold as much as stays free, so it cannot displace the others.
+    pub(super) fn has_memory(&self, tenant: &str, max_bytes: u64) -> bool {
+        self.write_bytes.get(tenant).unwrap_or(&0) + self.write_bytes.values().sum::<u64>() < max_bytes
+    }
+
+    fn uncount(&mut self, waiting: &Waiting) {
+        let Some(bytes) = self.write_bytes.get_mut(&waiting.tenant) else { return };
+        *bytes -= waiting.cost.publish.unwrap_or(0);
+        if *bytes == 0 {
+            self.write_bytes.remove(&waiting.tenant);
+        }
     }
 
     /// Whether new work of this cost has to queue.
@@ -57,11 +67,13 @@ impl Lanes {
             || ledger.wait(now, tenant, cost).is_some_and(|(ms, rate)| ms > 0 || has_queue(rate))
     }
 
-    pub(super) fn push(&mut self, ledger: &Ledger, tenant: Arc<str>, id: LaneId, waiting: Waiting) {
+    pub(super) fn push(&mut self, ledger: &Ledger, id: LaneId, waiting: Waiting) {
         if !self.lanes.contains_key(&id) {
-            self.take_turn(ledger, waiting.since, tenant, id, waiting.cost);
+            self.take_turn(ledger, waiting.since, waiting.tenant.clone(), id, waiting.cost);
         }
-        self.write_bytes += waiting.cost.publish.unwrap_or(0);
+        if let Some(bytes) = waiting.cost.publish {
+            *self.write_bytes.entry(waiting.tenant.clone()).or_default() += bytes;
+        }
         self.lanes.entry(id).or_default().push_back(waiting);
     }
 
@@ -77,7 +89,7 @@ impl Lanes {
         now: MonoTime,
         is_forced: bool,
         has_capacity: impl Fn(SessionKey, &Deferred) -> bool,
-    ) -> Option<(Arc<str>, SessionKey, Waiting)> {
+    ) -> Option<(SessionKey, Waiting)> {
         loop {
             let is_ready = |id: &LaneId| self.lanes.get(id).is_none_or(|lane| has_capacity(id.0, &lane[0].work));
             let mut due = self.turns.iter_mut().filter(|(rate, _)| is_forced || wait_ms(ledger, now, rate) == 0);
@@ -89,12 +101,12 @@ impl Lanes {
             }
             let Some(lane) = self.lanes.get_mut(&id) else { continue };
             let waiting = lane.pop_front()?;
-            self.write_bytes -= waiting.cost.publish.unwrap_or(0);
             match lane.front().map(|next| next.cost) {
-                Some(cost) => self.take_turn(ledger, now, rate.0.clone(), id, cost),
+                Some(cost) => self.take_turn(ledger, now, rate.0, id, cost),
                 None => drop(self.lanes.remove(&id)),
             }
-            return Some((rate.0, id.0, waiting));
+            self.uncount(&waiting);
+            return Some((id.0, waiting));
         }
     }
 
@@ -110,7 +122,7 @@ impl Lanes {
     pub(super) fn remove_session(&mut self, key: SessionKey) -> Vec<Waiting> {
         let own = (key, Lane::Ordered(TopicId(0)))..=(key, Lane::Subscription(SubscriptionId(u64::MAX)));
         let removed: Vec<_> = self.lanes.extract_if(own, |_, _| true).flat_map(|(_, lane)| lane).collect();
-        self.write_bytes -= removed.iter().filter_map(|waiting| waiting.cost.publish).sum::<u64>();
+        removed.iter().for_each(|waiting| self.uncount(waiting));
         removed
     }
 

@@ -146,9 +146,9 @@ impl Quotas {
         let counts = &mut cx.outbox.metrics.quotas;
         *if cost.publish.is_some() { &mut counts.throttled_publishes } else { &mut counts.throttled_reads } += 1;
         let max = env.node.limits.publish_bytes_per_shard;
-        if cost.publish.is_some() && self.lanes.write_bytes() >= max {
+        if cost.publish.is_some() && !self.lanes.has_memory(&tenant, max) {
             let message =
-                format!("tenant {tenant} is above its publish_rate quota, and {max} bytes already wait; slow down");
+                format!("tenant {tenant} is above its publish_rate quota, and too many of its writes wait; slow down");
             return Some(Incoming {
                 request: Err(Error::new(ErrorKind::Overloaded, message).with_limit(max)),
                 ..incoming
@@ -165,9 +165,8 @@ impl Quotas {
         cx.sessions.charge(origin);
         self.lanes.push(
             &self.ledger,
-            tenant,
             lane,
-            Waiting { work: Deferred::Request(incoming, origin), cost, since: now },
+            Waiting { tenant, work: Deferred::Request(incoming, origin), cost, since: now },
         );
         None
     }
@@ -219,7 +218,7 @@ impl Quotas {
             return Some(work);
         }
         cx.outbox.metrics.quotas.throttled_reads += 1;
-        self.lanes.push(&self.ledger, tenant, lane, Waiting { work, cost, since: now });
+        self.lanes.push(&self.ledger, lane, Waiting { tenant, work, cost, since: now });
         None
     }
 
@@ -229,7 +228,7 @@ impl Quotas {
             Deferred::Request(incoming, _) => cx.sessions.has_capacity(cx.env, key, incoming.op),
             Deferred::Delivery(_) | Deferred::Slot(..) => true,
         };
-        let (tenant, key, Waiting { work, cost, .. }) =
+        let (key, Waiting { tenant, work, cost, .. }) =
             self.lanes.pop(&self.ledger, cx.env.now.mono, cx.sessions.is_draining, has_capacity)?;
         if let Some(account) = self.ledger.accounts.get_mut(&tenant) {
             account.owes_turn.insert(if cost.publish.is_some() { Direction::Publish } else { Direction::Read });

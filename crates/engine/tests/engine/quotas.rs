@@ -202,3 +202,20 @@ fn concurrent_fetches_start_in_turn_and_leave_turns_for_http() {
     assert_eq!(brokers.wait(&client, fetches[49]).unwrap_err().kind, ErrorKind::Overloaded);
     brokers.assert_idle();
 }
+
+#[test]
+fn waiting_writes_are_bounded_per_tenant() {
+    let mut brokers = Brokers::with(Layout::Standalone, |node| node.limits.publish_bytes_per_shard = 100_000);
+    let client = brokers.connect_to(0);
+    for (name, waiting) in [("acme", 6), ("other", 3)] {
+        let tenant = proto::ChangeTenant { name: name.into(), create: true, ..Default::default() };
+        let _: proto::ChangeTenantOk = brokers.manage(&tenant).unwrap();
+        let set = [("publish_rate".into(), 1_000)].into();
+        let _: proto::ChangeQuotaOk =
+            brokers.manage(&proto::ChangeQuota { tenant: name.into(), set, remove: vec![] }).unwrap();
+        let topic = brokers.create(&format!("{name}/shop/orders"), TopicKind::Stream, 1, &[]);
+        let ids = [(); 10].map(|()| brokers.send(&client, &publish(topic, 0), block()));
+        brokers.advance(100);
+        assert_eq!(ids.iter().filter(|id| brokers.response(&client, **id).is_none()).count(), waiting);
+    }
+}
