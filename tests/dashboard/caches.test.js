@@ -159,7 +159,8 @@ test("a cache's topic page offers no records, publishing or further partitions",
   await createCache("plain", [{ key: "k", value: "v" }]);
   const page = await open(t, "topics/plain?tab=messages");
   await shown(page, "in sync");
-  assert.deepEqual(await page.getByLabel("Views").getByRole("link").allInnerTexts(), ["Partitions", "Settings"]);
+  const views = await page.getByLabel("Views").getByRole("link").allInnerTexts();
+  assert.deepEqual(views, ["Partitions", "Activity", "Settings"]);
   assert.doesNotMatch(await page.locator("main").innerText(), /Publish|Work groups|Add partitions|Records|offset/i);
   await page.getByRole("link", { name: "Keys" }).click();
   await listed(page, ["k"]);

@@ -23,6 +23,7 @@ const addProvider = (server, tenant, name) =>
   });
 
 async function prepare(server) {
+  for (const one of servers) await until("the features", async () => (await one.api("GET", "cluster")).features.length);
   await server.api("POST", "tenants", { name: "acme" });
   for (const name of ["payments", "orders", "acme/default/stock"]) await server.createTopic(name, { partitions: 3 });
   await server.api("POST", "roles", { name: "acme/readers", grants: ["subscribe:topic:acme/default/*"] });
@@ -43,7 +44,9 @@ const fixture = useFixture(prepare, async () => {
   servers = await startCluster(["public", "public", "private"], { oidc_trusted_hosts: provider.host });
   return servers[0];
 });
-const open = (t, route, options) => fixture.open(t, route, { key: fixture.server.key, ...options });
+// Background polls can meet an election.
+const open = (t, route, options) =>
+  fixture.open(t, route, { key: fixture.server.key, expected: /status of 50[34]/, ...options });
 const showing = (locator, text) => locator.filter({ hasText: text }).first().waitFor();
 const values = (page) => page.locator("td.fill").allInnerTexts();
 
@@ -109,8 +112,10 @@ test("a group that falls behind shows its trend and history at once, and a membe
   await page.getByLabel("Groups furthest behind").getByRole("link", { name: "stuck" }).click();
   await shown(page, "rising");
   await showing(page.getByLabel("Time behind"), /Oldest [1-9]/);
-  const { groups } = await servers[1].api("GET", "activity");
-  assert.equal(groups.find(({ topic }) => topic.endsWith("/orders")).lag, 900);
+  await until("the lag", async () => {
+    const { groups } = await servers[1].api("GET", "activity");
+    return groups.some(({ topic, lag }) => topic.endsWith("/orders") && lag === 900);
+  });
 });
 
 test("the busiest topic has an hour's chart, and each node its disk and memory", async (t) => {

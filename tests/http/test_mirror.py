@@ -41,7 +41,8 @@ class Mirror:
         elif objects is not None and change["deleted"]:
             objects.pop(name, None)
         elif objects is not None:
-            response = api.send("GET", topic_path(name) if kind == "topic" else f"/v1/{kind}s/{name}")
+            path = topic_path(name) if kind == "topic" else f"/v1/{kind}s/{name}"
+            [response] = until(lambda: [one for one in [api.send("GET", path)] if one.status_code < 500])
             # Otherwise its deletion follows.
             if response.status_code != 404:
                 names = {"node": NODE_FIELDS, "topic": TOPIC_FIELDS, "tenant": ("is_registered", "namespaces")}

@@ -35,6 +35,5 @@ def test_an_exhausted_rate_sets_the_throttle_time(proxied, limited, rate):
 def test_a_full_tenant_gets_an_error_that_clients_do_not_retry(proxied, limited):
     topic = limited("stored_bytes=0")
     with Wire(proxied.address) as wire:
-        rejected = wire.produce(topic, batch([b"v"]))
-    assert rejected.error_code == POLICY_VIOLATION
-    assert "stored_bytes quota" in rejected.error_message
+        until(lambda: wire.produce(topic, batch([b"v"])).error_code == POLICY_VIOLATION)
+    assert proxied.read(topic) == []

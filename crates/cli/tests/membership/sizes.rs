@@ -23,10 +23,10 @@ fn three_added_nodes_even_out_partitions_of_tenfold_sizes_and_no_publish_fails()
     members.run("topic create t --partitions 12 --replicas 3");
     members.run("topic create data --partitions 12 --replicas 3");
     for partition in 0..12 {
-        let lines = format!("{}\n", "x".repeat(99_999)).repeat(if partition == 0 { 400 } else { 40 });
+        let lines = format!("{}\n", "x".repeat(99_999)).repeat(if partition == 0 { 500 } else { 50 });
         members.produce(&format!("data --partition {partition}"), &lines);
     }
-    members.until("the sizes are known", |status| node(status, 1)["replica_bytes"].as_u64() > Some(84_000_000));
+    members.until("the sizes are known", |status| node(status, 1)["replica_bytes"].as_u64() > Some(105_000_000));
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let extent = Extent { producers: 1, readers: 1, pause: Some(Duration::from_millis(20)), timeout: bound(60) };
     let traffic = runtime.block_on(Traffic::begin(&[&members.broker(1).client], extent));

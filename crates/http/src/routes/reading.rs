@@ -110,10 +110,18 @@ fn parse_positions(text: &str) -> Result<BTreeMap<u32, Offset>> {
 
 /// Runs a request for one of `count` partitions. `None`: that partition is unavailable, which fails only a sole one.
 pub(super) async fn if_available<T>(count: usize, request: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+    if_available_within(PARTITION_TIMEOUT, count, request).await
+}
+
+pub(super) async fn if_available_within<T>(
+    timeout: Duration,
+    count: usize,
+    request: impl Future<Output = Result<T>>,
+) -> Result<Option<T>> {
     if count == 1 {
         return request.await.map(Some);
     }
-    match tokio::time::timeout(PARTITION_TIMEOUT, request).await {
+    match tokio::time::timeout(timeout, request).await {
         Ok(Err(error)) if !error.is_transient() => Err(error),
         outcome => Ok(outcome.ok().and_then(Result::ok)),
     }

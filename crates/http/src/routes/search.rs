@@ -14,7 +14,7 @@ use lockgate_wire::{Offset, proto};
 use utoipa_axum::routes;
 
 use super::quotas::check_rate;
-use super::reading::{CONCURRENCY, if_available};
+use super::reading::{CONCURRENCY, if_available_within};
 use super::record::{MAX_RESPONSE_BYTES, Record, decode};
 use super::{PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
@@ -27,6 +27,9 @@ const DURATION: Duration = Duration::from_millis(500);
 
 /// The offsets that have yet to be searched, by partition.
 type Remaining = BTreeMap<u32, Range<Offset>>;
+
+/// Longer than an election, because a partition that misses it is left out of the whole search.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(search_records))
@@ -158,7 +161,13 @@ async fn locate(session: &Session, topic: &Topic, only: Option<u32>, unavailable
     let partitions: Vec<u32> = only.map_or_else(|| (0..topic.partitions).collect(), |one| vec![one]);
     let (count, mut remaining) = (partitions.len(), Remaining::new());
     let bounds = stream::iter(partitions).map(|partition| async move {
-        (partition, if_available(count, async { Ok(session.list_offsets(topic, partition, None).await?) }).await)
+        (
+            partition,
+            if_available_within(LOCATE_TIMEOUT, count, async {
+                Ok(session.list_offsets(topic, partition, None).await?)
+            })
+            .await,
+        )
     });
     for (partition, bounds) in bounds.buffered(CONCURRENCY).collect::<Vec<_>>().await {
         match bounds?.map(|bounds| bounds.earliest..bounds.high_watermark) {
