@@ -8,6 +8,9 @@ use lockgate_wire::{MonoTime, PartitionId};
 use crate::api::ReaderId;
 use crate::config::limits::{INSPECT_AGAIN_MS, INSPECTED_BYTES};
 
+/// Searches run this long, and then leave the CPU to other threads for as long.
+const BURST_MS: u64 = 1;
+
 /// A reader of a partition. A round serves readers in this order.
 pub(super) type Place = (PartitionId, ReaderId);
 
@@ -22,11 +25,14 @@ pub(crate) struct Inspection {
     next: Option<Place>,
     /// When the next round is due, if a reader is waiting for it.
     again_at: Option<MonoTime>,
+    /// When the searches' last burst started.
+    burst: MonoTime,
 }
 
 impl Inspection {
     pub(crate) fn begin_round(&mut self) {
-        *self = Self { capacity: INSPECTED_BYTES, first: self.next.take(), next: None, again_at: None };
+        *self =
+            Self { capacity: INSPECTED_BYTES, first: self.next.take(), next: None, again_at: None, burst: self.burst };
     }
 
     /// Whether this reader may inspect records now. If not, it must retry in the next round.
@@ -46,9 +52,17 @@ impl Inspection {
         self.capacity > 0
     }
 
-    /// Requests the next round without a pause, for readers whose turns are short.
-    pub(crate) fn continue_at_once(&mut self, now: MonoTime) {
-        self.again_at = Some(now);
+    /// Whether searches may run now, rather than pause between two bursts.
+    pub(crate) fn may_search(&mut self, now: MonoTime) -> bool {
+        if now.ms_since(self.burst) >= 2 * BURST_MS {
+            self.burst = now;
+        }
+        now.ms_since(self.burst) < BURST_MS
+    }
+
+    /// Requests a round for a search's next slice.
+    pub(crate) fn continue_search(&mut self, now: MonoTime) {
+        self.again_at = Some(if self.may_search(now) { now } else { self.burst.plus_ms(2 * BURST_MS) });
     }
 
     /// Charges inspected bytes to the round's budget.
@@ -64,6 +78,16 @@ impl Inspection {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn searches_pause_after_each_burst() {
+        let (mut inspection, at) = (Inspection::default(), |ms| MonoTime(0).plus_ms(ms));
+        for (now, next) in [(10, 10), (11, 12), (12, 12), (13, 14), (99, 99)] {
+            inspection.begin_round();
+            inspection.continue_search(at(now));
+            assert_eq!((inspection.may_search(at(now)), inspection.deadline()), (now == next, Some(at(next))));
+        }
+    }
 
     #[test]
     fn everybodys_turn_comes_though_all_want_another_one_at_once() {

@@ -91,7 +91,11 @@ impl Matching {
                     break;
                 }
                 Found::Batches if self.cost > cost_before && inspection.has_capacity() => self.examine(log, inspection),
-                Found::Batches if self.cost == cost_before && inspection.has_turn((partition, id), env.now.mono) => {
+                Found::Batches
+                    if self.cost == cost_before
+                        && inspection.may_search(env.now.mono)
+                        && inspection.has_turn((partition, id), env.now.mono) =>
+                {
                     self.examine(log, inspection)
                 }
                 Found::Batches => {
@@ -99,7 +103,7 @@ impl Matching {
                         start_read(outbox, partition, id, &mut self.scan, op);
                     }
                     outbox.waits(&mut self.origin);
-                    inspection.continue_at_once(env.now.mono);
+                    inspection.continue_search(env.now.mono);
                     return Next::Later;
                 }
             };
