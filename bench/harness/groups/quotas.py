@@ -35,6 +35,8 @@ def measure(context: Context) -> Report:
 
         for topic in (FLOODED, QUIET):
             run("topic", "create", topic, "--partitions", 6)
+        # New brokers are still zero-filling their journals, which would spoil the baseline.
+        produce(QUIET, 8, "--rate", 1000)
         alone = produce(QUIET, context.seconds, "--rate", 1000)
         run("tenant", "create", "noisy")
         run("tenant", "quota", "noisy", f"publish_rate={QUOTA_BYTES}")

@@ -3,6 +3,9 @@
 use lockgate_wire::MonoTime;
 use lockgate_wire::proto::RateDemand;
 
+/// Tokens arrive in steps, so that throttled writes are released together and share a journal sync.
+const STEP_MS: u64 = 25;
+
 /// See the module. It holds one second of its share.
 #[derive(Default)]
 pub(super) struct Bucket {
@@ -25,7 +28,7 @@ struct Period {
 
 impl Bucket {
     fn refill(&mut self, now: MonoTime) {
-        let ms = now.ms_since(self.refilled_at);
+        let ms = now.ms_since(self.refilled_at) / STEP_MS * STEP_MS;
         self.refilled_at = self.refilled_at.plus_ms(ms);
         let Some(share) = self.share else { return };
         let (earned, missing) = (share * ms as f64 / 1e3, share - self.tokens);
@@ -48,7 +51,7 @@ impl Bucket {
     /// The time until the debt is paid.
     pub(super) fn wait_ms(&self, now: MonoTime) -> u64 {
         let ms = self.share.map_or(0, |share| (-self.tokens * 1e3 / share).ceil() as u64);
-        ms.saturating_sub(now.ms_since(self.refilled_at))
+        ms.next_multiple_of(STEP_MS).saturating_sub(now.ms_since(self.refilled_at))
     }
 
     /// Takes its max-min fair share: the saturated shards divide equally what the others leave.

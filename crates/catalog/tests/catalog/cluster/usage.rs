@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use lockgate_wire::proto::{NodeIntent};
 use lockgate_catalog::change::Step;
 use lockgate_catalog::movement::MoveReason;
 use lockgate_catalog::placement;
 use lockgate_catalog::usage::{Disk, PartitionUsage, Usage};
 use lockgate_wire::NodeId;
+use lockgate_wire::proto::NodeIntent;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
