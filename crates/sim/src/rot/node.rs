@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use lockgate_engine::{AccessSettings, Input, NodeConfig, Output, Shard, recover};
+use lockgate_engine::{AccessSettings, HTTP_LISTENER, Input, NodeConfig, Output, Shard, recover};
 use lockgate_storage::disk::memory::MemoryDisk;
 use lockgate_wire::batch;
 use lockgate_wire::op::Body;
@@ -69,7 +69,8 @@ impl<'a> OfflineNode<'a> {
                 connection: CLIENT,
                 peer: "rot:1".into(),
                 endpoints: Arc::default(),
-                listener: "".into(),
+                // Quotas never delay its requests. If time passed, compaction would change what is being compared.
+                listener: HTTP_LISTENER.into(),
             },
         );
         node.request::<_, proto::HelloOk>(&proto::Hello::default(), Bytes::new()).map_err(|error| error.to_string())?;
