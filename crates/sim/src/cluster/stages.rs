@@ -18,7 +18,7 @@ use crate::history::{ClientNo, Observation, StoredBatch};
 use crate::invariants::{Verdict, all_replicas_recover, bounds_hold, the_cluster_converges};
 use crate::oracle::{
     CACHE_WORKLOAD, GROUPS_WORKLOAD, TABLE_WORKLOAD, audit_of, cache_oracles, canary, changed_in, cluster_oracles,
-    group_oracles, table_oracle, user,
+    group_oracles, quota_lifter, table_oracle, user,
 };
 use crate::reduction::Source;
 use crate::rng::Rng;
@@ -285,6 +285,11 @@ impl Cluster {
             Stage::Over => {
                 self.compare_disks();
                 self.compare_group_states();
+            }
+            // The recovery has retired the client that would have done this.
+            Stage::Settling if self.incident.is_declared => {
+                let lifter = quota_lifter(self.clients.len() as ClientNo, &self.catalog, &mut self.rng, self.now);
+                lifter.into_iter().for_each(|actor| self.add_client(actor));
             }
             Stage::Setup | Stage::Settling => {}
         }

@@ -172,6 +172,12 @@ pub fn admin_request(number: ClientNo, body: impl Body + 'static, rng: Rng, now:
     Box::new(Client::new(number, Box::new(admin_request::AdminRequest::new(body)), rng, now).self_contained())
 }
 
+/// The oracle that removes the workload's rate quotas, if there are any.
+pub fn quota_lifter(number: ClientNo, view: &ClusterView, rng: &mut Rng, now: Time) -> Option<Box<dyn Actor>> {
+    let role = Box::new(quotas::QuotaSetter::lifting(view)?);
+    Some(Box::new(Client::new(number, role, rng.fork(), now).self_contained()))
+}
+
 /// The oracle that must publish one batch to a partition, starting now.
 pub fn canary(number: ClientNo, partition: PartitionId, board: &mut Board, rng: Rng, now: Time) -> Box<dyn Actor> {
     board.bound_partitions.insert(number, partition);

@@ -1,5 +1,6 @@
 //! Throttles the workload's tenant now and then, and races topic creations against another tenant's partition quota.
 
+use lockgate_engine::ClusterView;
 use lockgate_wire::{Error, ErrorKind, Frame, proto};
 
 use super::Role;
@@ -21,6 +22,14 @@ pub(super) struct QuotaSetter {
     is_lifting: bool,
 }
 
+impl QuotaSetter {
+    /// One that only removes the rates, if the view has any.
+    pub(super) fn lifting(view: &ClusterView) -> Option<Self> {
+        let may_throttle = !view.access.tenants.get(THROTTLED)?.quotas.is_empty();
+        may_throttle.then(|| Self { may_throttle, ..Self::default() })
+    }
+}
+
 impl Role for QuotaSetter {
     fn act(&mut self, io: &mut Io<'_>) {
         io.act_within(SECOND / 20..=SECOND);
@@ -37,13 +46,13 @@ impl Role for QuotaSetter {
         let change =
             |tenant: &str, set| proto::ChangeQuota { tenant: tenant.into(), set, remove: RATES.map(Into::into).into() };
         match self.done {
+            _ if self.is_lifting => io.request(&change(THROTTLED, [].into())),
             step @ 0..2 => io.request(&proto::ChangeTenant {
                 name: [THROTTLED, BOUNDED][step].into(),
                 create: true,
                 ..Default::default()
             }),
             2 => io.request(&change(BOUNDED, [("partitions".into(), 1)].into())),
-            _ if self.is_lifting => io.request(&change(THROTTLED, [].into())),
             _ if io.rng.per_mille(200) => {
                 self.in_flight = 2;
                 io.request(&topic("a"));
