@@ -9,6 +9,7 @@ pub(crate) mod copy_on_write;
 mod direct;
 mod handles;
 mod lock;
+mod reaper;
 #[cfg(test)]
 mod tests;
 mod time_slice;
@@ -30,6 +31,7 @@ use cold_read::ColdReads;
 pub(crate) use direct::MIN_BYTES as DIRECT_MIN_BYTES;
 use handles::Handles;
 pub(crate) use lock::DirectoryLock;
+use reaper::{Reaper, TRUNCATE_STEP_BYTES};
 pub(crate) use volume::volume_space;
 
 /// The maximum number of slices per system call; the kernel's limit (`IOV_MAX`) is 1024.
@@ -38,9 +40,6 @@ const MAX_SLICES: usize = 512;
 const TRUSTED_READ_BYTES: usize = 1024 * 1024;
 /// The largest page size of the supported platforms.
 const PAGE_BYTES: u64 = 64 * 1024;
-/// How much of a removed file is freed at once. Synced appends wait for the file system's journal commit, and thus for
-/// all blocks freed since the last one: freeing 256 MiB at once stalled them for 70 ms on ext4 with `discard`.
-const TRUNCATE_STEP_BYTES: u64 = 4 * 1024 * 1024;
 /// Only the owner may read the broker's files.
 pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 /// Open flags for direct writes that are durable on return. They come from `libc` because rustix defines `OFlags::DSYNC`
@@ -53,6 +52,7 @@ pub struct RealDisk {
     root: PathBuf,
     handles: Handles,
     cold_reads: ColdReads,
+    reaper: Reaper,
     /// Excludes other processes from the directory.
     _lock: Option<DirectoryLock>,
 }
@@ -60,13 +60,19 @@ pub struct RealDisk {
 impl RealDisk {
     /// A disk whose paths are relative to `root`.
     pub fn new(root: impl Into<PathBuf>) -> Self {
-        Self { root: root.into(), handles: Handles::new(false), cold_reads: ColdReads::default(), _lock: None }
+        Self {
+            root: root.into(),
+            handles: Handles::new(false),
+            cold_reads: ColdReads::default(),
+            reaper: Reaper::default(),
+            _lock: None,
+        }
     }
 
     /// A disk over a directory that this process has locked. The lock is held until the last thread drops the disk,
     /// because a stuck thread that shutdown has abandoned may still write.
     pub(crate) fn locked(root: impl Into<PathBuf>, lock: DirectoryLock) -> Self {
-        Self { _lock: Some(lock), ..Self::new(root) }
+        Self { _lock: Some(lock), reaper: Reaper::start(), ..Self::new(root) }
     }
 
     /// A disk that opens files read-only, so that they cannot be changed and need not be writable.
@@ -117,6 +123,13 @@ impl RealDisk {
             }
         }
         parents.iter().try_for_each(|parent| self.sync_directory(parent))
+    }
+
+    /// Frees an unlinked file, unless another thread still uses it.
+    fn free(&self, file: std::sync::Arc<File>) {
+        if let Some(file) = std::sync::Arc::into_inner(file) {
+            self.reaper.free(file, || volume_space(&self.root)[1]);
+        }
     }
 
     /// Adopts a dirty file, so that it is not closed before it is synced.
@@ -289,7 +302,7 @@ impl Disk for RealDisk {
         if let Some(file) = replaced {
             // Otherwise a crash could bring the file back truncated.
             self.sync_directory(lockgate_storage::disk::parent(to))?;
-            std::sync::Arc::into_inner(file).iter().for_each(truncate_incrementally);
+            self.free(file);
         }
         Ok(())
     }
@@ -302,8 +315,8 @@ impl Disk for RealDisk {
         let result = fs::remove_file(location);
         let file = self.handles.forget(path);
         result.map_err(|e| error("remove", path, &e))?;
-        if let Some(file) = file.and_then(std::sync::Arc::into_inner) {
-            truncate_incrementally(&file);
+        if let Some(file) = file {
+            self.free(file);
         }
         Ok(())
     }
@@ -327,13 +340,5 @@ impl Disk for RealDisk {
         // Report this stage as "open": running out of descriptors is not a failed sync.
         let directory = File::open(self.locate("open", path)?).map_err(|e| error("open", path, &e))?;
         directory.sync_all().map_err(|e| error("sync", path, &e))
-    }
-}
-
-/// Truncates an unlinked file in steps. If that fails, closing it frees the rest.
-fn truncate_incrementally(file: &File) {
-    let mut rest = file.metadata().map_or(0, |file| if file.nlink() == 0 { file.len() } else { 0 });
-    while rest > TRUNCATE_STEP_BYTES && file.set_len(rest - TRUNCATE_STEP_BYTES).is_ok() {
-        rest -= TRUNCATE_STEP_BYTES;
     }
 }

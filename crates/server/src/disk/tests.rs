@@ -246,6 +246,24 @@ fn an_error_carries_errno_stage_and_file() {
 }
 
 #[test]
+fn the_reaper_frees_in_small_steps_unless_space_is_short() {
+    const BYTES: u64 = TRUNCATE_STEP_BYTES + (1 << 20) + 1;
+    let reaper = Reaper::start();
+    let free = |available_bytes| {
+        let observer = tempfile::tempfile().unwrap();
+        observer.set_len(BYTES).unwrap();
+        reaper.free(observer.try_clone().unwrap(), || available_bytes);
+        move || observer.metadata().unwrap().len()
+    };
+    assert_eq!(free(BYTES)(), BYTES - TRUNCATE_STEP_BYTES, "before the call returns");
+    let (size, began) = (free(u64::MAX), std::time::Instant::now());
+    while size() > 1 {
+        assert!(began.elapsed() < crate::timeouts::bound(30), "{} bytes", size());
+        std::thread::yield_now();
+    }
+}
+
+#[test]
 fn a_replaced_file_is_freed_incrementally() {
     let directory = tempfile::tempdir().unwrap();
     let disk = RealDisk::new(directory.path());
