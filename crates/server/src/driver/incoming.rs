@@ -2,7 +2,8 @@
 //!
 //! Small frames are read into a buffer that all connections of the driver share, and then copied together into one
 //! allocation of their exact size, so a small frame pins only its neighbors. A large frame is read directly into its
-//! own allocation. That grows with the bytes received, so a declared length alone costs no memory.
+//! own allocation. That grows with the bytes received, so a declared length costs no more memory than the connection's
+//! previous large frame did.
 
 use std::io;
 
@@ -31,6 +32,8 @@ pub(super) struct Incoming {
     large: Vec<u8>,
     /// The full length of the large frame.
     large_bytes: usize,
+    /// The length of the last complete one.
+    previous_bytes: usize,
     /// Set if the bytes are not frames.
     pub(super) foreign: Option<Protocol>,
 }
@@ -77,7 +80,7 @@ impl Incoming {
             let read = transport.read(&mut self.large)?;
             if self.large.len() >= self.large_bytes {
                 self.bytes = BytesMut::from(Bytes::from(std::mem::take(&mut self.large)));
-                self.large_bytes = 0;
+                self.previous_bytes = std::mem::take(&mut self.large_bytes);
             }
             return Ok(read);
         }
@@ -143,7 +146,7 @@ impl Incoming {
     }
 
     fn allocation_for(&self, received: usize) -> usize {
-        (2 * received).max(FIRST_ALLOCATION_BYTES).min(self.large_bytes)
+        (2 * received).max(FIRST_ALLOCATION_BYTES).max(self.previous_bytes).min(self.large_bytes)
     }
 
     /// Whether part of a frame is buffered.
