@@ -219,6 +219,12 @@ impl Leader<'_> {
         self.is_paced || self.raft.0.host.holds_proposals(self.replica.group)
     }
 
+    /// Whether a proposal can wait for the end of the journal write in flight and still be part of the next one.
+    pub(crate) fn can_defer_proposal(&self) -> bool {
+        let (raft, kind) = (&self.raft.0, self.replica.journal());
+        raft.is_writing(kind) && raft.journals.get(kind).pending_bytes() == 0
+    }
+
     /// Rejects a request for another service, which admission rules out.
     pub(crate) fn misrouted(&mut self, origin: Origin) {
         self.outbox.bug("a request reached the service of another topic kind");

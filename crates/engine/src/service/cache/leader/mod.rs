@@ -37,6 +37,10 @@ const SWEEP_AT_LEAST_EVERY_MS: u64 = 60_000;
 const OVERSHOOT_PART: u64 = 8;
 /// How soon transactions that could not run are tried again.
 const TURN_AGAIN_MS: u64 = 1;
+/// Up to this many requests wait to share an entry…
+const GATHERED_REQUESTS: usize = 64;
+/// …unless the newest is larger than this. Encoding more would keep the device waiting.
+const GATHERED_REQUEST_BYTES: usize = 512;
 
 /// An entry in flight, with the origins of its batches.
 struct Proposed {
@@ -115,9 +119,17 @@ impl CacheLeader {
         CacheUsage { databases, max_bytes: max_bytes(cx), evicts: evicts(cx), hits, misses, expired, evicted }
     }
 
-    /// Whether requests wait for eviction, or for the partition to change its journal.
+    /// Whether requests wait for eviction, for the partition to change its journal, or for others to join them.
     fn is_held(&self, cx: &Leader<'_>) -> bool {
-        (self.removing.is_some() && is_far_over(cx)) || cx.holds_proposals()
+        (self.removing.is_some() && is_far_over(cx)) || cx.holds_proposals() || self.is_gathering(cx)
+    }
+
+    /// As with publishes, small writes behind an entry in flight share one entry per journal write.
+    fn is_gathering(&self, cx: &Leader<'_>) -> bool {
+        !self.proposed.is_empty()
+            && cx.can_defer_proposal()
+            && self.waiting.len() < GATHERED_REQUESTS
+            && self.waiting.back().is_some_and(|(_, batch)| batch.encoded_len() <= GATHERED_REQUEST_BYTES)
     }
 }
 
@@ -284,6 +296,10 @@ impl Service for CacheLeader {
         shard.cache.keys += table.len();
         shard.cache.bytes += table.bytes();
         topic.cache_keys += table.len();
+    }
+
+    fn is_runnable(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     fn wants_events(&self) -> bool {
