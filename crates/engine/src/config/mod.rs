@@ -189,7 +189,7 @@ impl Default for JournalSettings {
             file_bytes: 64 << 20,
             max_write_bytes: 4 << 20,
             max_bytes: 1 << 30,
-            external_min_bytes: 64 << 10,
+            external_min_bytes: 128 << 10,
             allocates_on_demand: false,
         }
     }

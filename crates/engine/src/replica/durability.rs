@@ -8,7 +8,7 @@ use lockgate_wire::GroupId;
 use crate::runtime::{Env, Raft};
 
 /// A batch below this part of `journal.external_min_bytes` is small, whatever accompanies it.
-pub(crate) const SMALL_PART: u64 = 4;
+pub(crate) const SMALL_PART: u64 = 8;
 
 /// After this many bytes of large batches, a partition leaves the buffered journal without waiting for its next
 /// maintenance. Its publishes stall until all that it wrote there is synced.

@@ -500,9 +500,9 @@ pub const SETTINGS: &[Setting] = &[
     setting(
         "journal.external_min_bytes",
         bytes(64 * KIB, 64 * MIB),
-        "64KiB",
+        "128KiB",
         "Size from which one partition's data in a journal write goes directly to its segments. With fsync = \
-         interval, this applies while most batches are a quarter of this size and twice this size is in flight.",
+         interval, this applies while most batches are an eighth of this size and twice this size is in flight.",
     ),
     setting(
         "limits.connections_per_shard",
