@@ -11,8 +11,10 @@ from harness.model import Figure, Group, Report, Row, at_least, number
 
 RECORD_BYTES = 1024
 BATCH_RECORDS = 1_000_000 // RECORD_BYTES
-# The default of journal.max_write_bytes.
-WRITE_BYTES = 4 << 20
+# The most data that shares a sync with `interval`: four times the default of journal.max_write_bytes.
+SYNC_BYTES = 16 << 20
+# The size of the broker's direct writes, after a shorter first one.
+PART_BYTES = 3 << 20
 RECENT_RECORDS = 600_000_000 // RECORD_BYTES
 
 
@@ -26,16 +28,17 @@ def buffered_writes(batches: int) -> Report:
 
 
 def direct_writes(seconds: float) -> float:
-    """Bytes per second of the broker's system calls alone: a direct append and a journal block, each with a sync."""
-    memory = mmap.mmap(-1, WRITE_BYTES, flags=mmap.MAP_PRIVATE)
+    """Bytes per second of the broker's system calls alone: direct appends, a sync, and a synced journal block."""
+    memory = mmap.mmap(-1, PART_BYTES, flags=mmap.MAP_PRIVATE)
     memory.madvise(mmap.MADV_HUGEPAGE)
-    memory.write(os.urandom(WRITE_BYTES))
+    memory.write(os.urandom(PART_BYTES))
     with tempfile.TemporaryDirectory() as directory:
         flags = os.O_WRONLY | os.O_CREAT | os.O_DIRECT
         segment, journal = os.open(f"{directory}/segment", flags), os.open(f"{directory}/journal", flags | os.O_DSYNC)
         start, written = time.monotonic(), 0
         while (elapsed := time.monotonic() - start) < seconds:
-            written += os.write(segment, memory)
+            written += os.write(segment, memoryview(memory)[: SYNC_BYTES % PART_BYTES])
+            written += sum(os.write(segment, memory) for _ in range(SYNC_BYTES // PART_BYTES))
             os.fdatasync(segment)
             os.pwrite(journal, memoryview(memory)[:4096], 0)
         os.close(segment)
@@ -74,6 +77,12 @@ GROUPS = (
                 at_least(0.8),
             ),
             Row("… against `always`", lambda run: bytes_ratio(run["always"]), at_least(1)),
+            Row(
+                "… against a bare loop of its system calls",
+                lambda run: bytes_ratio([{"bytes_per_second": run["direct"]}, run["plain"][1]]),
+                at_least(0.8),
+                is_internal=True,
+            ),
         ),
     ),
     Group(

@@ -94,6 +94,17 @@ pub(super) fn write_ahead(
     Some(Ahead { bodies, data: ahead.writes })
 }
 
+/// Whether each entry is one batch and continues the log, so that [`write_ahead`] replaces all or none of them with
+/// short references.
+pub(super) fn is_run(log: &Log, entries: &[(Sequence, Vec<Bytes>)]) -> bool {
+    let follows = |end, (sequence, body): &(Sequence, Vec<Bytes>)| match &Large::of(*sequence, body.clone())?.batches[..]
+    {
+        [(stamp, _)] if stamp.base_offset == end => Some(stamp.base_offset.plus(u64::from(stamp.count))),
+        _ => None,
+    };
+    entries.iter().try_fold(log.end(), follows).is_some()
+}
+
 /// Whether the segments can take a write that the journal relies on.
 pub(super) fn may_bypass_journal(env: &Env, replica: &Replica, log: &Log, files: &Files) -> bool {
     replica.journal() == JournalKind::Synced

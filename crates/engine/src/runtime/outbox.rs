@@ -161,6 +161,8 @@ impl Outbox {
 pub(crate) enum FileOwner {
     /// Creation of a journal's next file.
     Prepare(JournalKind),
+    /// A write of zeros to the synced journal's next file.
+    Fill,
     /// Removal of a journal's oldest file, which is obsolete.
     Remove(JournalKind),
     /// The buffered journal's sync.

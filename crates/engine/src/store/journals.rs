@@ -79,6 +79,12 @@ impl JournalIo {
                 outbox.file(Lane::Journal, FileOwner::Remove(kind), op);
             }
         }
+        // Behind a long sync on the same lane, a step would withhold the next file.
+        if self.sync.began().is_none()
+            && let Some(op) = raft.journals.synced.start_fill()
+        {
+            outbox.file(Lane::Journal, FileOwner::Fill, op);
+        }
         if self.sync.deadline().is_some()
             && (raft.host.waits_to_leave_buffered()
                 || replicas.any_in_round(|partition| partition.stream.waits_for_sync()))
@@ -193,6 +199,14 @@ impl JournalIo {
             outbox.log_about(Level::Info, about, "disk space for the next journal file is available again");
         }
         if raft.journals.get(kind).poison().is_some() {
+            fail(env, outbox, raft);
+        }
+    }
+
+    /// A write of zeros to the synced journal's next file has ended.
+    pub(crate) fn filled(&self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, result: DiskResult<Bytes>) {
+        raft.journals.synced.filled(result.map(drop));
+        if raft.journals.synced.poison().is_some() {
             fail(env, outbox, raft);
         }
     }

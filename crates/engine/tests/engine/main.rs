@@ -50,6 +50,7 @@ mod scenarios;
 mod scrub;
 mod sessions;
 mod settings;
+mod shared_writes;
 mod staging;
 mod stop;
 mod streams;

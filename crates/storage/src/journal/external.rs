@@ -7,10 +7,14 @@
 
 use bytes::Bytes;
 
+use super::format::BLOCK_BYTES;
 use super::layout::{DueRecord, Pending};
 use super::writer::JournalWriter;
 use super::{DataWrite, OpenFile, Sequence};
 use crate::disk::{DiskError, DiskResult};
+
+/// The most data in a [run](JournalWriter::run), in maximum writes.
+const RUN_WRITES: usize = 4;
 
 /// The state needed to retract a write whose external data hits a full disk.
 #[derive(Debug)]
@@ -39,6 +43,11 @@ pub(super) struct External {
 }
 
 impl External {
+    /// How many records the write must take.
+    pub(super) fn records(&self) -> usize {
+        self.inside.len()
+    }
+
     /// Returns the data writes, and the state needed to retract them.
     pub(super) fn start(
         &mut self,
@@ -61,13 +70,28 @@ impl JournalWriter {
         self.pending.iter().take(count).map(Pending::as_due)
     }
 
-    /// Externalizes records that are [`due`](Self::due). `bodies` replace their bodies, by sequence, and refer to
-    /// `data`, which the next write executes first.
+    /// The leading entries of one group that have at least a block each, up to several writes' worth. They share one
+    /// write if all of them are externalized, each to a small fraction of a block.
+    pub fn run(&self) -> impl Iterator<Item = DueRecord<'_>> {
+        let capacity = if self.can_write() && self.external.data.is_empty() { self.write_capacity() } else { 0 };
+        // After a retraction, all of it has to fit the journal's files.
+        let limit = (RUN_WRITES * capacity).min(self.allocated_bytes());
+        let (group, mut bytes) = (self.pending.front().map(|first| first.as_due().group), 0);
+        let belongs = move |record: &&Pending| {
+            bytes += record.weight();
+            let DueRecord { group: own, is_entry, .. } = record.as_due();
+            is_entry && Some(own) == group && record.weight() >= BLOCK_BYTES && bytes <= limit
+        };
+        self.pending.iter().take_while(belongs).map(Pending::as_due)
+    }
+
+    /// Externalizes records that are [`due`](Self::due), or a whole [`run`](Self::run). `bodies` replace their bodies,
+    /// by sequence, and refer to `data`, which the next write executes first.
     ///
     /// # Panics
-    /// If a record is not due, or was already externalized.
+    /// If a record is neither, or was already externalized.
     pub fn externalize(&mut self, bodies: Vec<(Sequence, Vec<Bytes>)>, data: Vec<DataWrite>) {
-        let (count, _) = self.due_records();
+        let count = self.due_records().0.max(bodies.len());
         if self.external.data.is_empty() {
             self.external.inside = self.pending.range(..count).cloned().collect();
         }

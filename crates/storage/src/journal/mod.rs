@@ -17,6 +17,7 @@ mod outcome;
 mod recovery;
 mod write;
 mod writer;
+mod zero_fill;
 
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,7 @@ use super::format::{self, BLOCK_BYTES, FLAG_END, FLAG_MARK, FileHeader, WRITE_HE
 use super::layout::{Layout, Pending, lay_out};
 use super::outcome::{AppendRefused, JournalCounters, Poison};
 use super::recovery::{Current, Free};
+use super::zero_fill::ZeroFill;
 use super::{Draft, JournalConfig, JournalKind, JournalWrite, OpenFile, Position, Sequence};
 use crate::disk::{DiskResult, FileOp, Path};
 
@@ -85,7 +86,10 @@ pub struct JournalWriter {
     /// Whether the last attempt to recycle a file failed.
     recycling_failed: bool,
     next_free: u64,
+    /// The next file while a file worker has it.
     preparing: Option<Free>,
+    /// Set while the next file may get more zeros.
+    zero_fill: Option<ZeroFill>,
     /// When to retry after the next file could not be created.
     retry_prepare_at: Option<MonoTime>,
     pub(super) in_flight: Option<InFlight>,
@@ -130,6 +134,7 @@ impl JournalWriter {
             recycling_failed: false,
             next_free: position.next_free,
             preparing: None,
+            zero_fill: None,
             retry_prepare_at: None,
             in_flight: None,
             dirty: VecDeque::new(),
@@ -213,7 +218,7 @@ impl JournalWriter {
         let (mut weight, mut length) = (WRITE_HEADER_BYTES, WRITE_HEADER_BYTES);
         let mut count = 0;
         for record in &self.pending {
-            if weight + record.weight() > capacity {
+            if weight + record.weight() > capacity && count >= self.external.records() {
                 break;
             }
             weight += record.weight();
@@ -224,13 +229,19 @@ impl JournalWriter {
     }
 
     /// The largest write that can start. Without a prepared file, that is the rest of the current one.
-    fn write_capacity(&self) -> usize {
+    pub(super) fn write_capacity(&self) -> usize {
         let max = self.config.max_write_bytes as usize;
         match &self.file {
             _ if self.free.is_some() => max,
             Some(file) => max.min(file.left() as usize),
             None => 0,
         }
+    }
+
+    /// How many bytes of records fit without the creation of another file, with a margin for headers and padding.
+    pub(super) fn allocated_bytes(&self) -> usize {
+        let left = self.file.as_ref().map_or(0, Current::left).saturating_sub(self.config.max_write_bytes.into());
+        ((left + self.free.as_ref().map_or(0, |free| free.bytes)) / 4 * 3) as usize
     }
 
     pub(super) fn fits(&self, bytes: usize) -> bool {
@@ -240,6 +251,7 @@ impl JournalWriter {
     /// Turns the prepared file into the current one, if there is one.
     fn open_file(&mut self) -> Option<OpenFile> {
         let Free { path: free, reused, bytes } = self.free.take()?;
+        self.zero_fill = None;
         let header = FileHeader {
             kind: self.config.kind,
             identity: self.config.identity,

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use lockgate_storage::journal::Sequence;
+use lockgate_storage::journal::{DueRecord, Sequence};
 use lockgate_wire::{GroupId, PartitionId};
 use rustc_hash::FxHashMap;
 
 use super::table::Partitions;
 use crate::partition::Partition;
+use crate::partition::write_ahead::is_run;
 use crate::runtime::{Env, Raft};
 
 /// The partitions that the journal write in flight also writes to.
@@ -45,8 +46,7 @@ impl WrittenAhead {
 
     fn divert_partition(&mut self, env: &Env, raft: &mut Raft, partition: &mut Partition) {
         let group = partition.replica.group;
-        let due = raft.journals.synced.due().filter(|record| record.is_entry && record.group == group);
-        let entries: Vec<(Sequence, Vec<Bytes>)> = due.map(|record| (record.sequence, record.body.to_vec())).collect();
+        let entries = entries_to_divert(raft, partition);
         let Some(ahead) = partition.write_ahead(env, raft, entries) else { return };
         raft.journals.synced.externalize(ahead.bodies, ahead.data);
         // Staged entries may stay uncommitted for long, and have to be carried forward then.
@@ -55,4 +55,18 @@ impl WrittenAhead {
         }
         self.partitions.push(partition.id);
     }
+}
+
+/// A partition's entries in the next write. With `fsync = interval`, its backlog joins them and shares their syncs.
+fn entries_to_divert(raft: &Raft, partition: &Partition) -> Vec<(Sequence, Vec<Bytes>)> {
+    let (group, journal) = (partition.replica.group, &raft.journals.synced);
+    let own = |record: DueRecord<'_>| {
+        (record.is_entry && record.group == group).then(|| (record.sequence, record.body.to_vec()))
+    };
+    let due: Vec<_> = journal.due().filter_map(own).collect();
+    if partition.replica.durability.sync_interval_ms().is_none() || !raft.host.is_sole(group) {
+        return due;
+    }
+    let run: Vec<_> = journal.run().filter_map(own).collect();
+    if run.len() > due.len() && is_run(&partition.log, &run) { run } else { due }
 }

@@ -109,3 +109,18 @@ fn what_is_not_due_is_not_put_elsewhere() {
     let mut rig = rig();
     rig.writer.externalize(vec![(Sequence(5), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
 }
+
+#[test]
+fn a_run_ends_at_another_group_and_fits_the_allocated_files() {
+    let mut rig = Rig::new(JournalKind::Synced);
+    rig.write_blocks(1, 1);
+    for group in [1; 10].into_iter().chain([2, 1]) {
+        rig.append(group, BLOCK_BYTES);
+    }
+    assert_eq!((due(&rig).len(), rig.writer.run().count()), (3, 7));
+    prepare(&rig.disk, &mut rig.writer);
+    let bodies = rig.writer.run().map(|record| (record.sequence, vec!["there".into()])).collect();
+    rig.writer.externalize(bodies, vec![data(&rig.disk, BLOCK_BYTES)]);
+    let write = rig.write();
+    assert_eq!((write.last, write.bytes), (Sequence(11), BLOCK_BYTES));
+}

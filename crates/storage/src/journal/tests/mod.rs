@@ -9,6 +9,7 @@ mod format;
 mod recovery;
 mod starts;
 mod writer;
+mod zero_fill;
 
 use bytes::Bytes;
 use lockgate_wire::{GroupId, MonoTime, NodeId, ReplicaId, ShardId, Uid};

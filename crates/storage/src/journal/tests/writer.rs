@@ -114,9 +114,10 @@ fn zeros_are_written_ahead_of_small_writes_and_none_ahead_of_large_ones() {
     for (blocks, has_zeros) in [(1, true), (LARGE_BLOCKS, false), (1, true)] {
         while rig.write_blocks(1, blocks).open.is_none() {}
         let op = rig.writer.prepare().expect("the next file is made ahead");
-        let FileOp::Zero { written, .. } = op else { panic!("{op:?} makes no file") };
-        assert_eq!(written, has_zeros, "after writes of {blocks} blocks");
         rig.writer.prepared(op.execute(&rig.disk).map(drop));
+        let step = rig.writer.start_fill();
+        assert_eq!(step.is_some(), has_zeros, "after writes of {blocks} blocks");
+        step.inspect(|step| rig.writer.filled(step.execute(&rig.disk).map(drop)));
     }
 }
 

@@ -6,6 +6,7 @@ use super::{Ending, JournalWriter};
 use crate::disk::{DiskResult, FileOp, Path};
 use crate::journal::format::{self, BLOCK_BYTES, WRITE_HEADER_BYTES};
 use crate::journal::recovery::Free;
+use crate::journal::zero_fill::ZeroFill;
 use crate::journal::{JournalKind, Purpose};
 
 /// The delay before a failed file creation is retried.
@@ -16,6 +17,8 @@ const LARGE_WRITE_BYTES: u64 = 128 * 1024;
 /// On demand, an incarnation's second file is prepared once this fraction of the smallest file is written. An idle
 /// broker writes less.
 const DEMAND_PART: u64 = 16;
+/// No zeros are written during the last 1/N of the current file.
+const FILL_MARGIN_PART: u64 = 16;
 
 impl JournalWriter {
     /// Whether the next file is an incarnation's small first one. Near the limit it has full size, since it may be the
@@ -78,8 +81,34 @@ impl JournalWriter {
         let bytes = if self.awaits_small_file() { self.config.smallest_file_bytes() } else { self.config.file_bytes };
         let path = self.name_free();
         self.preparing = Some(Free { path: path.clone(), reused: false, bytes });
-        let written = self.config.kind == JournalKind::Synced && !self.has_large_writes();
+        let needs_zeros = self.config.kind == JournalKind::Synced && !self.has_large_writes();
+        // The first file delays no write by being filled at once.
+        let written = needs_zeros && self.file.is_none();
+        self.zero_fill = (needs_zeros && !written).then(ZeroFill::default);
         Some(FileOp::Zero { path, bytes, written })
+    }
+
+    /// Plans the next step of filling the prepared file with zeros, if one is due. The file cannot be opened meanwhile,
+    /// so the steps end while the current file still has space.
+    pub fn start_fill(&mut self) -> Option<FileOp> {
+        let current = self.file.as_ref().filter(|file| file.left() > file.bytes / FILL_MARGIN_PART)?;
+        if self.poison.is_some() || self.ending != Ending::No || self.pending_bytes as u64 >= current.left() / 2 {
+            return None;
+        }
+        let op = self.zero_fill.as_mut()?.step(self.free.as_ref()?, current)?;
+        self.preparing = self.free.take();
+        Some(op)
+    }
+
+    /// Completes that step. Without space, descriptors or memory for it, the file is used as it is.
+    pub fn filled(&mut self, result: DiskResult<()>) {
+        self.free = self.preparing.take();
+        if let Err(error) = result {
+            self.zero_fill = None;
+            if !error.is_full() && !error.is_resource_exhausted() {
+                self.poison = self.poison.take().or(Some(error.into()));
+            }
+        }
     }
 
     /// Makes a spare file the next one, if none is ready.
@@ -115,6 +144,7 @@ impl JournalWriter {
             }
             Err(error) if error.is_full() || error.is_resource_exhausted() => {
                 self.retry_prepare_at = Some(self.clock.plus_ms(PREPARE_RETRY_MS));
+                self.zero_fill = None;
                 self.file = self.file.take().or_else(|| self.last_file.take());
             }
             Err(error) => self.poison = self.poison.take().or(Some(error.into())),
