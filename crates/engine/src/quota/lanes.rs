@@ -47,6 +47,15 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.lanes.is_empty()
+    }
+
+    /// The tenant of a lane with waiting work. New work queues behind it even if the tenant no longer has quotas.
+    pub(super) fn tenant(&self, id: LaneId) -> Option<&Arc<str>> {
+        Some(&self.lanes.get(&id)?.front()?.tenant)
+    }
+
     /// Whether another write may wait. A tenant may hold as much as stays free, so it cannot displace the others.
     pub(super) fn has_memory(&self, tenant: &str, max_bytes: u64) -> bool {
         self.write_bytes.get(tenant).unwrap_or(&0) + self.write_bytes.values().sum::<u64>() < max_bytes

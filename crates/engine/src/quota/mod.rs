@@ -54,9 +54,9 @@ pub(crate) struct Context<'a> {
 }
 
 impl Quotas {
-    /// Whether any tenant has a quota.
+    /// Whether any tenant has a quota, or work still waits for one that was removed.
     pub(crate) fn is_active(&self) -> bool {
-        !self.ledger.accounts.is_empty()
+        !self.ledger.accounts.is_empty() || !self.lanes.is_empty()
     }
 
     /// The access rules have changed.
@@ -130,15 +130,15 @@ impl Quotas {
         // An unauthorized request must neither use nor reveal a quota.
         let action = if cost.publish.is_none() && cost.read.is_some() { Action::Subscribe } else { Action::Publish };
         let Ok(topic) = session.identity.topic(&env.view, topic.0, action) else { return Some(incoming) };
-        let Some((tenant, account)) = self.ledger.find(&topic.name) else { return Some(incoming) };
+        let lane = (key, if is_ordered { Lane::Ordered(topic.id) } else { Lane::Reads(topic.id) });
+        let (tenant, account) = self.ledger.find(&topic.name).unzip();
+        let Some(tenant) = tenant.or_else(|| self.lanes.tenant(lane)).cloned() else { return Some(incoming) };
         // An HTTP request has passed CheckQuota as a whole, and must not time out between its partitions.
         let is_cleared = &*session.listener.name == HTTP_LISTENER
             && matches!(request, Request::Publish(..) | Request::Fetch(_) | Request::Lease(_) | Request::Search(_));
-        if let Some(rate) = account.limit(Quota::ReadRate).filter(|_| !is_cleared) {
+        if let Some(rate) = account.and_then(|account| account.limit(Quota::ReadRate)).filter(|_| !is_cleared) {
             cost.read = cost.read.map(|_| limit_response(request, rate));
         }
-        let lane = (key, if is_ordered { Lane::Ordered(topic.id) } else { Lane::Reads(topic.id) });
-        let tenant = tenant.clone();
         if is_cleared || !self.lanes.blocks(&self.ledger, now, &tenant, lane, cost) {
             self.start(cx, key, tenant, (incoming.request_id, cost));
             return Some(incoming);
@@ -207,8 +207,9 @@ impl Quotas {
         (partition, subscription): (PartitionId, SubscriptionId),
         work: Deferred,
     ) -> Option<Deferred> {
-        let Some((tenant, _)) = self.ledger.of_topic(cx.env, partition.topic) else { return Some(work) };
-        let (tenant, lane, now) = (tenant.clone(), (key, Lane::Subscription(subscription)), cx.env.now.mono);
+        let (lane, now) = ((key, Lane::Subscription(subscription)), cx.env.now.mono);
+        let tenant = self.ledger.of_topic(cx.env, partition.topic).map(|(tenant, _)| tenant);
+        let Some(tenant) = tenant.or_else(|| self.lanes.tenant(lane)).cloned() else { return Some(work) };
         let delivery = if let Deferred::Delivery(delivery) = &work { Some(delivery) } else { None };
         let cost = Cost::read(delivery.map_or(0, Delivery::payload_bytes) as u64);
         if delivery.is_some_and(|one| one.body.leases.is_some())
