@@ -6,7 +6,7 @@ use lockgate_engine::{RecoveryError, follow_shard_count, recover, shard_of};
 use lockgate_storage::disk::{Disk, DiskError};
 use lockgate_wire::{ConnectionId, ErrorKind, PartitionId, ShardId, proto};
 
-use crate::support::{FaultyDisk, Node, batch, config, publish};
+use crate::support::{FaultyDisk, Node, batch, config, publish, publish_at};
 
 const EIO: i32 = 5;
 /// Above the least that goes ahead, and with two of them in a segment.
@@ -510,4 +510,25 @@ fn a_flood_of_large_batches_leaves_the_buffered_journal_before_the_next_maintena
     assert!(node.metrics(0).journal.external_records > 0);
     node.disk.lose_unsynced();
     assert_eq!(values(&mut node.crash(), topic, 0).len(), 60);
+}
+
+#[test]
+fn a_batch_is_readable_when_acknowledged_during_a_change_of_journal() {
+    let (mut node, topic_id) = node_with_topic(&[("fsync", "interval(1m)")]);
+    let c = node.connect(0);
+    say(&mut node, topic_id, "small").unwrap();
+    node.advance(3_000);
+    (node.hold_journal, node.hold_background) = (true, true);
+    let id = node.send_and_run(c, &publish_at(topic_id, 0, proto::Ack::Leader), batch(&[&large("a")]));
+    node.advance(1_500);
+    // The first request causes the choice of journal at the latest, so the second one's entry is held.
+    for name in ["first", "second"] {
+        let commit = proto::CommitCursor { topic_id, name: name.into(), ..Default::default() };
+        node.send_and_run(c, &commit, Default::default());
+    }
+    node.release_only_journal();
+    assert_eq!((values(&mut node, topic_id, 0).len(), node.answer(c, id).is_some()), (1, false));
+    node.release();
+    node.advance(100);
+    assert_eq!((values(&mut node, topic_id, 0).len(), node.answer(c, id).is_some()), (2, true));
 }

@@ -19,7 +19,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 }
 
 /// Seeds that once found a bug, with its description.
-const REGRESSIONS: [(u64, &str); 11] = [
+const REGRESSIONS: [(u64, &str); 12] = [
     (124_852_480_491, "an unsynced segment that retention removed on a full disk counted as a failed sync"),
     (137_057_942_641, "a journal at its bound kept a spare file beside the one being created"),
     (141_850_509_931, "a journal beyond its bound created a file for a write that fit into the newest one"),
@@ -37,6 +37,7 @@ const REGRESSIONS: [(u64, &str); 11] = [
     (840_495_718_334, "the simulator mistook a partition that was being created for a failed one"),
     (840_495_720_947, "the simulator expected a subscription in a session that never had it"),
     (405_520_323_499, "the check was too strict: a partition was added while the clock was wrong"),
+    (439_205_328_557, "a batch was acknowledged during a change of journal, and was unreadable until a sync"),
 ];
 
 #[test]
