@@ -29,18 +29,20 @@ def buffered_writes(batches: int) -> Report:
 
 def direct_writes(seconds: float) -> float:
     """Bytes per second of the broker's system calls alone: direct appends, a sync, and a synced journal block."""
-    memory = mmap.mmap(-1, PART_BYTES, flags=mmap.MAP_PRIVATE)
-    memory.madvise(mmap.MADV_HUGEPAGE)
-    memory.write(os.urandom(PART_BYTES))
+    # Only whole, aligned huge pages are used. With small pages, the loop would be much slower.
+    mapping = mmap.mmap(-1, SYNC_BYTES, flags=mmap.MAP_PRIVATE)
+    mapping.madvise(mmap.MADV_HUGEPAGE)
+    mapping.write(os.urandom(SYNC_BYTES))
+    memory = memoryview(mapping)[PART_BYTES : 2 * PART_BYTES]
     with tempfile.TemporaryDirectory() as directory:
         flags = os.O_WRONLY | os.O_CREAT | os.O_DIRECT
         segment, journal = os.open(f"{directory}/segment", flags), os.open(f"{directory}/journal", flags | os.O_DSYNC)
         start, written = time.monotonic(), 0
         while (elapsed := time.monotonic() - start) < seconds:
-            written += os.write(segment, memoryview(memory)[: SYNC_BYTES % PART_BYTES])
+            written += os.write(segment, memory[: SYNC_BYTES % PART_BYTES])
             written += sum(os.write(segment, memory) for _ in range(SYNC_BYTES // PART_BYTES))
             os.fdatasync(segment)
-            os.pwrite(journal, memoryview(memory)[:4096], 0)
+            os.pwrite(journal, memory[:4096], 0)
         os.close(segment)
         os.close(journal)
     return written / elapsed
