@@ -122,7 +122,7 @@ impl Heartbeats {
         }
     }
 
-    /// The leader, if it has responded to one of the last two heartbeats.
+    /// The leader, if it has responded recently.
     pub(super) fn leader(&self, cx: &Context<'_>) -> Option<NodeId> {
         let (leader, response) = self.confirmed?;
         (is_recent(cx, response) && cx.is_reachable(leader) && !self.has_resigned(leader)).then_some(leader)
@@ -134,7 +134,7 @@ impl Heartbeats {
             && self.responses.get(&node).is_some_and(|last| last.leader != Some(node))
     }
 
-    /// A peer's response to one of the last two heartbeats.
+    /// A peer's last response, if it is recent.
     pub(super) fn response_of(&self, cx: &Context<'_>, node: NodeId) -> Option<Response> {
         self.responses.get(&node).copied().filter(|response| is_recent(cx, *response))
     }
@@ -168,5 +168,5 @@ impl Heartbeats {
 }
 
 fn is_recent(cx: &Context<'_>, response: Response) -> bool {
-    cx.env.now.mono.ms_since(response.at) < cx.env.node.limits.cluster.heartbeat_ms() * 5 / 2
+    cx.env.now.mono.ms_since(response.at) < cx.env.node.limits.cluster.heartbeat_response_ms()
 }

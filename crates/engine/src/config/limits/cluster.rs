@@ -36,10 +36,18 @@ impl Default for ClusterLimits {
 impl ClusterLimits {
     /// The interval between a node's heartbeats.
     pub fn heartbeat_ms(&self) -> u64 {
-        self.node_timeout_ms / 6
+        (self.node_timeout_ms / 6).min(HEARTBEAT_MS_MAX)
+    }
+
+    /// How long the response to a heartbeat stays valid: at least two and a half intervals.
+    pub(crate) fn heartbeat_response_ms(&self) -> u64 {
+        self.node_timeout_ms / 6 * 5 / 2
     }
 }
 
+/// The longest interval between heartbeats. They also carry registrations and health, and `cluster.node_timeout` can
+/// drop to one second at any time.
+const HEARTBEAT_MS_MAX: u64 = 500;
 /// How long the catalog leader holds a follower's poll when nothing changes.
 pub const WATCH_MS: u64 = 2_000;
 /// How long a follower waits for the response to a poll, which may be a large snapshot.

@@ -76,3 +76,28 @@ fn nothing_of_membership_is_sent_or_accepted_until_every_founder_supports_it() {
     cluster.until_ready();
     assert_eq!((sent(&cluster), cluster.status(0).nodes.len()), ([true, true], 4));
 }
+
+#[test]
+fn a_long_node_timeout_delays_no_registration() {
+    let mut configs: Vec<_> = (0..3).map(|number| member(number, 3, 1)).collect();
+    configs.iter_mut().for_each(|config| config.limits.cluster.node_timeout_ms = 600_000);
+    let mut cluster = Cluster::of(configs);
+    cluster.until_ready();
+    let is_eligible = |cluster: &mut Cluster| cluster.status(0).nodes.iter().all(|node| node.ineligible.is_empty());
+    cluster.until(is_eligible);
+    cluster.stop(2);
+    cluster.restart(2);
+    cluster.until_ready();
+    cluster.until(is_eligible);
+}
+
+#[test]
+fn lowering_the_node_timeout_declares_no_running_node_dead() {
+    let mut cluster = founders();
+    for timeout in ["600s", "1s"] {
+        cluster.set("cluster.node_timeout", timeout);
+        cluster.advance(10_000);
+    }
+    let leader = cluster.status(0).catalog_leader as usize - 1;
+    assert_eq!(cluster.counts(leader).transitions[NodeState::Live as usize][NodeState::Dead as usize], 0);
+}
