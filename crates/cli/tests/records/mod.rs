@@ -2,6 +2,7 @@
 
 mod copy;
 mod input;
+mod min_ack;
 mod options;
 mod signals;
 

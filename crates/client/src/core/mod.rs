@@ -161,6 +161,11 @@ impl Core {
         if is_here { Ok(()) } else { Err(ClientError::of_another_cluster()) }
     }
 
+    /// The level to publish at: `ack`, unless the topic's `min_ack` requires waiting for a response.
+    pub fn ack_for(&self, topic: &Topic, ack: crate::Ack) -> crate::Ack {
+        self.context.topology.raise_ack(topic.id, ack)
+    }
+
     /// The counters so far.
     pub fn stats(&self) -> Stats {
         Stats { calls_open: self.calls.len() as u64, ..self.context.stats }

@@ -391,6 +391,7 @@ impl Client {
         if batch.len() > limit {
             return Err(ClientError::RecordTooLarge { bytes: batch.len(), limit });
         }
+        let ack = if ack == Ack::None { self.inner.shared.look(|state| state.core.ack_for(topic, ack)) } else { ack };
         let publish = proto::Publish {
             topic_id: self.id_of(topic)?,
             partition,
