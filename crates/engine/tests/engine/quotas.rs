@@ -219,3 +219,36 @@ fn waiting_writes_are_bounded_per_tenant() {
         assert_eq!(ids.iter().filter(|id| brokers.response(&client, **id).is_none()).count(), waiting);
     }
 }
+
+#[test]
+fn a_publish_that_arrives_with_the_removal_of_the_last_quota_follows_the_throttled_ones() {
+    for layout in Layout::ALL {
+        let mut brokers = with_tenant(layout);
+        let topic = brokers.create(TOPIC, TopicKind::Stream, 1, &[]);
+        limit(&mut brokers, "publish_rate", Some(1_000));
+        // One on each shard.
+        let clients = [(); 2].map(|()| brokers.connect(FIRST));
+        let send = |brokers: &mut Brokers| {
+            clients
+                .each_ref()
+                .map(|one| brokers.cluster.node(one.node).send(one.connection, &publish(topic, 0), block()))
+        };
+        let [_, throttled] = [(); 2].map(|()| send(&mut brokers));
+        let (node, manager) = (clients[0].node, brokers.connect_to(0));
+        brokers.cluster.node(node).hold_views = true;
+        let remove = vec!["publish_rate".into()];
+        brokers.send(
+            &manager,
+            &proto::ChangeQuota { tenant: "acme".into(), remove, ..Default::default() },
+            Bytes::new(),
+        );
+        brokers.advance(200);
+        brokers.cluster.node(node).deliver_views();
+        let later = send(&mut brokers);
+        for (index, client) in clients.iter().enumerate() {
+            let offsets = [throttled[index], later[index]]
+                .map(|id| brokers.wait(client, id).unwrap().message::<proto::PublishOk>().unwrap().base_offset);
+            assert!(offsets.is_sorted(), "{offsets:?}");
+        }
+    }
+}

@@ -283,6 +283,14 @@ impl Node {
         self.run();
     }
 
+    /// Delivers the held views without ending the round, so that the next input shares it.
+    pub fn deliver_views(&mut self) {
+        self.hold_views = false;
+        for (shard, output) in std::mem::take(&mut self.held) {
+            self.output(shard, output);
+        }
+    }
+
     /// Sets whether bytes sent to clients stay in their sockets; those that waited are taken when they do not.
     pub fn set_hold_written(&mut self, hold: bool) {
         self.hold_written = hold;
