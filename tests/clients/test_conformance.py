@@ -97,7 +97,7 @@ def test_a_killed_owner(private, launch):
     owner = max((2, 3), key=leaders.count)
     assert owner in leaders
     # The frozen owner dies with requests in flight.
-    private.nodes[owner].process.send_signal(signal.SIGSTOP)
+    private.nodes[owner].freeze()
     publish(drivers, 1)
     for driver in drivers:
         driver.expect("read", len(PARTS[0]) + 1)
@@ -125,7 +125,7 @@ def test_a_504_is_never_replayed(private, launch):
     for driver, cache in caches.items():
         assert driver.request("incr", cache) == "1"
     private.cli("settings", "set", f"routing.forward_timeout_ms={bound(2000):.0f}")
-    private.nodes[2].process.send_signal(signal.SIGSTOP)
+    private.nodes[2].freeze()
     for driver, cache in caches.items():
         driver.send("incr", cache)
     for driver in caches:

@@ -166,7 +166,7 @@ def test_only_a_controller_may_return_with_another_disk_and_the_earlier_process_
     with Cluster(tmp_path, ["controller", "controller", "broker"], database.url()) as cluster:
         active = cluster.settle()
         standby, broker = cluster[3 - active.id], cluster[3]
-        standby.process.send_signal(signal.SIGSTOP)
+        standby.freeze()
         twin = cluster.join("controller", node_id=standby.id)
         until(lambda: twin.env["LOCKGATE_PEER_LISTEN"] in json.dumps(active.admin.get(f"/v1/nodes/{standby.id}")))
         standby.process.send_signal(signal.SIGCONT)

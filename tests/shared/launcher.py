@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import socket
 import subprocess
 import time
@@ -90,6 +91,15 @@ class BrokerProcess(ABC):
     def restart(self) -> None:
         self.stop()
         self.start()
+
+    def freeze(self) -> None:
+        """Sends SIGSTOP and waits for the stop: all threads keep running until one of them handles the signal."""
+        assert self.process, "the broker was never started"
+        self.process.send_signal(signal.SIGSTOP)
+        deadline = time.monotonic() + self.timeout
+        while not os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT):
+            assert time.monotonic() < deadline, f"the broker did not stop within {self.timeout} s"
+            time.sleep(0.002)
 
     def kill(self) -> None:
         if self.process:

@@ -201,7 +201,7 @@ fn a_benchmark_that_is_interrupted_twice_leaves_neither_its_broker_nor_its_data(
     let scratch = Scratch::new();
     let (mut bench, broker, place) = with_own_broker(&scratch);
     // The load waits for answers, so that one signal is not enough.
-    kill_process(broker.0, Signal::STOP).unwrap();
+    crate::support::signals::send(broker.0, Signal::STOP);
     wait_until("the benchmark ends", || {
         kill_process(Pid::from_child(&bench.0), Signal::INT).unwrap();
         bench.0.try_wait().unwrap().is_some()

@@ -11,10 +11,10 @@ use std::fs::{self, File};
 use std::ops::Range;
 use std::process::{Command, ExitStatus};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
-use crate::support::{Broker, Running, Scratch, shown, wait_until};
+use crate::support::{Broker, Running, Scratch, shown, signals, wait_until};
 
 /// The number of distinct keys. The record with the value `n` has the key `k{n % KEYS}`.
 const KEYS: u64 = 16;
@@ -132,7 +132,7 @@ impl Fixture {
 
 impl Member {
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.process.0), signal).unwrap();
+        signals::send(Pid::from_child(&self.process.0), signal);
     }
 
     fn exit_status(&mut self) -> ExitStatus {

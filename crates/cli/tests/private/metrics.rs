@@ -138,8 +138,7 @@ fn a_publish_sent_to_a_frozen_owner_is_unknown_and_one_that_cannot_be_sent_is_un
     cluster.publish(&mut client).unwrap();
 
     cluster.owner().signal(Signal::STOP);
-    // SIGSTOP is asynchronous, so the owner can still confirm a publish right after it.
-    let error = std::iter::repeat_with(|| cluster.publish(&mut client)).take(1000).find_map(Result::err).unwrap();
+    let error = cluster.publish(&mut client).unwrap_err();
     assert_eq!(error.kind.code(), 504, "{error}");
     cluster.wait_for(r#"lockgate_forward_requests_total{outcome="unknown"}"#, 1.0);
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use serde_json::json;
 
 use super::{BLOCKING, Fixture, exit_code, numbers};
-use crate::support::{Running, wait_until};
+use crate::support::{Running, signals, wait_until};
 
 fn signal(process: &Running, signal: Signal) {
-    kill_process(Pid::from_child(&process.0), signal).unwrap();
+    signals::send(Pid::from_child(&process.0), signal);
 }
 
 #[test]

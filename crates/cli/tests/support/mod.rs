@@ -9,6 +9,7 @@ pub(crate) mod names;
 pub(crate) mod not_run;
 pub(crate) mod raw;
 pub(crate) mod says;
+pub(crate) mod signals;
 mod timeouts;
 pub(crate) mod traffic;
 pub(crate) mod workload;
@@ -22,7 +23,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::{Pid, Signal, geteuid};
 use rustix::pty::{self, OpenptFlags};
 
 pub(crate) use timeouts::bound;
@@ -209,7 +210,7 @@ impl Broker {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        signals::send(Pid::from_child(&self.child), signal);
     }
 
     /// How it ended, if it has.
