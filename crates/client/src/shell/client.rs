@@ -360,6 +360,7 @@ impl Client {
 
     /// Publishes one encoded batch as is, without copying it. The batch is retried only when the broker reports that it
     /// was not applied, and the caller is responsible for sequence numbers. Returns the first record's receipt.
+    /// [`Ack::None`] waits for the response too if this client's topology shows that the topic has a `min_ack`.
     ///
     /// # Errors
     /// [`ClientError::OutcomeUnknown`] if an attempt got no response; [`ClientError::RecordTooLarge`] if the batch

@@ -71,8 +71,8 @@ impl Partition {
         self.with_stream(env, outbox, raft, |_, cx| resubscribe(cx, session, request));
     }
 
-    /// This replica's journal has its log up to `index`. Without a lease, the acknowledgement waits for the commit.
-    /// So it does during a change of journal, which delays the commit until a sync.
+    /// This replica's journal has its log up to `index`. The acknowledgement waits for the commit if there is no lease,
+    /// or if a journal switch delays the commit until a sync.
     pub(crate) fn persisted(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, index: LogIndex) {
         if self.replica.may_be_read(env, raft) && !raft.host.holds_proposals(self.replica.group) {
             self.stream.pipeline.persisted(outbox, self.id, index);

@@ -521,7 +521,7 @@ fn a_batch_is_readable_when_acknowledged_during_a_change_of_journal() {
     (node.hold_journal, node.hold_background) = (true, true);
     let id = node.send_and_run(c, &publish_at(topic_id, 0, proto::Ack::Leader), batch(&[&large("a")]));
     node.advance(1_500);
-    // The first request causes the choice of journal at the latest, so the second one's entry is held.
+    // The journal switch starts no later than the first request, so the second one's entry is held.
     for name in ["first", "second"] {
         let commit = proto::CommitCursor { topic_id, name: name.into(), ..Default::default() };
         node.send_and_run(c, &commit, Default::default());
