@@ -1,8 +1,8 @@
 //! Errors as HTTP responses. They are the protocol's errors, whose codes are HTTP status codes.
 
-use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use lockgate_client::ClientError;
 use lockgate_wire::error::Advice;
 use lockgate_wire::{Error, ErrorKind};
@@ -11,17 +11,18 @@ use utoipa::ToSchema;
 
 /// A parser's message may quote the input.
 const MESSAGE_CHARS: usize = 500;
+const UNAVAILABLE: &str = "unavailable";
 
 pub(crate) type Result<T> = std::result::Result<T, ApiError>;
 
 /// The body of every error response.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 #[schema(as = Error)]
 pub(crate) struct ApiError {
     pub(crate) error: Box<ErrorDetails>,
 }
 
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub(crate) struct ErrorDetails {
     /// The HTTP status code.
     code: u16,
@@ -60,6 +61,10 @@ impl ApiError {
         Self::new(ErrorKind::InvalidRequest, message)
     }
 
+    pub(crate) fn shutting_down() -> Self {
+        Self::new(ErrorKind::ShuttingDown, "the node is shutting down; retry through another one")
+    }
+
     /// An error that the native protocol has no kind for.
     pub(crate) fn http(code: u16, message: impl Into<String>) -> Self {
         let kind = match code {
@@ -69,7 +74,7 @@ impl ApiError {
             410 => "gap",
             415 => "unsupported_media_type",
             421 => "misdirected_request",
-            _ => "unavailable",
+            _ => UNAVAILABLE,
         };
         let advice = if matches!(code, 408 | 503) { "retry" } else { "terminal" };
         Self { error: Box::new(ErrorDetails { code, kind, advice, message: message.into(), ..Default::default() }) }
@@ -156,11 +161,26 @@ impl From<ClientError> for ApiError {
     }
 }
 
+/// A response extension with a copy of an `unavailable` error.
+#[derive(Clone)]
+pub(crate) struct Unavailable(ApiError);
+
+impl Unavailable {
+    /// The error to report instead during a shutdown. It keeps the original message and the applied positions.
+    pub(crate) fn during_shutdown(self) -> ApiError {
+        let (mut error, shutdown) = (self.0.error, ApiError::shutting_down().error);
+        error.kind = shutdown.kind;
+        error.message = format!("{} ({})", shutdown.message, error.message);
+        ApiError { error }
+    }
+}
+
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let code = StatusCode::from_u16(self.error.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let delay = self.error.retry_after_ms.map(|ms| [(header::RETRY_AFTER, ms.div_ceil(1_000))]);
-        let mut response = (code, delay, Json(self)).into_response();
+        let unavailable = (self.error.kind == UNAVAILABLE).then(|| Extension(Unavailable(self.clone())));
+        let mut response = (code, delay, unavailable, Json(self)).into_response();
         // Never `Basic`: a browser would prompt for a password, and then send it with other pages' requests.
         let (name, value) = match code {
             StatusCode::UNAUTHORIZED => (header::WWW_AUTHENTICATE, "Bearer"),

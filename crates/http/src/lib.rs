@@ -30,8 +30,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::Request;
-use axum::http::{HeaderMap, Method};
-use axum::middleware::from_fn;
+use axum::http::{HeaderMap, Method, header};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use lockgate_catalog::ClusterView;
 use lockgate_wire::{ErrorKind, HostPort, NodeId, proto};
@@ -43,7 +43,7 @@ pub use lockgate_client::{LocalConnection, Transport};
 pub use crate::history::History;
 pub use crate::session::is_local_host;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, Unavailable};
 use crate::session::Pool;
 use crate::token::code_flow::CodeFlow;
 use crate::token::provider_keys::ProviderKeys;
@@ -129,7 +129,7 @@ impl Api {
     }
 
     /// The routes of the API and the dashboard. Each authenticates its own requests. The server must run them
-    /// inside [`close_after_unread_body`].
+    /// inside [`Api::respond`].
     pub fn router(&self) -> Router {
         let (router, description) = routes::all().split_for_parts();
         router
@@ -143,6 +143,19 @@ impl Api {
     /// The routes of [`Api::router`] that a client listener serves.
     pub fn data_router(&self) -> Router {
         self.router().layer(from_fn(data_routes::enforce))
+    }
+
+    /// The middleware around every route. A shutdown can close a handler's session at any step, so it is identified
+    /// as the cause here.
+    pub async fn respond(self, request: Request, next: Next) -> Response {
+        let mut response = close_after_unread_body(request, next).await;
+        if let Some(error) = response.extensions_mut().remove::<Unavailable>()
+            && self.is_draining()
+        {
+            response.headers_mut().remove(header::CONTENT_LENGTH);
+            *response.body_mut() = error.during_shutdown().into_response().into_body();
+        }
+        response
     }
 
     /// Closes idle sessions. Runs until it is dropped.
@@ -170,10 +183,14 @@ impl Api {
             .ok_or_else(|| ApiError::new(ErrorKind::Recovering, "the node is starting; retry"))
     }
 
+    fn is_draining(&self) -> bool {
+        *self.0.node.draining().borrow()
+    }
+
     /// Completes when the node starts to shut down, with the error for a request that was waiting.
     async fn drained(&self) -> ApiError {
         drop(self.0.node.draining().wait_for(|is_draining| *is_draining).await);
-        ApiError::new(ErrorKind::ShuttingDown, "the node is shutting down; retry through another one")
+        ApiError::shutting_down()
     }
 }
 

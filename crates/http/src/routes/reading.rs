@@ -303,6 +303,10 @@ impl Scan {
                 Err(error) => return Err(error),
             }
         }
+        // A shutdown also ends the fetches, which may be noticed first.
+        if self.records.is_empty() && session.api.is_draining() {
+            return Err(ApiError::shutting_down());
+        }
         Ok(left == 0)
     }
 

@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use lockgate_http::{Api, Peer, close_after_unread_body};
+use lockgate_http::{Api, Peer};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -67,9 +67,9 @@ impl ApiHandle {
     fn offload(&self, routes: Router) -> Router {
         let forward = async |State(handle): State<Self>, request: Request, next: Next| {
             if lockgate_http::is_lightweight(&request) {
-                return close_after_unread_body(request, next).await;
+                return handle.api.respond(request, next).await;
             }
-            handle.run(close_after_unread_body(request, next)).await.unwrap_or_else(aborted)
+            handle.run(handle.api.clone().respond(request, next)).await.unwrap_or_else(aborted)
         };
         routes.layer(from_fn_with_state(self.clone(), forward))
     }

@@ -27,7 +27,7 @@ pub(super) struct Bounded {
     listener: TcpListener,
     certificate: Option<Arc<Certificate>>,
     max_connections: usize,
-    /// The open connections, oldest first. Dropping a sender closes its connection.
+    /// The open connections, oldest first. Sending closes one; they outlive the listener for a graceful shutdown.
     open: VecDeque<(oneshot::Sender<()>, Peer)>,
 }
 
@@ -48,7 +48,9 @@ impl Listener for Bounded {
         self.open.retain(|(open, _)| !open.is_closed());
         if self.open.len() >= self.max_connections {
             let anonymous = self.open.iter().position(|(_, peer)| !peer.is_authenticated.load(Ordering::Relaxed));
-            self.open.remove(anonymous.unwrap_or(0));
+            if let Some((evict, _)) = self.open.remove(anonymous.unwrap_or(0)) {
+                evict.send(()).unwrap_or_default();
+            }
         }
         let ((open, end), peer) = (oneshot::channel(), peer(address));
         self.open.push_back((open, peer.clone()));
@@ -84,7 +86,7 @@ pub(super) struct Connection {
 impl Connection {
     /// Writes also check for eviction, because nothing is read while a response is being sent.
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Transport>>> {
-        if !matches!(self.stream, Stream::Closed) && Pin::new(&mut self.end).poll(context).is_ready() {
+        if !self.end.is_terminated() && Pin::new(&mut self.end).poll(context) == Poll::Ready(Ok(())) {
             self.stream = Stream::Closed;
         }
         if let Stream::Handshake(accept) = &mut self.stream {

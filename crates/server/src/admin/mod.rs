@@ -63,6 +63,9 @@ const METRICS_PATH: &str = "/metrics";
 /// How long shutdown waits for the collector to accept the final export.
 const FINAL_EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long the admin port may take to send its last responses after the shards have stopped.
+const FINAL_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Connections get one thread per shard, up to this number.
 const MAX_THREADS: usize = 8;
 
@@ -157,13 +160,21 @@ impl Admin {
                 let (end, ended) = oneshot::channel();
                 let reports = telemetry.map(|to| tokio::spawn(telemetry::report(to, status.clone(), ended)));
                 let service = routes(status, access, api).into_make_service_with_connect_info::<Peer>();
+                let (close, closed) = oneshot::channel::<()>();
+                let server = axum::serve(listener, service).with_graceful_shutdown(async { drop(closed.await) });
+                let mut server = std::pin::pin!(server.into_future());
                 tokio::select! {
-                    result = axum::serve(listener, service).into_future() => {
+                    result = &mut server => {
                         if let Err(error) = result {
                             on_failure(error);
                         }
                     }
-                    _ = stopped => {}
+                    _ = stopped => {
+                        drop(close);
+                        if timeout(FINAL_RESPONSE_TIMEOUT, server).await.is_err() {
+                            tracing::warn!("closing the admin port connections that are still busy");
+                        }
+                    }
                 }
                 drop(end);
                 if let Some(reports) = reports {
