@@ -10,11 +10,11 @@ PATIENCE = bound(25)
 MAX_THREADS = 128
 
 
-def until(condition):
+def until(condition, timeout=PATIENCE):
     """Polls until the condition returns a true value, and returns that."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + timeout
     while not (value := condition()):
-        assert time.monotonic() < deadline, f"the condition did not hold within {PATIENCE} s"
+        assert time.monotonic() < deadline, f"the condition did not hold within {timeout} s"
         time.sleep(0.02)
     return value
 
