@@ -6,6 +6,7 @@
 
 mod admission;
 mod api;
+mod assertions;
 mod cluster;
 mod config;
 mod frontend;

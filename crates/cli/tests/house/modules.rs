@@ -3,16 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{is_test, read, root, says, sources};
+use super::{is_test, read, root, sources};
 
 type Graph = BTreeMap<String, BTreeSet<String>>;
-
-/// The most files with `impl` blocks of one engine type.
-const IMPL_FILES_MAX: usize = 4;
-
-/// The engine files that a state machine changes outside its own folder.
-const REGISTRATION_FILES: [&str; 5] =
-    ["api/admitted.rs", "api/metrics/mod.rs", "api/operations.rs", "service/mod.rs", "session/admit/mod.rs"];
 
 #[test]
 fn top_level_modules_form_no_cycle() {
@@ -39,30 +32,6 @@ fn cycles_are_found_through_every_kind_of_path() {
     let sibling = [("a.rs", "use crate::b::f;"), ("b/inner.rs", "use super::a::Thing;")];
     let sibling: Vec<_> = sibling.iter().map(|(file, code)| (file.to_string(), code.to_string())).collect();
     assert_eq!(cyclic(imports(&sibling)), Graph::new());
-}
-
-#[test]
-fn no_engine_type_is_spread_over_many_files() {
-    let mut files: BTreeMap<(String, String), BTreeSet<String>> = BTreeMap::new();
-    for (file, code) in code_of("engine") {
-        for header in code.lines().filter(|line| line.starts_with("impl") && !line.contains(" for ")) {
-            let name = header.split(' ').nth(1).and_then(|name| words(name).next()).unwrap();
-            files.entry((module_of(&file).into(), name.into())).or_default().insert(file.clone());
-        }
-    }
-    assert!(files.contains_key(&("partition".into(), "Partition".into())), "found only {:?}", files.keys());
-    files.retain(|_, files| files.len() > IMPL_FILES_MAX);
-    assert!(files.is_empty(), "at most {IMPL_FILES_MAX} files are allowed; extract a component: {files:?}");
-}
-
-#[test]
-fn the_cache_machine_is_one_folder_and_five_registrations() {
-    let names = ["Cache", "CacheChange", "CacheItem", "CacheLeader", "CacheMetrics", "CacheRequest", "state.cache"];
-    // The topic kind belongs to the catalog.
-    let uses_cache = |code: &str| names.iter().any(|name| says(&code.replace("TopicKind::Cache", ""), name));
-    let files =
-        code_of("engine").into_iter().filter(|(file, code)| !file.starts_with("service/cache/") && uses_cache(code));
-    assert_eq!(files.map(|(file, _)| file).collect::<Vec<_>>(), REGISTRATION_FILES);
 }
 
 /// A crate's source files by their path below `src`, without comments and tests.

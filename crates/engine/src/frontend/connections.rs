@@ -9,6 +9,7 @@ use super::rejections::Rejections;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::{Level, Output};
 use crate::api::{Departure, SessionKey};
+use crate::assertions::impossible;
 use crate::config::limits::{
     AWAY_MS, BACKPRESSURE_REPORTED_AFTER_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, REPEAT_WARNING_MS, SWEEP_EVERY_MS,
 };
@@ -253,7 +254,9 @@ impl Connections {
 
     /// Closes a connection that has timed out, before it is read again.
     pub(crate) fn check_timeouts(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey) {
-        let Some((connection, session)) = self.open.get_mut(&key.connection()).zip(sessions.get(key)) else { return };
+        let Some((connection, session)) = self.open.get_mut(&key.connection()).zip(sessions.get(key)) else {
+            return impossible("timeouts are checked for a closed connection");
+        };
         if let Some(timeout) = connection.timeout(session, env) {
             time_out(env, outbox, sessions, key, timeout);
         }
@@ -276,7 +279,10 @@ impl Connections {
         let mut blocked: BTreeMap<Bound, usize> = BTreeMap::new();
         for id in &self.paused {
             let key = SessionKey::direct(*id);
-            let Some((connection, session)) = self.open.get(id).zip(sessions.get(key)) else { continue };
+            let Some((connection, session)) = self.open.get(id).zip(sessions.get(key)) else {
+                impossible("a paused connection has no session");
+                continue;
+            };
             let is_long =
                 connection.blocked_since.is_some_and(|at| env.now.mono.ms_since(at) >= BACKPRESSURE_REPORTED_AFTER_MS);
             if is_long
@@ -309,7 +315,9 @@ impl Connections {
 }
 
 fn time_out(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey, timeout: Timeout) {
-    let Some(session) = sessions.get_mut(key) else { return };
+    let Some(session) = sessions.get_mut(key) else {
+        return impossible("a connection without a session timed out");
+    };
     let limits = &env.node.limits;
     let (counter, message) = match timeout {
         Timeout::Unused => {

@@ -14,6 +14,7 @@ use super::{Context, Released};
 use crate::api::Properties;
 use crate::api::metrics::ForwardLimit;
 use crate::api::{Origin, Outcome, Request, Response, SessionKey, native};
+use crate::assertions::impossible;
 use crate::config::limits::FIRST_FORWARDED_SUBSCRIPTION;
 use crate::routing::Route;
 use crate::runtime::{Env, Outbox};
@@ -205,7 +206,9 @@ impl Client {
             },
             _ => {}
         }
-        let Some(lane) = self.lanes.get_mut(&pending.partition) else { return };
+        let Some(lane) = self.lanes.get_mut(&pending.partition) else {
+            return impossible("a forwarded request has no lane");
+        };
         if outcome.as_ref().is_err_and(has_moved) {
             return lane.moved(env, outbox, pending, may_retry);
         }
@@ -239,7 +242,10 @@ impl Client {
         let upstream = &mut self.upstreams[at];
         let failed = upstream.in_flight.iter().filter_map(|sent| Some((sent.request_id, error_for(&sent.pending)?)));
         for (request_id, error) in failed.collect::<Vec<_>>() {
-            let Some(Sent { relay, pending, .. }) = upstream.take(pool, request_id) else { continue };
+            let Some(Sent { relay, pending, .. }) = upstream.take(pool, request_id) else {
+                impossible("a failed request is not in flight");
+                continue;
+            };
             if let Some(id) = relay {
                 upstream.unsubscribe(cx, id);
             }

@@ -10,6 +10,7 @@ use super::errors::{at_limit, unavailable};
 use crate::api::SessionKey;
 use crate::api::metrics::{ForwardLimit, ShardMetrics};
 use crate::api::output::Level;
+use crate::assertions::impossible;
 use crate::config::limits::{FORWARD_FAIL_FAST_MS, REPEAT_WARNING_MS};
 use crate::runtime::{Env, Outbox};
 
@@ -84,7 +85,9 @@ impl Pool {
     }
 
     pub(super) fn connect_timed_out(&mut self, env: &Env, outbox: &mut Outbox, node: NodeId) {
-        let Some(owner) = self.owners.get_mut(&node) else { return };
+        let Some(owner) = self.owners.get_mut(&node) else {
+            return impossible("a connection to an unknown owner timed out");
+        };
         owner.fail_fast_until = env.now.mono.plus_ms(FORWARD_FAIL_FAST_MS);
         let ms = env.node.limits.routing.upstream_connect_timeout_ms;
         self.warn(

@@ -18,6 +18,7 @@ use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
 
 pub(crate) use self::damage::Damaged;
 pub(crate) use self::scan::{Found, Scan};
+use crate::assertions::impossible;
 use crate::config::limits::{
     FLUSH_AFTER_MS, FLUSH_APART_MS, FLUSH_BYTES, RETENTION_LATE_MS, RETENTION_LATE_PART, SEGMENTS_APART_MS,
 };
@@ -298,7 +299,9 @@ impl Log {
             self.segments.adopt(self.end);
             return self.note_written(self.segments.written_offset(), now);
         }
-        let Some(Progress::Started(appends)) = self.ahead.take() else { return };
+        let Some(Progress::Started(appends)) = self.ahead.take() else {
+            return impossible("a write ahead of the journal ended without having started");
+        };
         self.ahead = Some(if has_capacity {
             self.segments.durable();
             Progress::Landed

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_catalog::TopicKind;
 use lockgate_catalog::features::CACHE_LIMITS;
 use lockgate_catalog::settings::Eviction;
 use lockgate_wire::{MonoTime, OutFrame, ReplicaId, proto};
@@ -12,6 +11,7 @@ use lockgate_wire::{MonoTime, OutFrame, ReplicaId, proto};
 use crate::config::memory_budget::{Account, Limit, Totals, Usage};
 use crate::replica::{Replica, is_placed};
 use crate::runtime::{Env, Outbox};
+use crate::service::keeps_data_in_state;
 
 /// Smaller changes, as a part of the budget, do not lock the ledger…
 const RECORDED_PART: u64 = 4_096;
@@ -77,7 +77,7 @@ impl MemoryShare {
 
     /// Records the replica's size, and updates its limit.
     pub(super) fn record(&mut self, env: &Env, own: &Replica, state_bytes: u64, incoming_bytes: u64) {
-        let is_cache = state_bytes > 0 || own.topic().is_some_and(|topic| topic.kind == TopicKind::Cache);
+        let is_cache = state_bytes > 0 || own.topic().is_some_and(keeps_data_in_state);
         if !is_cache && self.account.is_none() {
             return;
         }

@@ -12,6 +12,7 @@ use super::staging::check_stage;
 use crate::api::mesh::AccessChanges;
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, PartitionRequest, ReaderId, Resubscribe, SessionRef, StreamRequest};
+use crate::assertions::impossible;
 use crate::replica::Phase;
 use crate::runtime::{Env, Outbox, Raft, Ticket};
 use crate::service::entry::{self, Content, External, Stamp};
@@ -47,7 +48,9 @@ impl Partition {
                     return outbox.reject(origin, &error);
                 }
                 self.log.count_traffic(request.unlogged_traffic_bytes());
+                debug_assert!(self.replica.topic().is_some_and(|topic| self.state.matches(topic)), "a foreign machine");
                 self.start_service(true);
+                debug_assert!(self.service.is_some(), "a request would get no response");
                 self.with_service(env, outbox, raft, |service, leader| service.handle(leader, origin, request));
             }
             PartitionRequest::Copy(request) => {
@@ -81,7 +84,9 @@ impl Partition {
 
     /// Applies committed entries.
     pub(crate) fn committed(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, entries: Vec<Entry>) {
-        let Some(last) = entries.last().map(|entry| entry.index) else { return };
+        let Some(last) = entries.last().map(|entry| entry.index) else {
+            return impossible("a commit has no entries");
+        };
         for entry in entries {
             if matches!(self.replica.phase, Phase::Failed(_)) {
                 return;

@@ -8,6 +8,7 @@ use lockgate_wire::Error;
 
 use super::ledger::Ledger;
 use crate::api::SessionKey;
+use crate::assertions::impossible;
 use crate::config::HTTP_LISTENER;
 use crate::session::{Phase, Session, Sessions};
 
@@ -56,7 +57,9 @@ impl Connections {
 }
 
 fn count(ledger: &mut Ledger, tenant: &Arc<str>, change: i64) {
-    let Some(account) = ledger.accounts.get_mut(tenant) else { return };
+    let Some(account) = ledger.accounts.get_mut(tenant) else {
+        return impossible("a counted connection's tenant has no account");
+    };
     account.own.connections = account.own.connections.saturating_add_signed(change);
     if account.limit(Quota::Connections).is_some() {
         ledger.unreported.insert(tenant.clone());

@@ -25,6 +25,7 @@ use self::ledger::{Ledger, throttled};
 use crate::admission::{Admission, DEFAULT_FETCH_BYTES, Source};
 use crate::api::output::Level;
 use crate::api::{Cost, Delivery, Incoming, Metered, Origin, Outcome, Push, ReplyTo, Request, SessionKey};
+use crate::assertions::impossible;
 use crate::cluster::Peers;
 use crate::config::HTTP_LISTENER;
 use crate::partition::replicas::Replicas;
@@ -83,7 +84,10 @@ impl Quotas {
 
     fn expire_reads(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
         for (topic, waiting) in self.lanes.expire_reads(env.now.mono, MAX_READ_WAIT_MS) {
-            let Deferred::Request(incoming, origin) = waiting.work else { continue };
+            let Deferred::Request(incoming, origin) = waiting.work else {
+                impossible("an expired read is not a request");
+                continue;
+            };
             let error = match self.ledger.of_topic(env, topic) {
                 Some((tenant, account)) if let Some(limit) = account.limit(Quota::ReadRate) => {
                     let wait_ms = account.read.wait_ms(env.now.mono).min(MAX_READ_WAIT_MS);

@@ -11,6 +11,7 @@ use super::Router;
 use crate::admission::find_topic;
 use crate::api::Origin;
 use crate::api::mesh::Message;
+use crate::assertions::impossible;
 use crate::cluster::Peers;
 use crate::config::limits::GATHERS;
 use crate::config::placement::shard_of;
@@ -111,7 +112,9 @@ impl Descriptions {
 
     /// Adds one partition's description. The last one completes the request.
     pub(crate) fn add(&mut self, outbox: &mut Outbox, id: u64, description: proto::PartitionDescription) {
-        let Some(gather) = self.gathers.get_mut(&id) else { return };
+        let Some(gather) = self.gathers.get_mut(&id) else {
+            return impossible("a partition was described for no request");
+        };
         gather.partitions.push(description);
         if gather.partitions.len() == gather.topic.partitions.len()
             && let Some(Gather { origin, topic, mut partitions }) = self.gathers.remove(&id)

@@ -11,6 +11,7 @@ mod leader;
 mod machine;
 mod map;
 pub(crate) mod queue;
+mod slot;
 mod snapshot;
 pub(crate) mod stream;
 
@@ -29,12 +30,16 @@ use self::group::{Coordinator, GroupChange, GroupItem, Groups};
 pub(crate) use self::leader::{Deliveries, Leader, Round, Service};
 use self::machine::{Applying, Items, Machine, Verdict};
 use self::queue::{LedgerItem, Ledgers, WorkChange, WorkGroups};
+use self::slot::{Slot, optional_machines};
 pub(crate) use self::snapshot::Snapshot;
 use self::stream::{
     Boot, ClockChange, CommitCursor, DedupChange, DeleteCursor, EvictProducers, Remembered, Stream, Tombstones,
 };
 
-/// All machines of a partition, and the entry up to which they are applied.
+optional_machines!(Ledgers, Groups, Cache);
+
+/// The machines of a partition, and the entry up to which they are applied. Every partition has the stream machine,
+/// and at most one other.
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) index: LogIndex,
@@ -42,9 +47,9 @@ pub(crate) struct State {
     /// The offset after the last applied record.
     pub(crate) next_offset: Offset,
     pub(crate) stream: Stream,
-    pub(crate) work: Ledgers,
-    pub(crate) groups: Groups,
-    pub(crate) cache: Cache,
+    pub(crate) work: Slot<Ledgers>,
+    pub(crate) groups: Slot<Groups>,
+    pub(crate) cache: Slot<Cache>,
 }
 
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
@@ -176,9 +181,19 @@ impl State {
     pub(crate) fn restore(&mut self, bytes: &[u8]) -> Option<()> {
         self.stream.restore(Message::decode(bytes).ok()?)?;
         let Chunk { ledgers, groups, cache } = Chunk::decode(bytes).ok()?;
-        ledgers.into_iter().try_for_each(|item| self.work.restore(item))?;
-        groups.into_iter().try_for_each(|item| self.groups.restore(item))?;
-        cache.into_iter().try_for_each(|item| self.cache.restore(item))
+        self.work.restore(ledgers)?;
+        self.groups.restore(groups)?;
+        self.cache.restore(cache)
+    }
+
+    /// Whether it holds only the machines of this topic's kind.
+    pub(crate) fn matches(&self, topic: &TopicView) -> bool {
+        let held = [
+            (ServiceKind::Work, self.work.is_held()),
+            (ServiceKind::Groups, self.groups.is_held()),
+            (ServiceKind::Cache, self.cache.is_held()),
+        ];
+        held.into_iter().all(|(kind, is_held)| !is_held || kind == ServiceKind::of(topic))
     }
 
     /// The size of the users' data that is in the state instead of in segments.
@@ -188,7 +203,7 @@ impl State {
 
     /// Frees that data. The state is useless afterwards.
     pub(crate) fn drop_data(&mut self) {
-        self.cache = Cache::default();
+        self.cache = Slot::default();
     }
 
     /// Whether it has ever held such data.
@@ -207,12 +222,36 @@ impl State {
     }
 }
 
+/// The machine and service that a partition has besides the stream's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ServiceKind {
+    Work,
+    Groups,
+    Cache,
+}
+
+impl ServiceKind {
+    fn of(topic: &TopicView) -> Self {
+        match topic.kind {
+            _ if topic.is_system() => Self::Groups,
+            TopicKind::Stream | TopicKind::Queue => Self::Work,
+            TopicKind::Cache => Self::Cache,
+        }
+    }
+}
+
+/// Whether the users' data of this topic is [in the state](State::data_bytes) instead of in records.
+pub(crate) fn keeps_data_in_state(topic: &TopicView) -> bool {
+    ServiceKind::of(topic) == ServiceKind::Cache
+}
+
 /// The service of a partition's kind. A stream has none until a work group uses it, so it pays nothing for them.
 pub(crate) fn start_service(topic: &TopicView, state: &State, is_requested: bool) -> Option<Box<dyn Service>> {
-    Some(match topic.kind {
-        _ if topic.is_system() => Box::new(Coordinator::default()),
-        TopicKind::Cache => Box::new(CacheLeader::default()),
-        TopicKind::Stream if !is_requested && state.work.ids().next().is_none() => return None,
-        TopicKind::Stream | TopicKind::Queue => Box::new(WorkGroups::default()),
+    let is_plain_stream = || topic.kind == TopicKind::Stream && !is_requested && state.work.ids().next().is_none();
+    Some(match ServiceKind::of(topic) {
+        ServiceKind::Work if is_plain_stream() => return None,
+        ServiceKind::Work => Box::new(WorkGroups::default()),
+        ServiceKind::Groups => Box::new(Coordinator::default()),
+        ServiceKind::Cache => Box::new(CacheLeader::default()),
     })
 }

@@ -19,6 +19,7 @@ use super::token::{self, Claim};
 use crate::admission::{Identity, current};
 use crate::api::mesh::{Message, Resume};
 use crate::api::{Origin, Serial, SessionKey, SessionRef, Subscriptions};
+use crate::assertions::impossible;
 use crate::config::limits::{FORWARD_VERSION, HEARTBEAT_MS};
 use crate::runtime::{Env, Outbox};
 
@@ -32,7 +33,9 @@ impl Sessions {
         origin: Origin,
         hello: &proto::Hello,
     ) {
-        let Some(session) = self.attached.get_mut(&origin.key()) else { return };
+        let Some(session) = self.attached.get_mut(&origin.key()) else {
+            return impossible("a handshake has no session");
+        };
         let heartbeat_ms = match check_hello(env, hello) {
             Ok(heartbeat_ms) => heartbeat_ms,
             Err(error) => return self.reject_handshake(env, outbox, origin, &error),
@@ -78,7 +81,9 @@ impl Sessions {
             identity => identity,
         };
         identity.iter().for_each(|identity| self.expiry.note(identity));
-        let Some(session) = self.attached.get_mut(&origin.key()) else { return };
+        let Some(session) = self.attached.get_mut(&origin.key()) else {
+            return impossible("a forwarded handshake has no session");
+        };
         match identity {
             Ok(identity) => session.authenticate(identity),
             Err(error) => return self.reject_handshake(env, outbox, origin, &error),
@@ -133,7 +138,9 @@ impl Sessions {
         (serial, outcome): (Serial, HelloOutcome),
         kept: Subscriptions,
     ) {
-        let Some(session) = self.attached.get_mut(&hello.key()) else { return };
+        let Some(session) = self.attached.get_mut(&hello.key()) else {
+            return impossible("a session is opened without being attached");
+        };
         (session.phase, session.serial, session.remembered) = (Phase::Open, Some(serial), kept);
         let (node, limits) = (&env.node, &env.node.limits);
         let (node_id, session_id) = (node.node.0, serial.id(node.node).0);

@@ -16,6 +16,7 @@ use crate::api::metrics::{Resources, Sample};
 use crate::api::output::{About, EventKind, FileToken, Level, Output};
 use crate::api::secrets::{SecretResult, SecretToken};
 use crate::api::{ControllerRequest, NodeRequest, Origin, Response};
+use crate::assertions::impossible;
 use crate::cluster::{Peers, removal_reason};
 use crate::config::limits::REPLACE_EVERY_MS;
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
@@ -397,7 +398,10 @@ impl Shard {
         let (error, mut changes) = (Error::new(ErrorKind::Overloaded, message), AccessChanges::new());
         for key in self.sessions.refresh_identities(&self.env, &self.view) {
             let ended = self.sessions.end_unauthorized(key, &self.view);
-            let Some(session) = self.sessions.get_mut(key) else { continue };
+            let Some(session) = self.sessions.get_mut(key) else {
+                impossible("a refreshed identity has no session");
+                continue;
+            };
             for origin in self.router.mesh.cancel(&self.env, &mut self.outbox, key, session, true) {
                 self.outbox.reject(origin, &error);
             }

@@ -9,6 +9,7 @@ use lockgate_wire::MonoTime;
 use super::JOURNALS;
 use super::buffered_sync::BufferedSync;
 use crate::api::output::{About, EventKind, Lane, Level, Output};
+use crate::assertions::impossible;
 use crate::config::limits::{JOURNAL_SLOW_MS, JOURNAL_STALL_MS};
 use crate::partition::replicas::Replicas;
 use crate::runtime::{Env, FileOwner, Outbox, Raft, journal_slot};
@@ -284,7 +285,9 @@ fn is_buffered_synced(raft: &Raft) -> bool {
 
 /// A journal has failed. Nothing more is appended or acknowledged; reads continue.
 fn fail(env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
-    let Some(poison) = raft.poison() else { return };
+    let Some(poison) = raft.poison() else {
+        return impossible("the journals are failed without an error");
+    };
     let message = format!(
         "the journal of shard {} failed: {poison}. Its partitions reject writes until the broker is restarted",
         env.shard

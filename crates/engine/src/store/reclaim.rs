@@ -13,6 +13,7 @@ use lockgate_wire::{GroupId, MonoTime};
 use super::journals::JournalIo;
 use super::{JOURNALS, bound_impairments};
 use crate::api::output::{About, EventKind, Level};
+use crate::assertions::impossible;
 use crate::config::limits::{
     CARRIED_AT_ONCE, CARRIED_ENTRIES_DIVISOR, CHECKPOINTS_AT_ONCE, CHECKPOINTS_DIVISOR, RECLAIM_EVERY_MS,
     REPEAT_WARNING_MS, STATE_ENTRIES_DIVISOR, STATE_ENTRY_BYTES_PER_PARTITION, STATE_ENTRY_FILES,
@@ -266,7 +267,10 @@ fn checkpoint(
             continue;
         }
         let Some(id) = replicas.partition_of(*group) else { continue };
-        let Some(partition) = replicas.partitions.get_mut(&id) else { continue };
+        let Some(partition) = replicas.partitions.get_mut(&id) else {
+            impossible("a Raft group has no partition");
+            continue;
+        };
         if partition.files.flush_all(&partition.replica, &partition.log, env.now.mono) {
             budget -= 1;
             replicas.with(id, |_| {});

@@ -11,6 +11,7 @@ use super::payload::payload;
 use super::{Chunk, Copy, Fetch, Next, Subscription};
 use crate::api::output::Lane;
 use crate::api::{Closed, Delivery, ReaderId, Reply, Response};
+use crate::assertions::impossible;
 use crate::config::limits::{FILTER_AT_ONCE_BYTES, READ_AHEAD_BYTES};
 use crate::log::Log;
 use crate::log::scan::{Found, Scan};
@@ -126,7 +127,9 @@ fn send(
     batches: &[StoredBatch],
     partitioning_version: u32,
 ) {
-    let ReaderId::Subscription(session, subscription) = id else { return };
+    let ReaderId::Subscription(session, subscription) = id else {
+        return impossible("a subscription has the id of another kind of reader");
+    };
     if let Some(oldest) = batches.first().filter(|_| reader.has_caught_up) {
         let ms = u64::try_from(env.now.wall.0.saturating_sub(oldest.append_time.0)).unwrap_or(0);
         outbox.metrics.delivery.record_us(ms.saturating_add(1).saturating_mul(1_000));

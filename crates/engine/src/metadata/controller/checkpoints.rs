@@ -10,6 +10,7 @@ use lockgate_wire::replication::{Envelope, Message};
 use lockgate_wire::{LogIndex, MonoTime, NodeId, Offset, ReplicaId};
 
 use crate::api::output::Level;
+use crate::assertions::impossible;
 use crate::config::limits::{CATALOG_CHECKPOINT_DELAY_MS, CATALOG_CHECKPOINT_EVERY_MS, CHECKPOINT_ENTRIES};
 use crate::config::placement::METADATA_GROUP;
 use crate::config::{METADATA_DIRECTORY, copying_file};
@@ -170,7 +171,9 @@ impl Checkpoints {
         from: NodeId,
         envelope: Envelope,
     ) {
-        let Message::Snapshot { last, data, .. } = &envelope.message else { return };
+        let Message::Snapshot { last, data, .. } = &envelope.message else {
+            return impossible("the staged message is not a snapshot");
+        };
         // The host's snapshot header precedes the catalog.
         let Some(catalog) = data.get(Host::SNAPSHOT_HEAD_BYTES..).map(|_| data.slice(Host::SNAPSHOT_HEAD_BYTES..))
         else {

@@ -17,6 +17,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId};
 use super::lease::{LEASE_MS, Vacancy};
 use super::{Database, Local};
 use crate::api::output::{Level, Output};
+use crate::assertions::impossible;
 use crate::config::limits::{PEER_PAUSE_MS_MAX, SURVEY_MS};
 use crate::config::placement::METADATA_GROUP;
 use crate::metadata::Context;
@@ -63,7 +64,9 @@ impl Database {
             let own = local.heartbeats.responses().filter(|(_, response)| !stored.is_foreign(response.lineage));
             self.positions.extend(own.map(|(node, response)| (node, response.position)));
         }
-        let Some(verdict) = self.lease.vacancy().map(|vacancy| self.judge(cx, local, vacancy)) else { return };
+        let Some(verdict) = self.lease.vacancy().map(|vacancy| self.judge(cx, local, vacancy)) else {
+            return impossible("the vacancy ended during a campaign");
+        };
         self.inconsistency = None;
         let is_suspect = matches!(verdict, Verdict::Inconsistent(_));
         self.suspected_at = is_suspect.then(|| self.suspected_at.unwrap_or(now.mono));

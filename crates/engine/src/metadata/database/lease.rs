@@ -11,6 +11,7 @@ use lockgate_wire::{LogIndex, MonoTime, NodeId, Now};
 
 use super::chain;
 use crate::api::database::{Failure, Head, Request, Response, Row, Write};
+use crate::assertions::impossible;
 
 /// How long a head must be unchanged before another controller may take over.
 pub(super) const LEASE_MS: u64 = 2_000;
@@ -169,7 +170,9 @@ impl Lease {
 
     /// Starts a tenure on the vacant database's catalog.
     pub(super) fn acquire(&mut self, now: Now) {
-        let Some(Vacancy { contents: Ok(Some(catalog)), .. }) = self.vacancy() else { return };
+        let Some(Vacancy { contents: Ok(Some(catalog)), .. }) = self.vacancy() else {
+            return impossible("the lease is acquired without a stored catalog");
+        };
         let (mut catalog, mut head) = (catalog.clone(), self.next_head());
         self.tenure = self.tenure.wrapping_add(1).max(1);
         (head.epoch, head.node, head.holder) = (head.index + 1, self.node.0, self.tenure);

@@ -14,6 +14,7 @@ use lockgate_storage::segment::compaction::{Compaction, Keep};
 use lockgate_wire::{MonoTime, Offset, PartitionId, WallMs};
 
 use crate::api::output::{About, Level};
+use crate::assertions::impossible;
 use crate::config::limits::RETENTION_LATE_PART;
 use crate::log::Log;
 use crate::runtime::{Env, Outbox};
@@ -113,7 +114,9 @@ impl Compactor {
     }
 
     pub(super) fn stepped(&mut self, env: &Env, outbox: &mut Outbox, id: PartitionId, log: &mut Log) {
-        let Some((pass, _)) = &self.pass else { return };
+        let Some((pass, _)) = &self.pass else {
+            return impossible("a compaction step ended without a pass");
+        };
         let (stepped, now) = (pass.stepped(&mut log.segments), env.now.mono);
         self.next = MonoTime(self.next.0 + stepped.cost * 1_000_000_000 / env.node.limits.compaction_bytes_per_second);
         outbox.metrics.compaction_freed_bytes += stepped.freed;

@@ -13,6 +13,7 @@ use lockgate_wire::{GroupId, PartitionId, ReplicaId};
 
 use super::Replicas;
 use crate::api::output::Lane;
+use crate::assertions::impossible;
 use crate::config::partition_directory;
 use crate::config::placement::shard_of;
 use crate::partition::Partition;
@@ -270,7 +271,9 @@ impl Replicas {
 
     /// The topic was deleted: the replica, its readers and its files go.
     fn delete(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, id: PartitionId) {
-        let Some(mut partition) = self.partitions.remove(&id) else { return };
+        let Some(mut partition) = self.partitions.remove(&id) else {
+            return impossible("the partition to delete is not on this shard");
+        };
         partition.deleted(env, outbox, raft);
         self.set_aside.forget(id);
         self.groups.remove(&partition.replica.group);

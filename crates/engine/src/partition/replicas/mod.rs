@@ -21,6 +21,7 @@ use lockgate_storage::journal::{Sequence, SuspectGroups};
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
 use rustc_hash::FxHashMap;
 
+use crate::assertions::impossible;
 use self::health::Health;
 pub(crate) use self::health::{CatchUp, LeaderWatch};
 pub(crate) use self::lag::LagWatch;
@@ -211,7 +212,7 @@ impl Replicas {
         event: Event,
         is_stopping: bool,
     ) {
-        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        let Some(partition) = self.partitions.get_mut(&id) else { return impossible("a Raft group has no partition"); };
         let is_of_batches = matches!(event, Event::Persisted { .. } | Event::Committed { .. });
         // With many partitions, a visit per record would nearly always find nothing to do.
         let may_wait = is_of_batches && !is_stopping && partition.files.flush_deadline(&partition.log).is_some();

@@ -10,6 +10,7 @@ use lockgate_wire::{LogIndex, MonoTime, NodeId, Offset, OutFrame, PartitionId, R
 
 use super::state::Incoming;
 use crate::api::chunk_request_id;
+use crate::assertions::impossible;
 use crate::config::limits::{CHUNK_TIMEOUT_MS, TRANSFER_STALL_MS, TRANSFER_UNFLUSHED_BYTES};
 use crate::config::{copying_file, partition_directory};
 use crate::log::Log;
@@ -166,7 +167,9 @@ impl Receiver {
         log: &Log,
         settled: Option<Base>,
     ) {
-        let Some(source) = &mut self.from else { return };
+        let Some(source) = &mut self.from else {
+            return impossible("a chunk is requested without a source");
+        };
         source.step = settled.map_or(Step::Asking, Step::Settled);
         let patience_ms = if settled.is_none() { CHUNK_TIMEOUT_MS } else { TRANSFER_STALL_MS };
         source.deadline = Some(env.now.mono.plus_ms(patience_ms));

@@ -10,17 +10,19 @@ mod stored;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use lockgate_catalog::Catalog;
 use lockgate_catalog::view::CATALOG;
-use lockgate_catalog::{Catalog, TopicKind};
 use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_wire::{LogIndex, PartitionId};
 
 pub(crate) use self::contradiction::{Applied, check_catalog};
 use self::stored::{Tail, TailBatch};
 use crate::api::output::{About, EventKind, Lane, Level};
+use crate::assertions::impossible;
 use crate::config::limits::NAMED_MAX;
 use crate::runtime::{Background, Env, FileOwner, Outbox, Raft};
 use crate::service::entry;
+use crate::service::keeps_data_in_state;
 
 pub(crate) use self::stored::recover;
 pub use self::stored::{DIRECTORY, Report, list};
@@ -84,11 +86,13 @@ impl SetAside {
         id: PartitionId,
         Applied { group, log, state }: Applied<'_>,
     ) {
-        let Some(reason) = self.waiting.remove(&id) else { return };
+        let Some(reason) = self.waiting.remove(&id) else {
+            return impossible("a replica is set aside without a reason");
+        };
         let (topic, segments_end) = (env.view.topic(id.topic), log.segments.written_offset().min(log.end()));
         let report = Report {
             topic: topic.map(|topic| topic.name.clone()).unwrap_or_default(),
-            is_cache: topic.is_some_and(|topic| topic.kind == TopicKind::Cache) || state.has_data(),
+            is_cache: topic.is_some_and(|topic| keeps_data_in_state(topic)) || state.has_data(),
             segments_end: segments_end.0,
             ..Self::report(env, id, reason)
         };
@@ -144,7 +148,9 @@ impl SetAside {
 
     pub(crate) fn removal_checked(&mut self, outbox: &mut Outbox, result: &DiskResult<Bytes>) {
         self.is_checking = false;
-        let Some(report) = self.kept.pop_front() else { return };
+        let Some(report) = self.kept.pop_front() else {
+            return impossible("a removal was checked for no kept replica");
+        };
         if result.as_ref().is_err_and(|error| error.is_missing()) {
             outbox.log(Level::Info, format!("{} was removed", report.directory()));
             self.check_removal(outbox);

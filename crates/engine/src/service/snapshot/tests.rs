@@ -89,3 +89,14 @@ fn large_work_and_consumer_groups_are_restored_in_steps_as_they_were_when_the_sn
     let group = restored.groups.get("g").unwrap();
     assert_eq!((group.generation, &*group.members["m"], group.offsets.len()), (1, &member, 50));
 }
+
+#[test]
+fn a_state_holds_only_the_machines_that_its_log_uses() {
+    let held = |state: &State| [state.work.is_held(), state.groups.is_held(), state.cache.is_held()];
+    let restored = |state: &State| State::from_chunks(&header(state), &state.snapshot().take(usize::MAX)).unwrap();
+    let mut state = State::default();
+    state.apply(Term(1), &Change::Purge(3), false);
+    assert_eq!([held(&state), held(&restored(&state))], [[false; 3]; 2]);
+    state.apply(Term(1), &Change::Work(WorkChange { group: 7, start_at: 3, ..WorkChange::default() }), false);
+    assert_eq!([held(&state), held(&restored(&state))], [[true, false, false]; 2]);
+}

@@ -1,6 +1,5 @@
 //! What the stream service borrows from its partition.
 
-use lockgate_catalog::TopicKind;
 use lockgate_storage::disk::DiskError;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, Term};
@@ -11,6 +10,7 @@ use crate::log::readers::Readers;
 use crate::replica::Replica;
 use crate::runtime::{Env, Outbox, Raft};
 use crate::service::clock::AppendClock;
+use crate::service::keeps_data_in_state;
 use crate::service::{Service, State};
 
 /// Unlike the other services, the stream service owns the order of the records, so it may change the log and the clock.
@@ -71,7 +71,7 @@ pub(crate) fn storage_refusal(
     // The rest of the journal is left for the deletes that make the checkpoint fit.
     if purpose == Purpose::Publish
         && let Some(error) = file_error.filter(|error| error.is_full())
-        && replica.topic().is_some_and(|topic| topic.kind == TopicKind::Cache)
+        && replica.topic().is_some_and(keeps_data_in_state)
     {
         let message = format!(
             "no disk space for the checkpoint of partition {} ({error}); delete keys or free space, and writes resume \

@@ -21,6 +21,7 @@ use super::quota;
 use super::reads::{list_cursors, list_offsets, subscribe};
 use super::state::{CommitCursor, DeleteCursor};
 use crate::api::{Origin, ReaderId, StreamRequest};
+use crate::assertions::impossible;
 use crate::config::limits::{LEAD_UNFLUSHED_MS, LEAD_WITHOUT_SPACE_MS, PROPOSE_EARLY_BYTES, SHARED_ENTRY_BYTES};
 use crate::log::readers::{LagProbe, Matching, Subscribe};
 use crate::replica::{Phase, Replica};
@@ -289,7 +290,9 @@ impl StreamService {
         if !self.log_clock_offset(cx) {
             return;
         }
-        let Some(topic) = cx.replica.topic() else { return };
+        let Some(topic) = cx.replica.topic() else {
+            return impossible("a leader proposes without a topic");
+        };
         let known = (&cx.state.stream.dedup, &topic.config);
         if self.pipeline.propose(cx.env, cx.raft, (cx.replica.group, cx.replica.journal()), cx.clock, known).is_err() {
             let error = cx.replica.refusal();

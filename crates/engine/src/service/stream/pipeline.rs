@@ -16,6 +16,7 @@ use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, Te
 use super::dedup::{DedupChange, Deduplicator, Filtered, Id, PAIR_BYTES_MAX, Repeats, Window};
 use super::producers::Serial;
 use crate::api::{Origin, Response};
+use crate::assertions::impossible;
 use crate::config::limits::{COPY_BELOW_BYTES, SHARED_ENTRY_BYTES};
 use crate::runtime::{Env, Outbox, Raft, journal_slot};
 use crate::service::Change;
@@ -219,7 +220,9 @@ impl Pipeline {
 
     /// The first waiting publish has been proposed.
     fn advance(&mut self, (index, term): (LogIndex, Term), stamp: Stamp, dedup: Option<Box<(DedupChange, Repeats)>>) {
-        let Some(Taken { serial, publish, resends }) = self.waiting.pop_front() else { return };
+        let Some(Taken { serial, publish, resends }) = self.waiting.pop_front() else {
+            return impossible("a batch was proposed while none was waiting");
+        };
         self.next_offset = self.next_offset.plus(u64::from(stamp.count));
         self.waiting_bytes -= publish.batch.len();
         self.proposed_bytes += u64::from(stamp.bytes);

@@ -9,6 +9,7 @@ use super::dedup::{Window, WindowItem};
 use super::producers::{Applied, Producers, Remembered};
 use super::tombstones::Tombstones;
 use crate::api::Fence;
+use crate::assertions::impossible;
 use crate::service::Change;
 use crate::service::machine::{Applying, Items, Machine, Verdict, in_parts};
 
@@ -118,8 +119,7 @@ impl Machine for Stream {
             Change::Clock(change) => self.clock_offsets.apply(end, *change),
             Change::Dedup(change) => self.dedup.apply(change, end, &mut self.producers),
             Change::Tombstones(tombstones) => self.tombstones = *tombstones,
-            // The other machines' commands.
-            _ => {}
+            _ => impossible("the stream machine got another machine's command"),
         }
         Ok(None)
     }

@@ -24,6 +24,7 @@ use self::watch::Watchers;
 use super::state::{Batch, CacheChange};
 use crate::api::metrics::{CacheMetrics, ShardMetrics, TopicMetrics};
 use crate::api::{CacheRequest, Origin, ServiceRequest};
+use crate::assertions::impossible;
 use crate::config::limits::SHARED_ENTRY_BYTES;
 use crate::runtime::Outbox;
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS, Round, Service};
@@ -229,7 +230,9 @@ impl Service for CacheLeader {
     }
 
     fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, _: &Change, effects: Effects) {
-        let Effects::Cache(effects) = effects else { return };
+        let Effects::Cache(effects) = effects else {
+            return impossible("a cache's leader got another machine's effects");
+        };
         let origins = self.proposed.pop_front_if(|proposed| proposed.index == index).map(|proposed| proposed.origins);
         for (origin, outcome) in origins.into_iter().flatten().zip(effects.outcomes) {
             match outcome {

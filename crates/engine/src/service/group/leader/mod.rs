@@ -25,6 +25,7 @@ use self::queries::Access;
 use super::state::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
+use crate::assertions::impossible;
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::{Leader, Round, Service};
 use crate::service::{Change, Effects, State};
@@ -159,7 +160,9 @@ impl Service for Coordinator {
     }
 
     fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, effects: Effects) {
-        let (Change::Group(GroupChange { name, .. }), Effects::Verdict(result)) = (change, effects) else { return };
+        let (Change::Group(GroupChange { name, .. }), Effects::Verdict(result)) = (change, effects) else {
+            return impossible("a coordinator got another machine's command");
+        };
         self.expiry.applied(cx.outbox, index, name, result.is_ok());
         match (self.proposed.pop_front_if(|(at, ..)| *at == index), result) {
             (Some((_, origin, _)), Ok(Some(response))) => {

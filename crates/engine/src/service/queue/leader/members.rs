@@ -10,6 +10,7 @@ use lockgate_wire::proto::{CloseReason, LeaseOk};
 use lockgate_wire::{Error, ErrorKind, MonoTime, SubscriptionId};
 
 use crate::api::{Closed, Departure, Departures, Origin, Pull, Reply, Response, SessionRef};
+use crate::assertions::impossible;
 use crate::runtime::{Env, Outbox};
 use crate::service::queue::state::LoggedLease;
 
@@ -234,7 +235,9 @@ impl Members {
     pub(super) fn stagger(&mut self, partition: u32) {
         if !self.turns.is_empty() && std::mem::take(&mut self.has_joined) {
             for _ in 0..partition as usize % self.turns.len() {
-                let Some((_, id)) = self.turns.pop_first() else { return };
+                let Some((_, id)) = self.turns.pop_first() else {
+                    return impossible("the turns ran out while they were rotated");
+                };
                 self.by_id.entry(id).and_modify(|member| member.turn = None);
                 self.update(id);
             }
@@ -340,7 +343,9 @@ impl Members {
         messages: &[(u64, u32)],
         (deadline, alone): (MonoTime, bool),
     ) {
-        let Some(member) = self.by_id.get_mut(&id) else { return };
+        let Some(member) = self.by_id.get_mut(&id) else {
+            return impossible("leases are granted to an unknown member");
+        };
         for (tag, &(offset, bytes)) in (first_tag..).zip(messages) {
             member.leases.insert(
                 tag,

@@ -36,6 +36,7 @@ use super::state::WorkChange;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
+use crate::assertions::impossible;
 use crate::log::Log;
 use crate::runtime::{Env, Outbox, Ticket};
 use crate::service::leader::{Deliveries, Leader, Round, Service};
@@ -152,7 +153,9 @@ impl Service for WorkGroups {
     }
 
     fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, _: Effects) {
-        let Change::Work(change) = change else { return };
+        let Change::Work(change) = change else {
+            return impossible("a queue's leader got another machine's command");
+        };
         if let Some(dispatcher) = self.dispatchers.get_mut(&change.group) {
             dispatcher.applied(cx, index, change);
         }

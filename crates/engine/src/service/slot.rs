@@ -1,0 +1,61 @@
+//! The place of a machine that only some topic kinds have.
+
+use std::iter::empty;
+use std::ops::Deref;
+
+use super::machine::{Applying, Items, Machine};
+
+/// A machine that a partition may lack.
+pub(crate) trait OptionalMachine: Machine + 'static {
+    /// The state before the first command, which all partitions share.
+    fn initial() -> &'static Self;
+}
+
+/// Holds a machine from its first command or snapshot item on, and reads as its initial state until then.
+///
+/// The log decides which machines exist, because recovery restores a partition before it knows the topic's kind.
+#[derive(Default)]
+pub(crate) struct Slot<M>(Option<Box<M>>);
+
+impl<M: OptionalMachine> Slot<M> {
+    pub(super) fn is_held(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(super) fn apply(&mut self, change: &M::Change, at: Applying) -> M::Effects {
+        self.0.get_or_insert_default().apply(change, at)
+    }
+
+    pub(super) fn snapshot(&self) -> Items<M::Item> {
+        match &self.0 {
+            Some(machine) => machine.snapshot(),
+            None => Box::new(empty()),
+        }
+    }
+
+    /// Adds the next items of a snapshot. `None`: one is invalid.
+    pub(super) fn restore(&mut self, items: Vec<M::Item>) -> Option<()> {
+        items.into_iter().try_for_each(|item| self.0.get_or_insert_default().restore(item))
+    }
+}
+
+impl<M: OptionalMachine> Deref for Slot<M> {
+    type Target = M;
+
+    fn deref(&self) -> &M {
+        self.0.as_deref().unwrap_or_else(|| M::initial())
+    }
+}
+
+/// Implements [`OptionalMachine`]. A generic function cannot have one static per type.
+macro_rules! optional_machines {
+    ($($machine:ty),+) => {$(
+        impl $crate::service::slot::OptionalMachine for $machine {
+            fn initial() -> &'static Self {
+                static INITIAL: std::sync::LazyLock<$machine> = std::sync::LazyLock::new(Default::default);
+                &INITIAL
+            }
+        }
+    )+};
+}
+pub(super) use optional_machines;
