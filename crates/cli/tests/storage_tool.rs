@@ -3,9 +3,7 @@
 use std::fs;
 use std::process::Output;
 
-use crate::support::{Broker, JOURNAL_AHEAD, Scratch, shown, wait_until};
-use lockgate_server::RealDisk;
-use lockgate_storage::segment::{INDEX_INTERVAL_BYTES, Limit, SegmentConfig, Segments};
+use crate::support::{Broker, JOURNAL_AHEAD, Scratch, hooks, shown, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -51,21 +49,9 @@ fn stopped(records: usize) -> Scratch {
     let broker = scratch.broker_with(SETTINGS);
     scratch.run(&broker, &["topic", "create", "t", "--set", SMALL_SEGMENTS]);
     fill(&scratch, &broker, records);
+    hooks::flush(&broker);
     stop(broker);
-    seal(&scratch);
     scratch
-}
-
-/// Seals what a server seals half a minute after a segment has rolled over.
-fn seal(scratch: &Scratch) {
-    let disk = RealDisk::new(scratch.file("data"));
-    let (directory, index_interval_bytes) = (partition(scratch).into(), INDEX_INTERVAL_BYTES);
-    let config = SegmentConfig { directory, segment_bytes: 1 << 20, segment_ms: None, index_interval_bytes };
-    let (mut segments, _) = Segments::open(&disk, config, Limit::None).unwrap();
-    while let Some(ops) = segments.next_seal() {
-        ops.iter().for_each(|op| drop(op.execute(&disk).unwrap()));
-        segments.sealed(Ok(()));
-    }
 }
 
 fn partition(scratch: &Scratch) -> String {

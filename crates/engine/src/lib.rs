@@ -30,6 +30,7 @@ pub use api::input::Input;
 pub use api::mesh::MeshFrame;
 pub use api::metrics::*;
 pub use api::output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};
+pub use api::progress::Progress;
 pub use api::secrets::{Password, SecretJob, SecretResult, SecretToken};
 pub use config::credential::{NodeCredential, PeerSecret};
 pub use config::limits::{ClusterLimits, Limits, RoutingLimits};

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
-use lockgate_engine::{ClusterView, FileToken, MeshFrame, PeerLink, Resources, SecretResult, SecretToken, database};
+use lockgate_engine::{
+    ClusterView, FileToken, MeshFrame, PeerLink, Progress, Resources, SecretResult, SecretToken, database,
+};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::typed::{Outcome, Request};
@@ -65,6 +67,10 @@ pub(crate) enum Message {
         result: SecretResult,
     },
     DatabaseDone(Result<database::Response, database::Failure>),
+    /// See [`lockgate_engine::Input::Flush`].
+    Flush,
+    /// Publish the metrics now, and report the progress.
+    Report(oneshot::Sender<Progress>),
     /// A helper thread of this shard panicked.
     WorkerPanicked(String),
     /// Shut down gracefully.

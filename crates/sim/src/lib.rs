@@ -4,6 +4,7 @@
 
 pub mod cluster;
 pub mod disk;
+pub mod frontends;
 pub mod history;
 pub mod invariants;
 pub mod oracle;

@@ -18,10 +18,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("http", &["client", "catalog"]),
     ("kafka", &["catalog"]),
     ("resp", &["wire"]),
-    ("server", &["engine", "storage", "http", "kafka", "resp"]),
+    ("translators", &["engine", "kafka", "resp"]),
+    ("server", &["translators", "http"]),
     ("client", &["wire"]),
     ("binding", &["client"]),
-    ("sim", &["engine", "client", "resp", "storage", "wire"]),
+    ("sim", &["translators", "client"]),
     ("fuzz", &["server"]),
     ("cli", &["server", "client", "storage"]),
 ];
@@ -52,8 +53,8 @@ const PURE: &[(&str, &[&str])] = &[
     ("engine", &["allocator-api2", "bytes", "hmac", "prost", "ring", "roaring", "rustc-hash", "sha2", "subtle"]),
 ];
 
-/// Pure sources beside the pure crates: the client's decisions.
-const PURE_FOLDERS: &[&str] = &["crates/client/src/core"];
+/// Pure sources beside the pure crates.
+const PURE_FOLDERS: &[&str] = &["crates/client/src/core", "crates/translators/src"];
 
 /// What pure sources must not say, and why.
 const FORBIDDEN: &[(&str, &str)] = &[
@@ -220,11 +221,11 @@ fn every_dependency_has_its_line_in_the_docs_and_every_line_its_dependency() {
 }
 
 #[test]
-fn the_changelog_has_an_unreleased_section_with_something_in_it() {
+fn the_changelog_starts_with_this_version() {
     let page = read(&root().join("CHANGELOG.md"));
-    let section = page.split("\n## ").find(|section| section.starts_with("Unreleased\n"));
-    let section = section.expect("CHANGELOG.md has a section `## Unreleased`");
-    assert!(section.lines().any(|line| line.starts_with("- ")), "the section `## Unreleased` is empty");
+    let section = page.split("\n## ").nth(1).expect("CHANGELOG.md has a section");
+    assert!(section.starts_with(env!("CARGO_PKG_VERSION")), "the first section is {:?}", section.lines().next());
+    assert!(section.lines().any(|line| line.starts_with("- ")), "the first section is empty");
 }
 
 /// A crate's manifest as text, and what it depends on.

@@ -1,5 +1,6 @@
 //! Clusters of real brokers that grow, shrink, move their replicas and recover from disasters.
 
+mod barrier;
 mod credentials;
 mod growth;
 mod health;

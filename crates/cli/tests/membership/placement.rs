@@ -20,8 +20,7 @@ fn a_drained_node_leads_nothing_across_a_restart_until_it_is_resumed() {
     members.run("node resume 2");
     members.until("it is eligible", |status| node(status, 2)["eligible"] == true && node(status, 2)["state"] == "live");
     // A node that learns of a topic late loses its first elections, and regains the leaderships only after a minute.
-    let own_view = format!("node list --server {}", members.broker(2).client);
-    crate::support::wait_until("it knows that", || node(&members.json(&own_view), 2)["state"] == "live");
+    members.barrier();
     members.run("topic create later --partitions 6 --replicas 3");
     members.until("it leads again", |status| node(status, 2)["leads"] != 0);
     members.wait_for_metric("lockgate_node_heartbeat_age_seconds");

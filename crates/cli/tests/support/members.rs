@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::bootstrap::{self, ready};
-use super::{Broker, LOCKGATE, Scratch, Starting, bound_arg, shown, wait_until};
+use super::{Broker, LOCKGATE, Scratch, Starting, bound_arg, hooks, shown, wait_until};
 
 /// Lines of each log that a failed test shows.
 const SHOWN_LINES: usize = 60;
@@ -65,6 +65,7 @@ impl Members {
         let mut members = Self::found(&[]);
         members.join(2..=count, &[]);
         members.settle();
+        members.barrier();
         members
     }
 
@@ -75,6 +76,7 @@ impl Members {
         members.settle();
         let key = members.run("key create root --grant manage:cluster:* --grant manage:topic:*/*/* --grant publish:topic:*/*/* --grant subscribe:topic:*/*/*");
         fs::write(members.clients.file("admin-key"), key).unwrap();
+        members.barrier();
         members
     }
 
@@ -191,6 +193,11 @@ impl Members {
         self.until("the cluster settles", |status| {
             status["settled"] == true && status["leaderless"] == 0 && status["under_replicated"] == 0
         })
+    }
+
+    /// Waits until every node has applied the changes so far. All nodes must be running.
+    pub(crate) fn barrier(&self) {
+        hooks::barrier(self.nodes.values().map(|member| &member.broker));
     }
 
     /// The nodes that hold each partition of a topic.

@@ -2,6 +2,7 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod certificates;
+pub(crate) mod hooks;
 pub(crate) mod identity_provider;
 pub(crate) mod members;
 pub(crate) mod mount;
@@ -241,9 +242,13 @@ impl Broker {
 
     /// The status and body of a GET on the admin port.
     pub(crate) fn get(&self, path: &str) -> (u16, String) {
+        self.request("GET", path)
+    }
+
+    fn request(&self, method: &str, path: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(&self.admin).unwrap();
         stream.set_read_timeout(Some(bound(20))).unwrap();
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+        write!(stream, "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -286,7 +291,10 @@ impl Starting {
         let words = ["server", "--data-dir", "data", "--listen", &listen, "--admin", &admin].map(str::to_owned);
         let words = [&launcher[..], &words].concat();
         let mut command = scratch.program(&words[0]);
-        command.args(&words[1..]).envs([SMALL_JOURNAL, NO_PRE_DRAIN]).envs(settings.iter().cloned());
+        command
+            .args(&words[1..])
+            .envs([SMALL_JOURNAL, NO_PRE_DRAIN, ("LOCKGATE_TEST_HOOKS", "on")])
+            .envs(settings.iter().cloned());
         let child = command.stdout(Stdio::piped()).stderr(log_file).spawn().unwrap();
         let (client, admin, ready) = (listen, String::new(), String::new());
         Self(Some(Broker { child, client, admin, log, launcher, settings, ready }))

@@ -164,6 +164,9 @@ pub enum Input {
     },
     /// Time passed: [`next_deadline`](crate::Shard::next_deadline) was reached.
     Tick,
+    /// Flush and checkpoint every partition, and seal its closed segments, without the usual delays.
+    /// [`Progress::is_flushing`](crate::Progress::is_flushing) shows when that is done.
+    Flush,
     /// Ends a period of the rates, backlogs and their history.
     Sample {
         /// The same for all shards, and for nodes whose clocks agree.

@@ -13,6 +13,7 @@ pub(crate) mod native;
 mod operations;
 mod origin;
 pub(crate) mod output;
+pub(crate) mod progress;
 mod relayed;
 mod request;
 mod response;

@@ -23,6 +23,7 @@ use self::status::{HealthReport, Status};
 use crate::api::input::Input;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Output;
+use crate::api::progress::Progress;
 use crate::api::{Incoming, SessionKey};
 use crate::cluster::Peers;
 use crate::config::NodeConfig;
@@ -207,6 +208,7 @@ impl Shard {
             Input::View(view) => self.apply_view(view),
             Input::DiskSpace { capacity_bytes, free_bytes } => self.measure(capacity_bytes, free_bytes),
             Input::Tick => {}
+            Input::Flush => self.replicas.flush(env),
             Input::Sample { time, resources } => self.sample(time, resources),
             Input::Stop => self.stop(),
         }
@@ -456,6 +458,16 @@ impl Shard {
         metrics.sample = self.monitor.sample.clone();
         metrics.view_version = self.view.version;
         metrics.clone()
+    }
+
+    /// How far the shard has applied the catalog and its replicas' logs.
+    pub fn progress(&self) -> Progress {
+        Progress {
+            view_version: self.view.version,
+            is_view_open: self.status.unreported_view.is_none(),
+            applied: self.group_statuses().map(|(group, status, _)| (group, status.applied)).collect(),
+            is_flushing: self.replicas.partitions.values().any(|partition| partition.files.is_flush_requested()),
+        }
     }
 
     /// What each session currently uses.

@@ -11,6 +11,7 @@ pub mod metrics;
 mod process;
 mod sampler;
 mod telemetry;
+mod test_hooks;
 #[cfg(test)]
 mod tests;
 
@@ -42,6 +43,7 @@ use self::api_thread::{ApiHandle, ApiThread};
 use self::bounded::{Bounded, MIN_CONNECTIONS};
 use self::client_port::ClientPort;
 use self::sampler::Sampler;
+use self::test_hooks::TestHooks;
 use crate::accept::Admission;
 use crate::config::{Config, Telemetry};
 use crate::inbox::InboxSender;
@@ -100,6 +102,7 @@ pub(crate) struct Admin {
     node: Arc<ApiNode>,
     runtime: tokio::runtime::Handle,
     api_thread: ApiThread,
+    hooks: TestHooks,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
@@ -137,6 +140,8 @@ impl Admin {
         let api = Api::new(node.clone(), lockgate_http::Settings { node: id, is_local, trusted_providers });
         let api_thread = ApiThread::start(api)?;
         let (api, handle) = (api_thread.handle.clone(), runtime.handle().clone());
+        let hooks = TestHooks::default();
+        let routes = routes(status.clone(), access, api, &hooks);
         let thread = std::thread::Builder::new().name("admin".into()).spawn(move || {
             runtime.block_on(async {
                 if let Some((mut interrupt, mut terminate, mut hangup, on_signal)) = signals {
@@ -159,7 +164,7 @@ impl Admin {
                 }
                 let (end, ended) = oneshot::channel();
                 let reports = telemetry.map(|to| tokio::spawn(telemetry::report(to, status.clone(), ended)));
-                let service = routes(status, access, api).into_make_service_with_connect_info::<Peer>();
+                let service = routes.into_make_service_with_connect_info::<Peer>();
                 let (close, closed) = oneshot::channel::<()>();
                 let server = axum::serve(listener, service).with_graceful_shutdown(async { drop(closed.await) });
                 let mut server = std::pin::pin!(server.into_future());
@@ -184,7 +189,7 @@ impl Admin {
             // Do not wait for a pending DNS lookup of the collector, or for a blocked certificate read.
             runtime.shutdown_background();
         })?;
-        Ok(Self { node, runtime: handle, api_thread, stop, thread })
+        Ok(Self { node, runtime: handle, api_thread, hooks, stop, thread })
     }
 
     /// Lets the HTTP API reach the shards.
@@ -194,6 +199,7 @@ impl Admin {
 
     /// Has the shards take samples until the admin thread stops.
     pub(crate) fn start_sampling(&self, config: &Config, status: Arc<NodeStatus>, shards: Arc<[InboxSender]>) {
+        self.hooks.connect(shards.clone());
         self.runtime.spawn(Sampler::of(config).run(status, shards));
     }
 
@@ -226,13 +232,14 @@ async fn watch(certificate: Arc<Certificate>) {
     }
 }
 
-fn routes(status: Arc<NodeStatus>, access: Access, api: ApiHandle) -> Router {
+fn routes(status: Arc<NodeStatus>, access: Access, api: ApiHandle, hooks: &TestHooks) -> Router {
     Router::new()
         .route(LIVE_PATH, get(|| async { json_response(StatusCode::OK, r#"{"live":true}"#.into()) }))
         .route(READY_PATH, get(ready))
         .route(STARTING_PATH, get(starting))
         .route(EVENTS_PATH, get(event_stream::events))
         .route(METRICS_PATH, get(metrics_text))
+        .merge(hooks.routes())
         .route_layer(from_fn_with_state((access, api.clone()), access::enforce))
         .with_state(status)
         .merge(api.router())

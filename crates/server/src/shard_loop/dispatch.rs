@@ -2,8 +2,10 @@
 
 use lockgate_engine::{Lane, Output, SecretJob, SecretToken};
 use lockgate_storage::journal::{JournalKind, JournalWrite};
+use lockgate_translators::Engine;
 use lockgate_wire::{MonoTime, ShardId};
 
+use super::frontends::DriverSockets;
 use super::workers::FileJob;
 use super::{ShardError, ShardLoop};
 use crate::driver::Driver;
@@ -14,7 +16,8 @@ impl<D: Driver> ShardLoop<D> {
     pub(super) fn dispatch_outputs(&mut self, now: MonoTime) {
         self.dispatch_outputs_once(now);
         if self.translators.is_due(now) {
-            self.translators.run(self.clock.now(), &mut self.shard, &mut self.out, &mut self.driver);
+            let mut engine = Engine { shard: &mut self.shard, now: self.clock.now(), out: &mut self.out };
+            self.translators.run(&mut engine, &mut DriverSockets(&mut self.driver));
             self.unpublished = true;
             self.dispatch_outputs_once(now);
         }
@@ -46,7 +49,7 @@ impl<D: Driver> ShardLoop<D> {
                 Output::Close { connection, .. } if self.http.contains(connection) => {}
                 Output::Close { connection, flush_ms } => {
                     let limit = self.shard.frame_limit(connection);
-                    self.translators.flush(connection, self.clock.now(), limit, &mut self.driver);
+                    self.translators.flush(connection, self.clock.now(), limit, &mut DriverSockets(&mut self.driver));
                     self.driver.close(connection, now, now.plus_ms(flush_ms.into()));
                 }
                 Output::Dial { link, address, shard } => self.dial(link, address, shard),

@@ -5,12 +5,14 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use lockgate_engine::{Input, Output, Shard};
+use lockgate_translators::{Engine, Translators};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, Now, ShardId};
+use rustc_hash::FxHashMap;
 
+use super::frontends::Candidate;
 use super::http_relays::HttpRelays;
 use super::peers::Peers;
-use super::translators::Translators;
 use crate::clock::Clock;
 use crate::config::Protocol;
 use crate::driver::Handler;
@@ -23,8 +25,9 @@ pub(super) struct EngineHandler<'a> {
     pub(super) clock: Clock,
     pub(super) has_peers: bool,
     pub(super) out: &'a mut Vec<Output>,
-    pub(super) status: &'a NodeStatus,
+    pub(super) status: &'a Arc<NodeStatus>,
     pub(super) peers: &'a mut Peers,
+    pub(super) candidates: &'a mut FxHashMap<ConnectionId, Candidate>,
     pub(super) translators: &'a mut Translators,
     pub(super) http: &'a mut HttpRelays,
     pub(super) id: ShardId,
@@ -43,7 +46,7 @@ impl EngineHandler<'_> {
     }
 
     fn received_http(&mut self, connection: ConnectionId, bytes: Bytes) {
-        if let Some(candidate) = self.translators.take_candidate(connection) {
+        if let Some(candidate) = self.candidates.remove(&connection) {
             self.http.open(connection, candidate);
             // The connection's own session gets no request. As a typed session, it ends without sending a frame.
             self.handle(Input::TypedConnection { connection });
@@ -66,7 +69,7 @@ impl Handler for EngineHandler<'_> {
             || self.translators.reserve(connection, bytes, self.now.mono)
     }
     fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>) {
-        self.translators.certified(connection, names.clone());
+        self.candidates.entry(connection).and_modify(|candidate| candidate.certificate = Some(names.clone()));
         self.handle(Input::ClientCertificate { connection, names });
     }
     fn received(&mut self, connection: ConnectionId, frame: Frame) {
@@ -77,8 +80,15 @@ impl Handler for EngineHandler<'_> {
         if protocol == Protocol::Http {
             return self.received_http(connection, bytes);
         }
-        let now = self.now();
-        self.translators.received(connection, (protocol, bytes), now, (self.shard, self.out));
+        let mut engine = Engine { now: self.now(), shard: self.shard, out: self.out };
+        if let Some(candidate) = self.candidates.remove(&connection) {
+            let Some(translator) = candidate.into_translator(protocol, self.status, engine.now) else {
+                let error = FrameError::Handshake("cannot get random bytes or the socket's address".into());
+                return self.handle(Input::BadBytes { connection, error });
+            };
+            self.translators.attach(connection, translator, &mut engine);
+        }
+        self.translators.received(connection, bytes, &mut engine);
     }
     fn progressed(&mut self, connection: ConnectionId) {
         self.handle(Input::BytesReceived { connection });
@@ -105,6 +115,7 @@ impl Handler for EngineHandler<'_> {
     }
     fn closed(&mut self, connection: ConnectionId) {
         self.http.closed(connection);
+        self.candidates.remove(&connection);
         self.translators.closed(connection);
         if !self.peers.closed(connection) {
             self.status.shard(self.id).connections.fetch_sub(1, Ordering::Relaxed);

@@ -15,7 +15,7 @@ use rustc_hash::FxHashMap;
 use tokio::io::{AsyncReadExt, AsyncWrite, DuplexStream, duplex};
 use tokio::sync::watch;
 
-use super::translators::Candidate;
+use super::frontends::Candidate;
 use crate::driver::{Driver, Wake};
 use crate::net::http::HttpConnection;
 

@@ -7,6 +7,7 @@
 
 mod busy_poll;
 mod dispatch;
+mod frontends;
 mod handler;
 mod http_relays;
 pub(crate) mod journal_thread;
@@ -19,8 +20,6 @@ mod peers;
 mod secrets;
 #[cfg(test)]
 mod tests;
-mod translator;
-mod translators;
 mod workers;
 
 use std::collections::BTreeSet;
@@ -35,7 +34,9 @@ use lockgate_engine::{
     recover,
 };
 use lockgate_storage::journal::{JournalKind, JournalWrite};
-use lockgate_wire::{MonoTime, Now, ShardId};
+use lockgate_translators::Translators;
+use lockgate_wire::{ConnectionId, MonoTime, Now, ShardId};
+use rustc_hash::FxHashMap;
 
 use crate::clock::{Clock, until};
 use crate::cpus::{Placement, pin};
@@ -46,13 +47,13 @@ use crate::peers::Dialler;
 use crate::postgres::Database;
 use crate::status::{LoopMetrics, NodeStatus, Published};
 use busy_poll::busy_poll;
+use frontends::Candidate;
 use handler::{EngineHandler, NullHandler};
 use http_relays::HttpRelays;
 use journal_thread::WriteMode;
 use local_sessions::LocalSessions;
 use outbox::Outbox;
 use peers::Peers;
-use translators::{Candidate, Translators};
 use workers::{FileJob, Worker, WorkerContext};
 
 /// The maximum number of inbox messages per round.
@@ -151,7 +152,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
     let running_token = Some(setup.status.running_token.clone());
     let peers = Peers::new(setup.id, &setup.node, setup.dialler);
     let shard = Shard::start(setup.node.clone(), setup.id, recovered, setup.seed, now, &mut out)
-        .with_interpreter(translators::interpreter());
+        .with_interpreter(frontends::interpreter());
     let shard_loop = ShardLoop {
         id: setup.id,
         shard,
@@ -166,7 +167,8 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         inboxes: setup.inboxes,
         pending_wakes: BTreeSet::new(),
         peers,
-        translators: Translators::new(setup.status.clone()),
+        candidates: FxHashMap::default(),
+        translators: Translators::default(),
         local: LocalSessions::new(setup.id, setup.status.clone()),
         may_busy_poll: context.placement.allows_busy_poll(),
         has_worked: false,
@@ -209,6 +211,7 @@ struct ShardLoop<D> {
     /// Shards that were sent messages and have not been woken yet.
     pending_wakes: BTreeSet<ShardId>,
     peers: Peers,
+    candidates: FxHashMap<ConnectionId, Candidate>,
     translators: Translators,
     http: HttpRelays,
     local: LocalSessions,
@@ -296,6 +299,7 @@ impl<D: Driver> ShardLoop<D> {
             out: &mut self.out,
             status: &self.status,
             peers: &mut self.peers,
+            candidates: &mut self.candidates,
             translators: &mut self.translators,
             http: &mut self.http,
             id: self.id,
@@ -377,7 +381,7 @@ impl<D: Driver> ShardLoop<D> {
                     };
                     match self.driver.open(connection, stream, listener) {
                         Ok(()) => {
-                            self.translators.opened(connection, candidate);
+                            self.candidates.insert(connection, candidate);
                             let opened = Input::ConnectionOpened { connection, peer, endpoints, listener: name };
                             self.handle(now, opened);
                         }
@@ -410,6 +414,12 @@ impl<D: Driver> ShardLoop<D> {
                 Message::FileDone { token, result } => self.handle(now, Input::FileDone { token, result }),
                 Message::SecretDone { token, result } => self.handle(now, Input::SecretDone { token, result }),
                 Message::DatabaseDone(result) => self.handle(now, Input::DatabaseDone(result)),
+                Message::Flush => self.handle(now, Input::Flush),
+                Message::Report(caller) => {
+                    self.publish_now();
+                    // The caller may have timed out.
+                    drop(caller.send(self.shard.progress()));
+                }
                 Message::Stop => {
                     self.http.stop();
                     self.handle(now, Input::Stop);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lockgate_engine::{Input, NodeConfig, RecoveredShard, RecoveryError, Shard};
 use lockgate_storage::disk::memory::MemoryDisk;
+use lockgate_translators::Engine;
 use lockgate_wire::{MonoTime, NodeId, Now, ShardId, Uid, WallMs};
 
 use super::elastic::Duty;
@@ -12,6 +13,7 @@ use super::rounds::Slot;
 use super::stages::Stage;
 use super::{Cluster, ShardRef, SimEvent};
 use crate::disk::{DiskSpeed, SimDisk};
+use crate::frontends::{Frontends, Process};
 use crate::history::Observation;
 use crate::reduction::Source;
 use crate::rng::Rng;
@@ -284,11 +286,14 @@ impl Cluster {
         let State::Recovering(recovered) = std::mem::replace(&mut machine.state, State::Running) else { return };
         let now = machine.read_clock(self.now);
         let mut started = Vec::new();
+        let shared = Process::new(machine.config.node);
         for (shard, recovered) in recovered.into_iter().enumerate() {
             let (id, config, mut outputs) = (ShardId(shard as u16), machine.config.clone(), Vec::new());
-            let shard = Shard::start(config, id, recovered, self.rng.draw(), now, &mut outputs)
+            let mut shard = Shard::start(config, id, recovered, self.rng.draw(), now, &mut outputs)
                 .with_interpreter(crate::oracle::interpreter());
-            machine.shards.push(Slot::new(shard));
+            let mut frontends = Frontends::new(shared.clone());
+            frontends.run(&mut Engine { shard: &mut shard, now, out: &mut outputs });
+            machine.shards.push(Slot::new(shard, frontends));
             started.push(outputs);
         }
         self.record(Observation::ClockAdopted { wall_ms: now.wall.0 });

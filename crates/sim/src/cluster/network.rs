@@ -10,6 +10,7 @@ use lockgate_engine::{Input, PeerLink};
 use lockgate_wire::ConnectionId;
 
 use super::{Cluster, ShardRef, SimEvent};
+use crate::frontends::Protocol;
 use crate::oracle::{ClientInput, ConnectionHandle};
 use crate::rng::Rng;
 use crate::time::{MS, Time};
@@ -82,6 +83,8 @@ impl Side {
 /// A connection. Side 0 dialled, and side 1 accepted.
 pub(super) struct Link {
     pub(super) sides: [Side; 2],
+    /// `None`: the native protocol.
+    pub(super) protocol: Option<Protocol>,
     /// The target node.
     node: usize,
     /// The target shard.
@@ -118,10 +121,15 @@ impl Cluster {
         self.next_link += 1;
         let speed = self.plan.link.unwrap_or_else(|| LinkSpeed::draw(&mut self.rng));
         let at = self.now + speed.delay(&mut self.rng);
+        let protocol = match by {
+            Endpoint::Client(client, _) => self.clients[client].actor.protocol(),
+            Endpoint::Shard(_) => None,
+        };
         self.links.insert(
             link,
             Link {
                 sides: [Side::new(Some(by), speed), Side::new(None, speed)],
+                protocol,
                 node,
                 shard,
                 dialled,

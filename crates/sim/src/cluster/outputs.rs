@@ -22,6 +22,15 @@ impl Cluster {
     /// Executes the outputs of one shard, in order.
     pub(super) fn execute_outputs(&mut self, shard_ref: ShardRef, outputs: Vec<Output>) {
         for output in outputs {
+            if let Output::Send { connection, frame } = &output
+                && self.slot(shard_ref).is_some_and(|slot| slot.frontends.contains(*connection))
+            {
+                let ((link, side), bytes) = (side_of(*connection), frame.to_bytes());
+                let text = format_args!("c{connection}: {} bytes", bytes.len());
+                self.trace.step(self.now, shard_ref.origin(), "> foreign", &[fingerprint(&bytes)], text);
+                self.send(link, side, bytes);
+                continue;
+            }
             trace_output(&mut self.trace, self.now, shard_ref.origin(), &output);
             match output {
                 Output::Send { connection, frame } => {
@@ -67,7 +76,7 @@ impl Cluster {
                     }
                 }
                 Output::Ready => self.shard_is_ready(shard_ref),
-                Output::Response { .. } | Output::Push { .. } => unreachable!("simulated clients send frames"),
+                Output::Response { .. } | Output::Push { .. } => unreachable!("the frontends have taken these"),
                 Output::Stopped => self.shard_has_stopped(shard_ref),
                 // With a healthy disk, nothing is lost and no operator is needed, so no error may be logged.
                 Output::Log { level: Level::Error, message, .. }

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use lockgate_engine::{Input, Lane, Output, Shard};
 use lockgate_storage::journal::JournalKind;
-use lockgate_wire::{ConnectionId, Frame, Op};
+use lockgate_translators::Engine;
+use lockgate_wire::{ConnectionId, Frame, MonoTime, Op};
 
 use super::network::side_of;
 use super::work::Work;
 use super::{Cluster, ShardRef, SimEvent};
+use crate::frontends::Frontends;
 use crate::invariants::{bounds_hold, check_shard, scrubs_find_damage_only};
 use crate::time::{Time, US};
 use crate::trace::steps::trace_input;
@@ -23,6 +25,7 @@ const TICKS_PER_DEADLINE_MAX: u32 = 1000;
 /// A shard of the running process, with its simulated I/O state.
 pub(super) struct Slot {
     pub(super) shard: Shard,
+    pub(super) frontends: Frontends,
     inbox: VecDeque<Input>,
     /// Connections that may have bytes to read.
     readable: BTreeSet<ConnectionId>,
@@ -49,9 +52,10 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) fn new(shard: Shard) -> Self {
+    pub(super) fn new(shard: Shard, frontends: Frontends) -> Self {
         Self {
             shard,
+            frontends,
             inbox: VecDeque::new(),
             readable: BTreeSet::new(),
             written: BTreeSet::new(),
@@ -68,6 +72,14 @@ impl Slot {
             ticks: (0, 0),
             closed: bounds_hold::ClosedConnections::default(),
         }
+    }
+
+    fn deadline(&self) -> Option<MonoTime> {
+        self.shard.next_deadline().into_iter().chain(self.frontends.deadline()).min()
+    }
+
+    fn has_work(&self) -> bool {
+        !self.inbox.is_empty() || !self.readable.is_empty() || self.frontends.has_work()
     }
 }
 
@@ -125,28 +137,38 @@ impl Cluster {
         slot.round_is_scheduled = false;
         slot.busy_until = self.now + took;
         let mut outputs = Vec::new();
+        let mut engine = Engine { shard: &mut slot.shard, now, out: &mut outputs };
         for _ in 0..inputs_max {
             let Some(input) = slot.inbox.pop_front() else { break };
             trace_input(&mut self.trace, self.now, shard_ref.origin(), &input);
-            slot.shard.handle(now, input, &mut outputs);
+            let opened = if let Input::ConnectionOpened { connection, .. } = input { Some(connection) } else { None };
+            slot.frontends.handle(input, &mut engine);
+            if let Some(connection) = opened
+                && let Some(protocol) = self.links.get(&side_of(connection).0).and_then(|link| link.protocol)
+            {
+                self.forwarding.ignore(connection);
+                slot.frontends.attach(connection, protocol, connection.0, &mut engine);
+            }
         }
         for connection in std::mem::take(&mut slot.written) {
             let (number, side) = side_of(connection);
             let Some(link) = self.links.get_mut(&number).filter(|link| !link.sides[side].is_gone) else { continue };
             let input = Input::Written { connection, bytes: std::mem::take(&mut link.sides[side].written) };
             trace_input(&mut self.trace, self.now, shard_ref.origin(), &input);
-            slot.shard.handle(now, input, &mut outputs);
+            slot.frontends.handle(input, &mut engine);
         }
         let readable: Vec<_> = slot.readable.iter().copied().collect();
         let turn = if readable.is_empty() { 0 } else { self.rng.below(readable.len() as u64) as usize };
         for connection in readable[turn..].iter().chain(&readable[..turn]) {
             self.read_frames(shard_ref, *connection, &mut outputs);
         }
-        self.machines[shard_ref.node].shards[shard_ref.shard].shard.finish_round(now, &mut outputs);
+        let Slot { shard, frontends, .. } = &mut self.machines[shard_ref.node].shards[shard_ref.shard];
+        shard.finish_round(now, &mut outputs);
+        frontends.run(&mut Engine { shard, now, out: &mut outputs });
         self.execute_outputs(shard_ref, outputs);
         self.schedule_tick(shard_ref);
         self.check_bounds(shard_ref);
-        if self.slot(shard_ref).is_some_and(|slot| !slot.inbox.is_empty() || !slot.readable.is_empty()) {
+        if self.slot(shard_ref).is_some_and(|slot| slot.has_work()) {
             self.schedule_round(shard_ref);
         }
     }
@@ -177,6 +199,18 @@ impl Cluster {
             return;
         };
         let side = &mut link.sides[at];
+        if link.protocol.is_some() {
+            // Until the shard has taken the connection from its inbox, it stays readable.
+            if slot.frontends.contains(connection) {
+                let mut engine = Engine { shard: &mut slot.shard, now, out: outputs };
+                side.paused = !slot.frontends.read(connection, &mut side.unread, &mut engine);
+                slot.readable.remove(&connection);
+                if side.ended && !side.paused {
+                    self.drop_side(number, at);
+                }
+            }
+            return;
+        }
         for _ in 0..frames_max {
             if side.unreadable {
                 side.unread.clear();
@@ -219,7 +253,7 @@ impl Cluster {
 
     fn schedule_tick(&mut self, shard_ref: ShardRef) {
         let now = self.now;
-        let Some(deadline) = self.slot(shard_ref).and_then(|slot| slot.shard.next_deadline()) else { return };
+        let Some(deadline) = self.slot(shard_ref).and_then(|slot| slot.deadline()) else { return };
         let at = self.machines[shard_ref.node].time_of(deadline).max(now);
         let Some(slot) = self.slot(shard_ref) else { return };
         if at < slot.tick_at {
@@ -232,7 +266,7 @@ impl Cluster {
         let now = self.now;
         let Some(slot) = self.slot(shard_ref).filter(|slot| slot.tick_at == now) else { return };
         slot.tick_at = Time::MAX;
-        let Some(deadline) = slot.shard.next_deadline() else { return };
+        let Some(deadline) = slot.deadline() else { return };
         let deadline = self.machines[shard_ref.node].time_of(deadline);
         if deadline > now {
             return self.schedule_tick(shard_ref);

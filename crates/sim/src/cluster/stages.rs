@@ -17,8 +17,8 @@ use crate::disk::SimDisk;
 use crate::history::{ClientNo, Observation, StoredBatch};
 use crate::invariants::{Verdict, all_replicas_recover, bounds_hold, the_cluster_converges};
 use crate::oracle::{
-    CACHE_WORKLOAD, GROUPS_WORKLOAD, TABLE_WORKLOAD, audit_of, cache_oracles, canary, changed_in, cluster_oracles,
-    group_oracles, quota_lifter, table_oracle, user,
+    CACHE_WORKLOAD, GROUPS_WORKLOAD, KAFKA_WORKLOAD, REDIS_WORKLOAD, TABLE_WORKLOAD, audit_of, cache_oracles, canary,
+    changed_in, cluster_oracles, group_oracles, kafka_oracles, quota_lifter, redis_oracles, table_oracle, user,
 };
 use crate::reduction::Source;
 use crate::rng::Rng;
@@ -194,7 +194,9 @@ impl Cluster {
             Stage::Settling | Stage::Auditing => had_spike,
             _ => false,
         };
-        self.stage.bound() + if takes_longer { EXTENSION } else { 0 }
+        let waiting = self.clients.iter().filter(|one| self.stage == Stage::Settling && one.pending_work().is_some());
+        let allowance = waiting.map(|client| client.actor.settling_allowance()).min().unwrap_or(0);
+        self.stage.bound() + allowance + if takes_longer { EXTENSION } else { 0 }
     }
 
     /// The end of the chaos stage, valid during that stage: as planned, or earlier under a reduction.
@@ -304,9 +306,16 @@ impl Cluster {
         let mut oracles = cache_oracles(self.seed, self.clients.len() as ClientNo, self.now);
         if !oracles.is_empty() {
             self.faults.count(CACHE_WORKLOAD);
+            self.faults.count(REDIS_WORKLOAD);
+            oracles.extend(redis_oracles(self.seed, (self.clients.len() + oracles.len()) as ClientNo));
         }
         let table = table_oracle(self.seed, (self.clients.len() + oracles.len()) as ClientNo, self.now);
         oracles.extend(table.inspect(|_| self.faults.count(TABLE_WORKLOAD)));
+        let kafka = kafka_oracles(self.seed, (self.clients.len() + oracles.len()) as ClientNo, &self.board);
+        if !kafka.is_empty() {
+            self.faults.count(KAFKA_WORKLOAD);
+        }
+        oracles.extend(kafka);
         oracles.into_iter().for_each(|actor| self.add_client(actor));
     }
 

@@ -70,6 +70,8 @@ impl Losses {
             | Observation::Group(_)
             | Observation::Cache(_)
             | Observation::Transfer(_)
+            | Observation::Kafka(..)
+            | Observation::Counter(..)
             | Observation::Table(_) => false,
             _ => true,
         };

@@ -4,6 +4,7 @@
 
 mod cache;
 mod facts;
+mod frontends;
 mod groups;
 mod losses;
 mod table;
@@ -15,6 +16,7 @@ use crate::time::Time;
 
 pub use cache::{CacheCall, CacheEvent, TransferEvent};
 pub use facts::{Facts, TopicFacts};
+pub use frontends::{CounterEvent, KafkaEvent, KafkaRecord};
 pub use groups::{
     Action, ClassicEvent, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup,
 };
@@ -280,6 +282,10 @@ pub enum Observation {
     Transfer(TransferEvent),
     /// An event of the compacted stream.
     Table(TableEvent),
+    /// An event of a Kafka client, in this partition of its topic.
+    Kafka(i32, KafkaEvent),
+    /// An event of a Redis client, on the counter with this number.
+    Counter(u64, CounterEvent),
     /// An event of the queue and its work groups.
     Work(WorkEvent),
     /// An event of the consumer group.

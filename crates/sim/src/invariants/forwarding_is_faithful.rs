@@ -4,7 +4,7 @@
 //! if no owner can apply the publish, and such a publish is never forwarded afterwards. The check reads the frames that
 //! brokers receive and send, so it fails even when the records happen to come out right.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_wire::proto::{self, Ack, Advice};
 use lockgate_wire::{ConnectionId, Error, Frame, FrameKind, Op};
@@ -35,6 +35,7 @@ enum State {
 #[derive(Default)]
 pub struct Observer {
     publishes: BTreeMap<RequestKey, (u64, State)>,
+    ignored: BTreeSet<ConnectionId>,
     clients: BTreeMap<Tunnel, ConnectionId>,
     forwarded: BTreeMap<(Tunnel, u64), RequestKey>,
 }
@@ -61,6 +62,11 @@ impl Observer {
         of_client.filter(move |(_, (known, _))| *known == digest).map(|(key, (_, state))| (*key, state))
     }
 
+    /// Leaves out a translated connection, which has no frames to compare with.
+    pub fn ignore(&mut self, client: ConnectionId) {
+        self.ignored.insert(client);
+    }
+
     /// A broker has read a frame from a client.
     pub fn client_sent(&mut self, client: ConnectionId, frame: &Frame) {
         let Some(digest) = publish_digest(frame) else { return };
@@ -75,7 +81,8 @@ impl Observer {
             let open: proto::ForwardedSession = frame.message().map_err(|error| error.to_string())?;
             self.clients.insert(tunnel, ConnectionId(open.connection_id));
         }
-        let Some((digest, &client)) = publish_digest(frame).zip(self.clients.get(&tunnel)) else { return Ok(()) };
+        let client = self.clients.get(&tunnel).filter(|client| !self.ignored.contains(client));
+        let Some((digest, &client)) = publish_digest(frame).zip(client) else { return Ok(()) };
         let Some((key, state)) = self.matching(client, digest).next() else {
             return Err(format!("a publish of connection {client} is forwarded after its response, or was changed"));
         };

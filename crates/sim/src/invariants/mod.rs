@@ -23,6 +23,8 @@ pub mod forwarding_is_faithful;
 mod generations_fence_commits;
 mod high_watermark_never_falls;
 pub mod journals_stay_bounded;
+mod kafka_groups_resume_at_their_commit;
+mod kafka_records_are_stored_once_in_order;
 mod keys_keep_their_order;
 pub mod leader_leases_never_overlap;
 #[cfg(test)]
@@ -42,6 +44,7 @@ pub mod partitions_stay_within_quotas;
 pub mod pins_stop_balancing;
 mod purges_respect_their_offset;
 mod readers_neither_skip_nor_go_back;
+mod redis_increments_apply_once;
 mod rejected_batches_never_appear;
 mod replicas_are_identical;
 mod responses_follow_the_protocol;
@@ -180,6 +183,9 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<one_owner_per_partition::OneOwnerPerPartition>::default(),
         Box::<only_owners_commit::OnlyOwnersCommit>::default(),
         Box::<commits_are_durable::CommitsAreDurable>::default(),
+        Box::<kafka_records_are_stored_once_in_order::KafkaRecordsAreStoredOnceInOrder>::default(),
+        Box::<kafka_groups_resume_at_their_commit::KafkaGroupsResumeAtTheirCommit>::default(),
+        Box::<redis_increments_apply_once::RedisIncrementsApplyOnce>::default(),
     ]
 }
 

@@ -12,6 +12,7 @@ use super::groups::body;
 use super::topic_creator::is_transient;
 use super::transactions::Teller;
 use super::{Actor, Role};
+use crate::frontends::REDIS_TOPIC;
 use crate::history::{CacheCall, CacheEvent, ClientNo, Observation};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
@@ -20,7 +21,6 @@ use crate::time::{MS, SECOND, Time};
 pub const CACHE_WORKLOAD: &str = "cache workloads";
 pub(super) const CACHE_PARTITIONS: u32 = 2;
 const STREAM: u64 = 0x0063_6163_6865;
-const TOPIC: &str = "cache";
 const KEYS: usize = 4;
 const USERS: ClientNo = 4;
 const TELLERS: ClientNo = 2;
@@ -117,7 +117,7 @@ impl Role for User {
         }
         let Some(topic_id) = io.board.cache else {
             self.in_flight = Some(if self.is_created { Request::Topology } else { Request::Create });
-            let (name, kind, partitions) = (TOPIC.into(), proto::TopicKind::Cache as i32, CACHE_PARTITIONS);
+            let (name, kind, partitions) = (REDIS_TOPIC.into(), proto::TopicKind::Cache as i32, CACHE_PARTITIONS);
             let settings = [("max_batch_bytes".into(), "8KiB".into())].into();
             match self.is_created {
                 true => io.request(&proto::Topology { topics: vec![name] }),

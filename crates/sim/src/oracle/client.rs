@@ -12,6 +12,7 @@ use super::partition_admin::on_partitions_added;
 use super::session::{Incoming, KnownSession, Session, Stage};
 use super::topic_creator::is_transient;
 use super::{Board, Role};
+use crate::frontends::Protocol;
 use crate::history::{ClientNo, Event, Incarnation, Observation};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
@@ -105,6 +106,14 @@ pub trait Actor {
     /// Whether it uses the client library, which routes to each leader itself.
     fn uses_library(&self) -> bool {
         false
+    }
+    /// The protocol of its connections, unless it is the native one.
+    fn protocol(&self) -> Option<Protocol> {
+        None
+    }
+    /// How much longer than a native client it may need to settle, because of its own timeouts.
+    fn settling_allowance(&self) -> Time {
+        0
     }
 }
 

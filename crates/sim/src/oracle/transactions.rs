@@ -18,7 +18,7 @@ const SCRIPT: &str = "local a, b = unpack(redis.call('mget', KEYS[1], KEYS[2])) 
                       redis.call('set', KEYS[1], a) redis.call('set', KEYS[2], b) return {a, b}";
 
 /// Scripts take no simulated time.
-pub(crate) fn interpreter() -> Interpreter {
+pub fn interpreter() -> Interpreter {
     Interpreter::new(|| Duration::ZERO)
 }
 

@@ -83,6 +83,7 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::DiskSpace { capacity_bytes, free_bytes } => {
             trace.step(at, origin, "< disk", &[*free_bytes], format_args!("{free_bytes} of {capacity_bytes} free"))
         }
+        Input::Flush => trace.step(at, origin, "< flush", &[], format_args!("")),
         Input::Tick => trace.step(at, origin, "< tick", &[], format_args!("")),
         Input::Stop => trace.step(at, origin, "< STOP", &[], format_args!("graceful")),
     }

@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 33] = [
+const REQUIRED_FAULTS: [&str; 35] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -30,6 +30,8 @@ const REQUIRED_FAULTS: [&str; 33] = [
     "shared addresses",
     "forced gateways",
     "group workloads",
+    "Kafka workloads",
+    "Redis workloads",
     "clusters from a sole founder",
     "clusters from a standalone node",
     "joins",
@@ -177,6 +179,8 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "replica moves",
             "group workloads",
             "cache workloads",
+            "Kafka workloads",
+            "Redis workloads",
             "compaction workloads",
         ];
         assert!(

@@ -238,6 +238,15 @@ impl Files {
         self.checkpoints.flush_all(replica, log, now)
     }
 
+    /// Like [`Self::flush_all`], and then seals the closed segments without a delay.
+    pub(crate) fn request_flush(&mut self, replica: &Replica, log: &Log, now: MonoTime) {
+        self.segments.is_urgent = self.flush_all(replica, log, now);
+    }
+
+    pub(crate) fn is_flush_requested(&self) -> bool {
+        self.segments.is_urgent
+    }
+
     /// Advances a checkpoint, and starts the next file operation.
     pub(crate) fn run(
         &mut self,
@@ -253,6 +262,10 @@ impl Files {
             self.checkpoints.advance_full_flush(env, raft, &mut self.background, replica, log, state);
         }
         self.checkpoints.write_checkpoint(env.now.mono, raft, &mut self.background);
+        if self.segments.is_urgent && self.checkpoints.is_idle() && self.background.is_idle() {
+            self.segments.is_urgent = log.segments.has_rolled();
+            self.seal(env, raft, replica, log, false);
+        }
         // On a full disk, the pass only removes its temporary files, ahead of the writes that need their space.
         if self.is_out_of_space() {
             self.compactor.cancel();

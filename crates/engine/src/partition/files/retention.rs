@@ -17,6 +17,8 @@ use crate::runtime::{Background, Env, Outbox, Raft};
 pub(super) struct SegmentLifecycle {
     /// Whether the seal in flight syncs only data that is already durable, so that its failure loses nothing.
     pub(super) seals_durable: bool,
+    /// Seals skip their delay until no closed segment is left.
+    pub(super) is_urgent: bool,
     /// Since when a rolled segment waits for its seal, and what the journal has to make durable first.
     rolled: Option<(MonoTime, Sequence)>,
     /// Offsets below the first are durable, those below the second are once the buffered journal is synced that far.
@@ -96,6 +98,7 @@ impl SegmentLifecycle {
         }
         if let Some((since, after)) = self.rolled
             && (log.segments.closed_are_durable()
+                || self.is_urgent
                 // Only sealed segments are compacted.
                 || replica.topic().is_some_and(|topic| topic.config.compacts())
                 || env.now.mono.ms_since(since) >= env.node.limits.seal_after_ms)

@@ -21,7 +21,6 @@ use lockgate_storage::journal::{Sequence, SuspectGroups};
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
 use rustc_hash::FxHashMap;
 
-use crate::assertions::impossible;
 use self::health::Health;
 pub(crate) use self::health::{CatchUp, LeaderWatch};
 pub(crate) use self::lag::LagWatch;
@@ -36,6 +35,7 @@ use crate::api::{
     Closed, Departure, Departures, Fence, NO_LEADER_ADVICE, Origin, PartitionRequest, Reply, Resubscribe, SessionRef,
     StreamRequest,
 };
+use crate::assertions::impossible;
 use crate::log::readers::Inspection;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::undescribed;
@@ -89,6 +89,12 @@ impl Replicas {
     /// Puts the partitions that match into the round.
     pub(crate) fn wake(&mut self, matches: impl Fn(&Partition) -> bool) {
         self.schedule.dirty.extend(self.partitions.values().filter(|partition| matches(partition)).map(|p| p.id));
+    }
+
+    /// See [`Input::Flush`](crate::Input::Flush).
+    pub(crate) fn flush(&mut self, env: &Env) {
+        self.partitions.for_each(|one| one.files.request_flush(&one.replica, &one.log, env.now.mono));
+        self.wake(|_| true);
     }
 
     pub(crate) fn any_in_round(&self, matches: impl Fn(&Partition) -> bool) -> bool {
@@ -212,7 +218,9 @@ impl Replicas {
         event: Event,
         is_stopping: bool,
     ) {
-        let Some(partition) = self.partitions.get_mut(&id) else { return impossible("a Raft group has no partition"); };
+        let Some(partition) = self.partitions.get_mut(&id) else {
+            return impossible("a Raft group has no partition");
+        };
         let is_of_batches = matches!(event, Event::Persisted { .. } | Event::Committed { .. });
         // With many partitions, a visit per record would nearly always find nothing to do.
         let may_wait = is_of_batches && !is_stopping && partition.files.flush_deadline(&partition.log).is_some();

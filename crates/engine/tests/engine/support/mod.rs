@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::{Bytes, BytesMut};
 use lockgate_engine::access::{PasswordHash, ScramVerifier, Verifiers};
 use lockgate_engine::{
-    AccessSettings, EventKind, Input, JournalSettings, Lane, Level, Limits, NodeConfig, Output, RecoveryReport,
-    ResumeKey, ScrubSettings, SecretJob, SecretResult, Shard, ShardMetrics, Standing, recover,
+    AccessSettings, ClusterView, EventKind, Input, JournalSettings, Lane, Level, Limits, NodeConfig, Output,
+    RecoveryReport, ResumeKey, ScrubSettings, SecretJob, SecretResult, Shard, ShardMetrics, Standing, recover,
 };
 use lockgate_storage::disk::{Disk, FileOp};
 use lockgate_wire::batch::{BatchBuilder, Codec, Producer, Record};
@@ -50,6 +50,8 @@ pub struct Node {
     pub stopped: usize,
     /// The responses and pushes for typed connections.
     pub typed: Vec<Output>,
+    /// The last view that it has published.
+    pub view: Arc<ClusterView>,
     /// Why the node refused to start.
     pub refusal: Option<String>,
     /// Shards that said that they are ready.
@@ -142,6 +144,7 @@ impl Node {
             closed: Vec::new(),
             stopped: 0,
             typed: Vec::new(),
+            view: Arc::default(),
             refusal: None,
             ready: 0,
             wishes: Vec::new(),
@@ -221,7 +224,12 @@ impl Node {
     pub fn input(&mut self, shard: usize, input: Input) {
         let mut out = Vec::new();
         self.shards[shard].handle(self.now, input, &mut out);
-        self.queue.extend(out.into_iter().map(|output| (shard, output)));
+        self.enqueue(shard, out);
+    }
+
+    /// Queues a shard's outputs for the next [`Self::run`].
+    pub fn enqueue(&mut self, shard: usize, outputs: Vec<Output>) {
+        self.queue.extend(outputs.into_iter().map(|output| (shard, output)));
     }
 
     fn round(&mut self) {
@@ -430,6 +438,7 @@ impl Node {
                 self.input(shard, Input::FileDone { token, result });
             }
             Output::View(view) => {
+                self.view = view.clone();
                 for other in (0..self.shards.len()).filter(|other| *other != shard) {
                     self.input(other, Input::View(view.clone()));
                 }

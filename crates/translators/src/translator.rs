@@ -9,7 +9,7 @@ use lockgate_wire::{ConnectionId, MonoTime, Now, OutFrame};
 
 /// Turns one connection's bytes into typed requests, and their outcomes into bytes. After every event, the shard polls
 /// it and takes its output.
-pub(super) trait Translator {
+pub trait Translator {
     /// Whether it accepts more bytes.
     fn may_read(&self) -> bool;
     /// The largest request that the driver may read for it.
@@ -18,17 +18,23 @@ pub(super) trait Translator {
     }
     /// A request above the frame limit is about to be read.
     fn reserve(&mut self, _bytes: usize, _now: MonoTime) {}
+    /// A Kafka request, or any part of a Redis connection's bytes, has arrived.
     fn received(&mut self, bytes: Bytes, now: MonoTime);
     /// The client has half-closed. Returns whether the translator finishes its buffered input, and then ends by itself.
     fn input_ended(&mut self) -> bool;
     /// The kernel has accepted response bytes.
     fn written(&mut self, bytes: usize, now: MonoTime);
+    /// The engine has completed a request.
     fn responded(&mut self, request_id: u64, outcome: Outcome);
+    /// The engine has sent an unsolicited message.
     fn pushed(&mut self, push: Push);
     /// `limit` is the connection's frame limit.
     fn poll(&mut self, now: Now, limit: u32);
+    /// Whether it has an input for the engine.
     fn has_requests(&self) -> bool;
+    /// Takes the next input for the engine.
     fn next_input(&mut self, connection: ConnectionId) -> Option<Input>;
+    /// Takes the next bytes for the client.
     fn next_response(&mut self) -> Option<OutFrame>;
     /// Set once the connection has to be closed.
     fn end(&self) -> Option<End>;

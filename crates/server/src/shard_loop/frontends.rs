@@ -1,0 +1,76 @@
+//! Gives the protocol frontends what they need from the process: random bytes, the catalog, scripts and sockets.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+
+use lockgate_resp::{Interpreter, Scripts};
+use lockgate_translators::{Sockets, Translator};
+use lockgate_wire::{ConnectionId, HostPort, Now, OutFrame};
+
+use crate::clock::thread_cpu_time;
+use crate::config::Protocol;
+use crate::driver::Driver;
+use crate::net::Listener;
+use crate::random::random;
+use crate::status::NodeStatus;
+
+static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
+/// Shared by all shards, because a client may load a script on one connection and call it on another.
+static SCRIPTS: LazyLock<Arc<Scripts>> = LazyLock::new(Arc::default);
+
+/// What runs Redis transactions in the partitions that a shard leads.
+pub(super) fn interpreter() -> Interpreter {
+    Interpreter::new(thread_cpu_time).with_scripts(SCRIPTS.clone())
+}
+
+/// The state kept for a connection until its protocol is detected.
+pub(super) struct Candidate {
+    pub(super) local: Option<SocketAddr>,
+    pub(super) peer: Arc<str>,
+    pub(super) listener: Arc<Listener>,
+    /// The names in its verified client certificate.
+    pub(super) certificate: Option<Arc<[String]>>,
+}
+
+impl Candidate {
+    /// `None`: the system has no random bytes, or no address for the socket.
+    pub(super) fn into_translator(
+        self,
+        protocol: Protocol,
+        status: &Arc<NodeStatus>,
+        now: Now,
+    ) -> Option<Box<dyn Translator>> {
+        let Candidate { local, peer, listener, .. } = self;
+        if protocol == Protocol::Resp {
+            let (topic, writer_id) = (listener.resp_topic.clone(), u64::from_le_bytes(random().ok()?));
+            return Some(Box::new(lockgate_resp::Connection::new(
+                lockgate_resp::Environment { topic, writer_id, scripts: SCRIPTS.clone() },
+                now,
+            )));
+        }
+        let (local, status) = (local?, status.clone());
+        let environment = lockgate_kafka::Environment {
+            settings: listener.kafka,
+            local_address: HostPort { host: local.ip().to_canonical().to_string(), port: local.port() },
+            client_host: peer.rsplit_once(':').map_or(&*peer, |(host, _)| host).to_owned(),
+            seed: random().ok()?,
+            decoy_seed: (*DECOY_SEED).ok()?,
+            view: Box::new(move || status.history.latest().unwrap_or_default()),
+            memory: listener.kafka_memory.clone(),
+        };
+        Some(Box::new(lockgate_kafka::Connection::new(environment, now.mono)))
+    }
+}
+
+/// A driver as the translators see it.
+pub(super) struct DriverSockets<'a, D>(pub(super) &'a mut D);
+
+impl<D: Driver> Sockets for DriverSockets<'_, D> {
+    fn send(&mut self, id: ConnectionId, bytes: OutFrame) {
+        self.0.send(id, bytes);
+    }
+
+    fn resume(&mut self, id: ConnectionId) {
+        self.0.resume(id);
+    }
+}

@@ -1,0 +1,91 @@
+//! Metadata and the administration of topics.
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeConfigsRequest, MetadataRequest,
+};
+use lockgate_sim::frontends::Protocol;
+use lockgate_sim::frontends::kafka::{self, text};
+
+use super::kafka_records::{fetch, produce};
+use super::{Fixture, layouts};
+use crate::support::{Brokers, Layout, batch};
+
+#[test]
+fn private_brokers_are_reached_but_never_named() {
+    let brokers =
+        Brokers::with(Layout::Direct, |node| node.peers.as_mut().unwrap().exposure.is_private = node.node.0 > 1);
+    let mut fixture = Fixture::of(brokers, Layout::Direct);
+    let (_, topic) = fixture.kafka_topic(6, &[]);
+    let client = fixture.connect(Protocol::Kafka, 0);
+    for version in kafka::versions::<MetadataRequest>() {
+        let sent = fixture.send_version(client, &kafka::metadata("t"), version);
+        let response = fixture.response(sent);
+        assert_eq!(response.brokers.iter().map(|broker| &*broker.host).collect::<Vec<_>>(), ["n1"]);
+        assert_eq!(response.topics[0].partitions.iter().map(|one| one.leader_id.0).collect::<Vec<_>>(), [1; 6]);
+    }
+    let response = fixture.call(client, &kafka::produce(&topic, (0..6).map(|partition| (partition, batch(&["a"])))));
+    assert_eq!(response.responses[0].partition_responses.iter().map(|one| one.error_code).collect::<Vec<_>>(), [0; 6]);
+}
+
+#[test]
+fn a_topic_is_expanded_trimmed_and_deleted() {
+    for mut fixture in layouts() {
+        let (client, topic) = fixture.kafka_topic(1, &[]);
+        produce(&mut fixture, client, &topic, batch(&["a"])).unwrap();
+        let expansion =
+            CreatePartitionsTopic::default().with_name(text("t").into()).with_count(3).with_assignments(None);
+        fixture.call(client, &CreatePartitionsRequest::default().with_topics(vec![expansion]));
+        assert_eq!(fixture.call(client, &kafka::metadata("t")).topics[0].partitions.len(), 3);
+        assert_eq!(produce(&mut fixture, client, &topic, batch(&["b"])), Ok(1));
+
+        let partitions = vec![DeleteRecordsPartition::default().with_offset(1)];
+        let trim = DeleteRecordsTopic::default().with_name(text("t").into()).with_partitions(partitions);
+        fixture.call(client, &DeleteRecordsRequest::default().with_topics(vec![trim]));
+        assert_eq!(fetch(&mut fixture, client, &topic, 0), Err(Code::OffsetOutOfRange));
+        assert_eq!(fetch(&mut fixture, client, &topic, 1).unwrap(), ["b"]);
+
+        let deletion = DeleteTopicState::default().with_name(Some(text("t").into()));
+        fixture.call(client, &DeleteTopicsRequest::default().with_topics(vec![deletion]));
+        let code = fixture.call(client, &kafka::metadata("t")).topics[0].error_code;
+        assert_eq!(Code::try_from_code(code), Some(Code::UnknownTopicOrPartition));
+        let (client, _) = fixture.kafka_topic(1, &[]);
+        assert_eq!(produce(&mut fixture, client, &topic, batch(&["c"])), Err(Code::UnknownTopicId));
+    }
+}
+
+#[test]
+fn an_invalid_topic_gets_the_matching_error() {
+    for mut fixture in layouts() {
+        let (client, _) = fixture.kafka_topic(1, &[]);
+        for (request, code) in [
+            (kafka::create_topic("t", 1, &[]), Code::TopicAlreadyExists),
+            (kafka::create_topic("a b", 1, &[]), Code::InvalidTopicException),
+            (kafka::create_topic("u", 0, &[]), Code::InvalidPartitions),
+            (kafka::create_topic("u", 1, &[("retention.ms", "soon")]), Code::InvalidConfig),
+        ] {
+            assert_eq!(Code::try_from_code(fixture.call(client, &request).topics[0].error_code), Some(code));
+        }
+    }
+}
+
+#[test]
+fn a_retention_is_described_and_applied() {
+    let mut fixture = Fixture::new(Layout::Gateway);
+    let (client, topic) = fixture.kafka_topic(1, &[("retention.ms", "20000"), ("segment.ms", "1000")]);
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(2)
+        .with_resource_name(text("t"))
+        .with_configuration_keys(Some(vec![text("retention.ms")]));
+    let described = fixture.call(client, &DescribeConfigsRequest::default().with_resources(vec![resource]));
+    assert_eq!(described.results[0].configs[0].value, Some(text("20000")));
+    produce(&mut fixture, client, &topic, batch(&["a"])).unwrap();
+    fixture.brokers.advance(19_000);
+    assert_eq!(fetch(&mut fixture, client, &topic, 0).unwrap(), ["a"]);
+    fixture.brokers.advance(60_000);
+    assert_eq!(fetch(&mut fixture, client, &topic, 0), Err(Code::OffsetOutOfRange));
+}

@@ -1,0 +1,123 @@
+//! Classic consumer groups, with the Java client's default timeouts.
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::JoinGroupRequest;
+use lockgate_sim::frontends::Protocol;
+use lockgate_sim::frontends::kafka::{self, Member, SESSION_TIMEOUT_MS};
+use lockgate_wire::TopicName;
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+
+use super::{Client, Fixture, Sent, layouts};
+
+const PARTITIONS: i32 = 4;
+
+struct Consumer {
+    client: Client,
+    member: Member,
+}
+
+fn coordinator() -> (&'static str, u32) {
+    (GROUPS_TOPIC, coordinator_of(&TopicName::parse("g").unwrap()))
+}
+
+impl Consumer {
+    /// Creates the topic, and a group with this member alone.
+    fn first(fixture: &mut Fixture) -> Self {
+        let (client, _) = fixture.kafka_topic(PARTITIONS, &[]);
+        fixture.call(client, &Member::new("g", "t").find_coordinator());
+        fixture.advance(2_000);
+        let mut consumer = Self::new(fixture);
+        assert_eq!(rebalance(fixture, [&mut consumer]), [[0, 1, 2, 3]]);
+        consumer
+    }
+
+    fn new(fixture: &mut Fixture) -> Self {
+        let (client, mut member) = (fixture.connect_for(Protocol::Kafka, coordinator()), Member::new("g", "t"));
+        let response = fixture.call(client, &member.join());
+        assert_eq!(Code::try_from_code(response.error_code), Some(Code::MemberIdRequired));
+        member.id = response.member_id;
+        Self { client, member }
+    }
+
+    fn heartbeat(&self, fixture: &mut Fixture) -> Option<Code> {
+        Code::try_from_code(fixture.call(self.client, &self.member.heartbeat()).error_code)
+    }
+
+    fn commit(&self, fixture: &mut Fixture, offset: i64) -> Option<Code> {
+        let response = fixture.call(self.client, &self.member.commit(&[(0, offset)].into()));
+        Code::try_from_code(response.topics[0].partitions[0].error_code)
+    }
+
+    fn committed(&self, fixture: &mut Fixture) -> i64 {
+        fixture.call(self.client, &self.member.fetch_offsets(vec![0])).groups[0].topics[0].partitions[0]
+            .committed_offset
+    }
+}
+
+/// The consumers join in this order. Returns their assignments, sorted.
+fn rebalance<const N: usize>(fixture: &mut Fixture, consumers: [&mut Consumer; N]) -> Vec<Vec<i32>> {
+    let joins: Vec<Sent<JoinGroupRequest>> =
+        consumers.iter().map(|one| fixture.send(one.client, &one.member.join())).collect();
+    let mut syncs = Vec::new();
+    for (consumer, join) in consumers.into_iter().zip(joins) {
+        let joined = fixture.response(join);
+        assert_eq!(joined.error_code, 0);
+        consumer.member.generation = joined.generation_id;
+        syncs.push(fixture.send(consumer.client, &consumer.member.sync(&joined, PARTITIONS)));
+    }
+    let mut assignments: Vec<_> = syncs.into_iter().map(|sync| kafka::assigned(&fixture.response(sync))).collect();
+    assignments.sort();
+    assignments
+}
+
+fn pair(fixture: &mut Fixture) -> [Consumer; 2] {
+    let (mut first, mut second) = (Consumer::first(fixture), Consumer::new(fixture));
+    assert_eq!(rebalance(fixture, [&mut second, &mut first]), [[0, 2], [1, 3]]);
+    [first, second]
+}
+
+#[test]
+fn a_member_that_leaves_releases_its_partitions_at_once() {
+    for mut fixture in layouts() {
+        let [mut first, second] = pair(&mut fixture);
+        assert_eq!(fixture.call(second.client, &second.member.leave()).error_code, 0);
+        assert_eq!(first.heartbeat(&mut fixture), Some(Code::RebalanceInProgress));
+        assert_eq!(rebalance(&mut fixture, [&mut first]), [[0, 1, 2, 3]]);
+    }
+}
+
+#[test]
+fn a_silent_member_is_fenced_after_its_session_timeout() {
+    for mut fixture in layouts() {
+        let [mut first, silent] = pair(&mut fixture);
+        fixture.brokers.advance(SESSION_TIMEOUT_MS as u64 - 1_000);
+        assert_eq!(first.heartbeat(&mut fixture), None);
+        fixture.advance(6_000);
+        assert_eq!(first.heartbeat(&mut fixture), Some(Code::RebalanceInProgress));
+        assert_eq!(rebalance(&mut fixture, [&mut first]), [[0, 1, 2, 3]]);
+        assert_eq!(silent.commit(&mut fixture, 5), Some(Code::UnknownMemberId));
+        assert_eq!(first.committed(&mut fixture), -1);
+    }
+}
+
+#[test]
+fn a_commit_of_an_earlier_generation_is_rejected() {
+    for mut fixture in layouts() {
+        let [mut first, _] = pair(&mut fixture);
+        first.member.generation -= 1;
+        assert_eq!(first.commit(&mut fixture, 5), Some(Code::IllegalGeneration));
+        assert_eq!(first.committed(&mut fixture), -1);
+    }
+}
+
+#[test]
+fn members_and_offsets_survive_the_coordinator() {
+    for mut fixture in layouts() {
+        let mut consumer = Consumer::first(&mut fixture);
+        assert_eq!(consumer.commit(&mut fixture, 5), None);
+        fixture.fail_over(coordinator());
+        consumer.client = fixture.connect_for(Protocol::Kafka, coordinator());
+        assert_eq!((consumer.heartbeat(&mut fixture), consumer.committed(&mut fixture)), (None, 5));
+        assert_eq!(consumer.commit(&mut fixture, 6), None);
+    }
+}

@@ -1,0 +1,149 @@
+//! Redis commands, transactions and scripts.
+
+use lockgate_sim::frontends::resp::{self, Reply};
+use lockgate_sim::frontends::{Protocol, REDIS_TOPIC};
+use lockgate_wire::proto::TopicKind;
+
+use super::{Client, Fixture, layouts};
+use crate::support::Layout;
+
+const FIRST: (&str, u32) = (REDIS_TOPIC, 0);
+
+fn cache(fixture: &mut Fixture, partitions: u32) -> Client {
+    fixture.brokers.create(REDIS_TOPIC, TopicKind::Cache, partitions, &[]);
+    fixture.connect_for(Protocol::Redis, FIRST)
+}
+
+/// Sends a pipeline of commands that are separated by `; `. Returns their number.
+fn send(fixture: &mut Fixture, client: Client, commands: &str) -> usize {
+    let encoded: Vec<_> = commands.split("; ").map(|line| resp::encode(&line.split(' ').collect::<Vec<_>>())).collect();
+    fixture.write(client, &encoded.concat());
+    encoded.len()
+}
+
+fn replies(fixture: &mut Fixture, client: Client, count: usize) -> String {
+    (0..count).map(|_| show(fixture.read(client, resp::decode))).collect::<Vec<_>>().join("; ")
+}
+
+fn run(fixture: &mut Fixture, client: Client, commands: &str) -> String {
+    let count = send(fixture, client, commands);
+    replies(fixture, client, count)
+}
+
+/// An error is shown as its code.
+fn show(reply: Reply) -> String {
+    match reply {
+        Reply::Text(text) => text,
+        Reply::Error(text) if text.starts_with("ERR outcome unknown") => "-UNKNOWN".into(),
+        Reply::Error(text) => format!("-{}", text.split(' ').next().unwrap()),
+        Reply::Integer(number) => number.to_string(),
+        Reply::Null => "nil".into(),
+        Reply::Array(items) => format!("[{}]", items.into_iter().map(show).collect::<Vec<_>>().join(" ")),
+    }
+}
+
+#[test]
+fn a_pipeline_over_many_partitions_keeps_its_order() {
+    for mut fixture in layouts() {
+        let client = cache(&mut fixture, 6);
+        let commands = "MSET a 1 b x c 3; INCR a; INCR b; SET c 4 NX; DEL c d; MGET a b c; DBSIZE";
+        assert_eq!(run(&mut fixture, client, commands), "OK; 2; -ERR; nil; 1; [2 x nil]; 2");
+    }
+}
+
+#[test]
+fn a_command_may_arrive_byte_by_byte() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let client = cache(&mut fixture, 1);
+    resp::encode(&["SET", "a", "x\r\ny"]).chunks(1).for_each(|byte| fixture.write(client, byte));
+    assert_eq!(replies(&mut fixture, client, 1), "OK");
+    assert_eq!(run(&mut fixture, client, "GET a"), "x\r\ny");
+}
+
+#[test]
+fn databases_are_listed_and_flushed_separately() {
+    for mut fixture in layouts() {
+        let client = cache(&mut fixture, 3);
+        let commands = "SET a 0; SELECT 1; SET b 1; KEYS *; FLUSHDB; DBSIZE; SELECT 0; SCAN 0";
+        assert_eq!(run(&mut fixture, client, commands), "OK; OK; OK; [b]; OK; 0; OK; [0 [a]]");
+    }
+}
+
+#[test]
+fn a_key_expires_on_time_across_a_failover() {
+    for mut fixture in layouts() {
+        let client = cache(&mut fixture, 1);
+        assert_eq!(run(&mut fixture, client, "SET a 1 EX 60; TTL a"), "OK; 60");
+        let expires_at = fixture.brokers.now_ms() + 60_000;
+        fixture.fail_over(FIRST);
+        fixture.brokers.advance(expires_at - 500 - fixture.brokers.now_ms());
+        let client = fixture.connect_for(Protocol::Redis, FIRST);
+        assert_eq!(run(&mut fixture, client, "GET a"), "1");
+        fixture.advance(1_000);
+        assert_eq!(run(&mut fixture, client, "GET a; TTL a"), "nil; -2");
+    }
+}
+
+#[test]
+fn a_change_or_an_expiry_of_a_watched_key_fails_the_transaction() {
+    for mut fixture in layouts() {
+        let (client, other) = (cache(&mut fixture, 1), fixture.connect(Protocol::Redis, 0));
+        for (meanwhile, wait_ms, result) in
+            [("GET a", 0, "[2]"), ("SET a 1", 0, "nil"), ("DEL a", 0, "nil"), ("PING", 1_100, "nil")]
+        {
+            run(&mut fixture, client, "SET a 1 EX 1; WATCH a");
+            run(&mut fixture, other, meanwhile);
+            fixture.advance(wait_ms);
+            assert_eq!(
+                run(&mut fixture, client, "MULTI; INCR a; EXEC"),
+                format!("OK; QUEUED; {result}"),
+                "{meanwhile}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_loaded_script_runs_on_every_leader() {
+    for mut fixture in layouts() {
+        let client = cache(&mut fixture, 6);
+        let digest = run(&mut fixture, client, "SCRIPT LOAD return(redis.call('incrby',KEYS[1],ARGV[1]))");
+        for key in 'a'..='l' {
+            assert_eq!(run(&mut fixture, client, &format!("EVALSHA {digest} 1 {key} 7; GET {key}")), "7; 7");
+        }
+    }
+}
+
+#[test]
+fn a_write_in_flight_during_a_failover_is_applied_once() {
+    let writes = [
+        ("INCR a", "2"),
+        ("MULTI; INCR a; EXEC", "OK; QUEUED; [2]"),
+        ("EVAL return(redis.call('incr',KEYS[1])) 1 a", "2"),
+    ];
+    for (commands, expected) in writes {
+        let mut fixture = Fixture::new(Layout::Gateway);
+        let (client, leader) = (cache(&mut fixture, 1), fixture.brokers.leader(FIRST));
+        assert_eq!(run(&mut fixture, client, "INCR a"), "1");
+        // The followers get the entry, but the leader never learns that they have it.
+        let followers = [1, 2].map(|step| (leader + step) % 3);
+        followers.into_iter().for_each(|node| fixture.brokers.cluster.node(node).hold_journal = true);
+        let count = send(&mut fixture, client, commands);
+        fixture.kill(leader);
+        followers.into_iter().for_each(|node| fixture.brokers.cluster.node(node).release());
+        assert_eq!(replies(&mut fixture, client, count), expected);
+        assert_eq!(run(&mut fixture, client, "GET a"), "2");
+    }
+}
+
+#[test]
+fn without_a_majority_an_error_says_whether_the_write_may_apply() {
+    let mut fixture = Fixture::new(Layout::Direct);
+    let client = cache(&mut fixture, 1);
+    assert_eq!(run(&mut fixture, client, "INCR a"), "1");
+    (0..3).for_each(|node| fixture.brokers.cluster.cut(node, (node + 1) % 3));
+    assert_eq!(run(&mut fixture, client, "INCR a"), "-UNKNOWN");
+    assert_eq!(run(&mut fixture, client, "INCR b"), "-TRYAGAIN");
+    fixture.brokers.cluster.heal();
+    assert_eq!(run(&mut fixture, client, "GET b"), "nil");
+}

@@ -1,0 +1,202 @@
+//! A shard's Kafka and Redis connections. Each has a translator between its socket and its session in the engine.
+//!
+//! The engine exchanges typed requests and responses with it. The translator applies the backpressure and the
+//! timeouts that concern the socket.
+//!
+//! There is no I/O here, so the server, the simulator and the tests in virtual time run the same code.
+
+mod translator;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use lockgate_engine::{Input, Output, Shard};
+use lockgate_resp::End;
+use lockgate_wire::frame::FrameError;
+use lockgate_wire::{ConnectionId, MonoTime, Now, OutFrame};
+use rustc_hash::FxHashMap;
+
+pub use crate::translator::Translator;
+
+/// The sockets of a shard's connections.
+pub trait Sockets {
+    /// Queues bytes for the client.
+    fn send(&mut self, id: ConnectionId, bytes: OutFrame);
+    /// Continues to read a connection for which [`Translators::may_read`] was false.
+    fn resume(&mut self, id: ConnectionId);
+}
+
+/// A shard during a round.
+pub struct Engine<'a> {
+    /// The shard.
+    pub shard: &'a mut Shard,
+    /// The time of its inputs.
+    pub now: Now,
+    /// Receives its outputs.
+    pub out: &'a mut Vec<Output>,
+}
+
+impl Engine<'_> {
+    fn handle(&mut self, input: Input) {
+        self.shard.handle(self.now, input, self.out);
+    }
+}
+
+struct Translated {
+    connection: Box<dyn Translator>,
+    is_paused: bool,
+    is_closing: bool,
+    /// Its entry in the deadlines, which may be earlier than necessary.
+    deadline: Option<MonoTime>,
+}
+
+/// The translated connections of one shard.
+#[derive(Default)]
+pub struct Translators {
+    connections: FxHashMap<ConnectionId, Translated>,
+    /// The connections with pending events.
+    due: BTreeSet<ConnectionId>,
+    deadlines: BTreeSet<(MonoTime, ConnectionId)>,
+    /// The engine has been given a request since it last wrote.
+    pub has_fed: bool,
+}
+
+impl Translators {
+    /// Takes over an open connection whose protocol has been detected.
+    pub fn attach(&mut self, id: ConnectionId, connection: Box<dyn Translator>, engine: &mut Engine<'_>) {
+        self.connections.insert(id, Translated { connection, is_paused: false, is_closing: false, deadline: None });
+        engine.handle(Input::TypedConnection { connection: id });
+    }
+
+    /// Drops the translator of a closed connection.
+    pub fn closed(&mut self, id: ConnectionId) {
+        if let Some(at) = self.connections.remove(&id).and_then(|one| one.deadline) {
+            self.deadlines.remove(&(at, id));
+        }
+    }
+
+    /// `None`: it is not translated.
+    pub fn may_read(&mut self, id: ConnectionId) -> Option<bool> {
+        let one = self.connections.get_mut(&id)?;
+        one.is_paused = !one.connection.may_read();
+        Some(!one.is_paused)
+    }
+
+    /// The largest request of a connection with this frame limit.
+    pub fn request_limit(&self, id: ConnectionId, frame_limit: u32) -> u32 {
+        self.connections.get(&id).map_or(frame_limit, |one| one.connection.request_limit(frame_limit))
+    }
+
+    /// Returns whether a request above the frame limit may be read now. If not, its connection is resumed later.
+    pub fn reserve(&mut self, id: ConnectionId, bytes: usize, now: MonoTime) -> bool {
+        self.notify(id, |connection| connection.reserve(bytes, now));
+        self.may_read(id).unwrap_or(true)
+    }
+
+    /// See [`Translator::received`].
+    pub fn received(&mut self, id: ConnectionId, bytes: Bytes, engine: &mut Engine<'_>) {
+        if let Some(one) = self.connections.get_mut(&id) {
+            one.connection.received(bytes, engine.now.mono);
+            // At once, so that the next request of a pipeline can be read in the same round.
+            one.advance(id, engine);
+            self.due.insert(id);
+        }
+    }
+
+    /// The client sends no more. Returns whether its translator tells the engine later, after the buffered commands.
+    pub fn ended(&mut self, id: ConnectionId) -> bool {
+        self.connections.get_mut(&id).is_some_and(|one| one.connection.input_ended()) && self.resume(id)
+    }
+
+    /// Passes an output of the engine to a connection's translator, if it still has one.
+    pub fn notify(&mut self, id: ConnectionId, event: impl FnOnce(&mut dyn Translator)) {
+        if let Some(one) = self.connections.get_mut(&id) {
+            event(&mut *one.connection);
+            self.due.insert(id);
+        }
+    }
+
+    /// The engine admits a connection's requests again. Returns whether it is a translated connection.
+    pub fn resume(&mut self, id: ConnectionId) -> bool {
+        let is_translated = self.connections.contains_key(&id);
+        self.due.extend(is_translated.then_some(id));
+        is_translated
+    }
+
+    /// Returns whether it is a translated connection, whose written bytes are not the engine's.
+    pub fn written(&mut self, id: ConnectionId, bytes: usize, now: MonoTime) -> bool {
+        self.connections.get_mut(&id).into_iter().for_each(|one| one.connection.written(bytes, now));
+        self.resume(id)
+    }
+
+    /// Sends the responses that the engine has completed before it closes the connection.
+    pub fn flush(&mut self, id: ConnectionId, now: Now, limit: u32, sockets: &mut impl Sockets) {
+        if let Some(one) = self.connections.get_mut(&id) {
+            one.connection.poll(now, limit);
+            one.is_closing = true;
+            one.send(id, sockets);
+        }
+    }
+
+    /// Advances the connections that are due. The engine may have new outputs afterwards.
+    pub fn run(&mut self, engine: &mut Engine<'_>, sockets: &mut impl Sockets) {
+        while let Some(&(at, id)) = self.deadlines.first().filter(|(at, _)| *at <= engine.now.mono) {
+            self.deadlines.remove(&(at, id));
+            self.connections.entry(id).and_modify(|one| one.deadline = None);
+            self.due.insert(id);
+        }
+        while let Some(id) = self.due.pop_first() {
+            let Some(one) = self.connections.get_mut(&id).filter(|one| !one.is_closing) else { continue };
+            self.has_fed |= one.advance(id, engine);
+            one.send(id, sockets);
+            if let Some(end) = one.connection.end() {
+                let input = match end {
+                    End::Graceful => Input::PeerEnded { connection: id },
+                    End::Failed(why) => Input::BadBytes { connection: id, error: FrameError::Handshake(why) },
+                };
+                engine.handle(input);
+                (one.is_closing, self.has_fed) = (true, true);
+            } else if one.is_paused && one.connection.may_read() {
+                one.is_paused = false;
+                sockets.resume(id);
+            }
+            if let Some(at) = one.connection.deadline().filter(|at| one.deadline.is_none_or(|listed| *at < listed)) {
+                one.deadline.replace(at).into_iter().for_each(|listed| _ = self.deadlines.remove(&(listed, id)));
+                self.deadlines.insert((at, id));
+            }
+        }
+    }
+
+    /// Whether [`Self::run`] has something to do.
+    pub fn is_due(&self, now: MonoTime) -> bool {
+        !self.due.is_empty() || self.deadline().is_some_and(|at| at <= now)
+    }
+
+    /// Whether the shard needs another round at once.
+    pub fn has_work(&self) -> bool {
+        self.has_fed || !self.due.is_empty()
+    }
+
+    /// When a translator has to run without an event.
+    pub fn deadline(&self) -> Option<MonoTime> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+}
+
+impl Translated {
+    /// Returns whether the engine was given anything.
+    fn advance(&mut self, connection: ConnectionId, engine: &mut Engine<'_>) -> bool {
+        let mut has_fed = false;
+        self.connection.poll(engine.now, engine.shard.frame_limit(connection));
+        while self.connection.has_requests() && engine.shard.may_read(connection) {
+            let Some(input) = self.connection.next_input(connection) else { break };
+            engine.handle(input);
+            has_fed = true;
+        }
+        has_fed
+    }
+
+    fn send(&mut self, id: ConnectionId, sockets: &mut impl Sockets) {
+        std::iter::from_fn(|| self.connection.next_response()).for_each(|response| sockets.send(id, response));
+    }
+}
