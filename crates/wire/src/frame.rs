@@ -181,6 +181,14 @@ impl Frame {
         })
     }
 
+    /// The same frame, to be sent under another request id.
+    pub fn readdressed(self, request_id: u64) -> OutFrame {
+        let mut head = head(self.kind, self.op, request_id, (self.body.len(), self.payload.len()));
+        head.put_slice(&self.body);
+        let payload = if self.payload.is_empty() { Vec::new() } else { vec![self.payload] };
+        OutFrame { head: head.freeze(), payload }
+    }
+
     /// Bytes that holding this frame costs.
     pub fn size(&self) -> usize {
         HEADER_BYTES + self.body.len() + self.payload.len()
@@ -287,6 +295,14 @@ impl OutFrame {
             2 => FrameKind::Push,
             _ => FrameKind::Error,
         }
+    }
+
+    /// Splits this into a decoded frame with an empty payload, and the payload's chunks. Nothing is copied.
+    pub fn into_parts(self) -> (Frame, Vec<Bytes>) {
+        let (kind, mut header) = (self.kind(), &self.head[6..]);
+        let (op, request_id) = (header.get_u16_le(), header.get_u64_le());
+        let body = self.head.slice(HEADER_BYTES..);
+        (Frame { kind, flags: 0, op, request_id, body, payload: Bytes::new() }, self.payload)
     }
 
     /// All bytes of the frame on the wire.

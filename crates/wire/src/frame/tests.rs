@@ -28,6 +28,23 @@ fn what_is_sent_is_received() {
 }
 
 #[test]
+fn readdressing_changes_only_the_request_id() {
+    let body = proto::Publish { topic_id: 5, ..Default::default() };
+    for payload in [vec![], vec![Bytes::from_static(b"payload")]] {
+        let with_id = |id| OutFrame::new(FrameKind::Response, id, &body, payload.clone());
+        let frame = received(&with_id(1).to_bytes()).unwrap().unwrap();
+        assert_eq!(frame.readdressed(u64::MAX), with_id(u64::MAX));
+    }
+}
+
+#[test]
+fn into_parts_separates_the_decoded_frame_from_its_payload() {
+    let chunks = vec![Bytes::from_static(b"first "), Bytes::from_static(b"second")];
+    let without_payload = received(&publish(vec![]).to_bytes()).unwrap().unwrap();
+    assert_eq!(publish(chunks.clone()).into_parts(), (without_payload, chunks));
+}
+
+#[test]
 fn a_frame_waits_for_its_last_byte() {
     let bytes = publish(vec![Bytes::from_static(b"payload")]).to_bytes();
     let mut buffer = BytesMut::new();
