@@ -1,10 +1,12 @@
 # Build from the repository root, with BuildKit:
 #
-#   docker build -f deploy/Dockerfile -t lockgate:0.1.0 .
+#   docker build -f deploy/Dockerfile --build-arg LOCKGATE_BUILD_ID="$(git rev-parse --short=8 HEAD)" -t lockgate:0.4.0 .
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
+# The build context has no Git directory. Without this argument, the build id is "unknown".
+ARG LOCKGATE_BUILD_ID
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target,sharing=locked \
     cargo build --release --locked \
