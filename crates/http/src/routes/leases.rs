@@ -1,7 +1,7 @@
 //! Leasing, settling and extending a work group's messages.
 //!
-//! Each lease request acts as a new member of the group, except in an exclusive one. A receipt holds the member's id and
-//! the delivery tag, so any node can settle it.
+//! Each lease request acts as a new member of the group, unless it names a worker of an exclusive one. A receipt holds
+//! the member's id and the delivery tag, so any node can settle it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -86,7 +86,8 @@ body! {
         /// How long to wait if no message is ready. Default: 0.
         #[schema(maximum = 30000)]
         wait_ms: Option<u32>,
-        /// A name that only this worker uses, the same in all its requests. An exclusive group requires it.
+        /// A name that only this worker uses, the same in all its requests. In an exclusive group, it keeps the worker
+        /// active between requests. Without it, a partition is reserved only until this request's leases end.
         worker: Option<String>,
     }
 }
@@ -173,8 +174,10 @@ async fn lease(
     Ok(Json(LeasedMessages { items }))
 }
 
-/// The member id of a worker of an exclusive group.
+/// The member id of a named worker of an exclusive group. Unnamed workers must not share an id: they would count as one
+/// member, and hold leases at the same time.
 fn named_member(session: &Session, topic: &Topic, group: &str, worker: Option<String>) -> Result<Option<u64>> {
+    let Some(worker) = worker else { return Ok(None) };
     let view = session.api.view()?;
     if !view
         .topic(topic.id)
@@ -182,10 +185,11 @@ fn named_member(session: &Session, topic: &Topic, group: &str, worker: Option<St
     {
         return Ok(None);
     }
-    let unnamed = || {
-        ApiError::invalid(format!("work group {group} is exclusive; set `worker` to a name that only this worker uses"))
-    };
-    Ok(Some(fingerprint(worker.filter(|name| !name.is_empty()).ok_or_else(unnamed)?.as_bytes()) as u64 | 1))
+    if worker.is_empty() {
+        let message = format!("work group {group} is exclusive; set `worker` to a name that only this worker uses");
+        return Err(ApiError::invalid(message));
+    }
+    Ok(Some(fingerprint(worker.as_bytes()) as u64 | 1))
 }
 
 /// One lease request's search through the partitions.
