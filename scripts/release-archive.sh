@@ -15,6 +15,7 @@ if [[ -z $binary ]]; then
     binary=$(target_directory)/release/lockgate
 fi
 version=$("$binary" --version)
+version=${version%%+*}
 name=lockgate-${version##* }-$(rustc -vV | sed -n 's/^host: //p')
 
 staging=$(mktemp -d)
