@@ -6,4 +6,4 @@ source tests/lib.sh
 export LOCKGATE_BENCH_TOOLS=$cache/bench-tools
 # Programs that are already on PATH take precedence.
 PATH=$PATH:$LOCKGATE_BENCH_TOOLS/bin
-PATH=$PATH:$LOCKGATE_BENCH_TOOLS/valkey-server/bin:$LOCKGATE_BENCH_TOOLS/rabbitmq-server/bin
+PATH=$PATH:$cache/conda/valkey/bin:$cache/conda/rabbitmq/bin

@@ -5,7 +5,6 @@ import json
 import os
 import shlex
 import signal
-import socket
 import subprocess
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -83,8 +82,3 @@ def wait_until_ready(process: "subprocess.Popen[str]", log: Path, message: str) 
         if process.poll() is not None or time.monotonic() > deadline:
             raise BenchError(f"{process.args!r} exited or was not ready within {START_SECONDS:g} s:\n{log.read_text()}")
         time.sleep(0.05)
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])

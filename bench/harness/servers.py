@@ -11,14 +11,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from launcher import BrokerProcess, create_secret, free_address
+from launcher import BrokerProcess, create_secret, free_address, free_port
 
 from harness.process import (
     START_SECONDS,
     BenchError,
     Command,
     environment,
-    free_port,
     output,
     running,
     wait_until_ready,

@@ -72,7 +72,7 @@ def start_servers(shards: int, partitions: int) -> Iterator[dict[str, Server]]:
     with (
         tempfile.TemporaryDirectory() as path,
         brokers.single(Path(path), shards_count=shards, journal_file_bytes="64MiB") as cluster,
-        redis_server(Path(path, "redis"), "--appendonly", "yes", "--appendfsync", "always") as (reference, process),
+        redis_server(Path(path, "redis"), appendonly="yes", appendfsync="always") as (reference, process),
     ):
         lockgate = Server(default_cache(cluster, partitions), cluster.nodes[1].process.pid)
         yield {"lockgate": lockgate, "redis": Server(reference, process.pid)}

@@ -1,4 +1,4 @@
-"""Starts and stops broker processes on loopback."""
+"""Starts and stops server processes on loopback. The `reference` package has those of other products."""
 
 import os
 import re
@@ -27,6 +27,12 @@ def free_address() -> str:
             return address
 
 
+def free_port() -> int:
+    """For servers that must bind 127.0.0.1. Prefer `free_address`, because another process can take this port."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return int(probe.getsockname()[1])
+
+
 def variables(settings: Mapping[str, object]) -> dict[str, str]:
     """Settings are named like their environment variables, in lower case and without the prefix."""
     return {f"LOCKGATE_{name.upper()}": str(value) for name, value in settings.items()}
@@ -39,14 +45,72 @@ def create_secret(directory: Path, timeout: float, binary: str = BINARY) -> Path
     return secret
 
 
-class BrokerProcess(ABC):
-    """A restartable broker whose data, output and log are in one directory. `timeout` bounds each wait, in seconds."""
+class ServerProcess(ABC):
+    """A restartable server whose data, output and log are in one directory. `timeout` bounds each wait, in seconds."""
 
     process: subprocess.Popen[bytes] | None = None
+    # The exit status after a graceful shutdown.
+    stopped_status = 0
 
     def __init__(self, directory: Path, timeout: float) -> None:
-        directory.mkdir(exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         self.directory, self.timeout = directory, timeout
+
+    @abstractmethod
+    def launch(self) -> None:
+        """Starts the process without waiting for it."""
+
+    @abstractmethod
+    def wait_ready(self) -> None:
+        """Waits until the server accepts clients."""
+
+    def wait_for_output(self, file: str, pattern: str, offset: int = 0) -> re.Match[str]:
+        """Waits until a file of the running server has a match after `offset` bytes."""
+        deadline = time.monotonic() + self.timeout
+        while True:
+            assert self.is_running(), self.log()
+            if found := re.search(pattern, (self.directory / file).read_bytes()[offset:].decode(errors="replace")):
+                return found
+            assert time.monotonic() < deadline, f"the server was not ready within {self.timeout} s\n{self.log()}"
+            time.sleep(0.02)
+
+    def start(self) -> None:
+        self.launch()
+        self.wait_ready()
+
+    def is_running(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    def stop(self) -> None:
+        """Requests a graceful shutdown, which must succeed."""
+        assert self.process, "the server was never started"
+        self.process.terminate()
+        assert self.process.wait(self.timeout) == self.stopped_status, self.log()
+
+    def restart(self) -> None:
+        self.stop()
+        self.start()
+
+    def freeze(self) -> None:
+        """Sends SIGSTOP and waits for the stop: all threads keep running until one of them handles the signal."""
+        assert self.process, "the server was never started"
+        self.process.send_signal(signal.SIGSTOP)
+        deadline = time.monotonic() + self.timeout
+        while not os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT):
+            assert time.monotonic() < deadline, f"the server did not stop within {self.timeout} s"
+            time.sleep(0.002)
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait(self.timeout)
+
+    def log(self) -> str:
+        return (self.directory / "log").read_text()
+
+
+class BrokerProcess(ServerProcess):
+    """A Lockgate node."""
 
     @abstractmethod
     def server_command(self) -> list[str]:
@@ -65,51 +129,11 @@ class BrokerProcess(ABC):
 
     def wait_ready(self) -> None:
         """Waits for the ready line, then sets `ready_line`, the admin `url` and the admin `key`."""
-        deadline = time.monotonic() + self.timeout
-        while True:
-            assert self.is_running(), self.log()
-            if ready := re.search(r"is ready: .*admin (\S+),", (self.directory / "out").read_text()):
-                break
-            assert time.monotonic() < deadline, f"the broker was not ready within {self.timeout} s\n{self.log()}"
-            time.sleep(0.02)
+        ready = self.wait_for_output("out", r"is ready: .*admin (\S+),")
         self.ready_line, self.url = ready[0], ready[1]
         self.key = (self.directory / "data/admin-key").read_text().strip()
-
-    def start(self) -> None:
-        self.launch()
-        self.wait_ready()
-
-    def is_running(self) -> bool:
-        return self.process is not None and self.process.poll() is None
-
-    def stop(self) -> None:
-        """Requests a graceful shutdown, which must succeed."""
-        assert self.process, "the broker was never started"
-        self.process.terminate()
-        assert self.process.wait(self.timeout) == 0, self.log()
-
-    def restart(self) -> None:
-        self.stop()
-        self.start()
-
-    def freeze(self) -> None:
-        """Sends SIGSTOP and waits for the stop: all threads keep running until one of them handles the signal."""
-        assert self.process, "the broker was never started"
-        self.process.send_signal(signal.SIGSTOP)
-        deadline = time.monotonic() + self.timeout
-        while not os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT):
-            assert time.monotonic() < deadline, f"the broker did not stop within {self.timeout} s"
-            time.sleep(0.002)
-
-    def kill(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait(self.timeout)
 
     def close(self) -> None:
         """Kills the broker, and fails if it has panicked."""
         self.kill()
         assert "panicked" not in self.log(), self.log()
-
-    def log(self) -> str:
-        return (self.directory / "log").read_text()

@@ -4,27 +4,21 @@ import os
 import subprocess
 from pathlib import Path
 
+from reference.kafka import java
+
 from support.waiting import PATIENCE, unique, until
 
 INSTALLED = Path(os.environ["LOCKGATE_KAFKA_APPS"])
 PROGRAMS = Path(__file__).parent / "programs"
 # Longer than the default session timeouts, which a failover can make a group wait for.
 TIMEOUT = 3 * PATIENCE
-# Directories of jars, by name. The first one includes Connect.
-JARS = {f"java-{version}": INSTALLED / version for version in ("3.9", "4.3")}
-if home := os.environ.get("KAFKA_HOME"):
-    JARS = {"java": Path(home) / "libs"}
-
-
-def java(jars):
-    logging = f"-Dlog4j2.configurationFile={PROGRAMS / 'log4j2.properties'}"
-    return ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", logging, "-cp", jars / "*"]
-
-
+# Directories of jars, by name.
+JARS = {path.name: path for path in sorted(INSTALLED.glob("java-*"))}
+CONNECT = "org.apache.kafka.connect.cli.ConnectDistributed"
 COMMANDS = {
-    **{name: [*java(jars), PROGRAMS / "Client.java"] for name, jars in JARS.items()},
+    **{name: [*java(jars, INSTALLED / "classes"), "Client"] for name, jars in JARS.items()},
+    **{f"connect-{name}": [*java(jars), CONNECT] for name, jars in JARS.items()},
     **{name: [INSTALLED / "venv/bin/python", PROGRAMS / f"with_{name}.py"] for name in ("faust", "quix")},
-    "connect": [*java(next(iter(JARS.values()))), "org.apache.kafka.connect.cli.ConnectDistributed"],
     "sarama": [INSTALLED / "sarama"],
 }
 

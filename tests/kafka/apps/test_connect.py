@@ -4,10 +4,12 @@ import contextlib
 import json
 from http.client import HTTPConnection
 
+import pytest
 from launcher import free_address
 
 from support.waiting import PATIENCE
 
+from .launch import JARS
 from .topics import compact, kill_leader
 
 WORKER = """\
@@ -31,7 +33,8 @@ def put_connector(rest, kind, **config):
     return False
 
 
-def test_connect_resumes_after_restarts_and_a_leader_kill(tmp_path, cluster, start):
+@pytest.mark.parametrize("jars", JARS)
+def test_connect_resumes_after_restarts_and_a_leader_kill(tmp_path, cluster, start, jars):
     topic, rest, written = cluster.topic(4), free_address(), []
     source, sink, properties = (tmp_path / name for name in ("source", "sink", "worker.properties"))
     properties.write_text(WORKER.format(brokers=cluster.address, rest=rest))
@@ -49,14 +52,14 @@ def test_connect_resumes_after_restarts_and_a_leader_kill(tmp_path, cluster, sta
         return sorted(sink.read_text().split())
 
     append()
-    worker = start("connect", properties)
+    worker = start(f"connect-{jars}", properties)
     worker.until(lambda: put_connector(rest, "Source", file=str(source), topic=topic))
     worker.until(lambda: put_connector(rest, "Sink", file=str(sink), topics=topic))
     wait_copied(worker)
     worker.stop()
 
     append()
-    worker = start("connect", properties)
+    worker = start(f"connect-{jars}", properties)
     assert wait_copied(worker) == written
     append()
     kill_leader(cluster, topic)
@@ -68,4 +71,4 @@ def test_connect_resumes_after_restarts_and_a_leader_kill(tmp_path, cluster, sta
     expected = sorted(sink.read_text().split() + append())
     for internal in ("connect-offsets", "connect-status"):
         compact(cluster, internal)
-    assert wait_copied(start("connect", properties)) == expected
+    assert wait_copied(start(f"connect-{jars}", properties)) == expected

@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/Shopify/sarama"
+	"github.com/IBM/sarama"
 )
 
 const maxAttempts = 60
@@ -18,8 +18,6 @@ func main() {
 	role, addresses, topic, group := os.Args[1], os.Args[2:3], os.Args[3], os.Args[4]
 	sarama.Logger = log.Default()
 	config := sarama.NewConfig()
-	// The default, 0.8.2, has neither consumer groups nor record batches.
-	config.Version = sarama.V2_1_0_0
 	if role == "produce" {
 		produce(config, addresses, topic)
 	} else {

@@ -1,0 +1,49 @@
+# shellcheck shell=bash
+# Installs the reference servers. Source this file from the repository root, after tests/lib.sh.
+
+KAFKA_VERSION=4.3.0
+RABBITMQ_VERSION=4.2.5
+
+# Exports LOCKGATE_KAFKA_JARS, a directory with the broker, the clients, the tools and Connect. KAFKA_HOME overrides the
+# version. Usage: require_kafka VERSION
+require_kafka() {
+    local pom=tests/shared/reference/pom.xml jars
+    require_programs javac:default-jdk-headless
+    if [[ -n ${KAFKA_HOME:-} ]]; then
+        export LOCKGATE_KAFKA_JARS=$KAFKA_HOME/libs
+        return
+    fi
+    require_programs mvn:maven flock:util-linux
+    jars=${cache:?}/kafka-$1-$(sha256sum <$pom | cut -c1-16)
+    export LOCKGATE_KAFKA_JARS=$jars
+    mkdir -p "$cache"
+    (
+        flock --wait "$(bound 600)" 9
+        [[ -e $jars/complete ]] && exit
+        rm -rf "$jars"
+        # Kafka 3 brings a second SLF4J binding.
+        MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --strict-checksums --file $pom \
+            org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+            -Dkafka.version="$1" -DoutputDirectory="$jars" -DexcludeArtifactIds=slf4j-reload4j >&2
+        touch "$jars/complete"
+    ) 9>"$jars.lock"
+}
+
+# Debian 12 has only RabbitMQ 3, and its package starts a service.
+require_rabbitmq() {
+    require_conda rabbitmq "rabbitmq-server=$RABBITMQ_VERSION" || return
+    command -v rabbitmq-server >/dev/null && return
+    echo "rabbitmq-server not found: install micromamba, or put RabbitMQ 4 on PATH" >&2
+    return 1
+}
+
+# redis-tools contains the server's executable. The redis-server package would only add a link to it and start a service.
+require_redis() {
+    require_programs redis-check-rdb:redis-tools
+}
+
+require_reference_servers() {
+    require_kafka "$KAFKA_VERSION"
+    require_rabbitmq
+    require_redis
+}
