@@ -1,4 +1,4 @@
-// Lints the dashboard and its tests. The paths are relative to the repository root, where eslint runs.
+// Lints the dashboard and the suites. The paths are relative to the repository root, where eslint runs.
 
 import js from "@eslint/js";
 import globals from "globals";
@@ -18,6 +18,7 @@ export default [
       ],
     },
   },
+  { files: ["tests/{kafka,redis}/**"], languageOptions: { globals: globals.node } },
   // Tests also contain functions that run in the page.
   { files: ["tests/dashboard/**"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
 ];

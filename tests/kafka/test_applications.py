@@ -14,7 +14,7 @@ from support.waiting import concurrently, unique, until
 from support.wire import SCHEMAS, Wire, batch, batches, values_in
 
 full = pytest.mark.full
-layouts = pytest.mark.parametrize("layout", ["single", "proxied"])
+layouts = pytest.mark.parametrize("layout", ["proxied", pytest.param("single", marks=full)])
 INVALID_TOPIC, INVALID_TIMESTAMP, UNSUPPORTED_VERSION, FENCED_INSTANCE_ID, INVALID_RECORD = 17, 32, 35, 82, 87
 
 

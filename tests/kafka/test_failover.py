@@ -13,7 +13,7 @@ from support.records import numbered, values
 from support.waiting import PATIENCE, concurrently, unique, until
 from support.wire import Wire
 
-full = pytest.mark.full
+pytestmark = pytest.mark.full
 PARTITIONS = 4
 MAX_RECORDS = 20_000
 
@@ -93,11 +93,11 @@ def run(clients, cluster, groups, fault):
 @pytest.mark.parametrize(
     ("layout", "node", "coordinates"),
     [
-        pytest.param("proxied", 1, True, id="gateway-and-coordinator", marks=full),
-        pytest.param("proxied", 2, False, id="gateway", marks=full),
+        pytest.param("proxied", 1, True, id="gateway-and-coordinator"),
+        pytest.param("proxied", 2, False, id="gateway"),
         pytest.param("proxied", 3, True, id="private-leader-and-coordinator"),
-        pytest.param("direct", 1, False, id="leader", marks=full),
-        pytest.param("direct", 2, True, id="leader-and-coordinator", marks=full),
+        pytest.param("direct", 1, False, id="leader"),
+        pytest.param("direct", 2, True, id="leader-and-coordinator"),
     ],
 )
 def test_killing_a_broker_neither_loses_nor_duplicates_records(tmp_path, clients, layout, node, coordinates):
@@ -114,7 +114,6 @@ def test_killing_a_broker_neither_loses_nor_duplicates_records(tmp_path, clients
         run(clients, cluster, [until(suitable_group) for _ in CLIENTS], kill)
 
 
-@full
 def test_clients_continue_through_a_rolling_restart(tmp_path, clients):
     with LAYOUTS["proxied"](tmp_path, shutdown_pre_drain="0ms") as cluster:
 
@@ -128,7 +127,6 @@ def test_clients_continue_through_a_rolling_restart(tmp_path, clients):
         run(clients, cluster, [unique("group") for _ in CLIENTS], restart)
 
 
-@full
 def test_clients_continue_after_the_only_broker_is_killed_and_restarted(tmp_path, clients):
     with LAYOUTS["single"](tmp_path) as cluster:
 

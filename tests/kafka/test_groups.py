@@ -14,8 +14,14 @@ STATIC_CLIENTS = [client for client in CLIENTS if client != "kafkajs"]
 COOPERATIVE_CLIENTS = ["kcat", "confluent-kafka", "kafka-python"]
 
 
-@pytest.mark.parametrize("layout", ["proxied", pytest.param("single", marks=full), pytest.param("direct", marks=full)])
-def test_each_record_is_read_once_while_members_come_and_go(cluster, clients):
+@pytest.mark.parametrize(
+    ("layout", "libraries"),
+    [
+        pytest.param("proxied", ["confluent-kafka"], id="short"),
+        *(pytest.param(layout, CLIENTS, id=layout, marks=full) for layout in ("proxied", "single", "direct")),
+    ],
+)
+def test_each_record_is_read_once_while_members_come_and_go(cluster, clients, libraries):
     def scenario(client):
         topic, group, members, sent = cluster.topic(PARTITIONS), unique("group"), [], []
 
@@ -49,7 +55,7 @@ def test_each_record_is_read_once_while_members_come_and_go(cluster, clients):
         assert received([third]) == values(sent[-60:])
         assert received(members) == values(sent)
 
-    concurrently(scenario, CLIENTS)
+    concurrently(scenario, libraries)
 
 
 @full
@@ -64,7 +70,8 @@ def test_different_clients_share_a_group(cluster, clients):
     assert received(members) == values(records)
 
 
-@pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])
+@full
+@pytest.mark.parametrize("layout", ["single", "proxied"])
 def test_a_cooperative_member_keeps_the_partitions_that_do_not_move(cluster, clients):
     def scenario(client):
         topic, group, records = cluster.topic(PARTITIONS), unique("group"), numbered(0, 120)

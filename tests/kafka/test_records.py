@@ -53,7 +53,7 @@ def assert_all_read(clients, readers, cluster, topic, stored):
     concurrently(check, readers)
 
 
-@pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])
+@pytest.mark.parametrize("layout", ["proxied", pytest.param("single", marks=full)])
 def test_keys_nulls_headers_and_timestamps_are_identical_in_all_clients(cluster, clients):
     topic, sent, start = cluster.topic(), [], now()
     for writer in ["native", *CLIENTS]:

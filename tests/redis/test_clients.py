@@ -13,7 +13,9 @@ from harness.resp import encode
 from support.brokers import ENVIRONMENT, LAYOUTS
 from support.waiting import PATIENCE, unique
 
-each_layout = pytest.mark.parametrize("layout", LAYOUTS)
+each_layout = pytest.mark.parametrize(
+    "layout", [pytest.param(name, marks=() if name == "proxied" else pytest.mark.full) for name in LAYOUTS]
+)
 
 
 @each_layout

@@ -12,7 +12,7 @@ from harness.clients import CLIENTS, ClientError, RedisCli
 from support.brokers import LAYOUTS
 from support.waiting import PATIENCE, until
 
-full = pytest.mark.full
+pytestmark = pytest.mark.full
 PARTITIONS = 4
 # Enough for every partition to have some.
 COUNTERS = [f"counter-{number}" for number in range(24)]
@@ -92,7 +92,7 @@ def leaders(cluster):
     return [partition["leader"] for partition in cluster.partitions("cache")]
 
 
-@pytest.mark.parametrize("layout", [pytest.param("direct", marks=full), "proxied"])
+@pytest.mark.parametrize("layout", ["direct", "proxied"])
 def test_killing_a_leader_causes_no_error_and_counts_exactly(tmp_path, layout):
     with LAYOUTS[layout](tmp_path) as cluster:
         # Clients are connected to node 1 or 2.
@@ -114,7 +114,6 @@ def test_clients_recover_when_their_broker_behind_the_proxy_is_killed(tmp_path):
         load.assert_nothing_lost()
 
 
-@full
 @pytest.mark.parametrize("stop", ["kill", "terminate"])
 def test_counts_stay_exact_while_the_other_brokers_restart_in_turn(tmp_path, stop):
     with LAYOUTS["direct"](tmp_path, shutdown_pre_drain="0ms") as cluster:
@@ -133,7 +132,6 @@ def test_counts_stay_exact_while_the_other_brokers_restart_in_turn(tmp_path, sto
         load.assert_exactly_once()
 
 
-@full
 def test_without_a_majority_a_write_fails_and_says_whether_it_may_apply(tmp_path):
     with LAYOUTS["direct"](tmp_path) as cluster, default_cache(cluster).connect() as connection:
         assert connection.call("INCR", "counter") == 1
