@@ -16,6 +16,7 @@ const open = (t, route) => fixture.open(t, route, { key: fixture.server.key });
 
 test("a forwarded session names its gateway and its principal", async (t) => {
   const { api_key: key } = await fixture.server.api("POST", "api-keys", { name: "app", grants: ["subscribe:topic:*"] });
+  await fixture.server.barrier();
   launch(["consume", "orders", "--follow"], { ...fixture.server.env, LOCKGATE_API_KEY: key });
   const page = await open(t, "connections");
   await page.getByLabel("Show").selectOption("Forwarded");

@@ -23,7 +23,8 @@ const addProvider = (server, tenant, name) =>
   });
 
 async function prepare(server) {
-  for (const one of servers) await until("the features", async () => (await one.api("GET", "cluster")).features.length);
+  await until("the features", async () => (await server.api("GET", "cluster")).features.length);
+  await server.barrier();
   await server.api("POST", "tenants", { name: "acme" });
   for (const name of ["payments", "orders", "acme/default/stock"]) await server.createTopic(name, { partitions: 3 });
   await server.api("POST", "roles", { name: "acme/readers", grants: ["subscribe:topic:acme/default/*"] });
@@ -36,6 +37,7 @@ async function prepare(server) {
   });
   for (const name of ["orders", "acme/default/stock"]) await server.publish(name, [...Array(900).keys()].map(order));
   await server.api("POST", `${pathOf("stuck", "groups")}/reset`, { to: "earliest", topics: ["payments", "orders"] });
+  await server.barrier();
   launch("bench produce --topic payments --rate 200 --batch-records 10 --seconds 900".split(" "), server.env);
   launch(["consume", "payments", "--group", "ledger", "--follow"], server.env);
 }

@@ -1,6 +1,7 @@
 """Options and fixtures that all tests share."""
 
 import pytest
+from slots import claim_slot
 
 from support.network import Network
 
@@ -20,5 +21,6 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.fixture
 def network(tmp_path):
+    claim_slot()
     with Network(tmp_path) as network:
         yield network

@@ -189,7 +189,7 @@ def test_of_concurrent_settings_changes_with_one_version_exactly_one_wins(cluste
     current = responses.pop(winner).json()["version"]
     for response in responses.values():
         assert (*failure(response), response.json()["error"]["version"]) == (412, "version_mismatch", current)
-    cluster.sync(winner)
+    cluster.sync()
     for node in cluster.values():
         changed = setting(node.admin.items("/v1/settings"), name)
         assert (changed["value"], changed["from"], changed["default_value"]) == (f"200{winner}", "catalog", "1000")

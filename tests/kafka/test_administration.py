@@ -19,7 +19,7 @@ from confluent_kafka.admin import (
 from support import brokers
 from support.clients import CLIENTS, ClientError, wait_received
 from support.records import numbered, values
-from support.waiting import PATIENCE, concurrently, unique, until
+from support.waiting import PATIENCE, concurrently, unique
 from support.wire import Wire
 
 full = pytest.mark.full
@@ -75,7 +75,8 @@ def test_topics_are_created_expanded_trimmed_and_deleted(cluster):
     assert error(admin.create_topics([NewTopic(topic, 2, 3)])) == KafkaError.TOPIC_ALREADY_EXISTS
     result(admin.create_partitions([NewPartitions(topic, 4)]))
     assert error(admin.create_partitions([NewPartitions(topic, 3)])) == KafkaError.INVALID_PARTITIONS
-    until(lambda: len(admin.list_topics(topic, PATIENCE).topics[topic].partitions) == 4)
+    cluster.sync()
+    assert len(admin.list_topics(topic, PATIENCE).topics[topic].partitions) == 4
     assert [len(partition["replicas"]) for partition in cluster.partitions(topic)] == [3] * 4
 
     cluster.write(topic, numbered(0, 10), "--partition", 3)
@@ -86,7 +87,8 @@ def test_topics_are_created_expanded_trimmed_and_deleted(cluster):
     assert values(cluster.read(topic)) == values(numbered(4, 10))
 
     result(admin.delete_topics([topic]))
-    until(lambda: topic not in cluster.topics())
+    cluster.sync()
+    assert topic not in cluster.topics()
     assert error(admin.delete_topics([topic])) == KafkaError.UNKNOWN_TOPIC_OR_PART
 
 
@@ -187,7 +189,8 @@ def test_kafka_python_administers_topics_and_offsets(cluster):
     try:
         admin.create_topics({topic: {"configs": {"retention.ms": "60000"}}}, wait_for_metadata=True)
         admin.create_partitions({topic: 2})
-        until(lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 2)
+        cluster.sync()
+        assert len(admin.describe_topics([topic])[0]["partitions"]) == 2
         assert cluster.topic_settings(topic)["retention_ms"] == "1m"
         cluster.write(topic, numbered(0, 5), "--partition", 0)
         assert admin.delete_records({first: 2})[first]["low_watermark"] == 2
@@ -197,7 +200,8 @@ def test_kafka_python_administers_topics_and_offsets(cluster):
         assert group in [one["group_id"] for one in admin.list_groups()]
         admin.delete_groups([group])
         admin.delete_topics([topic])
-        until(lambda: topic not in admin.list_topics())
+        cluster.sync()
+        assert topic not in admin.list_topics()
     finally:
         admin.close()
 
@@ -213,7 +217,8 @@ def test_aiokafka_administers_topics(cluster):
         try:
             await admin.create_topics([aiokafka.admin.NewTopic(topic, 1, 3, topic_configs={"retention.ms": "60000"})])
             await admin.create_partitions({topic: aiokafka.admin.NewPartitions(3)})
-            until(lambda: len(cluster.partitions(topic)) == 3)
+            cluster.sync()
+            assert len(cluster.partitions(topic)) == 3
             assert cluster.topic_settings(topic)["retention_ms"] == "1m"
             assert topic in await admin.list_topics()
             await admin.delete_topics([topic])
@@ -221,7 +226,8 @@ def test_aiokafka_administers_topics(cluster):
             await admin.close()
 
     asyncio.run(administer())
-    until(lambda: topic not in cluster.topics())
+    cluster.sync()
+    assert topic not in cluster.topics()
 
 
 @layouts
@@ -243,7 +249,8 @@ def test_kafkajs_administers_topics_and_groups(cluster, clients):
     assert [entry["configValue"] for entry in results["describeConfigs"]["resources"][0]["configEntries"]] == ["60000"]
     assert {one["partition"]: one["offset"] for one in results["fetchOffsets"][0]["partitions"]}[1] == "0"
     assert group in [one["groupId"] for one in results["listGroups"]["groups"]]
-    until(lambda: topic not in cluster.topics())
+    cluster.sync()
+    assert topic not in cluster.topics()
 
 
 def test_topics_are_not_created_automatically_by_default(single, clients, wire):

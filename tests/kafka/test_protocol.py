@@ -11,7 +11,7 @@ from support.wire import Wire, batch, batches, values_in
 OUT_OF_ORDER_SEQUENCE_NUMBER, REBALANCE_IN_PROGRESS = 45, 27
 
 
-@pytest.fixture(params=["single", "proxied"])
+@pytest.fixture(params=["proxied", pytest.param("single", marks=pytest.mark.full)])
 def layout(request):
     return request.param
 
@@ -55,7 +55,8 @@ def test_brokers_behind_one_address_appear_as_one(proxied):
     topic, ids = proxied.topic(8), set()
     for node in (1, 2):
         with Wire(proxied.nodes[node].address) as wire:
-            until(lambda: wire.topic(topic).error_code == 0)
+            proxied.sync()
+            assert wire.topic(topic).error_code == 0
             response = wire.call("Metadata", topics=[{"name": topic}])
             [broker] = response.brokers
             assert f"{broker.host}:{broker.port}" == proxied.address
@@ -84,6 +85,7 @@ def test_a_failed_produce_without_acks_closes_the_connection(direct):
     # Nothing else makes the client look for the leader.
     topic = direct.topic()
     leader = until(lambda: direct.partitions(topic)[0]["leader"])
+    direct.sync()
     with Wire(direct.nodes[leader % 3 + 1].address) as wire:
         wire.send_produce(topic, batch([b"v"]), acks=0)
         assert wire.frame() is None

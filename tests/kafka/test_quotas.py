@@ -16,7 +16,9 @@ def limited(proxied):
         tenant = unique("tenant")
         proxied.cli("tenant", "create", tenant)
         proxied.cli("tenant", "quota", tenant, quota)
-        return proxied.topic(name=f"{tenant}/shop/orders")
+        topic = proxied.topic(name=f"{tenant}/shop/orders")
+        proxied.sync()
+        return topic
 
     return create
 

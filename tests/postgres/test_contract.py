@@ -27,7 +27,8 @@ def test_changes_through_any_node_are_ordered_and_visible_everywhere(tmp_path, b
             assert "no permission to manage the cluster" in cluster[2].error("cluster", *command, key=key)
         assert not (tmp_path / "denied").exists()
         cluster[3].cli("key", "delete", "viewer")
-        until(lambda: all(node.try_cli("cluster", "status", key=key).returncode for node in cluster.values()))
+        cluster.sync()
+        assert all(node.try_cli("cluster", "status", key=key).returncode for node in cluster.values())
 
         def are_identical():
             files = [tmp_path / node.view()["file"] for node in cluster.values()]

@@ -37,10 +37,9 @@ def test_a_full_tenant_can_read_and_delete_but_not_grow(proxied, tenant, resp):
     until(lambda: resp.call("SET", "new", "value") == "OK")
 
 
-def test_a_throttled_pipeline_completes_in_order_when_the_quota_is_removed(proxied, tenant, request):
+def test_a_throttled_pipeline_completes_in_order_when_the_quota_is_removed(proxied, tenant, cache, resp):
     proxied.cli("tenant", "quota", tenant, "publish_rate=1KiB")
-    # The key is created after the quota, so a gateway that accepts it also has the quota.
-    cache, resp = request.getfixturevalue("cache"), request.getfixturevalue("resp")
+    proxied.sync()
     resp.store({"debt": "x" * 100_000})
     resp.send(encode("INCR", "count") * 50)
     with cache.connect() as other:

@@ -152,7 +152,8 @@ def test_a_second_login_replaces_the_first_unless_it_fails(request, tmp_path, la
         owner = with_key(cluster, f"{tenant}/owner", f"manage:tenant:{tenant}").password
         reader = with_key(cluster, f"{tenant}/reader", f"subscribe:topic:{tenant}/default/cache").password
         with Connection(cluster.address) as connection:
-            until(lambda: connection.call("AUTH", reader) == "OK")
+            cluster.sync()
+            assert connection.call("AUTH", reader) == "OK"
             assert connection.pipeline([("AUTH", owner)] * 2) == ["OK"] * 2
             connection.store(dict.fromkeys(keys, "v"))
             assert connection.pipeline([("AUTH", "default:shop", owner), ("EXISTS", *keys)]) == ["OK", 0]
@@ -212,7 +213,8 @@ def test_grants_decide_which_commands_run(request, tmp_path, layout):
             grants = (f"{action}:topic:{tenant}/default/cache" for action in actions)
             cache = with_key(cluster, f"{tenant}/{unique('key')}", *grants)
             with Connection(cache.address) as connection:
-                until(lambda cache=cache: connection.call("AUTH", cache.password) == "OK")
+                cluster.sync()
+                assert connection.call("AUTH", cache.password) == "OK"
                 outcomes = {command: code(connection.call(*command)) for command in everything}
             assert outcomes == {command: None if command in allowed else "NOPERM" for command in everything}, actions
 

@@ -3,8 +3,8 @@
 Usage: brokers.py TIMEOUT_SECONDS NODES
 
 NODES is a JSON list of each broker's `arguments` and `settings`; several brokers form a cluster. The first output line
-lists their addresses and keys. Each input line is the index of a broker to kill, and is echoed once it has exited. The
-end of the input kills the rest and deletes all data. The exit status is nonzero if a broker has panicked.
+lists their addresses and keys. Each input line is the index of a broker to kill, or `"barrier"`, and is echoed when
+done. The end of the input kills the rest and deletes all data. The exit status is nonzero if a broker has panicked.
 """
 
 import json
@@ -16,7 +16,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from hooks import barrier
 from launcher import BINARY, BrokerProcess, create_secret, free_address, variables
+from slots import claim_slot
 
 
 class Broker(BrokerProcess):
@@ -48,6 +50,7 @@ def main() -> None:
     with TemporaryDirectory(prefix="lockgate-dashboard-") as root, ExitStack() as cleanup:
         brokers = [Broker(Path(root, f"node-{index + 1}"), timeout, **node) for index, node in enumerate(nodes)]
         if len(brokers) > 1:
+            claim_slot()
             form_cluster(brokers, create_secret(Path(root), timeout))
         for broker in brokers:
             broker.launch()
@@ -56,7 +59,10 @@ def main() -> None:
             broker.wait_ready()
         print(json.dumps([broker.describe() for broker in brokers]), flush=True)
         for line in sys.stdin:
-            brokers[int(line)].kill()
+            if (request := json.loads(line)) == "barrier":
+                barrier(brokers)
+            else:
+                brokers[request].kill()
             print(line, end="", flush=True)
 
 

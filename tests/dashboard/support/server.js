@@ -16,7 +16,7 @@ const inherited = Object.fromEntries(Object.entries(process.env).filter(([name])
 const clients = new Set();
 /** The running instances of brokers.py. */
 const launchers = [];
-const SETTINGS = { shards_count: 1, journal_file_bytes: "8MiB", metrics_sample_interval: "250ms" };
+const SETTINGS = { shards_count: 1, journal_file_bytes: "8MiB", metrics_sample_interval: "250ms", test_hooks: "on" };
 
 function timeoutFactor() {
   const text = process.env.LOCKGATE_TEST_TIMEOUT_FACTOR || "1";
@@ -73,8 +73,8 @@ export function pathOf(name, kind = "topics") {
 }
 
 class Server {
-  constructor({ client, url, key }, stop) {
-    Object.assign(this, { client, url, key, stop, env: { LOCKGATE_SERVER: client, LOCKGATE_API_KEY: key } });
+  constructor({ client, url, key }, stop, barrier) {
+    Object.assign(this, { client, url, key, stop, barrier, env: { LOCKGATE_SERVER: client, LOCKGATE_API_KEY: key } });
   }
 
   /** Calls the API as the administrator. */
@@ -136,11 +136,12 @@ async function startBrokers(nodes) {
     if (done) await close();
     return JSON.parse(value);
   };
-  const kill = async (index) => {
-    child.stdin.write(`${index}\n`);
+  const request = async (what) => {
+    child.stdin.write(`${JSON.stringify(what)}\n`);
     await response();
   };
-  return (await response()).map((broker, index) => new Server(broker, () => kill(index)));
+  const barrier = () => request("barrier");
+  return (await response()).map((broker, index) => new Server(broker, () => request(index), barrier));
 }
 
 /** Starts a broker. It is in development mode until it has a user or a key. */

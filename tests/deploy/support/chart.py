@@ -21,7 +21,7 @@ def render(values, release="lockgate", version=OLDEST_KUBERNETES):
     result = template(values, release, version)
     assert result.returncode == 0, result.stderr
     manifests = {}
-    for manifest in filter(None, yaml.safe_load_all(result.stdout)):
+    for manifest in filter(None, yaml.load_all(result.stdout, yaml.CSafeLoader)):
         manifests.setdefault(manifest["kind"], {})[manifest["metadata"]["name"]] = manifest
     return manifests
 

@@ -130,11 +130,16 @@ class Release:
 
     def serve(self, name, service):
         (port,) = service["ports"]
+        turns = itertools.count()
 
         def endpoints():
+            """Only the next ready pod, because every probe counts against the client's handshake timeout."""
             pods = [pod for pod in list(self.pods.values()) if chart.selects(service["selector"], pod.manifest)]
-            ready = [pod for pod in pods if pod.is_running() and pod.probe("readinessProbe") == 200]
-            return [(pod.address, pod.port(port["targetPort"])) for pod in ready]
+            first = next(turns) % max(len(pods), 1)
+            for pod in pods[first:] + pods[:first]:
+                if pod.is_running() and pod.probe("readinessProbe") == 200:
+                    return [(pod.address, pod.port(port["targetPort"]))]
+            return []
 
         hosts = {f"{name}.{SERVICE_DOMAIN}": self.network.gateway("inside")}
         if service.get("type") == "LoadBalancer":

@@ -37,10 +37,10 @@ class World:
         self.clients = {}
         for principal, credentials in create_credentials(admin, self.tenant).items():
             self.log_in(principal, credentials)
+        cluster.sync()
 
     def log_in(self, principal, credentials):
         self.clients[principal] = {node: broker.admin.using(credentials) for node, broker in self.cluster.items()}
-        self.cluster.sync()
 
     def renew_token(self):
         self.cluster.sync()
@@ -50,7 +50,7 @@ class World:
         """The leader of the partition or of the catalog, and a node that forwards to it."""
         admin = self.cluster[1].admin
         if NAMES.get(needs) in ("jobs", "orders", "sessions"):
-            leader = admin.leader(topic_path(scope.topic(NAMES[needs])))
+            leader = until(lambda: admin.leader(topic_path(scope.topic(NAMES[needs]))))
         else:
             leader = until(lambda: admin.get("/v1/cluster")["catalog_leader"])
         return {"direct": leader, "forwarded": leader % len(self.cluster) + 1}

@@ -75,6 +75,8 @@ def test_every_operation_has_an_expectation(routes):
 @pytest.mark.parametrize("name", OPERATIONS)
 def test_an_operation_serves_exactly_the_principals_that_may_use_it(world, routes, name):
     operation, problems = OPERATIONS[name], []
+    # On a slow machine, the whole matrix outlasts one token.
+    world.renew_token()
     for place, target in targets(world, operation):
         target.create()
         # The denied go first, while the object is unchanged. The wrong key has the next test.
@@ -87,7 +89,7 @@ def test_an_operation_serves_exactly_the_principals_that_may_use_it(world, route
         if operation.needs == "node":
             target.create()
         if routes[name][0] != "GET":
-            world.cluster.sync(target.node)
+            world.cluster.sync()
     assert not problems, "\n".join(problems)
 
 

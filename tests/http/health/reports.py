@@ -6,14 +6,14 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from hooks import flush
+
 from support.broker import Broker
-from support.waiting import PATIENCE, until
+from support.waiting import PATIENCE
 
 HTTP_STATUS = {"healthy": "ok", "degraded": "warning", "unavailable": "critical"}
 # The record size and count that fill two segments of 1 MiB and start a third.
 LARGE, LARGE_COUNT = 100_000, 25
-# Seconds. A seal is delayed by 30 s if a small batch has left a closed segment unsynced.
-SEAL_TIMEOUT = 30 + PATIENCE
 
 
 def eventually(check: Callable[[], object]) -> None:
@@ -120,6 +120,7 @@ def restart(*brokers: Broker) -> None:
 
 
 def fill_segments(*brokers: Broker) -> None:
-    """Publishes until every replica has a sealed segment."""
+    """Gives every replica a sealed segment."""
     expect_accepted(brokers[0], LARGE, LARGE_COUNT)
-    until(lambda: all(any(broker.directory.glob("data/partitions/1-0/*.index")) for broker in brokers), SEAL_TIMEOUT)
+    flush(brokers)
+    assert all(any(broker.directory.glob("data/partitions/1-0/*.index")) for broker in brokers)

@@ -6,14 +6,13 @@ from collections.abc import Callable
 import pytest
 
 from support.broker import Broker
-from support.waiting import PATIENCE, until
+from support.waiting import PATIENCE
 
 from .conftest import Deploy
 from .faults import flip, journal, segments
 from .reports import (
     LARGE,
     LARGE_COUNT,
-    SEAL_TIMEOUT,
     eventually,
     expect,
     expect_accepted,
@@ -46,7 +45,7 @@ def test_corrupt_segment(deploy: Deploy, replicas: int, finder: str) -> None:
     damaged, observer = brokers[0], brokers[-1]
     fill_segments(*brokers[:replicas])
     segment = next(one for one in segments(damaged) if one.stat().st_size > 3 * LARGE)
-    until(segment.with_suffix(".index").exists, SEAL_TIMEOUT)
+    assert segment.with_suffix(".index").exists()
     flip(segment, 2 * LARGE)
     if finder == "reader":
         observer.try_cli("consume", "t")

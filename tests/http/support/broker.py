@@ -6,12 +6,14 @@ import re
 import signal
 import subprocess
 
+from hooks import barrier
 from launcher import BINARY, BrokerProcess, create_secret, free_address, variables
+from slots import claim_slot
 
 from .api import Api, unique
 from .waiting import PATIENCE, until
 
-SETTINGS = {"shards_count": "1", "journal_file_bytes": "8MiB", "shutdown_pre_drain": "0ms"}
+SETTINGS = {"shards_count": "1", "journal_file_bytes": "8MiB", "shutdown_pre_drain": "0ms", "test_hooks": "on"}
 
 
 def environment(**values):
@@ -96,14 +98,8 @@ class Broker(BrokerProcess):
 class Cluster(dict):
     """Brokers by node id."""
 
-    def sync(self, source=1):
-        """Waits until every node has the catalog changes that one of them has."""
-
-        def version(node):
-            return node.admin.get("/v1/cluster")["catalog_version"]
-
-        wanted = version(self[source])
-        until(lambda: all(version(node) >= wanted for node in self.values()))
+    def sync(self):
+        barrier(self.values())
 
     def topic_led_by(self, node, **options):
         """Creates a topic with a partition on every node, and returns its path and the partition that `node` leads."""
@@ -116,6 +112,7 @@ class Cluster(dict):
 @contextlib.contextmanager
 def start_cluster(directory, own_settings, **settings):
     """Starts a founder for each item of `own_settings`. Leaders and replicas stay where they are placed."""
+    claim_slot()
     secret, peers = create_secret(directory, PATIENCE), [free_address() for _ in own_settings]
     shared = {"cluster_nodes": ",".join(peers), "cluster_secret_file": secret, "placement_balance": "off", **settings}
     nodes = Cluster()

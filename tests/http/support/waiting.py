@@ -3,7 +3,7 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from timeouts import bound
+from timeouts import bound, pause
 
 # Seconds. It is below the longest long poll, so a poll that is never woken fails a test.
 PATIENCE = bound(25)
@@ -12,10 +12,10 @@ MAX_THREADS = 128
 
 def until(condition, timeout=PATIENCE):
     """Polls until the condition returns a true value, and returns that."""
-    deadline = time.monotonic() + timeout
+    start = time.monotonic()
     while not (value := condition()):
-        assert time.monotonic() < deadline, f"the condition did not hold within {timeout} s"
-        time.sleep(0.02)
+        assert time.monotonic() - start < timeout, f"the condition did not hold within {timeout} s"
+        pause(start)
     return value
 
 

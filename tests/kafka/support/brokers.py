@@ -7,13 +7,15 @@ import re
 import socket
 import subprocess
 
+from hooks import barrier
 from launcher import BINARY, BrokerProcess, create_secret, free_address, variables
+from slots import claim_slot
 
 from .records import Record
 from .waiting import PATIENCE, unique, until
 
 ENVIRONMENT = {"PATH": os.environ["PATH"]}
-SETTINGS = {"shards_count": 1, "journal_file_bytes": "8MiB"}
+SETTINGS = {"shards_count": 1, "journal_file_bytes": "8MiB", "test_hooks": "on"}
 HAPROXY = """\
 defaults
     mode tcp
@@ -69,6 +71,9 @@ class Cluster:
     def json(self, *arguments):
         return json.loads(self.cli(*arguments, "--json"))
 
+    def sync(self):
+        barrier(self.nodes.values())
+
     def topic(self, partitions=1, name=None, **settings):
         name = name or unique("topic")
         self.cli(
@@ -115,6 +120,7 @@ def single(directory, **settings):
 
 def founders(directory, own_settings, settings):
     """Each node also has an internal listener, which shows the tests the real leaders and coordinators."""
+    claim_slot()
     secret, peers = create_secret(directory, PATIENCE), [free_address() for _ in own_settings]
     shared = {"cluster_nodes": ",".join(peers), "cluster_secret_file": secret, "listener_inside_scope": "internal"}
     return {

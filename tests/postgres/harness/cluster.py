@@ -5,7 +5,9 @@ import re
 import shutil
 from pathlib import Path
 
+from hooks import barrier
 from launcher import create_secret, free_address
+from slots import claim_slot
 from support.api import unique
 from support.broker import Broker
 from support.waiting import PATIENCE, until
@@ -70,6 +72,8 @@ class Cluster(dict):
     """Nodes by id. With a URL the backend is PostgreSQL."""
 
     def __init__(self, directory, roles, url, **settings):
+        if len(roles) > 1:
+            claim_slot()
         directory.mkdir(exist_ok=True)
         secret, peers = create_secret(directory, PATIENCE), [free_address() for _ in roles]
         self.directory, self.url, self.shared = directory, url, {"cluster_secret_file": secret, **settings}
@@ -130,8 +134,7 @@ class Cluster(dict):
         return until(leader)
 
     def sync(self):
-        """Waits until all running nodes have the same catalog version."""
-        until(lambda: len({node.view()["catalog_version"] for node in self.running()}) == 1)
+        barrier(self.values())
 
 
 def eventually(node, *arguments):

@@ -54,6 +54,9 @@ def wait_served(cluster, cache):
             return isinstance(connection.call("DBSIZE"), int)
 
     public = [broker for broker in cluster.nodes.values() if broker.settings.get("broker_visibility") != "private"]
+    if cache.password:
+        # A broker that lacks the key or the namespace would reject the login.
+        cluster.sync()
     until(lambda: all(map(served, public)))
     return cache
 
