@@ -17,6 +17,12 @@ target_directory() {
     cargo metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'
 }
 
+# Has Cargo compile the workspace with scripts/test-rustc. Fails if Clippy is missing and rustup cannot add it.
+use_test_build() {
+    clippy-driver --version >/dev/null 2>&1 || rustup component add clippy || return
+    export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/test-rustc
+}
+
 # Runs a command under a lock. Suites run concurrently, and apt fails instead of waiting for another apt process.
 with_apt_lock() {
     local directory=${XDG_CACHE_HOME:-$HOME/.cache}/lockgate
