@@ -3,12 +3,10 @@
 use std::sync::LazyLock;
 
 use argon2::{Algorithm, Argon2, Params, Version};
-use hmac::{EagerHash, Hmac, KeyInit, Mac};
 use lockgate_engine::access::{PasswordHash, ScramVerifier, Verifiers};
 use lockgate_engine::catalog_limits::SCRAM_ITERATIONS;
 use lockgate_engine::{SecretJob, SecretResult};
-use pbkdf2::pbkdf2_hmac;
-use sha2::{Digest, Sha256, Sha512};
+use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq;
 
 use crate::random::random;
@@ -54,10 +52,10 @@ fn protect(password: &str) -> Result<Verifiers, String> {
     let salt = random_bytes::<SALT_BYTES>()?.to_vec();
     let mut hash = PasswordHash { memory_kib: MEMORY_KIB, passes: PASSES, salt, hash: Vec::new() };
     hash.hash = argon2id(password, &hash)?.to_vec();
-    let scram_sha512 = Some(scram::<Sha512>(password, random_bytes::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS));
+    let scram_sha512 = Some(scram(SHA_512, password, random_bytes::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS));
     Ok(Verifiers {
         hash,
-        scram: scram::<Sha256>(password, random_bytes::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS),
+        scram: scram(SHA_256, password, random_bytes::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS),
         scram_sha512,
     })
 }
@@ -81,16 +79,28 @@ fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Computes the server's SCRAM verifier for a password (RFC 5802, section 3).
-fn scram<D: EagerHash + Digest>(password: &str, salt: Vec<u8>, iterations: u32) -> ScramVerifier {
-    let mut salted = vec![0; <D as Digest>::output_size()];
-    pbkdf2_hmac::<D>(password.as_bytes(), &salt, iterations, &mut salted);
-    let stored_key = D::digest(hmac::<D>(&salted, b"Client Key")).to_vec();
-    ScramVerifier { iterations, salt, stored_key, server_key: hmac::<D>(&salted, b"Server Key") }
+fn scram(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: u32) -> ScramVerifier {
+    let (digest, rounds) = (hash.hmac.digest_algorithm(), iterations.try_into().expect("the count is a constant"));
+    let mut salted = vec![0; digest.output_len()];
+    pbkdf2::derive(hash.pbkdf2, rounds, &salt, password.as_bytes(), &mut salted);
+    let stored_key = digest::digest(digest, &hash.sign(&salted, b"Client Key")).as_ref().to_vec();
+    ScramVerifier { iterations, salt, stored_key, server_key: hash.sign(&salted, b"Server Key") }
 }
 
-fn hmac<D: EagerHash>(key: &[u8], text: &[u8]) -> Vec<u8> {
-    let mac = Hmac::<D>::new_from_slice(key).expect("a key of any length will do");
-    mac.chain_update(text).finalize().into_bytes().to_vec()
+/// The hash function of a SCRAM mechanism.
+#[derive(Clone, Copy)]
+struct ScramHash {
+    pbkdf2: pbkdf2::Algorithm,
+    hmac: hmac::Algorithm,
+}
+
+static SHA_256: ScramHash = ScramHash { pbkdf2: pbkdf2::PBKDF2_HMAC_SHA256, hmac: hmac::HMAC_SHA256 };
+static SHA_512: ScramHash = ScramHash { pbkdf2: pbkdf2::PBKDF2_HMAC_SHA512, hmac: hmac::HMAC_SHA512 };
+
+impl ScramHash {
+    fn sign(self, key: &[u8], text: &[u8]) -> Vec<u8> {
+        hmac::sign(&hmac::Key::new(self.hmac, key), text).as_ref().to_vec()
+    }
 }
 
 #[cfg(test)]
@@ -110,10 +120,10 @@ mod tests {
     #[test]
     fn the_scram_verifier_matches_the_rfc_example() {
         let salt = vec![0x5b, 0x6d, 0x99, 0x68, 0x9d, 0x12, 0x35, 0x8e, 0xec, 0xa0, 0x4b, 0x14, 0x12, 0x36, 0xfa, 0x81];
-        let verifier = scram::<Sha256>("pencil", salt, 4096);
+        let verifier = scram(SHA_256, "pencil", salt, 4096);
         let auth_message = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                     s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let signature = hmac::<Sha256>(&verifier.server_key, auth_message.as_bytes());
+        let signature = SHA_256.sign(&verifier.server_key, auth_message.as_bytes());
         // v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=
         let expected = "eabae24d1062db75a9451ff0b6ea7e98c8546549ff741e672d3251b2397de46e";
         assert_eq!(signature.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), expected);
