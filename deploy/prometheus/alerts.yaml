@@ -179,26 +179,43 @@ groups:
         annotations:
           summary: A consumer on {{ $labels.instance }} does not release a revoked partition
           description: Find it with `lockgate group describe`, and restart it.
+      # The ranges bridge the gap while a series moves to another broker.
       - alert: LockgateGroupFallingBehind
-        expr: max by (job, group, topic) (lockgate_group_lag_seconds) > 300
+        expr: max by (job, group, topic) (last_over_time(lockgate_group_lag_seconds[2m])) > 300
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: Group {{ $labels.group }} is more than 5 minutes behind in {{ $labels.topic }}
           description: See `lockgate group describe`; start or add consumers, or delete a group that is no longer used.
       - alert: LockgateQueueFallingBehind
-        expr: max by (job, group, topic) (lockgate_queue_ready_age_seconds) > 300
+        expr: max by (job, group, topic) (last_over_time(lockgate_queue_ready_age_seconds[2m])) > 300
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: Messages in {{ $labels.topic }} wait more than 5 minutes for work group {{ $labels.group }}
           description: See `lockgate queue stats` for the reason; start or add workers.
+      # On a new leader, a counter can be above 0 in its first sample, which increase() does not count.
       - alert: LockgateDeadLetters
-        expr: sum by (job, group, topic) (increase(lockgate_queue_dead_letters_total[10m])) > 0
+        expr: >-
+          sum by (job, group, topic) (
+            increase(lockgate_queue_dead_letters_total[10m]) > 0
+            or (lockgate_queue_dead_letters_total > 0
+              unless last_over_time(lockgate_queue_dead_letters_total[1h] offset 10m)))
         labels: { severity: warning }
         annotations:
           summary: Work group {{ $labels.group }} of {{ $labels.topic }} has new dead letters
           description: Read their errors in the dashboard, fix the cause, and redrive them.
+      - alert: LockgateJobsFailed
+        expr: >-
+          sum by (job, group, topic) (
+            increase(lockgate_queue_failed_total[10m]) > 0
+            or (lockgate_queue_failed_total > 0
+              unless last_over_time(lockgate_queue_failed_total[1h] offset 10m)))
+          unless on (job, group, topic) ALERTS{alertname="LockgateDeadLetters"}
+        labels: { severity: warning }
+        annotations:
+          summary: Messages of work group {{ $labels.group }} of {{ $labels.topic }} have failed permanently
+          description: See the workers' logs, and set the queue's dead_letter to keep such messages.
       - alert: LockgateSeriesOmitted
         expr: lockgate_metrics_omitted_series > 0
         for: 10m

@@ -62,6 +62,7 @@ tests:
       - { series: 'lockgate_group_lag_seconds{job="GroupFallingBehind"}', values: 1x9 400x29 1x40 }
       - { series: 'lockgate_queue_ready_age_seconds{job="QueueFallingBehind"}', values: 1x9 400x29 1x40 }
       - { series: 'lockgate_queue_dead_letters_total{job="DeadLetters"}', values: 0x9 1x70 }
+      - { series: 'lockgate_queue_failed_total{job="JobsFailed"}', values: 0x9 1x70 }
       - { series: 'lockgate_metrics_omitted_series{job="SeriesOmitted"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_volume_free_bytes{job="DiskFilling"}', values: 50x9 5x29 50x40 }
       - { series: 'lockgate_volume_bytes{job="DiskFilling"}', values: 100x80 }
@@ -72,6 +73,7 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="LockgateDeadLetters",job="DeadLetters"}', value: 1 }
+          - { labels: '{alertname="LockgateJobsFailed",job="JobsFailed"}', value: 1 }
           - { labels: '{alertname="LockgateJournalFailed",job="JournalFailed"}', value: 1 }
           - { labels: '{alertname="LockgateJournalStalled",job="JournalStalled"}', value: 1 }
           - { labels: '{alertname="LockgateDiskFull",job="DiskFull"}', value: 1 }
@@ -169,3 +171,23 @@ tests:
             exp_annotations:
               summary: 2 nodes of j are down or drained
               description: See `lockgate cluster status`; start, resume or remove them.
+
+  - name: alerts about groups and queues follow their series to another broker
+    interval: 1m
+    input_series:
+      - { series: 'lockgate_group_lag_seconds{job="group",instance="a"}', values: 400x14 stale }
+      - { series: 'lockgate_group_lag_seconds{job="group",instance="b"}', values: _x16 400x5 }
+      - { series: 'lockgate_queue_ready_age_seconds{job="queue",instance="a"}', values: 400x14 stale }
+      - { series: 'lockgate_queue_ready_age_seconds{job="queue",instance="b"}', values: _x16 400x5 }
+      - { series: 'lockgate_queue_failed_total{job="dropped",instance="b"}', values: _x16 20x20 }
+      - { series: 'lockgate_queue_failed_total{job="kept",instance="b"}', values: _x16 20x20 }
+      - { series: 'lockgate_queue_dead_letters_total{job="kept",instance="b"}', values: _x16 20x20 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="LockgateGroupFallingBehind",job="group"}', value: 1 }
+          - { labels: '{alertname="LockgateQueueFallingBehind",job="queue"}', value: 1 }
+          - { labels: '{alertname="LockgateJobsFailed",job="dropped"}', value: 1 }
+          - { labels: '{alertname="LockgateDeadLetters",job="kept"}', value: 1 }
+      - { expr: *firing, eval_time: 35m }
