@@ -29,7 +29,8 @@ def test_lint_and_the_kubernetes_schemas_accept_the_layout(values, tmp_path):
 
 
 def test_the_chart_has_the_version_of_the_binary():
-    assert yaml.safe_load((chart.CHART / "Chart.yaml").read_text())["appVersion"] == run(BINARY, "--version").split()[1]
+    release = run(BINARY, "--version").split()[1].partition("+")[0]
+    assert yaml.safe_load((chart.CHART / "Chart.yaml").read_text())["appVersion"] == release
 
 
 def test_services_budgets_and_policies_select_the_right_pods():

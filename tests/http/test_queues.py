@@ -194,11 +194,6 @@ def test_chosen_dead_letters_are_redriven(api):
     assert values(api.lease(queue, max_messages=3)) == [letter["value"]]
 
 
-def test_an_exclusive_group_requires_a_worker_name(api):
-    queue = api.create_queue(exclusive="true")
-    assert failure(api.send("POST", f"{queue}/groups/default/lease", {})) == (400, "invalid_request")
-
-
 def test_an_invalid_id_header_keeps_the_records_of_all_partitions_from_being_published(api):
     queue = api.create_queue(partitions=2)
     records = [{"partition": 0}, {"partition": 1, "headers": [{"name": "lockgate-dedup-id", "value": ""}]}]

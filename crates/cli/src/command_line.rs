@@ -28,7 +28,7 @@ use crate::topic::TopicCommand;
 
 /// A message broker: durable streams, work queues and caches, in one binary.
 #[derive(Parser)]
-#[command(name = "lockgate", version, propagate_version = true)]
+#[command(name = "lockgate", version = crate::version::full(), propagate_version = true)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,

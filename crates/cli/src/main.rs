@@ -35,6 +35,7 @@ mod storage;
 mod time;
 mod topic;
 mod units;
+mod version;
 mod watchdog;
 
 use std::process::ExitCode;
@@ -52,6 +53,7 @@ use crate::flags::Flags;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    lockgate_server::version::set(version::full());
     let Cli { global, command } = parse().unwrap_or_else(|error| escape::usage_error(error).exit());
     for warning in global.flags.warnings() {
         output::note(&global, warning);

@@ -75,6 +75,8 @@ pub trait Node: Send + Sync + 'static {
 pub struct Settings {
     /// The serving node.
     pub node: NodeId,
+    /// Its version and build id.
+    pub version: &'static str,
     /// Whether the admin port is local, so that requests without credentials may reach the engine.
     pub is_local: bool,
     /// Identity providers that may be reached at private addresses or without TLS.

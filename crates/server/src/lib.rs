@@ -32,6 +32,7 @@ mod status;
 #[path = "../../cli/tests/support/timeouts.rs"]
 mod timeouts;
 pub mod tls;
+pub mod version;
 
 pub use admin::metrics;
 pub use cluster_key::{ClusterKey, ClusterKeyError};

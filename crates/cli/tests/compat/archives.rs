@@ -47,9 +47,9 @@ pub(super) fn json(scratch: &Scratch, broker: &Broker, arguments: &[&str]) -> Va
     serde_json::from_str(&run(scratch, broker, &[arguments, &["--json"]].concat())).unwrap()
 }
 
-fn assert_topic_hashes(archive: &Scratch, broker: &Broker) {
+fn assert_topic_hashes(release: Release, archive: &Scratch, broker: &Broker) {
     let expected = read(archive, "expected");
-    assert_eq!(expected.lines().count(), 3, "{expected}");
+    assert_eq!(expected.lines().count(), if release >= Release::Third { 4 } else { 3 }, "{expected}");
     for (topic, hash) in expected.lines().map(|line| line.split_once(' ').unwrap()) {
         let script = r#"set -o pipefail; "$0" consume "$@" | LC_ALL=C sort | sha256sum"#;
         let mut bash = archive.program("bash");
@@ -93,7 +93,7 @@ fn assert_reader_login(archive: &Scratch, broker: &Broker) {
 }
 
 fn assert_contents(release: Release, archive: &Scratch, broker: &Broker) {
-    assert_topic_hashes(archive, broker);
+    assert_topic_hashes(release, archive, broker);
     assert_orders(archive, broker);
     assert_reader_login(archive, broker);
 
@@ -103,7 +103,7 @@ fn assert_contents(release: Release, archive: &Scratch, broker: &Broker) {
     let gone = archive.lockgate(broker, &["topic", "describe", "gone", "--json"]).args(AS_ADMIN).output().unwrap();
     assert!(!gone.status.success() && shown(&gone).contains("topic_not_found"), "{}", shown(&gone));
     if release >= Release::Second {
-        services::assert_contents(archive, broker);
+        services::assert_contents(release, archive, broker);
     }
 }
 

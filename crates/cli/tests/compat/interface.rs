@@ -1,8 +1,8 @@
 //! Released names keep working: commands, flags, settings, metrics, JSON fields, HTTP routes, error kinds and operation
 //! numbers.
 //!
-//! New names may be added freely. `interface.txt` is the inventory of a released binary. To write the latest release's,
-//! set `LOCKGATE_RELEASED_BINARY` and `UPDATE_FIXTURES=1` and run
+//! New names may be added, except to the enumerations in HTTP responses. `interface.txt` is the inventory of a released
+//! binary. To write the latest release's, set `LOCKGATE_RELEASED_BINARY` and `UPDATE_FIXTURES=1` and run
 //! `./test -p lockgate compat::interface --run-ignored only`.
 
 use std::collections::BTreeSet;
@@ -12,8 +12,9 @@ use lockgate_wire::ErrorKind;
 use lockgate_wire::op::Op;
 use serde_json::Value;
 
-use super::Release;
-use crate::support::{Broker, LOCKGATE, Scratch, launch, released_binary, shown};
+use super::{Release, response_enums};
+use crate::support::bootstrap::{self, NodeOptions};
+use crate::support::{Broker, LOCKGATE, Scratch, launch, released_binary, shown, wait_until};
 
 /// Commands whose `--json` output is pinned. They run in this order against a new standalone broker.
 const JSON_COMMANDS: &[&str] = &[
@@ -88,6 +89,20 @@ const SECOND_JSON_COMMANDS: &[&str] = &[
     "group delete g",
 ];
 
+/// The same for the third release.
+const THIRD_JSON_COMMANDS: &[&str] = &[
+    "tenant create limited",
+    "tenant quota limited partitions=77",
+    "tenant quota limited",
+    "queue create jobs",
+    "queue put jobs --file input --dedup-id id",
+    "queue cancel jobs --partition 0 --offset 0",
+    "queue redrive dead --partition 0 --offset 0",
+    "topic create table --set cleanup=compact",
+    "produce table --file input --key k --header h=v",
+    "consume table --key k --contains line",
+];
+
 /// The public names of a binary, one per entry.
 struct Inventory<'a> {
     binary: &'a str,
@@ -111,6 +126,11 @@ impl<'a> Inventory<'a> {
         if release >= Release::Second {
             self.add_json_fields(&broker, SECOND_JSON_COMMANDS);
             self.add_http_api(&broker);
+        }
+        if release >= Release::Third {
+            self.add_json_fields(&broker, THIRD_JSON_COMMANDS);
+            self.add_cluster_json_fields();
+            self.names.extend(response_enums::inventory(&broker));
         }
         self.add_metrics(&broker);
         self.names
@@ -173,6 +193,29 @@ impl<'a> Inventory<'a> {
             let names = value["settings"].as_array().unwrap().iter().map(|setting| setting["name"].as_str().unwrap());
             self.names.extend(names.map(|name| format!("{kind} {name}")));
         }
+    }
+
+    /// Adds the output of the commands that a standalone broker rejects.
+    fn add_cluster_json_fields(&mut self) {
+        let (binary, nodes) = (self.binary, [Scratch::new(), Scratch::new(), Scratch::new()]);
+        let secret = bootstrap::secret(&nodes[0], binary);
+        let mut brokers =
+            bootstrap::start(&nodes, &secret, |_| NodeOptions { launcher: vec![binary.into()], settings: Vec::new() });
+        let server = brokers[0].client.clone();
+        let run = |command: &str| -> Value {
+            let mut process = nodes[0].program(binary);
+            let output = process.args(command.split(' ')).arg("--json").env("LOCKGATE_SERVER", &server).output();
+            let output = output.unwrap();
+            assert!(output.status.success(), "{command}: {}", shown(&output));
+            serde_json::from_slice(&output.stdout).unwrap()
+        };
+        wait_until("the features are finalized", || run("cluster status")["features"] != serde_json::json!([]));
+        run("topic create t --partitions 1 --replicas 1");
+        let from = run("topic describe t")["partitions"][0]["replicas"][0].as_u64().unwrap();
+        self.add_fields("json cluster move: ", &run(&format!("cluster move t 0 --from {from} --to {}", from % 3 + 1)));
+        brokers[0].kill();
+        let clone = run("storage clone --data-dir data --cluster-id 0123456789abcdef0123456789abcdef");
+        self.add_fields("json storage clone: ", &clone);
     }
 
     fn add_fields(&mut self, path: &str, value: &Value) {
@@ -248,6 +291,14 @@ fn released_commands_flags_settings_metrics_json_fields_and_routes_still_exist()
 }
 
 #[test]
+fn released_response_enumerations_gain_no_value() {
+    let scratch = Scratch::new();
+    let current = response_enums::inventory(&scratch.broker());
+    let added = response_enums::additions(&pinned(Release::LATEST, "interface.txt"), &current);
+    assert!(added.is_empty(), "generated clients reject these new values; add a field instead: {added:#?}");
+}
+
+#[test]
 fn released_operation_numbers_and_error_kinds_are_unchanged() {
     let operations = Op::ALL.iter().map(|op| format!("op {} {}", op.name(), op.number()));
     let errors = ErrorKind::ALL.iter().map(|kind| format!("error {} {} {:?}", kind.name(), kind.code(), kind.advice()));
@@ -264,7 +315,7 @@ fn the_pinned_inventory_matches_the_released_binary() {
         let text = inventory.complete(Release::LATEST).iter().fold(header, |text, name| text + name + "\n");
         return fs::write(Release::LATEST.fixture("interface.txt"), text).unwrap();
     }
-    // The releases have the same version number, so a binary is recognized by its commands.
+    // The first three releases print the same version number, so a binary is recognized by its commands.
     let release =
         Release::ALL.into_iter().find(|release| inventory.names.is_subset(&pinned(*release, "interface.txt")));
     let release = release.expect("the binary has commands or flags that no release has");

@@ -5,8 +5,10 @@
 
 mod archives;
 mod interface;
+mod response_enums;
 mod services;
 mod upgrade;
+mod version;
 
 use std::path::{Path, PathBuf};
 
@@ -16,16 +18,19 @@ enum Release {
     First,
     /// Added queues, caches, consumer groups, tenants and the HTTP API.
     Second,
+    /// Added compaction, quotas, and Redis scripts and databases.
+    Third,
 }
 
 impl Release {
-    const ALL: [Self; 2] = [Self::First, Self::Second];
-    const LATEST: Self = Self::Second;
+    const ALL: [Self; 3] = [Self::First, Self::Second, Self::Third];
+    const LATEST: Self = Self::Third;
 
     fn fixture(self, name: &str) -> PathBuf {
         let commit = match self {
             Self::First => "176dacae",
             Self::Second => "6497101f",
+            Self::Third => "71388a33",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat").join(commit).join(name)
     }

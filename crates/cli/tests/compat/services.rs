@@ -1,20 +1,21 @@
-//! The queues, the cache, the consumer group and the role in the archives of the second release.
+//! What the archives hold beyond plain streams, from the second release on: queues, a cache, groups and tenants.
 //!
 //! A delayed job and a key's time to live end on fixed dates, so their expected state depends on the current date.
 
 use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
+use super::Release;
 use super::archives::{AS_ADMIN, json, read, records, run};
-use crate::support::{Broker, Scratch, shown};
+use crate::support::{Broker, Scratch, bound, shown};
 
 const DAY_MS: i64 = 24 * 3_600_000;
-/// When the archives were written: 2026-12-26, to within a minute.
-const WRITTEN_MS: i64 = 1_798_304_280_000;
-const JOB_DUE_MS: i64 = WRITTEN_MS + 365 * DAY_MS;
-const KEY_EXPIRES_MS: i64 = WRITTEN_MS + 3_000 * DAY_MS;
+const JOB_DELAY_MS: i64 = 365 * DAY_MS;
+const KEY_TTL_MS: i64 = 3_000 * DAY_MS;
 
 /// Whether a deadline has passed; `None` within a day of it, when both outcomes are accepted.
 fn has_passed(deadline_ms: i64) -> Option<bool> {
@@ -31,9 +32,16 @@ fn value(message: &Value) -> &str {
 }
 
 /// Consumes the queues.
-pub(super) fn assert_contents(archive: &Scratch, broker: &Broker) {
-    assert_queues(archive, broker);
-    assert_cache(archive, broker);
+pub(super) fn assert_contents(release: Release, archive: &Scratch, broker: &Broker) {
+    // Each archive was written within minutes of its first record.
+    let written_ms = records(&read(archive, "orders.jsonl"))[0]["timestamp"].as_i64().unwrap();
+    assert_queues(archive, broker, written_ms);
+    assert_cache(archive, broker, written_ms);
+    if release >= Release::Third {
+        assert_compacted_stream(archive, broker);
+        assert_redis_keys(archive, broker);
+        assert_quota(archive, broker);
+    }
 
     let expected: Value = serde_json::from_str(&read(archive, "group.json")).unwrap();
     let offsets = |group: &Value| -> Vec<Value> {
@@ -50,7 +58,33 @@ pub(super) fn assert_contents(archive: &Scratch, broker: &Broker) {
     assert!(tenants.as_array().unwrap().iter().any(is_shop), "{tenants}");
 }
 
-fn assert_queues(archive: &Scratch, broker: &Broker) {
+fn assert_compacted_stream(archive: &Scratch, broker: &Broker) {
+    assert_eq!(run(archive, broker, &["consume", "table"]).lines().count(), 50);
+    let settings = json(archive, broker, &["topic", "describe", "table"])["settings"].clone();
+    let is_compacted = |setting: &Value| setting["name"] == "cleanup" && setting["value"] == "compact";
+    assert!(settings.as_array().unwrap().iter().any(is_compacted), "{settings}");
+}
+
+/// Reads over RESP, so that a change to hash tags or to the encoding of databases shows.
+fn assert_redis_keys(archive: &Scratch, broker: &Broker) {
+    let mut connection = TcpStream::connect(broker.client.as_str()).unwrap();
+    connection.set_read_timeout(Some(bound(60))).unwrap();
+    let auth = format!("AUTH {}", read(archive, "admin-key").trim());
+    for command in [auth.as_str(), "GET {u}1", "GET {u}2", "GET other", "SELECT 1", "GET other", "QUIT"] {
+        let words: Vec<String> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        connection.write_all(format!("*{}\r\n{}", words.len(), words.concat()).as_bytes()).unwrap();
+    }
+    let replies = io::read_to_string(connection).unwrap();
+    assert_eq!(replies.lines().collect::<Vec<_>>(), ["+OK", "$1", "a", "$1", "b", "$-1", "+OK", "$1", "c", "+OK"]);
+}
+
+fn assert_quota(archive: &Scratch, broker: &Broker) {
+    let quotas = json(archive, broker, &["tenant", "quota", "shop"]);
+    let is_kept = |quota: &Value| quota["name"] == "partitions" && quota["limit"] == 77;
+    assert!(quotas.as_array().unwrap().iter().any(is_kept), "{quotas}");
+}
+
+fn assert_queues(archive: &Scratch, broker: &Broker, written_ms: i64) {
     let peek = |queue| records(&run(archive, broker, &["queue", "peek", queue, "--json"]));
     let take = |queue, count: usize| {
         records(&run(archive, broker, &["queue", "take", queue, "--max", &count.to_string(), "--wait", "60", "--json"]))
@@ -62,7 +96,7 @@ fn assert_queues(archive: &Scratch, broker: &Broker) {
     let unsettled = peek("jobs");
     assert_eq!(unsettled.len(), 76, "{unsettled:?}");
     let later = unsettled.iter().find(|job| value(job) == "later").expect("the delayed job is lost");
-    let is_due = has_passed(JOB_DUE_MS);
+    let is_due = has_passed(written_ms + JOB_DELAY_MS);
     assert!(is_due != Some(false) || later["state"] == "delayed", "{later}");
     let mut jobs = take("jobs", 75 + usize::from(is_due == Some(true)));
     if is_due == Some(false) {
@@ -75,12 +109,13 @@ fn assert_queues(archive: &Scratch, broker: &Broker) {
     let attempts = |attempt: u64| jobs.iter().filter(|job| job["attempt"] == attempt).count();
     assert_eq!((attempts(1), attempts(2)), (70, 5), "{jobs:?}");
 
-    assert_eq!(peek("dead").len(), 5);
-    let (dead, expected) = (take("dead", 5), read(archive, "dead"));
+    let expected = read(archive, "dead");
+    assert_eq!(peek("dead").len(), expected.lines().count());
+    let dead = take("dead", expected.lines().count());
     assert_eq!(dead.iter().map(value).collect::<BTreeSet<_>>(), expected.lines().collect());
 }
 
-fn assert_cache(archive: &Scratch, broker: &Broker) {
+fn assert_cache(archive: &Scratch, broker: &Broker, written_ms: i64) {
     let get = |key| {
         let output =
             archive.lockgate(broker, &["cache", "get", "cache", key, "--json"]).args(AS_ADMIN).output().unwrap();
@@ -92,13 +127,13 @@ fn assert_cache(archive: &Scratch, broker: &Broker) {
         assert_eq!((value(&entry), &entry["ttl_ms"]), (expected, &Value::Null), "{key}");
     }
     assert_eq!(get("deleted"), None);
-    match (get("expiring"), has_passed(KEY_EXPIRES_MS)) {
+    match (get("expiring"), has_passed(written_ms + KEY_TTL_MS)) {
         (Some(entry), Some(false) | None) => {
             assert_eq!(value(&entry), "größe");
             // A broker's time never goes back, so on an earlier date it counts from the time in the archive.
-            let expires_ms = now_ms().max(WRITTEN_MS) + entry["ttl_ms"].as_i64().unwrap();
-            assert!(expires_ms > KEY_EXPIRES_MS - DAY_MS, "{entry}");
-            assert!(now_ms() < WRITTEN_MS || expires_ms < KEY_EXPIRES_MS + DAY_MS, "{entry}");
+            let expires_ms = now_ms().max(written_ms) + entry["ttl_ms"].as_i64().unwrap();
+            assert!(expires_ms > written_ms + KEY_TTL_MS - DAY_MS, "{entry}");
+            assert!(now_ms() < written_ms || expires_ms < written_ms + KEY_TTL_MS + DAY_MS, "{entry}");
         }
         (None, Some(true) | None) => {}
         (entry, has_expired) => panic!("found {entry:?}, but whether it has expired is {has_expired:?}"),

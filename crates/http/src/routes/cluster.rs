@@ -36,7 +36,7 @@ response! {
 async fn get_info(session: Session) -> Result<Json<Info>> {
     session.access().who_am_i().await?;
     let (node, cluster_id) = (session.api.0.settings.node.0, session.api.view()?.cluster_id.to_string());
-    Ok(Json(Info { node, version: env!("CARGO_PKG_VERSION"), cluster_id }))
+    Ok(Json(Info { node, version: session.api.0.settings.version, cluster_id }))
 }
 
 response! {

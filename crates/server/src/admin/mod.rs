@@ -137,7 +137,8 @@ impl Admin {
         drop(guard);
         let (stop, stopped) = oneshot::channel();
         let (node, is_local) = (Arc::new(ApiNode::new(status.clone())), matches!(access, Access::Local));
-        let api = Api::new(node.clone(), lockgate_http::Settings { node: id, is_local, trusted_providers });
+        let version = crate::version::get();
+        let api = Api::new(node.clone(), lockgate_http::Settings { node: id, version, is_local, trusted_providers });
         let api_thread = ApiThread::start(api)?;
         let (api, handle) = (api_thread.handle.clone(), runtime.handle().clone());
         let hooks = TestHooks::default();

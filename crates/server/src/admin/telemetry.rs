@@ -64,7 +64,7 @@ fn encode(snapshot: &Snapshot, node: NodeId, (from, until): (Duration, Duration)
     let metrics: Vec<Value> = METRICS.iter().map(|metric| encode_one(metric, snapshot, &time)).collect();
     let resource = [
         attribute("service.name", "lockgate"),
-        attribute("service.version", env!("CARGO_PKG_VERSION")),
+        attribute("service.version", crate::version::get()),
         attribute("service.instance.id", &node.to_string()),
     ];
     json!({ "resourceMetrics": [{

@@ -311,7 +311,7 @@ impl Config {
             resume_key,
             access: AccessSettings { is_exposed: self.is_exposed(), admin_key: None },
             peers: None,
-            version: env!("CARGO_PKG_VERSION").into(),
+            version: crate::version::get().into(),
             log_level: self.log_level,
             pre_drain_ms: self.pre_drain_ms,
             origins: self.runtime_origins(),

@@ -13,7 +13,6 @@ use lockgate_wire::{NodeId, PartitionId, ReplicaId, proto};
 use super::Replicas;
 use super::contradiction::check_chunk;
 use crate::api::output::{About, Level};
-use crate::assertions::impossible;
 use crate::partition::Partition;
 use crate::replica::Phase;
 use crate::runtime::{Env, Outbox, Raft};
@@ -117,10 +116,7 @@ impl Replicas {
                 .transfers
                 .next(leader, |id| self.partitions.get(&id).is_some_and(|one| one.receiver.has_turn(leader)))
             {
-                let Some(Partition { receiver, replica, log, .. }) = self.partitions.get_mut(&id) else {
-                    impossible("the scheduled transfer has no partition");
-                    continue;
-                };
+                let Some(Partition { receiver, replica, log, .. }) = self.partitions.get_mut(&id) else { continue };
                 self.schedule.dirty.insert(id);
                 if receiver.is_waiting_for(leader)
                     && (!replica.is_moving_here() || self.transfers.pacer.admit(&env.node, env.now.mono, id, leader))

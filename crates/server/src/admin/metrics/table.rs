@@ -560,7 +560,7 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
     ),
     counter("lockgate_shard_vigils_total", "Times a shard briefly busy-polled after doing work.", |p| p.io.busy_polls),
     info("lockgate_build_info", "version", "Always 1; the label gives the Lockgate version.", |_| {
-        env!("CARGO_PKG_VERSION")
+        crate::version::get()
     }),
     info("lockgate_io_driver_info", "driver", "Always 1; the label gives the socket I/O driver (io.driver).", |s| {
         s.status.io_driver.name()
