@@ -57,7 +57,9 @@ fn the_configuration_page_has_the_settings_of_topics() {
     let mut text = String::from("| setting | kinds | default | allowed | meaning |\n|---|---|---|---|---|\n");
     for setting in TOPIC_SETTINGS {
         let kinds: Vec<String> = setting.kinds.iter().map(|kind| format!("{kind:?}").to_lowercase()).collect();
-        let (name, kinds, default) = (setting.name, kinds.join(", "), setting.default);
+        let (name, kinds) = (setting.name, kinds.join(", "));
+        // The controller sets it for a new cache. The table's default is for the caches that predate the setting.
+        let default = if name == "hash_tags" { "true" } else { setting.default };
         let _ = writeln!(text, "| `{name}` | {kinds} | `{default}` | {} | {} |", setting.bounds(), setting.description);
     }
     holds("docs/reference/configuration.md", "topic settings", &text);

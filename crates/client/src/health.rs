@@ -90,7 +90,8 @@ fn cluster_problems(cluster: &DescribeClusterOk) -> Vec<Problem> {
         );
     }
     for (count, severity, state) in [
-        (cluster.leaderless, Severity::Critical, "without a leader"),
+        (cluster.leaderless.saturating_sub(cluster.starting), Severity::Critical, "without a leader"),
+        (cluster.starting, Severity::Notice, "new, and electing a leader"),
         (cluster.under_replicated, Severity::Warning, "under-replicated"),
         (cluster.unplaceable, Severity::Warning, "in need of a move that cannot be made"),
     ] {

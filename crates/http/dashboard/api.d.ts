@@ -15,7 +15,7 @@ declare namespace Api {
   type Node = {
     id: number;
     state: string;
-    state_since_ms: number;
+    state_since_ms: number | null;
     intent: string;
     heartbeat_age_ms: number | null;
     eligible: boolean;

@@ -99,9 +99,11 @@ pub(super) fn offsets_json(group: &str, dry_run: bool, offsets: &[(TopicPartitio
     json!({ "group": group, "dry_run": dry_run, "partitions": partitions.collect::<Value>() })
 }
 
-/// Unknown while a partition is unavailable.
+/// The sum of the known lags. Unknown while a partition is unavailable, or if no lag is known.
 fn total_lag(group: &GroupDescription) -> Option<u64> {
-    group.partitions.iter().map(|progress| progress.lag).sum()
+    let has_any = group.partitions.iter().any(|one| one.lag.is_some());
+    let counted = group.partitions.iter().filter(|one| !has_any || one.lag.is_some() || one.high_watermark.is_none());
+    counted.map(|one| one.lag).sum()
 }
 
 fn unowned(group: &GroupDescription) -> usize {

@@ -49,6 +49,7 @@ fn a_replica_is_moved_on_request_within_its_topics_constraints() {
     members.join([2], &eu);
     members.join([3], &[]);
     members.settle();
+    members.barrier();
     members.fails("cluster move t 0 --from 1 --to 3", 1, "does not match require = region=eu,tier=hot");
     members.fails("cluster move t 1 --from 1 --to 2", 1, "no partition 1");
     members.fails("topic alter t --replicas 3", 1, "matches 2 of the cluster's brokers");

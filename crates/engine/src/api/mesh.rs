@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::Command;
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{NodeId, PartitionId, ReplicaId, ShardId, SubscriptionId, Term, proto};
+use lockgate_wire::{MonoTime, NodeId, PartitionId, ReplicaId, ShardId, SubscriptionId, Term, proto};
 
 use super::admitted::{ControllerRequest, Fence, NodeRequest, PartitionRequest, Resubscribe};
 use super::origin::{Departure, Origin, Serial, SessionKey, Subscriptions};
@@ -80,6 +80,10 @@ pub(crate) enum Message {
     OfNode(Command),
     /// The sender's health has changed.
     Health(ShardHealth),
+    /// The views that precede this message are current enough to delete data until then.
+    ViewLease(MonoTime),
+    /// This peer has reported a lasting fault.
+    Unfit(NodeId),
     /// The sender's measurements of its replicas and the disk.
     Usage(proto::NodeUsage),
     /// Raft messages from another node for replicas of the target.
@@ -97,6 +101,12 @@ pub(crate) enum Message {
         from: NodeId,
         partition: PartitionId,
         replica: ReplicaId,
+    },
+    /// A node leads a partition in no term up to this one.
+    Resigned {
+        partition: PartitionId,
+        term: Term,
+        node: NodeId,
     },
     /// A partition, or the catalog, has this leader.
     LeaderIs {
@@ -178,6 +188,8 @@ impl fmt::Debug for MeshFrame {
             }
             Message::OfNode(command) => write!(f, "for the controller: {command:?}"),
             Message::Usage(usage) => write!(f, "usage of {} replicas", usage.replicas.len()),
+            Message::Unfit(node) => write!(f, "node {node} is unfit to lead"),
+            Message::ViewLease(until) => write!(f, "view lease until {until:?}"),
             Message::Health(health) => {
                 write!(f, "{} leaderless replicas; {}", health.leaderless.len(), health.impairment)
             }
@@ -188,6 +200,7 @@ impl fmt::Debug for MeshFrame {
             }
             Message::Compacted(partition, report) => write!(f, "partition {partition}: {report:?}"),
             Message::Lagging { from, partition, .. } => write!(f, "partition {partition} lags behind node {from}"),
+            Message::Resigned { partition, node, .. } => write!(f, "node {node} no longer leads partition {partition}"),
             Message::LeaderIs { partition, term, node } => {
                 write!(f, "partition {partition} is led by node {node} in term {term}")
             }

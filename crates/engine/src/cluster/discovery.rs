@@ -10,6 +10,7 @@ use super::event::PeerEvent;
 use super::link::Link;
 use super::{Peers, replication};
 use crate::api::output::Output;
+use crate::assertions::impossible;
 use crate::config::limits::GUEST_MS;
 use crate::config::placement::METADATA_SHARD;
 use crate::runtime::{Env, Outbox};
@@ -62,7 +63,9 @@ impl Peers {
 
     /// A seed has identified itself, and gets a link under its real id.
     pub(super) fn seed_found(&mut self, env: &Env, outbox: &mut Outbox, seed: NodeId) {
-        let Some(link) = self.links.remove(&replication(seed)) else { return };
+        let Some(link) = self.links.remove(&replication(seed)) else {
+            return impossible("a seed was found without a link");
+        };
         let (identity, dialled) = (link.identity().cloned(), link.address().to_string());
         link.close(outbox);
         if let Some(proto::PeerIdentity { node_id, peer_address, .. }) = identity {

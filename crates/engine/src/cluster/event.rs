@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{ConnectionId, Error, Frame, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
+use lockgate_wire::{ConnectionId, Error, Frame, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
 
 use crate::api::{CopyRequest, Fence, NodeRequest, Outcome};
 
@@ -41,7 +41,7 @@ pub(crate) enum PeerEvent {
     /// The peer's heartbeat.
     Heartbeat { from: Caller, heartbeat: proto::NodeHeartbeat },
     /// The response to this node's heartbeat.
-    HeartbeatDone { from: NodeId, response: proto::NodeHeartbeatOk },
+    HeartbeatDone { from: NodeId, sent_at: MonoTime, response: proto::NodeHeartbeatOk },
     /// The peer polls for catalog changes.
     Watch { from: Caller, watch: proto::WatchCatalog },
     /// The response to this node's poll, with the snapshot if it has one.
@@ -50,8 +50,8 @@ pub(crate) enum PeerEvent {
     Inspect { from: Caller, request: NodeRequest },
     /// The outcome of an inspection that this shard relayed.
     Inspected { request_id: u64, outcome: Outcome },
-    /// The peer leads these partitions.
-    Led { by: NodeId, partitions: Vec<(PartitionId, Term)> },
+    /// The peer leads `partitions`, and no longer the `resigned` ones.
+    Led { by: NodeId, partitions: Vec<(PartitionId, Term)>, resigned: Vec<(PartitionId, Term)>, is_unfit: bool },
     /// A request to describe a partition that this node leads.
     Describe { by: ConnectionId, request_id: u64, partition: PartitionId },
     /// The response to this shard's describe request.

@@ -42,6 +42,8 @@ pub(super) struct Link {
 pub(crate) struct Unreachable {
     pub(crate) since: MonoTime,
     pub(crate) why: String,
+    /// The peer runs, but one node rejects the other.
+    pub(crate) is_rejected: bool,
 }
 
 enum State {
@@ -88,7 +90,7 @@ pub(super) enum FrameOutcome {
 
 impl Link {
     pub(super) fn new(PeerLink { node, class }: PeerLink, addresses: Vec<HostPort>, now: MonoTime) -> Self {
-        let unreachable = Some(Unreachable { since: now, why: "it has not responded yet".into() });
+        let unreachable = Some(Unreachable { since: now, why: "it has not responded yet".into(), is_rejected: false });
         let state = State::Waiting { until: now };
         Self {
             node,
@@ -224,7 +226,7 @@ impl Link {
         if self.unreachable.is_some() {
             self.attempt = (self.attempt + 1) % self.addresses.len();
         }
-        self.unreachable = Some(Unreachable { since, why });
+        self.unreachable = Some(Unreachable { since, why, is_rejected: standing != Standing::Away });
         self.state = State::Waiting { until: now.plus_ms(self.backoff_ms) };
         self.backoff_ms = (self.backoff_ms * 2).min(PEER_PAUSE_MS_MAX);
     }
@@ -448,7 +450,9 @@ fn decode_event(from: NodeId, frame: Frame) -> Result<FrameOutcome, Error> {
         Some(Op::InspectNode | Op::ReadActivity | Op::CloseConnection) => {
             PeerEvent::Inspected { request_id, outcome: decode_response(frame)? }
         }
-        Some(Op::NodeHeartbeat) if !is_error => PeerEvent::HeartbeatDone { from, response: frame.message()? },
+        Some(Op::NodeHeartbeat) if !is_error => {
+            PeerEvent::HeartbeatDone { from, sent_at: MonoTime(request_id), response: frame.message()? }
+        }
         Some(Op::WatchCatalog) if is_error => PeerEvent::Watched { request_id, result: Err(error_of(&frame)) },
         Some(Op::WatchCatalog) => PeerEvent::Watched { request_id, result: Ok((frame.message()?, frame.payload)) },
         Some(Op::Forward) => PeerEvent::FromOwner { owner: from, envelope: open_envelope(frame)? },

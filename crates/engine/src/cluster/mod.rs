@@ -220,6 +220,13 @@ impl Peers {
         self.nodes().filter(|link| link.shards().is_none()).map(|link| link.node)
     }
 
+    /// One peer's reason, if a majority of the nodes rejects this one.
+    pub(crate) fn rejection(&self) -> Option<(NodeId, &str)> {
+        let unreachable = self.nodes().filter_map(|link| Some((link.node, link.status().unreachable?)));
+        let mut rejections = unreachable.filter(|(_, lost)| lost.is_rejected);
+        rejections.nth(self.nodes().count().div_ceil(2)).map(|(node, lost)| (node, lost.why.as_str()))
+    }
+
     pub(crate) fn reach_all(&self) -> bool {
         self.unreachable().next().is_none()
     }

@@ -254,9 +254,7 @@ impl Connections {
 
     /// Closes a connection that has timed out, before it is read again.
     pub(crate) fn check_timeouts(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey) {
-        let Some((connection, session)) = self.open.get_mut(&key.connection()).zip(sessions.get(key)) else {
-            return impossible("timeouts are checked for a closed connection");
-        };
+        let Some((connection, session)) = self.open.get_mut(&key.connection()).zip(sessions.get(key)) else { return };
         if let Some(timeout) = connection.timeout(session, env) {
             time_out(env, outbox, sessions, key, timeout);
         }

@@ -4,13 +4,14 @@ use lockgate_catalog::Command;
 use lockgate_catalog::change::ClusterChange;
 use lockgate_catalog::features::{BACKENDS, MEMBERSHIP, PLACEMENT};
 use lockgate_catalog::view::{CATALOG, catalog_replica_parts};
-use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame, proto};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, proto};
 
 use super::database::{Database, Queue};
 use super::export::export;
 use super::follower::diverged;
 use super::membership::advance_replacement;
 use super::planner::Planner;
+use super::view_lease::Witness;
 use super::{Context, Metadata, operations, report};
 use crate::api::{self, ClusterRequest, Origin};
 use crate::cluster::{Caller, PeerEvent};
@@ -25,7 +26,7 @@ impl Metadata {
                 let response = OutFrame::response(request_id, &self.heartbeat_from(cx, node, heartbeat));
                 cx.peers.iter_mut().for_each(|peers| peers.respond_with(cx.env, cx.outbox, link, response.clone()));
             }
-            PeerEvent::HeartbeatDone { from, response } => self.heartbeat_done(cx, from, &response),
+            PeerEvent::HeartbeatDone { from, sent_at, response } => self.heartbeat_done(cx, from, sent_at, &response),
             PeerEvent::Watch { from, watch } => self.feed.poll(cx.env.now.mono, from, watch),
             PeerEvent::Watched { request_id, result } => self.follower.watched(cx.env, cx.outbox, request_id, result),
             PeerEvent::Down(node) => {
@@ -41,13 +42,14 @@ impl Metadata {
         if self.planner.as_ref().map(|planner| planner.term) != term {
             self.planner = term.map(|term| Planner::new(term, cx.env.now.mono));
         }
-        if let Some((heartbeat, recipients)) = self.heartbeats.due(cx) {
+        if let Some((heartbeat, recipients)) = self.heartbeats.due(cx, self.controller.applied_by_shards()) {
             for node in recipients {
                 if node == cx.env.node.node {
                     let response = self.heartbeat_from(cx, node, heartbeat.clone());
-                    self.heartbeat_done(cx, node, &response);
+                    self.heartbeat_done(cx, node, cx.env.now.mono, &response);
                 } else if let Some(peers) = &mut cx.peers {
-                    peers.send(cx.outbox, node, OutFrame::request(1, &heartbeat));
+                    // The response repeats the request id, and so tells when its heartbeat was sent.
+                    peers.send(cx.outbox, node, OutFrame::request(cx.env.now.mono.0.max(1), &heartbeat));
                 }
             }
         }
@@ -135,6 +137,8 @@ impl Metadata {
         };
         let registration = std::mem::take(&mut heartbeat.registration);
         response.leader_node = cx.env.node.node.0;
+        response.lacks_lease = self.controller.may_be_behind(cx.env, cx.raft);
+        self.controller.applied_by_node(from, heartbeat.applied_version.unwrap_or(heartbeat.catalog_version));
         response.is_outside_quorum = planner.is_outside_quorum(cx.raft, &self.controller.catalog().view(), from);
         match self.controller.register(cx.env, cx.outbox, cx.raft, from, &registration) {
             Ok(()) => planner.receive(cx.env.now.mono, from, heartbeat),
@@ -167,12 +171,21 @@ impl Metadata {
         Err(Error::new(ErrorKind::Recovering, diverged(position.version)))
     }
 
-    fn heartbeat_done(&mut self, cx: &mut Context<'_>, from: NodeId, response: &proto::NodeHeartbeatOk) {
+    fn heartbeat_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        sent_at: MonoTime,
+        response: &proto::NodeHeartbeatOk,
+    ) {
         // Following another cluster's leader would delete this node's replicas.
         if self.newest_catalog(cx).view().is_foreign(response.lineage) {
             return;
         }
         self.heartbeats.responded(cx, from, response);
+        let is_leader = response.leader_node == from.0 && !response.lacks_lease;
+        let witness = Witness { sent_at: sent_at.min(cx.env.now.mono), version: response.catalog_version, is_leader };
+        self.heartbeats.view_lease.responded(from, witness);
         // A response from before this replica was created says nothing about it.
         let since = catalog_replica_parts(self.controller.replica()).1;
         self.is_outside_quorum |= response.is_outside_quorum && response.catalog_version >= since.0;

@@ -9,9 +9,13 @@ use lockgate_wire::{Error, MonoTime, NodeId, ShardId, proto};
 use super::Context;
 use super::registration::registration;
 use super::usage::OwnUsage;
+use super::view_lease::ViewLease;
 use crate::api::mesh::ShardHealth;
 use crate::api::output::{Level, Output};
 use crate::config::limits::{REPEAT_WARNING_MS, SURVEY_MS, WATCH_RETRY_MS};
+
+/// The shortest interval between heartbeats that report new catalog versions.
+const REPORT_PAUSE_MS: u64 = 20;
 
 /// See the module.
 #[derive(Default)]
@@ -19,6 +23,9 @@ pub(super) struct Heartbeats {
     next: MonoTime,
     /// The announced leader and whether this node was stopping, at the last heartbeat. A change makes the next one due.
     last: (Option<NodeId>, bool),
+    /// The applied catalog version in the last heartbeat, and when a newer one may be reported.
+    reported: (u64, MonoTime),
+    pub(super) view_lease: ViewLease,
     health: BTreeMap<ShardId, ShardHealth>,
     pub(super) usage: OwnUsage,
     /// The last response of each peer.
@@ -49,9 +56,9 @@ impl Heartbeats {
     }
 
     /// The heartbeat that is due, and its recipients: the leader, or every peer if that has not responded lately.
-    pub(super) fn due(&mut self, cx: &mut Context<'_>) -> Option<(proto::NodeHeartbeat, Vec<NodeId>)> {
+    pub(super) fn due(&mut self, cx: &mut Context<'_>, applied: u64) -> Option<(proto::NodeHeartbeat, Vec<NodeId>)> {
         let (now, announced) = (cx.env.now.mono, cx.leaders.of(CATALOG));
-        if now < self.next && self.last == (announced, cx.is_stopping) {
+        if now < self.deadline(applied) && self.last == (announced, cx.is_stopping) {
             return None;
         }
         let (confirmed, interval_ms) = (self.leader(cx), cx.env.node.limits.cluster.heartbeat_ms());
@@ -62,28 +69,36 @@ impl Heartbeats {
         let is_surveying = now < self.survey_until;
         self.next = now.plus_ms(if is_joining || is_surveying { WATCH_RETRY_MS } else { interval_ms });
         self.last = (announced, cx.is_stopping);
+        self.reported = (applied, now.plus_ms(REPORT_PAUSE_MS));
         self.unconfirmed_since.get_or_insert(now);
         self.responses.retain(|node, _| cx.is_reachable(*node));
         cx.peers.as_mut()?.seek(cx.env, cx.outbox, confirmed.or(announced).is_none() && !cx.is_stopping);
         let peers = cx.peers.as_ref()?;
         let mut recipients: Vec<NodeId> = confirmed.into_iter().chain(announced).collect();
-        recipients.extend(peers.reachable().filter(|_| confirmed.is_none() || is_surveying));
+        let asks_all = confirmed.is_none() || is_surveying || self.view_lease.is_overdue(now);
+        recipients.extend(peers.reachable().filter(|_| asks_all));
         recipients.sort_unstable();
         recipients.dedup();
         recipients.retain(|node| cx.has_membership(*node));
         let is_missed = confirmed.is_none() && self.confirmed.is_some();
         cx.outbox.metrics.cluster.heartbeats_unavailable += u64::from(is_missed);
         let is_running = |node: &NodeId| cx.view.nodes.get(node).is_some_and(|known| known.is_running());
+        // This heartbeat may follow the view that has introduced a node, before the first dial has had its time.
+        let was_tried = |node: &NodeId| {
+            let first_dial = peers.status(*node).filter(|status| status.version.is_empty());
+            first_dial.and_then(|status| status.unreachable).is_none_or(|lost| now.ms_since(lost.since) >= interval_ms)
+        };
         let impairment = self.health.values().map(|health| health.impairment).find(|text| !text.is_empty());
         let heartbeat = proto::NodeHeartbeat {
             incarnation: cx.env.node.incarnation,
             is_stopping: cx.is_stopping,
             registration: registration(cx).map(|command| command.encode()).unwrap_or_default(),
             catalog_version: cx.view.version,
+            applied_version: Some(applied),
             lineage: cx.view.lineage,
             usage: self.usage.report(cx.env, confirmed),
             position: cx.view.has_features(BACKENDS).then(|| cx.view.position()),
-            cannot_reach: peers.unreachable().filter(is_running).map(|node| node.0).collect(),
+            cannot_reach: peers.unreachable().filter(is_running).filter(was_tried).map(|node| node.0).collect(),
             impairment: impairment.unwrap_or_default().to_owned(),
             leaderless: self.health.values().flat_map(|health| health.leaderless.iter().copied()).collect(),
         };
@@ -162,8 +177,9 @@ impl Heartbeats {
         self.unconfirmed_since.map_or(0, |since| now.ms_since(since))
     }
 
-    pub(super) fn deadline(&self) -> MonoTime {
-        self.next
+    /// A newly `applied` catalog version is reported early, because the confirmation of its change may wait for that.
+    pub(super) fn deadline(&self, applied: u64) -> MonoTime {
+        if applied == self.reported.0 { self.next } else { self.next.min(self.reported.1) }
     }
 }
 

@@ -23,6 +23,7 @@ mod registration;
 mod report;
 mod tenancy;
 mod usage;
+mod view_lease;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -325,6 +326,11 @@ impl Metadata {
         }
     }
 
+    /// Returns the new end of the node's [view lease](view_lease), if it was extended.
+    pub(crate) fn renew_view_lease(&mut self, env: &Env) -> Option<MonoTime> {
+        self.heartbeats.view_lease.renew(env.node.node, &env.view)
+    }
+
     pub(crate) fn set_health(&mut self, shard: ShardId, health: ShardHealth) {
         self.heartbeats.set_health(shard, health);
     }
@@ -339,7 +345,7 @@ impl Metadata {
 
     pub(crate) fn deadline(&self, env: &Env, view: &ClusterView, is_stopping: bool) -> Option<MonoTime> {
         let registration = self.registration.deadline(env, view).filter(|_| !is_stopping);
-        let heartbeat = env.node.peers.is_some().then(|| self.heartbeats.deadline());
+        let heartbeat = env.node.peers.is_some().then(|| self.heartbeats.deadline(self.controller.applied_by_shards()));
         let planner = self.planner.as_ref().filter(|_| !is_stopping).map(Planner::deadline);
         let following = [
             self.follower.deadline(env.now.mono),

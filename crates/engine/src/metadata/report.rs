@@ -20,6 +20,9 @@ use crate::api::output::{About, EventKind, Level};
 use crate::config::limits::DESCRIBED_ITEMS;
 use crate::runtime::{Env, Outbox};
 
+/// For this long after its creation, a topic may be electing its first leaders.
+const FIRST_ELECTION_MS: u64 = 10_000;
+
 /// Only the leader has a planner, and with it heartbeats and a plan.
 pub(super) fn describe(
     cx: &Context<'_>,
@@ -58,6 +61,9 @@ pub(super) fn describe(
             assignment.wanted().filter(|placed| !is_copying(placed.replica) && is_running(placed.node)).count();
         all.under_replicated += u32::from(running < topic.replication_factor as usize);
         all.leaderless += u32::from(leader.is_none());
+        let is_new = env.now.wall.0.abs_diff(topic.created.0) < FIRST_ELECTION_MS;
+        let is_starting = is_new && stalled.is_none() && !cx.leaders.has_had_leader(assignment.partition);
+        all.starting += u32::from(leader.is_none() && is_starting);
         all.moves_in_flight += u32::from(assignment.movement.is_some());
         if all.moves.len() < DESCRIBED_ITEMS {
             all.moves.extend(describe_move(&topic.name, assignment));

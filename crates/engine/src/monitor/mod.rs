@@ -41,7 +41,10 @@ impl Monitor {
         traffic: BTreeMap<TopicId, Traffic>,
     ) {
         for (key, depth) in &mut sample.queues {
-            depth.dead_letters += self.sample.queues.get(key).map_or(0, |before| before.dead_letters);
+            if let Some(before) = self.sample.queues.get(key) {
+                depth.dead_letters += before.dead_letters;
+                depth.failed += before.failed;
+            }
         }
         self.sample = Arc::new(sample);
         let Some(start) = self.sampled_at.replace(now) else { return };

@@ -117,7 +117,7 @@ impl MemoryShare {
                 || (is_short && now.ms_since(at) >= REFRESH_MS)
         });
         // A stale view may lack a raised budget.
-        if is_due && env.has_features(CACHE_LIMITS) && !env.is_behind {
+        if is_due && env.has_features(CACHE_LIMITS) && env.may_delete() {
             self.sent = Some((max_bytes, now));
             let (topic_id, partition) = (own.partition.topic.0, own.partition.partition);
             let report = proto::CacheLimit { topic_id, partition, replica: own.id.0, max_bytes };

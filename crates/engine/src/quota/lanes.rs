@@ -10,7 +10,6 @@ use lockgate_wire::{MonoTime, PartitionId, SubscriptionId, TopicId};
 use super::account::Direction;
 use super::ledger::Ledger;
 use crate::api::{Cost, Delivery, Incoming, Origin, SessionKey};
-use crate::assertions::impossible;
 
 /// Throttled work.
 pub(crate) enum Deferred {
@@ -109,10 +108,8 @@ impl Lanes {
             if turns.is_empty() {
                 self.turns.remove(&rate);
             }
-            let Some(lane) = self.lanes.get_mut(&id) else {
-                impossible("a lane has a turn but no queue");
-                continue;
-            };
+            // A removed lane leaves its turn behind.
+            let Some(lane) = self.lanes.get_mut(&id) else { continue };
             let waiting = lane.pop_front()?;
             match lane.front().map(|next| next.cost) {
                 Some(cost) => self.take_turn(ledger, now, rate.0, id, cost),

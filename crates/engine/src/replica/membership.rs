@@ -96,9 +96,11 @@ impl Replica {
         node.is_some_and(|node| node.should_lead(&topic.config) && !node.is_drained())
     }
 
-    /// Whether a transfer to this replica keeps to those constraints. The assignment may lag behind them.
-    pub(super) fn may_yield_to(&self, env: &Env, replica: ReplicaId) -> bool {
-        self.suits_as_leader(env, replica) || !self.suits_as_leader(env, self.id)
+    /// Whether this replica's node is fit, and a transfer keeps to those constraints. The assignment may lag behind.
+    pub(crate) fn may_yield_to(&self, env: &Env, replica: ReplicaId) -> bool {
+        let node = self.placed.as_ref().and_then(|(assignment, _)| assignment.node_of(replica));
+        node.is_none_or(|node| env.is_fit(node))
+            && (self.suits_as_leader(env, replica) || !self.suits_as_leader(env, self.id))
     }
 
     /// Transfers the leadership back to the preferred replica once it has been eligible for a while. Otherwise, after a

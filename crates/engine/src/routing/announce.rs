@@ -22,12 +22,7 @@ impl Announcer {
         node: NodeId,
         led: &[(PartitionId, Term)],
     ) {
-        let entry = |(id, term): &(PartitionId, Term)| proto::LedPartition {
-            topic_id: id.topic.0,
-            partition: id.partition,
-            term: term.0,
-        };
-        let body = proto::Led { partitions: led.iter().map(entry).collect() };
+        let body = proto::Led { partitions: led.iter().map(entry).collect(), ..Default::default() };
         if !led.is_empty() && !peers.send(outbox, node, OutFrame::push(&body)) {
             self.behind.insert(node);
         }
@@ -44,4 +39,17 @@ impl Announcer {
             self.announce(outbox, peers, node, &led());
         }
     }
+}
+
+/// Tells the reachable nodes that this node does not lead these partitions. It is repeated while they have no leader,
+/// because no successor's announcement replaces this node's.
+pub(crate) fn announce_resignations(outbox: &mut Outbox, peers: &mut Peers, resigned: &[(PartitionId, Term)]) {
+    let frame = OutFrame::push(&proto::Led { resigned: resigned.iter().map(entry).collect(), ..Default::default() });
+    for node in peers.reachable().filter(|_| !resigned.is_empty()).collect::<Vec<_>>() {
+        peers.send(outbox, node, frame.clone());
+    }
+}
+
+fn entry((id, term): &(PartitionId, Term)) -> proto::LedPartition {
+    proto::LedPartition { topic_id: id.topic.0, partition: id.partition, term: term.0 }
 }

@@ -41,6 +41,17 @@ impl Leaders {
         }
     }
 
+    /// Records that a node leads in no term up to this one. Returns true if the cache changed.
+    pub(crate) fn resigned(&mut self, partition: PartitionId, term: Term, node: NodeId) -> bool {
+        let own = self.known.get(&partition).copied().filter(|(known, leader)| *known <= term && *leader == Some(node));
+        own.inspect(|(known, _)| self.stepped_down(partition, *known)).is_some()
+    }
+
+    /// Whether the partition has had a leader since this process started.
+    pub(crate) fn has_had_leader(&self, partition: PartitionId) -> bool {
+        self.known.contains_key(&partition)
+    }
+
     /// Marks a node as unreachable.
     pub(crate) fn lost(&mut self, node: NodeId) {
         if self.lost.insert(node) {

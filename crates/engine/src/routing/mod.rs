@@ -16,6 +16,7 @@ use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, PartitionId, Term, TopicId};
 
 use self::announce::Announcer;
+pub(crate) use self::announce::announce_resignations;
 use self::describe::Descriptions;
 pub(crate) use self::describe::undescribed;
 pub(crate) use self::leaders::Leaders;
@@ -251,7 +252,21 @@ impl Router {
         true
     }
 
-    /// Reports the round's leader changes for the change feed. Only a partition's own shard sees it step down.
+    /// Records that a node no longer leads a partition. With `broadcast`, the node's other shards are told too.
+    pub(crate) fn resigned(
+        &mut self,
+        outbox: &mut Outbox,
+        partition: PartitionId,
+        term: Term,
+        node: NodeId,
+        broadcast: bool,
+    ) {
+        if self.leaders.resigned(partition, term, node) && broadcast {
+            outbox.broadcast(|| Message::Resigned { partition, term, node });
+        }
+    }
+
+    /// Reports the round's leader changes for the change feed, each on its partition's own shard.
     pub(crate) fn report_leaders(&mut self, env: &Env, outbox: &mut Outbox) {
         let is_own = |id: PartitionId| id != CATALOG && shard_of(id, env.node.shards) == env.shard;
         let changes: Vec<_> = self.leaders.take_changes().filter(|(id, ..)| is_own(*id)).collect();

@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use lockgate_catalog::features::MEMBERSHIP;
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::{Error, Now, ShardId};
+use lockgate_wire::{Error, MonoTime, NodeId, Now, ShardId};
 
 use super::executor::Executor;
 use crate::api::{SessionKey, SessionRef};
@@ -21,6 +22,8 @@ pub(crate) struct Env {
     /// Whether this node's view of topic settings may be stale: it may have used a newer view before it restarted, or
     /// it cannot decode later catalog entries.
     pub(crate) is_behind: bool,
+    /// Until then, the controller confirms no change that the view lacks and that may protect data.
+    pub(crate) view_lease_end: MonoTime,
     /// The finalized cluster features.
     pub(crate) features: u64,
     /// The shard's current view.
@@ -30,6 +33,8 @@ pub(crate) struct Env {
     pub(crate) now: Now,
     /// The operator has drained this node, or is removing it.
     pub(crate) is_drained: bool,
+    /// Until when each peer counts as a worse leader than others, because it has reported a lasting fault.
+    pub(crate) unfit_peers: BTreeMap<NodeId, MonoTime>,
     /// The tenants that have reached their quota of stored bytes, each with the error for its publishes.
     pub(crate) full_tenants: BTreeMap<Arc<str>, Error>,
     /// Counts the subscriptions that read from segments; each holds a clone.
@@ -48,17 +53,33 @@ impl Env {
             own: node.clone(),
             node,
             is_behind: false,
+            view_lease_end: MonoTime(0),
             features: 0,
             view: Arc::default(),
             shard,
             now,
             is_drained: false,
+            unfit_peers: BTreeMap::new(),
             full_tenants: BTreeMap::new(),
             catching_up: Arc::default(),
             caching: Arc::default(),
             compacting: Arc::default(),
             executor: RefCell::default(),
         }
+    }
+
+    /// Whether the view is current enough to delete data by its rules.
+    pub(crate) fn may_delete(&self) -> bool {
+        !self.is_behind && (self.now.mono < self.view_lease_end || !self.needs_view_lease())
+    }
+
+    /// A sole broker is a majority by itself.
+    pub(crate) fn needs_view_lease(&self) -> bool {
+        self.node.peers.is_some() && self.view.has_features(MEMBERSHIP) && brokers(&self.view).nth(1).is_some()
+    }
+
+    pub(crate) fn is_fit(&self, peer: NodeId) -> bool {
+        self.unfit_peers.get(&peer).is_none_or(|until| *until <= self.now.mono)
     }
 
     /// Whether these features may be used.
@@ -76,4 +97,9 @@ impl Env {
     pub(crate) fn session(&self, key: SessionKey) -> SessionRef {
         SessionRef { shard: self.shard, key }
     }
+}
+
+/// The nodes that may hold replicas of partitions.
+pub(crate) fn brokers(view: &ClusterView) -> impl Iterator<Item = NodeId> {
+    view.nodes.iter().filter(|(_, known)| !known.profile.lacks_broker_role).map(|(node, _)| *node)
 }

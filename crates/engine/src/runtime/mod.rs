@@ -11,7 +11,7 @@ mod outbox;
 mod raft;
 
 pub(crate) use self::background::Background;
-pub(crate) use self::env::Env;
+pub(crate) use self::env::{Env, brokers};
 pub(crate) use self::leader_rpc::Ticket;
 pub(crate) use self::outbox::{FileOwner, Outbox};
 pub(crate) use self::raft::{Raft, journal_slot};

@@ -13,6 +13,7 @@ use super::dense::DenseReader;
 use super::state::Phase;
 use super::{Outgoing, Sessions};
 use crate::api::{Closed, Delivery, Origin, Outcome, Push, Response, SessionKey, Subscriptions};
+use crate::assertions::impossible;
 use crate::config::limits::{DELIVER_BELOW_BYTES, FORWARD_RECEIVE_WINDOW_BYTES};
 use crate::runtime::{Env, Outbox};
 
@@ -249,7 +250,9 @@ impl Sessions {
     }
 
     pub(super) fn end_subscriptions_for_shutdown(&mut self, key: SessionKey, including_unsettled: bool) {
-        let Some(table) = self.attached.get(&key).map(|session| &session.subscriptions) else { return };
+        let Some(table) = self.attached.get(&key).map(|session| &session.subscriptions) else {
+            return impossible("a draining session is not attached");
+        };
         let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down");
         let ending = table.by_id.keys().filter(|id| including_unsettled || !table.unsettled.contains(id));
         for subscription in ending.copied().collect::<Vec<_>>() {

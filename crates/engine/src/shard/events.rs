@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_catalog::features;
+use lockgate_catalog::view::catalog_replica_parts;
 use lockgate_catalog::view::{CATALOG, ClusterView};
 use lockgate_consensus::{Damage, Event};
 use lockgate_storage::disk::DiskResult;
@@ -24,6 +25,7 @@ use crate::config::settings;
 use crate::metadata::{advance_replacement, in_doubt, locate_replicas};
 use crate::partition::replicas::contradiction;
 use crate::quota::Quotas;
+use crate::routing::announce_resignations;
 use crate::runtime::FileOwner;
 use crate::store::wants_space;
 
@@ -82,7 +84,14 @@ impl Shard {
             (partition, serving)
         };
         serving.into_iter().for_each(|term| self.announce_leadership(partition, term));
-        stepped_down.into_iter().for_each(|term| self.router.leaders.stepped_down(partition, term));
+        if let Some(term) = stepped_down {
+            self.router.leaders.stepped_down(partition, term);
+            // Shard 0 describes the cluster, and every shard serves topologies.
+            let node = self.env.node.node;
+            if partition != CATALOG && self.peers.is_some() {
+                self.outbox.broadcast(|| Message::Resigned { partition, term, node });
+            }
+        }
     }
 
     /// The catalog's replica has changes that the leader lacks. It withdraws, and is given up once it is set aside.
@@ -298,6 +307,17 @@ impl Shard {
         }
     }
 
+    pub(super) fn check_fitness(&mut self) {
+        let (env, is_disk_slow) = (&self.env, self.store.journals.slow_disk.write_ms(self.env.now.mono).is_some());
+        if let Some(peers) = self.peers.as_mut().filter(|_| !self.shutdown.has_begun())
+            && self.status.fitness.check(env, &mut self.outbox, peers, is_disk_slow)
+        {
+            self.status.fitness.yielding = self.replicas.partitions.keys().copied().collect();
+            self.raft.shed_leadership(METADATA_GROUP, |other| env.is_fit(catalog_replica_parts(other).0));
+        }
+        self.replicas.yield_leaderships(env, &mut self.raft, &mut self.status.fitness.yielding);
+    }
+
     pub(super) fn next_inspection(&self) -> Option<MonoTime> {
         (self.peers.is_some() && !self.shutdown.has_begun()).then_some(self.status.next_inspection)
     }
@@ -310,9 +330,11 @@ impl Shard {
         }
         self.status.next_inspection = now.plus_ms(REPLACE_EVERY_MS);
         // A node can announce leaderships and fail before a link to it is up. No link then goes down.
-        if let Some(peers) = &self.peers {
+        if let Some(peers) = &mut self.peers {
             let gone = peers.unreachable().filter(|node| !peers.has_inbound(*node));
             gone.for_each(|node| self.router.leaders.lost_if_leading(node));
+            let resigned = self.replicas.health().resignations(&self.raft, &self.router.leaders);
+            announce_resignations(&mut self.outbox, peers, &resigned);
         }
         // A starting node reports what it waits for, and a failed journal its consequences.
         if self.status.is_ready && self.raft.poison().is_none() {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::replication::{Envelope, Message as RaftMessage};
 use lockgate_wire::{
-    ConnectionId, Error, ErrorKind, Frame, FrameKind, NodeId, Op, OutFrame, PartitionId, ShardId, Term, proto,
+    ConnectionId, Error, ErrorKind, Frame, FrameKind, MonoTime, NodeId, Op, OutFrame, PartitionId, ShardId, Term, proto,
 };
 
 use super::Shard;
+use super::fitness;
 use crate::admission::{Admission, Admitted, Identity, Source};
 use crate::api::input::Input;
 use crate::api::mesh::{Message, Reporter};
@@ -64,6 +65,8 @@ impl Shard {
             }
             Message::OfNode(command) => self.with_metadata(|metadata, cx| metadata.report(cx, &command)),
             Message::Usage(usage) => self.with_metadata(|metadata, _| metadata.set_usage(from, usage)),
+            Message::Unfit(node) => fitness::reported(&mut self.env, node),
+            Message::ViewLease(until) => self.extend_view_lease(until),
             Message::Health(health) => self.with_metadata(|metadata, _| metadata.set_health(from, health)),
             Message::Fenced { partition, fence } => {
                 self.with_metadata(|metadata, cx| metadata.report_fence(cx, partition, fence));
@@ -77,6 +80,7 @@ impl Shard {
             Message::Lagging { from, partition, replica } => {
                 replicas.lagging(env, outbox, raft, partition, from, replica);
             }
+            Message::Resigned { partition, term, node } => self.router.resigned(outbox, partition, term, node, false),
             Message::LeaderIs { partition, term, node } => self.leader_is(partition, (term, node), false),
             Message::DescribeFor { origin, partition } => {
                 let description = Some(replicas.describe(env, raft, view, partition));
@@ -168,7 +172,14 @@ impl Shard {
             PeerEvent::Inspected { request_id, outcome } => {
                 self.status.node_inspections.responded(env, outbox, request_id, outcome);
             }
-            PeerEvent::Led { by, partitions } => {
+            PeerEvent::Led { by, partitions, resigned, is_unfit } => {
+                if is_unfit {
+                    outbox.broadcast(|| Message::Unfit(by));
+                    fitness::reported(&mut self.env, by);
+                }
+                resigned
+                    .into_iter()
+                    .for_each(|(partition, term)| self.router.resigned(outbox, partition, term, by, true));
                 partitions.into_iter().for_each(|(partition, term)| self.leader_is(partition, (term, by), true));
             }
             PeerEvent::Describe { by, request_id, partition } => {
@@ -240,15 +251,26 @@ impl Shard {
         }
         self.router.tick(&self.env, &mut self.outbox);
         self.with_metadata(Metadata::tick);
+        if let Some(until) = self.metadata.as_mut().and_then(|metadata| metadata.renew_view_lease(&self.env)) {
+            self.outbox.broadcast(|| Message::ViewLease(until));
+            self.extend_view_lease(until);
+        }
         while let Some(change) = self.metadata.as_mut().and_then(Metadata::leadership_change) {
             match change {
                 Leadership::Began(term) => self.announce_leadership(CATALOG, term),
                 Leadership::Ended(term) => self.router.leaders.stepped_down(CATALOG, term),
             }
         }
+        self.check_fitness();
         self.inspect_replicas();
         for command in std::mem::take(&mut self.outbox.reports) {
             self.notify(METADATA_SHARD, Message::OfNode(command));
+        }
+    }
+
+    fn extend_view_lease(&mut self, until: MonoTime) {
+        if std::mem::replace(&mut self.env.view_lease_end, until) <= self.env.now.mono {
+            self.replicas.wake(|_| true);
         }
     }
 

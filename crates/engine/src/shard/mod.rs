@@ -4,6 +4,7 @@
 //! groups share one journal write, and readers are served.
 
 mod events;
+mod fitness;
 mod messages;
 mod node_inspection;
 mod requests;
@@ -445,6 +446,12 @@ impl Shard {
         self.metadata.iter().for_each(|metadata| metadata.gauge(&self.env, &mut self.outbox, &self.view));
         self.store.gauge(&self.env, &mut self.outbox, &self.raft, &self.replicas);
         self.outbox.metrics.catalog_leaderless = u64::from(self.health().is_catalog_leaderless());
+        self.load().clone()
+    }
+
+    /// The metrics with current counters, damage, and gauges of connections, sessions and links. The gauges of replicas
+    /// and journals, which cost far more, are those of the last [`Shard::metrics`].
+    pub fn load(&mut self) -> &ShardMetrics {
         let metrics = &mut self.outbox.metrics;
         self.frontend.gauge(metrics);
         self.sessions.gauge(metrics);
@@ -457,7 +464,8 @@ impl Shard {
         metrics.publish_in_flight_max_bytes = self.env.node.limits.publish_bytes_per_shard;
         metrics.sample = self.monitor.sample.clone();
         metrics.view_version = self.view.version;
-        metrics.clone()
+        metrics.damaged_places = self.replicas.partitions.values().map(|one| one.damaged_places().0 as u64).sum();
+        metrics
     }
 
     /// How far the shard has applied the catalog and its replicas' logs.
@@ -488,6 +496,11 @@ impl Shard {
         self.raft.host.has_lease(group, now)
     }
 
+    /// The view by whose rules the shard may have deleted data in its last round. For comparing nodes.
+    pub fn deleting_view(&self) -> Option<&ClusterView> {
+        self.env.may_delete().then_some(&self.view)
+    }
+
     /// A running replica's id, and the voters of its group as far as it has applied the log. For comparing nodes.
     pub fn group_voters(&self, group: GroupId) -> Option<(ReplicaId, impl Iterator<Item = ReplicaId> + '_)> {
         let configuration = self.raft.host.configuration(group)?;
@@ -508,9 +521,12 @@ impl Shard {
         self.status.catch_up.describe(&self.env)
     }
 
-    /// Why the metadata database keeps this node from being ready.
-    pub fn awaited_database(&self) -> Option<String> {
-        self.metadata.as_ref()?.database_unreadiness(&self.env, self.status.is_ready)
+    /// Why this node cannot serve its clients: its peers reject it, or it waits for the metadata database.
+    pub fn unreadiness(&self) -> Option<String> {
+        let metadata = self.metadata.as_ref()?;
+        let rejection = self.peers.as_ref().and_then(Peers::rejection).filter(|_| self.status.is_ready);
+        let rejection = rejection.map(|(node, why)| format!("most nodes reject this one; node {node}: {why}"));
+        rejection.or_else(|| metadata.database_unreadiness(&self.env, self.status.is_ready))
     }
 
     fn health(&self) -> HealthReport<'_> {

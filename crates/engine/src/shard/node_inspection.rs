@@ -13,6 +13,7 @@ use prost::Message as _;
 use crate::api::mesh::Message;
 use crate::api::metrics::{LATENCY_BOUNDS_US, Latencies};
 use crate::api::{NodeRequest, Origin, Outcome, ReplyTo, Request, Response};
+use crate::assertions::impossible;
 use crate::cluster::Peers;
 use crate::config::limits::GATHERS;
 use crate::monitor;
@@ -100,7 +101,9 @@ impl NodeInspections {
 
     /// Adds a shard's part. The last one completes the request.
     pub(crate) fn add(&mut self, env: &Env, outbox: &mut Outbox, id: u64, mut part: Response) {
-        let Some(mut gather) = self.local.remove(&id) else { return };
+        let Some(mut gather) = self.local.remove(&id) else {
+            return impossible("a shard has reported for no inspection");
+        };
         match (&mut part, gather.sum.take()) {
             (Response::InspectNode(sum), Some(Response::InspectNode(other))) => merge(sum, other),
             (Response::ReadActivity(sum), Some(Response::ReadActivity(other))) => sum.add(other),

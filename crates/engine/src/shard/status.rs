@@ -4,6 +4,7 @@ use lockgate_catalog::view::{CATALOG, ClusterView};
 use lockgate_wire::proto::{self, Severity};
 use lockgate_wire::{MonoTime, NodeId, PartitionId};
 
+use super::fitness::Fitness;
 use super::node_inspection::{self, NodeInspections};
 use crate::api::mesh::ShardHealth;
 use crate::cluster::Peers;
@@ -25,6 +26,7 @@ pub(super) struct Status {
     pub(super) next_inspection: MonoTime,
     pub(super) leader_watch: LeaderWatch,
     pub(super) lag_watch: LagWatch,
+    pub(super) fitness: Fitness,
     pub(super) catch_up: CatchUp,
     /// What shard 0 was last told for the heartbeats.
     pub(super) health: ShardHealth,
@@ -61,6 +63,23 @@ impl HealthReport<'_> {
             return vec![(Severity::Warning, format!("shard {} rejects writes: {poison}", env.shard))];
         }
         let mut warnings = self.store.impairments(env, raft, self.replicas);
+        warnings.extend(self.store.journals.slow_disk.write_ms(env.now.mono).filter(|_| self.peers.is_some()).map(
+            |ms| {
+                format!(
+                    "shard {}: the disk is slow (a journal write took {ms} ms); check the device and its load",
+                    env.shard
+                )
+            },
+        ));
+        let has_lapsed = env.view_lease_end > MonoTime(0) && env.view_lease_end <= env.now.mono;
+        // Partitions without a leader have their own, more urgent message.
+        let is_serving = || self.replicas.health().awaiting_leader(&self.router.leaders).next().is_none();
+        if has_lapsed && is_serving() && self.metadata.is_some() && env.needs_view_lease() && env.node.has_broker_role()
+        {
+            let message = "retention, compaction and eviction are paused, because this node may have missed a change of \
+                           settings; reconnect it to the controller";
+            warnings.push(message.into());
+        }
         warnings.extend(self.frontend.connections.impairments(env, self.sessions));
         warnings.extend(self.frontend.connections.recent_rejection(env));
         warnings.extend(self.metadata.and_then(|metadata| metadata.impairment(env)));

@@ -8,6 +8,7 @@ use lockgate_wire::MonoTime;
 
 use super::JOURNALS;
 use super::buffered_sync::BufferedSync;
+use super::slow_disk::SlowDisk;
 use crate::api::output::{About, EventKind, Lane, Level, Output};
 use crate::assertions::impossible;
 use crate::config::limits::{JOURNAL_SLOW_MS, JOURNAL_STALL_MS};
@@ -18,6 +19,7 @@ use crate::runtime::{Env, FileOwner, Outbox, Raft, journal_slot};
 #[derive(Default)]
 pub(crate) struct JournalIo {
     sync: BufferedSync,
+    pub(crate) slow_disk: SlowDisk,
 }
 
 impl JournalIo {
@@ -133,7 +135,9 @@ impl JournalIo {
         kind: JournalKind,
         result: DiskResult<()>,
     ) {
-        raft.writing[journal_slot(kind)] = None;
+        if let Some(started) = raft.writing[journal_slot(kind)].take() {
+            self.slow_disk.written(started, env.now.mono);
+        }
         replicas.journal_written();
         if kind == JournalKind::Synced {
             replicas.write_ahead_done(env, raft, &result);

@@ -4,6 +4,7 @@ mod buffered_sync;
 mod journals;
 mod reclaim;
 mod scrub;
+mod slow_disk;
 
 use lockgate_storage::journal::{JournalKind, JournalWriter};
 use lockgate_wire::MonoTime;

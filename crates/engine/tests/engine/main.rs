@@ -22,6 +22,7 @@ mod growth;
 mod idempotence;
 mod identity;
 mod journal_failure;
+mod lasting_faults;
 mod leaderless;
 mod leaders_change;
 mod leaving;

@@ -22,7 +22,9 @@ const nodeDetails = (node) =>
       "State",
       node.state === "unknown"
         ? "unknown until the catalog has a leader"
-        : `${node.state} since ${time(node.state_since_ms)}`,
+        : node.state_since_ms === null
+          ? node.state
+          : `${node.state} since ${time(node.state_since_ms)}`,
     ],
     ["Placement", eligibility(node)],
     ["Reachable", node.is_reached ? "yes" : `no: ${node.unreached_why ?? "unknown reason"}`],

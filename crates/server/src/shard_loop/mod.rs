@@ -465,7 +465,7 @@ impl<D: Driver> ShardLoop<D> {
             transports: self.driver.transports(),
             impairments: self.shard.impairments(),
             catching_up: self.shard.catching_up(),
-            awaited_database: self.shard.awaited_database(),
+            unreadiness: self.shard.unreadiness(),
         };
         self.status.shard(self.id).published.store(Arc::new(published));
         let end = self.clock.mono();

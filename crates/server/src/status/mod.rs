@@ -103,8 +103,8 @@ pub(crate) struct Published {
     pub(crate) impairments: Vec<String>,
     /// Set while it serves but is still catching up.
     pub(crate) catching_up: Option<String>,
-    /// Why the metadata database keeps the node from being ready.
-    pub(crate) awaited_database: Option<String>,
+    /// Why the node cannot serve its clients.
+    pub(crate) unreadiness: Option<String>,
 }
 
 /// The metrics of the shard's event loop.
@@ -163,7 +163,7 @@ impl NodeStatus {
 
     /// Describes the condition that startup is waiting for.
     pub(crate) fn wait_reason(&self) -> &'static str {
-        if self.awaited_database().is_some() {
+        if self.unreadiness().is_some() {
             return WAITS_FOR_DATABASE;
         }
         let has_seeds = self.peers().keys().any(|node| node.0 > MAX_NODE_ID);
@@ -178,12 +178,12 @@ impl NodeStatus {
         }
         let peers = self.peers();
         let away = peers.values().filter(|(standing, _)| *standing != Standing::Connected);
-        self.awaited_database().into_iter().chain(away.map(|(_, message)| message.clone())).collect()
+        self.unreadiness().into_iter().chain(away.map(|(_, message)| message.clone())).collect()
     }
 
-    /// Why the metadata database keeps the node from being ready, as shard 0 last published it.
-    pub(crate) fn awaited_database(&self) -> Option<String> {
-        self.shards.first()?.published.load().awaited_database.clone()
+    /// Why the node cannot serve its clients, as shard 0 last published it.
+    pub(crate) fn unreadiness(&self) -> Option<String> {
+        self.shards.first()?.published.load().unreadiness.clone()
     }
 
     /// If a majority of the cluster's nodes have a different secret, the message about the first of them. A minority

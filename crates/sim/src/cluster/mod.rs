@@ -35,6 +35,7 @@ use lockgate_wire::PartitionId;
 
 use crate::history::{ClientNo, Event, Observation, WORLD};
 use crate::invariants::committed_logs_agree::Committed;
+use crate::invariants::deletions_follow_confirmed_settings::Confirmations;
 use crate::invariants::fenced_replicas_stay_out::Fences;
 use crate::invariants::only_retired_replicas_are_deleted::Replicas;
 use crate::invariants::{Checker, NOTHING_PANICS, Verdict, forwarding_is_faithful};
@@ -188,6 +189,7 @@ struct Cluster {
     history: Vec<Event>,
     checker: Checker,
     forwarding: forwarding_is_faithful::Observer,
+    confirmations: Confirmations,
     stage: Stage,
     stage_started_at: Time,
     /// When a node last read a publish from a connection.
@@ -258,6 +260,7 @@ impl Cluster {
             history: Vec::new(),
             checker: Checker::default(),
             forwarding: Default::default(),
+            confirmations: Confirmations::default(),
             stage: Stage::Setup,
             stage_started_at: 0,
             published_at: 0,

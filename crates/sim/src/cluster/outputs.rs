@@ -40,6 +40,11 @@ impl Cluster {
                     if is_of(&frame, Op::Replicate) {
                         self.record_votes(shard_ref, (link, side), &frame);
                     }
+                    if is_of(&frame, Op::AlterTopic)
+                        && let Ok(response) = Frame::nested(frame.to_bytes())
+                    {
+                        self.confirmations.responded(&self.catalog, connection, &response);
+                    }
                     self.detect_transfers(shard_ref, (link, side), &frame);
                     self.send(link, side, frame.to_bytes());
                 }

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use lockgate_engine::{Input, Lane, Output, Shard};
 use lockgate_storage::journal::JournalKind;
 use lockgate_translators::Engine;
-use lockgate_wire::{ConnectionId, Frame, MonoTime, Op};
+use lockgate_wire::{ConnectionId, Frame, MonoTime, NodeId, Op};
 
 use super::network::side_of;
 use super::work::Work;
 use super::{Cluster, ShardRef, SimEvent};
 use crate::frontends::Frontends;
-use crate::invariants::{bounds_hold, check_shard, scrubs_find_damage_only};
+use crate::invariants::{bounds_hold, check_shard, deletions_follow_confirmed_settings, scrubs_find_damage_only};
 use crate::time::{Time, US};
 use crate::trace::steps::trace_input;
 
@@ -165,6 +165,10 @@ impl Cluster {
         let Slot { shard, frontends, .. } = &mut self.machines[shard_ref.node].shards[shard_ref.shard];
         shard.finish_round(now, &mut outputs);
         frontends.run(&mut Engine { shard, now, out: &mut outputs });
+        if let Some(view) = shard.deleting_view() {
+            let verdict = self.confirmations.check(&self.catalog, NodeId(shard_ref.node as u32 + 1), view);
+            self.enforce(deletions_follow_confirmed_settings::NAME, verdict);
+        }
         self.execute_outputs(shard_ref, outputs);
         self.schedule_tick(shard_ref);
         self.check_bounds(shard_ref);
@@ -226,6 +230,8 @@ impl Cluster {
                     if frame.op() == Some(Op::Publish) {
                         self.published_at = self.now;
                         self.forwarding.client_sent(connection, &frame);
+                    } else if frame.op() == Some(Op::AlterTopic) {
+                        self.confirmations.requested(&self.catalog, connection, &frame);
                     }
                     Input::FrameReceived { connection, frame }
                 }

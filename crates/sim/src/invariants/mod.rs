@@ -13,6 +13,7 @@ pub mod constraints_are_never_broken;
 mod cursors_are_durable;
 mod dedup_ids_are_stored_once;
 mod delays_are_lower_bounds;
+pub mod deletions_follow_confirmed_settings;
 mod expired_keys_never_return;
 pub mod fenced_replicas_stay_out;
 mod fences_keep_versions_apart;
@@ -82,10 +83,10 @@ pub fn check_shard(
     node: &NodeConfig,
 ) -> [(&'static str, Verdict); 2] {
     let connections: Vec<_> = shard.connections().collect();
-    let metrics = shard.metrics();
+    let metrics = shard.load();
     [
-        (bounds_hold::NAME, bounds_hold::check(&metrics, &connections, closed, node)),
-        (scrubs_find_damage_only::NAME, scrubs_find_damage_only::check(&metrics)),
+        (bounds_hold::NAME, bounds_hold::check(metrics, &connections, closed, node)),
+        (scrubs_find_damage_only::NAME, scrubs_find_damage_only::check(metrics)),
     ]
 }
 

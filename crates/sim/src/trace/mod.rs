@@ -98,10 +98,9 @@ fn print(at: Time, origin: Origin, kind: &str, text: Arguments<'_>) {
 
 /// A hash of bytes that is stable across runs.
 pub(crate) fn fingerprint(bytes: &[u8]) -> u64 {
-    let mut words = bytes.chunks_exact(8);
-    let whole = words.by_ref().map(|word| u64::from_le_bytes(word.try_into().expect("chunks of eight")));
-    let hash = whole.fold(bytes.len() as u64, mix);
-    mix(hash, words.remainder().iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))
+    let (words, rest) = bytes.as_chunks();
+    let hash = words.iter().fold(bytes.len() as u64, |hash, word| mix(hash, u64::from_le_bytes(*word)));
+    mix(hash, rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))
 }
 
 fn mix(hash: u64, word: u64) -> u64 {

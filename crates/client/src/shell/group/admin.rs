@@ -72,7 +72,7 @@ pub struct PartitionProgress {
     /// The offset after the last readable record; `None` while the partition is unavailable.
     pub high_watermark: Option<Offset>,
     /// The retained records from the committed offset on, or all of them without one; `None` while the partition is
-    /// unavailable.
+    /// unavailable. Also `None` without a committed offset in a group of Kafka clients, which may start at either end.
     pub lag: Option<u64>,
 }
 
@@ -146,6 +146,7 @@ impl Groups {
         let bounds = self.look_up(&topics, None, |client, topic, partition| async move {
             tokio::time::timeout(LOOKUP_TIMEOUT, client.list_offsets(&topic, partition, None)).await.ok()?.ok()
         });
+        let is_classic = described.members.iter().any(|member| member.classic.is_some());
         let progress = |(partition, id, bounds): (TopicPartition, PartitionId, Option<Offsets>)| {
             let committed = committed.get(&(id.topic.0, id.partition)).copied();
             let lag =
@@ -155,7 +156,7 @@ impl Groups {
                 partition,
                 committed,
                 high_watermark: bounds.map(|bounds| bounds.high_watermark),
-                lag: bounds.map(lag),
+                lag: bounds.filter(|_| committed.is_some() || !is_classic).map(lag),
             }
         };
         let partitions = bounds.await.into_iter().map(progress).collect();

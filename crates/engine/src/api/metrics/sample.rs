@@ -43,6 +43,8 @@ pub struct QueueDepth {
     pub ready_age_ms: u64,
     /// Counts those that were moved to the dead-letter topic.
     pub dead_letters: u64,
+    /// Counts those that failed permanently, with or without a dead-letter topic.
+    pub failed: u64,
 }
 
 impl QueueDepth {
@@ -53,6 +55,7 @@ impl QueueDepth {
         self.oldest_age_ms = self.oldest_age_ms.max(other.oldest_age_ms);
         self.ready_age_ms = self.ready_age_ms.max(other.ready_age_ms);
         self.dead_letters += other.dead_letters;
+        self.failed += other.failed;
     }
 }
 

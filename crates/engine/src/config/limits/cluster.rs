@@ -77,6 +77,8 @@ pub const RETRY_TRANSFER_MS: u64 = 5_000;
 pub const LEADERLESS_REPORTED: usize = 1_000;
 /// Items in each list of a cluster description.
 pub const DESCRIBED_ITEMS: usize = 1_000;
+/// A node deletes data by the rules in its view for this long after it last found that view current.
+pub const VIEW_LEASE_MS: u64 = 4_000;
 /// After this long without a catalog leader, a broker issues producer ids itself.
 pub const CONTROLLER_OVERDUE_MS: u64 = 2_000;
 /// The controller gives out the ids of a block for this long. Brokers' own ids may have overtaken older ones.

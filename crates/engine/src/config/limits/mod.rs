@@ -114,8 +114,8 @@ impl Default for RoutingLimits {
     fn default() -> Self {
         Self {
             force_gateway: false,
-            max_upstream_sessions: 16_384,
-            max_upstream_sessions_per_owner: 8_192,
+            max_upstream_sessions: 1 << 19,
+            max_upstream_sessions_per_owner: 65_536,
             max_inflight_forward_bytes: 256 << 20,
             forward_timeout_ms: 30_000,
             upstream_connect_timeout_ms: 5_000,

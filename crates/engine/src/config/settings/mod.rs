@@ -237,14 +237,14 @@ pub const SETTINGS: &[RuntimeSetting] = &[
     number!(
         "routing.max_upstream_sessions",
         count(1 << 20),
-        "16384",
+        "524288",
         limits.routing.max_upstream_sessions: u32,
         "Maximum upstream sessions per broker, one per client and owner; a request that needs another gets 503."
     ),
     number!(
         "routing.max_upstream_sessions_per_owner",
         count(1 << 20),
-        "8192",
+        "65536",
         limits.routing.max_upstream_sessions_per_owner: u32,
         "Maximum upstream sessions from a broker to one owner; a request that needs another gets 503."
     ),

@@ -142,7 +142,10 @@ impl Controller {
                 unreachable!("nobody waits here for {command:?}")
             }
         };
-        self.wait(env, origin, response, withdraws(command));
+        match self.propagation.audience(&self.catalog.view(), command) {
+            Some(audience) => self.propagation.hold(env.now.mono, audience, origin, response),
+            None => self.wait(env, origin, response, withdraws(command)),
+        }
     }
 
     fn created(&self, topic: TopicId) -> proto::CreateTopicOk {

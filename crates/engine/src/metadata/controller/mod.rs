@@ -7,6 +7,7 @@ mod access;
 mod apply;
 mod checkpoints;
 mod expansion;
+mod propagation;
 mod relay;
 mod replica;
 mod requests;
@@ -22,6 +23,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, NodeId, PartitionId, R
 
 use self::checkpoints::Checkpoints;
 use self::expansion::Expansions;
+use self::propagation::Propagation;
 pub(crate) use self::relay::OF_NODE;
 use self::relay::Relay;
 use self::view_barrier::ViewBarrier;
@@ -87,6 +89,7 @@ pub(crate) struct Controller {
     /// Requests waiting for the next block.
     producers: VecDeque<Origin>,
     barrier: ViewBarrier,
+    propagation: Propagation,
     pub(crate) relay: Relay,
     pub(crate) checkpoints: Checkpoints,
 }
@@ -120,6 +123,7 @@ impl Controller {
 
             expansions: Expansions::default(),
             barrier: ViewBarrier::new(node.shards),
+            propagation: Propagation::default(),
             producer_ids: 0..0,
             producer_ids_expire: MonoTime(0),
             producers: VecDeque::new(),
@@ -239,6 +243,8 @@ impl Controller {
         if self.is_stuck {
             self.log.resign(env, raft, Resignation::Stuck);
         }
+        // Heartbeats go only to the leader.
+        self.propagation.release(env, outbox, &mut self.barrier, stopping || self.serving.is_none());
         self.barrier.release(env, outbox);
         let is_made = self.catalog.version() > 0;
         if is_made
@@ -256,10 +262,16 @@ impl Controller {
     }
 
     pub(crate) fn deadline(&self) -> Option<MonoTime> {
-        [self.barrier.deadline(), self.checkpoints.deadline(), self.expansions.deadline(), self.relay.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.barrier.deadline(),
+            self.propagation.deadline(),
+            self.checkpoints.deadline(),
+            self.expansions.deadline(),
+            self.relay.deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Whether no catalog work is in flight.
@@ -268,8 +280,19 @@ impl Controller {
         self.proposed.is_empty()
             && self.relay.deadline().is_none()
             && self.barrier.deadline().is_none()
+            && self.propagation.deadline().is_none()
             && self.expansions.is_idle()
             && (saved || self.checkpoints.has_failed() || self.serving.is_none())
+    }
+
+    /// The catalog version that all shards of this node use.
+    pub(crate) fn applied_by_shards(&self) -> u64 {
+        self.barrier.applied_everywhere()
+    }
+
+    /// The same for another node, from its heartbeat.
+    pub(crate) fn applied_by_node(&mut self, node: NodeId, version: u64) {
+        self.propagation.reported(&self.catalog.view(), node, version);
     }
 
     pub(crate) fn catalog(&self) -> &Catalog {

@@ -11,7 +11,7 @@ use lockgate_catalog::settings::Cleanup;
 use lockgate_catalog::view::TopicView;
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::compaction::{Compaction, Keep};
-use lockgate_wire::{MonoTime, Offset, PartitionId, WallMs};
+use lockgate_wire::{MonoTime, Offset, PartitionId, TopicId, WallMs};
 
 use crate::api::output::{About, Level};
 use crate::assertions::impossible;
@@ -40,6 +40,8 @@ pub(crate) struct Compactor {
     /// A pass is due, and waits for another partition's.
     pub(super) is_waiting: bool,
     is_cancelled: bool,
+    /// The topic, and its version whose rules the pass follows.
+    rules: Option<(TopicId, u64)>,
     /// A queue's first segment, and since when it has been a candidate.
     pinned: Option<(Offset, MonoTime)>,
     /// Why the last pass failed.
@@ -59,7 +61,7 @@ impl Compactor {
                 Some(format!("topic {} is not compacted while it has work groups in use; delete them", topic.name));
             return self.cancel();
         }
-        if self.pass.is_some() || env.now.mono < self.next || env.is_behind || !env.has_features(COMPACTION) {
+        if self.pass.is_some() || env.now.mono < self.next || !env.may_delete() || !env.has_features(COMPACTION) {
             return;
         }
         let due = match topic.kind {
@@ -72,7 +74,7 @@ impl Compactor {
             let retention_ms = topic.config.retention_ms.filter(|_| topic.config.cleanup == Cleanup::CompactDelete);
             let merge_ms = retention_ms.map_or(u64::MAX, |ms| ms / RETENTION_LATE_PART);
             self.pass = Some((Compaction::start(&log.segments, end, keep, merge_ms), env.compacting.clone()));
-            self.is_cancelled = false;
+            (self.is_cancelled, self.rules) = (false, Some((topic.id, topic.version)));
         }
     }
 
@@ -105,6 +107,8 @@ impl Compactor {
     /// Call it only between steps.
     pub(super) fn next_step(&mut self, env: &Env, log: &mut Log) -> Option<FileOp> {
         let (pass, _) = self.pass.as_ref().filter(|_| self.next <= env.now.mono)?;
+        let is_current = |(id, version)| env.view.topic(id).is_some_and(|topic| topic.version == version);
+        self.is_cancelled |= !env.may_delete() || !self.rules.is_some_and(is_current);
         if self.is_cancelled {
             pass.cancel();
         }

@@ -51,7 +51,7 @@ impl SegmentLifecycle {
         let is_queue = topic.kind == TopicKind::Queue;
         let TopicConfig { retention_ms, retention_bytes, .. } = topic.config;
         // The retention limits may have been raised. Until the view is current, only purged records are removed.
-        let (max_age_ms, max_bytes) = if env.is_behind || is_queue || topic.config.cleanup == Cleanup::Compact {
+        let (max_age_ms, max_bytes) = if !env.may_delete() || is_queue || topic.config.cleanup == Cleanup::Compact {
             (None, None)
         } else {
             (retention_ms, retention_bytes)

@@ -90,11 +90,26 @@ impl Replicas {
         led.for_each(|partition| raft.shed_leadership(partition.replica.group, |_| true));
     }
 
+    /// Transfers these partitions' leaderships to fit nodes, within their topics' `prefer_leader`. Keeps the
+    /// partitions that have a transfer in progress.
+    pub(crate) fn yield_leaderships(&self, env: &Env, raft: &mut Raft, partitions: &mut Vec<PartitionId>) {
+        partitions.retain(|id| {
+            self.partitions.get(id).map(|one| &one.replica).filter(|one| one.is_serving()).is_some_and(|replica| {
+                if !raft.host.is_transferring(replica.group) {
+                    raft.shed_leadership(replica.group, |other| replica.may_yield_to(env, other));
+                }
+                raft.host.is_transferring(replica.group)
+            })
+        });
+    }
+
     /// Elections ignore `prefer_leader`, so a winner that does not match it transfers the leadership to one that does.
     pub(crate) fn follow_leader_preferences(&self, env: &Env, raft: &mut Raft) {
         for replica in self.partitions.values().map(|partition| &partition.replica) {
             if replica.is_serving() && !replica.suits_as_leader(env, replica.id) {
-                raft.shed_leadership(replica.group, |other| replica.suits_as_leader(env, other));
+                raft.shed_leadership(replica.group, |other| {
+                    replica.suits_as_leader(env, other) && replica.may_yield_to(env, other)
+                });
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_catalog::view::{CATALOG, ClusterView};
-use lockgate_wire::{GroupId, MonoTime, NodeId, Now, PartitionId, ReplicaId};
+use lockgate_wire::{GroupId, MonoTime, NodeId, Now, PartitionId, ReplicaId, Term};
 use rustc_hash::FxHashMap;
 
 use super::Replicas;
@@ -51,7 +51,6 @@ impl Health<'_> {
         metrics.partitions_serving = count(|partition| partition.replica.is_serving());
         metrics.partitions_failed = count(|partition| partition.replica.is_failed());
         metrics.partitions_leaderless = self.leaderless(leaders).count() as u64;
-        metrics.damaged_places = partitions.clone().map(|p| p.damaged_places().0 as u64).sum();
         metrics.tail_bytes = partitions.clone().map(|partition| partition.log.tail_bytes()).sum();
         metrics.unflushed_bytes = partitions.clone().map(|partition| partition.log.unflushed_bytes()).sum();
         metrics.reset_service_gauges();
@@ -217,6 +216,12 @@ impl Health<'_> {
             partition.replica.leaderless_report(env, raft, partition.log.end(), partition.receiver.is_unfinished())
         });
         ShardHealth { impairment, leaderless: leaderless.take(LEADERLESS_REPORTED).collect() }
+    }
+
+    /// The replicated partitions without a known leader, each with the last term in which this node may have led it.
+    pub(crate) fn resignations(&self, raft: &Raft, leaders: &Leaders) -> Vec<(PartitionId, Term)> {
+        let term = |one: &Partition| raft.host.status(one.replica.group).map_or(one.state.term, |status| status.term);
+        self.leaderless(leaders).filter(|one| one.replica.has_peers()).map(|one| (one.id, term(one))).collect()
     }
 
     /// Partitions that lack only a leader. Failed ones are reported separately.

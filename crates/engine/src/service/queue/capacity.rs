@@ -110,7 +110,7 @@ pub(crate) fn check(
 pub(super) fn overflow_start(cx: &Leader<'_>, ledger: &Ledger, first: u64, (usage, indexed): (&Usage, u64)) -> u64 {
     let (config, end) = (&cx.topic.config, cx.end());
     // A stale view may have a lower limit.
-    if config.overflow != Overflow::DropOldest || cx.env.is_behind || first >= end {
+    if config.overflow != Overflow::DropOldest || !cx.env.may_delete() || first >= end {
         return 0;
     }
     let max_messages = config.max_messages.filter(|max| ledger.unsettled(first, end) > *max);
@@ -146,7 +146,7 @@ pub(super) struct Retention {
 impl Retention {
     /// A stale view may lack a group.
     fn releasable(&self, cx: &Leader<'_>) -> Option<Offset> {
-        let is_allowed = cx.topic.kind == TopicKind::Queue && !cx.env.is_behind;
+        let is_allowed = cx.topic.kind == TopicKind::Queue && cx.env.may_delete();
         let first = is_allowed.then(|| first_unsettled(cx.topic, cx.state, cx.log))?;
         (first > self.proposed.max(cx.log.start())).then_some(first)
     }

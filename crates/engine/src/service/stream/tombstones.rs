@@ -52,7 +52,7 @@ impl TombstoneRelease {
         state: Tombstones,
         (clean, time): (u64, WallMs),
     ) {
-        let Some((assignment, topic)) = own.placed.as_ref().filter(|_| self.next <= env.now.mono && !env.is_behind)
+        let Some((assignment, topic)) = own.placed.as_ref().filter(|_| self.next <= env.now.mono && env.may_delete())
         else {
             return;
         };

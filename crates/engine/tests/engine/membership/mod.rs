@@ -7,9 +7,11 @@ mod give_up;
 mod health;
 mod heartbeats;
 mod moves;
+mod protection;
 mod recovery;
 mod regions;
 mod rollback;
+mod signals;
 
 use bytes::Bytes;
 use lockgate_engine::{ClusterMetrics, NodeConfig, PeerSettings};

@@ -137,3 +137,19 @@ fn a_redriven_message_reaches_only_the_group_that_it_names() {
         assert_eq!(q.until(|work| work.first_unsettled == 2).dropped, 0);
     }
 }
+
+#[test]
+fn failures_are_counted_per_queue_without_a_dead_letter_topic() {
+    let mut queue = Queue::standalone(&[]);
+    queue.publish(&["a", "b"]);
+    let worker = queue.member(2);
+    let messages = queue.lease(&worker, 2);
+    queue.settle(&worker, SettleAction::Fail, &messages);
+    let node = queue.brokers.cluster.node(0);
+    for shard in [0, 1, 0, 1] {
+        node.input(shard, lockgate_engine::Input::Sample { time: node.now.wall, resources: Default::default() });
+        node.advance(100);
+    }
+    let depths = (0..2).flat_map(|shard| node.metrics(shard).sample.queues.clone().into_values());
+    assert_eq!(depths.map(|depth| (depth.failed, depth.dead_letters)).collect::<Vec<_>>(), [(2, 0)]);
+}

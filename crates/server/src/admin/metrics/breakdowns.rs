@@ -124,6 +124,13 @@ pub(super) const BREAKDOWN_METRICS: &[Metric] = &[
         "Its messages that were moved to the dead-letter topic.",
         |s| each(&s.backlogs.queues, |depth| Number(depth.dead_letters)),
     ),
+    by(
+        GROUP,
+        Counter,
+        "lockgate_queue_failed_total",
+        "Its messages that failed permanently, with or without a dead-letter topic.",
+        |s| each(&s.backlogs.queues, |depth| Number(depth.failed)),
+    ),
     gauge(
         "lockgate_metrics_omitted_series",
         "Pairs of a group and a topic that are not exported; see metrics.max_series.",

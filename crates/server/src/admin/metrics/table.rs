@@ -517,7 +517,7 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         s.status.shards.iter().filter(|shard| shard.ready.load(Ordering::Relaxed)).count() as u64
     }),
     node(MetricKind::Gauge, "lockgate_ready", "1 while the node serves clients and is not shutting down.", |s| {
-        u64::from(s.status.phase() == Phase::Ready)
+        u64::from(s.status.phase() == Phase::Ready && s.status.unreadiness().is_none())
     }),
     Metric {
         name: "lockgate_drain_seconds",

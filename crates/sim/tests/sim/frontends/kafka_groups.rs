@@ -2,12 +2,14 @@
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::JoinGroupRequest;
+use lockgate_engine::Input;
 use lockgate_sim::frontends::Protocol;
 use lockgate_sim::frontends::kafka::{self, Member, SESSION_TIMEOUT_MS};
 use lockgate_wire::TopicName;
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
 
 use super::{Client, Fixture, Sent, layouts};
+use crate::support::{Layout, batch};
 
 const PARTITIONS: i32 = 4;
 
@@ -120,4 +122,21 @@ fn members_and_offsets_survive_the_coordinator() {
         assert_eq!((consumer.heartbeat(&mut fixture), consumer.committed(&mut fixture)), (None, 5));
         assert_eq!(consumer.commit(&mut fixture, 6), None);
     }
+}
+
+#[test]
+fn lag_counts_only_the_partitions_with_a_commit() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let consumer = Consumer::first(&mut fixture);
+    let topic = fixture.call(consumer.client, &kafka::metadata("t")).topics.remove(0);
+    fixture.call(consumer.client, &kafka::produce(&topic, [0, 1].map(|index| (index, batch(&["a", "b", "c"])))));
+    assert_eq!(consumer.commit(&mut fixture, 2), None);
+    let node = fixture.brokers.cluster.node(0);
+    // A sample reports the measurement that the previous one has started.
+    for shard in [0, 1, 0, 1] {
+        node.input(shard, Input::Sample { time: node.now.wall, resources: Default::default() });
+        node.advance(100);
+    }
+    let lags = (0..2).flat_map(|shard| node.metrics(shard).sample.lags.clone().into_values());
+    assert_eq!(lags.map(|lag| lag.records).collect::<Vec<_>>(), [1]);
 }

@@ -140,7 +140,7 @@ fn max_bytes(cx: &Leader<'_>) -> u64 {
 
 /// A node whose view may be stale rejects writes instead, since the limit may have been raised.
 fn evicts(cx: &Leader<'_>) -> bool {
-    cx.topic.config.eviction == Eviction::EvictLru && !cx.env.is_behind
+    cx.topic.config.eviction == Eviction::EvictLru && cx.env.may_delete()
 }
 
 /// How much has to be evicted.

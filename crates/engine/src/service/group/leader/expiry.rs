@@ -59,9 +59,13 @@ impl Expiry {
     /// has a join or a commit in flight.
     pub(super) fn run(&mut self, cx: &mut Leader<'_>, is_stopping: bool, is_busy: impl Fn(&str) -> bool) -> bool {
         let (now, groups, after_ms) = (cx.now(), &cx.state.groups.by_name, cx.env.node.limits.group_expiry_ms);
-        // A stale view may lack a change that raised the setting or turned it off.
-        if after_ms == 0 || cx.env.is_behind || is_stopping || groups.is_empty() {
+        if after_ms == 0 || is_stopping || groups.is_empty() {
             self.idle_since.clear();
+            self.next_step = None;
+            return false;
+        }
+        // A stale view may lack a change that raised the setting or turned it off.
+        if !cx.env.may_delete() {
             self.next_step = None;
             return false;
         }

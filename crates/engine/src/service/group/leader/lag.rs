@@ -87,7 +87,9 @@ impl LagMeter {
             for topic in topics {
                 let ids =
                     (0..topic.partitions.len() as u32).map(|partition| PartitionId { topic: topic.id, partition });
-                let positions = ids.map(|id| (id, group.offsets.get(&id).map_or(0, |committed| committed.offset)));
+                // Without a commit, a Kafka client may have started at either end.
+                let start = (!group.is_classic()).then_some(0);
+                let positions = ids.filter_map(|id| Some((id, group.offsets.get(&id).map(|at| at.offset).or(start)?)));
                 self.positions.insert((name.clone(), topic.id), positions.collect());
             }
         }

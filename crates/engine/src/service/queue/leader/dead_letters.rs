@@ -81,7 +81,7 @@ impl DeadLetters {
             Some((_, Some(target))) => self.publish(cx, group, target, backlog, records),
             Some((name, None)) => self.failed(cx, group.1, format!("topic {name} does not exist; create it")),
             // The setting may be newer than this node's view.
-            None if cx.env.is_behind => self.retry_at = cx.now().plus_ms(RETRY_MS),
+            None if !cx.env.may_delete() => self.retry_at = cx.now().plus_ms(RETRY_MS),
             None => {
                 for offset in backlog.dead.iter().take(STEP_MESSAGES).collect::<Vec<_>>() {
                     backlog.withdraw(offset);

@@ -18,6 +18,8 @@ use super::records::{Batch, Records, Stage};
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Death, Ledger};
 
+/// How long an expired message waits for a current view.
+const EXPIRY_RECHECK_MS: i64 = 1_000;
 /// The messages that one round examines for a group, and the bytes that it decodes.
 pub(super) const STEP_MESSAGES: usize = 8_192;
 const STEP_BYTES: usize = 4 << 20;
@@ -166,7 +168,10 @@ impl<'a, 'b> Round<'a, 'b> {
         let arrival = (append_time, self.cx.state.stream.clock_offsets.at(offset));
         let schedule = schedule(record, arrival, (&self.group.config, self.cx.topic.kind == TopicKind::Queue));
         let due = schedule.not_before.max(self.ledger.failure(offset).retry_at);
-        if schedule.expires <= self.cx.time {
+        if schedule.expires <= self.cx.time && !self.cx.env.may_delete() {
+            // A stale view may have a shorter time to live.
+            self.group.backlog.delay(offset, self.cx.time.saturating_add(EXPIRY_RECHECK_MS));
+        } else if schedule.expires <= self.cx.time {
             self.group.kill(self.cx, offset, Death::Expired);
         } else if due > self.cx.time {
             self.group.backlog.delay(offset, due.min(schedule.expires));

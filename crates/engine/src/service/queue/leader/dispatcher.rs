@@ -46,6 +46,8 @@ pub(super) struct Dispatcher {
     pub(super) name: String,
     /// The ledger's count of dead letters at the last sample.
     pub(super) sampled_dead_letters: u64,
+    /// The messages that have failed permanently since the last sample. An expiry is no failure.
+    pub(super) failed: u64,
     pub(super) config: TopicConfig,
     pub(super) is_paused: bool,
     pub(super) backlog: Backlog,
@@ -72,6 +74,7 @@ impl Dispatcher {
         let mut this = Self {
             id: group.id,
             name: name.to_owned(),
+            failed: 0,
             sampled_dead_letters: ledger.progress.dead_lettered,
             lease_log: LeaseLog::inherit(cx, (ledger, config.lease_ms), &mut members, &mut backlog),
             fencing: Fencing::new(ledger.progress.fencing),
@@ -243,9 +246,10 @@ impl Dispatcher {
 
     pub(super) fn kill(&mut self, cx: &mut Leader<'_>, offset: u64, death: Death) {
         cx.outbox.metrics.work.deaths[death as usize - 1] += 1;
+        self.failed += u64::from(death != Death::Expired);
         self.backlog.take(offset);
         // A stale view may lack the dead-letter topic.
-        if self.config.dead_letter.is_none() && !cx.env.is_behind {
+        if self.config.dead_letter.is_none() && cx.env.may_delete() {
             return self.dead_letters.drop_message(&mut self.changes, offset, death);
         }
         let has_failed = matches!(death, Death::Rejected | Death::MaxAttempts);

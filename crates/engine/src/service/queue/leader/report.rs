@@ -75,7 +75,7 @@ pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) ->
     }
 }
 
-/// Its dead letters are those since the previous sample.
+/// Its dead letters and failures are those since the previous sample.
 pub(super) fn sample(group: &mut Dispatcher, cx: &Leader<'_>) -> QueueDepth {
     let now = describe(group, cx, 0..0);
     let before = std::mem::replace(&mut group.sampled_dead_letters, now.dead_lettered);
@@ -85,6 +85,7 @@ pub(super) fn sample(group: &mut Dispatcher, cx: &Leader<'_>) -> QueueDepth {
         oldest_age_ms: now.oldest_age_ms.unwrap_or(0),
         ready_age_ms: now.ready_age_ms.unwrap_or(0),
         dead_letters: now.dead_lettered.saturating_sub(before),
+        failed: std::mem::take(&mut group.failed),
     }
 }
 

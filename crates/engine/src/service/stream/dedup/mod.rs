@@ -132,7 +132,7 @@ pub(super) fn recall(window: &Window, ids: &[Id], base: Offset) -> Repeats {
 pub(crate) fn expire_ids(cx: &mut StreamContext<'_>) {
     let Some((oldest, topic)) = cx.state.stream.dedup.times().next().zip(cx.replica.topic()) else { return };
     if cx.replica.is_serving()
-        && !cx.env.is_behind
+        && cx.env.may_delete()
         && cx.storage_refusal(Purpose::Change).is_none()
         && oldest.saturating_add_unsigned(topic.config.dedup_window_ms + EXPIRY_LAG_MS)
             <= cx.clock.for_ages(cx.env.now).0

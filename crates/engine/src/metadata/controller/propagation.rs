@@ -1,0 +1,140 @@
+//! Holds the confirmation of a change that may protect data until no node can delete by the earlier rules.
+//!
+//! Once the brokers that lack the change are no majority, they cannot renew their
+//! [view leases](crate::metadata::view_lease). The change is confirmed when every affected node has it, or when those
+//! leases have expired.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use lockgate_catalog::Command;
+use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::view::{ClusterView, TopicView};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, TopicId};
+
+use super::view_barrier::ViewBarrier;
+use crate::api::{Origin, Outcome};
+use crate::config::limits::{CONTROLLER_TIMEOUT_MS, VIEW_LEASE_MS};
+use crate::runtime::{Env, Outbox, brokers};
+
+/// A view lease on a slower clock.
+const LEASE_EXPIRY_MS: u64 = VIEW_LEASE_MS * 5 / 4;
+const TIMEOUT_MS: u64 = 8_000;
+const _: () = assert!(LEASE_EXPIRY_MS < TIMEOUT_MS && TIMEOUT_MS < CONTROLLER_TIMEOUT_MS);
+
+/// The runtime settings by which brokers delete data.
+const DELETION_SETTINGS: [&str; 2] = ["cache.max_memory_bytes", "groups.expire_after"];
+
+/// The nodes that have to know a catalog version.
+pub(super) struct Audience {
+    version: u64,
+    topic: Option<Arc<TopicView>>,
+    affected: BTreeSet<NodeId>,
+    brokers: Vec<NodeId>,
+}
+
+/// Sessions' limits on requests in flight bound the number of these.
+struct Held {
+    audience: Audience,
+    origin: Origin,
+    outcome: Outcome,
+    leases_end: Option<MonoTime>,
+    deadline: MonoTime,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Propagation {
+    /// The catalog version that each node last reported for all of its shards.
+    applied: BTreeMap<NodeId, u64>,
+    /// The brokers in each node's view when that was last current. It renews its lease with a majority of these.
+    known_brokers: BTreeMap<NodeId, Vec<NodeId>>,
+    /// The last confirmed state of each topic, so that a request that changes nothing does not wait again.
+    confirmed: BTreeMap<TopicId, Arc<TopicView>>,
+    held: Vec<Held>,
+}
+
+impl Propagation {
+    pub(super) fn reported(&mut self, view: &ClusterView, node: NodeId, version: u64) {
+        if version == view.version {
+            self.known_brokers.insert(node, brokers(view).collect());
+        }
+        self.applied.insert(node, version);
+    }
+
+    /// `None`: the command, which the view includes, can be confirmed at once. The direction of a change does not
+    /// matter, because its retry would look like no change at all.
+    pub(super) fn audience(&mut self, view: &ClusterView, command: &Command) -> Option<Audience> {
+        let topic = match command {
+            _ if !view.has_features(MEMBERSHIP) || view.nodes.len() == 1 => return None,
+            Command::AlterTopic { name, .. } => Some(view.topic_by_name(name)?),
+            Command::ChangeWorkGroup { change, .. } => Some(view.topic_by_name(&change.topic)?),
+            Command::ChangeSettings { set, .. } if DELETION_SETTINGS.iter().any(|name| set.contains_key(*name)) => None,
+            _ => return None,
+        };
+        self.applied.retain(|node, _| view.nodes.contains_key(node));
+        self.confirmed.retain(|id, _| view.topic(*id).is_some());
+        self.known_brokers.retain(|node, _| view.nodes.contains_key(node));
+        let affected = match topic {
+            Some(topic) if self.confirmed.get(&topic.id).is_some_and(|known| has_same_rules(known, topic)) => {
+                return None;
+            }
+            Some(topic) => topic.partitions.iter().flat_map(|one| &one.replicas).map(|placed| placed.node).collect(),
+            None => brokers(view).collect(),
+        };
+        // A later change may restore the confirmed rules while some nodes have these.
+        topic.and_then(|topic| self.confirmed.remove(&topic.id));
+        Some(Audience { version: view.version, topic: topic.cloned(), affected, brokers: brokers(view).collect() })
+    }
+
+    pub(super) fn hold(&mut self, now: MonoTime, audience: Audience, origin: Origin, outcome: Outcome) {
+        self.held.push(Held { audience, origin, outcome, leases_end: None, deadline: now.plus_ms(TIMEOUT_MS) });
+    }
+
+    /// Passes the confirmations that are safe to the barrier, and fails those that have timed out.
+    pub(super) fn release(&mut self, env: &Env, outbox: &mut Outbox, barrier: &mut ViewBarrier, gives_up: bool) {
+        let now = env.now.mono;
+        for mut held in std::mem::take(&mut self.held) {
+            let Audience { version, topic, affected, brokers } = &held.audience;
+            // The barrier waits for this node's own shards.
+            let lacks = |node: &&NodeId| **node != env.node.node && self.applied.get(node) < Some(version);
+            let can_renew = |node: &NodeId| {
+                let mut sets = self.known_brokers.get(node).into_iter().chain([brokers]);
+                sets.any(|set| 2 * set.iter().filter(lacks).count() > set.len())
+            };
+            if !affected.iter().filter(lacks).any(can_renew) {
+                held.leases_end.get_or_insert(now.plus_ms(LEASE_EXPIRY_MS));
+            }
+            if held.leases_end.is_some_and(|at| at <= now) || !affected.iter().any(|node| lacks(&node)) {
+                let is_newest = |topic: &Arc<TopicView>| {
+                    env.view.topic(topic.id).is_some_and(|newest| has_same_rules(newest, topic))
+                };
+                self.confirmed.extend(topic.clone().filter(is_newest).map(|topic| (topic.id, topic)));
+                barrier.wait(env, *version, held.origin, held.outcome, true);
+            } else if gives_up || held.deadline <= now {
+                outbox.reject(held.origin, &unconfirmed(affected.iter().filter(lacks)));
+            } else {
+                self.held.push(held);
+            }
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.held.iter().flat_map(|held| held.leases_end.into_iter().chain([held.deadline])).min()
+    }
+}
+
+/// Pausing a work group changes no rule of deletion.
+fn has_same_rules(one: &TopicView, other: &TopicView) -> bool {
+    let [own, others] = [one, other].map(|topic| topic.work_groups.values().map(|group| (group.id, &group.overrides)));
+    one.config == other.config && own.eq(others)
+}
+
+fn unconfirmed<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Error {
+    let message = format!(
+        "the change is committed, but these nodes have not applied it and may delete data by the earlier settings: {}; \
+         reconnect them to the controller, and repeat the change, without a version condition, until it succeeds",
+        nodes.map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    );
+    Error::new(ErrorKind::OutcomeUnknown, message)
+}

@@ -1,0 +1,124 @@
+//! Faults that do not end: clients make progress all the same.
+
+use bytes::Bytes;
+use lockgate_wire::proto::{self, TopicKind};
+
+use crate::support::*;
+
+const PARTITIONS: u32 = 6;
+
+/// Three nodes, of which these are public, with the topic `t`.
+fn brokers(public: &[usize]) -> (Brokers, u64) {
+    let mut brokers = Brokers::with(Layout::Gateway, |config| {
+        config.peers.as_mut().unwrap().exposure.is_private = !public.contains(&(config.node.0 as usize - 1));
+    });
+    let topic = brokers.create("t", TopicKind::Stream, PARTITIONS, &[]);
+    brokers.advance(10_000);
+    (brokers, topic)
+}
+
+fn publish_to_all(brokers: &mut Brokers, client: &Client, topic: u64) -> Vec<u64> {
+    (0..PARTITIONS).map(|partition| brokers.send(client, &publish(topic, partition), batch(&["a"]))).collect()
+}
+
+/// The partitions that acknowledge a publish within 100 ms.
+fn writable(brokers: &mut Brokers, client: &Client, topic: u64) -> u32 {
+    let requests = publish_to_all(brokers, client, topic);
+    brokers.advance(100);
+    requests.into_iter().filter(|id| matches!(brokers.response(client, *id), Some(Ok(_)))).count() as u32
+}
+
+fn elections(brokers: &mut Brokers) -> u64 {
+    let shards = brokers.cluster.nodes.iter_mut().flatten().flat_map(|node| &mut node.shards);
+    shards.map(|shard| shard.metrics().elections_won).sum()
+}
+
+/// Each journal write of these nodes takes `ms`, under load.
+fn write_slowly(brokers: &mut Brokers, client: &Client, topic: u64, nodes: &[usize], ms: u64) {
+    for _ in 0..30_000 / ms {
+        nodes.iter().for_each(|node| brokers.cluster.node(*node).hold_journal = true);
+        for _ in 0..10 {
+            publish_to_all(brokers, client, topic);
+            brokers.advance(ms / 10);
+        }
+        nodes.iter().for_each(|node| brokers.cluster.node(*node).release());
+        brokers.cluster.run();
+    }
+}
+
+#[test]
+fn writes_resume_within_five_seconds_of_a_cut_to_the_gateway() {
+    // One of these private brokers also leads the catalog.
+    for (gateway, private) in [(0, 1), (1, 2), (2, 0)] {
+        let (mut brokers, topic) = brokers(&[gateway]);
+        let client = brokers.connect_to(gateway);
+        brokers.cluster.cut(gateway, private);
+        brokers.advance(4_900);
+        assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS, "gateway {gateway}");
+        let create = proto::CreateTopic { name: "u".into(), partitions: 1, ..Default::default() };
+        brokers.request(&client, &create, Bytes::new()).unwrap();
+        brokers.advance(10_000);
+        let before = elections(&mut brokers);
+        brokers.advance(150_000);
+        assert_eq!((writable(&mut brokers, &client, topic), elections(&mut brokers)), (PARTITIONS, before));
+    }
+}
+
+#[test]
+fn a_private_broker_yields_if_one_of_two_gateways_cannot_reach_it() {
+    let (mut brokers, topic) = brokers(&[0, 1]);
+    let client = brokers.connect_to(1);
+    brokers.cluster.cut(1, 2);
+    brokers.advance(30_000);
+    assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);
+}
+
+#[test]
+fn the_death_of_a_gateway_moves_only_its_own_leaderships() {
+    for public in [&[2][..], &[1, 2]] {
+        let (mut brokers, _) = brokers(public);
+        let before: Vec<usize> = (0..PARTITIONS).map(|partition| brokers.leader(("t", partition))).collect();
+        brokers.kill(2);
+        brokers.advance(30_000);
+        brokers.start(2);
+        brokers.advance(5_000);
+        for (partition, leader) in (0..).zip(before).filter(|(_, leader)| *leader != 2) {
+            assert_eq!(brokers.leader(("t", partition)), leader);
+        }
+    }
+}
+
+#[test]
+fn leadership_leaves_a_slow_disk_and_returns_later() {
+    for ms in [300, 3_000] {
+        let (mut brokers, topic) = brokers(&[0]);
+        let client = brokers.connect_to(0);
+        write_slowly(&mut brokers, &client, topic, &[1], ms);
+        brokers.cluster.node(1).hold_journal = true;
+        assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS, "{ms} ms per write");
+        assert!(brokers.cluster.node(1).shards[0].impairments().iter().any(|text| text.contains("the disk is slow")));
+        brokers.cluster.node(1).release();
+        brokers.advance(180_000);
+        assert_eq!((0..PARTITIONS).filter(|partition| brokers.leader(("t", *partition)) == 1).count(), 2);
+    }
+}
+
+#[test]
+fn leadership_stays_if_all_disks_are_slow() {
+    let (mut brokers, topic) = brokers(&[0]);
+    let (client, before) = (brokers.connect_to(0), elections(&mut brokers));
+    write_slowly(&mut brokers, &client, topic, &[0, 1, 2], 300);
+    brokers.advance(60_000);
+    assert_eq!(elections(&mut brokers), before);
+}
+
+#[test]
+fn slow_replicas_take_over_from_a_frozen_one() {
+    let (mut brokers, topic) = brokers(&[0]);
+    let client = brokers.connect_to(0);
+    write_slowly(&mut brokers, &client, topic, &[0, 1, 2], 300);
+    brokers.cluster.node(1).hold_journal = true;
+    publish_to_all(&mut brokers, &client, topic);
+    brokers.advance(10_000);
+    assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);
+}

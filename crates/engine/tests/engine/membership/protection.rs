@@ -1,0 +1,98 @@
+//! A change that may protect data is confirmed only once no node can delete by the earlier rules.
+
+use super::*;
+
+/// The sole controller, and three brokers.
+fn controller_and_brokers() -> Cluster {
+    let mut config = member(0, 1, 1);
+    peers(&mut config).member.profile.lacks_broker_role = true;
+    let mut cluster = Cluster::of(vec![config]);
+    cluster.until_ready();
+    (0..3).for_each(|_| _ = cluster.add_broker());
+    cluster.advance(3_000);
+    cluster
+}
+
+fn retention(value: &str) -> proto::AlterTopic {
+    let set = pairs(&[("retention_ms", value), ("segment_ms", "1s")]);
+    proto::AlterTopic { name: TOPIC.into(), set, if_version: None }
+}
+
+fn new_group() -> proto::ChangeWorkGroup {
+    proto::ChangeWorkGroup { topic: TOPIC.into(), group: "audit".into(), create: true, ..Default::default() }
+}
+
+/// Creates the topic with a record that expires in 20 seconds.
+fn expiring_record(cluster: &mut Cluster) {
+    let topic = cluster.create(1, TOPIC, 3);
+    let _: proto::AlterTopicOk = cluster.call(1, &retention("20s"));
+    cluster.append(1, topic, "a");
+}
+
+fn has_deleted(cluster: &mut Cluster) -> [bool; 3] {
+    [1, 2, 3].map(|node| cluster.node(node).metrics(0).segments_expired > 0)
+}
+
+#[test]
+fn changes_that_no_broker_can_learn_are_not_confirmed() {
+    let mut cluster = controller_and_brokers();
+    cluster.create(0, TOPIC, 3);
+    cluster.advance(1_000);
+    (1..=3).for_each(|broker| cluster.cut(0, broker));
+    let expiry = proto::ChangeSettings { set: pairs(&[("groups.expire_after", "30d")]), if_version: None };
+    let outcomes = [
+        cluster.attempt(0, &new_group(), Bytes::new()),
+        // A retry finds the group in the catalog.
+        cluster.attempt(0, &new_group(), Bytes::new()),
+        cluster.attempt(0, &retention("1d"), Bytes::new()),
+        cluster.attempt(0, &expiry, Bytes::new()),
+    ];
+    for error in outcomes.map(Result::unwrap_err) {
+        assert!(error.kind == ErrorKind::OutcomeUnknown && error.message.contains("2, 3, 4"), "{error}");
+    }
+    cluster.heal();
+    let _: proto::ChangeWorkGroupOk = cluster.call(0, &new_group());
+}
+
+#[test]
+fn a_broker_that_missed_a_confirmed_change_deletes_nothing() {
+    for unreachable in [0..1, 0..3] {
+        let mut cluster = controller_and_brokers();
+        expiring_record(&mut cluster);
+        unreachable.for_each(|node| cluster.cut(node, 3));
+        let _: proto::AlterTopicOk = cluster.call(1, &retention("1d"));
+        assert!(cluster.node(3).shards[0].deleting_view().is_none());
+        cluster.advance(60_000);
+        assert_eq!(has_deleted(&mut cluster), [false; 3]);
+    }
+}
+
+#[test]
+fn retention_continues_without_a_controller() {
+    let mut cluster = controller_and_brokers();
+    expiring_record(&mut cluster);
+    cluster.kill(0);
+    cluster.advance(60_000);
+    assert_eq!(has_deleted(&mut cluster), [true; 3]);
+}
+
+#[test]
+fn only_a_real_change_waits_and_only_for_a_missing_broker() {
+    let mut cluster = controller_and_brokers();
+    expiring_record(&mut cluster);
+    let start = cluster.now.mono;
+    let _: proto::ChangeWorkGroupOk = cluster.call(1, &new_group());
+    cluster.kill(3);
+    let _: proto::ChangeWorkGroupOk = cluster.call(1, &new_group());
+    assert!(cluster.now.mono.ms_since(start) < 200);
+}
+
+#[test]
+fn new_brokers_do_not_outvote_a_majority_that_is_cut_off() {
+    let mut cluster = controller_and_brokers();
+    expiring_record(&mut cluster);
+    cluster.advance(1_000);
+    [2, 3].into_iter().for_each(|broker| cluster.cut(0, broker));
+    cluster.add_broker();
+    assert_eq!(cluster.attempt(0, &retention("1d"), Bytes::new()).unwrap_err().kind, ErrorKind::OutcomeUnknown);
+}
