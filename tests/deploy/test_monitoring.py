@@ -30,7 +30,7 @@ def interpolate(query):
 
 def selectors(query):
     """Returns a query's series selectors: every name that is no function, keyword or label, with its matchers."""
-    query = re.sub(r"\b(by|on) \([^)]*\)|\[[^]]*\]|\b(and|or|unless)\b", "", query)
+    query = re.sub(r"\b(by|on) \([^)]*\)|\[[^]]*\]|\b(and|or|unless|offset)\b|ALERTS\{[^}]*\}", "", query)
     return re.findall(r"\b[a-zA-Z_]\w*\b(?!\s*\()(?:\{[^}]*\})?", query)
 
 

@@ -131,6 +131,7 @@ impl<'a> Inventory<'a> {
             self.add_json_fields(&broker, THIRD_JSON_COMMANDS);
             self.add_cluster_json_fields();
             self.names.extend(response_enums::inventory(&broker));
+            wait_until("the queues are sampled", || broker.get("/metrics").1.contains("lockgate_queue_ready{"));
         }
         self.add_metrics(&broker);
         self.names
