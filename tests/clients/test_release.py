@@ -27,7 +27,8 @@ VERSIONED = [
 
 def run(directory, *command, **variables):
     environment = os.environ | {"PYTHONPATH": ""} | variables
-    return subprocess.check_output(command, cwd=directory, env=environment, text=True, timeout=4 * PATIENCE)
+    # Compressing debug builds takes minutes while other suites use the CPUs.
+    return subprocess.check_output(command, cwd=directory, env=environment, text=True, timeout=20 * PATIENCE)
 
 
 def test_all_packages_have_the_same_version():
