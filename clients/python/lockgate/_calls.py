@@ -79,12 +79,33 @@ _active = _Active()
 _idle: list[Poller] = []
 
 
-def call(target: Handle | None, operation: str, arguments: object = None, timeout: float | None = None) -> Any:
+def _idle_poller() -> Poller:
     try:
         while (poller := _idle.pop()).pid != os.getpid():
             pass
     except IndexError:
         poller = Poller()
+    return poller
+
+
+def peek(target: Handle, operation: str) -> tuple[bool, Any] | None:
+    """Returns the outcome of an operation, or cancels it if it would wait."""
+    poller = _idle_poller()
+    try:
+        # A signal handler's call may need what this one holds.
+        _active.pollers.append(poller)
+        poller.outcome = None
+        outcome = poller.calls.start(0, target, operation, None)
+    finally:
+        poller.calls.cancel(0)
+        _active.pollers.remove(poller)
+    if len(_idle) < MAX_IDLE_POLLERS:
+        _idle.append(poller)
+    return outcome
+
+
+def call(target: Handle | None, operation: str, arguments: object = None, timeout: float | None = None) -> Any:
+    poller = _idle_poller()
     poller.outcome, active = None, _active.pollers
     try:
         active.append(poller)

@@ -1,39 +1,43 @@
 """The blocking and the asyncio client."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Self, Unpack
+from typing import Self, TypeVar, Unpack
 
 from . import _admin
 from ._cache import AsyncCache, Cache
 from ._calls import Request, awaitable, blocking, call, call_async, nothing
 from ._message import AsyncMessage, Message
-from ._native import Handle
 from ._options import ConsumeOptions, Data, PublishOptions, ReadOptions, WorkerOptions, encode
+from ._outbox import Lane, Sent, outbox
 from ._reader import AsyncReader, OnEvent, Reader
 from ._results import Receipt, WorkerReport
 from ._session import Session
 from ._worker import AsyncWorker, Worker
 
+T = TypeVar("T")
+
 
 class Delivery:
-    """A buffered record. Discarding the delivery does not cancel the record."""
+    """A buffered record. Discarding the delivery does not cancel the record, and its failure is then logged."""
 
-    def __init__(self, handle: Handle) -> None:
-        self._handle = handle
+    def __init__(self, sent: Sent) -> None:
+        self._sent = sent
 
     def result(self) -> Receipt:
         """Waits until the record is acknowledged, or raises its error."""
-        return Receipt(*call(self._handle, "result"))
+        with self._sent as handle:
+            return Receipt(*call(handle, "result"))
 
 
 class AsyncDelivery:
     """`Delivery` for asyncio."""
 
-    def __init__(self, handle: Handle) -> None:
-        self._handle = handle
+    def __init__(self, sent: Sent) -> None:
+        self._sent = sent
 
     async def result(self) -> Receipt:
-        return Receipt(*await call_async(self._handle, "result"))
+        with self._sent as handle:
+            return Receipt(*await call_async(handle, "result"))
 
 
 def connect(self: Session) -> Request[None]:
@@ -46,14 +50,16 @@ def publish(self: Session, topic: str, value: Data | None, **options: Unpack[Pub
     return self._handle(), "publish", encode(topic=topic, value=value, **options), lambda fields: Receipt(*fields)
 
 
+def _send(
+    self: Session, topic: str, value: Data | None, options: PublishOptions, delivery: Callable[[Sent], T]
+) -> Request[T]:
+    lane, arguments = Lane(self._handle(), topic, self._timeout), encode(topic=topic, value=value, **options)
+    return lane.client, "send", arguments, lambda handle: delivery(outbox.add(lane, handle))
+
+
 def flush(self: Session) -> Request[None]:
-    """Waits until every buffered record is acknowledged or has failed. Only its delivery reports a failure."""
-    return self._handle(), "flush", None, nothing
-
-
-def close(self: Session) -> Request[None]:
-    """Flushes, and closes the connections. Close readers and workers first."""
-    return self._handle(), "close", None, nothing
+    """Waits until every buffered record is acknowledged or has failed. A failure is logged, not raised."""
+    return self._handle(), "flush", None, lambda _: outbox.sweep()
 
 
 class Client(Session):
@@ -62,7 +68,6 @@ class Client(Session):
     connect = blocking(connect)
     publish = blocking(publish)
     flush = blocking(flush)
-    close = blocking(close)
     create_topic = blocking(_admin.create_topic)
     delete_topic = blocking(_admin.delete_topic)
     list_topics = blocking(_admin.list_topics)
@@ -76,7 +81,7 @@ class Client(Session):
     @blocking
     def send(self, topic: str, value: Data | None, **options: Unpack[PublishOptions]) -> Request[Delivery]:
         """Like `publish`, but waits only for buffer space, so that many records can be in flight."""
-        return self._handle(), "send", encode(topic=topic, value=value, **options), Delivery
+        return _send(self, topic, value, options, Delivery)
 
     def read(self, topic: str, *, on_event: OnEvent | None = None, **options: Unpack[ReadOptions]) -> Reader:
         """Reads all records of a stream, in order per partition."""
@@ -106,6 +111,12 @@ class Client(Session):
         """Returns a handle for a cache topic, without a request."""
         return Cache(self, topic)
 
+    def close(self) -> None:
+        """Waits for draining workers, flushes, and closes the connections. Close readers and other workers first."""
+        Worker._wait_for_drains(self._handle())
+        call(self._handle(), "close")
+        outbox.sweep()
+
     def __enter__(self) -> Self:
         return self
 
@@ -119,7 +130,6 @@ class AsyncClient(Session):
     connect = awaitable(connect)
     publish = awaitable(publish)
     flush = awaitable(flush)
-    close = awaitable(close)
     create_topic = awaitable(_admin.create_topic)
     delete_topic = awaitable(_admin.delete_topic)
     list_topics = awaitable(_admin.list_topics)
@@ -132,7 +142,7 @@ class AsyncClient(Session):
 
     @awaitable
     def send(self, topic: str, value: Data | None, **options: Unpack[PublishOptions]) -> Request[AsyncDelivery]:
-        return self._handle(), "send", encode(topic=topic, value=value, **options), AsyncDelivery
+        return _send(self, topic, value, options, AsyncDelivery)
 
     async def read(self, topic: str, *, on_event: OnEvent | None = None, **options: Unpack[ReadOptions]) -> AsyncReader:
         return AsyncReader(await call_async(self._handle(), "read", encode(topic=topic, **options)), on_event)
@@ -159,6 +169,12 @@ class AsyncClient(Session):
 
     def cache(self, topic: str) -> AsyncCache:
         return AsyncCache(self, topic)
+
+    async def close(self) -> None:
+        """Waits for draining workers, flushes, and closes the connections. Close readers and other workers first."""
+        await AsyncWorker._wait_for_drains(self._handle())
+        await call_async(self._handle(), "close")
+        outbox.sweep()
 
     async def __aenter__(self) -> Self:
         return self

@@ -6,7 +6,9 @@ from typing import Unpack
 
 from ._calls import call
 from ._native import Handle
-from ._options import ClientOptions, encode
+from ._options import ClientOptions, encode, seconds
+
+DEFAULT_TIMEOUT_SECONDS = 30
 
 
 class Session:
@@ -15,6 +17,7 @@ class Session:
         self._arguments = dict(encode(server=server, **options))
         self._handles: dict[int, Handle] = {}
         self._handle()
+        self._timeout = seconds(options.get("timeout") or DEFAULT_TIMEOUT_SECONDS)
 
     def _handle(self) -> Handle:
         """A forked child gets its own connections."""

@@ -1,12 +1,13 @@
 """Workers, and the loops that run their handlers."""
 
 import asyncio
+import contextlib
 import inspect
 import logging
 import queue
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Self
 
 from ._calls import Request, call, call_async
@@ -22,12 +23,14 @@ MAX_CONCURRENCY = 65_535
 DEFAULT_GRACE_SECONDS = 25
 HEALTH_CHECK_SECONDS = 2
 log = logging.getLogger("lockgate")
+# The workers that are inside `run`.
+_running: set["BaseWorker"] = set()
 
 
 class BaseWorker:
-    def __init__(self, handle: Handle, topic: str, concurrency: int, grace: float) -> None:
+    def __init__(self, client: Handle, handle: Handle, topic: str, concurrency: int, grace: float) -> None:
         self._handle, self.topic, self._concurrency, self._grace = handle, topic, concurrency, grace
-        self._is_unavailable = False
+        self._client, self._is_unavailable = client, False
 
     @classmethod
     def _open(cls, client: Handle, topic: str, options: WorkerOptions) -> Request[Self]:
@@ -38,7 +41,21 @@ class BaseWorker:
             raise invalid(f"grace is {grace!r}, it must be 0 or more")
         options.setdefault("prefetch", concurrency)
         grace = min(grace, threading.TIMEOUT_MAX / 2)
-        return client, "worker", encode(topic=topic, **options), lambda handle: cls(handle, topic, concurrency, grace)
+        arguments = encode(topic=topic, **options)
+        return client, "worker", arguments, lambda handle: cls(client, handle, topic, concurrency, grace)
+
+    @classmethod
+    def _running_on(cls, client: Handle) -> list[Self]:
+        return [worker for worker in _running.copy() if isinstance(worker, cls) and worker._client is client]
+
+    @contextlib.contextmanager
+    def _registered(self, drained: threading.Event | asyncio.Event) -> Iterator[None]:
+        try:
+            _running.add(self)
+            yield
+        finally:
+            _running.discard(self)
+            drained.set()
 
     def _retry(self, message: BaseMessage, error: BaseException) -> None:
         call(message._handle, "background.retry", encode(error=error_text(error)))
@@ -60,11 +77,20 @@ class BaseWorker:
 class Worker(BaseWorker, Stream[Message]):
     """A member of a work group. Call `run`, or iterate over its messages and settle each."""
 
-    def __init__(self, handle: Handle, topic: str, concurrency: int, grace: float) -> None:
-        super().__init__(handle, topic, concurrency, grace)
+    def __init__(self, client: Handle, handle: Handle, topic: str, concurrency: int, grace: float) -> None:
+        super().__init__(client, handle, topic, concurrency, grace)
         # Unlike an Event, this queue is safe to use in a signal handler.
         self._endings: queue.SimpleQueue[BaseException | None] = queue.SimpleQueue()
         self._is_stopping = False
+        self._drained = threading.Event()
+        self._own_threads: set[threading.Thread] = set()
+
+    @classmethod
+    def _wait_for_drains(cls, client: Handle) -> None:
+        """The grace and the client's timeout bound a drain. A worker's own threads would wait for themselves."""
+        for worker in cls._running_on(client):
+            if worker._is_stopping and threading.current_thread() not in worker._own_threads:
+                worker._drained.wait()
 
     def receive(self, timeout: Duration | None = None) -> Message | None:
         fields = call(self._handle, "next", None, None if timeout is None else seconds(timeout))
@@ -82,10 +108,12 @@ class Worker(BaseWorker, Stream[Message]):
     def run(self, handler: Callable[[Message], object]) -> WorkerReport:
         """Runs the handler on `concurrency` threads until `stop`, SIGTERM or Ctrl-C, then drains and closes."""
         turn, threads = threading.Lock(), []
-        with on_sigterm(self.stop):
+        self._own_threads.add(threading.current_thread())
+        with self._registered(self._drained), on_sigterm(self.stop):
             try:
                 for _ in range(self._concurrency):
                     thread = threading.Thread(target=self._serve, args=(handler, turn), name="lockgate", daemon=True)
+                    self._own_threads.add(thread)
                     thread.start()
                     threads.append(thread)
                 self._supervise()
@@ -135,14 +163,44 @@ class Worker(BaseWorker, Stream[Message]):
                 call(message._handle, "background.ack")
 
 
+async def _defer_cancellation(drain: asyncio.Task[WorkerReport]) -> WorkerReport:
+    """A web server cancels its tasks on the same SIGTERM that has started the drain, and some cancel repeatedly."""
+    cancellation = None
+    while not drain.done():
+        try:
+            await asyncio.wait([drain])
+        except asyncio.CancelledError as error:
+            cancellation = error
+    report = drain.result()
+    if cancellation:
+        raise cancellation
+    return report
+
+
 class AsyncWorker(BaseWorker, AsyncStream[AsyncMessage]):
     """`Worker` for asyncio."""
 
-    def __init__(self, handle: Handle, topic: str, concurrency: int, grace: float) -> None:
-        super().__init__(handle, topic, concurrency, grace)
+    def __init__(self, client: Handle, handle: Handle, topic: str, concurrency: int, grace: float) -> None:
+        super().__init__(client, handle, topic, concurrency, grace)
         self._loop = asyncio.get_running_loop()
         self._stopped = asyncio.Event()
         self._is_stopping = False
+        self._drained = asyncio.Event()
+        self._runner: asyncio.Task[Any] | None = None
+        self._earlier_cancellations = 0
+        self._handlers: set[asyncio.Task[None]] = set()
+
+    @classmethod
+    async def _wait_for_drains(cls, client: Handle) -> None:
+        for worker in cls._running_on(client):
+            is_draining = worker._is_stopping or worker._cancellations() > worker._earlier_cancellations
+            can_wait = worker._loop is asyncio.get_running_loop() and asyncio.current_task() not in worker._handlers
+            if is_draining and can_wait:
+                await worker._drained.wait()
+
+    def _cancellations(self) -> int:
+        """Includes a cancellation that `run` has not received yet."""
+        return self._runner.cancelling() if self._runner else 0
 
     async def receive(self) -> AsyncMessage | None:
         fields = await call_async(self._handle, "next")
@@ -158,9 +216,10 @@ class AsyncWorker(BaseWorker, AsyncStream[AsyncMessage]):
 
     async def run(self, handler: Callable[[AsyncMessage], Awaitable[object]]) -> WorkerReport:
         """Runs up to `concurrency` handlers until `stop`, SIGTERM or a cancellation, then drains and closes."""
-        running: set[asyncio.Task[None]] = set()
+        self._runner, running = asyncio.current_task(), self._handlers
+        self._earlier_cancellations = self._cancellations()
         tasks = asyncio.create_task(self._dispatch(handler, running)), asyncio.create_task(self._stopped.wait())
-        with on_sigterm(self.stop):
+        with self._registered(self._drained), on_sigterm(self.stop):
             try:
                 while not any(task.done() for task in tasks):
                     self._note_health(await call_async(self._handle, "unavailable"))
@@ -170,7 +229,7 @@ class AsyncWorker(BaseWorker, AsyncStream[AsyncMessage]):
             finally:
                 for task in tasks:
                     task.cancel()
-                report = await self._drain(running)
+                report = await _defer_cancellation(asyncio.create_task(self._drain(running)))
         return report
 
     async def _drain(self, running: set[asyncio.Task[None]]) -> WorkerReport:
