@@ -2,6 +2,7 @@ import { Admin } from "./admin";
 import { Cache } from "./cache";
 import { call, callNow } from "./native";
 import { type Abortable, type Data, invalid } from "./options";
+import { publish } from "./outbox";
 import { type ConsumeOptions, Reader, type ReadOptions } from "./reader";
 import { type Handler, Worker, type WorkerOptions, type WorkerReport } from "./worker";
 
@@ -80,7 +81,7 @@ export class Client extends Admin {
   async publish(topic: string, value: Data | null, options?: PublishOptions): Promise<Receipt> {
     if (value === undefined) throw invalid("value must be bytes, a string or null");
     const record = { ...options, topic, value };
-    const [partition, offset, duplicate] = await call<[number, number, boolean]>(this.handle, "publish", record);
+    const [partition, offset, duplicate] = await publish<[number, number, boolean]>(this.handle, record);
     return { partition, offset, duplicate };
   }
 
@@ -110,8 +111,10 @@ export class Client extends Admin {
     return new Cache(this.handle, topic);
   }
 
-  /** Waits for pending publishes, and closes the connections. Close readers and workers first. */
-  close(): Promise<void> {
+  /** Waits for draining workers and pending publishes, and disconnects. Close readers and other workers first. */
+  async close(): Promise<void> {
+    const drains = Worker.drains(this.handle);
+    if (drains.length > 0) await Promise.allSettled(drains);
     return call(this.handle, "close");
   }
 

@@ -37,6 +37,9 @@ export interface WorkerReport {
 
 type Policy = Required<Pick<WorkerOptions, "concurrency" | "graceMs" | "onError">>;
 
+/** The pending calls of `run`. */
+const runs = new Map<Worker, Promise<WorkerReport>>();
+
 function printError(error: unknown, { topic, partition, offset, attempt }: Message): void {
   console.error(`${topic}: partition ${partition} offset ${offset}, attempt ${attempt}: the handler failed:`, error);
 }
@@ -44,6 +47,7 @@ function printError(error: unknown, { topic, partition, offset, attempt }: Messa
 /** A member of a work group. Call `run`, or iterate over its messages and settle each. */
 export class Worker extends Stream<Message> {
   readonly topic: string;
+  readonly #client: Handle;
   readonly #policy: Policy;
   readonly #stopped = new AbortController();
   #running = 0;
@@ -51,9 +55,10 @@ export class Worker extends Stream<Message> {
   #failure?: { error: unknown };
   #isUnavailable = false;
 
-  private constructor(handle: Handle, topic: string, policy: Policy, signal?: AbortSignal) {
+  private constructor(client: Handle, handle: Handle, topic: string, policy: Policy, signal?: AbortSignal) {
     super(handle, signal);
     this.topic = topic;
+    this.#client = client;
     this.#policy = policy;
   }
 
@@ -65,7 +70,14 @@ export class Worker extends Stream<Message> {
     }
     if (!(graceMs >= 0)) throw invalid(`graceMs is ${graceMs}, it must be 0 or more`);
     const policy = { concurrency, graceMs: Math.min(graceMs, MAX_TIMER_MS), onError: onError ?? printError };
-    return new Worker(await call(client, "worker", { ...rest, topic, prefetch }), topic, policy, options.signal);
+    const handle = await call<Handle>(client, "worker", { ...rest, topic, prefetch });
+    return new Worker(client, handle, topic, policy, options.signal);
+  }
+
+  /** @internal The runs of the client's workers that have been stopped. */
+  static drains(client: Handle): Promise<WorkerReport>[] {
+    const stopped = [...runs].filter(([worker]) => worker.#client === client && worker.#stopped.signal.aborted);
+    return stopped.map(([, run]) => run);
   }
 
   async receive(options?: Abortable): Promise<Message | undefined> {
@@ -87,10 +99,20 @@ export class Worker extends Stream<Message> {
 
   /** Calls the handler for each message until `stop`, the signal, SIGTERM or SIGINT, then drains and closes. */
   async run(handler: Handler): Promise<WorkerReport> {
+    const run = this.#run(handler);
+    runs.set(this, run);
+    return run.finally(() => runs.delete(this));
+  }
+
+  async #run(handler: Handler): Promise<WorkerReport> {
     const stop = () => this.stop();
+    const drain = async () => {
+      stop();
+      await runs.get(this);
+    };
     if (this.signal?.aborted) stop();
     this.signal?.addEventListener("abort", stop);
-    const removeListener = this.signal ? () => this.signal?.removeEventListener("abort", stop) : onShutdown(stop);
+    const removeListener = this.signal ? () => this.signal?.removeEventListener("abort", stop) : onShutdown(drain);
     const healthCheck = setInterval(() => this.#checkHealth().catch((error) => this.#fail(error)), HEALTH_CHECK_MS);
     await this.#dispatch(handler).catch((error) => this.#fail(error));
     clearInterval(healthCheck);
