@@ -1,7 +1,7 @@
 """A Kombu transport for Celery. Importing this module registers the `lockgate://` scheme.
 
-Each Kombu queue is a Lockgate queue, and an unacknowledged message is a lease. Exchanges and bindings exist only in
-the connection that declares them.
+Each Kombu queue is a Lockgate queue, and an unacknowledged message is a lease. The broker has no exchanges, so the
+publisher routes each message.
 """
 
 import contextlib
@@ -10,26 +10,38 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from importlib.util import find_spec
 from typing import Any
 
 from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils import json
 
 from ._calls import Poller, call, unwrap
+from ._celery.bindings import CACHE, Binding, SharedBindings, implied_binding
+from ._celery.leases import Lease, Outages
+from ._celery.names import topic_name
 from ._client import Client
 from ._errors import ClosedError, NotFoundError, OutcomeUnknownError, RefusedError, UnavailableError
-from ._message import Message
+from ._message import Message, error_text
 from ._native import VERSION
 from ._options import encode
 from ._worker import MAX_CONCURRENCY, Worker
+
+# Kombu can be used without Celery.
+if _HAS_CELERY := find_spec("celery") is not None:
+    from ._celery import hooks
 
 DEFAULT_PORT = 7400
 MAX_DELAY = timedelta(days=365)
 # The prefetch of a consumer that sets no limit.
 DEFAULT_PREFETCH = 256
+# How often a consumer checks for outages and lost leases.
+CHECK_SECONDS = 0.1
+# Text bodies above this length avoid base64, which adds a third.
+LARGE_BODY_LENGTH = 64 * 1024
 log = logging.getLogger("lockgate")
 _ids = itertools.count()
 
@@ -75,13 +87,13 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         # By consumer tag, in the order in which they are served.
         self.subscriptions: dict[str, Subscription] = {}
         # By delivery tag.
-        self.leases: dict[str, tuple[Worker, Message]] = {}
+        self.leases: dict[str, Lease] = {}
+        self.outages, self.next_check = Outages(), 0.0
         # Stopped workers whose messages can still be settled.
         self.retired: list[Worker] = []
 
     def _topic(self, queue: str) -> str:
-        namespace = (self.transport.client.virtual_host or "").strip("/")
-        return f"{namespace}/{queue}" if namespace else queue
+        return topic_name(self.transport.client.virtual_host, queue)
 
     def _has_queue(self, queue: str, **_: Any) -> bool:
         try:
@@ -115,6 +127,18 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         with contextlib.suppress(NotFoundError):
             self.lockgate.delete_topic(self._topic(queue))
 
+    def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
+        if not (if_empty and self._size(queue)):
+            self._delete(queue)
+            for binding in list(self.state.queue_bindings(queue)):
+                self.queue_unbind(queue, *binding)
+
+    def encode_body(self, body: Any, encoding: str | None = None) -> Any:
+        is_large_text = isinstance(body, str) and len(body) > LARGE_BODY_LENGTH and body.isascii()
+        if is_large_text and len(json.dumps(body)) < len(body) * 4 / 3:
+            encoding = "utf-8"
+        return super().encode_body(body, encoding)
+
     def _put(self, queue: str, message: dict[str, Any], **_: Any) -> None:
         self.lockgate.publish(self._topic(queue), json.dumps(message), delay=_delay(message))
 
@@ -125,6 +149,38 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 "remote control and broadcasts need another broker"
             )
         super().exchange_declare(exchange, type, *args, **options)
+
+    def queue_bind(self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **options: Any) -> None:
+        super().queue_bind(queue, exchange, routing_key, *args, **options)
+        if exchange:
+            self.transport.bindings.add(exchange, Binding(self.typeof(exchange).type, routing_key or "", queue))
+
+    def queue_unbind(self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **options: Any) -> None:
+        super().queue_unbind(queue, exchange, routing_key, *args, **options)
+        if exchange:
+            self.transport.bindings.remove(exchange, queue, routing_key or "")
+
+    def _lookup(self, exchange: str, routing_key: str, default: str | None = None) -> Any:
+        # A worker's event loop publishes events, and must not wait for the broker to route them nowhere.
+        if not exchange or (_HAS_CELERY and hooks.is_event_exchange(exchange)):
+            return super()._lookup(exchange, routing_key, default)
+        if not (queues := self._route(exchange, routing_key or "") or super()._lookup(exchange, routing_key, default)):
+            log.warning("exchange %s has no binding for routing key %r; the message is dropped", exchange, routing_key)
+        return queues
+
+    def _route(self, exchange: str, routing_key: str) -> set[str]:
+        def match(bindings: Iterable[Binding]) -> set[str]:
+            return {binding.queue for binding in bindings if binding.matches(routing_key)}
+
+        table = self.get_table(exchange) if exchange in self.state.exchanges else []
+        declared = match(Binding(self.typeof(exchange).type, key or "", queue) for key, _, queue in table)
+        others = match(self.transport.bindings.get(exchange))
+        if _HAS_CELERY:
+            others |= match(hooks.configured_bindings(exchange))
+        if not declared and not others:
+            others = match([implied_binding(exchange)])
+        # Publishing to a deleted queue fails, and the retry recreates it, but only if this connection declares it.
+        return declared | set(filter(self._has_queue, others - declared))
 
     def basic_get(self, queue: str, *_: Any, **__: Any) -> None:
         raise NotImplementedError("Lockgate does not support basic_get; use a consumer")
@@ -156,7 +212,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if not self.transport.is_inherited() and (subscription := self.subscriptions.pop(consumer_tag, None)):
             self.transport.poller.calls.cancel(subscription.call_id)
             call(subscription.worker._handle, "stop")
-            busy = {worker for worker, _ in list(self.leases.values())}
+            busy = {lease.worker for lease in list(self.leases.values())}
             for worker in set(self.retired) - busy:
                 worker.close()
             self.retired = [*busy.intersection(self.retired), subscription.worker]
@@ -175,14 +231,38 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def _settle(self, tag: str, how: str) -> None:
         if lease := self.leases.pop(tag, None):
-            call(lease[1]._handle, f"background.{how}")
+            lease.on_lost = None
+            if lease.error and how != "ack":
+                how = "retry" if how == "requeue" else how
+                call(lease.message._handle, f"background.{how}", encode(error=error_text(lease.error)))
+            else:
+                call(lease.message._handle, f"background.{how}")
             self.transport.schedule()
+
+    def holds(self, delivery_tag: str) -> bool:
+        """Whether the message is still leased, and an acknowledgement can reach the broker. Thread-safe."""
+        lease = self.leases.get(delivery_tag)
+        return lease is not None and not self.outages.affects(lease) and not lease.message.lease_lost
+
+    def _check_leases(self) -> None:
+        # Half the interval, so that no tick of the timer is skipped.
+        self.next_check = time.monotonic() + CHECK_SECONDS / 2
+        for subscription in list(self.subscriptions.values()):
+            # The wait for the next message locks the worker.
+            self.transport.poller.calls.cancel(subscription.call_id)
+            self.outages.record(subscription.worker.topic, call(subscription.worker._handle, "unavailable"))
+        for lease in list(self.leases.values()):
+            if (on_lost := lease.on_lost) and lease.message.lease_lost:
+                lease.on_lost = None
+                on_lost()
 
     def is_full(self) -> bool:
         return bool(0 < self.qos.prefetch_count <= len(self.leases))
 
     def deliver_one(self) -> bool:
         """Returns whether a message was ready. If not, the poller's socket announces the next one."""
+        if time.monotonic() >= self.next_check:
+            self._check_leases()
         for tag, subscription in [] if self.is_full() else list(self.subscriptions.items()):
             calls, worker = self.transport.poller.calls, subscription.worker
             calls.cancel(subscription.call_id)
@@ -207,9 +287,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             log.error("%s: partition %d offset %d is %s", leased.topic, leased.partition, leased.offset, problem)
             call(leased._handle, "background.fail", encode(error=problem))
             return
-        self.leases[tag] = subscription.worker, leased
+        self.leases[tag] = Lease(subscription.worker, leased)
         if subscription.no_ack:
             self._settle(tag, "ack")
+        message.lockgate_lease = self.leases.get(tag)
         subscription.callback(message)
 
     def close(self) -> None:
@@ -263,6 +344,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             }
             options |= {"tls": True} | {ours: files[theirs] for theirs, ours in names.items() if theirs in files}
         self.lockgate, self.poller = Client(**options), Poller()
+        self.bindings = SharedBindings(self.lockgate, topic_name(url.virtual_host, CACHE))
         self.lockgate.connect()
         return super().establish_connection()
 
@@ -292,10 +374,12 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             end.setblocking(False)
         for readable in (self.poller.socket, self.wakeup[0]):
             loop.add_reader(readable.fileno(), self._on_ready)
+        self.timer = loop.call_repeatedly(CHECK_SECONDS, self.schedule)
         self.schedule()
 
     def unregister_from_event_loop(self, connection: Any, loop: Any) -> None:
         self.loop = None
+        self.timer.cancel()
         for readable in (self.poller.socket, self.wakeup[0]):
             loop.remove(readable.fileno())
         for end in self.wakeup:
