@@ -1,13 +1,17 @@
-"""The conformance cases. Each runs in Rust, Python and Node.js at once, against one public and two private brokers.
+"""The conformance cases. Each runs in Rust, Python and Node.js, most against one public and two private brokers.
 
 A driver runs each line of its input concurrently. It prefixes results with the command, and prints an error as its
-kind followed by `not_applied` or `unknown`.
+kind followed by `not_applied` or `unknown`. Its optional argument is the client's timeout in milliseconds.
 
     publish TOPIC VALUE...   pipelines the values, each keyed by its first letter, and prints `ok`
     read TOPIC               prints each value
     consume TOPIC            the same, in a consumer group
     work TOPIC               prints each value that one of 8 handlers completes. Values that end in 7 fail once, and
-                             `hold` prints `hold started` and runs until it prints `hold lost`.
+                             `hold` prints `hold started` and runs until it prints `hold lost`. `gate` prints
+                             `gate started` and waits for the file `go`. A value of x's is printed as `SIZE bytes`.
+    fill TOPIC SIZE          publishes a value of that many x's, and prints `ok`
+    store CACHE SIZE         puts such a value, gets it and prints it
+    reauthenticate TOKEN     replaces the credentials, and prints `ok`
     incr CACHE               increments the key `count` and prints it
 """
 
@@ -18,11 +22,16 @@ from launcher import BINARY
 from timeouts import bound
 
 from processes import DRIVERS
-from support.waiting import unique, until
+from relay import Relay
+from support import brokers
+from support.waiting import PATIENCE, concurrently, unique, until
 
 VALUES = [f"{key}{number}" for number in range(30) for key in "abcdefgh"]
 PARTS = VALUES[:80], VALUES[80:160], VALUES[160:]
 NAMESPACE = "acme/default"
+LARGE_BYTES = 16 << 20
+# Longer than the timeout of one connection attempt.
+SHORT_TIMEOUT_MS = f"{bound(3000):.0f}"
 
 
 def by_key(values):
@@ -154,8 +163,8 @@ def test_an_expired_token(private, launch, provider, tmp_path):
     file.write_text(provider.token(private.nodes[1], "acme", "member", token_lifetime_ms=3000))
     subscribe(drivers := launch(api_key_file=file))
     for driver in drivers:
-        for command in ("read", "work"):
-            assert driver.expect(command) == ["unauthenticated not_applied"], driver
+        # A worker waits for a renewal instead.
+        assert driver.expect("read") == ["unauthenticated not_applied"], driver
         assert driver.request("publish", driver.stream, "late") == "unauthenticated not_applied", driver
         assert private.read(driver.stream) == []
 
@@ -187,3 +196,121 @@ def test_a_renewed_token_file(private, launch, provider, start, tmp_path):
     exchange(drivers, 2)
     assert by_key(cli.expect("", len(VALUES))) == by_key(VALUES)
     assert [driver.lines("hold") for driver in drivers] == [["started"]] * len(drivers)
+
+
+def test_a_token_that_is_renewed_late(private, launch, provider, tmp_path):
+    """One worker per language follows a key file, and another is reauthenticated."""
+    file, gateway = tmp_path / "token", private.nodes[1]
+    for name in DRIVERS:
+        private.cli("queue", "create", f"{NAMESPACE}/{name}-jobs-manual")
+    file.write_text(provider.token(gateway, "acme", "member", token_lifetime_ms=round(bound(10_000))))
+    following, manual = launch(api_key_file=file), launch(api_key=file.read_text())
+    for driver in manual:
+        driver.queue += "-manual"
+    for driver in (drivers := following + manual):
+        driver.send("read", driver.stream)
+        driver.send("work", driver.queue)
+        driver.send("publish", driver.queue, "before")
+    for driver in drivers:
+        assert driver.expect("read") == ["unauthenticated not_applied"], driver
+        assert driver.request("publish", driver.queue, "refused") == "unauthenticated not_applied", driver
+        private.cli("queue", "put", driver.queue, "--key-separator", ":", stdin="a:after\n")
+
+    file.write_text(token := provider.token(gateway, "acme", "member"))
+    for driver in manual:
+        assert driver.request("reauthenticate", token) == "ok", driver
+    assert [driver.expect("work", 2) for driver in drivers] == [["before", "after"]] * len(drivers), drivers
+
+
+def test_16_mib_values(private, launch):
+    for driver in launch():
+        private.cli("topic", "create", cache := unique("cache"), "--kind", "cache", "-p", 1)
+        outcomes = driver.request("fill", driver.queue, LARGE_BYTES), driver.request("store", cache, LARGE_BYTES)
+        assert outcomes == ("ok", f"{LARGE_BYTES} bytes"), driver
+        assert driver.request("work", driver.queue) == f"{LARGE_BYTES} bytes", driver
+
+
+@pytest.fixture
+def standalone(tmp_path):
+    """A broker whose outage is total, and whose clients connect only to the address that they are given."""
+    with brokers.single(tmp_path) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def workers(standalone, start):
+    """Starts a worker per language, on the queue of that name."""
+
+    def workers(*arguments, **settings):
+        drivers = [start(standalone, *command, *arguments, **settings) for command in DRIVERS.values()]
+        for name, driver in zip(DRIVERS, drivers, strict=True):
+            driver.queue = name
+            driver.send("work", name)
+            driver.expect("ready")
+        return drivers
+
+    return workers
+
+
+def create_queues(cluster, values, **settings):
+    for name in DRIVERS:
+        cluster.cli("queue", "create", name, "-p", 1, *(f"--set={key}={value}" for key, value in settings.items()))
+        cluster.cli("queue", "put", name, "--key-separator", ":", stdin="".join(f"k:{value}\n" for value in values))
+
+
+@pytest.mark.parametrize(("cut", "lease_ms"), [(Relay.disconnect, 30_000), (Relay.silence, 4000)])
+def test_a_lost_lease_is_signalled_before_the_redelivery(standalone, workers, cut, lease_ms):
+    def is_told_first(pair):
+        holder, successor = pair
+        successor.expect("hold started")
+        return bool(holder.lines("hold lost"))
+
+    create_queues(standalone, ["hold"], ordering="key", lease_ms=round(bound(lease_ms)), retry_backoff_ms=1)
+    with Relay(standalone.address) as relay:
+        for holder in (holders := workers(server=relay.address)):
+            holder.expect("hold started")
+        successors = workers()
+        assert [holder.lines("hold") for holder in holders] == [["started"]] * len(DRIVERS)
+        cut(relay)
+        assert concurrently(is_told_first, zip(holders, successors, strict=True)) == [True] * len(DRIVERS)
+
+
+def test_suspect_messages_block_no_others(standalone, workers):
+    create_queues(standalone, ["hold"] * 4)
+    for _ in range(2):
+        for driver in workers():
+            driver.expect("hold started", 4)
+            driver.kill()
+    for driver in (drivers := workers()):
+        driver.expect("hold started")
+        assert driver.request("publish", driver.queue, *VALUES[:5]) == "ok", driver
+    completed = concurrently(lambda driver: sorted(driver.expect("work", 5)), drivers)
+    assert completed == [VALUES[:5]] * len(DRIVERS)
+
+
+def test_a_worker_that_starts_before_its_broker(standalone, workers):
+    create_queues(standalone, ["job"])
+    standalone.nodes[1].stop()
+    drivers = workers(f"{2000 * PATIENCE:.0f}")
+    # The outage lasts until workers with a shorter timeout have given up.
+    for impatient in workers(SHORT_TIMEOUT_MS):
+        assert impatient.expect("work")[0].endswith("not_applied"), impatient
+    standalone.nodes[1].start()
+    assert [driver.expect("work") for driver in drivers] == [["job"]] * len(DRIVERS)
+
+
+def test_an_acknowledgement_outlasts_the_timeout(standalone, workers, tmp_path):
+    """The second job has the same key, so it runs only after the first is acknowledged."""
+    create_queues(standalone, ["gate", "next"], ordering="key", lease_ms=round(bound(12_000)))
+    for driver in (drivers := workers(SHORT_TIMEOUT_MS)):
+        driver.expect("gate started")
+    standalone.nodes[1].kill()
+    (tmp_path / "go").touch()
+    for driver in drivers:
+        driver.expect("work gate")
+    # The outage lasts for two timeouts.
+    for _ in range(2):
+        outcomes = concurrently(lambda driver: driver.request("incr", "missing"), drivers)
+        assert all(outcome.endswith("not_applied") for outcome in outcomes), drivers
+    standalone.nodes[1].start()
+    assert [driver.expect("work", 2) for driver in drivers] == [["gate", "next"]] * len(DRIVERS)

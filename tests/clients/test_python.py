@@ -129,7 +129,7 @@ def test_invalid_arguments_are_named(client, create):
         with pytest.raises(lockgate.InvalidArgumentError, match=problem):
             attempt()
     with pytest.raises(lockgate.UnavailableError, match="no broker could be reached"):
-        lockgate.Client(free_address(), connect_timeout=0.1).publish(topic, "v")
+        lockgate.Client(free_address(), timeout=1, connect_timeout=1).publish(topic, "v")
 
 
 def test_batched_acknowledgements_wait_neither_for_a_slow_handler_nor_for_a_full_batch(client, create):

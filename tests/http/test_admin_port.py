@@ -135,7 +135,7 @@ def test_idle_connections_at_the_limit_keep_no_request_out(tmp_path):
         (TOPICS, 64 << 10),
         ("/v1/token/exchange", 64 << 10),
         (f"{TOPICS}/jobs/groups/default/settle", 1 << 20),
-        (f"{TOPICS}/jobs/records", 16 << 20),
+        (f"{TOPICS}/jobs/records", 65 << 20),
     ],
 )
 def test_an_oversized_body_is_rejected_before_it_ends(api, path, limit):

@@ -256,11 +256,18 @@ INVALID = {
 
 @pytest.mark.parametrize("name", INVALID)
 def test_an_invalid_request_is_rejected_and_writes_nothing(api, name):
-    cache, (method, action, body, query) = create_cache(api), INVALID[name]
+    cache, (method, action, body, query) = create_cache(api, max_batch_bytes="1MiB"), INVALID[name]
     assert cache.fails(method, action, body, **query)[0] in (
         (400, 413) if name in ("long key", "large value") else (400,)
     )
     assert api.get(cache.path)["keys"] == 0
+
+
+def test_a_new_cache_takes_16_mib_in_base64(api):
+    cache, value = create_cache(api), b64(b"\xff" * (16 << 20))
+    api.put(f"{cache.path}/entry", key="k", value_base64=value)
+    assert len(cache.get("k")["value_base64"]) == len(value)
+    assert cache.delete(key="k")
 
 
 def test_caches_and_other_topics_reject_each_others_operations(api, cache):

@@ -32,6 +32,14 @@ def test_a_leased_message_goes_to_no_other_worker_and_an_ack_removes_it(api):
     assert {"ready": 0, "leased": 0, "acked": 3}.items() <= api.counts(queue).items()
 
 
+def test_a_new_queue_takes_16_mib_in_base64(api):
+    queue, value = api.create_queue(), "////" * ((16 << 20) // 3) + "/w=="
+    api.publish(queue, {"key": "k", "value_base64": value, "headers": [{"name": "h", "value": "v"}]})
+    [message] = api.lease(queue, wait_ms=LONG_POLL_MS)
+    assert len(message["value_base64"]) == len(value)
+    assert api.settle(queue, [message]) == []
+
+
 def test_requeue_costs_no_attempt_and_retry_costs_one(api):
     queue = api.create_queue(retry_backoff_ms="5m")
     api.publish(queue, "job")

@@ -63,6 +63,15 @@ def test_the_decompression_limit_applies_to_each_batch(wire):
     assert produce_to_all(wire, create(wire, 12), 12, batch([bytes(900_000)], "zstd")) == {0}
 
 
+@pytest.mark.parametrize("codec", ["none", "zstd"])
+def test_a_new_queue_takes_16_mib(single, codec):
+    queue, data = unique("queue"), batch([bytes(16 << 20)], codec)
+    single.cli("topic", "create", queue, "--kind", "queue")
+    with Wire(single.address) as wire:
+        assert wire.produce(queue, data).error_code == 0
+        assert [len(value) for value in values_in(wire.fetch(queue))] == [16 << 20]
+
+
 def test_large_requests_share_a_memory_budget(tmp_path):
     with brokers.single(tmp_path, kafka_request_memory_bytes="128MiB", shards_count=2) as cluster:
         before, size = cluster.nodes[1].peak_memory(), 70 << 20
@@ -79,7 +88,7 @@ def test_large_requests_share_a_memory_budget(tmp_path):
 
 
 def test_the_command_line_works_with_a_raised_frame_limit(tmp_path):
-    with brokers.single(tmp_path, limits_frame_bytes="16MiB") as cluster:
+    with brokers.single(tmp_path, limits_frame_bytes="64MiB") as cluster:
         assert cluster.topics() == []
 
 

@@ -57,18 +57,20 @@ def test_multi_key_commands_are_atomic_within_a_partition(single):
         assert [writer.read() for _ in range(200)] == ["OK"] * 200
 
 
-def test_a_key_or_value_over_the_limit_fails_only_its_command(resp):
+def test_a_key_or_value_over_the_limit_fails_only_its_command(single):
     key = b"k" * 16 * KIB
-    assert resp.pipeline([("SET", key, "v"), ("SET", "k", bytes(MIB - 1))]) == ["OK", "OK"]
-    long_key, large_value, size = resp.pipeline([("SET", key + b"k", "v"), ("SET", "k", bytes(MIB)), ("STRLEN", "k")])
+    with create_cache(single, max_batch_bytes="1MiB").connect() as resp:
+        assert resp.pipeline([("SET", key, "v"), ("SET", "k", bytes(MIB - 1))]) == ["OK", "OK"]
+        commands = [("SET", key + b"k", "v"), ("SET", "k", bytes(MIB)), ("STRLEN", "k")]
+        long_key, large_value, size = resp.pipeline(commands)
     assert (code(long_key), code(large_value), size) == ("ERR", "ERR", MIB - 1)
     assert "max_batch_bytes" in large_value.text
 
 
-def test_the_topic_can_allow_larger_values(single):
-    value = random.Random(1).randbytes(2 * MIB - KIB)
-    with create_cache(single, max_batch_bytes="2MiB").connect() as connection:
-        assert connection.pipeline([("SET", "k", value), ("GET", "k")]) == ["OK", value]
+def test_a_new_cache_takes_16_mib(single):
+    value = random.Random(1).randbytes(16 * MIB)
+    with create_cache(single).connect() as connection:
+        assert connection.pipeline([("SET", "k", value), ("GET", "k"), ("DEL", "k")]) == ["OK", value, 1]
 
 
 def test_a_reply_over_the_limit_is_an_error(resp):
@@ -188,8 +190,8 @@ MALFORMED = {
     "not-a-bulk-string": b"*1\r\n:1\r\n",
     "nested-array": b"*1\r\n" * 1000,
     "negative-length": b"*1\r\n$-1\r\n",
-    "argument-too-large": b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % (8 * MIB + 1),
-    "command-too-large": encode("MSET", *[b"k", bytes(MIB - 16)] * 9),
+    "argument-too-large": b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % (48 * MIB + 1),
+    "command-too-large": b"*3\r\n$3\r\nDEL\r\n$%d\r\n%b\r\n$%d\r\n" % (MIB, bytes(MIB), 47 * MIB),
     "wrong-length": b"*2\r\n$4\r\nECHO\r\n$1\r\nabc\r\n",
     "inline-too-long": b"ECHO " + b"x" * 70 * KIB,
     "unbalanced-quotes": b'ECHO "open\r\n',

@@ -82,20 +82,17 @@ def test_a_broker_at_its_memory_limit(tmp_path):
 
 
 def test_a_large_value(tmp_path):
-    with brokers.single(tmp_path, journal_file_bytes="32MiB", shutdown_pre_drain="0ms") as cluster:
-        cache, value = default_cache(cluster), bytes(3 * MIB)
+    with brokers.single(tmp_path, shutdown_pre_drain="0ms") as cluster:
+        cache, value = default_cache(cluster), bytes(17 * MIB)
         with cache.connect() as connection:
             advises(connection.call("SET", "k", value), "raise the topic's max_batch_bytes")
-            alter(cluster, cache, max_batch_bytes="4000KiB")
-            advises(connection.call("SET", "k", value), "journal.max_write_bytes")
-        cluster.nodes[1].settings["journal_max_write_bytes"] = "8MiB"
-        cluster.nodes[1].restart()
-        with cache.connect() as connection:
+            alter(cluster, cache, max_batch_bytes="18MiB")
             assert connection.call("SET", "k", value) == "OK"
 
 
-def test_a_large_transaction(resp):
-    value = bytes(900 * KIB)
+def test_a_large_transaction(single, cache, resp):
+    alter(single, cache, max_batch_bytes="8MiB")
+    value = bytes(3600 * KIB)
     writes, reads = [("SET", key, value) for key in TAGGED], [("GET", key) for key in TAGGED]
     *_, last, ended = resp.pipeline([("MULTI",), *writes[:5], ("EXEC",)])
     advises(last, "split it")

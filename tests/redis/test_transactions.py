@@ -51,7 +51,7 @@ def test_the_expiry_of_a_watched_key_fails_the_transaction(resp):
 @pytest.mark.parametrize("count", [3, 1500], ids=["one-request", "many-keys"])
 def test_a_write_of_several_keys_that_fails_changes_none(single, count):
     keys, script = [f"key-{number}" for number in range(count)], "redis.call('del', 'old') redis.pcall(unpack(ARGV))"
-    with create_cache(single, max_bytes="1MiB").connect() as connection:
+    with create_cache(single, max_bytes="1MiB", max_batch_bytes="1MiB").connect() as connection:
         connection.store({"old": "v", "filler": bytes(700 * KIB)})
         for last, error in [
             (("k", bytes(400 * KIB)), "OOM"),
@@ -77,8 +77,17 @@ def test_the_command_line_finds_tagged_keys(single, cache, resp):
     assert sorted(one["keys"] for one in single.json("cache", "stats", cache.topic)["partitions"]) == [0, 0, 0, 8]
 
 
-@pytest.mark.parametrize("count", [3, 6])
+@pytest.mark.parametrize("count", [3, 20])
 def test_an_mset_beyond_the_limits_of_a_transaction_is_stored(single, count):
-    with create_cache(single).connect() as connection:
+    with create_cache(single, max_batch_bytes="1MiB").connect() as connection:
         assert connection.call("MSET", *pairs(list(range(count)), bytes(900 * KIB))) == "OK"
         assert connection.call("DBSIZE") == count
+
+
+@pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=pytest.mark.full)])
+def test_a_transaction_writes_renames_and_reads_16_mib(cluster):
+    value = bytes(16 * MIB)
+    with create_cache(cluster).connect() as connection:
+        assert connection.transaction(("SET", "k", value)) == ["OK"]
+        assert connection.call("RENAME", "k", "moved") == "OK"
+        assert connection.transaction(("GETDEL", "moved")) == [value]

@@ -1,5 +1,6 @@
 import { Admin } from "./admin";
 import { Cache } from "./cache";
+import { logConnections } from "./connection-log";
 import { call, callNow } from "./native";
 import { type Abortable, type Data, invalid } from "./options";
 import { publish } from "./outbox";
@@ -65,6 +66,7 @@ export interface Receipt {
 export class Client extends Admin {
   constructor(options: ClientOptions | string = {}) {
     super(callNow(null, "", typeof options === "string" ? { server: options } : options));
+    logConnections(callNow(this.handle, "connection_events")).catch((error) => process.emitWarning(error));
   }
 
   /** Connects now instead of on first use, to check the address and the credentials. */

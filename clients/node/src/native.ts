@@ -39,7 +39,9 @@ export const MAX_TIMER_MS = 2 ** 31 - 1;
 
 const addon = loadAddon();
 const pending = new Map<number, (outcome: Outcome | null) => void>();
-/** A pending call keeps the process alive, and an idle client does not. */
+/** The ids of the pending calls that do not keep the process alive. */
+const background = new Set<number>();
+/** Any other pending call keeps the process alive, and an idle client does not. */
 const keepAlive = setInterval(() => {}, MAX_TIMER_MS).unref();
 const calls = new addon.Calls(pollWoken);
 let lastId = 0;
@@ -73,7 +75,8 @@ export function blockUntil(deadline: number, isDone: () => boolean): void {
 function finish(id: number, outcome: Outcome | null): void {
   pending.get(id)?.(outcome);
   pending.delete(id);
-  if (pending.size === 0) keepAlive.unref();
+  background.delete(id);
+  if (pending.size === background.size) keepAlive.unref();
 }
 
 function unwrap<T>(outcome: Outcome): T {
@@ -101,6 +104,15 @@ export async function call<T>(target: Handle, operation: string, options?: objec
   observer?.onStart();
   if (outcome) observer?.onOutcome(outcome);
   return unwrap(outcome ?? (await wait(id, signal, observer)));
+}
+
+/** Like `call`, but does not keep the process alive. */
+export async function callInBackground<T>(target: Handle, operation: string): Promise<T> {
+  const id = ++lastId;
+  const outcome = calls.start(id, target, operation, null);
+  if (outcome) return unwrap(outcome);
+  background.add(id);
+  return unwrap(await new Promise<Outcome>((resolve) => pending.set(id, (outcome) => resolve(outcome!))));
 }
 
 async function wait(id: number, signal?: AbortSignal, observer?: Observer): Promise<Outcome> {

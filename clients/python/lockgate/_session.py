@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Unpack
 
 from ._calls import call
+from ._connection_log import log_connections
 from ._native import Handle
 from ._options import ClientOptions, encode, seconds
 
@@ -22,7 +23,12 @@ class Session:
     def _handle(self) -> Handle:
         """A forked child gets its own connections."""
         pid = os.getpid()
-        return self._handles.get(pid) or self._handles.setdefault(pid, call(None, "", [*self._arguments.items()]))
+        return self._handles.get(pid) or self._handles.setdefault(pid, self._create_handle())
+
+    def _create_handle(self) -> Handle:
+        handle: Handle = call(None, "", [*self._arguments.items()])
+        log_connections(handle)
+        return handle
 
     def reauthenticate(self, api_key: str) -> None:
         """Reconnects with a new API key or token. Readers, workers and publishes continue."""

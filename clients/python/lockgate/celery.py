@@ -345,7 +345,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             options |= {"tls": True} | {ours: files[theirs] for theirs, ours in names.items() if theirs in files}
         self.lockgate, self.poller = Client(**options), Poller()
         self.bindings = SharedBindings(self.lockgate, topic_name(url.virtual_host, CACHE))
-        self.lockgate.connect()
+        call(self.lockgate._handle(), "connect_once", encode())
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:

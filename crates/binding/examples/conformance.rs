@@ -1,16 +1,17 @@
 //! Drives the Rust client for `tests/clients/test_conformance.py`, which describes the commands.
 
+use std::path::Path;
 use std::time::Duration;
 
 use lockgate_client::{
-    Client, ClientError, GroupConfig, GroupItem, Item, Message, ProducerConfig, ReaderConfig, ReceivedRecord, Record,
-    WorkerConfig,
+    Client, ClientConfig, ClientError, ConnectOptions, Credentials, GroupConfig, GroupItem, Item, Message,
+    ProducerConfig, ReaderConfig, ReceivedRecord, Record, WorkerConfig,
 };
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let client = Client::from_env().await;
     println!("ready");
+    let client = connect().await;
     while let Ok(Some(Ok(line))) = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await {
         let client = client.clone();
         tokio::spawn(async move {
@@ -22,6 +23,12 @@ async fn main() {
             }
         });
     }
+}
+
+async fn connect() -> Result<Client, ClientError> {
+    let Some(timeout_ms) = std::env::args().nth(1) else { return Client::from_env().await };
+    let call_timeout = Duration::from_millis(timeout_ms.parse().expect("the tests pass a number"));
+    ConnectOptions::default().or_env().connect(ClientConfig { call_timeout, ..ClientConfig::default() }).await
 }
 
 async fn run(client: &Client, words: &[&str]) -> Result<(), ClientError> {
@@ -59,6 +66,20 @@ async fn run(client: &Client, words: &[&str]) -> Result<(), ClientError> {
                 tokio::spawn(handle(message?));
             }
         }
+        ["fill", topic, size] => {
+            let producer = client.producer(topic, ProducerConfig::default()).await?;
+            producer.send(Record::new(filler(size)).with_key("x".to_owned())).await?.await?;
+            println!("fill ok");
+        }
+        ["store", topic, size] => {
+            let cache = client.cache(topic).await?;
+            cache.put("x", filler(size)).await?;
+            println!("store {}", describe(&cache.get("x").await?.map(|entry| entry.value).unwrap_or_default()));
+        }
+        ["reauthenticate", token] => {
+            client.reauthenticate(&Credentials::ApiKey(token.into()));
+            println!("reauthenticate ok");
+        }
         ["incr", topic] => println!("incr {}", client.cache(topic).await?.incr("count", 1, None).await?.0),
         _ => panic!("unknown command {words:?}"),
     }
@@ -67,6 +88,12 @@ async fn run(client: &Client, words: &[&str]) -> Result<(), ClientError> {
 
 async fn handle(mut message: Message) {
     let value = text(message.record());
+    if value == "gate" {
+        println!("gate started");
+        while !Path::new("go").exists() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
     if value == "hold" {
         println!("hold started");
         message.lost().await;
@@ -80,5 +107,17 @@ async fn handle(mut message: Message) {
 }
 
 fn text(record: &ReceivedRecord) -> String {
-    String::from_utf8_lossy(record.value.as_deref().unwrap_or_default()).into()
+    describe(record.value.as_deref().unwrap_or_default())
+}
+
+fn describe(value: &[u8]) -> String {
+    if value.iter().all(|byte| *byte == b'x') {
+        format!("{} bytes", value.len())
+    } else {
+        String::from_utf8_lossy(value).into()
+    }
+}
+
+fn filler(size: &str) -> String {
+    "x".repeat(size.parse().expect("the tests pass a number"))
 }

@@ -1,6 +1,7 @@
 //! Routes a client's operations.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::arguments::Arguments;
 use crate::cache::Caches;
@@ -28,6 +29,9 @@ impl Object for Client {
             match operation.as_str() {
                 "publish" => producers.send(connection, arguments).await?.receipt().await,
                 "send" => producers.send(connection, arguments).await.map(Value::handle),
+                "connection_events" => Ok(Value::handle(connection.events())),
+                // For a host that has its own retries.
+                "connect_once" => connection.client_within(Duration::ZERO).await.map(|_| Value::Null),
                 "flush" => {
                     producers.flush().await;
                     Ok(Value::Null)

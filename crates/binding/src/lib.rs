@@ -12,6 +12,7 @@ mod cache;
 mod calls;
 mod client;
 mod connection;
+mod events;
 mod exclusive;
 mod failure;
 mod message;

@@ -49,6 +49,10 @@ pub const PLACEMENT: u64 = 1 << 19;
 pub const QUOTAS: u64 = 1 << 20;
 /// Lag measurements, and searches, activity reports and closing connections across nodes.
 pub const MONITORING: u64 = 1 << 21;
+/// View leases, resignations, handicaps, interrupted forwarded sessions, and the mark on a message's last attempt.
+pub const LASTING_FAULTS: u64 = 1 << 22;
+/// Log entries above `journal.max_write_bytes`, cache items above 4 MiB, and long frame bodies between nodes.
+pub const LARGE_VALUES: u64 = 1 << 23;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -70,7 +74,9 @@ pub const SUPPORTED: u64 = FORWARDING
     | RECOVERY_OFFSETS
     | CACHE_TRANSACTIONS
     | MONITORING
+    | LARGE_VALUES
     | CACHE_LIMITS
+    | LASTING_FAULTS
     | PLACEMENT
     | QUOTAS;
 
@@ -97,8 +103,10 @@ pub fn names(features: u64) -> String {
         (CACHE_TRANSACTIONS, "cache transactions"),
         (CACHE_LIMITS, "cache limits"),
         (PLACEMENT, "placement"),
+        (LASTING_FAULTS, "lasting faults"),
         (QUOTAS, "quotas"),
         (MONITORING, "monitoring"),
+        (LARGE_VALUES, "large values"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

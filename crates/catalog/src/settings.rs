@@ -25,25 +25,52 @@ pub use durability::durability_words;
 pub use table::{SEGMENT_BYTES_DEFAULT, SETTINGS, Setting};
 use value::Unit;
 
+/// The `max_batch_bytes` of a new queue or cache: a value of 16 MiB with its key and headers.
+const LARGE_BATCH_BYTES: u64 = 17 << 20;
+
 /// Limits of a broker that a topic's settings must fit into.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TopicLimits {
     /// The largest frame that the broker takes.
     pub max_frame_bytes: u64,
-    /// The largest single write to the journal (`journal.max_write_bytes`).
-    pub journal_max_write_bytes: u64,
+    /// The largest log entry that the broker proposes.
+    pub max_entry_bytes: u64,
 }
 
 impl TopicLimits {
+    /// A journal holds at least this many of the largest entries.
+    pub const ENTRIES_PER_JOURNAL: u64 = 4;
+
     /// What no broker exceeds.
     pub const WIDEST: Self = Self {
         max_frame_bytes: lockgate_wire::frame::HARD_MAX_FRAME_BYTES as u64,
-        journal_max_write_bytes: lockgate_wire::frame::HARD_MAX_FRAME_BYTES as u64,
+        max_entry_bytes: lockgate_wire::frame::HARD_MAX_FRAME_BYTES as u64,
     };
 
     /// The largest `max_batch_bytes` that fits.
     pub fn max_batch_bytes(&self) -> u64 {
-        self.max_frame_bytes.min(self.journal_max_write_bytes).saturating_sub(BATCH_HEADROOM_BYTES)
+        self.max_frame_bytes.min(self.max_entry_bytes).saturating_sub(BATCH_HEADROOM_BYTES)
+    }
+
+    /// The `max_batch_bytes` for a queue or cache that sets none, unless these limits allow no more than the table's
+    /// default. It is in whole MiB, and leaves space for a dead letter's headers.
+    pub fn large_batch_setting(&self) -> Option<String> {
+        let mebibytes = self.max_batch_bytes().saturating_sub(BATCH_HEADROOM_BYTES).min(LARGE_BATCH_BYTES) >> 20;
+        (mebibytes > 1).then(|| format!("{mebibytes}MiB"))
+    }
+
+    /// What the operator can do so that a batch of this size fits.
+    pub fn remedy(&self, batch_bytes: u64) -> String {
+        let needed = batch_bytes + BATCH_HEADROOM_BYTES;
+        let mebibytes = needed.div_ceil(1 << 20);
+        let frame = (needed > self.max_frame_bytes).then(|| format!("raise limits.frame_bytes to {mebibytes}MiB"));
+        let journal = (needed > self.max_entry_bytes).then(|| {
+            format!(
+                "finish any rolling upgrade and set journal.max_bytes to at least {}MiB",
+                mebibytes * Self::ENTRIES_PER_JOURNAL
+            )
+        });
+        frame.into_iter().chain(journal).collect::<Vec<_>>().join(", and ")
     }
 }
 
@@ -119,12 +146,13 @@ fn batch_problem(config: &TopicConfig, limits: &TopicLimits) -> String {
     let size = |bytes| Unit::Size.show(bytes);
     format!(
         "max_batch_bytes = {}: too large for this broker; at most {}, that is {} below its frame limit ({}) and below \
-         journal.max_write_bytes ({})",
+         its largest log entry ({}); {}",
         size(config.max_batch_bytes),
         size(limits.max_batch_bytes()),
         size(BATCH_HEADROOM_BYTES),
         size(limits.max_frame_bytes),
-        size(limits.journal_max_write_bytes),
+        size(limits.max_entry_bytes),
+        limits.remedy(config.max_batch_bytes),
     )
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockgate_client::wait_for_broker;
 use lockgate_client::{Client, ClientConfig, ClientError, HostPort};
 use lockgate_wire::ErrorKind;
 use tokio::runtime::{Builder, Runtime};
@@ -9,6 +10,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::args::Global;
 use crate::credentials::{self, Login};
 use crate::failure::Failure;
+use crate::output;
 
 /// When nobody answers, a command ends within two seconds; half a second of that is for everything else.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -40,11 +42,38 @@ pub(crate) async fn connect(global: &Global) -> Result<Client, Failure> {
     Ok(global.client.get_or_init(|| client).clone())
 }
 
+/// Like [`connect`], for a command that runs as a service: it waits for a broker, and reports outages.
+pub(crate) async fn connect_service(global: &Global) -> Result<Client, Failure> {
+    let (client, _) = log_in_within(ClientConfig::default().call_timeout, global).await?;
+    let mut events = client.connection_events();
+    if !global.quiet {
+        tokio::spawn(async move {
+            while let Some(event) = events.next().await {
+                // A blocked standard error must not stop the connection's thread.
+                drop(tokio::task::spawn_blocking(|| output::complain(event.message)).await);
+            }
+        });
+    }
+    Ok(global.client.get_or_init(|| client).clone())
+}
+
 /// Connects as the global options describe. Also returns the accepted configuration, for further connections.
 pub(crate) async fn log_in(global: &Global) -> Result<(Client, ClientConfig), Failure> {
+    log_in_within(Duration::ZERO, global).await
+}
+
+async fn log_in_within(limit: Duration, global: &Global) -> Result<(Client, ClientConfig), Failure> {
     let Login { credentials, fallback, key_file } = credentials::select(global)?;
     let mut config = ClientConfig { credentials, tls: global.tls.config(), ..client_config(global.server.clone()) };
-    let client = match Client::connect(config.clone()).await {
+    let mut attempts = 0;
+    let attempt = || {
+        attempts += 1;
+        if attempts == 2 {
+            output::note(global, format!("no broker is reachable; waiting for up to {} s", limit.as_secs()));
+        }
+        Client::connect(config.clone())
+    };
+    let client = match wait_for_broker(limit, attempt).await {
         Err(ClientError::Refused(error)) if error.kind == ErrorKind::Unauthenticated && fallback.is_some() => {
             config.credentials = fallback;
             Client::connect(config.clone()).await

@@ -11,7 +11,7 @@ use crate::support::raw::Raw;
 use crate::support::{Broker, Scratch, shown, wait_until};
 use lockgate_client::{Client, ClientConfig, Codec, ProducerConfig, Record};
 use lockgate_wire::batch::{self, BatchBuilder};
-use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, MAX_FRAME_BYTES_BEFORE_HELLO};
+use lockgate_wire::frame::{BROKER_MAX_FRAME_BYTES, MAX_FRAME_BYTES_BEFORE_HELLO};
 use lockgate_wire::{ErrorKind, FrameKind, OutFrame, proto};
 
 const MIB: u64 = 1024 * 1024;
@@ -113,7 +113,7 @@ fn announcing(length: u32) -> Vec<u8> {
 #[test]
 fn a_frame_above_the_limit_is_refused_with_the_limit_before_it_is_buffered() {
     let world = World::new(&[]);
-    for (greeted, limit) in [(false, MAX_FRAME_BYTES_BEFORE_HELLO), (true, DEFAULT_MAX_FRAME_BYTES)] {
+    for (greeted, limit) in [(false, MAX_FRAME_BYTES_BEFORE_HELLO), (true, BROKER_MAX_FRAME_BYTES)] {
         let before = world.broker.resident_bytes();
         let mut raw = if greeted { Raw::hello(&world.broker.client) } else { Raw::connect(&world.broker.client) };
         raw.send(&announcing(limit - 4 + 1));

@@ -35,7 +35,8 @@ fn the_protocol_page_lists_every_operation_with_its_number() {
 fn the_protocol_page_states_the_limits_of_frames() {
     let expected: BTreeMap<String, Vec<String>> = [
         ("before authentication", u64::from(frame::MAX_FRAME_BYTES_BEFORE_HELLO)),
-        ("default", u64::from(frame::DEFAULT_MAX_FRAME_BYTES)),
+        ("every client", u64::from(frame::DEFAULT_MAX_FRAME_BYTES)),
+        ("default", u64::from(frame::BROKER_MAX_FRAME_BYTES)),
         ("highest setting", u64::from(frame::HARD_MAX_FRAME_BYTES)),
         ("body of an answer", frame::MAX_BODY_BYTES as u64),
         ("body of a request", frame::MAX_REQUEST_BODY_BYTES as u64),

@@ -16,7 +16,8 @@ const JOBS: usize = 10;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let address = std::env::args().nth(1).unwrap_or_else(|| DEFAULT_ADDRESS.into());
-    let client = Client::connect(ClientConfig::with_seeds([address])?).await?;
+    let config = ClientConfig::with_seeds([address])?;
+    let client = lockgate_client::wait_for_broker(config.call_timeout, || Client::connect(config.clone())).await?;
     let name = format!("example-jobs-{}", std::process::id());
     client
         .admin()

@@ -279,9 +279,9 @@ pub struct ReaderConfig {
     pub from: Start,
     /// The partitions to read; `None` means all. Default: all.
     pub partitions: Option<Vec<u32>>,
-    /// Maximum bytes prefetched ahead of the caller, shared evenly among the partitions; each gets at least one
-    /// maximum-size batch. After a partition expansion, existing partitions keep their share for the time being.
-    /// Default: 8 MiB.
+    /// Maximum bytes prefetched ahead of the caller, shared evenly among the partitions; each gets at least 1 MiB,
+    /// or the topic's `max_batch_bytes` if that is lower. A larger batch is prefetched alone. After a partition
+    /// expansion, existing partitions keep their share for the time being. Default: 8 MiB.
     pub credit_bytes: u64,
     /// Stop at the records committed when the reader was opened, instead of waiting for more. Default: false.
     pub stop_at_end: bool,

@@ -35,7 +35,7 @@ pub use crate::shell::{
 pub use crate::shell::{
     Cache, CacheChange, CacheEntry, CacheStats, CacheWatcher, Condition, KeyCursor, KeyPage, PutOptions,
 };
-pub use crate::shell::{ConnectOptions, Connector, Transport};
+pub use crate::shell::{ConnectOptions, ConnectionEvent, ConnectionEvents, Connector, Transport, wait_for_broker};
 pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 pub use crate::shell::{Message, Peek, PeekedMessage, Redrive, RedriveReport, Settlement, WorkGroups, Worker};
 pub use crate::work::{SettleError, WorkerConfig, WorkerReport};

@@ -43,7 +43,10 @@ pub(crate) use snapshot::OFFSET_BYTES;
 
 /// The limit on a group's uncommitted bytes. A first proposal is accepted regardless of its size.
 pub const UNCOMMITTED_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The per-entry overhead charged against that limit, so that it also bounds the number of small entries.
+/// One uncommitted entry with more data than this is exempt from that limit, so that it neither blocks small proposals
+/// nor starves behind them.
+pub const LARGE_ENTRY_BYTES: usize = 6 * 1024 * 1024;
+/// The per-entry overhead charged against the limit, so that it also bounds the number of small entries.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 /// The most payload bytes in one message to a follower, unless a single entry is larger.
 pub(crate) const MESSAGE_BYTES_MAX: u64 = 1024 * 1024;
@@ -78,6 +81,8 @@ pub(crate) struct Group {
     /// This leader's own first entry.
     leads_from: LogIndex,
     uncommitted_bytes: usize,
+    /// The index and weight of the last [large entry](LARGE_ENTRY_BYTES) that was exempt.
+    exempt: Option<(LogIndex, usize)>,
     /// The term of the leader that sent the log's last entries. Entries that a later leader writes at their indices
     /// supersede them.
     written_in: Term,
@@ -150,6 +155,7 @@ impl Group {
             leads: None,
             leads_from: applied,
             uncommitted_bytes: 0,
+            exempt: None,
             written_in,
             preferred: None,
             peers: None,
@@ -217,7 +223,7 @@ impl Group {
         }
         self.node.mut_store().retain_after(None);
         (self.leads, self.leads_from) = (leads, LogIndex(last));
-        (self.uncommitted_bytes, self.persisted) = (0, None);
+        (self.uncommitted_bytes, self.exempt, self.persisted) = (0, None, None);
         if leads.is_some() && self.peers.is_some() {
             // The responses to this heartbeat establish the lease.
             self.node.ping();
@@ -265,8 +271,10 @@ impl Group {
         if context.is_empty() && data.is_empty() {
             return Err(ProposeError::Empty);
         }
-        let (waiting_bytes, bytes) = (self.uncommitted_bytes, weight(&context, &data));
-        if waiting_bytes > 0 && waiting_bytes + bytes > UNCOMMITTED_BYTES_MAX {
+        let exempt = self.exempt.filter(|(index, _)| index.0 > self.node.raft.raft_log.committed);
+        let waiting_bytes = self.uncommitted_bytes.saturating_sub(exempt.map_or(0, |(_, bytes)| bytes));
+        let (bytes, is_exempt) = (weight(&context, &data), exempt.is_none() && data.len() > LARGE_ENTRY_BYTES);
+        if !is_exempt && self.uncommitted_bytes > 0 && waiting_bytes + bytes > UNCOMMITTED_BYTES_MAX {
             return Err(ProposeError::TooManyUncommitted { waiting_bytes, bytes, limit_bytes: UNCOMMITTED_BYTES_MAX });
         }
         let raft = &mut self.node.raft;
@@ -279,6 +287,9 @@ impl Group {
         raft.bcast_append();
         self.uncommitted_bytes += bytes;
         let index = LogIndex(raft.raft_log.last_index());
+        if is_exempt {
+            self.exempt = Some((index, bytes));
+        }
         if let Some(peers) = &mut self.peers {
             peers.leading.implicit.proposed(index, peers.ticks, peers.now);
         }

@@ -32,6 +32,7 @@ pub use api::metrics::*;
 pub use api::output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};
 pub use api::progress::Progress;
 pub use api::secrets::{Password, SecretJob, SecretResult, SecretToken};
+pub use config::connection_memory::{ConnectionMemory, MemoryCharge};
 pub use config::credential::{NodeCredential, PeerSecret};
 pub use config::limits::{ClusterLimits, Limits, RoutingLimits};
 pub use config::memory_budget::MemoryBudget;

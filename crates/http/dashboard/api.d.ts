@@ -187,6 +187,7 @@ declare namespace Api {
     state: string;
     generation: number;
     lag: number;
+    unavailable_partitions: number;
     members: Member[];
     partitions: Progress[];
   };

@@ -1,10 +1,12 @@
 //! Extractors for paths, queries and JSON bodies, with bounds and with errors in the API's format.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::body::{HttpBody, to_bytes};
+use axum::body::HttpBody;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
@@ -20,6 +22,8 @@ use crate::{Api, BODY_BYTES_IN_FLIGHT};
 
 /// The largest body, unless a route allows more.
 pub(crate) const BODY_BYTES: usize = 64 << 10;
+/// The largest body with values: the largest value in base64, and a little more.
+pub(crate) const VALUE_BODY_BYTES: usize = lockgate_wire::cache::MAX_ITEM_BYTES / 3 * 4 + (1 << 20);
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// What an array's item is assumed to take in memory, apart from its text.
@@ -72,10 +76,8 @@ impl<T: DeserializeOwned, const MAX: usize, const ITEMS: usize> FromRequest<Api>
         if let Some(bytes) = declared.filter(|bytes| *bytes > MAX as u64) {
             return Err(too_large(&format!("has {bytes} bytes"), MAX));
         }
-        let for_text = reserve(api, declared.map_or(MAX, |bytes| bytes as usize))?;
         let slow = |_| ApiError::http(408, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
-        let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, MAX)).await.map_err(slow)?;
-        let body = body.map_err(|_| too_large("is incomplete or too long", MAX))?;
+        let (body, for_text) = tokio::time::timeout(BODY_TIMEOUT, read(api, body, MAX)).await.map_err(slow)??;
         parts.extensions.get::<IsRead>().inspect(|is_read| is_read.0.store(true, Ordering::Relaxed));
         // A page of another origin can send other media types without a preflight request.
         let media_type =
@@ -110,6 +112,29 @@ pub async fn close_after_unread_body(mut request: Request, next: Next) -> Respon
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// Reads a body of at most `max` bytes. Without a declared length, its share of the memory grows as it arrives.
+async fn read(api: &Api, mut body: axum::body::Body, max: usize) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>)> {
+    let mut reserved = body.size_hint().exact().unwrap_or(0) as usize;
+    let mut permit = reserve(api, reserved)?;
+    let mut text: Vec<u8> = Vec::with_capacity(reserved);
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        let frame = frame.map_err(|_| too_large("is incomplete or too long", max))?;
+        let Ok(data) = frame.into_data() else { continue };
+        let bytes = text.len() + data.len();
+        if bytes > max {
+            return Err(too_large("is too long", max));
+        }
+        if bytes > reserved {
+            reserved = bytes.next_power_of_two().min(max);
+            drop(permit.take());
+            permit = reserve(api, reserved)?;
+            text.reserve_exact(reserved - text.len());
+        }
+        text.extend_from_slice(&data);
+    }
+    Ok((text, permit))
 }
 
 /// Takes a share of the node's memory for request bodies. A small one needs none.

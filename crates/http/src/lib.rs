@@ -17,6 +17,7 @@ mod leaders;
 mod openapi;
 pub mod outbound;
 mod publisher;
+mod response_memory;
 mod routes;
 mod session;
 pub mod token;
@@ -68,6 +69,12 @@ pub trait Node: Send + Sync + 'static {
 
     /// Becomes true when the node starts to shut down.
     fn draining(&self) -> watch::Receiver<bool>;
+
+    /// A new response's share of the memory for unread responses.
+    fn response_allowance(&self) -> usize;
+
+    /// Charges a response to that memory until it is sent. Also returns whether it fits.
+    fn hold_response(&self, body: bytes::Bytes) -> (bytes::Bytes, bool);
 }
 
 /// The API's part of a node's configuration.
@@ -150,7 +157,9 @@ impl Api {
     /// The middleware around every route. A shutdown can close a handler's session at any step, so it is identified
     /// as the cause here.
     pub async fn respond(self, request: Request, next: Next) -> Response {
-        let mut response = close_after_unread_body(request, next).await;
+        let is_repeatable = request.method() == Method::GET && request.uri().path().starts_with("/v1/tenants/");
+        let response = close_after_unread_body(request, next).await;
+        let mut response = response_memory::charge(&*self.0.node, response, is_repeatable).await;
         if let Some(error) = response.extensions_mut().remove::<Unavailable>()
             && self.is_draining()
         {

@@ -87,9 +87,9 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
     }
     cx.pipelines.borrow_mut().is_submitting = is_supported && api == ApiKey::Produce;
     open_session(&cx, &client_id).await?;
-    let (bytes, limit) = (reader.remaining(), cx.frame_bytes());
+    let (bytes, limit) = (reader.remaining(), cx.ordinary_request_bytes());
     if api != ApiKey::Produce && bytes > limit {
-        return Err(in_request(Fatal(format!("it has {bytes} bytes, and limits.frame_bytes is {limit}"))));
+        return Err(in_request(Fatal(format!("it has {bytes} bytes, and only Produce may exceed {limit}"))));
     }
     let is_login = matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
     if !is_login && topics::namespace(&cx).await.is_err() {

@@ -36,7 +36,7 @@ const MEMORY_POLL_MS: u64 = 10;
 /// How long a large request may wait for memory, and then how long it may take to arrive.
 const LARGE_REQUEST_MS: u64 = 60_000;
 
-/// A request above the frame limit that has not arrived completely.
+/// A large request that has not arrived completely.
 struct Large {
     reservation: Reservation,
     is_granted: bool,
@@ -144,7 +144,9 @@ impl Connection {
                 }
                 return;
             }
-            Ok(Response::Fetch(_, payload)) if !payload.is_empty() && self.cx.held_bytes() >= MAX_HELD_BYTES => {
+            Ok(Response::Fetch(_, payload))
+                if !payload.is_empty() && self.cx.held_bytes() >= MAX_HELD_BYTES.min(self.cx.allowance.get()) =>
+            {
                 payload.clear()
             }
             _ => {}
@@ -196,7 +198,7 @@ impl Connection {
             && self.waiting.as_deref().is_some_and(api::is_produce);
         self.logged_out.is_none()
             && self.end.is_none()
-            && self.unsent_bytes < MAX_UNSENT_BYTES
+            && self.unsent_bytes < MAX_UNSENT_BYTES.min(self.cx.allowance.get())
             && (self.tasks.is_empty() || overlaps)
     }
 
@@ -220,6 +222,16 @@ impl Connection {
             self.unsent_bytes += response.as_ref().map_or(0, OutFrame::size);
             self.responses.extend(response);
         }
+    }
+
+    /// The memory that it holds or has reserved for responses.
+    pub fn held_bytes(&self) -> usize {
+        self.unsent_bytes + self.cx.held_bytes() + self.cx.fetching_bytes.get()
+    }
+
+    /// Sets how much it may hold.
+    pub fn set_allowance(&mut self, bytes: usize) {
+        self.cx.allowance.set(bytes.max(1));
     }
 
     /// Whether it has something for the engine.

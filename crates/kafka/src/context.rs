@@ -36,6 +36,15 @@ struct Calls {
     wanted: FxHashMap<u64, Option<Outcome>>,
     /// Calls without a response, wanted or not.
     in_flight: usize,
+    /// The records in the responses of `wanted`.
+    held_bytes: usize,
+}
+
+fn record_bytes(response: &Outcome) -> usize {
+    match response {
+        Ok(Response::Fetch(_, payload)) => payload.iter().map(Bytes::len).sum(),
+        _ => 0,
+    }
 }
 
 pub(crate) struct Context {
@@ -60,6 +69,10 @@ pub(crate) struct Context {
     pub(crate) requests_reports_from: Cell<MonoTime>,
     /// The throttle time for the next Produce or Fetch response.
     pub(crate) throttle_ms: Cell<i32>,
+    /// The connection's share of the broker's memory for responses.
+    pub(crate) allowance: Cell<usize>,
+    /// The records that the running Fetch has collected or requested.
+    pub(crate) fetching_bytes: Cell<usize>,
     calls: RefCell<Calls>,
     draws: Cell<u64>,
 }
@@ -82,6 +95,8 @@ impl Context {
             awaits_leaders_from: now.into(),
             requests_reports_from: now.into(),
             throttle_ms: Cell::default(),
+            allowance: usize::MAX.into(),
+            fetching_bytes: Cell::default(),
             calls: RefCell::default(),
             draws: Cell::default(),
         })
@@ -101,7 +116,10 @@ impl Context {
     pub(crate) fn complete(&self, id: u64, response: Outcome) {
         let mut calls = self.calls.borrow_mut();
         calls.in_flight = calls.in_flight.saturating_sub(1);
-        calls.wanted.entry(id).and_modify(|slot| *slot = Some(response));
+        if let Some(slot) = calls.wanted.get_mut(&id) {
+            let bytes = record_bytes(slot.insert(response));
+            calls.held_bytes += bytes;
+        }
     }
 
     /// Ends a call without a response, so that its handler never continues. Returns whether it was still wanted.
@@ -113,6 +131,11 @@ impl Context {
 
     pub(crate) fn view(&self) -> Arc<ClusterView> {
         (self.environment.view)()
+    }
+
+    /// The largest request that needs no memory reservation. Only Produce may exceed it.
+    pub(crate) fn ordinary_request_bytes(&self) -> usize {
+        self.frame_bytes().min(lockgate_wire::frame::DEFAULT_MAX_FRAME_BYTES as usize)
     }
 
     /// The session's frame limit.
@@ -127,12 +150,7 @@ impl Context {
 
     /// The payload bytes of responses that no handler has taken yet.
     pub(crate) fn held_bytes(&self) -> usize {
-        let calls = self.calls.borrow();
-        let bytes = |response: &Response| match response {
-            Response::Fetch(_, payload) => payload.iter().map(Bytes::len).sum(),
-            _ => 0,
-        };
-        calls.wanted.values().flatten().flatten().map(bytes).sum()
+        self.calls.borrow().held_bytes
     }
 
     /// Waits until the condition holds or the deadline has passed. Only native responses change conditions.
@@ -169,7 +187,10 @@ impl<A: Body> Call<A> {
 
     /// The response and its payload, once, if it has arrived.
     pub(crate) fn take(&self) -> Option<NativeResult<(A, Vec<Bytes>)>> {
-        let response = self.cx.upgrade()?.calls.borrow_mut().wanted.get_mut(&self.id)?.take()?;
+        let cx = self.cx.upgrade()?;
+        let mut calls = cx.calls.borrow_mut();
+        let response = calls.wanted.get_mut(&self.id)?.take()?;
+        calls.held_bytes -= record_bytes(&response);
         Some(response.and_then(Response::into_body))
     }
 }
@@ -185,7 +206,8 @@ impl<A: Body> Future for Call<A> {
 impl<A> Drop for Call<A> {
     fn drop(&mut self) {
         if let Some(cx) = self.cx.upgrade() {
-            cx.calls.borrow_mut().wanted.remove(&self.id);
+            let mut calls = cx.calls.borrow_mut();
+            calls.held_bytes -= calls.wanted.remove(&self.id).flatten().as_ref().map_or(0, record_bytes);
         }
     }
 }

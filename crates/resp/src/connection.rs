@@ -106,6 +106,18 @@ impl Connection {
         }
     }
 
+    /// Its unread replies, and the commands that have piled up behind them.
+    pub fn held_bytes(&self) -> usize {
+        self.io.with(|io| {
+            io.unsent_bytes + io.replies.bytes.len() + if io.may_reply() { 0 } else { io.parser.buffered_bytes() }
+        })
+    }
+
+    /// Sets how many bytes of replies it may hold.
+    pub fn set_allowance(&mut self, bytes: usize) {
+        self.io.with(|io| io.allowance = bytes.max(1));
+    }
+
     /// Whether it has a request for the engine.
     pub fn has_requests(&self) -> bool {
         self.io.with(|io| !io.requests.is_empty())

@@ -44,6 +44,8 @@ pub(crate) struct Io {
     pub(crate) replies: Replies,
     /// Bytes that the connection has taken from `replies` and the kernel has not accepted yet.
     pub(crate) unsent_bytes: usize,
+    /// The connection's share of the broker's memory for replies.
+    pub(crate) allowance: usize,
     pub(crate) requests: VecDeque<(u64, Request)>,
     pub(crate) responses: Vec<(u64, Outcome)>,
     last_request_id: u64,
@@ -61,6 +63,7 @@ impl Io {
             is_going_away: false,
             replies: Replies::default(),
             unsent_bytes: 0,
+            allowance: usize::MAX,
             requests: VecDeque::new(),
             responses: Vec::new(),
             last_request_id: 0,
@@ -68,7 +71,7 @@ impl Io {
     }
 
     pub(crate) fn may_reply(&self) -> bool {
-        self.unsent_bytes + self.replies.bytes.len() < self.max_backlog()
+        self.unsent_bytes + self.replies.bytes.len() < self.max_backlog().min(self.allowance)
     }
 
     pub(crate) fn max_backlog(&self) -> usize {

@@ -138,7 +138,8 @@ impl Wave {
         }
         lanes.retain(|_, lane| !lane.queue.is_empty());
         for (&partition, lane) in &mut lanes {
-            let is_needed = self.held_bytes < MAX_HELD_BYTES || self.owners[lane.queue[0]] == self.replied;
+            let is_needed =
+                self.held_bytes < MAX_HELD_BYTES.min(io.allowance) || self.owners[lane.queue[0]] == self.replied;
             if lane.attempt.is_none() && is_needed && self.unrouted.is_empty() && io.may_reply() {
                 writer.sequence += 1;
                 let (ops, sequence, now) = (self.request_length(lane), writer.sequence, io.now.mono);

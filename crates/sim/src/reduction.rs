@@ -40,12 +40,14 @@ pub enum Source {
     Targeted,
     /// The rolling restart after the cluster has healed.
     Rolling,
+    /// The lasting fault after the cluster has healed.
+    Lasting,
     /// Membership and placement changes in an elastic cluster, and node losses.
     Operator,
 }
 
 /// The names of the fault sources in `--only`.
-const FAULTS: [(&str, Source); 15] = [
+const FAULTS: [(&str, Source); 16] = [
     ("link", Source::Link),
     ("node", Source::Node),
     ("start", Source::Start),
@@ -60,6 +62,7 @@ const FAULTS: [(&str, Source); 15] = [
     ("site", Source::Site),
     ("ambush", Source::Targeted),
     ("rolling", Source::Rolling),
+    ("lasting", Source::Lasting),
     ("operator", Source::Operator),
 ];
 /// The largest accepted part number. No run has this many parts of one source.

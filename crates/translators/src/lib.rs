@@ -87,7 +87,7 @@ impl Translators {
         self.connections.get(&id).map_or(frame_limit, |one| one.connection.request_limit(frame_limit))
     }
 
-    /// Returns whether a request above the frame limit may be read now. If not, its connection is resumed later.
+    /// Returns whether a large request may be read now. If not, its connection is resumed later.
     pub fn reserve(&mut self, id: ConnectionId, bytes: usize, now: MonoTime) -> bool {
         self.notify(id, |connection| connection.reserve(bytes, now));
         self.may_read(id).unwrap_or(true)
@@ -187,7 +187,12 @@ impl Translated {
     /// Returns whether the engine was given anything.
     fn advance(&mut self, connection: ConnectionId, engine: &mut Engine<'_>) -> bool {
         let mut has_fed = false;
+        let held = self.connection.held_bytes();
+        self.connection.set_allowance(engine.shard.hold(connection, held));
         self.connection.poll(engine.now, engine.shard.frame_limit(connection));
+        if self.connection.held_bytes() != held {
+            engine.shard.hold(connection, self.connection.held_bytes());
+        }
         while self.connection.has_requests() && engine.shard.may_read(connection) {
             let Some(input) = self.connection.next_input(connection) else { break };
             engine.handle(input);

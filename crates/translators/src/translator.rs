@@ -30,6 +30,10 @@ pub trait Translator {
     fn pushed(&mut self, push: Push);
     /// `limit` is the connection's frame limit.
     fn poll(&mut self, now: Now, limit: u32);
+    /// The memory that it holds or has reserved for responses.
+    fn held_bytes(&self) -> usize;
+    /// Sets how much it may hold.
+    fn set_allowance(&mut self, bytes: usize);
     /// Whether it has an input for the engine.
     fn has_requests(&self) -> bool;
     /// Takes the next input for the engine.
@@ -60,6 +64,14 @@ macro_rules! delegate {
         fn pushed(&mut self, push: Push) {
             Self::pushed(self, push);
         }
+        fn held_bytes(&self) -> usize {
+            Self::held_bytes(self)
+        }
+
+        fn set_allowance(&mut self, bytes: usize) {
+            Self::set_allowance(self, bytes);
+        }
+
         fn has_requests(&self) -> bool {
             Self::has_requests(self)
         }

@@ -9,10 +9,14 @@ use crate::proto::{CacheAction, CacheOp};
 /// The longest key.
 pub const MAX_KEY_BYTES: usize = 16 << 10;
 /// The largest key and value together, whatever the topic's `max_batch_bytes`.
-pub const MAX_ITEM_BYTES: usize = 4 << 20;
+pub const MAX_ITEM_BYTES: usize = 48 << 20;
+/// The most bytes of commands, and of replies, in a transaction.
+pub const MAX_TRANSACTION_BYTES: usize = 17 << 20;
 /// The most operations in a request.
 pub const MAX_OPS: usize = 1024;
-/// The largest request body.
+/// The largest request body of a transaction.
+pub const MAX_TRANSACTION_REQUEST_BYTES: usize = MAX_TRANSACTION_BYTES + (64 << 10);
+/// The largest body of any other request.
 pub const MAX_REQUEST_BYTES: usize = MAX_ITEM_BYTES + (64 << 10);
 /// A response takes no further value, key or event once it has this many bytes of them.
 pub const RESPONSE_BYTES: usize = 1 << 20;

@@ -18,11 +18,13 @@ use crate::op::{Body, Op};
 pub const HEADER_BYTES: usize = 19;
 /// Largest frame unless negotiated otherwise.
 pub const DEFAULT_MAX_FRAME_BYTES: u32 = 8 * 1024 * 1024;
+/// The default of `limits.frame_bytes`, the largest frame that a broker accepts.
+pub const BROKER_MAX_FRAME_BYTES: u32 = 48 * 1024 * 1024;
 /// No negotiation goes above this.
 pub const HARD_MAX_FRAME_BYTES: u32 = 64 * 1024 * 1024;
 /// Largest frame before the connection is authenticated.
 pub const MAX_FRAME_BYTES_BEFORE_HELLO: u32 = 64 * 1024;
-/// Largest body, by its u24 length.
+/// The largest u24 body length. It marks a *long body*, which takes the rest of a frame without payload.
 pub const MAX_BODY_BYTES: usize = (1 << 24) - 1;
 /// Largest body of a request, whatever its frame may have: decoded, a body can take dozens of times as much memory. Payloads
 /// are not decoded and have the frame's limit alone.
@@ -154,7 +156,7 @@ impl Frame {
         if body_len > bytes.len() {
             return Err(FrameError::Malformed("the body is longer than the frame"));
         }
-        let body = bytes.split_to(body_len);
+        let body = bytes.split_to(if body_len == MAX_BODY_BYTES { bytes.len() } else { body_len });
         Ok(Frame { kind, flags, op, request_id, body, payload: bytes })
     }
 
@@ -247,7 +249,7 @@ fn head(kind: FrameKind, op: u16, request_id: u64, (body_len, payload_len): (usi
     head.put_u8(0);
     head.put_u16_le(op);
     head.put_u64_le(request_id);
-    head.put_uint_le(body_len as u64, 3);
+    head.put_uint_le(body_len.min(MAX_BODY_BYTES) as u64, 3);
     head
 }
 
@@ -275,8 +277,8 @@ impl OutFrame {
 
     fn encode(kind: FrameKind, op: u16, request_id: u64, body: &impl Message, payload: Vec<Bytes>) -> Self {
         let body_len = body.encoded_len();
-        assert!(body_len <= MAX_BODY_BYTES, "a body of {body_len} bytes: listings are paged below this");
         let payload_len: usize = payload.iter().map(Bytes::len).sum();
+        assert!(body_len < MAX_BODY_BYTES || payload_len == 0, "a long body of {body_len} bytes has a payload");
         let mut head = head(kind, op, request_id, (body_len, payload_len));
         body.encode_raw(&mut head);
         Self { head: head.freeze(), payload }

@@ -32,7 +32,8 @@ macro_rules! ops {
             /// The largest body of a request. Only a cache request has values in its body.
             pub fn max_request_body_bytes(self) -> usize {
                 match self {
-                    Op::Cache | Op::CacheTransaction => crate::cache::MAX_REQUEST_BYTES,
+                    Op::Cache => crate::cache::MAX_REQUEST_BYTES,
+                    Op::CacheTransaction => crate::cache::MAX_TRANSACTION_REQUEST_BYTES,
                     _ => crate::frame::MAX_REQUEST_BODY_BYTES,
                 }
             }
@@ -265,6 +266,8 @@ pub const ALWAYS_FORWARD: u64 = 1;
 pub const ACCEPTS_GAPS: u64 = 2;
 /// The feature bit of a frontend within the broker whose clients may authenticate again, as any principal.
 pub const SWITCHES_PRINCIPAL: u64 = 4;
+/// The feature bit of a client that decodes [long bodies](crate::frame::MAX_BODY_BYTES).
+pub const ACCEPTS_LONG_BODIES: u64 = 8;
 
 /// Ties a message to its operation, so that a body can only be sent under the number it belongs to.
 pub trait Body: prost::Message + Default {

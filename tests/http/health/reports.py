@@ -73,6 +73,17 @@ def expect_impaired(broker: Broker, *causes: str) -> None:
     eventually(check)
 
 
+def expect_unready(broker: Broker, *causes: str) -> None:
+    """Waits until the readiness probe fails and lists these reasons and problems."""
+
+    def check() -> None:
+        response = broker.admin.send("GET", "/v1/system/ready")
+        assert response.status_code == 503
+        assert_causes(response.text, causes)
+
+    eventually(check)
+
+
 def expect_event(broker: Broker, name: str, text: str = "") -> None:
     """Waits for an event since the broker's start."""
     seen, deadline = [], time.monotonic() + PATIENCE

@@ -22,6 +22,7 @@ from .reports import (
     expect_impaired,
     expect_recovery,
     expect_rejected,
+    expect_unready,
     publish,
     restart,
     status,
@@ -56,7 +57,7 @@ def test_losing_one_node_and_then_the_majority(deploy: Deploy, how: signal.Signa
     second.process.send_signal(how)
     expect(survivor, "unavailable", "majority of its voters", "without a leader", f"{node_id(second)} is unreachable")
     expect_state(survivor, second, "unknown")
-    expect_impaired(survivor, "partitions without a leader: 1")
+    expect_unready(survivor, "cannot reach 2 of 3 brokers", "partitions without a leader: 1")
     expect_rejected(survivor, "leader")
     text = survivor.cli("cluster", "status")
     assert "unknown unplaceable" in text

@@ -398,7 +398,7 @@ fn an_empty_catalog_is_restored_as_one() {
 fn a_request_becomes_a_command_with_all_its_decisions() {
     let log = Log::of_one_node();
     let view = log.catalog.view();
-    let limits = TopicLimits { max_frame_bytes: 8 << 20, journal_max_write_bytes: 8 << 20 };
+    let limits = TopicLimits { max_frame_bytes: 8 << 20, max_entry_bytes: 8 << 20 };
     let wish = |name: &str, replication_factor, settings: &[(&str, &str)]| {
         let settings = settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         let kind = TopicKind::Stream;

@@ -105,7 +105,7 @@ pub static SETTINGS: &[Setting] = &[
         ALL,
         "1MiB",
         number!(Size, MIN_MAX_BATCH_BYTES, MAX_MAX_BATCH_BYTES, max_batch_bytes),
-        "maximum size of a batch, or of a cache's key and value; must be at least 64KiB below the broker's frame and journal write limits",
+        "maximum size of a batch, or of a cache's key and value; a new queue or cache gets 17MiB; must be 64KiB below limits.frame_bytes and a quarter of journal.max_bytes",
     ),
     setting(
         "retention_ms",

@@ -136,15 +136,15 @@ fn all_that_is_wrong_is_reported_at_once() {
 #[test]
 fn a_batch_fits_into_the_frame_and_the_journal_write_of_its_broker() {
     let frame = u64::from(DEFAULT_MAX_FRAME_BYTES);
-    for (max_frame_bytes, journal_max_write_bytes) in [(frame, 2 * frame), (2 * frame, frame)] {
-        let limits = TopicLimits { max_frame_bytes, journal_max_write_bytes };
+    for (max_frame_bytes, max_entry_bytes) in [(frame, 2 * frame), (2 * frame, frame)] {
+        let limits = TopicLimits { max_frame_bytes, max_entry_bytes };
         let with = |bytes: u64| parse(TopicKind::Stream, &map(&[("max_batch_bytes", &bytes.to_string())]), &limits);
         assert_eq!(with(frame - 65_536).unwrap().max_batch_bytes, frame - 65_536);
         let error = with(frame - 65_535).unwrap_err();
         assert!(error.message.contains("at most 8128KiB") && error.message.contains("8MiB"), "{error}");
     }
     // A broker too small for the default says so, instead of taking a topic whose batches it cannot take.
-    let small = TopicLimits { max_frame_bytes: 1024 * 1024, journal_max_write_bytes: frame };
+    let small = TopicLimits { max_frame_bytes: 1024 * 1024, max_entry_bytes: frame };
     assert!(parse(TopicKind::Stream, &BTreeMap::new(), &small).unwrap_err().message.contains("max_batch_bytes = 1MiB"));
     assert!(TopicLimits { max_frame_bytes: 0, ..small }.max_batch_bytes() == 0);
     assert_eq!(TopicLimits::WIDEST.max_batch_bytes(), u64::from(HARD_MAX_FRAME_BYTES) - 65_536);

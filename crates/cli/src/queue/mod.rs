@@ -14,6 +14,7 @@ mod work;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use lockgate_client::Client;
 use lockgate_client::{ClientError, Message, WorkGroups, Worker, WorkerConfig};
 use lockgate_wire::queue::DEFAULT_GROUP;
 
@@ -95,9 +96,13 @@ async fn work_groups(topic: &str, global: &Global) -> Result<WorkGroups, Failure
 
 impl Target {
     /// Opens a worker that keeps its leases for as long as it holds the messages.
-    async fn worker(&self, prefetch: u32, global: &Global) -> Result<Worker, Failure> {
+    async fn worker(
+        &self,
+        prefetch: u32,
+        client: impl Future<Output = Result<Client, Failure>>,
+    ) -> Result<Worker, Failure> {
         let config = WorkerConfig::default().with_group(&self.group).with_prefetch(prefetch);
-        Ok(connect(global).await?.worker(&self.topic, config.with_auto_extend(Duration::MAX)).await?)
+        Ok(client.await?.worker(&self.topic, config.with_auto_extend(Duration::MAX)).await?)
     }
 }
 

@@ -9,6 +9,7 @@ use lockgate_wire::queue::MAX_DELAY_MS;
 
 use super::{Target, next_within};
 use crate::args::Global;
+use crate::connect::connect;
 use crate::consume::format::{self, Format, FormatArgs};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -56,7 +57,8 @@ pub(super) async fn run(args: &Take, global: &Global) -> Result<(), Failure> {
     let what = "interrupted: printed messages may be delivered again".into();
     let mut interrupt = Interrupt::with_deadline(global, &Failure::Incomplete { what, unknown: true })?;
     let prefetch = args.max.unwrap_or(PREFETCH).min(PREFETCH) as u32;
-    let mut worker = interrupt.or_abort("no messages were taken", args.target.worker(prefetch, global)).await?;
+    let mut worker =
+        interrupt.or_abort("no messages were taken", args.target.worker(prefetch, connect(global))).await?;
     let taken = interrupt.or_abort("more messages may remain", args.take(&mut worker, &format)).await;
     let report = worker.close(Duration::ZERO).await;
     check(report, global).and(taken)

@@ -14,6 +14,7 @@ use super::command::Running;
 use super::stderr::Stderr;
 use super::{Target, next_within};
 use crate::args::Global;
+use crate::connect::connect_service;
 use crate::escape::quoted;
 use crate::failure::Failure;
 use crate::interrupt::{GRACE, Interrupt};
@@ -88,7 +89,7 @@ pub(super) async fn run(args: &Work, global: &Global) -> Result<(), Failure> {
         )));
     }
     let mut interrupt = Interrupt::listen()?;
-    let worker = args.target.worker(prefetch, global);
+    let worker = args.target.worker(prefetch, connect_service(global));
     let mut worker = interrupt.or_abort("no commands were run", worker).await?;
     let mut jobs = Jobs {
         args,

@@ -119,6 +119,11 @@ impl Calls {
         self.open.len()
     }
 
+    /// Whether a lost connection would leave the application without an unknown outcome.
+    pub(super) fn may_resend(&self, id: CallId) -> bool {
+        self.open.get(&id).is_none_or(|call| call.resend != Resend::Never || call.is_abandoned)
+    }
+
     /// Why the last attempt of an open call was refused, if it was.
     pub(super) fn last_refusal(&self, id: CallId) -> Option<&Error> {
         self.open.get(&id)?.last.as_ref()
@@ -221,7 +226,9 @@ impl Calls {
 
     /// A broker takes the credentials no more: whoever waits for it is told so.
     pub(super) fn refused(&mut self, context: &mut Context, way: Way, error: &Error) -> Vec<Finished> {
-        let waiting = self.open.iter().filter(|(_, call)| call.state == State::Waiting);
+        let awaits_token = context.awaits_token(error);
+        let waiting =
+            self.open.iter().filter(|(_, call)| call.state == State::Waiting && !(awaits_token && call.is_of_worker()));
         let waiting = waiting.filter(|(_, call)| context.way(call.partition) == way).map(|(id, _)| *id);
         let waiting: Vec<CallId> = waiting.collect();
         self.end(context, waiting, &ClientError::Refused(error.clone()))
@@ -246,7 +253,8 @@ impl Calls {
         }
         let error =
             Error::from_proto(frame.message().map_err(|error| format!("cannot decode an error response: {error}"))?);
-        let advice = advice_for(call.op, &error);
+        let awaits_token = call.is_of_worker() && context.awaits_token(&error);
+        let advice = if awaits_token { Advice::Retry } else { advice_for(call.op, &error) };
         if call.resend.allows(advice) && !call.is_abandoned {
             if advice == Advice::Unknown {
                 call.leave_unanswered();
@@ -340,6 +348,10 @@ pub(crate) fn check_size<B: Body>(message: &B, payload: Option<&Bytes>) -> Resul
 }
 
 impl Call {
+    fn is_of_worker(&self) -> bool {
+        matches!(self.purpose, Purpose::Settle(..))
+    }
+
     /// Sends the request if there is a connection, else waits for one.
     fn attempt(&mut self, context: &mut Context, id: CallId) {
         self.state = State::Waiting;
@@ -357,6 +369,9 @@ impl Call {
             self.first_sent.get_or_insert(context.now.mono);
             self.state = State::Sent(way);
             context.request(way, id.0, Owner::Call(id), self.frame.clone());
+            if matches!(self.op, Op::Extend | Op::GroupHeartbeat) {
+                super::failover::watch(context, way);
+            }
         }
         self.arm(context, id);
     }

@@ -11,6 +11,7 @@ use rustc_hash::FxHashMap;
 
 use super::Output;
 use super::brokers::Brokers;
+use super::failover::Failover;
 use super::ids::{BatchId, CallId, ProducerKey, ReaderKey, Way};
 use super::retry::{PAUSE_CEILING_LEADER_MS, Rng};
 use super::silence::Silence;
@@ -18,6 +19,7 @@ use super::stats::Stats;
 use super::timers::Timers;
 use super::topology::{MAX_HOPS, Topology};
 use super::worker::Settled;
+use crate::config::Credentials;
 
 /// Whose request it was.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,6 +35,9 @@ pub(super) enum Owner {
     Subscription(ReaderKey, u32),
 }
 
+/// Every JSON Web Token starts with this encoding of `{"`.
+const TOKEN_PREFIX: &str = "eyJ";
+
 /// See the module. Lives in one [`Core`](super::Core).
 #[derive(Debug)]
 pub(super) struct Context {
@@ -41,6 +46,7 @@ pub(super) struct Context {
     pub(super) topology: Topology,
     pub(super) timers: Timers,
     pub(super) silence: Silence,
+    pub(super) failover: Failover,
     pub(super) rng: Rng,
     pub(super) stats: Stats,
     pub(super) outputs: VecDeque<Output>,
@@ -65,6 +71,7 @@ impl Context {
             topology: Topology::default(),
             timers: Timers::default(),
             silence: Silence::default(),
+            failover: Failover::default(),
             rng: Rng::new(seed),
             stats: Stats::default(),
             outputs: VecDeque::new(),
@@ -121,6 +128,18 @@ impl Context {
     /// Whether a broker has nothing to answer.
     pub(super) fn is_settled(&self, way: Way) -> bool {
         self.requests.values().all(|(asked, _)| *asked != way)
+    }
+
+    /// The owners of the requests in flight on a connection.
+    pub(super) fn requests_on(&self, way: Way) -> impl Iterator<Item = &Owner> {
+        self.requests.values().filter(move |(sent_on, _)| *sent_on == way).map(|(_, owner)| owner)
+    }
+
+    /// Whether an error rejects a token, which the application may yet renew. API keys and passwords do not expire.
+    pub(super) fn awaits_token(&self, error: &Error) -> bool {
+        let credentials = &self.brokers.home_link().manners.credentials;
+        error.kind == ErrorKind::Unauthenticated
+            && matches!(credentials, Some(Credentials::ApiKey(key)) if key.starts_with(TOKEN_PREFIX))
     }
 
     /// Whether nothing is answered or delivered there.

@@ -24,6 +24,13 @@ impl Core {
         self.context.now = now;
         let way = match &input {
             Input::Tick => return self.tick(),
+            Input::Disconnected { link, .. } if self.context.failover.has_abandoned(*link) => {
+                return self
+                    .subscribers
+                    .workers
+                    .values_mut()
+                    .for_each(|one| one.abandoned_link_closed(&mut self.context));
+            }
             Input::Connected { link }
             | Input::DialFailed { link, .. }
             | Input::Received { link, .. }
@@ -255,6 +262,11 @@ impl Core {
             TimerKey::Settles(key, partition) => {
                 if let Some(worker) = self.subscribers.workers.get_mut(&key) {
                     worker.send_settles(&mut self.context, &mut self.calls, partition);
+                }
+            }
+            TimerKey::Failover => {
+                for (way, reason) in super::failover::check(&mut self.context, &self.calls) {
+                    self.lose_link(way, reason, false);
                 }
             }
             TimerKey::Silence => self.look_at_home(),

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lockgate_wire::error::Advice;
-use lockgate_wire::op::Body;
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, HostPort, MonoTime, OutFrame, proto};
 
+use super::handshake::{answer_to, error_of};
 use super::ids::LinkId;
 use super::retry::{Backoff, PAUSE_CEILING_LEADER_MS, PAUSE_CEILING_MAX_MS, Rng};
 use super::{Output, milliseconds};
@@ -80,6 +80,8 @@ pub(super) struct Link {
     refused: Option<Error>,
     /// Where and how the last connection, or attempt at one, ended.
     last_end: Option<String>,
+    /// The last connection ended neither in a graceful shutdown nor by being abandoned.
+    pub(super) has_broken: bool,
     backoff: Backoff,
     /// Until when the broker that was lost is asked often.
     returns_by: MonoTime,
@@ -101,7 +103,7 @@ impl Manners {
         let hello = proto::Hello {
             client_id: config.client_id.clone(),
             client_name: CLIENT_NAME.into(),
-            features: lockgate_wire::op::ACCEPTS_GAPS,
+            features: lockgate_wire::op::ACCEPTS_GAPS | lockgate_wire::op::ACCEPTS_LONG_BODIES,
             max_frame_bytes: config.max_frame_bytes,
             heartbeat_ms: 0,
             resume: None,
@@ -189,6 +191,7 @@ impl Link {
             has_met_others: false,
             refused: None,
             last_end: None,
+            has_broken: false,
             backoff: Backoff::default(),
             returns_by: MonoTime(0),
         }
@@ -254,6 +257,15 @@ impl Link {
             State::Up(up) => Some(up.received_at),
             _ => None,
         }
+    }
+
+    pub(super) fn heartbeat_ms(&self) -> u64 {
+        if let State::Up(up) = &self.state { up.heartbeat_ms } else { HEARTBEAT_DEFAULT_MS }
+    }
+
+    /// The next connection opens a new session, because a resume would close this one. Returns the connection.
+    pub(super) fn abandon_session(&mut self) -> Option<LinkId> {
+        self.resume.take().and(self.id())
     }
 
     /// Whether the last Hello resumed the session with its subscriptions and leases.
@@ -455,8 +467,9 @@ impl Link {
                 self.backoff.succeeded();
                 self.returns_by = now.plus_ms(RETURN_WITHIN_MS);
             }
+            self.has_broken = !is_ending && self.resume.is_some();
             // The broker that was there may be back at once, and is asked first. One that stops is not.
-            self.at = (self.at + usize::from(is_ending)) % self.targets.addresses.len();
+            self.at = (self.at + usize::from(!self.has_broken)) % self.targets.addresses.len();
             self.state = State::Waiting { until: self.pause(now, rng) };
             return Some(LinkEvent::Down(reason));
         }
@@ -570,24 +583,4 @@ pub(super) enum Received {
     Busy(String),
     /// Of a connection that no longer counts, or on the way to one that does.
     Ignored,
-}
-
-/// The answer that is waited for before anything else can be said.
-fn answer_to<A: Body>(frame: &Frame, request: u64) -> Result<A, Error> {
-    let broken = |what: String| Error::new(ErrorKind::BadFrame, what);
-    let name = A::OP.name();
-    match frame.kind {
-        FrameKind::Error => Err(error_of(frame)),
-        FrameKind::Response if frame.request_id == request && frame.op() == Some(A::OP) => {
-            frame.message().map_err(|error| broken(format!("its response to {name} is malformed: {error}")))
-        }
-        _ => Err(broken(format!("it sent another frame before responding to {name}"))),
-    }
-}
-
-fn error_of(frame: &Frame) -> Error {
-    match frame.message::<proto::Error>() {
-        Ok(error) => Error::from_proto(error),
-        Err(error) => Error::new(ErrorKind::BadFrame, format!("it sent an error that cannot be decoded: {error}")),
-    }
 }

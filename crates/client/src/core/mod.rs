@@ -16,7 +16,9 @@ mod brokers;
 mod call;
 mod context;
 mod events;
+mod failover;
 pub(crate) mod group;
+mod handshake;
 mod ids;
 mod io;
 mod link;
@@ -66,7 +68,10 @@ pub use self::retry::{
 pub(crate) use self::retry::{Backoff, Rng};
 pub use self::stats::Stats;
 pub use self::topology::{MAX_ASKED_TOPICS, MAX_HOPS, MAX_KNOWN_TOPICS};
-pub(crate) use self::worker::{Leased, Next, Operation, Progress, SettleId, WorkerAccess};
+pub(crate) use self::worker::Progress;
+// For the simulator; not a stable interface.
+#[doc(hidden)]
+pub use self::worker::{Leased, Next, Operation, SettleId, WorkerAccess};
 
 pub(crate) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
@@ -138,6 +143,12 @@ impl Core {
     /// Whether requests can be sent now, to any broker.
     pub fn is_connected(&self) -> bool {
         self.context.brokers.is_any_up()
+    }
+
+    /// The address of the control connection, or why there is none.
+    pub(crate) fn connection(&self) -> Result<&HostPort, String> {
+        let link = self.context.brokers.home_link();
+        if self.is_connected() { Ok(link.address()) } else { Err(link.silence()) }
     }
 
     /// Returns the candidate addresses for the next connection: the configured ones, then those advertised by brokers.
@@ -361,6 +372,7 @@ impl Core {
         self.shut(&ClientError::Closed);
         let finished = self.calls.close(&mut self.context);
         self.finish(finished);
+        failover::close_abandoned(&mut self.context, MonoTime(u64::MAX));
         self.context.brokers.close(now.mono, &mut self.context.outputs);
         self.tell_connected(Err(ClientError::Closed));
     }

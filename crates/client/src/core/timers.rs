@@ -20,6 +20,7 @@ pub(super) enum TimerKey {
     Settles(ReaderKey, u32),
     /// Home, while it owes answers.
     Silence,
+    Failover,
 }
 
 /// The armed times. At most one a key, which an [`Alarm`] beside the key's owner sees to.

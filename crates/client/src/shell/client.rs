@@ -16,6 +16,7 @@ use super::connection::CLOSE_WITHIN;
 use super::connector::Connector;
 use super::cursors::Cursors;
 use super::local::{Local, LocalConnection};
+use super::outages::{ConnectionEvents, REAUTHENTICATING};
 use super::producer::Producer;
 use super::reader::Reader;
 use super::shared::{Shared, State, read_clocks};
@@ -124,7 +125,7 @@ impl Client {
             state.core.set_credentials(credentials);
             for (link, open) in state.links.extract_if(|_, open| open.connected).collect::<Vec<_>>() {
                 open.task.abort();
-                state.input(now, Input::Disconnected { link, reason: "the credentials were replaced".into() });
+                state.input(now, Input::Disconnected { link, reason: REAUTHENTICATING.into() });
             }
             state.beside.clone()
         });
@@ -202,6 +203,11 @@ impl Client {
             Some(local) => local.0.is_open(),
             None => self.inner.shared.look(|state| state.core.is_connected()),
         }
+    }
+
+    /// Returns the losses and recoveries of the connection from now on. They are also logged through `tracing`.
+    pub fn connection_events(&self) -> ConnectionEvents {
+        self.inner.shared.lock().outages.subscribe()
     }
 
     /// Returns the client's counters. Readers with their own connections are not included.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lockgate_wire::error::Advice;
-use lockgate_wire::op::{ACCEPTS_GAPS, Body};
+use lockgate_wire::op::{ACCEPTS_GAPS, ACCEPTS_LONG_BODIES, Body};
 use lockgate_wire::typed::{Outcome, Request, Response};
 use lockgate_wire::{Error, ErrorKind, MonoTime, proto};
 use tokio::sync::oneshot;
@@ -30,7 +30,12 @@ pub(super) struct Local(pub(super) Box<dyn LocalConnection>);
 impl Local {
     pub(super) async fn handshake(&self, config: &ClientConfig) -> Result<(), ClientError> {
         let (client_id, max_frame_bytes) = (config.client_id.clone(), config.max_frame_bytes);
-        let hello = proto::Hello { client_id, max_frame_bytes, features: ACCEPTS_GAPS, ..Default::default() };
+        let hello = proto::Hello {
+            client_id,
+            max_frame_bytes,
+            features: ACCEPTS_GAPS | ACCEPTS_LONG_BODIES,
+            ..Default::default()
+        };
         self.call::<_, proto::HelloOk>(&hello, None, config.connect_timeout, Resend::Safe).await?;
         if let Some(credentials) = &config.credentials {
             self.call::<_, proto::AuthOk>(&credentials.to_proto(), None, config.call_timeout, Resend::Safe).await?;

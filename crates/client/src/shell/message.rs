@@ -83,8 +83,9 @@ impl Message {
         Some(self.leased.fencing).filter(|number| *number > 0)
     }
 
-    /// Completes when the lease is lost, so that the work can be abandoned: the broker has ended it, or has confirmed no
-    /// extension before it ran out. Cancel-safe.
+    /// Completes when the lease is lost, so that the work can be abandoned: the broker has ended it, or has been
+    /// unreachable for so long that it may give the message to another worker. In the latter case a settle can still
+    /// succeed. Cancel-safe.
     pub async fn lost(&mut self) {
         if let Watch::None = self.watch {
             self.watch = Watch::Waiting(self.request(|worker| Ok(worker.watch_lease(&self.leased))));

@@ -15,6 +15,7 @@ mod key_file;
 mod local;
 mod message;
 mod options;
+mod outages;
 mod producer;
 #[cfg(feature = "quic")]
 mod quic;
@@ -41,6 +42,7 @@ pub use self::group::{GroupDescription, GroupMember, GroupReader, Groups, Partit
 pub use self::local::LocalConnection;
 pub use self::message::{Message, Settlement};
 pub use self::options::ConnectOptions;
+pub use self::outages::{ConnectionEvent, ConnectionEvents, wait_for_broker};
 pub use self::producer::Producer;
 pub use self::reader::{Item, Reader};
 pub use self::search::SearchPage;

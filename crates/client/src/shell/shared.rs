@@ -17,6 +17,7 @@ use super::client::Inner;
 use super::connection;
 use super::connector::Connector;
 use super::delivery::Completion;
+use super::outages::Outages;
 use super::spans::Spans;
 use super::tls::Tls;
 use crate::core::{BatchId, CallId, Core, FlushId, Input, LinkId, Output, ProducerKey, ReaderKey, SettleId, Stats};
@@ -58,6 +59,7 @@ pub(super) struct State {
     pub(super) ready: FxHashMap<ReaderKey, Arc<Notify>>,
     pub(super) settles: FxHashMap<SettleId, oneshot::Sender<Result<(), SettleError>>>,
     pub(super) spans: Spans,
+    pub(super) outages: Outages,
     /// Clients that were made beside this one; none once it was closed.
     pub(super) beside: Option<Vec<Weak<Inner>>>,
 }
@@ -98,6 +100,7 @@ impl Shared {
             ready: FxHashMap::default(),
             settles: FxHashMap::default(),
             spans: Spans::default(),
+            outages: Outages::default(),
             beside: Some(Vec::new()),
         };
         Arc::new(Self {
@@ -168,6 +171,7 @@ impl Shared {
             }
         }
         state.wake(to_write);
+        state.outages.observe(&state.core);
         while let Some((id, outcome)) = state.core.next_settled() {
             if let Some(waiting) = state.settles.remove(&id) {
                 let _ = waiting.send(outcome);
@@ -261,6 +265,7 @@ impl State {
     pub(super) fn close(&mut self, now: Now) {
         let failed = |stats: Stats| stats.records_refused + stats.records_unknown;
         let before = failed(self.core.stats());
+        self.outages.close();
         self.core.close(now);
         let records = failed(self.core.stats()) - before;
         if records > 0 {

@@ -284,6 +284,9 @@ fn a_thousand_idle_groups_cost_no_work() {
 fn uncommitted_bytes_are_bounded_and_a_commit_makes_room() {
     let (mut host, mut paper) = serving(Synced);
     let overhead = 256;
+    // One large entry is exempt.
+    let large = Bytes::from(vec![0; UNCOMMITTED_BYTES_MAX + 1]);
+    host.propose(GROUP, Bytes::new(), large.clone()).unwrap();
     let all_but_one = Bytes::from(vec![0; UNCOMMITTED_BYTES_MAX - 2 * overhead - 1]);
     host.propose(GROUP, Bytes::new(), all_but_one).unwrap();
     let refused = host.propose(GROUP, data("a"), data("b"));
@@ -292,9 +295,9 @@ fn uncommitted_bytes_are_bounded_and_a_commit_makes_room() {
     assert_eq!(refused, Err(ProposeError::TooManyUncommitted { waiting_bytes, bytes, limit_bytes }));
     host.propose(GROUP, data("a"), Bytes::new()).unwrap();
     settle(&mut host, &mut paper);
-    // A first proposal is accepted at any size.
-    host.propose(GROUP, Bytes::new(), Bytes::from(vec![0; UNCOMMITTED_BYTES_MAX + 1])).unwrap();
-    assert!(host.propose(GROUP, data("a"), Bytes::new()).is_err());
+    host.propose(GROUP, data("a"), Bytes::new()).unwrap();
+    host.propose(GROUP, Bytes::new(), large.clone()).unwrap();
+    assert!(host.propose(GROUP, Bytes::new(), large).is_err());
 }
 
 #[test]

@@ -197,6 +197,23 @@ pub(crate) fn check_feature(admission: &Admission<'_>, feature: u64) -> Result<(
     Err(Error::new(ErrorKind::NotSupported, message))
 }
 
+/// Whether every node stores entries of any size.
+pub(crate) fn has_large_values(admission: &Admission<'_>) -> bool {
+    admission.node.uses_all_features() || admission.view.has_features(features::LARGE_VALUES)
+}
+
+/// Checks a size against this node's own limits, which may be lower than a topic's.
+pub(crate) fn check_node_limit(admission: &Admission<'_>, what: &str, bytes: u64) -> Result<(), Error> {
+    let limits = admission.node.topic_limits(has_large_values(admission));
+    let max = limits.max_batch_bytes();
+    if bytes <= max {
+        return Ok(());
+    }
+    let message =
+        format!("{what} of {bytes} bytes exceeds this broker's limit of {max}; send less, or {}", limits.remedy(bytes));
+    Err(Error::new(ErrorKind::BatchTooLarge, message).with_limit(max))
+}
+
 pub(crate) fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidRequest, message)
 }

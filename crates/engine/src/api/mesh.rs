@@ -55,6 +55,12 @@ pub(crate) enum Message {
         key: SessionKey,
         subscription: SubscriptionId,
     },
+    Subscription {
+        partition: PartitionId,
+        key: SessionKey,
+        subscription: SubscriptionId,
+        event: SubscriptionEvent,
+    },
     /// The session lost its transport: its subscriptions and waiting fetches end.
     Detached {
         key: SessionKey,
@@ -83,7 +89,7 @@ pub(crate) enum Message {
     /// The views that precede this message are current enough to delete data until then.
     ViewLease(MonoTime),
     /// This peer has reported a lasting fault.
-    Unfit(NodeId),
+    Handicap(NodeId, proto::Handicap),
     /// The sender's measurements of its replicas and the disk.
     Usage(proto::NodeUsage),
     /// Raft messages from another node for replicas of the target.
@@ -188,7 +194,10 @@ impl fmt::Debug for MeshFrame {
             }
             Message::OfNode(command) => write!(f, "for the controller: {command:?}"),
             Message::Usage(usage) => write!(f, "usage of {} replicas", usage.replicas.len()),
-            Message::Unfit(node) => write!(f, "node {node} is unfit to lead"),
+            Message::Handicap(node, handicap) => write!(f, "node {node} has {handicap:?}"),
+            Message::Subscription { partition, key, subscription, event } => {
+                write!(f, "{key} {subscription} of {partition}: {event:?}")
+            }
             Message::ViewLease(until) => write!(f, "view lease until {until:?}"),
             Message::Health(health) => {
                 write!(f, "{} leaderless replicas; {}", health.leaderless.len(), health.impairment)
@@ -211,4 +220,13 @@ impl fmt::Debug for MeshFrame {
             Message::Described { gather, .. } => write!(f, "description for gather {gather}"),
         }
     }
+}
+
+/// What a session's shard tells a partition about a subscription.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SubscriptionEvent {
+    /// The last delivery was dropped for lack of memory, and is repeated once the slot is free.
+    Dropped,
+    /// It has ended without its client's request.
+    Interrupted,
 }

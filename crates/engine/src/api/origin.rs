@@ -87,6 +87,8 @@ pub(crate) enum Departure {
     Closed,
     /// The client may resume it.
     Broken,
+    /// The path through its gateway has failed, which the client may notice only by a timeout.
+    Interrupted,
 }
 
 /// The sessions that were detached since the last round.

@@ -51,7 +51,12 @@ pub(crate) enum PeerEvent {
     /// The outcome of an inspection that this shard relayed.
     Inspected { request_id: u64, outcome: Outcome },
     /// The peer leads `partitions`, and no longer the `resigned` ones.
-    Led { by: NodeId, partitions: Vec<(PartitionId, Term)>, resigned: Vec<(PartitionId, Term)>, is_unfit: bool },
+    Led {
+        by: NodeId,
+        partitions: Vec<(PartitionId, Term)>,
+        resigned: Vec<(PartitionId, Term)>,
+        handicap: Option<proto::Handicap>,
+    },
     /// A request to describe a partition that this node leads.
     Describe { by: ConnectionId, request_id: u64, partition: PartitionId },
     /// The response to this shard's describe request.

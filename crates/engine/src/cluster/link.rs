@@ -15,7 +15,8 @@ use crate::api::native::{decode_response, open_envelope};
 use crate::api::output::{About, Level, Output, PeerLink, Standing};
 use crate::api::partition_of_chunk_request;
 use crate::config::limits::{
-    CLOCKS_APART_MS, DIAL_MS, PEER_PAUSE_MS, PEER_PAUSE_MS_MAX, PEER_PING_MS, PEER_SILENCE_MS, PEER_UNWRITTEN_BYTES,
+    CLOCKS_APART_MS, DIAL_MS, PEER_CONTROL_UNWRITTEN_BYTES, PEER_PAUSE_MS, PEER_PAUSE_MS_MAX, PEER_PING_MS,
+    PEER_SILENCE_MS, PEER_UNWRITTEN_BYTES,
 };
 use crate::config::placement::METADATA_SHARD;
 use crate::runtime::{Env, Outbox, Raft};
@@ -256,6 +257,11 @@ impl Link {
     /// Whether the link is up and below its limit of unwritten bytes.
     pub(super) fn has_capacity(&self) -> bool {
         matches!(&self.state, State::Up(up) if up.unwritten_bytes < PEER_UNWRITTEN_BYTES)
+    }
+
+    /// Whether the link is up and takes Raft messages without data.
+    pub(super) fn has_control_capacity(&self) -> bool {
+        matches!(&self.state, State::Up(up) if up.unwritten_bytes < PEER_CONTROL_UNWRITTEN_BYTES)
     }
 
     /// Sends a frame if the link is up, however much is unwritten.

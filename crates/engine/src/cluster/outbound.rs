@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{self, LinkClass};
-use lockgate_wire::replication::{Envelope, encode};
+use lockgate_wire::replication::{Envelope, Message, encode};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, FrameKind, GroupId, NodeId, Op, OutFrame, PartitionId, ShardId};
 
 use super::link::Link;
@@ -58,11 +58,32 @@ impl Peers {
             for (shard, envelopes) in by_shard {
                 for envelopes in in_frames(envelopes) {
                     if !self.send(outbox, node, replicate(shard, &envelopes)) {
-                        raft.undelivered(outbox, &envelopes);
+                        let dropped = self.send_control(outbox, node, shard, envelopes);
+                        raft.undelivered(outbox, &dropped);
                     }
                 }
             }
         }
+    }
+
+    /// Sends the messages without data over a congested link, and returns the others. A few large entries fill a link,
+    /// and dropping heartbeats and acknowledgements behind them would cause elections.
+    fn send_control(
+        &mut self,
+        outbox: &mut Outbox,
+        node: NodeId,
+        shard: ShardId,
+        envelopes: Vec<Envelope>,
+    ) -> Vec<Envelope> {
+        let Some(link) = self.links.get_mut(&replication(node)).filter(|link| link.has_control_capacity()) else {
+            return envelopes;
+        };
+        let has_data = |one: &Envelope| matches!(one.message, Message::Append { .. } | Message::Snapshot { .. });
+        let (dropped, control): (Vec<Envelope>, Vec<Envelope>) = envelopes.into_iter().partition(has_data);
+        if !control.is_empty() {
+            link.send(outbox, replicate(shard, &control));
+        }
+        dropped
     }
 
     /// Responds to a peer, unless its connection is gone. `version` is that of this shard's view.

@@ -1,5 +1,6 @@
 //! The configuration that a shard receives at startup.
 
+pub(crate) mod connection_memory;
 pub(crate) mod credential;
 pub mod limits;
 pub(crate) mod memory_budget;
@@ -172,7 +173,7 @@ pub struct AccessSettings {
 pub struct JournalSettings {
     /// Size of a journal file.
     pub file_bytes: u64,
-    /// Largest single write.
+    /// Largest write, unless a single record is larger.
     pub max_write_bytes: u32,
     /// Most bytes of each journal. At the bound publishes are refused until older files can go.
     pub max_bytes: u64,
@@ -277,10 +278,12 @@ impl NodeConfig {
     }
 
     /// The largest batch that this node's frames and journal can carry, whatever a topic allows.
-    pub(crate) fn topic_limits(&self) -> TopicLimits {
+    /// Without the feature "large values", a follower stores no entry that exceeds one journal write.
+    pub(crate) fn topic_limits(&self, has_large_values: bool) -> TopicLimits {
+        let large = if has_large_values { self.journal.max_bytes / TopicLimits::ENTRIES_PER_JOURNAL } else { 0 };
         TopicLimits {
             max_frame_bytes: self.limits.max_frame_bytes.into(),
-            journal_max_write_bytes: self.journal.max_write_bytes.into(),
+            max_entry_bytes: large.max(u64::from(self.journal.max_write_bytes)),
         }
     }
 

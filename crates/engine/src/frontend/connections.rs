@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, OutFrame, proto};
 
+use super::eviction::Eviction;
 use super::rejections::Rejections;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::{Level, Output};
@@ -25,6 +26,7 @@ pub(crate) struct Connections {
     /// When the log may next report blocked publishers.
     next_warning: MonoTime,
     rejections: Rejections,
+    eviction: Eviction,
 }
 
 /// How long a connection may stay unused by default. Connection pools of every protocol open theirs in advance.
@@ -96,7 +98,7 @@ impl Connection {
         if session.credit.unsent_bytes == 0 {
             self.last_written = env.now.mono;
         }
-        session.credit.unsent_bytes += frame.size();
+        session.credit.queued(frame.size());
         self.last_sent = env.now.mono;
         outbox.outputs.push(Output::Send { connection: id, frame });
     }
@@ -122,7 +124,7 @@ impl Connections {
             blocked_since: None,
         };
         self.open.insert(id, connection);
-        sessions.attach(SessionKey::direct(id), Session::new(env, address, listener));
+        sessions.attach(env, SessionKey::direct(id), Session::new(env, address, listener));
         let max = env.node.limits.connections_per_shard;
         if self.open.len() > max as usize {
             let why = format!("the shard is at its limit of {max} connections (limits.connections_per_shard)");
@@ -244,6 +246,7 @@ impl Connections {
         for (key, timeout) in expired {
             time_out(env, outbox, sessions, key, timeout);
         }
+        self.eviction.run(env, outbox, sessions);
         if now >= self.next_warning && !self.paused.is_empty() {
             for warning in self.impairments(env, sessions) {
                 self.next_warning = now.plus_ms(REPEAT_WARNING_MS);

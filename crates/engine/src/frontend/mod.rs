@@ -5,6 +5,7 @@
 
 mod connections;
 mod egress;
+mod eviction;
 mod rejections;
 mod tunnels;
 

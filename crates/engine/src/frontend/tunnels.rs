@@ -12,6 +12,7 @@ use lockgate_wire::proto::{self, ForwardEnd};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, MonoTime, NodeId, Op, OutFrame};
 
 use super::egress::{Address, Egress};
+use crate::api::Departure;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Level;
 use crate::api::{Origin, ReplyTo, SessionKey, native};
@@ -68,6 +69,9 @@ impl Tunnels {
             if header.end() == ForwardEnd::Closed && tunnel.release_on_close {
                 sessions.terminate(env, outbox, key);
             }
+            if let Some(session) = sessions.get_mut(key).filter(|one| one.departure != Departure::Closed) {
+                session.departure = Departure::Broken;
+            }
             self.remove(key);
             self.egress.discard_session(address);
             return None;
@@ -117,7 +121,10 @@ impl Tunnels {
         let client = format!("{}{VIA_NODE}{gateway}", shown(&request.remote_address));
         let principal = request.principal.as_ref().map_or("anonymous".into(), |principal| shown(&principal.name));
         self.log_opened(env, outbox, format!("forwarded session of {client} opened for {principal}"));
-        sessions.attach(key, Session::new(env, client.into(), Listener::default()));
+        let mut session = Session::new(env, client.into(), Listener::default());
+        // Unless the gateway reports that the client is gone.
+        session.departure = Departure::Interrupted;
+        sessions.attach(env, key, session);
         let origin = Origin::new(env.shard, ReplyTo::Session(key), frame.request_id, frame.op);
         sessions.open_forwarded(env, outbox, view, origin, &request);
     }
@@ -171,13 +178,13 @@ impl Tunnels {
     }
 
     fn transmit(&mut self, outbox: &mut Outbox, address: Address, end: ForwardEnd, frame: Option<OutFrame>) -> bool {
-        let header = proto::Forward { session: address.1, credit_bytes: 0, end: end as i32 };
+        let header = proto::Forward { session: address.1, end: end as i32, ..Default::default() };
         self.egress.send(outbox, address, native::envelope(&header, frame))
     }
 
     pub(super) fn send(&mut self, outbox: &mut Outbox, key: SessionKey, session: &mut Session, frame: OutFrame) {
         if let Some(tunnel) = self.open.get(&key) {
-            session.credit.unsent_bytes += frame.size();
+            session.credit.queued(frame.size());
             session.credit.is_congested = self.transmit(outbox, tunnel.address, ForwardEnd::None, Some(frame));
         }
     }

@@ -11,6 +11,7 @@ use super::pool::{Pool, share};
 use super::relay::Relay;
 use super::upstream::{OPEN, RECONCILE, Sent, State, Upstream};
 use super::{Context, Released};
+use crate::api::Departure;
 use crate::api::Properties;
 use crate::api::metrics::ForwardLimit;
 use crate::api::{Origin, Outcome, Request, Response, SessionKey, native};
@@ -80,9 +81,15 @@ impl Client {
         }
     }
 
-    pub(super) fn unsubscribe(&mut self, cx: &mut Context<'_>, partition: PartitionId, subscription: SubscriptionId) {
+    pub(super) fn unsubscribe(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionId,
+        subscription: SubscriptionId,
+        departure: Departure,
+    ) {
         if let Some((upstream, id)) = self.find_relay(subscription) {
-            upstream.unsubscribe(cx, id);
+            upstream.unsubscribe(cx, id, departure);
         } else if let Some(lane) = self.lanes.get_mut(&partition)
             && let Some(at) = lane.waiting.iter().position(|pending| pending.subscribes(subscription))
             && let Some(pending) = lane.waiting.remove(at)
@@ -247,7 +254,7 @@ impl Client {
                 continue;
             };
             if let Some(id) = relay {
-                upstream.unsubscribe(cx, id);
+                upstream.unsubscribe(cx, id, Departure::Interrupted);
             }
             if let Some(lane) = self.lanes.get_mut(&pending.partition) {
                 lane.completed(cx.env, cx.outbox, pending.sequence);
@@ -357,14 +364,21 @@ impl Client {
     }
 
     /// The client is gone: releases the charges of its requests, and ends its upstream sessions.
-    pub(super) fn close(self, cx: &mut Context<'_>, pool: &mut Pool, is_final: bool) {
+    pub(super) fn close(self, cx: &mut Context<'_>, pool: &mut Pool, departure: Departure) {
         for mut upstream in self.upstreams {
             while let Some(sent) =
                 upstream.in_flight.front().map(|sent| sent.request_id).and_then(|id| upstream.take(pool, id))
             {
                 cx.outbox.done(sent.pending.origin);
             }
-            upstream.end(cx, pool, if is_final { ForwardEnd::Closed } else { ForwardEnd::Detached });
+            if departure == Departure::Interrupted {
+                upstream.close_relays(cx, Relay::has_leases, "has lost this session");
+            }
+            upstream.end(
+                cx,
+                pool,
+                if departure == Departure::Closed { ForwardEnd::Closed } else { ForwardEnd::Detached },
+            );
         }
         for Pending { origin, .. } in self.lanes.into_values().flat_map(|lane| lane.waiting) {
             cx.outbox.metrics.publish_lost += u64::from(origin.publish && origin.request_id == 0);

@@ -19,6 +19,7 @@ use lockgate_wire::{Error, Frame, MonoTime, NodeId, PartitionId, SubscriptionId,
 
 use self::client::Client;
 use self::pool::Pool;
+use crate::api::Departure;
 use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, Request, SessionKey};
 use crate::cluster::Peers;
@@ -86,9 +87,10 @@ impl Gateway {
         key: SessionKey,
         partition: PartitionId,
         subscription: SubscriptionId,
+        departure: Departure,
     ) {
         if let Some(client) = self.clients.get_mut(&key) {
-            client.unsubscribe(cx, partition, subscription);
+            client.unsubscribe(cx, partition, subscription, departure);
             self.runnable.insert(key);
         }
     }
@@ -113,10 +115,10 @@ impl Gateway {
         self.clients.values_mut().for_each(|client| client.cancel_reads(cx, &mut self.pool, error));
     }
 
-    /// A client's session is detached. `is_final`: it was closed, and cannot be resumed.
-    pub(crate) fn client_gone(&mut self, cx: &mut Context<'_>, key: SessionKey, is_final: bool) {
+    /// A client's session is detached.
+    pub(crate) fn client_gone(&mut self, cx: &mut Context<'_>, key: SessionKey, departure: Departure) {
         if let Some(client) = self.clients.remove(&key) {
-            client.close(cx, &mut self.pool, is_final);
+            client.close(cx, &mut self.pool, departure);
         }
     }
 

@@ -38,6 +38,10 @@ pub(super) struct Relay {
 }
 
 impl Relay {
+    pub(super) fn has_leases(&self) -> bool {
+        self.work.is_some()
+    }
+
     pub(super) fn credit(&self) -> u64 {
         self.credit.max(0).unsigned_abs()
     }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
+use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_wire::proto::{self, ForwardEnd, HelloOutcome, ReconcileOutcome};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame};
 
@@ -12,6 +13,7 @@ use super::errors::{has_moved, owner_moved};
 use super::lane::Pending;
 use super::pool::Pool;
 use super::relay::{Relay, Relays};
+use crate::api::Departure;
 use crate::api::output::Level;
 use crate::api::{Closed, Outcome, Push, Reply, Request, Response, SessionKey, SessionRef, native};
 use crate::config::limits::{DELIVER_BELOW_BYTES, FORWARD_CREDIT_BATCH_BYTES, FORWARD_SEND_WINDOW_BYTES};
@@ -224,10 +226,13 @@ impl Upstream {
     }
 
     /// Ends a relay here and on the owner, without telling the client.
-    pub(super) fn unsubscribe(&mut self, cx: &mut Context<'_>, id: u64) -> Option<Relay> {
+    pub(super) fn unsubscribe(&mut self, cx: &mut Context<'_>, id: u64, departure: Departure) -> Option<Relay> {
         let relay = self.relays.remove(id)?;
         // Otherwise the next Reconcile omits it.
         if self.state == State::Open {
+            if departure == Departure::Interrupted && relay.has_leases() && cx.env.has_features(LASTING_FAULTS) {
+                self.envelope(cx, proto::Forward { interrupted_subscription: id, ..Default::default() }, None);
+            }
             self.transmit(cx, OutFrame::request(0, &proto::Unsubscribe { subscription_id: id }));
         }
         Some(relay)
@@ -236,7 +241,7 @@ impl Upstream {
     /// Ends the relays that match with `owner_moved`.
     pub(super) fn close_relays(&mut self, cx: &mut Context<'_>, matches: impl Fn(&Relay) -> bool, why: &str) {
         for id in self.relays.select(matches) {
-            if let Some(relay) = self.unsubscribe(cx, id) {
+            if let Some(relay) = self.unsubscribe(cx, id, Departure::Interrupted) {
                 let closed = owner_moved(relay.subscription, self.owner, why);
                 cx.outbox.replies.push_back(Reply::Closed { session: self.client, closed });
             }
@@ -253,7 +258,9 @@ impl Upstream {
             self.transmit(cx, OutFrame::request(credit.subscription_id, &credit));
         }
         let batch = if is_sweep { 1 } else { FORWARD_CREDIT_BATCH_BYTES };
-        if self.unreturned_bytes >= batch && session.credit.unsent_bytes < DELIVER_BELOW_BYTES {
+        if self.unreturned_bytes >= batch
+            && session.credit.unsent_bytes < DELIVER_BELOW_BYTES.min(session.credit.memory.allowance())
+        {
             let credit_bytes = std::mem::take(&mut self.unreturned_bytes) as u64;
             self.envelope(cx, proto::Forward { credit_bytes, ..Default::default() }, None);
         }

@@ -219,7 +219,7 @@ impl Metadata {
             return Err(Error::new(ErrorKind::LeaderUnknown, message));
         }
         settings::check(backup.view().settings.values.clone())?;
-        let limits = cx.env.node.topic_limits();
+        let limits = cx.env.node.topic_limits(cx.env.has_large_values());
         let commands = backup::plan(self.controller.catalog(), backup, &limits, cx.env.now.wall)?;
         let commands = if request.dry_run { Vec::new() } else { commands };
         self.controller.execute_all(cx.env, cx.outbox, cx.raft, origin, commands, response.into());

@@ -61,7 +61,10 @@ pub(super) fn describe(
             assignment.wanted().filter(|placed| !is_copying(placed.replica) && is_running(placed.node)).count();
         all.under_replicated += u32::from(running < topic.replication_factor as usize);
         all.leaderless += u32::from(leader.is_none());
-        let is_new = env.now.wall.0.abs_diff(topic.created.0) < FIRST_ELECTION_MS;
+        // An expansion records no time. A partition that stays leaderless on running nodes is reported as stalled.
+        let is_added = topic.growths.last().is_some_and(|growth| assignment.partition.partition >= growth.before);
+        let is_new = env.now.wall.0.abs_diff(topic.created.0) < FIRST_ELECTION_MS
+            || (is_added && reports.is_some() && assignment.wanted().all(|placed| cx.is_reachable(placed.node)));
         let is_starting = is_new && stalled.is_none() && !cx.leaders.has_had_leader(assignment.partition);
         all.starting += u32::from(leader.is_none() && is_starting);
         all.moves_in_flight += u32::from(assignment.movement.is_some());

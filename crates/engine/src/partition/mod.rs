@@ -172,6 +172,10 @@ impl Partition {
     ) {
         self.log.divide(self.replica.group, &topic.config);
         self.log.serves_dense_batches = topic.kind == TopicKind::Queue;
+        // An added partition starts like its siblings, which have not followed a wall clock that was set back.
+        if topic.kind == TopicKind::Queue && !topic.growths.is_empty() {
+            self.clock.start_from(env.steady_wall());
+        }
         self.clock.follow(env.now);
         if topic.kind != TopicKind::Stream {
             self.clock.keep_steady(env.now);

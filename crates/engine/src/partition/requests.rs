@@ -216,10 +216,20 @@ impl Partition {
         self.readers.sessions_detached(outbox, departures);
     }
 
-    /// Ends a subscription that its session has already removed.
-    pub(crate) fn unsubscribe(&mut self, outbox: &mut Outbox, session: SessionRef, subscription: SubscriptionId) {
+    pub(crate) fn delivery_dropped(&mut self, session: SessionRef, subscription: SubscriptionId) {
+        self.readers.rewind(ReaderId::Subscription(session, subscription));
+    }
+
+    /// Ends a subscription without its client's request. A worker may still be running its jobs, and may return.
+    pub(crate) fn interrupt(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        session: SessionRef,
+        subscription: SubscriptionId,
+    ) {
         self.readers.unsubscribe(outbox, session, subscription);
-        self.deliveries().into_iter().for_each(|service| service.unsubscribe(session, subscription));
+        self.deliveries().into_iter().for_each(|service| service.interrupt(env, session, subscription));
     }
 
     /// Completes the long polls of these sessions with the data available.

@@ -15,7 +15,7 @@ use crate::config::limits::FLUSH_BYTES;
 use crate::log::readers::Inspection;
 use crate::runtime::{Env, Outbox, Raft};
 use crate::service::Round;
-use crate::service::stream::{StreamService, expire_ids};
+use crate::service::stream::{StreamService, expire_ids, refresh_clock_offset};
 
 impl Partition {
     /// Proposes the requests that arrived in this round.
@@ -123,6 +123,7 @@ impl Partition {
             self.with_stream(env, outbox, raft, |stream, cx| {
                 stream.producer_expiry.propose(cx);
                 expire_ids(cx);
+                refresh_clock_offset(cx);
             });
         }
         if self.files.checkpoints.is_oversized(&self.state) && !is_stopping {

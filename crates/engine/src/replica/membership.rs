@@ -99,7 +99,7 @@ impl Replica {
     /// Whether this replica's node is fit, and a transfer keeps to those constraints. The assignment may lag behind.
     pub(crate) fn may_yield_to(&self, env: &Env, replica: ReplicaId) -> bool {
         let node = self.placed.as_ref().and_then(|(assignment, _)| assignment.node_of(replica));
-        node.is_none_or(|node| env.is_fit(node))
+        node.is_none_or(|node| env.handicaps.is_fit(node))
             && (self.suits_as_leader(env, replica) || !self.suits_as_leader(env, self.id))
     }
 

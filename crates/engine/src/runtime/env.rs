@@ -4,11 +4,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_catalog::view::ClusterView;
+use lockgate_wire::WallMs;
 use lockgate_wire::{Error, MonoTime, NodeId, Now, ShardId};
 
 use super::executor::Executor;
+use super::handicaps::Handicaps;
 use crate::api::{SessionKey, SessionRef};
 use crate::config::NodeConfig;
 use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS};
@@ -31,10 +33,11 @@ pub(crate) struct Env {
     pub(crate) shard: ShardId,
     /// Read before the input that is being handled.
     pub(crate) now: Now,
+    /// When the shard started.
+    started: Now,
     /// The operator has drained this node, or is removing it.
     pub(crate) is_drained: bool,
-    /// Until when each peer counts as a worse leader than others, because it has reported a lasting fault.
-    pub(crate) unfit_peers: BTreeMap<NodeId, MonoTime>,
+    pub(crate) handicaps: Handicaps,
     /// The tenants that have reached their quota of stored bytes, each with the error for its publishes.
     pub(crate) full_tenants: BTreeMap<Arc<str>, Error>,
     /// Counts the subscriptions that read from segments; each holds a clone.
@@ -58,14 +61,22 @@ impl Env {
             view: Arc::default(),
             shard,
             now,
+            started: now,
             is_drained: false,
-            unfit_peers: BTreeMap::new(),
+            handicaps: Handicaps::default(),
             full_tenants: BTreeMap::new(),
             catching_up: Arc::default(),
             caching: Arc::default(),
             compacting: Arc::default(),
             executor: RefCell::default(),
         }
+    }
+
+    /// The wall clock, unless it was set back since the shard started. A correction takes effect at a tenth of the time
+    /// that has passed, as in a queue.
+    pub(crate) fn steady_wall(&self) -> WallMs {
+        let elapsed_ms = self.now.mono.ms_since(self.started.mono);
+        self.now.wall.max(WallMs(self.started.wall.0.saturating_add_unsigned(elapsed_ms - elapsed_ms / 10)))
     }
 
     /// Whether the view is current enough to delete data by its rules.
@@ -75,16 +86,23 @@ impl Env {
 
     /// A sole broker is a majority by itself.
     pub(crate) fn needs_view_lease(&self) -> bool {
-        self.node.peers.is_some() && self.view.has_features(MEMBERSHIP) && brokers(&self.view).nth(1).is_some()
+        self.node.peers.is_some() && self.view.has_features(LASTING_FAULTS) && brokers(&self.view).nth(1).is_some()
     }
 
-    pub(crate) fn is_fit(&self, peer: NodeId) -> bool {
-        self.unfit_peers.get(&peer).is_none_or(|until| *until <= self.now.mono)
+    /// For how long the view lease has been expired, if this process has had one and needs one.
+    pub(crate) fn stale_view_ms(&self) -> Option<u64> {
+        let has_expired = self.view_lease_end > MonoTime(0) && self.view_lease_end <= self.now.mono;
+        (has_expired && self.needs_view_lease()).then(|| self.now.mono.ms_since(self.view_lease_end))
     }
 
     /// Whether these features may be used.
     pub(crate) fn has_features(&self, features: u64) -> bool {
         self.node.uses_all_features() || self.features & features == features
+    }
+
+    /// Whether every node stores entries of any size.
+    pub(crate) fn has_large_values(&self) -> bool {
+        self.has_features(lockgate_catalog::features::LARGE_VALUES)
     }
 
     /// The read size for each subscription that reads from segments.

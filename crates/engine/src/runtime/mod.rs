@@ -6,12 +6,14 @@
 mod background;
 mod env;
 pub(crate) mod executor;
+mod handicaps;
 mod leader_rpc;
 mod outbox;
 mod raft;
 
 pub(crate) use self::background::Background;
 pub(crate) use self::env::{Env, brokers};
+pub(crate) use self::handicaps::FAST_WRITE_MS;
 pub(crate) use self::leader_rpc::Ticket;
 pub(crate) use self::outbox::{FileOwner, Outbox};
 pub(crate) use self::raft::{Raft, journal_slot};

@@ -91,6 +91,13 @@ impl Raft {
         Some(Error::new(ErrorKind::StorageFull, message).with_limit(max))
     }
 
+    /// Whether the disk is full and this entry exceeds an ordinary write. It would use up the journal's reserve, or
+    /// wait for a file ahead of the records that free space.
+    pub(crate) fn exceeds_reserve(&self, kind: JournalKind, bytes: usize) -> bool {
+        let journal = self.journals.get(kind);
+        journal.is_full() && bytes > journal.max_body_bytes()
+    }
+
     /// Reports Raft messages that could not be sent, so that their senders retransmit what is still needed.
     pub(crate) fn undelivered(&mut self, outbox: &mut Outbox, envelopes: &[Envelope]) {
         outbox.metrics.peer_messages_lost += envelopes.len() as u64;

@@ -21,6 +21,8 @@ const OFFSET_TOLERANCE_MS: u64 = 1_000;
 #[derive(Debug)]
 pub(crate) struct AppendClock {
     last: WallMs,
+    /// The newest time in the log.
+    logged: WallMs,
     /// The last wall-clock reading that was followed, and when. `None` until this process has followed one. It is
     /// frozen while catching up with a jump, or every stamp would get the slack again.
     followed: Option<(WallMs, MonoTime)>,
@@ -37,6 +39,7 @@ impl AppendClock {
     pub(crate) fn after(last: WallMs) -> Self {
         Self {
             last,
+            logged: last,
             followed: None,
             anchor: None,
             previous: (MonoTime::default(), Ordering::Equal),
@@ -54,6 +57,28 @@ impl AppendClock {
         if self.anchor.is_none() {
             self.anchor = Some((self.stamp(now), now.mono));
             self.previous.0 = now.mono;
+        }
+    }
+
+    /// A new leader continues a correction that the last one had not finished. If it adopted the wall clock instead,
+    /// every running delay would end early by the remaining difference.
+    pub(crate) fn resume(&mut self, now: Now, logged_offset_ms: i64) {
+        let continued = WallMs(now.wall.0.saturating_add(logged_offset_ms));
+        // Then the last leader's wall clock was wrong, and this one is not the same.
+        if later(continued, 2 * OFFSET_TOLERANCE_MS) < self.logged {
+            return;
+        }
+        // A replica that is making the same correction already has the time.
+        if logged_offset_ms < 0 && offset_ms(self.stamp(now), now.wall) > logged_offset_ms / 2 {
+            self.last = continued.clamp(self.logged, self.last);
+            (self.anchor, self.previous) = (Some((self.last, now.mono)), (now.mono, self.last.cmp(&now.wall)));
+        }
+    }
+
+    /// Issues no time before this one, unless the clock is already running.
+    pub(crate) fn start_from(&mut self, time: WallMs) {
+        if self.followed.is_none() {
+            self.last = self.last.max(time);
         }
     }
 
@@ -124,7 +149,7 @@ impl AppendClock {
 
     /// Records an applied append time. No earlier one is issued from now on.
     pub(crate) fn applied(&mut self, time: WallMs) {
-        self.last = self.last.max(time);
+        (self.last, self.logged) = (self.last.max(time), self.logged.max(time));
     }
 }
 

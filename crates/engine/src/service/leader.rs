@@ -98,6 +98,9 @@ pub(crate) trait Deliveries {
     /// The session has taken a subscription's last delivery.
     fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId);
 
+    /// Ends a subscription, but keeps its leases for a while.
+    fn interrupt(&mut self, env: &Env, session: SessionRef, subscription: SubscriptionId);
+
     fn unsubscribe(&mut self, session: SessionRef, subscription: SubscriptionId);
 
     /// A read from a segment has ended. An error comes with the reader that needs it, and with the segment.
@@ -182,13 +185,19 @@ impl Leader<'_> {
         // A purge frees space, so it may use the last reserve.
         let purpose = if matches!(change, Change::Purge(_)) { Purpose::Deletion } else { Purpose::Change };
         self.raft.0.space_error(self.env, self.replica.journal(), purpose).map_or(Ok(()), Err)?;
+        // Admission has bounded a cache's write.
+        let may_be_large = matches!(change, Change::Cache(_)) && self.env.has_large_values();
         let (context, data) = entry::command(change);
         let (bytes, max) = (data.len(), self.max_entry_bytes());
-        if bytes > max {
+        if bytes > max && !may_be_large {
             let message = format!(
                 "the change needs {bytes} bytes in the log, at most {max} are allowed (half of journal.max_write_bytes)"
             );
             return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64));
+        }
+        if self.raft.0.exceeds_reserve(self.replica.journal(), bytes) {
+            let message = format!("no disk space for a write of {bytes} bytes; retry once space is freed");
+            return Err(Error::new(ErrorKind::StorageFull, message));
         }
         match self.raft.0.host.propose(self.replica.group, context, data) {
             Ok(proposed) => {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, SessionKey};
+use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::Limits;
 
 /// A session is not read while this much waits for quotas. Below that, its other requests overtake.
@@ -20,6 +21,8 @@ pub(crate) struct Credit {
     pub(crate) throttled_bytes: u64,
     /// Bytes that the transport has not passed on: to the kernel, or from a gateway to its client.
     pub(crate) unsent_bytes: usize,
+    /// Those bytes, or what a translator holds for it.
+    pub(crate) memory: MemoryCharge,
     /// Whether its last frame had to queue for a forward link.
     pub(crate) is_congested: bool,
     /// Whether it has ever published. Only then does the shard's publish memory concern it.
@@ -27,6 +30,16 @@ pub(crate) struct Credit {
 }
 
 impl Credit {
+    pub(crate) fn queued(&mut self, bytes: usize) {
+        self.unsent_bytes += bytes;
+        self.memory.set(self.unsent_bytes);
+    }
+
+    pub(super) fn sent(&mut self, bytes: usize) {
+        self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
+        self.memory.set(self.unsent_bytes);
+    }
+
     pub(crate) fn is_throttled(&self) -> bool {
         self.throttled_bytes > 0
     }
@@ -113,6 +126,7 @@ pub(crate) enum Bound {
     MeshRequests(u32),
     UnansweredRequests(u32),
     UnansweredBytes(u64),
+    ConnectionMemory,
     /// Shared by all publishers of the shard.
     PublishBytes(u64),
 }
@@ -125,6 +139,9 @@ impl fmt::Display for Bound {
             }
             Self::UnansweredRequests(max) => write!(f, "limits.unanswered_requests = {max} is reached"),
             Self::UnansweredBytes(max) => write!(f, "limits.unanswered_bytes = {max} is reached"),
+            Self::ConnectionMemory => {
+                write!(f, "their unread responses exceed their share of limits.connection_memory_bytes")
+            }
             Self::PublishBytes(max) => write!(f, "the shard's share of limits.publish_bytes is reached, {max} bytes"),
         }
     }

@@ -7,7 +7,7 @@ use lockgate_catalog::access::{Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES};
 use lockgate_wire::name::{check_client_id, shown};
-use lockgate_wire::op::{ACCEPTS_GAPS, ALWAYS_FORWARD, SWITCHES_PRINCIPAL};
+use lockgate_wire::op::{ACCEPTS_GAPS, ACCEPTS_LONG_BODIES, ALWAYS_FORWARD, SWITCHES_PRINCIPAL};
 use lockgate_wire::proto::{self, HelloOutcome};
 use lockgate_wire::{Error, ErrorKind, ShardId};
 
@@ -57,6 +57,7 @@ impl Sessions {
         session.always_forwards = hello.features & ALWAYS_FORWARD != 0;
         session.switches_principal = session.is_typed && hello.features & SWITCHES_PRINCIPAL != 0;
         session.needs_dense_offsets = hello.features & ACCEPTS_GAPS == 0;
+        session.accepts_long_bodies = hello.features & ACCEPTS_LONG_BODIES != 0;
         let certified =
             session.client.certificate.as_ref().and_then(|names| Identity::of_certificate(&view.access, names));
         if let Some(identity) = certified.or_else(|| (!is_authentication_required(env, view)).then(Identity::anonymous))
@@ -91,6 +92,7 @@ impl Sessions {
         session.phase = Phase::Resuming;
         // The gateway applies its client's limit.
         session.max_frame_bytes = HARD_MAX_FRAME_BYTES;
+        session.accepts_long_bodies = true;
         session.client.id = shown(&open.client_id);
         self.find(env, outbox, origin, open.resume.as_ref());
     }
@@ -157,7 +159,8 @@ impl Sessions {
             node_id,
             cluster_id: cluster.0.to_vec().into(),
             features: if session.always_forwards { ALWAYS_FORWARD } else { 0 }
-                | if session.needs_dense_offsets { 0 } else { ACCEPTS_GAPS },
+                | if session.needs_dense_offsets { 0 } else { ACCEPTS_GAPS }
+                | if session.accepts_long_bodies { ACCEPTS_LONG_BODIES } else { 0 },
             max_frame_bytes: limits.max_frame_bytes.min(session.max_frame_bytes),
             heartbeat_ms: session.heartbeat_ms,
             server_version: node.version.clone(),

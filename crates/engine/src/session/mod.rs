@@ -6,11 +6,13 @@
 mod admit;
 mod audit;
 mod authentication;
+mod cache_values;
 mod credit;
 mod dense;
 mod expiry;
 mod handshake;
 mod interests;
+mod rationed;
 mod reconcile;
 mod registry;
 mod state;
@@ -30,6 +32,7 @@ pub(crate) use self::credit::Bound;
 use self::credit::Totals;
 use self::expiry::Expiry;
 pub(crate) use self::interests::{BROKER_LIST, TopologyQueue};
+use self::rationed::Rationed;
 pub(crate) use self::reconcile::{Continued, reconcile};
 use self::registry::Registry;
 pub(crate) use self::state::{Client, Listener, Phase, Session, VIA_NODE};
@@ -37,7 +40,9 @@ pub(crate) use self::subscriptions::Delivered;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Level;
 use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey};
+use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::CLOSE_FLUSH_MS;
+use crate::runtime::brokers;
 use crate::runtime::{Env, Outbox};
 
 /// A message for a session's transport.
@@ -63,6 +68,7 @@ pub(crate) struct Sessions {
     outbox: VecDeque<(SessionKey, Outgoing)>,
     totals: Totals,
     audit: Audit,
+    pub(crate) rationed: Rationed,
     pub(crate) expiry: Expiry,
     /// During a graceful shutdown, new work is rejected and accepted work is completed.
     pub(crate) is_draining: bool,
@@ -98,7 +104,11 @@ impl Sessions {
         self.attached.iter_mut().map(|(key, session)| (*key, session))
     }
 
-    pub(crate) fn attach(&mut self, key: SessionKey, session: Session) {
+    pub(crate) fn attach(&mut self, env: &Env, key: SessionKey, mut session: Session) {
+        session.credit.memory = match key.is_forwarded() {
+            true => MemoryCharge::forwarded(&env.own.limits, brokers(&env.view).count()),
+            false => MemoryCharge::direct(&env.own.limits),
+        };
         self.attached.insert(key, session);
     }
 
@@ -161,6 +171,9 @@ impl Sessions {
         let outcome = outcome.or_else(|| is_acknowledged.then_some(Ok(Response::Credit)));
         if let Some(outcome) = session.subscriptions.adapt_fetch(origin, outcome) {
             let outcome = subscriptions::fit_response(outbox, origin, outcome, session.max_frame_bytes);
+            let outcome = cache_values::fit_response(outbox, origin, outcome, session);
+            let is_native = !session.is_typed && !key.is_forwarded();
+            let outcome = if is_native { subscriptions::fit_memory(outcome, &session.credit) } else { outcome };
             match (&outcome, origin.timed, origin.subscription) {
                 (Ok(_), Some((ack, since)), _) => outbox.metrics.publish_acknowledged(ack, since, env.now.mono),
                 (Ok(Response::Subscribe(ok)), _, Some(id)) => session.subscriptions.started(id, ok.next_offset),
@@ -251,6 +264,15 @@ impl Sessions {
         true
     }
 
+    /// Closes a connection without sending its backlog. Returns the number of connections that this closes.
+    pub(crate) fn evict(&mut self, key: SessionKey) -> u64 {
+        if let Some(session) = self.attached.get_mut(&key) {
+            // The client learns of it only after it has read what the kernel holds.
+            (session.credit.memory, session.departure) = (MemoryCharge::default(), Departure::Interrupted);
+        }
+        self.close_transport(key, 0)
+    }
+
     /// Returns the number of client connections that this closes: 0 or 1.
     fn close_transport(&mut self, key: SessionKey, flush_ms: u32) -> u64 {
         let Some(session) = self.attached.get_mut(&key).filter(|session| session.phase != Phase::Closed) else {
@@ -273,6 +295,9 @@ impl Sessions {
                 self.push(key, Push::GoingAway(notice.clone()));
             }
             self.end_subscriptions_for_shutdown(key, false);
+            if let Some(session) = self.attached.get_mut(&key).filter(|one| one.departure == Departure::Broken) {
+                session.departure = Departure::Interrupted;
+            }
         }
     }
 
@@ -311,6 +336,10 @@ impl Sessions {
         if !session.parked.is_empty() {
             return Some(Bound::MeshRequests(limits.mesh_requests));
         }
+        // A translator paces itself. A subscriber's backlog is refilled at once, and would starve its settles and commits.
+        if session.credit.memory.is_spent() && !session.is_typed && session.subscriptions.len() == 0 {
+            return Some(Bound::ConnectionMemory);
+        }
         session.credit.bound(limits).or_else(|| self.totals.bound(limits, key).filter(|_| session.credit.publishes))
     }
 
@@ -348,7 +377,7 @@ impl Sessions {
     }
 
     pub(crate) fn deadline(&self) -> Option<lockgate_wire::MonoTime> {
-        self.registry.deadline()
+        self.registry.deadline().into_iter().chain(self.rationed.deadline()).min()
     }
 
     pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {

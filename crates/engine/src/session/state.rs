@@ -85,9 +85,13 @@ pub(crate) struct Session {
     pub(crate) switches_principal: bool,
     /// The client reads neither offset gaps nor sparse batches.
     pub(crate) needs_dense_offsets: bool,
+    /// In a cluster: it has sent a request for a partition.
+    pub(crate) uses_partitions: bool,
     pub(crate) heartbeat_ms: u32,
     /// The largest frame that the client accepts.
     pub(crate) max_frame_bytes: u32,
+    /// Whether the client decodes a body of 16 MiB or more.
+    pub(crate) accepts_long_bodies: bool,
     pub(crate) credit: Credit,
     /// Requests that wait for a mesh slot, in order, with their target shards.
     pub(crate) parked: VecDeque<(ShardId, Message)>,
@@ -119,8 +123,10 @@ impl Session {
             always_forwards: false,
             switches_principal: false,
             needs_dense_offsets: false,
+            uses_partitions: false,
             heartbeat_ms: env.node.limits.heartbeat_ms,
             max_frame_bytes: env.node.limits.max_frame_bytes,
+            accepts_long_bodies: false,
             credit: Credit::default(),
             parked: VecDeque::new(),
             refreshing: None,

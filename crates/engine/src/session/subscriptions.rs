@@ -26,8 +26,9 @@ pub(crate) struct SubscriptionTable {
     /// Ids whose start or end the partition has not confirmed, once per pending confirmation. They cannot be reused
     /// yet: messages about the old subscription may still arrive.
     unsettled: Vec<SubscriptionId>,
-    /// Subscriptions whose slot stays occupied until the session has less to send.
-    held: VecDeque<SubscriptionId>,
+    /// Subscriptions whose slot stays occupied until the session has less to send, each with the likely size of its
+    /// next delivery.
+    held: VecDeque<(SubscriptionId, usize)>,
     dense: BTreeMap<SubscriptionId, DenseReader>,
     /// By request id.
     dense_fetches: BTreeMap<u64, DenseReader>,
@@ -83,7 +84,7 @@ impl SubscriptionTable {
     /// Returns whether it existed.
     pub(crate) fn remove(&mut self, subscription: SubscriptionId) -> bool {
         self.dense.remove(&subscription);
-        self.held.retain(|held| *held != subscription);
+        self.held.retain(|(held, _)| *held != subscription);
         let Some(partition) = self.by_id.remove(&subscription) else { return false };
         self.by_partition.remove(&(partition, Some(subscription)));
         if self.by_partition.get(&(partition, None)) == Some(&subscription) {
@@ -117,7 +118,9 @@ pub(crate) enum Delivered {
 /// The unsent bytes above which a session gets no further deliveries. A forwarded session's larger window covers the
 /// round trip to its gateway, and is of no use on a congested link.
 fn window(key: SessionKey, credit: &Credit) -> usize {
-    if key.is_forwarded() && !credit.is_congested { FORWARD_RECEIVE_WINDOW_BYTES } else { DELIVER_BELOW_BYTES }
+    let max =
+        if key.is_forwarded() && !credit.is_congested { FORWARD_RECEIVE_WINDOW_BYTES } else { DELIVER_BELOW_BYTES };
+    max.min(credit.memory.allowance())
 }
 
 impl Sessions {
@@ -143,6 +146,22 @@ impl Sessions {
         }
     }
 
+    /// Holds a delivery's slot and returns its partition, if the delivery has to be dropped for lack of memory. Leases
+    /// cannot be repeated; the prefetch bounds them.
+    pub(crate) fn defer(
+        &mut self,
+        key: SessionKey,
+        delivery: &Delivery,
+        is_local: impl Fn(PartitionId) -> bool,
+    ) -> Option<PartitionId> {
+        let session =
+            self.attached.get_mut(&key).filter(|one| one.credit.memory.is_spent() && delivery.body.leases.is_none())?;
+        let partition =
+            session.subscriptions.by_id.get(&delivery.subscription()).copied().filter(|id| is_local(*id))?;
+        session.subscriptions.held.push_back((delivery.subscription(), delivery.payload_bytes()));
+        Some(partition)
+    }
+
     pub(crate) fn deliver(&mut self, key: SessionKey, mut delivery: Delivery) -> Delivered {
         let subscription = delivery.subscription();
         let Some(session) = self.attached.get_mut(&key).filter(|session| session.phase != Phase::Closed) else {
@@ -153,32 +172,45 @@ impl Sessions {
         let bytes = frame_bytes(&delivery.body, delivery.payload_bytes());
         if bytes > session.max_frame_bytes as usize {
             session.subscriptions.unsettle(subscription);
-            let error = too_large(bytes, session.max_frame_bytes, delivery.body.next_offset);
+            let error = match delivery.body.leases {
+                Some(_) => leases_too_large(bytes, session.max_frame_bytes),
+                None => too_large(bytes, session.max_frame_bytes, delivery.body.next_offset),
+            };
             self.end_subscription(key, Closed::new(subscription, CloseReason::Error, &error));
             return Delivered::Ended(partition);
         }
+        let has_more = delivery.body.leases.is_some() || delivery.body.next_offset < delivery.body.high_watermark;
         self.outbox.push_back((key, Outgoing::Push(Push::Deliver(delivery))));
         if let Some(Err(error)) = adapted {
             session.subscriptions.unsettle(subscription);
             self.end_subscription(key, Closed::new(subscription, CloseReason::Error, &error));
             return Delivered::Ended(partition);
         }
-        if session.credit.unsent_bytes + bytes < window(key, &session.credit) {
+        if session.credit.unsent_bytes + bytes < window(key, &session.credit) && !self.rationed.sessions.contains(&key)
+        {
             return Delivered::Taken(partition);
         }
-        session.subscriptions.held.push_back(subscription);
+        session.subscriptions.held.push_back((subscription, if has_more { bytes } else { 0 }));
         Delivered::Held
     }
 
     /// The transport has passed on bytes. Returns the subscriptions whose slots this frees.
     pub(crate) fn sent(&mut self, key: SessionKey, bytes: usize) -> Vec<(PartitionId, SubscriptionId)> {
         let Some(session) = self.attached.get_mut(&key) else { return Vec::new() };
-        session.credit.unsent_bytes = session.credit.unsent_bytes.saturating_sub(bytes);
-        if session.credit.unsent_bytes >= window(key, &session.credit) {
+        session.credit.sent(bytes);
+        if session.subscriptions.held.is_empty() || session.credit.unsent_bytes >= window(key, &session.credit) {
             return Vec::new();
         }
         let SubscriptionTable { held, by_id, .. } = &mut session.subscriptions;
-        held.drain(..).filter_map(|subscription| Some((*by_id.get(&subscription)?, subscription))).collect()
+        let (mut freed, mut left) = (Vec::new(), session.credit.memory.allowance());
+        while left > 0
+            && let Some((subscription, bytes)) = held.pop_front()
+        {
+            left = left.saturating_sub(bytes);
+            freed.extend(by_id.get(&subscription).map(|partition| (*partition, subscription)));
+        }
+        self.rationed.sessions.extend((!held.is_empty()).then_some(key));
+        freed
     }
 
     /// Ends a subscription and tells the client why.
@@ -277,6 +309,14 @@ fn too_large(bytes: usize, max: u32, next: u64) -> Error {
     error
 }
 
+fn leases_too_large(bytes: usize, max: u32) -> Error {
+    let message = format!(
+        "the leased messages need a frame of {bytes} bytes, but this client accepts {max}: upgrade it or raise its \
+         max_frame_bytes; they are delivered again when their leases end"
+    );
+    Error::new(ErrorKind::FrameTooLarge, message).with_limit(max.into())
+}
+
 /// Replaces a fetch or lease response that is [too large](too_large) for the client with an error.
 pub(super) fn fit_response(outbox: &mut Outbox, origin: Origin, outcome: Outcome, max: u32) -> Outcome {
     let payload_bytes = |payload: &[bytes::Bytes]| payload.iter().map(|piece| piece.len()).sum();
@@ -289,13 +329,22 @@ pub(super) fn fit_response(outbox: &mut Outbox, origin: Origin, outcome: Outcome
     if bytes <= max as usize {
         return outcome;
     }
-    let error = next.map(|next| too_large(bytes, max, next)).unwrap_or_else(|| {
-        let message = format!(
-            "the leased messages need a frame of {bytes} bytes, but this client accepts {max}: raise its \
-             max_frame_bytes; they are delivered again when their leases expire"
-        );
-        Error::new(ErrorKind::FrameTooLarge, message).with_limit(max.into())
-    });
+    let error = next.map_or_else(|| leases_too_large(bytes, max), |next| too_large(bytes, max, next));
     outbox.count_refusal(origin, &error);
     Err(error)
+}
+
+/// Replaces a fetch's records with a retriable error if the client has not read its earlier responses.
+pub(super) fn fit_memory(outcome: Outcome, credit: &Credit) -> Outcome {
+    match outcome {
+        Ok(Response::Fetch(_, payload)) if !payload.is_empty() && credit.memory.is_spent() => {
+            let message = format!(
+                "this connection has {} bytes of unread responses, more than its share of limits.connection_memory_bytes; \
+                 read them, and retry",
+                credit.unsent_bytes
+            );
+            Err(Error::new(ErrorKind::Overloaded, message).with_limit(credit.memory.allowance() as u64))
+        }
+        outcome => outcome,
+    }
 }

@@ -12,6 +12,8 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, WallMs, proto};
 
 use super::Shard;
 use super::node_inspection::Requester;
+use super::readiness;
+use crate::api::Departure;
 use crate::api::mesh::{AccessChanges, Message};
 use crate::api::metrics::{Resources, Sample};
 use crate::api::output::{About, EventKind, FileToken, Level, Output};
@@ -308,14 +310,17 @@ impl Shard {
     }
 
     pub(super) fn check_fitness(&mut self) {
-        let (env, is_disk_slow) = (&self.env, self.store.journals.slow_disk.write_ms(self.env.now.mono).is_some());
+        let (now, fitness) = (self.env.now.mono, &mut self.status.fitness);
+        let write_ms = self.store.journals.slow_disk.sustained_ms(now);
         if let Some(peers) = self.peers.as_mut().filter(|_| !self.shutdown.has_begun())
-            && self.status.fitness.check(env, &mut self.outbox, peers, is_disk_slow)
+            && fitness.check(&mut self.env, &mut self.outbox, peers, write_ms)
         {
-            self.status.fitness.yielding = self.replicas.partitions.keys().copied().collect();
-            self.raft.shed_leadership(METADATA_GROUP, |other| env.is_fit(catalog_replica_parts(other).0));
+            fitness.yielding = self.replicas.partitions.keys().copied().collect();
+            self.raft.shed_leadership(METADATA_GROUP, |other| fitness.yields_to(now, catalog_replica_parts(other).0));
         }
-        self.replicas.yield_leaderships(env, &mut self.raft, &mut self.status.fitness.yielding);
+        let mut yielding = std::mem::take(&mut fitness.yielding);
+        self.replicas.yield_leaderships(&self.env, &mut self.raft, &mut yielding, |node| fitness.yields_to(now, node));
+        fitness.yielding = yielding;
     }
 
     pub(super) fn next_inspection(&self) -> Option<MonoTime> {
@@ -334,12 +339,17 @@ impl Shard {
             let gone = peers.unreachable().filter(|node| !peers.has_inbound(*node));
             gone.for_each(|node| self.router.leaders.lost_if_leading(node));
             let resigned = self.replicas.health().resignations(&self.raft, &self.router.leaders);
-            announce_resignations(&mut self.outbox, peers, &resigned);
+            if self.env.has_features(features::LASTING_FAULTS) {
+                announce_resignations(&mut self.outbox, peers, &resigned);
+            }
         }
         // A starting node reports what it waits for, and a failed journal its consequences.
         if self.status.is_ready && self.raft.poison().is_none() {
             let (waiting, unreachable) = (self.health().awaiting_leader(), self.health().unreachable());
             self.status.leader_watch.check(&self.env, &mut self.outbox, &self.view, &waiting, &unreachable);
+        }
+        if let Some(reason) = self.peers.as_ref().and_then(|peers| readiness::isolation(&self.health(), peers)) {
+            readiness::shed_clients(&self.env, &mut self.outbox, &mut self.sessions, reason);
         }
         self.status.lag_watch.check(&self.env, &self.raft, &self.replicas);
         self.status.catch_up.check(&self.env, &self.raft, &self.replicas);
@@ -429,9 +439,9 @@ impl Shard {
             }
             self.with_gateway(|gateway, cx| {
                 gateway.cancel(cx, key, &error);
-                ended
-                    .iter()
-                    .for_each(|&(partition, subscription)| gateway.unsubscribe(cx, key, partition, subscription));
+                ended.iter().for_each(|&(partition, subscription)| {
+                    gateway.unsubscribe(cx, key, partition, subscription, Departure::Interrupted)
+                });
             });
             changes.insert(key, ended);
         }

@@ -1,30 +1,35 @@
 //! Whether this shard's replicas should leave the leadership to others, because of a lasting fault of their node.
 //!
-//! An unfit node tells its peers, and yields only to fit ones, so nothing moves if all replicas have the same fault.
-//! This is weaker than Raft's leadership eligibility: an unfit replica still takes over from a stalled or full one.
+//! A node tells its peers its handicap, and yields only to those with a smaller one. So nothing moves if all replicas
+//! have the same fault, such as a gateway that is down. This is weaker than Raft's leadership eligibility: a handicapped
+//! replica still takes over from a stalled or full one.
 
-use lockgate_catalog::view::{ClusterView, NodeView};
-use lockgate_wire::{MonoTime, NodeId, OutFrame, PartitionId, proto};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use lockgate_catalog::features::LASTING_FAULTS;
+use lockgate_wire::proto::{self, Handicap};
+use lockgate_wire::{MonoTime, NodeId, OutFrame, PartitionId};
 
 use crate::cluster::Peers;
-use crate::config::limits::PEER_PAUSE_MS_MAX;
+use crate::config::limits::VIEW_LEASE_MS;
 use crate::runtime::{Env, Outbox};
 
 const CHECK_MS: u64 = 250;
-/// The time in which peers with the same fault report it.
-const YIELD_AFTER_MS: u64 = 750;
-/// How long a report lasts. After a shared fault, the first node to recover must not attract all leaderships.
-const REPORT_MS: u64 = 5 * PEER_PAUSE_MS_MAX;
-/// How long a private broker may be without any gateway. A link that was reset is back sooner.
-const NO_GATEWAY_MS: u64 = 250;
-/// How long a gateway's shutdown or death may take to reach the view, beyond `cluster.node_timeout`.
-const VIEW_DELAY_MS: u64 = 3_000;
+const REPEAT_REPORT_MS: u64 = 1_000;
+/// The time in which peers with the same network fault report it.
+const NETWORK_DELAY_MS: u64 = 1_000;
+/// The same for a disk, whose speed takes longer to measure.
+const DISK_DELAY_MS: u64 = 10_000;
 
 /// See the module.
 #[derive(Default)]
 pub(super) struct Fitness {
+    first_check: Option<MonoTime>,
     next_check: MonoTime,
-    unfit_since: Option<MonoTime>,
+    next_report: MonoTime,
+    /// The peers with a smaller handicap, and from when each takes over.
+    better: BTreeMap<NodeId, MonoTime>,
     /// A transfer needs a fully written log, and expires before a slow write ends. So these partitions renew theirs in
     /// every round, before they can propose more.
     pub(super) yielding: Vec<PartitionId>,
@@ -32,38 +37,42 @@ pub(super) struct Fitness {
 
 impl Fitness {
     /// Returns whether to yield the leaderships now. Pings to peers cause rounds often enough for the checks.
-    pub(super) fn check(&mut self, env: &Env, outbox: &mut Outbox, peers: &mut Peers, is_disk_slow: bool) -> bool {
+    pub(super) fn check(&mut self, env: &mut Env, outbox: &mut Outbox, peers: &mut Peers, write_ms: u32) -> bool {
         let now = env.now.mono;
-        if now < self.next_check {
+        if now < self.next_check || !env.has_features(LASTING_FAULTS) {
             return false;
         }
+        self.next_check = now.plus_ms(CHECK_MS);
         self.yielding.clear();
-        let is_unfit = is_disk_slow || (env.node.is_private() && lacks_gateway(env, &env.view, peers));
-        (self.next_check, self.unfit_since) =
-            (now.plus_ms(CHECK_MS), is_unfit.then(|| self.unfit_since.unwrap_or(now)));
-        for node in peers.reachable().filter(|_| is_unfit).collect::<Vec<_>>() {
-            peers.send(outbox, node, OutFrame::push(&proto::Led { is_unfit, ..Default::default() }));
+        let is_starting = now.ms_since(*self.first_check.get_or_insert(now)) < VIEW_LEASE_MS;
+        let is_gateway = |node: &NodeId| env.view.nodes.get(node).is_some_and(|known| !known.is_private);
+        let own = Handicap {
+            unreachable_gateways: peers.unreachable().filter(is_gateway).count() as u32,
+            has_stale_view: !env.may_delete(),
+            write_ms,
+        };
+        if own != Handicap::default() && (own != env.handicaps.own || self.next_report <= now) {
+            self.next_report = now.plus_ms(REPEAT_REPORT_MS);
+            let report = OutFrame::push(&proto::Led { handicap: Some(own), ..Default::default() });
+            for node in peers.reachable().collect::<Vec<_>>() {
+                peers.send(outbox, node, report.clone());
+            }
         }
-        self.unfit_since.is_some_and(|since| now.ms_since(since) >= YIELD_AFTER_MS)
+        env.handicaps.own = own;
+        env.handicaps.expire(now);
+        let takeover = |peer: NodeId| {
+            let at = match env.handicaps.compare(peer) {
+                [Ordering::Less, _] => now.plus_ms(NETWORK_DELAY_MS),
+                [Ordering::Equal, Ordering::Less] => now.plus_ms(DISK_DELAY_MS),
+                _ => return None,
+            };
+            Some((peer, self.better.get(&peer).map_or(at, |earlier| at.min(*earlier))))
+        };
+        self.better = peers.reachable().filter(|_| !is_starting).filter_map(takeover).collect();
+        self.better.values().any(|at| *at <= now)
     }
-}
 
-/// Records a peer's report that it is unfit.
-pub(super) fn reported(env: &mut Env, peer: NodeId) {
-    let now = env.now.mono;
-    env.unfit_peers.retain(|_, until| now < *until);
-    env.unfit_peers.insert(peer, now.plus_ms(REPORT_MS));
-}
-
-/// Whether a gateway's clients cannot reach this node. If it reaches no gateway, their states are not trusted: it may
-/// be the controller that has declared them dead.
-fn lacks_gateway(env: &Env, view: &ClusterView, peers: &Peers) -> bool {
-    let unreachable_ms = |node: &NodeId| {
-        peers.status(*node).and_then(|status| status.unreachable).map_or(0, |lost| env.now.mono.ms_since(lost.since))
-    };
-    let is_cut = |(node, known): (&NodeId, &NodeView)| {
-        known.is_running() && unreachable_ms(node) >= env.node.limits.cluster.node_timeout_ms + VIEW_DELAY_MS
-    };
-    let mut gateways = view.nodes.iter().filter(|(_, known)| !known.is_private);
-    gateways.clone().map(|(node, _)| unreachable_ms(node)).min() >= Some(NO_GATEWAY_MS) || gateways.any(is_cut)
+    pub(super) fn yields_to(&self, now: MonoTime, peer: NodeId) -> bool {
+        self.better.get(&peer).is_some_and(|at| *at <= now)
+    }
 }

@@ -9,9 +9,9 @@ use lockgate_wire::{
 };
 
 use super::Shard;
-use super::fitness;
 use crate::admission::{Admission, Admitted, Identity, Source};
 use crate::api::input::Input;
+use crate::api::mesh::SubscriptionEvent;
 use crate::api::mesh::{Message, Reporter};
 use crate::api::output::Output;
 use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request, SessionRef, native};
@@ -65,7 +65,14 @@ impl Shard {
             }
             Message::OfNode(command) => self.with_metadata(|metadata, cx| metadata.report(cx, &command)),
             Message::Usage(usage) => self.with_metadata(|metadata, _| metadata.set_usage(from, usage)),
-            Message::Unfit(node) => fitness::reported(&mut self.env, node),
+            Message::Handicap(node, handicap) => self.env.handicaps.reported(self.env.now.mono, node, handicap),
+            Message::Subscription { partition, key, subscription, event } => {
+                let session = SessionRef { shard: from, key };
+                replicas.with(partition, |partition| match event {
+                    SubscriptionEvent::Dropped => partition.delivery_dropped(session, subscription),
+                    SubscriptionEvent::Interrupted => partition.interrupt(env, outbox, session, subscription),
+                });
+            }
             Message::ViewLease(until) => self.extend_view_lease(until),
             Message::Health(health) => self.with_metadata(|metadata, _| metadata.set_health(from, health)),
             Message::Fenced { partition, fence } => {
@@ -104,7 +111,7 @@ impl Shard {
         if to == self.env.shard { self.mesh(to, message) } else { self.outbox.send_mesh(to, message) }
     }
 
-    fn notify_shard_of(&mut self, partition: PartitionId, message: Message) {
+    pub(super) fn notify_shard_of(&mut self, partition: PartitionId, message: Message) {
         self.notify(shard_of(partition, self.env.node.shards), message);
     }
 
@@ -137,6 +144,7 @@ impl Shard {
             }
             PeerEvent::FromGateway { gateway, link, envelope } => {
                 let credit = usize::try_from(envelope.0.credit_bytes).unwrap_or(usize::MAX);
+                let subscription = lockgate_wire::SubscriptionId(envelope.0.interrupted_subscription);
                 let received = self.frontend.tunnels.receive(
                     env,
                     outbox,
@@ -145,6 +153,13 @@ impl Shard {
                     envelope,
                 );
                 let Some((key, frame)) = received else { return };
+                if subscription.0 != 0
+                    && let Some(Ok(partition)) =
+                        self.sessions.get(key).map(|one| one.subscriptions.partition(subscription))
+                {
+                    let event = SubscriptionEvent::Interrupted;
+                    self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
+                }
                 if credit > 0 {
                     self.sent(key, credit);
                 }
@@ -172,10 +187,10 @@ impl Shard {
             PeerEvent::Inspected { request_id, outcome } => {
                 self.status.node_inspections.responded(env, outbox, request_id, outcome);
             }
-            PeerEvent::Led { by, partitions, resigned, is_unfit } => {
-                if is_unfit {
-                    outbox.broadcast(|| Message::Unfit(by));
-                    fitness::reported(&mut self.env, by);
+            PeerEvent::Led { by, partitions, resigned, handicap } => {
+                if let Some(handicap) = handicap {
+                    outbox.broadcast(|| Message::Handicap(by, handicap));
+                    self.env.handicaps.reported(self.env.now.mono, by, handicap);
                 }
                 resigned
                     .into_iter()

@@ -7,6 +7,7 @@ mod events;
 mod fitness;
 mod messages;
 mod node_inspection;
+mod readiness;
 mod requests;
 mod shutdown;
 mod status;
@@ -28,6 +29,7 @@ use crate::api::progress::Progress;
 use crate::api::{Incoming, SessionKey};
 use crate::cluster::Peers;
 use crate::config::NodeConfig;
+use crate::config::connection_memory::MemoryCharge;
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::frontend::Frontend;
 use crate::gateway::{self, Gateway};
@@ -232,6 +234,9 @@ impl Shard {
         if self.sessions.expiry.take_due(now) {
             self.apply_access();
         }
+        if let Some(rationed) = self.sessions.rationed.take_due(now.mono) {
+            rationed.into_iter().for_each(|key| self.sent(key, 0));
+        }
         self.refresh_for_logins();
         self.store.journals.update_eligibility(&self.env, &mut self.outbox, &mut self.raft, self.shutdown.has_begun());
         self.raft.host.tick(now.mono);
@@ -338,6 +343,19 @@ impl Shard {
             Some(session) if session.was_authenticated => limits.max_frame_bytes,
             _ => limits.max_frame_bytes_before_hello,
         }
+    }
+
+    /// Records the response memory of a translated connection, and returns what it may hold.
+    pub fn hold(&mut self, connection: ConnectionId, bytes: usize) -> usize {
+        self.sessions.get_mut(SessionKey::direct(connection)).map_or(0, |session| {
+            session.credit.memory.set(bytes);
+            session.credit.memory.allowance()
+        })
+    }
+
+    /// An empty charge against the node's connection memory, for responses outside the shards.
+    pub fn connection_memory(&self) -> MemoryCharge {
+        MemoryCharge::direct(&self.env.own.limits)
     }
 
     fn is_peer(&self, connection: ConnectionId) -> bool {
@@ -496,6 +514,16 @@ impl Shard {
         self.raft.host.has_lease(group, now)
     }
 
+    /// The leader that this shard reports for a partition. For comparing nodes.
+    pub fn known_leader(&self, partition: lockgate_wire::PartitionId) -> Option<lockgate_wire::NodeId> {
+        self.router.leaders.of(partition)
+    }
+
+    /// The synced journal's limit in effect, and the uncommitted bytes that may extend it. For checking the bounds.
+    pub fn journal_limit_and_uncommitted_bytes(&self) -> (u64, u64) {
+        (self.raft.journals.synced.limit_bytes(), self.raft.host.uncommitted_tails_bytes())
+    }
+
     /// The view by whose rules the shard may have deleted data in its last round. For comparing nodes.
     pub fn deleting_view(&self) -> Option<&ClusterView> {
         self.env.may_delete().then_some(&self.view)
@@ -521,12 +549,13 @@ impl Shard {
         self.status.catch_up.describe(&self.env)
     }
 
-    /// Why this node cannot serve its clients: its peers reject it, or it waits for the metadata database.
+    /// Why this node cannot serve its clients.
     pub fn unreadiness(&self) -> Option<String> {
         let metadata = self.metadata.as_ref()?;
-        let rejection = self.peers.as_ref().and_then(Peers::rejection).filter(|_| self.status.is_ready);
-        let rejection = rejection.map(|(node, why)| format!("most nodes reject this one; node {node}: {why}"));
-        rejection.or_else(|| metadata.database_unreadiness(&self.env, self.status.is_ready))
+        let peers = self.peers.as_ref().filter(|_| self.status.is_ready);
+        peers
+            .and_then(|peers| readiness::obstacle(&self.health(), peers))
+            .or_else(|| metadata.database_unreadiness(&self.env, self.status.is_ready))
     }
 
     fn health(&self) -> HealthReport<'_> {

@@ -8,6 +8,7 @@ use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, PartitionId, Subscri
 use super::Shard;
 use crate::admission::{Admission, Admitted, Source};
 use crate::api::mesh::Message;
+use crate::api::mesh::SubscriptionEvent;
 use crate::api::{
     Closed, ControllerRequest, Delivery, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo,
     Request, Response, SessionKey, StreamRequest, native,
@@ -226,9 +227,10 @@ impl Shard {
     }
 
     fn route(&mut self, key: SessionKey, partition: PartitionId) -> Result<Destination, Error> {
-        let Some(session) = self.peers.as_ref().and_then(|_| self.sessions.get(key)) else {
+        let Some(session) = self.peers.as_ref().and_then(|_| self.sessions.get_mut(key)) else {
             return Ok(Destination::Replica);
         };
+        session.uses_partitions = true;
         if self.gateway.is_busy(key, partition) {
             return Ok(Destination::Gateway);
         }
@@ -278,7 +280,9 @@ impl Shard {
                 PartitionRequest::Stream(StreamRequest::Unsubscribe { subscription }),
             );
         }
-        self.with_gateway(|gateway, cx| gateway.unsubscribe(cx, origin.key(), partition, subscription));
+        self.with_gateway(|gateway, cx| {
+            gateway.unsubscribe(cx, origin.key(), partition, subscription, Departure::Closed)
+        });
         self.outbox.respond(origin, proto::UnsubscribeOk {});
     }
 
@@ -421,6 +425,11 @@ impl Shard {
 
     fn deliver(&mut self, key: SessionKey, delivery: Delivery) {
         let subscription = delivery.subscription();
+        let is_local = |partition| !self.gateway.relays(key, partition, subscription);
+        if let Some(partition) = self.sessions.defer(key, &delivery, is_local) {
+            let event = SubscriptionEvent::Dropped;
+            return self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
+        }
         match self.sessions.deliver(key, delivery) {
             Delivered::Held => {}
             Delivered::Taken(partition) => self.pace(key, subscription, Deferred::Slot(partition, subscription)),
@@ -458,7 +467,7 @@ impl Shard {
         self.router.updates.remove(key);
         self.with_quotas(|quotas, cx| quotas.detached(cx, key));
         let departure = session.departure;
-        self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, departure == Departure::Closed));
+        self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, departure));
         // No partition knows a session that never authenticated.
         if session.was_authenticated {
             self.replicas.session_detached(self.env.session(key), departure);

@@ -71,11 +71,9 @@ impl HealthReport<'_> {
                 )
             },
         ));
-        let has_lapsed = env.view_lease_end > MonoTime(0) && env.view_lease_end <= env.now.mono;
         // Partitions without a leader have their own, more urgent message.
         let is_serving = || self.replicas.health().awaiting_leader(&self.router.leaders).next().is_none();
-        if has_lapsed && is_serving() && self.metadata.is_some() && env.needs_view_lease() && env.node.has_broker_role()
-        {
+        if env.stale_view_ms().is_some() && is_serving() && self.metadata.is_some() && env.node.has_broker_role() {
             let message = "retention, compaction and eviction are paused, because this node may have missed a change of \
                            settings; reconnect it to the controller";
             warnings.push(message.into());

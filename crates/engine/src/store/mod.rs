@@ -1,6 +1,7 @@
 //! A shard's journals and segment files: writes and syncs, space reclamation, and the scrub.
 
 mod buffered_sync;
+mod extension;
 mod journals;
 mod reclaim;
 mod scrub;

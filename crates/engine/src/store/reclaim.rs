@@ -10,6 +10,7 @@ use lockgate_storage::journal::{JournalKind, Purpose, Sequence};
 use lockgate_wire::replication::{Envelope, LogEntry, Message};
 use lockgate_wire::{GroupId, MonoTime};
 
+use super::extension::Extension;
 use super::journals::JournalIo;
 use super::{JOURNALS, bound_impairments};
 use crate::api::output::{About, EventKind, Level};
@@ -40,6 +41,15 @@ pub(crate) struct Reclaimer {
     next_bound_warning: MonoTime,
     next_size_warning: MonoTime,
     decisions: [Option<Decision>; 2],
+    extension: Extension,
+}
+
+/// Why a journal's oldest file is still needed.
+#[derive(Clone, Copy)]
+enum Pinned {
+    /// By checkpoints or carrying that are in progress.
+    Briefly,
+    ByUncommitted,
 }
 
 /// Whether a journal should release files, and may.
@@ -60,6 +70,7 @@ impl Reclaimer {
         let now = env.now.mono;
         JOURNALS.into_iter().for_each(|kind| self.release(raft, kind));
         self.follow_states(env, raft, replicas);
+        self.extension.review(now, raft);
         let at_bound = (now >= self.next_bound_warning).then(|| bound_impairments(env, raft).next()).flatten();
         if let Some(message) = at_bound {
             self.next_bound_warning = now.plus_ms(REPEAT_WARNING_MS);
@@ -77,7 +88,11 @@ impl Reclaimer {
         for kind in JOURNALS {
             let decision = &mut self.decisions[journal_slot(kind)];
             if raft.journals.get(kind).needs_reclaim() && decision.is_none() {
-                *decision = empty_oldest(env, outbox, raft, replicas, controller.as_deref_mut(), kind);
+                let step = empty_oldest(env, outbox, raft, replicas, controller.as_deref_mut(), kind);
+                *decision = step.ok();
+                if kind == JournalKind::Synced {
+                    self.extension.observe(env, outbox, raft, matches!(step, Err(Pinned::ByUncommitted)));
+                }
             }
         }
     }
@@ -113,9 +128,9 @@ impl Reclaimer {
         }
     }
 
-    /// Whether a leader's entries fit one write of this node's journal, whose limit may be lower than the leader's. An
-    /// entry that does not fit would fail the journal for every partition here. The replica lags instead, until it
-    /// gets a snapshot transfer or the limit is raised, and the partition continues while a majority accepts the entry.
+    /// Whether this node may store a leader's entries. Until "large values" is finalized, each must fit one write of
+    /// its journal, or a rolled-back build would fail on it. The replica lags instead, until it gets a snapshot
+    /// transfer or the limit is raised, and the partition continues while a majority accepts the entry.
     pub(crate) fn fits_journal(
         &mut self,
         env: &Env,
@@ -127,7 +142,7 @@ impl Reclaimer {
         let Message::Append { entries, .. } = &envelope.message else { return true };
         let max = raft.journals.synced.max_body_bytes();
         let bytes = entries.iter().map(body_bytes).max().unwrap_or(0);
-        let (fits, now) = (bytes <= max, env.now.mono);
+        let (fits, now) = (bytes <= max || env.has_large_values(), env.now.mono);
         if !fits && self.next_size_warning <= now {
             self.next_size_warning = now.plus_ms(REPEAT_WARNING_MS);
             let (shard, from) = (env.shard, envelope.from);
@@ -161,6 +176,10 @@ impl Reclaimer {
         let [for_batches, for_changes, for_deletions] =
             purposes.map(|purpose| journal.capacity_for(purpose).unwrap_or(0));
         let known = raft.host.known_entries(group, after.index, entries);
+        let is_too_large = |entry: &LogEntry| raft.exceeds_reserve(JournalKind::Synced, body_bytes(entry));
+        if let Some(at) = entries.iter().skip(known).position(is_too_large) {
+            entries.truncate(known + at);
+        }
         let mut kept = known;
         let proposed = &mut raft.proposed_bytes[journal_slot(JournalKind::Synced)];
         for entry in entries.iter().skip(known) {
@@ -199,8 +218,8 @@ fn empty_oldest(
     replicas: &mut Replicas,
     controller: Option<&mut Controller>,
     kind: JournalKind,
-) -> Option<Decision> {
-    let end = raft.journals.get(kind).oldest_file_end()?;
+) -> Result<Decision, Pinned> {
+    let end = raft.journals.get(kind).oldest_file_end().ok_or(Pinned::Briefly)?;
     // Groups whose files are behind their base come first.
     let catalog =
         controller.as_ref().filter(|controller| controller.checkpoints.is_behind_base()).map(|_| METADATA_GROUP);
@@ -219,17 +238,21 @@ fn empty_oldest(
     }
     if !to_checkpoint.is_empty() {
         checkpoint(env, raft, replicas, controller, kind, &to_checkpoint);
-        return None;
+        return Err(Pinned::Briefly);
     }
     if has_long_tails && !can_carry_long_tails(env, raft, kind) {
-        return None;
+        return Err(Pinned::ByUncommitted);
     }
     for group in to_carry.iter().take(CARRIED_AT_ONCE) {
         // A journal that has failed or is ending reports that itself.
-        outbox.metrics.journal_carried += raft.host.carry(*group, kind, end, &mut raft.journals).ok()?;
+        outbox.metrics.journal_carried +=
+            raft.host.carry(*group, kind, end, &mut raft.journals).or(Err(Pinned::Briefly))?;
     }
     let last = |kind| Sequence(raft.journals.get(kind).next_sequence().0 - 1);
-    (to_carry.len() <= CARRIED_AT_ONCE).then(|| Decision {
+    if to_carry.len() > CARRIED_AT_ONCE {
+        return Err(Pinned::Briefly);
+    }
+    Ok(Decision {
         floor: raft.host.floor(kind).unwrap_or(raft.journals.get(kind).next_sequence()),
         synced: last(JournalKind::Synced),
         buffered: last(JournalKind::Buffered),
@@ -241,7 +264,8 @@ fn empty_oldest(
 fn can_carry_long_tails(env: &Env, raft: &Raft, kind: JournalKind) -> bool {
     let bytes = raft.host.uncommitted_tails_bytes();
     let space = raft.journals.get(kind).capacity_for(Purpose::Carrying);
-    bytes <= env.node.journal.max_bytes / CARRIED_ENTRIES_DIVISOR && space.is_some_and(|space| bytes < space)
+    let limit = env.node.journal.max_bytes.max(raft.journals.get(kind).limit_bytes());
+    bytes <= limit / CARRIED_ENTRIES_DIVISOR && space.is_some_and(|space| bytes < space)
 }
 
 /// Checkpoints groups that pin this journal's files. Checkpoints in progress count toward the limit.

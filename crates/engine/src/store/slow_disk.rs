@@ -2,6 +2,8 @@
 
 use lockgate_wire::MonoTime;
 
+use crate::runtime::FAST_WRITE_MS;
+
 /// A write is slow from this duration on.
 const SLOW_WRITE_MS: u64 = 250;
 /// The most that one write counts, so that a single pause of the device changes nothing.
@@ -12,6 +14,16 @@ const SLOW_TOTAL_MS: u64 = 5_000;
 const DECAY_DIVISOR: u64 = 4;
 /// It counts as slow until this long after its last slow write.
 const RECOVERY_MS: u64 = 30_000;
+/// A disk's latency is its fastest write in a period of at least this length, which large writes and load barely affect.
+const PERIOD_MS: u64 = 5_000;
+/// The fewest writes of such a period.
+const PERIOD_WRITES: u32 = 5;
+
+struct Period {
+    started: MonoTime,
+    writes: u32,
+    fastest_ms: u64,
+}
 
 /// See the module.
 #[derive(Default)]
@@ -20,11 +32,21 @@ pub(crate) struct SlowDisk {
     /// The start and the end of the last slow write.
     last: (MonoTime, MonoTime),
     slow_until: MonoTime,
+    period: Option<Period>,
+    /// The latency of the last period, or of a faster write since. It does not expire, or an idle disk would seem fast.
+    latency_ms: u64,
 }
 
 impl SlowDisk {
     pub(super) fn written(&mut self, started: MonoTime, now: MonoTime) {
         let ms = now.ms_since(started);
+        self.latency_ms = self.latency_ms.min(ms);
+        let period = self.period.get_or_insert(Period { started, writes: 0, fastest_ms: ms });
+        (period.writes, period.fastest_ms) = (period.writes + 1, period.fastest_ms.min(ms));
+        if period.writes >= PERIOD_WRITES && now.ms_since(period.started) >= PERIOD_MS {
+            self.latency_ms = period.fastest_ms;
+            self.period = None;
+        }
         if ms >= SLOW_WRITE_MS {
             let remaining_ms = self.total_ms.saturating_sub(started.ms_since(self.last.1) / DECAY_DIVISOR);
             (self.total_ms, self.last) = (SLOW_TOTAL_MS.min(remaining_ms + ms.min(COUNTED_MS_MAX)), (started, now));
@@ -34,8 +56,30 @@ impl SlowDisk {
         }
     }
 
+    /// The write duration that is compared with other nodes'; 0 for a fast disk.
+    pub(crate) fn sustained_ms(&self, now: MonoTime) -> u32 {
+        let ms = self.latency_ms.max(self.write_ms(now).map_or(0, |_| SLOW_WRITE_MS));
+        if ms > FAST_WRITE_MS.into() { ms.min(COUNTED_MS_MAX) as u32 } else { 0 }
+    }
+
     /// The duration of the last slow write, while the disk counts as slow.
     pub(crate) fn write_ms(&self, now: MonoTime) -> Option<u64> {
         (now < self.slow_until).then(|| self.last.1.ms_since(self.last.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_fast_write_shows_that_the_latency_is_low() {
+        for (fastest_ms, expected) in [(60, 60), (1, 0)] {
+            let (mut disk, at) = (SlowDisk::default(), |ms| MonoTime(0).plus_ms(ms));
+            (0..60).for_each(|write| {
+                disk.written(at(write * 100), at(write * 100 + if write == 9 { fastest_ms } else { 80 }))
+            });
+            assert_eq!(disk.sustained_ms(at(6_000)), expected);
+        }
     }
 }

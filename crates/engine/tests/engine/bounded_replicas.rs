@@ -142,7 +142,7 @@ fn unconfirmed_entries_are_carried_forward(at_bound: fn(&mut Node, ConnectionId,
 }
 
 #[test]
-fn more_unconfirmed_entries_than_the_only_followers_journal_holds_wait_until_its_bound_is_raised() {
+fn a_follower_extends_its_journal_for_entries_that_wait_for_it() {
     const UNCONFIRMED: usize = 100;
     let mut rig = replicated_with(1, |config| config.journal.max_bytes *= 8);
     let leader = rig.leader(0, 0);
@@ -155,14 +155,12 @@ fn more_unconfirmed_entries_than_the_only_followers_journal_holds_wait_until_its
     rig.cluster.advance(5_000);
     rig.cluster.down(follower).1.journal.max_bytes /= 8;
     rig.restart(follower);
-    rig.cluster.advance(10_000);
-    let metrics = rig.cluster.node(follower).metrics(0);
-    assert_eq!((metrics.journal_at_bound, metrics.partitions_leaderless), (1, 1));
-
-    rig.cluster.kill(follower);
-    rig.cluster.down(follower).1.journal.max_bytes *= 8;
-    rig.restart(follower);
+    rig.cluster.advance(30_000);
     assert_eq!(rig.read(leader, 0).len(), UNCONFIRMED);
+    let node = rig.cluster.node(follower);
+    assert!(node.logs.iter().any(|line| line.contains("may exceed journal.max_bytes")));
+    assert_eq!((node.metrics(0).journal_at_bound, node.metrics(0).partitions_leaderless), (0, 0));
+    assert!(node.config.journal.max_bytes >= node.shards[0].journal_limit_and_uncommitted_bytes().0);
 }
 
 #[test]

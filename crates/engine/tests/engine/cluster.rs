@@ -178,9 +178,17 @@ fn a_node_that_was_away_for_long_gets_what_it_lacks_and_counts_again() {
     assert_eq!((values.len(), &*values[0], &*values[21]), (22, "first", "last"));
 }
 
+fn before_large_values() -> Cluster {
+    let mut configs: Vec<_> = (0..3).map(|number| crate::support::member(number, 3, 1)).collect();
+    configs.iter_mut().for_each(crate::large_values::without_feature);
+    let mut cluster = Cluster::of(configs);
+    cluster.until_ready();
+    cluster
+}
+
 #[test]
 fn an_entry_that_does_not_fit_a_followers_journal_is_missed_by_its_partition_alone() {
-    let mut rig = Rig::new(Cluster::new(3, 1), 2);
+    let mut rig = Rig::new(before_large_values(), 2);
     let leader = rig.leader(0, 0);
     let [small, other] = [1, 2].map(|step| (leader + step) % 3);
     rig.cluster.kill(small);
@@ -201,7 +209,7 @@ fn an_entry_that_does_not_fit_a_followers_journal_is_missed_by_its_partition_alo
 
 #[test]
 fn small_batches_share_no_entry_that_the_smallest_journal_does_not_take() {
-    let mut rig = Rig::new(Cluster::new(3, 1), 1);
+    let mut rig = Rig::new(before_large_values(), 1);
     let leader = rig.leader(0, 0);
     for small in [1, 2].map(|step| (leader + step) % 3) {
         rig.cluster.kill(small);
@@ -251,8 +259,9 @@ fn a_node_that_could_not_hear_the_leader_for_a_while_knows_it_again() {
     let [deaf, other] = [1, 2].map(|step| (leader + step) % 3);
     cluster.cut(leader, deaf);
     cluster.advance(5_000);
-    assert_eq!(cluster.leader(other, connections[other], "orders", 0), leader, "the others hear it, and it goes on");
+    assert_eq!(cluster.leader(other, connections[other], "orders", 0), other, "only this node reaches all");
     cluster.heal();
+    cluster.advance(150_000);
     assert_eq!(cluster.leader(deaf, connections[deaf], "orders", 0), leader);
 }
 

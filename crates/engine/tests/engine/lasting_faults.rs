@@ -65,12 +65,28 @@ fn writes_resume_within_five_seconds_of_a_cut_to_the_gateway() {
 }
 
 #[test]
-fn a_private_broker_yields_if_one_of_two_gateways_cannot_reach_it() {
-    let (mut brokers, topic) = brokers(&[0, 1]);
-    let client = brokers.connect_to(1);
-    brokers.cluster.cut(1, 2);
-    brokers.advance(30_000);
-    assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);
+fn leaders_avoid_any_cut_between_two_gateways_and_a_private_broker() {
+    for (one, other) in [(0, 1), (0, 2), (1, 2)] {
+        let (mut brokers, _) = brokers(&[0, 1]);
+        brokers.cluster.cut(one, other);
+        brokers.advance(4_900);
+        for gateway in [0, 1] {
+            let client = brokers.connect_to(gateway);
+            let topology: proto::TopologyOk =
+                brokers.ask(&client, &proto::Topology { topics: vec!["t".into()] }).unwrap();
+            assert!(topology.topics[0].partitions.iter().all(|one| one.leader_node != 0), "{one}, {other}");
+        }
+    }
+}
+
+#[test]
+fn an_isolated_gateway_is_not_ready() {
+    let (mut brokers, _) = brokers(&[0, 1]);
+    [1, 2].into_iter().for_each(|other| brokers.cluster.cut(0, other));
+    brokers.advance(10_000);
+    assert_eq!([0, 1, 2].map(|node| brokers.cluster.node(node).shards[0].unreadiness().is_none()), [false, true, true]);
+    brokers.cluster.heal();
+    brokers.cluster.until(|cluster| cluster.node(0).shards[0].unreadiness().is_none());
 }
 
 #[test]
@@ -98,6 +114,7 @@ fn leadership_leaves_a_slow_disk_and_returns_later() {
         assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS, "{ms} ms per write");
         assert!(brokers.cluster.node(1).shards[0].impairments().iter().any(|text| text.contains("the disk is slow")));
         brokers.cluster.node(1).release();
+        publish_to_all(&mut brokers, &client, topic);
         brokers.advance(180_000);
         assert_eq!((0..PARTITIONS).filter(|partition| brokers.leader(("t", *partition)) == 1).count(), 2);
     }

@@ -520,7 +520,8 @@ fn subscriptions_that_are_behind_share_their_memory_and_all_of_them_get_on() {
 #[test]
 fn a_raised_frame_limit_admits_a_client_with_the_default_one() {
     let mut config = config(1);
-    let max_frame_bytes = std::mem::replace(&mut config.limits.max_frame_bytes, 32 << 20);
+    config.limits.max_frame_bytes = 64 << 20;
+    let max_frame_bytes = lockgate_wire::frame::DEFAULT_MAX_FRAME_BYTES;
     let mut node = Node::start(FaultyDisk::default(), config);
     let c = node.connect_raw(0);
     let hello: proto::HelloOk = node.ask(c, &proto::Hello { max_frame_bytes, ..Default::default() });

@@ -15,6 +15,12 @@ export const count = (value) => (value == null ? NONE : whole.format(value));
 /** @param {Optional} value */
 export const compact = (value) => (value == null ? NONE : short.format(value));
 
+/** A figure, or its lower bound if parts of it are missing. @param {Optional} value @param {boolean} isPartial */
+export function atLeast(value, isPartial, format = count) {
+  if (!isPartial) return format(value);
+  return value ? `≥ ${format(value)}` : "unknown";
+}
+
 /** @param {number} value @param {string} noun */
 export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 

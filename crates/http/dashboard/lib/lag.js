@@ -16,7 +16,8 @@ export async function describeGroup(name, signal) {
   /** @type {Api.Group} */
   const group = await get(pathOf("groups", name), signal);
   const { points } = await readHistory({ group: group.name, topic: topicsOf(group) }, "recent", signal);
-  return { ...group, ageMs: group.lag && points.at(-1)?.backlog_age_ms, rate: lagTrend(points) };
+  const isPartial = group.unavailable_partitions > 0;
+  return { ...group, isPartial, ageMs: group.lag && points.at(-1)?.backlog_age_ms, rate: lagTrend(points) };
 }
 
 /**

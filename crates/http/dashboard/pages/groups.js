@@ -2,7 +2,7 @@
 
 import { pathOf, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, compact, count, duration, plural, shortName } from "../lib/format.js";
+import { NONE, atLeast, compact, count, duration, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { describeGroup, topicsOf } from "../lib/lag.js";
 import { href } from "../lib/route.js";
@@ -42,8 +42,9 @@ const MIN_TREND = 0.05;
 /** Periodic commits alone cause this much lag. */
 const COMMIT_DELAY_MS = 6000;
 
-/** @param {{ rate?: number, ageMs?: number }} group */
-function trend({ rate, ageMs = Infinity }) {
+/** @param {{ rate?: number, ageMs?: number, isPartial: boolean }} group */
+function trend({ rate, ageMs = Infinity, isPartial }) {
+  if (isPartial) return badge("unavailable", "bad");
   if (rate === undefined) return muted("measuring…");
   if (ageMs < COMMIT_DELAY_MS) return badge("keeping up", "good");
   if (Math.abs(rate) < MIN_TREND) return badge("steady");
@@ -63,7 +64,8 @@ export function groupsPage(scope) {
   const groups = scope.list(5000, "groups");
   const details = scope.rows(5000, async (name, signal) => {
     const group = await describeGroup(name, signal);
-    return { lag: group.lag, ageMs: group.ageMs, rate: group.rate, topics: topicsOf(group).map(shortName) };
+    const { lag, isPartial, ageMs, rate } = group;
+    return { lag, isPartial, ageMs, rate, topics: topicsOf(group).map(shortName) };
   });
   /** @type {Table<Api.GroupSummary>} */
   const table = new Table({
@@ -82,11 +84,15 @@ export function groupsPage(scope) {
       { title: "Topics", class: "wide", cell: ({ name }) => lazyCell(details.get(name), ({ topics }) => some(topics)) },
       { title: "Members", class: "num wide", cell: (group) => count(group.members), sort: (group) => group.members },
       { title: "Clients", class: "wide", cell: (group) => (group.protocol_type ? "Kafka" : group.members ? "Native" : "") },
-      { title: "Lag", class: "num", cell: ({ name }) => lazyCell(details.get(name), ({ lag }) => count(lag)) },
+      {
+        title: "Lag",
+        class: "num",
+        cell: ({ name }) => lazyCell(details.get(name), ({ lag, isPartial }) => atLeast(lag, isPartial)),
+      },
       {
         title: "Behind by",
         class: "num wide",
-        cell: ({ name }) => lazyCell(details.get(name), ({ ageMs }) => duration(ageMs)),
+        cell: ({ name }) => lazyCell(details.get(name), ({ ageMs, isPartial }) => atLeast(ageMs, isPartial, duration)),
       },
       { title: "Trend", class: "num", cell: ({ name }) => lazyCell(details.get(name), trend) },
     ],
@@ -174,7 +180,7 @@ const progressTable = (highest) =>
       {
         title: "Lag",
         class: "num",
-        cell: (one) => h("span.lag", count(one.lag), meter((one.lag ?? 0) / highest(), "warn")),
+        cell: (one) => h("span.lag", count(one.lag), one.lag !== null && meter(one.lag / highest(), "warn")),
         sort: (one) => one.lag ?? -1,
       },
     ],
@@ -221,11 +227,10 @@ export function groupPage(scope, name) {
           ],
       ),
       loaded(group, (own) => [
-        own.partitions.some((one) => one.high_watermark === null) &&
-          notice("warn", "The lag leaves out unavailable partitions."),
+        own.isPartial && notice("warn", "The lag leaves out unavailable partitions."),
         tiles(
-          ["Lag", count(own.lag), trend(own)],
-          ["Behind by", duration(own.ageMs), "oldest unread record"],
+          ["Lag", atLeast(own.lag, own.isPartial), trend(own)],
+          ["Behind by", atLeast(own.ageMs, own.isPartial, duration), "oldest unread record"],
           ["Members", count(own.members.length)],
           ["Partitions", count(own.partitions.length)],
           ["Generation", count(own.generation)],

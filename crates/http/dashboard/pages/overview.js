@@ -4,12 +4,24 @@ import { pollActivity } from "../lib/activity.js";
 import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { followEvents } from "../lib/events.js";
-import { bytes, clock, compact, count, duration, isInternal, plural, sentence, sum, time } from "../lib/format.js";
+import {
+  atLeast,
+  bytes,
+  clock,
+  compact,
+  count,
+  duration,
+  isInternal,
+  plural,
+  sentence,
+  sum,
+  time,
+} from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { pollTraffic } from "../lib/traffic.js";
-import { historyView, rateCharts } from "../ui/activity.js";
+import { gapNotice, historyView, rateCharts } from "../ui/activity.js";
 import { chart } from "../ui/chart.js";
-import { badge, card, empty, loaded, nameLink, pageHeader, select, switcher, tiles } from "../ui/widgets.js";
+import { badge, card, empty, loaded, nameLink, notice, pageHeader, select, switcher, tiles } from "../ui/widgets.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
 /** @import { Tone } from "../ui/widgets.js" */
@@ -115,9 +127,9 @@ function summary(cluster, traffic) {
       cluster ? partitions : "unknown",
       leaderless ? "bad" : lagging > 0 && "warn",
     ],
-    ["Published", compact(now?.published_records), "records/s"],
-    ["Delivered", compact(now?.delivered_records), "records/s"],
-    ["Forwarded", compact(now?.forwarded_requests), "requests/s"],
+    ["Published", atLeast(now?.published_records, silent > 0, compact), "records/s"],
+    ["Delivered", atLeast(now?.delivered_records, silent > 0, compact), "records/s"],
+    ["Forwarded", atLeast(now?.forwarded_requests, silent > 0, compact), "requests/s"],
     [
       "Connections",
       count(traffic && sum(traffic.counters, (node) => node.connections)),
@@ -173,6 +185,8 @@ export function overviewPage(scope) {
         card("Needs attention", loaded({ ...health, data: current(health) }, problems)),
         card("Recent events", recentEvents(feed), h("span.muted", "on this node")),
       ),
+      gapNotice(current(activity)),
+      Boolean(current(cluster)?.leaderless) && notice("warn", "The rankings leave out unavailable partitions."),
       !activity.error && loaded(activity, rankings),
     ];
   };

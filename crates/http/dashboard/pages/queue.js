@@ -24,7 +24,7 @@ import {
   tiles,
 } from "../ui/widgets.js";
 import { publishRecord } from "./publish.js";
-import { chooseGroup, queueBadge } from "./queues.js";
+import { chooseGroup, queueBadge, workFigure } from "./queues.js";
 import { deadHeader, redrive, redriveOne } from "./redrive.js";
 import { searchTab } from "./search.js";
 import { fullName } from "./topic.js";
@@ -216,19 +216,27 @@ const countTiles = (counts) =>
   tiles(
     [
       "Ready",
-      count(counts.ready),
+      workFigure(counts, counts.ready),
       counts.blocked ? `${count(counts.blocked)} more blocked by key` : "waiting for a worker",
     ],
-    ["Leased", count(counts.leased), plural(counts.members, "worker")],
+    [
+      "Leased",
+      workFigure(counts, counts.leased),
+      counts.unavailable_partitions.length ? "held by workers" : plural(counts.members, "worker"),
+    ],
     [
       "Delayed",
-      count(counts.delayed),
+      workFigure(counts, counts.delayed),
       counts.next_due_ms === null ? "delay or backoff" : `next in ${duration(counts.next_due_ms)}`,
     ],
-    ["Oldest", duration(counts.oldest_age_ms), "unsettled message"],
-    ["Acked", count(counts.acked), "in total"],
-    ["Dead-lettered", count(counts.dead_lettered), counts.dead ? `${count(counts.dead)} more pending` : "in total"],
-    ["Dropped", count(counts.dropped), "in total"],
+    ["Oldest", workFigure(counts, counts.oldest_age_ms, duration), "unsettled message"],
+    ["Acked", workFigure(counts, counts.acked), "in total"],
+    [
+      "Dead-lettered",
+      workFigure(counts, counts.dead_lettered),
+      counts.dead ? `${count(counts.dead)} more pending` : "in total",
+    ],
+    ["Dropped", workFigure(counts, counts.dropped), "in total"],
   );
 
 /** @param {Scope} scope @param {Omit<Queue, "group">} shared @param {() => import("../lib/dom.js").Child} picker */

@@ -3,7 +3,7 @@
 import { pollActivity } from "../lib/activity.js";
 import { get, pathOf, segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { count, duration, shortName } from "../lib/format.js";
+import { atLeast, count, duration, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { gapNotice, rateColumns } from "../ui/activity.js";
 import { Table } from "../ui/table.js";
@@ -19,6 +19,10 @@ import { createTopic, listingNote } from "./topics.js";
  */
 export const chooseGroup = (groups, name) =>
   groups.find((group) => group.name === name) ?? groups.find((group) => group.name === "default") ?? groups.at(0);
+
+/** One of a work group's figures. @param {Api.WorkCounts | undefined} counts @param {number | null} [value] */
+export const workFigure = (counts, value, format = count) =>
+  atLeast(value, Boolean(counts?.unavailable_partitions.length), format);
 
 /** @param {Api.WorkGroupDescription} group */
 export function queueBadge({ paused, counts }) {
@@ -48,7 +52,7 @@ export function queuesPage(scope) {
   const number = (title, value, kind = "num wide") => ({
     title,
     class: kind,
-    cell: ({ name }) => lazyCell(details.get(name), ({ group }) => count(group && value(group.counts))),
+    cell: ({ name }) => lazyCell(details.get(name), ({ group }) => workFigure(group?.counts, group && value(group.counts))),
   });
   /** @type {Table<Api.TopicSummary>} */
   const table = new Table({
@@ -69,7 +73,8 @@ export function queuesPage(scope) {
       {
         title: "Oldest",
         class: "num wide",
-        cell: ({ name }) => lazyCell(details.get(name), ({ group }) => duration(group?.counts.oldest_age_ms)),
+        cell: ({ name }) =>
+          lazyCell(details.get(name), ({ group }) => workFigure(group?.counts, group?.counts.oldest_age_ms, duration)),
       },
       number("Leased", (counts) => counts.leased),
       number("Delayed", (counts) => counts.delayed),

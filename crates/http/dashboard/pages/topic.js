@@ -3,7 +3,7 @@
 import { get, nameParts, pathOf, send } from "../lib/api.js";
 import { isCompacted } from "../lib/compaction.js";
 import { h } from "../lib/dom.js";
-import { NONE, bytes, count, plural, sentence, shortName, time } from "../lib/format.js";
+import { NONE, atLeast, bytes, count, plural, sentence, shortName, time } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
 import { activityTab } from "../ui/activity.js";
@@ -218,7 +218,7 @@ export function topicPage(scope, given) {
       loaded(topic, ({ kind, partitions, replication_factor }) => [
         tiles(
           isCache ? ["Kind", "Cache"] : ["Records", all && recordCount(all)],
-          ["Size", bytes(all?.bytes)],
+          ["Size", atLeast(all?.bytes, Boolean(all?.unavailable), bytes)],
           ["Partitions", count(partitions.length)],
           ["Replicas", replication_factor],
         ),

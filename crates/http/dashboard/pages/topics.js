@@ -4,7 +4,7 @@ import { pollActivity } from "../lib/activity.js";
 import { MAX_PAGES, get, nameParts, pathOf, segment, send } from "../lib/api.js";
 import { CLEANUPS, isCompacted } from "../lib/compaction.js";
 import { h } from "../lib/dom.js";
-import { NONE, bytes, count, pairs, plural, shortName, sum } from "../lib/format.js";
+import { NONE, atLeast, bytes, count, pairs, plural, shortName, sum } from "../lib/format.js";
 import { identity, may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
 import { gapNotice, rateColumns } from "../ui/activity.js";
@@ -29,7 +29,10 @@ export function totals(topic) {
 }
 
 /** @param {ReturnType<typeof totals>} state */
-export const recordCount = ({ records, isUpperBound }) => `${isUpperBound && records ? "≤ " : ""}${count(records)}`;
+export function recordCount({ records, isUpperBound, unavailable }) {
+  if (unavailable) return isUpperBound ? "unknown" : atLeast(records, true);
+  return `${isUpperBound && records ? "≤ " : ""}${count(records)}`;
+}
 
 /** @param {ReturnType<typeof totals>} state */
 export function healthBadge({ unavailable, lagging }) {
@@ -137,7 +140,7 @@ export function topicsPage(scope) {
       {
         title: "Size",
         class: "num",
-        cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)),
+        cell: ({ name }) => lazyCell(details.get(name), (all) => atLeast(all.bytes, all.unavailable > 0, bytes)),
         sort: ({ name }) => activity.data?.of(name).size_bytes ?? 0,
       },
       { title: "Health", cell: ({ name }) => lazyCell(details.get(name), healthBadge) },

@@ -2,7 +2,7 @@
 
 import { SAMPLE_MS, readHistory } from "../lib/activity.js";
 import { h } from "../lib/dom.js";
-import { byteRate, compact, duration } from "../lib/format.js";
+import { atLeast, byteRate, compact, duration } from "../lib/format.js";
 import { chart } from "./chart.js";
 import { lazyCell, loaded, notice, select } from "./widgets.js";
 
@@ -89,6 +89,6 @@ export const rateColumns = (activity) =>
   ]).map(([title, rate]) => ({
     title,
     class: "num wide",
-    cell: ({ name }) => lazyCell(activity, ({ of }) => compact(of(name).rates[rate])),
+    cell: ({ name }) => lazyCell(activity, ({ of, isPartial }) => atLeast(of(name).rates[rate], isPartial, compact)),
     sort: ({ name }) => activity.data?.of(name).rates[rate] ?? 0,
   }));

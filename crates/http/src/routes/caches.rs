@@ -21,14 +21,13 @@ use crate::error::{ApiError, Result, bounded};
 use crate::extract::{BODY_BYTES, Body, Path, Query};
 use crate::session::Session;
 
-/// The largest value in base64, and a little more.
-const MAX_BODY_BYTES: usize = 6 << 20;
+const MAX_BODY_BYTES: usize = crate::extract::VALUE_BODY_BYTES;
 const MAX_KEYS: usize = 100;
 /// JavaScript could not read such a time back exactly.
 const TOO_LONG_MS: u64 = 1 << 53;
 /// Keys that are read at once, and the values that one response may have.
 const KEYS_AT_ONCE: usize = 8;
-const MAX_VALUES_BYTES: usize = 16 << 20;
+const MAX_VALUES_BYTES: usize = lockgate_wire::cache::MAX_ITEM_BYTES;
 
 pub(super) fn routes() -> Routes {
     Routes::new()

@@ -74,6 +74,8 @@ response! {
         protocol_type: Option<String> = text(group.summary.protocol_type),
         /// The sum over the available partitions.
         lag: u64 = group.partitions.iter().filter_map(|one| one.lag).sum(),
+        /// The partitions whose lag is unknown. Unless this is 0, `lag` is only a lower bound.
+        unavailable_partitions: u32 = group.partitions.iter().filter(|one| one.high_watermark.is_none()).count() as u32,
         members: Vec<GroupMember> = all(group.members),
         partitions: Vec<PartitionProgress> = all(group.partitions),
     }

@@ -146,8 +146,9 @@ async fn lease(
         // A message that may crash the worker goes alone, so that no other one is blamed.
         messages.sort_by_key(|message| !message.is_isolated);
         let max_messages = if messages.first().is_some_and(|first| first.is_isolated) { 1 } else { max_messages };
+        let max_bytes = MAX_RESPONSE_BYTES.min(session.api.0.node.response_allowance());
         let (mut kept, mut bytes) = (0, 0);
-        while kept < messages.len().min(max_messages as usize) && bytes < MAX_RESPONSE_BYTES {
+        while kept < messages.len().min(max_messages as usize) && bytes < max_bytes {
             (bytes, kept) = (bytes + messages[kept].record.size(), kept + 1);
         }
         let mut surplus = messages.split_off(kept);
@@ -206,7 +207,9 @@ type Caller = oneshot::Sender<Result<Vec<LeasedMessage>>>;
 
 impl Leasing<'_> {
     async fn run(&mut self, deadline: Instant, caller: &mut Caller) -> Result<()> {
-        self.take_ready().await?;
+        // A search that an unavailable partition has cut short continues on all partitions at once.
+        let is_complete = self.take_ready().await?;
+        let deadline = if is_complete { deadline } else { deadline.max(Instant::now() + WAIT_INTERVAL) };
         let has_turns = self.partitions.len() > CONCURRENCY;
         while self.messages.is_empty() && Instant::now() < deadline && !caller.is_closed() {
             let next = deadline.min(Instant::now() + WAIT_INTERVAL);
@@ -220,8 +223,9 @@ impl Leasing<'_> {
         Ok(())
     }
 
-    /// Asks one partition after the other, so that no more is leased than was requested.
-    async fn take_ready(&mut self) -> Result<()> {
+    /// Asks one partition after the other, so that no more is leased than was requested. Returns whether all that
+    /// it asked were available.
+    async fn take_ready(&mut self) -> Result<bool> {
         let (mut is_any_available, mut is_any_unavailable, deadline) = (false, false, Instant::now() + CANCEL_TIMEOUT);
         for &partition in &self.partitions {
             let max_messages = self.request.max_messages.saturating_sub(self.messages.len() as u32);
@@ -246,7 +250,11 @@ impl Leasing<'_> {
             is_any_unavailable |= leased.is_none();
             self.messages.extend(leased.into_iter().flatten());
         }
-        if is_any_available { Ok(()) } else { Err(ApiError::http(503, "no partition of the topic is available")) }
+        if is_any_available {
+            Ok(!is_any_unavailable)
+        } else {
+            Err(ApiError::http(503, "no partition of the topic is available"))
+        }
     }
 
     /// Waits on several partitions until one has a message, then ends the other waits.
@@ -268,7 +276,11 @@ impl Leasing<'_> {
                 next = pending.next() => {
                     let Some((partition, leased)) = next else { break };
                     waiting.retain(|other| *other != partition);
-                    outcome = leased.map(|messages| self.messages.extend(messages));
+                    outcome = match leased {
+                        // The other partitions may still deliver.
+                        Err(error) if error.is_transient() && partitions.len() > 1 => Ok(()),
+                        leased => leased.map(|messages| self.messages.extend(messages)),
+                    };
                 }
                 error = session.api.drained() => outcome = Err(error),
                 () = caller.closed() => break,

@@ -22,7 +22,7 @@ use crate::publisher::{self, Batching, Item};
 use crate::session::Session;
 
 /// The largest request.
-const MAX_BODY_BYTES: usize = 16 << 20;
+const MAX_BODY_BYTES: usize = crate::extract::VALUE_BODY_BYTES;
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(publish))

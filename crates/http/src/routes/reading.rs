@@ -150,6 +150,7 @@ async fn fetch(mut session: Session, Path(path): Path<TopicPath>, Query(read): Q
         limit,
         max_value_bytes: read.max_value_bytes,
         keeps_newest,
+        max_bytes: MAX_RESPONSE_BYTES.min(session.api.0.node.response_allowance()),
         partitions,
         ranges: BTreeMap::new(),
         unavailable: Vec::new(),
@@ -181,6 +182,7 @@ struct Scan {
     max_value_bytes: Option<u32>,
     /// At the limit, older records are dropped instead of ending the scan.
     keeps_newest: bool,
+    max_bytes: usize,
     partitions: Vec<u32>,
     /// Each partition's position, and its high watermark when the request began.
     ranges: BTreeMap<u32, (Offset, Offset)>,
@@ -210,7 +212,7 @@ impl Scan {
     }
 
     fn is_full(&self) -> bool {
-        !self.keeps_newest && (self.records.len() >= self.limit || self.bytes >= MAX_RESPONSE_BYTES)
+        !self.keeps_newest && (self.records.len() >= self.limit || self.bytes >= self.max_bytes)
     }
 
     /// Starts at a random partition, so that a busy one does not starve the others.

@@ -29,7 +29,7 @@ const MAX_READS: usize = 32;
 const MAX_POLLS: u32 = 1_000;
 /// How long a parked poll waits.
 const PARKED_WAIT_MS: u32 = 10_000;
-/// What a parked poll asks for. The session is charged for that while it waits.
+/// The most that a parked poll asks for. The session is charged for that while it waits.
 const PARKED_BYTES: u32 = 64 << 10;
 
 /// A partition's native fetch.
@@ -99,6 +99,8 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
         fetch.slots.extend(partitions.into_iter().map(|(index, (offset, max_bytes))| {
             let read = topic.as_ref().ok().and_then(|topic| parked.remove(&(topic.id, index as u32)));
             let read = read.filter(|read| read.offset == offset as u64);
+            // A read that hangs must not keep the budget from the other partitions.
+            let read = read.map(|read| Read { reserved: read.reserved.min(1), ..read });
             Slot {
                 topic_at,
                 index,
@@ -116,6 +118,7 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
         }));
     }
     fetch.run((max_wait_ms.max(0) as u64).min(MAX_WAIT_MS)).await;
+    cx.fetching_bytes.set(0);
     for slot in &mut fetch.slots {
         if let Ok(topic) = slot.topic {
             parked.extend(slot.read.take().map(|read| ((topic.id, slot.index as u32), read)));
@@ -144,7 +147,10 @@ impl Fetch<'_> {
         loop {
             let order = (first..self.slots.len()).chain(0..first);
             order.clone().for_each(|at| self.collect(at));
+            self.max_bytes = self.max_bytes.min(self.cx.allowance.get());
             let reading = self.start_reads(order);
+            let reserved: usize = self.slots.iter().filter_map(|slot| Some(slot.read.as_ref()?.reserved)).sum();
+            self.cx.fetching_bytes.set(self.bytes + reserved);
             let (now, has_failed) =
                 (self.cx.now.get(), self.slots.iter().any(|slot| slot.error.is_some() || slot.topic.is_err()));
             let has_enough = self.has_enough() || has_failed || self.slots.is_empty();
@@ -203,19 +209,16 @@ impl Fetch<'_> {
         let (mut reading, mut free) =
             (reserved().count(), self.max_bytes.saturating_sub(self.bytes + reserved().sum::<usize>()));
         // Half of the session's limits remain for other requests.
-        let limits = self
-            .cx
-            .hello
-            .borrow()
-            .as_ref()
-            .map(|hello| hello.max_unanswered_requests.min(hello.max_unanswered_bytes / PARKED_BYTES));
-        let max_in_flight = limits.unwrap_or(0) as usize / 2;
+        let limits = self.cx.hello.borrow().as_ref().map(|ok| (ok.max_unanswered_requests, ok.max_unanswered_bytes));
+        let (max_requests, max_bytes) = limits.unwrap_or_default();
+        let (max_in_flight, parked_bytes) =
+            (max_requests as usize / 2, (max_bytes / max_requests.max(1)).clamp(1, PARKED_BYTES));
         for at in order {
             let slot = &mut self.slots[at];
             let (Ok(topic), None, None) = (&slot.topic, &slot.read, &slot.error) else { continue };
             let is_at_end = slot.bounds.is_some_and(|(_, end)| slot.offset >= end);
             let (max_bytes, max_wait_ms, reserved) = if is_at_end && self.cx.calls_in_flight() < max_in_flight {
-                (PARKED_BYTES.min(slot.max_bytes as u32), PARKED_WAIT_MS, 0)
+                (parked_bytes.min(slot.max_bytes as u32), PARKED_WAIT_MS, 0)
             } else if !is_at_end && !slot.is_finished && reading < MAX_READS && free > 0 {
                 let bytes = slot.max_bytes.saturating_sub(slot.bytes).clamp(1, free);
                 (reading, free) = (reading + 1, free - bytes);

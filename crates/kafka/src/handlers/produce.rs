@@ -89,7 +89,7 @@ pub(super) fn no_transactions() -> Failure {
 
 pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     // The engine would keep all of a large request, and its reservation, for as long as it caches one slice of it.
-    let copies = request.remaining() > cx.frame_bytes() / 2;
+    let copies = request.remaining() > cx.ordinary_request_bytes() / 2;
     let (transactional_id, acks, _timeout_ms) = (request.nullable_string()?, request.i16()?, request.i32()?);
     let batches = read_topics(request, Reader::bytes)?;
     let ack = match acks {
@@ -110,6 +110,8 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
         }
         let config = topic.as_ref().ok().and_then(|topic| view.topic(TopicId(topic.id))).map(|topic| &topic.config);
         let (times, mut partitions) = (config.and_then(|config| allowed_times(cx, config)), Vec::new());
+        // What the topic takes uncompressed, it also takes compressed.
+        let max_decompressed = max_decompressed.max(config.map_or(0, |config| config.max_batch_bytes as usize));
         for (index, batch) in batches {
             while checked_bytes >= YIELD_BYTES {
                 cx.until(cx.now.get().plus_ms(1), || false).await;

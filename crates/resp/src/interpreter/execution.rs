@@ -1,7 +1,7 @@
 //! The commands that a block or a script can run, other than scripts.
 
 use bytes::Bytes;
-use lockgate_wire::cache::{MAX_ITEM_BYTES, stored_key};
+use lockgate_wire::cache::{MAX_TRANSACTION_BYTES, stored_key};
 use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::proto::{CacheAction, CacheOp};
 use lockgate_wire::transaction::Keyspace;
@@ -11,7 +11,7 @@ use crate::commands::{AtomicCommand, Command, Handler, SessionCommand, wrong_ari
 use crate::keyspace::{Scan, Selection, names};
 use crate::reply::{Failure, Replies};
 
-const MAX_REPLY_BYTES: usize = MAX_ITEM_BYTES;
+const MAX_REPLY_BYTES: usize = MAX_TRANSACTION_BYTES;
 
 pub(super) enum Stop {
     /// The command's reply is an error, and the block continues.

@@ -4,6 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
+use lockgate_engine::MemoryCharge;
 use lockgate_http::{History, LocalConnection, Node};
 use tokio::sync::watch;
 
@@ -32,11 +34,33 @@ impl Node for ApiNode {
         Ok(Box::new(admission.admit_local(client, certificate)?))
     }
 
+    fn response_allowance(&self) -> usize {
+        self.status.connection_memory.get().map_or(usize::MAX, MemoryCharge::allowance)
+    }
+
+    fn hold_response(&self, body: Bytes) -> (Bytes, bool) {
+        let Some(memory) = self.status.connection_memory.get() else { return (body, true) };
+        // These responses are never evicted, so they must not push other connections to the limit.
+        let fits = memory.total_bytes() < memory.max_bytes() / 8 * 7;
+        (Bytes::from_owner(Charged { _charge: memory.another(body.len()), body }), fits)
+    }
+
     fn history(&self) -> &History {
         &self.status.history
     }
 
     fn draining(&self) -> watch::Receiver<bool> {
         self.status.is_draining.subscribe()
+    }
+}
+
+struct Charged {
+    body: Bytes,
+    _charge: MemoryCharge,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
     }
 }

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 pub use lockgate_engine::DEFAULT_LISTENER;
 
-use super::table::{LISTENER_SETTINGS, Preset, Setting};
+use super::listener_table::LISTENER_SETTINGS;
+use super::table::{Preset, Setting};
 use super::{ConfigError, Origin, Value};
 
 /// The maximum number of additional listeners. Each costs only a socket.

@@ -8,6 +8,7 @@ mod cluster;
 mod file;
 #[cfg(test)]
 mod joining_tests;
+mod listener_table;
 mod listeners;
 mod memory;
 mod metadata;
@@ -29,6 +30,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lockgate_engine::ConnectionMemory;
 use lockgate_engine::{
     AccessSettings, ClusterLimits, JournalSettings, Limits, MemoryBudget, NodeConfig, ResumeKey, RoutingLimits,
     ScrubSettings,
@@ -41,10 +43,11 @@ use crate::tls::TlsFiles;
 
 pub use cluster::ClusterConfig;
 pub(crate) use cluster::is_loopback;
+pub use listener_table::LISTENER_SETTINGS;
 pub use listeners::{DEFAULT_LISTENER, ListenerConfig, MAX_LISTENERS, Protocol};
 pub use metadata::Backend;
 pub use postgres_url::UrlSource;
-pub use table::{Applies, LISTENER_SETTINGS, Preset, SETTINGS, Setting};
+pub use table::{Applies, Preset, SETTINGS, Setting};
 pub use telemetry::Telemetry;
 pub use value::{Kind, Secret, Value};
 pub(crate) use values::Values;
@@ -332,7 +335,7 @@ impl Config {
         let shards = values.number("shards.count");
         let drain_timeout_ms = values.number("shutdown.drain_timeout");
         let node = NodeId(values.number("node.id") as u32);
-        let frame_bytes = values.number("limits.frame_bytes") as u32;
+        let frame_bytes = values.number("limits.frame_bytes").min(values.number("limits.unanswered_bytes")) as u32;
         Config {
             node,
             data_dir: match values.get("data_dir") {
@@ -383,6 +386,7 @@ impl Config {
                 every_ms: values.number("scrub.every"),
             },
             limits: Limits {
+                connection_memory: ConnectionMemory::new(values.number("limits.connection_memory_bytes")),
                 cache_memory: MemoryBudget::new(values.number("cache.max_memory_bytes"), machine.memory_bytes),
                 compaction_bytes_per_second: values.number("compaction.bytes_per_second"),
                 compaction_memory_bytes: values.number("compaction.memory_bytes"),

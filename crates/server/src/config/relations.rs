@@ -1,6 +1,7 @@
 //! Validation of constraints that involve more than one setting or a setting's own bounds.
 
 use lockgate_storage::journal::{BLOCK_BYTES, JournalConfig};
+use lockgate_wire::frame::DEFAULT_MAX_FRAME_BYTES;
 
 use super::listeners::QUIC_WITHOUT_CERTIFICATE;
 use super::value::size;
@@ -57,6 +58,9 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
         ));
     }
     let (unanswered, frame) = (values.number("limits.unanswered_bytes"), values.number("limits.frame_bytes"));
+    // The default shrinks with limits.unanswered_bytes, down to the size that every client expects.
+    let is_default = *values.origin("limits.frame_bytes") == Origin::Default;
+    let frame = if is_default { u64::from(DEFAULT_MAX_FRAME_BYTES) } else { frame };
     if unanswered < frame {
         errors.push(error(
             values,

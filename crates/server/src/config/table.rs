@@ -128,47 +128,7 @@ const fn duration(min_ms: u64, max_ms: u64) -> Kind {
     Kind::Plain(Plain::Duration { min_ms, max_ms })
 }
 
-/// The settings of each additional listener.
-pub const LISTENER_SETTINGS: &[Setting] = &[
-    setting(
-        "listener.<name>.bind",
-        Kind::Address,
-        "",
-        "Address of an additional client listener; port 0 selects a free port.",
-    ),
-    setting(
-        "listener.<name>.advertise",
-        Kind::Hosts { max: 16 },
-        "",
-        "Addresses advertised to clients of this listener, if different from its bind address.",
-    ),
-    setting(
-        "listener.<name>.scope",
-        Kind::Plain(Plain::Choice(&["client", "internal"])),
-        "client",
-        "Who uses this listener. A private broker withholds its addresses from clients, but not from internal listeners.",
-    ),
-    setting(
-        "listener.<name>.tls",
-        Kind::Plain(Plain::Choice(&["auto", "off"])),
-        "auto",
-        "Whether this listener requires TLS; auto requires it if a certificate is configured.",
-    ),
-    setting(
-        "listener.<name>.quic",
-        Kind::Plain(Plain::Choice(&["off", "on"])),
-        "off",
-        "Whether this listener also accepts QUIC, on the same port number over UDP; requires a certificate.",
-    ),
-    setting(
-        "listener.<name>.protocols",
-        Kind::Names { max: 5 },
-        "native,websocket,kafka,resp,http",
-        "The protocols that it serves.",
-    ),
-];
-
-/// Every setting of a node, except those of [additional listeners](LISTENER_SETTINGS).
+/// Every setting of a node, except those of [additional listeners](super::LISTENER_SETTINGS).
 pub const SETTINGS: &[Setting] = &[
     with_flag("--data-dir", setting("data_dir", Kind::Directory, "./lockgate-data", "The node's data directory.")),
     setting(
@@ -238,7 +198,7 @@ pub const SETTINGS: &[Setting] = &[
         "kafka.request_memory_bytes",
         bytes(128 * MIB, 64 * GIB),
         "256MiB",
-        "Memory for Kafka Produce requests above limits.frame_bytes; further ones wait unread.",
+        "Memory for Kafka Produce requests above 8MiB or limits.frame_bytes; further ones wait unread.",
     ),
     setting(
         "resp.topic",
@@ -488,7 +448,7 @@ pub const SETTINGS: &[Setting] = &[
         "journal.max_write_bytes",
         blocks(JOURNAL_WRITE_BYTES_MIN as u64, 64 * MIB),
         "4MiB",
-        "Maximum size of one journal write; a batch must fit in one write on every node that hosts a replica.",
+        "Maximum size of one journal write; a larger batch or value gets a write of its own.",
     ),
     setting(
         "journal.max_bytes",
@@ -531,6 +491,13 @@ pub const SETTINGS: &[Setting] = &[
         "Maximum bytes of in-flight requests and unsent responses per connection; at the limit, the broker stops \
          reading from the connection.",
     ),
+    setting(
+        "limits.connection_memory_bytes",
+        bytes(0, 1024 * GIB),
+        "0",
+        "Memory for the unread responses of all clients; 0: 512MiB, or a quarter of the memory if that is less. Responses \
+         shrink or wait as it fills, and at the limit the slowest connections are closed.",
+    ),
     with_preset(
         Preset::QuarterOfMemory,
         setting(
@@ -544,8 +511,8 @@ pub const SETTINGS: &[Setting] = &[
     setting(
         "limits.frame_bytes",
         bytes(128 * KIB, 64 * MIB),
-        "8MiB",
-        "Maximum frame size after Hello; a larger frame closes the connection.",
+        "48MiB",
+        "Maximum frame size after Hello; a larger one closes the connection. At most limits.unanswered_bytes.",
     ),
     runtime("limits.topics_per_request"),
     runtime("limits.cursors_per_partition"),

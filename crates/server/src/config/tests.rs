@@ -44,6 +44,12 @@ fn the_engines_defaults_are_the_tables_defaults() {
 }
 
 #[test]
+fn the_default_frame_limit_shrinks_with_a_connections_memory() {
+    let config = Config::load(&sources("", &[("LOCKGATE_LIMITS_UNANSWERED_BYTES", "8MiB")], &[])).unwrap();
+    assert_eq!(config.limits.max_frame_bytes, 8 << 20);
+}
+
+#[test]
 fn deliveries_leave_room_in_the_smallest_frames() {
     let config = Config::load(&sources("", &[("LOCKGATE_LIMITS_FRAME_BYTES", "1088KiB")], &[])).unwrap();
     assert_eq!((config.limits.max_frame_bytes, config.limits.delivery_bytes), (1088 << 10, 544 << 10));

@@ -65,7 +65,7 @@ impl Handler for EngineHandler<'_> {
         self.translators.request_limit(connection, self.shard.frame_limit(connection))
     }
     fn reserve(&mut self, connection: ConnectionId, bytes: usize) -> bool {
-        bytes <= self.shard.frame_limit(connection) as usize
+        bytes <= self.shard.frame_limit(connection).min(lockgate_wire::frame::DEFAULT_MAX_FRAME_BYTES) as usize
             || self.translators.reserve(connection, bytes, self.now.mono)
     }
     fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>) {

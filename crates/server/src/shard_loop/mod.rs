@@ -459,6 +459,7 @@ impl<D: Driver> ShardLoop<D> {
     fn publish_now(&mut self) {
         let begin = self.clock.mono();
         self.unpublished = false;
+        self.status.connection_memory.get_or_init(|| self.shard.connection_memory());
         let published = Published {
             engine: self.shard.metrics(),
             io: LoopMetrics { peer_connections: self.peers.len() as u64, ..self.metrics },

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use lockgate_engine::MemoryCharge;
 use lockgate_engine::catalog_limits::MAX_NODE_ID;
 use lockgate_engine::{LATENCY_BOUNDS_US, Latencies, NodeConfig, ShardMetrics, Standing, latency_bucket};
 use lockgate_http::History;
@@ -46,6 +47,8 @@ pub(crate) struct NodeStatus {
     /// Ends the HTTP API's long polls.
     pub(crate) is_draining: watch::Sender<bool>,
     pub(crate) history: History,
+    /// Set by the first shard that runs.
+    pub(crate) connection_memory: OnceLock<MemoryCharge>,
     /// Incremented by every start of the node.
     pub(crate) incarnation: u64,
     pub(crate) events: Events,
@@ -137,6 +140,7 @@ impl NodeStatus {
             draining_since: OnceLock::new(),
             is_draining: watch::Sender::default(),
             history: History::default(),
+            connection_memory: OnceLock::new(),
             shards: (0..shards).map(|_| ShardStatus::default()).collect(),
             running_token: Arc::default(),
             last_connection: AtomicU64::new(0),

@@ -8,6 +8,7 @@ use lockgate_wire::NodeId;
 use super::network::{Endpoint, LinkNo};
 use super::{Cluster, ShardRef, SimEvent};
 use crate::history::{ClientNo, Incarnation};
+use crate::invariants::lease_loss_is_signalled_in_time;
 use crate::oracle::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment};
 use crate::time::{MS, Time, WALL_START_MS};
 
@@ -79,6 +80,9 @@ impl Cluster {
                 (ConnectionCommand::Send(_) | ConnectionCommand::Close, None) => {}
             }
         }
+        if let Some(text) = self.board.jobs.late_signal.take() {
+            self.report(lease_loss_is_signalled_in_time::NAME, text);
+        }
         self.schedule_wake(client);
     }
 
@@ -93,7 +97,14 @@ impl Cluster {
 
     fn connect(&mut self, client: usize, handle: ConnectionHandle, to: Option<NodeId>) {
         let used: Vec<usize> = (0..self.machines.len()).filter(|node| self.machines[*node].duty.runs_node()).collect();
-        let any_node = *self.rng.pick(&used);
+        let is_in_rotation = |node: &usize| {
+            self.plan.layout.is_public(*node)
+                && self
+                    .lasting_fault()
+                    .is_some_and(|fault| fault.is_in_rotation(*node, &self.machines[*node], self.now))
+        };
+        let rotation: Vec<usize> = used.iter().copied().filter(is_in_rotation).collect();
+        let any_node = *self.rng.pick(if rotation.is_empty() { &used } else { &rotation });
         let index = |node: NodeId| node.0 as usize - 1;
         // A client that is pinned to a node is on the internal network.
         let node = match self.board.pinned_nodes.get(&(client as ClientNo)) {

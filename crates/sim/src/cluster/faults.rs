@@ -289,7 +289,7 @@ impl Cluster {
     }
 
     /// The paths between a node and all others, in both directions.
-    fn paths_of(&self, node: usize) -> Vec<(usize, usize)> {
+    pub(super) fn paths_of(&self, node: usize) -> Vec<(usize, usize)> {
         let others = (0..self.machines.len()).filter(|other| *other != node);
         others.flat_map(|other| [(node, other), (other, node)]).collect()
     }

@@ -13,6 +13,7 @@ pub(super) struct Layout {
     pub(super) name: Option<&'static str>,
     /// The indexes of the nodes that clients can reach.
     public: Vec<usize>,
+    is_shared: bool,
     /// Addresses that no client of a public broker may see.
     pub(super) private_addresses: Vec<String>,
 }
@@ -45,7 +46,15 @@ impl Layout {
                 peers.listeners = [(String::new(), vec![SHARED_ADDRESS.to_owned()])].into();
             }
         }
-        Self { name, public, private_addresses }
+        Self { name, public, is_shared, private_addresses }
+    }
+
+    /// The addresses that an application is configured with.
+    pub(super) fn public_addresses(&self) -> Vec<String> {
+        match self.is_shared {
+            true => vec![SHARED_ADDRESS.to_owned()],
+            false => self.public.iter().map(|node| format!("n{}:7400", node + 1)).collect(),
+        }
     }
 
     pub(super) fn is_public(&self, node: usize) -> bool {

@@ -134,6 +134,10 @@ impl Machine {
         matches!(self.state, State::Running) && self.shards.iter().all(|slot| slot.is_ready)
     }
 
+    pub(super) fn leads(&self, group: lockgate_wire::GroupId, now: Time) -> bool {
+        self.shards.iter().any(|slot| slot.shard.has_leader_lease(group, self.clock.reading(now)))
+    }
+
     pub(super) fn is_down(&self) -> bool {
         matches!(self.state, State::Down)
     }

@@ -3,12 +3,13 @@
 //!
 //! A run starts by creating the topics. Oracles then work under faults. After the faults end, and within time limits,
 //! every partition must accept a publish, all data must be read back, and all replicas must be identical. Some clusters
-//! also go through a rolling restart, which must not fail any write.
+//! also go through a rolling restart, which must not fail any write, or get a lasting fault.
 
 mod clients;
 mod elastic;
 mod faults;
 mod forwarding;
+mod lasting;
 mod layout;
 mod logs;
 mod machine;
@@ -200,6 +201,8 @@ struct Cluster {
     first_canary: usize,
     /// The number of nodes restarted so far in the rolling restart.
     rolled: usize,
+    /// Set during the stage of the lasting fault.
+    lasting: Option<lasting::Lasting>,
     /// The observed commit positions, by the number of recoveries of their group.
     committed: BTreeMap<u64, Committed>,
     /// The newest catalog that any node has published.
@@ -267,6 +270,7 @@ impl Cluster {
             chaos_ended_at: None,
             first_canary: 0,
             rolled: 0,
+            lasting: None,
             committed: BTreeMap::new(),
             catalog: Arc::default(),
             views: Views::default(),
@@ -380,10 +384,14 @@ impl Cluster {
         self.trace.step(self.now, Origin::World, kind, &[node as u64], format_args!("node {}{text}", node + 1));
     }
 
+    fn lasting_fault(&self) -> Option<lasting::Fault> {
+        self.lasting.as_ref()?.fault
+    }
+
     fn phase(&self, client: usize) -> Phase {
         let second = (self.now / SECOND) as u32;
         let is_work_wanted = match self.stage {
-            Stage::Setup | Stage::Rolling => true,
+            Stage::Setup | Stage::Rolling | Stage::Lasting => true,
             Stage::Chaos if self.workload_clients.contains(&client) => {
                 self.reduction.keeps((Source::Client(client as ClientNo), second))
             }

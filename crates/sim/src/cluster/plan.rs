@@ -35,6 +35,7 @@ pub(super) const SCRUB_EVERY_MS: u64 = 2_000;
 
 /// The share of clusters that get each optional fault kind, which has its own random stream.
 const OPTIONAL_FAULT_PER_MILLE: u64 = 300;
+const LASTING_PER_MILLE: u64 = 600;
 /// Selectors of those streams. The values keep slow paths and client blocks out of the regression seeds that predate
 /// them.
 const SLOW_PATHS: u64 = 0x6c6f_6e67_7761_7973;
@@ -44,6 +45,8 @@ const ROLLING: u64 = 0x72_6f6c_6c69_6e67;
 const FEW_REPLICAS: u64 = 0x66_6577;
 const SPIKES: u64 = 0x7275_7368_6573;
 const APPEND_TIMES: u64 = 0x7374_616d_7073;
+const WORKERS: u64 = 0x77_6f72_6b65_7273;
+const LASTING: u64 = 0x6c_6173_7469_6e67;
 const LAYOUTS: u64 = 0x6c61_796f_7574;
 
 /// The parameters that a seed fixes.
@@ -70,6 +73,10 @@ pub(super) struct Plan {
     pub(super) client_blocks: Option<Rng>,
     /// The stream of the rolling restart after healing.
     pub(super) rolling: Option<Rng>,
+    /// The stream of the lasting fault after healing, for most of the other clusters.
+    pub(super) lasting: Option<Rng>,
+    /// The stream of the library workers in the chaos stage.
+    pub(super) workers: Option<Rng>,
     /// The stream of load spikes, which also selects small limits. Disabled together with slow paths, because one of
     /// those stays slow and would need minutes for a spike's data.
     pub(super) spikes: Option<Rng>,
@@ -151,8 +158,12 @@ impl Plan {
             slow_paths: draw_stream(seed ^ SLOW_PATHS),
             client_blocks: draw_stream(seed ^ CLIENT_BLOCKS),
             rolling: draw_stream(seed ^ ROLLING),
+            lasting: None,
+            workers: draw_stream(seed ^ WORKERS),
             spikes: None,
         };
+        let mut lasting = Rng::new(seed ^ LASTING);
+        plan.lasting = (plan.rolling.is_none() && lasting.per_mille(LASTING_PER_MILLE)).then_some(lasting);
         if plan.slow_paths.is_none() {
             plan.spikes = draw_stream(seed ^ SPIKES);
         }

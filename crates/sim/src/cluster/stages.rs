@@ -7,18 +7,22 @@ use lockgate_engine::{METADATA_DIRECTORY, catalog_view};
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{Disk, DiskResult};
 use lockgate_storage::segment::inspect;
+use lockgate_wire::{MonoTime, Now};
 use lockgate_wire::{NodeId, PartitionId};
 
 use super::elastic::Duty;
+use super::lasting::{Lasting, WORKERS};
 use super::machine::Machine;
 use super::outputs::viewed;
+use super::plan::Plan;
 use super::{Cluster, SimEvent};
 use crate::disk::SimDisk;
 use crate::history::{ClientNo, Observation, StoredBatch};
 use crate::invariants::{Verdict, all_replicas_recover, bounds_hold, the_cluster_converges};
 use crate::oracle::{
     CACHE_WORKLOAD, GROUPS_WORKLOAD, KAFKA_WORKLOAD, REDIS_WORKLOAD, TABLE_WORKLOAD, audit_of, cache_oracles, canary,
-    changed_in, cluster_oracles, group_oracles, kafka_oracles, quota_lifter, redis_oracles, table_oracle, user,
+    changed_in, cluster_oracles, group_oracles, kafka_oracles, library_worker, quota_lifter, redis_oracles,
+    table_oracle, user,
 };
 use crate::reduction::Source;
 use crate::rng::Rng;
@@ -85,6 +89,8 @@ pub(super) enum Stage {
     Idle,
     /// A rolling restart under load. The run then returns to `Settling`.
     Rolling,
+    /// A lasting fault under load. The run then returns to `Settling`.
+    Lasting,
     /// All nodes shut down gracefully.
     Stopping,
     /// Done.
@@ -92,15 +98,15 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    /// `rolls`: the rolling restart is still to come.
-    fn next(self, rolls: bool) -> Self {
+    fn next(self, plan: &Plan) -> Self {
         match self {
             Self::Setup => Self::Chaos,
             Self::Chaos | Self::Recovering => Self::Healing,
-            Self::Healing | Self::Rolling => Self::Settling,
+            Self::Healing | Self::Rolling | Self::Lasting => Self::Settling,
             Self::Settling => Self::Auditing,
             Self::Auditing => Self::Idle,
-            Self::Idle if rolls => Self::Rolling,
+            Self::Idle if plan.rolling.is_some() => Self::Rolling,
+            Self::Idle if plan.lasting.is_some() => Self::Lasting,
             Self::Idle => Self::Stopping,
             Self::Stopping | Self::Over => Self::Over,
         }
@@ -116,7 +122,7 @@ impl Stage {
             Self::Settling => SETTLING_BOUND,
             Self::Auditing => AUDIT_BOUND,
             Self::Idle => DRAINING_BOUND,
-            Self::Rolling => ROLLING_BOUND,
+            Self::Rolling | Self::Lasting => ROLLING_BOUND,
             Self::Stopping => STOPPING_BOUND,
         }
     }
@@ -131,7 +137,7 @@ impl Cluster {
             self.schedule_wake(0);
         }
         let responses = self.collect_responses();
-        if (Stage::Healing..Stage::Stopping).contains(&self.stage) {
+        if (Stage::Healing..Stage::Stopping).contains(&self.stage) && self.lasting_fault().is_none() {
             self.reconcile();
         }
         let waits = self.clients.iter().any(|client| client.pending_work().is_some());
@@ -143,6 +149,10 @@ impl Cluster {
             Stage::Settling | Stage::Auditing => !waits && !self.is_publishing() && self.all_are_ready(),
             Stage::Idle => self.is_stable_and_idle(elapsed),
             Stage::Rolling => self.advance_rolling_restart(elapsed),
+            Stage::Lasting => {
+                self.lasting = self.lasting.take().and_then(|mut lasting| (!lasting.advance(self)).then_some(lasting));
+                self.lasting.is_none()
+            }
             Stage::Stopping => self.machines.iter().all(|node| node.is_down()),
             Stage::Over => return,
         };
@@ -151,7 +161,7 @@ impl Cluster {
                 self.accept_losses();
             }
             let recovers = self.stage == Stage::Chaos && self.incident.is_declared;
-            self.enter(if recovers { Stage::Recovering } else { self.stage.next(self.plan.rolling.is_some()) });
+            self.enter(if recovers { Stage::Recovering } else { self.stage.next(&self.plan) });
         } else if elapsed > self.bound() {
             let (invariant, text) = self.find_obstacle();
             if !(Stage::Healing..=Stage::Idle).contains(&self.stage) || !self.may_have_lost_majority() {
@@ -221,6 +231,10 @@ impl Cluster {
                 let workload_clients = cluster_oracles(&mut self.board, nodes, first, self.now, &mut self.rng);
                 workload_clients.into_iter().for_each(|actor| self.add_client(actor));
                 self.add_group_oracles();
+                if let Some(mut rng) = self.plan.workers.take() {
+                    self.faults.count("library workers");
+                    self.add_workers(&mut rng);
+                }
                 self.workload_clients = first as usize..self.clients.len();
                 for client in self.workload_clients.clone() {
                     // A client that the reduction omits entirely never connects.
@@ -267,18 +281,21 @@ impl Cluster {
                 if self.plan.rolling.is_some() && !self.should_inject(Source::Rolling) {
                     self.plan.rolling = None;
                 }
+                if self.plan.lasting.is_some() && !self.should_inject(Source::Lasting) {
+                    self.plan.lasting = None;
+                }
             }
             Stage::Rolling => {
                 self.faults.count("rolling restarts");
-                let few =
-                    self.catalog.topics().filter(|topic| topic.replication_factor < all_replicas_recover::REPLICAS);
-                self.board.replicas.extend(few.map(|topic| (topic.name.clone(), topic.replication_factor)));
-                if let Some(mut rng) = self.plan.rolling.take() {
-                    for _ in 0..USERS {
-                        let (number, nodes) = (self.clients.len() as ClientNo, self.machines.len() as u32);
-                        self.add_client(user(number, nodes, rng.fork()));
-                    }
-                }
+                let mut rng = self.plan.rolling.take().expect("the plan has selected this stage");
+                let seeds: Vec<String> = (1..=self.machines.len()).map(|node| format!("n{node}:7400")).collect();
+                (0..USERS).for_each(|_| self.add_user(seeds.clone(), rng.fork()));
+            }
+            Stage::Lasting => {
+                let mut rng = self.plan.lasting.take().expect("the plan has selected this stage");
+                self.add_user(self.plan.layout.public_addresses(), rng.fork());
+                self.add_workers(&mut rng);
+                self.lasting = Some(Lasting::new(rng));
             }
             Stage::Stopping => {
                 self.views.last_settled = self.catalog.clone();
@@ -294,6 +311,22 @@ impl Cluster {
                 lifter.into_iter().for_each(|actor| self.add_client(actor));
             }
             Stage::Setup | Stage::Settling => {}
+        }
+    }
+
+    /// Adds a library client of a topic that can lose a replica.
+    fn add_user(&mut self, seeds: Vec<String>, rng: Rng) {
+        let few = self.catalog.topics().filter(|topic| topic.replication_factor < all_replicas_recover::REPLICAS);
+        self.board.replicas.extend(few.map(|topic| (topic.name.clone(), topic.replication_factor)));
+        self.add_client(user(self.clients.len() as ClientNo, seeds, rng));
+    }
+
+    fn add_workers(&mut self, rng: &mut Rng) {
+        self.board.jobs = Default::default();
+        let (seeds, now) =
+            (self.plan.layout.public_addresses(), Now { mono: MonoTime(self.now), wall: Default::default() });
+        for _ in 0..WORKERS {
+            self.add_client(library_worker(self.clients.len() as ClientNo, &seeds, rng.fork(), now));
         }
     }
 
@@ -375,7 +408,7 @@ impl Cluster {
         {
             return (bounds_hold::NAME, format!("while idle: {text}"));
         }
-        if matches!(self.stage, Stage::Recovering | Stage::Idle | Stage::Rolling) {
+        if matches!(self.stage, Stage::Recovering | Stage::Idle | Stage::Rolling | Stage::Lasting) {
             if let Err(text) = self.check_convergence() {
                 return (the_cluster_converges::NAME, text);
             }

@@ -41,7 +41,8 @@ impl Cluster {
 
     /// The duration of an operation that starts at `begins` and normally takes `usual`, including any slowdown.
     fn slowed(&mut self, node: usize, usual: Time, begins: Time) -> Time {
-        self.machines[node].slow.map_or(usual, |slow| slow.slowed(usual, begins, &mut self.rng))
+        let lasting = self.lasting_fault().map_or(0, |fault| fault.disk_delay(node, begins));
+        lasting + self.machines[node].slow.map_or(usual, |slow| slow.slowed(usual, begins, &mut self.rng))
     }
 
     fn start_work(&mut self, shard_ref: ShardRef, (begins, took): (Time, Time), work: Work) {
@@ -67,12 +68,20 @@ impl Cluster {
 
     /// Checks a journal's file count after a write, which may have created a file. If the process found more files than
     /// the limit, that count becomes the limit. This happens after resharding to fewer shards, after repeated starts,
-    /// and when damage makes the journal keep all files.
+    /// and when damage makes the journal keep all files. So does a limit that uncommitted entries have extended.
     fn check_journal(&mut self, shard_ref: ShardRef, kind: JournalKind) {
         let machine = &mut self.machines[shard_ref.node];
         let journal = machine.config.journal(ShardId(shard_ref.shard as u16), kind);
         let files = machine.disk.count_files(&journal.directory);
-        let found = *machine.shards[shard_ref.shard].found_files.entry(kind).or_insert(files);
+        let slot = &mut machine.shards[shard_ref.shard];
+        let found = slot.found_files.entry(kind).or_insert(files);
+        let (limit, uncommitted) = slot.shard.journal_limit_and_uncommitted_bytes();
+        if kind == JournalKind::Synced && limit > journal.max_bytes.max(*found * journal.file_bytes) && uncommitted > 0
+        {
+            self.faults.count("extended journals");
+            *found = limit / journal.file_bytes;
+        }
+        let found = *found;
         let max_bytes = journal.max_bytes.max(found * journal.file_bytes);
         let verdict = journals_stay_bounded::check(&journal.directory, files, max_bytes, journal.file_bytes);
         if let Err(text) = verdict {

@@ -1,8 +1,7 @@
 //! No message is delivered before the delay of its publish or of a confirmed retry has passed.
 //!
 //! A broker that starts with a wrong wall clock cannot tell how long it was down. So under a later leader, a delay may
-//! fall short by the difference between two wall clocks. A partition that is added while the clock is wrong starts with
-//! that clock too.
+//! fall short by the difference between two wall clocks.
 //!
 //! An absolute time counts by the leader's wall clock on arrival, regardless of earlier clock readings.
 
@@ -23,10 +22,6 @@ pub(super) struct DelaysAreLowerBounds {
     deliveries: BTreeMap<MessageNo, Vec<(Lease, Time)>>,
     /// The largest error of any wall clock so far.
     clock_error: Time,
-    /// The largest error so far, including those that running partitions did not adopt.
-    largest_jump: Time,
-    /// The queue's expansions so far.
-    expansions: u32,
     /// How far a wall clock is ahead now, at most.
     ahead: Time,
 }
@@ -64,11 +59,6 @@ impl Invariant for DelaysAreLowerBounds {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        if let Observation::Work(WorkEvent::Sent { job, .. }) = event.observation
-            && job.version > self.expansions + 1
-        {
-            (self.expansions, self.clock_error) = (job.version - 1, self.clock_error.max(self.largest_jump));
-        }
         match event.observation {
             Observation::ClockAdopted { wall_ms } => {
                 let error_ms = wall_ms.abs_diff(WALL_START_MS + (event.at / MS) as i64);
@@ -76,7 +66,6 @@ impl Invariant for DelaysAreLowerBounds {
                 Ok(())
             }
             Observation::ClocksAhead { ms } => {
-                self.largest_jump = self.largest_jump.max(ms.unsigned_abs().saturating_mul(MS));
                 self.ahead = u64::try_from(ms).unwrap_or(0).saturating_mul(MS);
                 let in_flight = self.delays.values_mut().flatten().filter(|delay| delay.term.is_none());
                 in_flight.filter_map(|delay| delay.ahead.as_mut()).for_each(|ahead| *ahead = self.ahead.max(*ahead));

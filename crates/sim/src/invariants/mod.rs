@@ -28,6 +28,7 @@ mod kafka_groups_resume_at_their_commit;
 mod kafka_records_are_stored_once_in_order;
 mod keys_keep_their_order;
 pub mod leader_leases_never_overlap;
+pub mod lease_loss_is_signalled_in_time;
 #[cfg(test)]
 mod loss_tests;
 mod no_duplicate_batches;

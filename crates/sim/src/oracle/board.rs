@@ -106,6 +106,8 @@ pub struct Board {
     pub(super) stolen_sessions: BTreeSet<u64>,
     /// The contents of fully verified wire batches, by the fingerprint of their bytes.
     pub(super) verified_batches: BTreeMap<u64, Vec<PlacedBatch>>,
+    /// What the library's workers have seen.
+    pub jobs: super::Jobs,
     /// The state of the group workload.
     pub(super) groups: Shared,
     batches: Vec<BatchInfo>,

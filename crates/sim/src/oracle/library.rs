@@ -5,18 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use lockgate_client::core::{
-    BatchId, Chunk, Core, Input, LinkId, Output, ProducerKey, ReaderKey, Take, Taken, Ticket, Topic,
-};
+use bytes::Bytes;
+use lockgate_client::core::{BatchId, Chunk, Core, Input, Output, ProducerKey, ReaderKey, Take, Taken, Ticket, Topic};
 use lockgate_client::{ClientConfig, ClientError, Credentials, ProducerConfig, ReaderConfig, Receipt, Start};
 use lockgate_wire::batch::Codec;
-use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
-use lockgate_wire::{Frame, MonoTime, Now, PartitionId, TopicId, WallMs};
+use lockgate_wire::{PartitionId, TopicId};
 
-use super::client::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase, node_at};
+use super::client::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase};
+use super::driver::{Driver, clock};
 use super::{Board, payload};
-use crate::history::{self, BatchNo, ClientNo, Event, Incarnation, KEYED_CHAIN, Observation, PlacedBatch, ReaderNo};
+use crate::history::{self, BatchNo, ClientNo, Event, KEYED_CHAIN, Observation, PlacedBatch, ReaderNo};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 use crate::trace::fingerprint;
@@ -37,11 +35,7 @@ pub(super) struct LibraryClient {
     /// Its seed addresses.
     seeds: Vec<String>,
     core: Option<Core>,
-    /// The current transports, each registered when it is dialled.
-    transports: BTreeMap<LinkId, Transport>,
-    commands: Vec<(ConnectionHandle, ConnectionCommand)>,
-    /// The process that it last heard from.
-    incarnation: Incarnation,
+    driver: Driver,
     topic: Option<Topic>,
     producer: Option<ProducerKey>,
     reader: Option<ReaderKey>,
@@ -57,15 +51,6 @@ pub(super) struct LibraryClient {
     pace: Time,
     /// The producer's delivery timeout.
     timeout: Duration,
-}
-
-/// A connection that the library has dialled.
-#[derive(Default)]
-struct Transport {
-    /// The process on the other side, once it is open.
-    incarnation: Option<Incarnation>,
-    /// The bytes of an incomplete frame.
-    incoming: BytesMut,
 }
 
 /// The read state of a partition.
@@ -95,9 +80,7 @@ impl LibraryClient {
             rng,
             seeds,
             core: None,
-            transports: BTreeMap::new(),
-            commands: Vec::new(),
-            incarnation: Incarnation::default(),
+            driver: Driver::default(),
             topic: None,
             producer: None,
             reader: None,
@@ -120,7 +103,7 @@ impl LibraryClient {
         environment.events.push(Event {
             at: environment.now,
             client: self.number,
-            incarnation: self.incarnation,
+            incarnation: self.driver.incarnation,
             observation,
         });
     }
@@ -212,40 +195,14 @@ impl LibraryClient {
 
     /// Executes the core's outputs.
     fn execute_outputs(&mut self, environment: &mut Environment<'_>) {
-        while let Some(output) = self.core.as_mut().and_then(Core::next_output) {
+        while let Some(output) = self.core.as_mut().and_then(|core| self.driver.next_output(core, clock(environment))) {
             match output {
-                Output::Dial { link, address } => {
-                    self.transports.insert(link, Transport::default());
-                    self.commands.push((link.0, ConnectionCommand::Connect(node_at(&address.to_string()))));
-                }
-                Output::Send { link, frame } => {
-                    let bytes = frame.to_bytes();
-                    let input = Input::Written { link, bytes: bytes.len() };
-                    self.commands.push((link.0, ConnectionCommand::Send(bytes)));
-                    self.notify_core(environment, input);
-                }
-                Output::Close { link } => {
-                    self.transports.remove(&link);
-                    self.commands.push((link.0, ConnectionCommand::Close));
-                }
                 Output::BatchDone { batch, result } => self.batch_done(environment, batch, result),
                 Output::BatchMoved { batch, to } => self.batch_moved(environment, batch, &to),
                 Output::ReaderOpened { result, .. } => self.reader_opened(environment, result),
                 Output::ReaderReady { .. } => self.take(environment),
-                Output::Connected(_)
-                | Output::SessionOpened(_)
-                | Output::CallDone { .. }
-                | Output::BatchSent { .. }
-                | Output::BufferFreed { .. }
-                | Output::Flushed { .. }
-                | Output::Subscription { .. } => {}
+                _ => {}
             }
-        }
-    }
-
-    fn notify_core(&mut self, environment: &Environment<'_>, input: Input) {
-        if let Some(core) = &mut self.core {
-            core.handle(clock(environment), input);
         }
     }
 
@@ -266,7 +223,7 @@ impl LibraryClient {
         };
         for InFlightRecord { index, batch, .. } in records {
             let placed = PlacedBatch { offset: offset + u64::from(index), records: 1, batch };
-            environment.board.placed(partition, placed, self.incarnation);
+            environment.board.placed(partition, placed, self.driver.incarnation);
             self.record(environment, Observation::Acknowledged { placed, partition, duplicate: false });
         }
     }
@@ -365,53 +322,15 @@ impl LibraryClient {
         };
         self.behind = board.partitions().into_iter().filter(is_behind).collect();
     }
-
-    fn received(&mut self, environment: &mut Environment<'_>, link: LinkId, bytes: &Bytes) {
-        if let Some(transport) = self.transports.get_mut(&link) {
-            transport.incoming.extend_from_slice(bytes);
-            self.incarnation = transport.incarnation.unwrap_or(self.incarnation);
-        }
-        while let Some(transport) = self.transports.get_mut(&link) {
-            match Frame::decode(&mut transport.incoming, HARD_MAX_FRAME_BYTES) {
-                Ok(Some(frame)) => self.notify_core(environment, Input::Received { link, frame }),
-                Ok(None) => return,
-                Err(error) => return self.unexpected(environment, error.to_string()),
-            }
-            self.execute_outputs(environment);
-        }
-    }
-}
-
-fn clock(environment: &Environment<'_>) -> Now {
-    Now { mono: MonoTime(environment.now), wall: WallMs(environment.wall_ms) }
 }
 
 impl Actor for LibraryClient {
     fn handle(&mut self, input: ClientInput, environment: &mut Environment<'_>) {
-        match input {
-            ClientInput::SpikeStarts => {}
-            ClientInput::Wake => {
-                if self.act_at <= environment.now {
-                    self.act(environment);
-                }
-                self.notify_core(environment, Input::Tick);
-            }
-            ClientInput::Connected { handle, incarnation, .. } => {
-                let link = LinkId(handle);
-                self.incarnation = incarnation;
-                if let Some(transport) = self.transports.get_mut(&link) {
-                    transport.incarnation = Some(incarnation);
-                }
-                self.notify_core(environment, Input::Connected { link });
-            }
-            ClientInput::Received { handle, bytes } => self.received(environment, LinkId(handle), &bytes),
-            ClientInput::Lost { handle } => {
-                let (link, reason) = (LinkId(handle), "the connection is gone".to_owned());
-                let was_open = self.transports.remove(&link).is_some_and(|transport| transport.incarnation.is_some());
-                let input =
-                    if was_open { Input::Disconnected { link, reason } } else { Input::DialFailed { link, reason } };
-                self.notify_core(environment, input);
-            }
+        if matches!(input, ClientInput::Wake) && self.act_at <= environment.now {
+            self.act(environment);
+        }
+        if let Some(core) = &mut self.core {
+            self.driver.handle(core, clock(environment), input);
         }
         self.execute_outputs(environment);
         if environment.phase == Phase::Settle {
@@ -420,7 +339,7 @@ impl Actor for LibraryClient {
     }
 
     fn take_commands(&mut self, _now: Time) -> Vec<(ConnectionHandle, ConnectionCommand)> {
-        std::mem::take(&mut self.commands)
+        std::mem::take(&mut self.driver.commands)
     }
 
     fn next_wake(&self) -> Time {

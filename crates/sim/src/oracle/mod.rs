@@ -8,6 +8,7 @@ mod cache;
 mod canary;
 mod client;
 mod cursors;
+mod driver;
 mod fetcher;
 mod grants;
 mod groups;
@@ -16,6 +17,7 @@ mod idempotent;
 mod kafka;
 mod leader_probe;
 mod library;
+mod library_worker;
 mod partition_admin;
 mod payload;
 mod plain;
@@ -38,6 +40,7 @@ pub use cache::{CACHE_WORKLOAD, cache_oracles};
 pub use client::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase, node_at};
 pub use groups::{GROUPS_WORKLOAD, group_oracles};
 pub use kafka::{KAFKA_WORKLOAD, kafka_oracles};
+pub use library_worker::{JOB_PARTITIONS, Jobs, library_worker};
 pub use payload::read_batches;
 pub use redis::{REDIS_WORKLOAD, redis_oracles};
 pub use table::{TABLE_WORKLOAD, table_oracle};
@@ -162,8 +165,7 @@ pub fn cluster_oracles(
 }
 
 /// A library client with the default timeouts, which starts after the cluster has healed.
-pub fn user(number: ClientNo, nodes: u32, rng: Rng) -> Box<dyn Actor> {
-    let seeds = (1..=nodes).map(|node| format!("n{node}:7400")).collect();
+pub fn user(number: ClientNo, seeds: Vec<String>, rng: Rng) -> Box<dyn Actor> {
     Box::new(library::LibraryClient::new(number, seeds, rng).busy())
 }
 

@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 35] = [
+const REQUIRED_FAULTS: [&str; 37] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -24,6 +24,8 @@ const REQUIRED_FAULTS: [&str; 35] = [
     "slow paths",
     "blocked clients",
     "rolling restarts",
+    "lasting faults",
+    "library workers",
     "topics with few replicas",
     "load spikes",
     "private brokers",

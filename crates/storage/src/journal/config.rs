@@ -17,7 +17,7 @@ pub struct JournalConfig {
     pub identity: JournalIdentity,
     /// Size of a file.
     pub file_bytes: u64,
-    /// Most bytes in one write, header and padding included.
+    /// Most bytes in one write, header and padding included, unless a single record is larger.
     pub max_write_bytes: u32,
     /// The limit on all files together. At the limit, only records that free space are accepted.
     pub max_bytes: u64,
@@ -70,6 +70,8 @@ impl JournalConfig {
     pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
     /// The largest write size.
     pub const MAX_WRITE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+    /// The largest record body, whatever the settings. No frame carries a larger entry.
+    pub const BODY_BYTES_MAX: usize = lockgate_wire::frame::HARD_MAX_FRAME_BYTES as usize;
     /// The longest time until a mark.
     pub const MARK_AFTER_MS_MAX: u64 = 10_000;
 
@@ -108,12 +110,12 @@ impl JournalConfig {
         require((1..=mark_max).contains(&mark), "journal.mark_after_ms", mark, format!("from 1 to {mark_max}"))
     }
 
-    /// The largest body of one record: header and record fill one write exactly.
+    /// The largest record body that fits an ordinary write.
     pub fn max_body_bytes(&self) -> usize {
         (self.max_write_bytes as usize).saturating_sub(WRITE_HEADER_BYTES + RECORD_HEADER_BYTES)
     }
 
-    /// The smallest file that holds any write.
+    /// The smallest file that holds any ordinary write.
     pub(super) fn smallest_file_bytes(&self) -> u64 {
         u64::from(self.max_write_bytes) + BLOCK
     }

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::format::BLOCK_BYTES;
+use super::format::{BLOCK_BYTES, RECORD_HEADER_BYTES};
 use super::layout::{DueRecord, Pending};
 use super::writer::JournalWriter;
 use super::{DataWrite, OpenFile, Sequence};
@@ -70,17 +70,18 @@ impl JournalWriter {
         self.pending.iter().take(count).map(Pending::as_due)
     }
 
-    /// The leading entries of one group that have at least a block each, up to several writes' worth. They share one
-    /// write if all of them are externalized, each to a small fraction of a block.
+    /// The leading entries of one group of between a block and a write each, up to several writes' worth. They share
+    /// one write if all of them are externalized, each to a small fraction of a block.
     pub fn run(&self) -> impl Iterator<Item = DueRecord<'_>> {
         let capacity = if self.can_write() && self.external.data.is_empty() { self.write_capacity() } else { 0 };
         // After a retraction, all of it has to fit the journal's files.
         let limit = (RUN_WRITES * capacity).min(self.allocated_bytes());
         let (group, mut bytes) = (self.pending.front().map(|first| first.as_due().group), 0);
+        let max_weight = self.max_body_bytes() + RECORD_HEADER_BYTES;
         let belongs = move |record: &&Pending| {
             bytes += record.weight();
             let DueRecord { group: own, is_entry, .. } = record.as_due();
-            is_entry && Some(own) == group && record.weight() >= BLOCK_BYTES && bytes <= limit
+            is_entry && Some(own) == group && (BLOCK_BYTES..=max_weight).contains(&record.weight()) && bytes <= limit
         };
         self.pending.iter().take_while(belongs).map(Pending::as_due)
     }

@@ -57,7 +57,10 @@ impl Purpose {
 pub(super) struct Files {
     /// Oldest first. The last one is being written, once this incarnation has opened it.
     in_use: VecDeque<InUse>,
+    /// The limit in effect. After an extension it falls back as files are removed.
     max: usize,
+    configured_max: usize,
+    is_extended: bool,
     /// The hard limit: up to this count, one more file may be created for reclamation once the reserve is used up.
     most: usize,
     /// Files before it are released.
@@ -79,6 +82,8 @@ pub(super) struct Files {
     early_before: u64,
     /// …until this many are ready for use.
     early_spares: usize,
+    /// The number and the excess bytes of each file that this incarnation has sized for a large record.
+    enlarged: VecDeque<(u64, u64)>,
 }
 
 impl Files {
@@ -93,8 +98,11 @@ impl Files {
             unwanted_before,
             early_before: 0,
             early_spares: 0,
+            enlarged: VecDeque::new(),
             in_use,
             max,
+            configured_max: max,
+            is_extended: false,
             most,
             needed,
             gap_in,
@@ -129,6 +137,21 @@ impl Files {
 
     pub(super) fn opened(&mut self, sequence: u64, path: Path, last: u64, bytes: u64) {
         self.in_use.push_back(InUse { sequence, path, last, bytes });
+        if bytes > self.file_bytes {
+            self.enlarged.push_back((sequence, bytes - self.file_bytes));
+            self.unwanted_before = sequence + 1;
+        }
+    }
+
+    /// How many more files the enlarged ones count as. The newest file is exempt, since it cannot be reclaimed.
+    fn excess_files(&self) -> usize {
+        let newest = self.in_use.back().map_or(0, |newest| newest.sequence);
+        let older = self.enlarged.iter().filter(|(sequence, _)| *sequence < newest);
+        older.map(|(_, bytes)| bytes.div_ceil(self.file_bytes) as usize).sum()
+    }
+
+    pub(super) fn is_removing(&self) -> bool {
+        self.removing
     }
 
     /// Reclaims every file before the newest one.
@@ -153,6 +176,26 @@ impl Files {
         self.in_use.len()
     }
 
+    /// Adds this many bytes to the configured limit; 0 ends the extension.
+    pub(super) fn extend(&mut self, bytes: u64) {
+        self.is_extended = bytes > 0;
+        if self.is_extended {
+            let files = bytes.div_ceil(self.file_bytes) as usize;
+            self.max = self.max.max((self.configured_max + files).max(self.in_use.len() + RESERVE_FILES + files / 2));
+        }
+        self.lower_limit();
+    }
+
+    fn lower_limit(&mut self) {
+        if !self.is_extended {
+            self.max = (self.in_use.len() + RESERVE_FILES).clamp(self.configured_max, self.max);
+        }
+    }
+
+    pub(super) fn limit_bytes(&self) -> u64 {
+        self.max as u64 * self.file_bytes
+    }
+
     /// Whether one more file fits within the limit.
     pub(super) fn is_below_limit(&self) -> bool {
         self.in_use.len() < self.max
@@ -161,19 +204,20 @@ impl Files {
     /// Whether one more file may exceed the limit: if this incarnation has none open, if the next write's declaration
     /// frees a file, or if pending records fit in no reserve file. Only records that free space get that far.
     pub(super) fn may_exceed(&self, is_open: bool, waits: bool) -> bool {
-        !is_open || self.has_undeclared() || (waits && self.in_use.len() <= self.most)
+        !is_open || self.has_undeclared() || (waits && self.in_use.len() <= self.most.max(self.max))
     }
 
     /// How many more files may be opened for this purpose.
     pub(super) fn left_for(&self, purpose: Purpose) -> Option<usize> {
-        self.max.saturating_sub(purpose.spared_files()).checked_sub(self.in_use.len())
+        let excess = if matches!(purpose, Purpose::Publish | Purpose::Change) { self.excess_files() } else { 0 };
+        self.max.saturating_sub(purpose.spared_files()).checked_sub(self.in_use.len() + excess)
     }
 
     /// Whether to reclaim files: from half of the limit on, or as soon as an unwanted file has a successor.
     pub(super) fn needs_reclaim(&self) -> bool {
         let kept = self.in_use.iter().filter(|file| file.sequence >= self.needed).count();
-        kept >= (self.max / 2).max(RESERVE_FILES)
-            || (kept >= 2 && self.needed < self.unwanted_before.max(self.early_before))
+        let max = if self.is_extended { self.max } else { self.configured_max };
+        kept >= (max / 2).max(RESERVE_FILES) || (kept >= 2 && self.needed < self.unwanted_before.max(self.early_before))
     }
 
     /// The last record of the oldest file that is not released, unless that is the newest one.
@@ -200,6 +244,7 @@ impl Files {
     /// One may always be recycled, and more while the total is within the limit: with a single active partition nearly
     /// all files are released at once, and the journal needs as many again before the next release.
     pub(super) fn next_removal(&mut self, now: MonoTime, upcoming: usize) -> Option<(Path, bool)> {
+        self.lower_limit();
         if self.removing || self.retry_at.is_some_and(|at| at > now) {
             return None;
         }
@@ -216,7 +261,10 @@ impl Files {
     pub(super) fn removed(&mut self, result: &DiskResult<()>, now: MonoTime) {
         assert!(std::mem::take(&mut self.removing), "a removal that was started is reported once");
         match result {
-            Ok(()) => drop(self.in_use.pop_front()),
+            Ok(()) => {
+                let removed = self.in_use.pop_front().map(|file| file.sequence);
+                self.enlarged.retain(|(sequence, _)| Some(*sequence) != removed);
+            }
             Err(_) => self.retry_at = Some(now.plus_ms(REMOVE_RETRY_MS)),
         }
     }

@@ -53,10 +53,9 @@ pub enum AppendRefused {
 impl fmt::Display for AppendRefused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooLarge { bytes, limit } => write!(
-                f,
-                "a record of {bytes} bytes does not fit one journal write, the limit is {limit}: raise journal.max_write_bytes"
-            ),
+            Self::TooLarge { bytes, limit } => {
+                write!(f, "a record of {bytes} bytes exceeds the journal's limit of {limit}")
+            }
             Self::Poisoned(poison) => poison.fmt(f),
             Self::Ending => f.write_str("the journal is being closed"),
         }

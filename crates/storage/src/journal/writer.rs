@@ -4,6 +4,7 @@
 //! It confirms only the records of the finished write, never ones appended since. A failed write or sync poisons it
 //! permanently: the kernel may have dropped the bytes, so a later success would prove nothing.
 
+mod large;
 mod preallocation;
 
 use std::collections::VecDeque;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use lockgate_wire::{GroupId, MonoTime};
 use rustc_hash::FxHashMap;
 
+use self::large::LargeFiles;
 use super::external::{External, Retractable};
 use super::files::{Files, Purpose};
 use super::format::{self, BLOCK_BYTES, FLAG_END, FLAG_MARK, FileHeader, WRITE_HEADER_BYTES, WriteHeader};
@@ -86,6 +88,7 @@ pub struct JournalWriter {
     /// Whether the last attempt to recycle a file failed.
     recycling_failed: bool,
     next_free: u64,
+    large: LargeFiles,
     /// The next file while a file worker has it.
     preparing: Option<Free>,
     /// Set while the next file may get more zeros.
@@ -133,6 +136,7 @@ impl JournalWriter {
             recycling: None,
             recycling_failed: false,
             next_free: position.next_free,
+            large: LargeFiles::default(),
             preparing: None,
             zero_fill: None,
             retry_prepare_at: None,
@@ -157,7 +161,7 @@ impl JournalWriter {
             return Err(AppendRefused::Ending);
         }
         let bytes = draft.body.iter().map(Bytes::len).fold(0, usize::saturating_add);
-        let limit = self.config.max_body_bytes();
+        let limit = JournalConfig::BODY_BYTES_MAX;
         let body_bytes = match u32::try_from(bytes) {
             Ok(fits) if bytes <= limit => fits,
             _ => return Err(AppendRefused::TooLarge { bytes, limit }),
@@ -174,7 +178,7 @@ impl JournalWriter {
         Ok(Sequence(sequence))
     }
 
-    /// The largest accepted record body.
+    /// The largest record body that fits an ordinary write.
     pub fn max_body_bytes(&self) -> usize {
         self.config.max_body_bytes()
     }
@@ -230,6 +234,9 @@ impl JournalWriter {
 
     /// The largest write that can start. Without a prepared file, that is the rest of the current one.
     pub(super) fn write_capacity(&self) -> usize {
+        if let Some(bytes) = self.large_write_bytes() {
+            return if self.lacks_large_file() { 0 } else { bytes };
+        }
         let max = self.config.max_write_bytes as usize;
         match &self.file {
             _ if self.free.is_some() => max,
@@ -251,6 +258,7 @@ impl JournalWriter {
     /// Turns the prepared file into the current one, if there is one.
     fn open_file(&mut self) -> Option<OpenFile> {
         let Free { path: free, reused, bytes } = self.free.take()?;
+        self.large.expected_bytes = self.large_file_bytes();
         self.zero_fill = None;
         let header = FileHeader {
             kind: self.config.kind,
@@ -381,6 +389,8 @@ impl JournalWriter {
         let (file_bytes, left) =
             self.file.as_ref().map_or((0, 0), |file| (file.bytes, file.left().saturating_sub(header)));
         if self.is_full() {
+            // A file that was sized for a large record has the reserve of an ordinary one.
+            let file_bytes = file_bytes.min(self.config.file_bytes);
             let spared = match purpose {
                 Purpose::Publish => return None,
                 Purpose::Change => file_bytes / 2,
@@ -397,6 +407,16 @@ impl JournalWriter {
         let in_a_file = (self.config.file_bytes - BLOCK_BYTES as u64 - max_write).max(max_write / 2);
         let spared = if purpose == Purpose::Carrying { self.config.file_bytes / 4 } else { 0 };
         (left + files * in_a_file).checked_sub(spared + self.pending_bytes as u64).filter(|capacity| *capacity > 0)
+    }
+
+    /// Adds this many bytes to the configured limit. With 0, the limit falls back as files are reclaimed.
+    pub fn extend_limit(&mut self, bytes: u64) {
+        self.files.extend(bytes);
+    }
+
+    /// The limit in effect, in whole files.
+    pub fn limit_bytes(&self) -> u64 {
+        self.files.limit_bytes()
     }
 
     /// Whether no publish may use another file.

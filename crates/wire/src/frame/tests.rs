@@ -45,6 +45,16 @@ fn into_parts_separates_the_decoded_frame_from_its_payload() {
 }
 
 #[test]
+fn a_long_body_takes_the_rest_of_its_frame() {
+    for bytes in MAX_BODY_BYTES - 1..=MAX_BODY_BYTES + 1 {
+        let body = Bytes::from(vec![0; bytes]);
+        let frame = Frame { kind: FrameKind::Response, flags: 0, op: 1, request_id: 1, body, payload: Bytes::new() };
+        let decoded = Frame::nested(frame.readdressed(1).head).unwrap();
+        assert_eq!((decoded.body.len(), decoded.payload.len()), (bytes, 0));
+    }
+}
+
+#[test]
 fn a_frame_waits_for_its_last_byte() {
     let bytes = publish(vec![Bytes::from_static(b"payload")]).to_bytes();
     let mut buffer = BytesMut::new();

@@ -26,6 +26,9 @@ use super::{Output, Topic, milliseconds};
 use crate::config::{ReaderConfig, Start};
 use crate::error::ClientError;
 
+/// The smallest window, unless every batch is smaller. A broker sends a larger batch once the whole window is free.
+const WINDOW_BYTES_MIN: u64 = 1 << 20;
+
 /// What all partitions of a reader go by.
 #[derive(Debug)]
 struct Terms {
@@ -51,10 +54,11 @@ impl Terms {
         self.filter.as_ref().map(|filter| filter.patterns().clone()).unwrap_or_default()
     }
 
-    /// Divides the credit. Every partition gets a largest batch at least.
+    /// Divides the credit among the partitions.
     fn share_credit(&mut self, partitions: usize) {
         let largest = u64::from(self.topic.max_batch_bytes);
-        self.window_bytes = (self.credit_bytes / partitions as u64).max(largest).min(i64::MAX as u64);
+        self.window_bytes =
+            (self.credit_bytes / partitions as u64).max(largest.min(WINDOW_BYTES_MIN)).min(i64::MAX as u64);
         // What is left must take a largest batch, or the broker would wait for credit and the reader for bytes.
         self.refill_below_bytes = (self.window_bytes / 2).max(largest.saturating_sub(1)) as i64;
     }

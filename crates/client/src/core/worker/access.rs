@@ -17,7 +17,8 @@ use crate::work::{WorkerConfig, WorkerReport};
 
 /// The result of taking from a worker.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Next {
+#[doc(hidden)]
+pub enum Next {
     Message(Leased),
     /// `ReaderReady` signals a change.
     Empty,
@@ -38,7 +39,8 @@ pub(crate) struct Progress {
 }
 
 /// A worker together with the parts of the core that it needs.
-pub(crate) struct WorkerAccess<'a> {
+#[doc(hidden)]
+pub struct WorkerAccess<'a> {
     worker: &'a mut Worker,
     context: &'a mut Context,
     calls: &'a mut Calls,
@@ -46,7 +48,8 @@ pub(crate) struct WorkerAccess<'a> {
 
 impl Core {
     /// Opens a worker; `ReaderOpened` reports the result within `timeout`. `member` must be random and not 0.
-    pub(crate) fn open_worker(
+    #[doc(hidden)]
+    pub fn open_worker(
         &mut self,
         now: Now,
         topic: Topic,
@@ -74,21 +77,23 @@ impl Core {
     }
 
     /// Returns an open worker. [`remove_reader`](Self::remove_reader) releases it.
-    pub(crate) fn worker(&mut self, now: Now, key: ReaderKey) -> Option<WorkerAccess<'_>> {
+    #[doc(hidden)]
+    pub fn worker(&mut self, now: Now, key: ReaderKey) -> Option<WorkerAccess<'_>> {
         self.context.now = now;
         let worker = self.subscribers.workers.get_mut(&key)?;
         Some(WorkerAccess { worker, context: &mut self.context, calls: &mut self.calls })
     }
 
     /// Returns the next outcome of a settle or an extension. The driver drains these along with the outputs.
-    pub(crate) fn next_settled(&mut self) -> Option<Settled> {
+    #[doc(hidden)]
+    pub fn next_settled(&mut self) -> Option<Settled> {
         self.context.settled.pop_front()
     }
 }
 
 impl WorkerAccess<'_> {
     /// Hands the next message to the application.
-    pub(crate) fn take(&mut self) -> Next {
+    pub fn take(&mut self) -> Next {
         let Self { worker, context, .. } = self;
         match &mut worker.phase {
             Phase::Ended(error) => return error.take().map_or(Next::Finished, Next::Failed),
@@ -128,7 +133,7 @@ impl WorkerAccess<'_> {
     }
 
     /// Queues an operation whose outcome [`Core::next_settled`] returns.
-    pub(crate) fn apply(&mut self, message: &Leased, operation: Operation) -> Result<SettleId, ClientError> {
+    pub fn apply(&mut self, message: &Leased, operation: Operation) -> Result<SettleId, ClientError> {
         let pending = self.worker.partitions[message.record.partition as usize].settles.pending();
         if matches!(operation, Operation::Extend { .. }) && pending >= MAX_PENDING {
             return Err(ClientError::TooManyCalls { limit: MAX_PENDING });
@@ -141,7 +146,7 @@ impl WorkerAccess<'_> {
     }
 
     /// Has [`Core::next_settled`] report the end of a held message's lease.
-    pub(crate) fn watch_lease(&mut self, message: &Leased) -> SettleId {
+    pub fn watch_lease(&mut self, message: &Leased) -> SettleId {
         let id = SettleId { worker: self.worker.terms.key, number: self.context.new_id() };
         self.worker.update(self.context, message.record.partition, |partition, context, _| {
             partition.leases.watch(context, message, id)
@@ -150,7 +155,7 @@ impl WorkerAccess<'_> {
     }
 
     /// Settles a message that the application dropped.
-    pub(crate) fn release(&mut self, message: &Leased, operation: Operation) {
+    pub fn release(&mut self, message: &Leased, operation: Operation) {
         // After a close the broker has requeued the message.
         let _ = self.queue(message, operation, Waiter::None);
     }

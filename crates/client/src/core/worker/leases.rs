@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use lockgate_wire::{MonoTime, Offset};
 
+use super::contact::Contact;
 use super::settles::{Entry, Operation, Settles, Waiter};
 use super::{Leased, SettleId};
 use crate::core::context::Context;
@@ -36,6 +37,8 @@ struct Held {
     renew_until: MonoTime,
     /// The end of the last lease that the broker has confirmed.
     expires: MonoTime,
+    /// The end of the last lease that the application has requested.
+    requested: MonoTime,
     /// The application waits for the end of the lease.
     watcher: Option<SettleId>,
 }
@@ -55,7 +58,8 @@ pub(super) struct Leases {
     /// No renewal is due before this time.
     next_renewal: Option<MonoTime>,
     /// No watched lease expires before this time.
-    pub(super) next_expiry: Option<MonoTime>,
+    next_expiry: Option<MonoTime>,
+    pub(super) contact: Contact,
     /// The buffer is held back until the broker has confirmed this many more leases.
     unverified: usize,
 }
@@ -103,18 +107,31 @@ impl Leases {
     }
 
     /// The broker has confirmed an extension.
-    pub(super) fn extended(&mut self, now: MonoTime, entry: &Entry, lease_ms: u32) {
+    pub(super) fn extended(&mut self, sent_at: MonoTime, entry: &Entry, lease_ms: u32) {
         if let Some(held) = self.held.get_mut(&entry.offset).filter(|held| held.tag == entry.tag) {
-            held.expires = now.plus_ms(lease_ms.into());
+            held.expires = sent_at.plus_ms(lease_ms.into());
             self.next_expiry = self.next_expiry.map(|next| next.min(held.expires));
         }
     }
 
-    /// Notifies the watchers of leases that have run out unconfirmed.
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty() && self.buffer.is_empty()
+    }
+
+    /// No watcher has to be notified before this time.
+    pub(super) fn next_expiry(&self) -> Option<MonoTime> {
+        self.next_expiry.map(|at| at.min(self.contact.safe_until()))
+    }
+
+    /// Notifies the watchers of leases that another worker may get now.
     pub(super) fn expire(&mut self, context: &mut Context) {
         let now = context.now.mono;
-        if self.next_expiry.is_some_and(|at| at <= now) {
-            self.held.values_mut().filter(|held| held.expires <= now).for_each(|held| held.notify(context));
+        if self.next_expiry().is_some_and(|at| at <= now) {
+            let safe_until = self.contact.safe_until();
+            self.held
+                .values_mut()
+                .filter(|held| held.expires.min(safe_until) <= now)
+                .for_each(|held| held.notify(context));
             self.next_expiry = self.held.values().filter(|held| held.watcher.is_some()).map(|held| held.expires).min();
         }
     }
@@ -126,7 +143,8 @@ impl Leases {
     /// When [`tick`](Self::tick) has something to do.
     pub(super) fn deadline(&self) -> Option<MonoTime> {
         let requeue = self.buffer.front().map(|oldest| oldest.after(REQUEUE_DIVISOR));
-        requeue.into_iter().chain(self.next_renewal).min()
+        let probe = (!self.is_empty()).then(|| self.contact.next_probe());
+        requeue.into_iter().chain(self.next_renewal).chain(probe).min()
     }
 
     /// Buffers a delivery, except for redeliveries of messages whose ack is pending.
@@ -164,7 +182,15 @@ impl Leases {
         let renew_until = now.plus_ms(extend_for_ms.unwrap_or(0));
         self.held.insert(
             buffered.message.record.offset,
-            Held { tag, lease_ms, renew_at, renew_until, expires: leased_at.plus_ms(lease_ms.into()), watcher: None },
+            Held {
+                tag,
+                lease_ms,
+                renew_at,
+                renew_until,
+                expires: buffered.received.plus_ms(lease_ms.into()),
+                requested: leased_at.plus_ms(lease_ms.into()),
+                watcher: None,
+            },
         );
         self.next_renewal = self.next_renewal.into_iter().chain(renew_at).min();
         Some(buffered.message)
@@ -175,6 +201,7 @@ impl Leases {
         let mut tag = entry.tag;
         match (self.held.get_mut(&entry.offset).filter(|held| held.tag == tag), &operation) {
             (Some(held), &Operation::Extend { lease_ms }) => {
+                held.requested = context.now.mono.plus_ms(lease_ms.into());
                 // The next renewal leaves the usual margin, whether this lease is shorter or longer.
                 let margin = u64::from(held.lease_ms.min(lease_ms)) * (RENEW_DIVISOR - 1) / RENEW_DIVISOR;
                 held.renew_at = held.renew_at.map(|_| context.now.mono.plus_ms(u64::from(lease_ms) - margin));
@@ -197,6 +224,9 @@ impl Leases {
     pub(super) fn tick(&mut self, context: &mut Context, settles: &mut Settles) {
         self.requeue_if_due(context, settles);
         let now = context.now.mono;
+        if self.contact.next_probe() <= now {
+            self.probe(context, settles);
+        }
         if self.next_renewal.is_none_or(|at| at > now) {
             return;
         }
@@ -212,6 +242,13 @@ impl Leases {
             }
         }
         self.next_renewal = self.held.values().filter_map(|held| held.renew_at).min();
+    }
+
+    fn probe(&mut self, context: &mut Context, settles: &mut Settles) {
+        if !self.is_empty() {
+            self.contact.probed(context.now.mono);
+            settles.probe(context);
+        }
     }
 
     /// The whole buffer goes back at once, so that no message overtakes an earlier one.
@@ -231,11 +268,22 @@ impl Leases {
     /// at a gateway whose owner has failed.
     pub(super) fn verify(&mut self, context: &mut Context, settles: &mut Settles) {
         self.requeue_if_due(context, settles);
+        self.probe(context, settles);
         // Held leases are renewed at once, unless that would shorten one that the application has extended.
         let now = context.now.mono;
         for held in self.held.values_mut().filter(|held| held.expires <= now.plus_ms(held.lease_ms.into())) {
             held.renew_at = held.renew_at.map(|_| now);
             self.next_renewal = Some(now);
+        }
+        // The others are checked by an extension to the end that they already have.
+        for (offset, held) in self.held.iter().filter(|(_, held)| held.renew_at != Some(now)) {
+            if let Ok(lease_ms @ 1..) = u32::try_from(held.requested.max(held.expires).ms_since(now)) {
+                settles.push(
+                    context,
+                    Operation::Extend { lease_ms },
+                    Entry { tag: held.tag, offset: *offset, waiter: Waiter::None },
+                );
+            }
         }
         self.unverified += self.buffer.len();
         self.buffer.iter().for_each(|buffered| buffered.extend(context, settles, Waiter::Verification));

@@ -4,6 +4,7 @@
 //! application is waiting. The outcomes of settles have their own queue.
 
 mod access;
+mod contact;
 mod leases;
 mod partition;
 mod settles;
@@ -15,8 +16,8 @@ use std::time::Duration;
 use lockgate_wire::{Frame, proto};
 
 use self::partition::Partition;
-pub(crate) use self::settles::Operation;
-use self::settles::{Completed, Waiter};
+pub use self::settles::Operation;
+use self::settles::{Completed, Request, Waiter};
 use self::throttle::Throttle;
 use super::call::Calls;
 use super::context::Context;
@@ -29,11 +30,13 @@ use crate::error::ClientError;
 use crate::record::ReceivedRecord;
 use crate::work::{SettleError, WorkerConfig, WorkerReport};
 
-pub(crate) use self::access::{Next, Progress, WorkerAccess};
+pub(crate) use self::access::Progress;
+pub use self::access::{Next, WorkerAccess};
 
 /// Identifies a settle or an extension whose outcome the application may await.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct SettleId {
+#[doc(hidden)]
+pub struct SettleId {
     pub(crate) worker: ReaderKey,
     number: u64,
 }
@@ -43,10 +46,11 @@ pub(crate) type Settled = (SettleId, Result<(), SettleError>);
 
 /// A message with its lease.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Leased {
-    pub(crate) record: ReceivedRecord,
-    pub(crate) tag: u64,
-    pub(crate) lease_ms: u32,
+#[doc(hidden)]
+pub struct Leased {
+    pub record: ReceivedRecord,
+    pub tag: u64,
+    pub lease_ms: u32,
     pub(crate) attempt: u32,
     pub(crate) redelivered: bool,
     pub(crate) fencing: u64,
@@ -206,19 +210,23 @@ impl Worker {
         call: CallId,
         response: Result<Frame, ClientError>,
     ) {
-        if let Some(completed) = self.partitions[number as usize].settles.answered(context, call, response) {
+        if let Some(completed) = self.partitions[number as usize].settles.answered(context, &self.terms, call, response)
+        {
             self.complete(context, number, completed);
         }
     }
 
-    fn complete(&mut self, context: &mut Context, number: u32, Completed { operation, entries, result }: Completed) {
-        let mut report = self.report;
+    fn complete(&mut self, context: &mut Context, number: u32, Completed { request, result }: Completed) {
+        let (Request { operation, entries, sent_at }, mut report) = (request, self.report);
         self.update(context, number, |partition, context, _| {
+            if matches!((&operation, &result), (Operation::Extend { .. }, Ok(_))) {
+                partition.leases.contact.confirmed(sent_at);
+            }
             for entry in entries {
                 let (outcome, counter) = match &result {
                     Ok(stale) if stale.binary_search(&entry.tag).is_err() => {
                         if let Operation::Extend { lease_ms } = operation {
-                            partition.leases.extended(context.now.mono, &entry, lease_ms);
+                            partition.leases.extended(sent_at, &entry, lease_ms);
                         }
                         (Ok(()), &mut report.settled)
                     }
@@ -239,6 +247,15 @@ impl Worker {
             }
         });
         self.report = report;
+    }
+
+    /// An abandoned connection was closed, which starts the reconnect grace where no new one has replaced it.
+    pub(super) fn abandoned_link_closed(&mut self, context: &mut Context) {
+        self.update_all(context, |partition, context, _| {
+            if partition.unavailable().is_some() {
+                partition.leases.contact.closed(context.now.mono);
+            }
+        });
     }
 
     /// Sends the queued settles of all partitions.

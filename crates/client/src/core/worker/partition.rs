@@ -229,6 +229,9 @@ impl Partition {
     }
 
     pub(super) fn link_down(&mut self, context: &mut Context, terms: &Terms, way: Way, reason: &str) {
+        if self.at == Some(way) && context.brokers.link(way).is_none_or(|link| link.has_broken) {
+            self.leases.contact.closed(context.now.mono);
+        }
         if self.at == Some(way) && !matches!(self.state, State::Waiting | State::Ended(_)) {
             self.lose(context, terms, reason.to_owned());
         }
@@ -283,6 +286,8 @@ impl Partition {
         context.stats.bytes_delivered += payload.len() as u64;
         self.backoff.succeeded();
         self.next_tag = Some(deliver.next_offset);
+        let is_first = self.leases.is_empty();
+        deliver.leases.iter().for_each(|leases| self.leases.contact.delivered(context.now.mono, leases, is_first));
         self.leases.add(context, &mut self.settles, messages);
         Ok(())
     }
@@ -306,7 +311,7 @@ impl Partition {
         context.unsubscribed(self.subscription);
         self.shed(0);
         self.lose(context, terms, error.to_string());
-        if error.advice() == Advice::Terminal {
+        if error.advice() == Advice::Terminal && !(self.has_opened && context.awaits_token(&error)) {
             self.state = State::Ended(Some(ClientError::from_terminal(error)));
             return;
         }
@@ -340,7 +345,7 @@ impl Partition {
             State::Active => self.leases.deadline(),
             _ => None,
         };
-        let others = [self.leases.next_expiry, terms.throttle.deadline()].into_iter().flatten();
+        let others = [self.leases.next_expiry(), terms.throttle.deadline()].into_iter().flatten();
         if let Some(deadline) = others.chain(deadline).min().filter(|_| !matches!(self.state, State::Ended(_))) {
             self.alarm.arm(&mut context.timers, TimerKey::Reader(terms.key, self.number), deadline);
         }

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_wire::MonoTime;
 use lockgate_wire::proto::{self, SettleAction};
-use lockgate_wire::queue::{MAX_PREFETCH, MAX_TAGS};
+use lockgate_wire::queue::{MAX_LEASE_MS, MAX_PREFETCH, MAX_TAGS};
 use lockgate_wire::{Frame, Offset};
 
 use super::{SettleId, Terms};
@@ -23,7 +24,8 @@ pub(super) const MAX_PENDING: usize = 4 * MAX_PREFETCH as usize;
 
 /// What to do with a lease. Entries with equal operations share a request.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Operation {
+#[doc(hidden)]
+pub enum Operation {
     Ack,
     Requeue,
     Retry { delay_ms: Option<u64>, error: String },
@@ -47,10 +49,16 @@ pub(super) struct Entry {
     pub(super) waiter: Waiter,
 }
 
-/// A completed request.
-pub(super) struct Completed {
+#[derive(Debug)]
+pub(super) struct Request {
     pub(super) operation: Operation,
     pub(super) entries: Vec<Entry>,
+    /// No attempt was sent before this time.
+    pub(super) sent_at: MonoTime,
+}
+
+pub(super) struct Completed {
+    pub(super) request: Request,
     /// The stale tags, sorted.
     pub(super) result: Result<Vec<u64>, ClientError>,
 }
@@ -61,14 +69,23 @@ pub(super) struct Settles {
     timer: TimerKey,
     alarm: Alarm,
     queued: BTreeMap<Operation, Vec<Entry>>,
-    in_flight: BTreeMap<CallId, (Operation, Vec<Entry>)>,
+    in_flight: BTreeMap<CallId, Request>,
+    /// Since when requests have been timing out.
+    failing_since: Option<MonoTime>,
     /// Entries that are queued or in flight.
     pending: usize,
 }
 
 impl Settles {
     pub(super) fn new(timer: TimerKey) -> Self {
-        Self { timer, alarm: Alarm::default(), queued: BTreeMap::new(), in_flight: BTreeMap::new(), pending: 0 }
+        Self {
+            timer,
+            alarm: Alarm::default(),
+            queued: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            failing_since: None,
+            pending: 0,
+        }
     }
 
     pub(super) fn pending(&self) -> usize {
@@ -78,6 +95,12 @@ impl Settles {
     pub(super) fn push(&mut self, context: &mut Context, operation: Operation, entry: Entry) {
         self.queued.entry(operation).or_default().push(entry);
         self.pending += 1;
+        self.schedule(context);
+    }
+
+    /// Queues an Extend without tags, which only confirms that the leader still waits for this worker.
+    pub(super) fn probe(&mut self, context: &mut Context) {
+        self.queued.entry(Operation::Extend { lease_ms: 0 }).or_default();
         self.schedule(context);
     }
 
@@ -98,14 +121,15 @@ impl Settles {
         self.alarm.disarm(&mut context.timers, self.timer);
         let mut failed = Vec::new();
         for (operation, entries) in std::mem::take(&mut self.queued) {
-            for entries in entries.chunks(MAX_TAGS).map(<[Entry]>::to_vec) {
+            let probe = entries.is_empty().then(Vec::new);
+            for entries in entries.chunks(MAX_TAGS).map(<[Entry]>::to_vec).chain(probe) {
                 let tags = entries.iter().map(|entry| entry.tag).collect();
-                let operation = operation.clone();
+                let request = Request { operation: operation.clone(), entries, sent_at: context.now.mono };
                 match start(context, calls, terms, partition, operation.clone(), tags) {
-                    Ok(call) => drop(self.in_flight.insert(call, (operation, entries))),
+                    Ok(call) => drop(self.in_flight.insert(call, request)),
                     Err(error) => {
-                        self.pending -= entries.len();
-                        failed.push(Completed { operation, entries, result: Err(error) });
+                        self.pending -= request.entries.len();
+                        failed.push(Completed { request, result: Err(error) });
                     }
                 }
             }
@@ -118,20 +142,34 @@ impl Settles {
         self.alarm.disarm(&mut context.timers, self.timer);
         self.pending -= self.queued.values().map(Vec::len).sum::<usize>();
         let queued = std::mem::take(&mut self.queued).into_iter();
-        queued.map(|(operation, entries)| Completed { operation, entries, result: Err(error.clone()) }).collect()
+        let requests = queued.map(|(operation, entries)| Request { operation, entries, sent_at: context.now.mono });
+        requests.map(|request| Completed { request, result: Err(error.clone()) }).collect()
     }
 
     pub(super) fn answered(
         &mut self,
         context: &mut Context,
+        terms: &Terms,
         call: CallId,
         response: Result<Frame, ClientError>,
     ) -> Option<Completed> {
-        let (operation, entries) = self.in_flight.remove(&call)?;
-        self.pending -= entries.len();
+        let request = self.in_flight.remove(&call)?;
+        self.pending -= request.entries.len();
         self.schedule(context);
+        let has_timed_out =
+            matches!(response, Err(ClientError::Unavailable { .. } | ClientError::OutcomeUnknown { .. }));
+        self.failing_since = has_timed_out.then(|| self.failing_since.unwrap_or(request.sent_at));
+        // A lease does not run while its partition has no leader, so the settle may still succeed.
+        if self.failing_since.is_some_and(|since| context.now.mono.ms_since(since) < MAX_LEASE_MS.into())
+            && !matches!(request.operation, Operation::Extend { .. })
+            && !terms.is_stopped
+            && terms.shut_for.is_none()
+        {
+            request.entries.into_iter().for_each(|entry| self.push(context, request.operation.clone(), entry));
+            return None;
+        }
         let result = response.and_then(|frame| {
-            let stale = match operation {
+            let stale = match request.operation {
                 Operation::Extend { .. } => frame.message().map(|ok: proto::ExtendOk| ok.stale_tags),
                 _ => frame.message().map(|ok: proto::SettleOk| ok.stale_tags),
             };
@@ -139,15 +177,15 @@ impl Settles {
             stale.sort_unstable();
             Ok(stale)
         });
-        Some(Completed { operation, entries, result })
+        Some(Completed { request, result })
     }
 
     /// Repeats pending acks under the tags of redeliveries that crossed with them, and removes those offsets from
     /// `redelivered`. The application then gets the outcome of the repeated ack.
     pub(super) fn repeat_acks(&mut self, context: &mut Context, redelivered: &mut BTreeMap<Offset, u64>) {
         let mut repeated = Vec::new();
-        let in_flight = self.in_flight.values_mut().filter(|(operation, _)| *operation == Operation::Ack);
-        let acks = in_flight.map(|(_, entries)| entries).chain(self.queued.get_mut(&Operation::Ack));
+        let in_flight = self.in_flight.values_mut().filter(|request| request.operation == Operation::Ack);
+        let acks = in_flight.map(|request| &mut request.entries).chain(self.queued.get_mut(&Operation::Ack));
         for entry in acks.flatten().filter(|entry| entry.waiter != Waiter::None) {
             if let Some(tag) = redelivered.remove(&entry.offset) {
                 repeated.push(Entry { tag, ..*entry });

@@ -6,6 +6,7 @@ use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_wire::frame;
 
 pub use self::cluster::*;
+use super::connection_memory::ConnectionMemory;
 use super::memory_budget::MemoryBudget;
 
 /// The bounds of one node. The server fills them from its settings; the defaults are those of the documentation.
@@ -69,6 +70,8 @@ pub struct Limits {
     pub compaction_memory_bytes: u64,
     /// The memory of all cache replicas. At the bound, keys are evicted or writes are rejected.
     pub cache_memory: MemoryBudget,
+    /// The memory of all unread responses. Toward the bound responses shrink or wait; at it, slow connections are closed.
+    pub connection_memory: ConnectionMemory,
     /// Payload of one delivery; one batch is always delivered whole.
     pub delivery_bytes: u32,
     /// Longest wait of a fetch.
@@ -133,7 +136,7 @@ impl Default for Limits {
             unanswered_requests: 2 * MAX_PARTITIONS_PER_TOPIC,
             unanswered_bytes: 64 << 20,
             publish_bytes_per_shard: 512 << 20,
-            max_frame_bytes: frame::DEFAULT_MAX_FRAME_BYTES,
+            max_frame_bytes: frame::BROKER_MAX_FRAME_BYTES,
             max_frame_bytes_before_hello: frame::MAX_FRAME_BYTES_BEFORE_HELLO,
             topics_per_request: 1_000,
             mesh_requests: 1_024,
@@ -155,6 +158,7 @@ impl Default for Limits {
             compaction_bytes_per_second: 64 << 20,
             compaction_memory_bytes: 384 << 20,
             cache_memory: MemoryBudget::default(),
+            connection_memory: ConnectionMemory::default(),
             delivery_bytes: 1 << 20,
             fetch_wait_ms: 30_000,
             drain_ms: 10_000,
@@ -169,6 +173,11 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// How long a client keeps its leases after a failure that it detects only by silence, such as a frozen gateway.
+    pub(crate) fn silence_grace_ms(&self) -> u64 {
+        u64::from(self.heartbeat_ms) * HEARTBEATS_MISSED + self.reconnect_grace_ms
+    }
+
     /// The frame size that every client accepts. Raising the broker's limit does not raise it.
     pub(crate) fn common_frame_bytes(&self) -> u32 {
         self.max_frame_bytes.min(frame::DEFAULT_MAX_FRAME_BYTES)
@@ -176,7 +185,7 @@ impl Limits {
 
     /// What a listing or a topology may take of its answer: well within a frame and its body, whatever is named in it.
     pub(crate) fn listing_bytes(&self) -> usize {
-        (self.max_frame_bytes as usize).min(frame::MAX_BODY_BYTES) / 2
+        self.common_frame_bytes() as usize / 2
     }
 }
 
@@ -332,6 +341,8 @@ const _: () =
     assert!(PEER_KEEPALIVE_MS + PEER_PING_MS < PEER_SILENCE_MS, "a keepalive arrives before the silence timeout");
 /// Unsent bytes queued for a peer. Further messages are dropped, and the replicas are notified.
 pub const PEER_UNWRITTEN_BYTES: usize = 64 << 20;
+/// The same for Raft messages without data. The frame that reaches the first limit cannot also reach this one.
+pub const PEER_CONTROL_UNWRITTEN_BYTES: usize = PEER_UNWRITTEN_BYTES + frame::HARD_MAX_FRAME_BYTES as usize;
 /// Unauthenticated peer connections. One more evicts the oldest.
 pub const PEER_CALLERS_UNPROVEN: usize = 64;
 /// Log bytes in one snapshot transfer chunk; always at least one batch.

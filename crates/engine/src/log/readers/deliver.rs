@@ -136,7 +136,7 @@ fn send(
     }
     let payload = payload(outbox, partition.topic, batches);
     reader.credit = reader.credit.saturating_sub_unsigned(payload.bytes as u64);
-    reader.slot_is_free = false;
+    (reader.slot_is_free, reader.last.1) = (false, payload.bytes as u64);
     log.count_traffic(payload.bytes);
     let body = proto::Deliver {
         subscription_id: subscription.0,

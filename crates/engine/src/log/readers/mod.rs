@@ -34,6 +34,7 @@ use super::Log;
 use super::scan::Scan;
 use crate::api::output::{About, EventKind, FileToken, Level};
 use crate::api::{Closed, Departures, Origin, ReaderId, Reply, SessionRef};
+use crate::config::limits::CATCH_UP_BYTES_MIN;
 use crate::config::limits::{LOGGED_READ_FAILURES, READ_AHEAD_BYTES};
 use crate::runtime::{Env, Outbox};
 
@@ -64,6 +65,8 @@ struct Subscription {
     /// The highest credit so far. When the credit returns to it, nothing is outstanding.
     window: i64,
     slot_is_free: bool,
+    /// Where its last delivery started, and the credit that it took.
+    last: (Offset, u64),
     filter: Option<Filter>,
     /// Whether it has reached the log end, so that later deliveries are new records.
     has_caught_up: bool,
@@ -177,6 +180,7 @@ impl Readers {
             credit,
             window: credit,
             slot_is_free: true,
+            last: (next, 0),
             filter,
             has_caught_up: false,
             catches_up: None,
@@ -187,7 +191,10 @@ impl Readers {
 
     /// Starts a fetch, which responds when data is available or at the deadline.
     pub(crate) fn fetch(&mut self, origin: Origin, offset: Offset, max_bytes: usize, deadline: MonoTime) {
-        self.once(Reader::Fetch(Fetch { scan: Scan::new(offset), origin, max_bytes, deadline }));
+        let mut scan = Scan::new(offset);
+        // The response keeps its whole read buffer in memory.
+        scan.read_at_once((2 * max_bytes).clamp(CATCH_UP_BYTES_MIN, READ_AHEAD_BYTES));
+        self.once(Reader::Fetch(Fetch { scan, origin, max_bytes, deadline }));
     }
 
     /// Starts a search for a time.
@@ -232,10 +239,19 @@ impl Readers {
         }
     }
 
+    /// Takes back a subscription's last delivery, which its connection has dropped.
+    pub(crate) fn rewind(&mut self, id: ReaderId) {
+        if let Some(Reader::Subscription(subscription)) = self.readers.get_mut(&id) {
+            let (from, bytes) = subscription.last;
+            subscription.scan = Scan::new(from);
+            self.credit(id, bytes);
+        }
+    }
+
     /// The connection took the last delivery.
     pub(crate) fn slot_free(&mut self, id: ReaderId) {
         if let Some(Reader::Subscription(subscription)) = self.readers.get_mut(&id) {
-            subscription.slot_is_free = true;
+            (subscription.slot_is_free, subscription.last) = (true, (subscription.scan.next(), 0));
             self.runnable.insert(id);
         }
     }

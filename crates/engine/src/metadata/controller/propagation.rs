@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, TopicId};
 
@@ -19,11 +19,15 @@ use crate::runtime::{Env, Outbox, brokers};
 
 /// A view lease on a slower clock.
 const LEASE_EXPIRY_MS: u64 = VIEW_LEASE_MS * 5 / 4;
+/// The time in which a leader without a view lease yields to a follower that has one.
+const YIELD_MS: u64 = 1_500;
 const TIMEOUT_MS: u64 = 8_000;
-const _: () = assert!(LEASE_EXPIRY_MS < TIMEOUT_MS && TIMEOUT_MS < CONTROLLER_TIMEOUT_MS);
+const _: () = assert!(LEASE_EXPIRY_MS + YIELD_MS < TIMEOUT_MS && TIMEOUT_MS < CONTROLLER_TIMEOUT_MS);
 
 /// The runtime settings by which brokers delete data.
 const DELETION_SETTINGS: [&str; 2] = ["cache.max_memory_bytes", "groups.expire_after"];
+/// The topic settings that protect each write as it is made. A leader cannot postpone that, so it has to be replaced.
+const WRITE_SETTINGS: [&str; 5] = ["fsync", "min_ack", "ttl_ms", "dedup_window_ms", "dedup_max_ids"];
 
 /// The nodes that have to know a catalog version.
 pub(super) struct Audience {
@@ -31,6 +35,7 @@ pub(super) struct Audience {
     topic: Option<Arc<TopicView>>,
     affected: BTreeSet<NodeId>,
     brokers: Vec<NodeId>,
+    concerns_writes: bool,
 }
 
 /// Sessions' limits on requests in flight bound the number of these.
@@ -66,7 +71,7 @@ impl Propagation {
     /// matter, because its retry would look like no change at all.
     pub(super) fn audience(&mut self, view: &ClusterView, command: &Command) -> Option<Audience> {
         let topic = match command {
-            _ if !view.has_features(MEMBERSHIP) || view.nodes.len() == 1 => return None,
+            _ if !view.has_features(LASTING_FAULTS) || view.nodes.len() == 1 => return None,
             Command::AlterTopic { name, .. } => Some(view.topic_by_name(name)?),
             Command::ChangeWorkGroup { change, .. } => Some(view.topic_by_name(&change.topic)?),
             Command::ChangeSettings { set, .. } if DELETION_SETTINGS.iter().any(|name| set.contains_key(*name)) => None,
@@ -75,8 +80,12 @@ impl Propagation {
         self.applied.retain(|node, _| view.nodes.contains_key(node));
         self.confirmed.retain(|id, _| view.topic(*id).is_some());
         self.known_brokers.retain(|node, _| view.nodes.contains_key(node));
+        let concerns_writes = matches!(command, Command::AlterTopic { set, .. } if WRITE_SETTINGS.iter().any(|name| set.contains_key(*name)));
         let affected = match topic {
-            Some(topic) if self.confirmed.get(&topic.id).is_some_and(|known| has_same_rules(known, topic)) => {
+            Some(topic)
+                if !concerns_writes
+                    && self.confirmed.get(&topic.id).is_some_and(|known| has_same_rules(known, topic)) =>
+            {
                 return None;
             }
             Some(topic) => topic.partitions.iter().flat_map(|one| &one.replicas).map(|placed| placed.node).collect(),
@@ -84,7 +93,13 @@ impl Propagation {
         };
         // A later change may restore the confirmed rules while some nodes have these.
         topic.and_then(|topic| self.confirmed.remove(&topic.id));
-        Some(Audience { version: view.version, topic: topic.cloned(), affected, brokers: brokers(view).collect() })
+        Some(Audience {
+            version: view.version,
+            topic: topic.cloned(),
+            affected,
+            brokers: brokers(view).collect(),
+            concerns_writes,
+        })
     }
 
     pub(super) fn hold(&mut self, now: MonoTime, audience: Audience, origin: Origin, outcome: Outcome) {
@@ -95,15 +110,19 @@ impl Propagation {
     pub(super) fn release(&mut self, env: &Env, outbox: &mut Outbox, barrier: &mut ViewBarrier, gives_up: bool) {
         let now = env.now.mono;
         for mut held in std::mem::take(&mut self.held) {
-            let Audience { version, topic, affected, brokers } = &held.audience;
+            let Audience { version, topic, affected, brokers, concerns_writes } = &held.audience;
             // The barrier waits for this node's own shards.
             let lacks = |node: &&NodeId| **node != env.node.node && self.applied.get(node) < Some(version);
             let can_renew = |node: &NodeId| {
-                let mut sets = self.known_brokers.get(node).into_iter().chain([brokers]);
-                sets.any(|set| 2 * set.iter().filter(lacks).count() > set.len())
+                let known = self.known_brokers.get(node).cloned().unwrap_or_else(|| brokers_at_loss(&env.view, *node));
+                [&known, brokers].iter().any(|set| 2 * set.iter().filter(lacks).count() > set.len())
             };
-            if !affected.iter().filter(lacks).any(can_renew) {
-                held.leases_end.get_or_insert(now.plus_ms(LEASE_EXPIRY_MS));
+            let has_stale_majority = *concerns_writes
+                && topic.iter().flat_map(|topic| &topic.partitions).any(|one| {
+                    2 * one.replicas.iter().map(|placed| &placed.node).filter(lacks).count() > one.replicas.len()
+                });
+            if !has_stale_majority && !affected.iter().filter(lacks).any(can_renew) {
+                held.leases_end.get_or_insert(now.plus_ms(LEASE_EXPIRY_MS + u64::from(*concerns_writes) * YIELD_MS));
             }
             if held.leases_end.is_some_and(|at| at <= now) || !affected.iter().any(|node| lacks(&node)) {
                 let is_newest = |topic: &Arc<TopicView>| {
@@ -122,6 +141,12 @@ impl Propagation {
     pub(super) fn deadline(&self) -> Option<MonoTime> {
         self.held.iter().flat_map(|held| held.leases_end.into_iter().chain([held.deadline])).min()
     }
+}
+
+/// The brokers that a node knows if it has never reported to this controller: those that joined before it was lost.
+fn brokers_at_loss(view: &ClusterView, node: NodeId) -> Vec<NodeId> {
+    let lost_at = view.nodes.get(&node).filter(|known| !known.is_running()).map(|known| known.membership.since_ms);
+    brokers(view).filter(|other| lost_at.is_none_or(|at| view.nodes[other].registered.0 <= at)).collect()
 }
 
 /// Pausing a work group changes no rule of deletion.

@@ -1,6 +1,6 @@
 //! Plans requests against the newest view, and proposes their commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::Command;
 use lockgate_catalog::change::ClusterChange;
@@ -13,10 +13,24 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, proto};
 use super::access::{gives, lets_in, shuts_out};
 use super::relay::{self, OF_NODE};
 use super::{Controller, Wanted};
+use crate::admission::find_topic;
 use crate::api::{ControllerRequest, Origin, Outcome, Response};
 use crate::config::limits::PRODUCER_ID_BLOCK;
 use crate::config::settings;
 use crate::runtime::{Env, Outbox, Raft};
+
+const MAX_BATCH_BYTES: &str = "max_batch_bytes";
+
+/// Gives a queue or cache its default size limit. The table's default stays low for the topics that predate this one.
+fn default_batch_limit(env: &Env, kind: proto::TopicKind, settings: &mut BTreeMap<String, String>) {
+    if kind != proto::TopicKind::Stream
+        && env.has_large_values()
+        && settings.get(MAX_BATCH_BYTES).is_none_or(String::is_empty)
+        && let Some(value) = env.node.topic_limits(true).large_batch_setting()
+    {
+        settings.insert(MAX_BATCH_BYTES.into(), value);
+    }
+}
 
 impl Controller {
     /// Handles a request. New replicas avoid the unreachable nodes in `away`, if enough others remain.
@@ -34,7 +48,7 @@ impl Controller {
             return outbox.reject(origin, &self.refusal());
         }
         let time = env.now.wall;
-        let limits = env.node.topic_limits();
+        let limits = env.node.topic_limits(env.has_large_values());
         let mut view = self.catalog.view();
         (view.away, view.filling) = (away, self.filling.clone());
         let mut wanted = Wanted::Request(origin);
@@ -64,6 +78,7 @@ impl Controller {
                 if kind == proto::TopicKind::Cache && is_unset && env.has_features(CACHE_TRANSACTIONS) {
                     settings.insert("hash_tags".into(), "true".into());
                 }
+                default_batch_limit(env, kind, &mut settings);
                 plan::create_topic(
                     &view,
                     &limits,
@@ -71,7 +86,12 @@ impl Controller {
                     time,
                 )
             }
-            ControllerRequest::AlterTopic { name, set, if_version } => {
+            ControllerRequest::AlterTopic { name, mut set, if_version } => {
+                if set.contains_key(MAX_BATCH_BYTES)
+                    && let Ok(topic) = find_topic(&view, &name)
+                {
+                    default_batch_limit(env, topic.kind, &mut set);
+                }
                 plan::alter_topic(&view, &limits, &name, set, if_version, time)
             }
             ControllerRequest::AddPartitions { name, partitions } => {

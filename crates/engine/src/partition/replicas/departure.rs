@@ -2,6 +2,7 @@
 
 use lockgate_catalog::view::{Assignment, ClusterView};
 use lockgate_consensus::Configuration;
+use lockgate_wire::NodeId;
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{GroupId, PartitionId};
 
@@ -92,11 +93,24 @@ impl Replicas {
 
     /// Transfers these partitions' leaderships to fit nodes, within their topics' `prefer_leader`. Keeps the
     /// partitions that have a transfer in progress.
-    pub(crate) fn yield_leaderships(&self, env: &Env, raft: &mut Raft, partitions: &mut Vec<PartitionId>) {
+    pub(crate) fn yield_leaderships(
+        &self,
+        env: &Env,
+        raft: &mut Raft,
+        partitions: &mut Vec<PartitionId>,
+        is_better: impl Fn(NodeId) -> bool,
+    ) {
         partitions.retain(|id| {
             self.partitions.get(id).map(|one| &one.replica).filter(|one| one.is_serving()).is_some_and(|replica| {
                 if !raft.host.is_transferring(replica.group) {
-                    raft.shed_leadership(replica.group, |other| replica.may_yield_to(env, other));
+                    let node_of = |other| env.view.assignment(*id)?.node_of(other);
+                    raft.shed_leadership(replica.group, |other| {
+                        node_of(other).is_some_and(&is_better) && replica.may_yield_to(env, other)
+                    });
+                    // Availability comes before the topic's leader preference.
+                    if !raft.host.is_transferring(replica.group) {
+                        raft.shed_leadership(replica.group, |other| node_of(other).is_some_and(&is_better));
+                    }
                 }
                 raft.host.is_transferring(replica.group)
             })

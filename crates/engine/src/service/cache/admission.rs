@@ -10,8 +10,13 @@ use lockgate_wire::proto::{self, CacheAction, CacheOp};
 use lockgate_wire::transaction::{MAX_BLOCKS, MAX_WATCHES};
 use lockgate_wire::{Error, ErrorKind, PartitionId};
 
-use crate::admission::{Admission, Admitted, at_most, check_feature, find_partition, invalid};
+use crate::admission::{
+    Admission, Admitted, at_most, check_feature, check_node_limit, find_partition, has_large_values, invalid,
+};
 use crate::api::{CacheRequest, PartitionRequest, ServiceRequest};
+
+/// The largest item that a node without the feature "large values" reads from a snapshot.
+const EARLIER_ITEM_BYTES: usize = 4 << 20;
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
@@ -39,7 +44,12 @@ pub(crate) fn execute(admission: &mut Admission<'_>, body: &proto::Cache) -> Res
         return Err(invalid("a cache request needs at least one operation"));
     }
     at_most("operations in one request", body.ops.len() as u64, MAX_OPS as u64)?;
-    body.ops.iter().try_for_each(|op| check(op, topic))?;
+    let takes_large = has_large_values(admission);
+    body.ops.iter().try_for_each(|op| check(op, topic, takes_large))?;
+    let bytes = body.ops.iter().map(CacheOp::item_bytes).sum::<usize>() as u64;
+    if is_write && bytes > u64::from(admission.node.journal.max_write_bytes / 2) {
+        check_node_limit(admission, "a cache write", bytes)?;
+    }
     let (number, ops) = route(body, topic)?;
     let request = CacheRequest::Execute(ops.to_vec(), body.writer.filter(|_| is_write));
     let partition = PartitionId { partition: number, ..partition };
@@ -89,16 +99,18 @@ pub(crate) fn transact(admission: &mut Admission<'_>, body: &proto::CacheTransac
     Ok(Admitted::Partition(partition, PartitionRequest::Service(ServiceRequest::Cache(request))))
 }
 
-pub(super) fn check(op: &CacheOp, topic: &TopicView) -> Result<()> {
+pub(super) fn check(op: &CacheOp, topic: &TopicView, has_large_values: bool) -> Result<()> {
     if CacheAction::try_from(op.action).is_err() {
         return Err(invalid(format!("unknown cache action {}; expected 0 to 5", op.action)));
     }
     at_most("bytes in a key", op.key.len() as u64, MAX_KEY_BYTES as u64)?;
-    let (bytes, max) = (op.item_bytes() as u64, topic.config.max_batch_bytes.min(MAX_ITEM_BYTES as u64));
+    let (hard, until) =
+        if has_large_values { (MAX_ITEM_BYTES, "") } else { (EARLIER_ITEM_BYTES, " until the upgrade is finalized") };
+    let (bytes, max) = (op.item_bytes() as u64, topic.config.max_batch_bytes.min(hard as u64));
     if bytes > max && !op.value.is_empty() {
         let message = format!(
             "the key and value have {bytes} bytes, at most {max} are allowed; store less, or raise the topic's \
-             max_batch_bytes, with journal.max_write_bytes above twice that (the hard limit is {MAX_ITEM_BYTES})"
+             max_batch_bytes (the hard limit is {hard}{until})"
         );
         return Err(Error::new(ErrorKind::BatchTooLarge, message).with_limit(max));
     }

@@ -39,6 +39,9 @@ pub(crate) struct Failure {
     /// A worker was lost while it held the message, so the next one announces its start.
     #[prost(bool, tag = "4")]
     pub(crate) was_lost: bool,
+    /// It was the last attempt by a stale view. The message dies unless the current view allows more.
+    #[prost(bool, tag = "5")]
+    pub(crate) may_be_last: bool,
 }
 
 /// The most error texts that wait for their dead letters. Further dead letters have none.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use lockgate_catalog::access::Action;
 use lockgate_catalog::features::{DURABLE_LEASES, KAFKA, MONITORING};
 use lockgate_catalog::settings::MinAck;
+use lockgate_consensus::LARGE_ENTRY_BYTES;
 use lockgate_wire::filter::Filter;
 use lockgate_wire::name::check_cursor_name;
 use lockgate_wire::proto::start_position::At;
@@ -14,7 +15,7 @@ use lockgate_wire::{Error, ErrorKind, Offset, PartitionId, ProducerId, WallMs};
 use super::dedup::{ID_BYTES, PAIR_BYTES_MAX};
 use super::inspection::inspect;
 use crate::admission::{
-    Admission, Admitted, Source, at_most, check_feature, find_partition, invalid, page, with_records,
+    Admission, Admitted, Source, at_most, check_feature, check_node_limit, find_partition, invalid, page, with_records,
 };
 use crate::api::{PartitionRequest, Start, StreamRequest};
 
@@ -27,11 +28,10 @@ pub(crate) fn publish(
     let partition = find_partition(topic, body.partition)?;
     let ack = Ack::try_from(body.ack)
         .map_err(|_| invalid(format!("unknown acknowledgement level {}; expected 0, 1 or 2", body.ack)))?;
-    // The node's limits may have been lowered since the topic was configured.
-    let max = admission.node.topic_limits().max_batch_bytes();
     // A dead letter is larger than its original, and has nowhere else to go.
-    let max = if admission.source == Source::Broker { max } else { max.min(topic.config.max_batch_bytes) };
+    let max = if admission.source == Source::Broker { u64::MAX } else { topic.config.max_batch_bytes };
     let (header, ids) = inspect(topic, batch, u32::try_from(max).unwrap_or(u32::MAX))?;
+    check_node_limit(admission, "a batch", batch.len() as u64)?;
     // A field that was never filled in: every batch but the first would count as a duplicate.
     if header.producer_id == 0 {
         let message = "producer id 0 is invalid; use -1 for a non-idempotent batch, or the id from InitProducer";
@@ -39,7 +39,8 @@ pub(crate) fn publish(
     }
     if !ids.is_empty() {
         check_feature(admission, DURABLE_LEASES)?;
-        let max = (admission.node.journal.max_write_bytes as usize / 2).min(PAIR_BYTES_MAX.saturating_sub(batch.len()))
+        let max = (admission.node.journal.max_write_bytes as usize / 2)
+            .min(PAIR_BYTES_MAX - batch.len().min(LARGE_ENTRY_BYTES))
             / ID_BYTES;
         if ids.len() > max {
             let message =

@@ -3,12 +3,11 @@
 use std::collections::VecDeque;
 
 use lockgate_catalog::TopicKind;
-use lockgate_catalog::features::CLOCK_OFFSETS;
 use lockgate_consensus::ProposeError;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, proto};
 
-use super::clock_offsets::ClockChange;
+use super::clock_log::{has_unsettled_messages, log_clock_offset};
 use super::context::StreamContext;
 use super::dedup::recall;
 use super::deferred::{Deferred, Effect, purge_refusal};
@@ -55,6 +54,9 @@ impl StreamService {
         // The clock continues from the log, so a wall clock that has jumped here makes nothing old.
         cx.clock.applied(cx.log.last_append_time().max(cx.state.stream.append_time));
         cx.clock.proposed_offset_ms = None;
+        if has_unsettled_messages(cx) {
+            cx.clock.resume(cx.env.now, cx.state.stream.clock_offsets.at(u64::MAX));
+        }
         self.producer_expiry.leads_since = cx.env.now.mono;
         // Another leader may have overwritten the last marker.
         self.loss.logged_boot = None;
@@ -78,6 +80,8 @@ impl StreamService {
         let reader = |subscription| ReaderId::Subscription(origin.session(), subscription);
         match request {
             StreamRequest::Publish { ack, partitioning_version, header, ids, batch } => {
+                // A stale view may have a lower `min_ack`.
+                let ack = if ack == proto::Ack::Leader && !cx.env.may_delete() { proto::Ack::Quorum } else { ack };
                 self.publish(cx, partitioning_version, Publish { origin, ack, header, ids, batch });
             }
             StreamRequest::Subscribe { subscription, start, credit, filter, .. } => {
@@ -287,7 +291,7 @@ impl StreamService {
             return;
         }
         self.loss.record(cx);
-        if !self.log_clock_offset(cx) {
+        if cx.replica.topic().is_some_and(|topic| topic.kind == TopicKind::Queue) && !log_clock_offset(cx) {
             return;
         }
         let Some(topic) = cx.replica.topic() else {
@@ -298,22 +302,6 @@ impl StreamService {
             let error = cx.replica.refusal();
             self.refuse_waiting(cx, &error);
         }
-    }
-
-    /// Proposes a queue's offset from the wall clock if that has changed. Returns whether records may follow.
-    fn log_clock_offset(&mut self, cx: &mut StreamContext<'_>) -> bool {
-        let is_queue = cx.replica.placed.as_ref().is_some_and(|(_, topic)| topic.kind == TopicKind::Queue);
-        if !is_queue || !cx.env.has_features(CLOCK_OFFSETS) {
-            return true;
-        }
-        let logged_ms = cx.state.stream.clock_offsets.at(u64::MAX);
-        let Some(offset_ms) = cx.clock.offset_to_propose(cx.env.now, logged_ms) else { return true };
-        let (context, data) = entry::command(Change::Clock(ClockChange { offset_ms, log_start: cx.log.start().0 }));
-        let is_proposed = cx.raft.host.propose(cx.replica.group, context, data).is_ok();
-        if is_proposed {
-            cx.clock.proposed_offset_ms = Some(offset_ms);
-        }
-        is_proposed
     }
 
     fn refuse_waiting(&mut self, cx: &mut StreamContext<'_>, error: &Error) {

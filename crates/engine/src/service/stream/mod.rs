@@ -1,6 +1,7 @@
 //! Streams: the records of a partition, with its producers and cursors.
 
 pub(crate) mod admission;
+mod clock_log;
 mod clock_offsets;
 mod context;
 mod cursors;
@@ -18,6 +19,7 @@ mod reads;
 mod state;
 mod tombstones;
 
+pub(crate) use self::clock_log::refresh_clock_offset;
 pub(crate) use self::clock_offsets::ClockChange;
 pub(crate) use self::context::{StreamContext, storage_refusal};
 #[cfg(test)]

@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use lockgate_catalog::settings::{Timestamps, TopicConfig};
-use lockgate_consensus::ProposeError;
+use lockgate_consensus::{LARGE_ENTRY_BYTES, ProposeError};
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::batch::{BatchHeader, rewrite_append_time};
 use lockgate_wire::proto::{Ack, PublishOk};
 use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, Term, WallMs};
 
-use super::dedup::{DedupChange, Deduplicator, Filtered, Id, PAIR_BYTES_MAX, Repeats, Window};
+use super::dedup::{DedupChange, Deduplicator, Filtered, Id, Repeats, Window};
 use super::producers::Serial;
 use crate::api::{Origin, Response};
 use crate::assertions::impossible;
@@ -148,7 +148,8 @@ impl Pipeline {
         while self.has_waiting() && raft.space_error(env, journal, Purpose::Publish).is_none() {
             let time = clock.stamp(env.now);
             // The first of two entries must not be accepted without the second.
-            if !self.waiting[0].publish.ids.is_empty() && self.proposed_bytes > PAIR_BYTES_MAX as u64 {
+            // Filtering may enlarge a batch, so Raft's exemption for one large entry has to be free.
+            if !self.waiting[0].publish.ids.is_empty() && self.proposed_bytes > LARGE_ENTRY_BYTES as u64 {
                 return Ok(());
             }
             let proposed = if self.waiting[0].publish.ids.is_empty() {

@@ -184,3 +184,18 @@ fn a_group_is_closed_to_principals_without_access_to_its_topics() {
         assert_eq!((visible, g.describe()), ([1, 0], before));
     }
 }
+
+#[test]
+fn a_member_behind_a_dead_gateway_outlives_its_session_timeout() {
+    let (mut g, [mut alive, stranded]) = pair(Layout::Direct);
+    let gateway = (g.brokers.leader((lockgate_wire::group::GROUPS_TOPIC, g.coordinator.1)) + 1) % 3;
+    let node = g.brokers.cluster.node(gateway);
+    let connection = node.connect_raw(0);
+    let _: proto::HelloOk =
+        node.ask(connection, &proto::Hello { features: lockgate_wire::op::ALWAYS_FORWARD, ..Default::default() });
+    let heartbeat = g.heartbeat_request(&stranded);
+    let _: proto::GroupHeartbeatOk =
+        g.brokers.cluster.ask(gateway, connection, &heartbeat, Default::default()).unwrap();
+    g.brokers.kill(gateway);
+    assert_about(g.await_partitions(&mut alive, 4), 20_000);
+}

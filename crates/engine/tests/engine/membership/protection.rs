@@ -96,3 +96,27 @@ fn new_brokers_do_not_outvote_a_majority_that_is_cut_off() {
     cluster.add_broker();
     assert_eq!(cluster.attempt(0, &retention("1d"), Bytes::new()).unwrap_err().kind, ErrorKind::OutcomeUnknown);
 }
+
+#[test]
+fn a_setting_for_writes_waits_for_a_sole_replica() {
+    let mut cluster = controller_and_brokers();
+    let topic = cluster.create(0, TOPIC, 1);
+    cluster.advance(1_000);
+    let owner = cluster.node(0).view.topic(topic.into()).unwrap().partitions[0].replicas[0].node.0 as usize - 1;
+    cluster.cut(0, owner);
+    let change = proto::AlterTopic { name: TOPIC.into(), set: pairs(&[("min_ack", "quorum")]), if_version: None };
+    assert_eq!(cluster.attempt(0, &change, Bytes::new()).unwrap_err().kind, ErrorKind::OutcomeUnknown);
+}
+
+#[test]
+fn a_leader_that_missed_a_confirmed_setting_for_writes_is_replaced() {
+    let mut cluster = controller_and_brokers();
+    cluster.create(0, TOPIC, 3);
+    cluster.advance(5_000);
+    let connection = cluster.node(0).connect(0);
+    let stale = cluster.leader(0, connection, TOPIC, 0);
+    cluster.cut(0, stale);
+    let change = proto::AlterTopic { name: TOPIC.into(), set: pairs(&[("min_ack", "quorum")]), if_version: None };
+    let _: proto::AlterTopicOk = cluster.call(0, &change);
+    assert_ne!(cluster.leader(0, connection, TOPIC, 0), stale);
+}

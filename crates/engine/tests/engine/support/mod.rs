@@ -303,6 +303,7 @@ impl Node {
     pub fn set_hold_written(&mut self, hold: bool) {
         self.hold_written = hold;
         if !hold {
+            self.stuck.clear();
             for (id, bytes) in std::mem::take(&mut self.unwritten) {
                 self.written(ConnectionId(id), bytes);
             }

@@ -59,7 +59,7 @@ fn a_subscriber_reclaims_its_leases_and_unclaimed_ones_end_without_a_failure() {
         let mut other = q.worker(5);
         let (again, waited) = q.await_delivery(&mut other);
         assert_eq!((values(&again), attempts(&again)), (values(&lost), vec![(1, true)]));
-        assert!((1_000..=GRACE_MS).contains(&waited), "{waited}");
+        assert!((SILENCE_GRACE_MS - 4_000..=SILENCE_GRACE_MS).contains(&waited), "{waited}");
         q.ack(&returning, &held);
     }
 }

@@ -6,8 +6,10 @@ mod compaction;
 mod dead_letters;
 mod dedup;
 mod handover;
+mod large_messages;
 mod leases;
 mod ordering;
+mod outages;
 mod redrive;
 mod retries;
 mod schedules;
@@ -27,6 +29,7 @@ use crate::support::{Brokers, Client, Layout, pairs, publish};
 
 const TIMESTAMP_MS: i64 = 1_600_000_000_000;
 const GRACE_MS: u64 = 5_000;
+const SILENCE_GRACE_MS: u64 = 20_000;
 const SUBSCRIPTION: u64 = 7;
 const NONE: [&str; 0] = [];
 

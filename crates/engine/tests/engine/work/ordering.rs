@@ -43,12 +43,12 @@ fn key_order_holds_across_a_failover() {
         q.publish_keyed(&["a1", "b1", "c1", "a2", "b2", "c2"]);
         let mut worker = q.worker(10);
         let held = q.receive(&mut worker);
-        q.retry_after(&worker, &held[..1], 15_000);
+        q.retry_after(&worker, &held[..1], 30_000);
         q.ack(&worker, &held[1..2]);
         q.fail_over();
         let mut worker = q.worker(10);
         assert_eq!(values(&q.receive(&mut worker)), NONE, "the first worker may still return");
-        q.advance(GRACE_MS);
+        q.advance(SILENCE_GRACE_MS);
         assert_eq!(values(&q.drain(&mut worker)), ["c1", "b2", "c2"]);
         let (retried, _) = q.await_delivery(&mut worker);
         assert_eq!(values(&retried), ["a1"]);

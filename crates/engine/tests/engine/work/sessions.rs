@@ -146,7 +146,7 @@ fn the_leases_behind_a_dead_gateway_are_redelivered_after_the_grace() {
     q.subscribe(&mut other, None).unwrap();
     q.brokers.kill(stranded.client.node);
     let (again, waited) = q.await_delivery(&mut other);
-    assert!((GRACE_MS..GRACE_MS + 500).contains(&waited), "{waited}");
+    assert!((SILENCE_GRACE_MS..SILENCE_GRACE_MS + 500).contains(&waited), "{waited}");
     assert_eq!(attempts(&again), [(1, true); 2]);
 }
 

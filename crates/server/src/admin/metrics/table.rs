@@ -501,6 +501,9 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
     gauge("lockgate_outgoing_bytes", "Bytes of outgoing frames not yet passed to the kernel.", |p| {
         p.engine.outgoing_bytes
     }),
+    node(MetricKind::Gauge, "lockgate_connection_memory_bytes", "Unread responses, on all protocols.", |s| {
+        s.status.connection_memory.get().map_or(0, |memory| memory.total_bytes() as u64)
+    }),
     gauge("lockgate_charged_bytes", "Bytes charged to connections for in-flight requests.", |p| p.engine.charged_bytes),
     counter("lockgate_requests_refused_total", "Requests rejected, of any operation.", |p| p.engine.refused),
     counter("lockgate_internal_errors_total", "Internal errors returned; indicates a bug.", |p| {

@@ -92,6 +92,20 @@ fn a_long_poll_ends_at_a_record_or_at_its_deadline() {
 }
 
 #[test]
+fn a_record_in_any_of_a_thousand_partitions_ends_a_long_poll() {
+    let mut fixture = layouts().next().unwrap();
+    let (consumer, topic) = fixture.kafka_topic(1_000, &[]);
+    let producer = fixture.connect_for(Protocol::Kafka, ("t", 0));
+    let fetch = kafka::fetch(&topic, (0..1_000).map(|partition| (partition, 0)));
+    fixture.call(consumer, &fetch);
+    let poll = fixture.send(consumer, &fetch);
+    fixture.call(producer, &kafka::produce(&topic, [(900, batch(&["a"]))]));
+    let acknowledged = fixture.brokers.now_ms();
+    assert_eq!(kafka::records(&fixture.response(poll).responses[0].partitions[900]).len(), 1);
+    assert!(fixture.brokers.now_ms() - acknowledged <= STEP_MS);
+}
+
+#[test]
 fn a_window_that_is_resent_after_a_failover_is_stored_once() {
     for mut fixture in layouts() {
         let (client, topic) = fixture.kafka_topic(1, &[]);

@@ -6,6 +6,7 @@ mod damage;
 mod external;
 mod files;
 mod format;
+mod large;
 mod recovery;
 mod starts;
 mod writer;

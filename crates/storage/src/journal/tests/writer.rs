@@ -34,12 +34,12 @@ fn nothing_is_written_before_a_file_is_prepared() {
 }
 
 #[test]
-fn a_record_that_fills_a_write_exactly_is_taken_and_one_byte_more_is_refused() {
+fn a_record_that_fills_a_write_exactly_is_taken_and_one_above_the_hard_limit_is_refused() {
     let mut rig = Rig::new(Synced);
     let limit = rig.config.max_body_bytes();
     rig.append(1, limit);
-    let bytes = limit + 1;
-    assert_eq!(rig.writer.append(draft(1, vec![0; bytes])), Err(AppendRefused::TooLarge { bytes, limit }));
+    let bytes = JournalConfig::BODY_BYTES_MAX + 1;
+    assert_eq!(rig.writer.append(draft(1, vec![0; bytes])), Err(AppendRefused::TooLarge { bytes, limit: bytes - 1 }));
     assert_eq!(rig.append(1, 5), Sequence(2), "a refusal takes no number");
     let write = rig.write();
     assert_eq!((write.bytes, write.last), (MAX_WRITE_BYTES as usize, Sequence(1)));

@@ -57,7 +57,10 @@ impl JournalWriter {
     /// Whether one more file may be created: beyond the limit only if the next write does not fit in the newest one.
     pub(super) fn may_prepare(&self) -> bool {
         let waits = !self.pending.is_empty();
-        self.files.is_below_limit() || (self.is_file_used_up() && self.files.may_exceed(self.file.is_some(), waits))
+        // Large records leave more of a file unused than their admission assumed, and must not block reclamation.
+        self.files.is_below_limit()
+            || self.large_file_bytes().is_some()
+            || (self.is_file_used_up() && self.files.may_exceed(self.file.is_some(), waits))
     }
 
     /// Whether the open file has no space for the next record, or for a mark.
@@ -66,8 +69,14 @@ impl JournalWriter {
         !self.fits(next.max(BLOCK_BYTES))
     }
 
+    /// The size of the next file, if large records determine it.
+    pub(super) fn required_file_bytes(&self) -> Option<u64> {
+        self.large_file_bytes().or(self.large.expected_bytes.filter(|_| !self.is_file_used_up()))
+    }
+
     /// Plans to preallocate the next file. At most one is being prepared or ready, and spare files are used first.
     pub fn prepare(&mut self) -> Option<FileOp> {
+        self.discard_small_files();
         let busy = self.free.is_some() || self.preparing.is_some();
         if busy || !self.may_prepare() || self.poison.is_some() || self.ending == Ending::Done {
             return None;
@@ -79,6 +88,7 @@ impl JournalWriter {
             return None;
         }
         let bytes = if self.awaits_small_file() { self.config.smallest_file_bytes() } else { self.config.file_bytes };
+        let bytes = self.required_file_bytes().unwrap_or(bytes);
         let path = self.name_free();
         self.preparing = Some(Free { path: path.clone(), reused: false, bytes });
         let needs_zeros = self.config.kind == JournalKind::Synced && !self.has_large_writes();
@@ -113,7 +123,8 @@ impl JournalWriter {
 
     /// Makes a spare file the next one, if none is ready.
     fn adopt_spare(&mut self) -> bool {
-        let may = self.free.is_none() && self.preparing.is_none() && self.may_prepare();
+        let is_enough = self.required_file_bytes().is_none_or(|bytes| bytes <= self.config.file_bytes);
+        let may = is_enough && self.free.is_none() && self.preparing.is_none() && self.may_prepare();
         let Some(path) = self.spares.pop_if(|_| may) else { return false };
         (self.free, self.retry_prepare_at) = (Some(Free { path, reused: true, bytes: self.config.file_bytes }), None);
         true
@@ -161,8 +172,11 @@ impl JournalWriter {
     /// Plans to remove or recycle the next reclaimed file, one at a time.
     pub fn start_removal(&mut self, now: MonoTime) -> Option<FileOp> {
         self.clock = self.clock.max(now);
-        if self.poison.is_some() {
+        if self.poison.is_some() || self.large.is_discarding || self.files.is_removing() {
             return None;
+        }
+        if let Some(op) = self.large.start_discard() {
+            return Some(op);
         }
         let upcoming = self.spares.len() + usize::from(self.free.is_some() || self.preparing.is_some());
         let (from, is_kept) = self.files.next_removal(self.clock, upcoming)?;
@@ -186,10 +200,12 @@ impl JournalWriter {
         self.spares.extend(recycling.filter(|_| result.is_ok()));
         // A file that was already deleted counts as removed.
         let result = result.or_else(|error| if error.is_missing() { Ok(()) } else { Err(error) });
-        self.files.removed(&result, self.clock);
+        if !std::mem::take(&mut self.large.is_discarding) {
+            self.files.removed(&result, self.clock);
+            self.counters.files_freed += u64::from(result.is_ok());
+        }
         // Records may be waiting for a file, even at the limit, where only this removal has made one available.
         self.adopt_spare();
-        self.counters.files_freed += u64::from(result.is_ok());
         if let Err(error) = result
             && error.is_sync()
         {

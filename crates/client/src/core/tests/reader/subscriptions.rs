@@ -163,3 +163,20 @@ fn a_reader_that_a_reconnect_finds_impossible_to_open_is_gone() {
     assert!(matches!(world.opened[&key], Err(ClientError::NotFound(_))), "{:?}", world.opened);
     assert!(world.core.subscribers.readers.is_empty());
 }
+
+#[test]
+fn a_high_batch_limit_gets_a_small_window_that_is_refilled_at_once() {
+    let mut world = World::connected();
+    let topic = Topic { max_batch_bytes: 17 << 20, ..topic(1) };
+    let config = ReaderConfig { credit_bytes: 1, ..Default::default() };
+    let key = world.with(|core, now| core.open_reader(now, topic, &config, Duration::from_secs(30))).unwrap();
+    let subscribe = subscribed(&mut world, 0, 100);
+    assert_eq!(subscribe.credit_bytes, 1 << 20);
+    for (offset, bytes) in [(0, 10), (1, 2 << 20)] {
+        let value = "x".repeat(bytes);
+        deliver(&mut world, &subscribe, offset, &[&value], 100);
+        drain(&mut world, key);
+        let credit: proto::Credit = world.next_sent(Op::Credit).expect("credit").message().unwrap();
+        assert_eq!(credit.bytes, delivered(offset, &[&value]).len() as u64);
+    }
+}

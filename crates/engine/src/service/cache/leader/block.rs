@@ -1,7 +1,7 @@
 //! One block's access to the keys. Its operations are known only as it runs, so they are admitted here.
 
 use bytes::Bytes;
-use lockgate_wire::cache::MAX_ITEM_BYTES;
+use lockgate_wire::cache::MAX_TRANSACTION_BYTES;
 use lockgate_wire::proto::{CacheOp, CacheResult, CacheStatus, CacheTransaction};
 use lockgate_wire::transaction::{Keyspace, MAX_BLOCK_OPS};
 use lockgate_wire::{Error, ErrorKind};
@@ -16,7 +16,7 @@ use crate::service::leader::Leader;
 /// The largest cache whose keys a block may list.
 const MAX_LISTED_KEYS: u64 = 100_000;
 /// Bounds the memory of the keys and values that a block writes or lists.
-const MAX_BYTES: usize = 2 * MAX_ITEM_BYTES;
+const MAX_BYTES: usize = 2 * MAX_TRANSACTION_BYTES;
 
 pub(super) struct Block<'a, 'b> {
     pub(super) cx: &'a Leader<'b>,
@@ -50,7 +50,7 @@ impl Block<'_, '_> {
         if (op.is_write() && writer.is_none()) || (op.is_read() && write_only) || (op.stores_data() && stores_nothing) {
             return Err(undeclared());
         }
-        check(op, self.cx.topic)?;
+        check(op, self.cx.topic, self.cx.env.has_large_values())?;
         let own = owner(&op.key, self.cx.topic);
         if own != partition {
             return Err(invalid(format!(

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::features::CACHE_TRANSACTIONS;
 use lockgate_catalog::settings::Eviction;
+use lockgate_consensus::LARGE_ENTRY_BYTES;
 use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ScanCacheOk};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use prost::Message;
@@ -47,6 +48,7 @@ const GATHERED_REQUEST_BYTES: usize = 512;
 struct Proposed {
     index: LogIndex,
     origins: Vec<Origin>,
+    is_large: bool,
 }
 
 /// See the module. It exists while its replica is a serving leader.
@@ -122,7 +124,20 @@ impl CacheLeader {
 
     /// Whether requests wait for eviction, for the partition to change its journal, or for others to join them.
     fn is_held(&self, cx: &Leader<'_>) -> bool {
-        (self.removing.is_some() && is_far_over(cx)) || cx.holds_proposals() || self.is_gathering(cx)
+        (self.removing.is_some() && is_far_over(cx))
+            || cx.holds_proposals()
+            || self.is_gathering(cx)
+            || self.awaits_large_entry()
+    }
+
+    fn is_next_large(&self) -> bool {
+        let bytes = |batch: &Batch| batch.ops.iter().map(CacheOp::item_bytes).sum::<usize>();
+        self.waiting.front().is_some_and(|(_, batch)| bytes(batch) > LARGE_ENTRY_BYTES)
+    }
+
+    /// Raft admits one large entry at a time, and would reject the next.
+    fn awaits_large_entry(&self) -> bool {
+        self.is_next_large() && self.proposed.iter().any(|proposed| proposed.is_large)
     }
 
     /// As with publishes, small writes behind an entry in flight share one entry per journal write.
@@ -214,6 +229,7 @@ impl Service for CacheLeader {
             self.propose_removals(cx, shared_bytes);
         }
         while !self.waiting.is_empty() && !self.is_held(cx) {
+            let is_large = self.is_next_large();
             let (mut change, mut origins, mut bytes) = (entry(cx), Vec::new(), 0);
             while let Some((origin, batch)) = self.waiting.pop_front_if(|(_, batch)| {
                 bytes += batch.encoded_len() + 8;
@@ -223,7 +239,7 @@ impl Service for CacheLeader {
                 change.batches.push(batch);
             }
             match cx.propose(Change::Cache(change)) {
-                Ok(index) => self.proposed.push_back(Proposed { index, origins }),
+                Ok(index) => self.proposed.push_back(Proposed { index, origins, is_large }),
                 Err(error) => origins.into_iter().for_each(|origin| cx.outbox.reject(origin, &error)),
             }
         }

@@ -22,6 +22,8 @@ use crate::service::leader::Leader;
 const RESPONSE_BYTES: usize = 8 << 10;
 /// Covers the encoding around a request's writes: the entry's settings, the writer, and a remembered response.
 const RESERVED_BYTES: usize = 33 << 10;
+/// A block's replies without the feature "large values", when a gateway may be unable to decode a long body.
+const EARLIER_REPLY_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Transactions {
@@ -122,6 +124,13 @@ fn encoded_bytes(writes: &[Write]) -> usize {
     prost::encoding::message::encoded_len_repeated(1, writes)
 }
 
+/// The most that one block may write: an ordinary entry, or as much as the topic's largest item.
+fn max_write_bytes(cx: &Leader<'_>) -> usize {
+    let ordinary = cx.max_entry_bytes().saturating_sub(RESERVED_BYTES);
+    let large = cx.topic.config.max_batch_bytes.min(cx.env.node.topic_limits(true).max_batch_bytes());
+    if cx.env.has_large_values() { ordinary.max(large as usize) } else { ordinary }
+}
+
 impl<'a> Run<'a> {
     /// Runs the first blocks of a request. `None`: it has to wait for the next entry.
     fn request(&mut self, cx: &Leader<'a>, request: &CacheTransaction) -> Option<(CacheTransactionOk, Vec<Write>)> {
@@ -163,12 +172,19 @@ impl<'a> Run<'a> {
         }
         let mut keys = Block { cx, request, draft: &mut self.draft, counts: &mut self.counts, ops: 0, bytes: 0 };
         let replies = cx.env.executor.borrow_mut().run(cx.now(), (request, block), &mut keys)?;
+        if !cx.env.has_large_values() && replies.iter().map(Bytes::len).sum::<usize>() > EARLIER_REPLY_BYTES {
+            let message = format!(
+                "the reply exceeds {EARLIER_REPLY_BYTES} bytes, so the transaction had no effect; read less in it, or \
+                 finalize the upgrade"
+            );
+            return Err(Error::new(ErrorKind::RequestTooLarge, message));
+        }
         let writes = self.draft.writes();
-        let (bytes, max) = (encoded_bytes(&writes), cx.max_entry_bytes().saturating_sub(RESERVED_BYTES));
+        let (bytes, max) = (encoded_bytes(&writes), max_write_bytes(cx));
         if bytes > max {
             let message = format!(
                 "the transaction writes {bytes} bytes, at most {max} are allowed, so it had no effect; split it, or \
-                 raise journal.max_write_bytes"
+                 raise the topic's max_batch_bytes once any upgrade is finalized"
             );
             return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64));
         }

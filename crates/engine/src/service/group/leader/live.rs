@@ -4,7 +4,9 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
 use super::classic::ClassicRoster;
 use super::membership::Roster;
+use crate::api::Departures;
 use crate::api::Origin;
+use crate::runtime::Env;
 use crate::runtime::Outbox;
 use crate::service::leader::Leader;
 
@@ -103,6 +105,13 @@ impl LiveGroup {
 
     pub(super) fn stop_waiting(&mut self, outbox: &mut Outbox, matches: impl Fn(&Origin) -> bool) {
         either!(&mut self.protocol, roster => roster.stop_waiting(outbox, matches));
+    }
+
+    /// Kafka clients bring session timeouts that cover a reconnect.
+    pub(super) fn await_interrupted(&mut self, env: &Env, departures: &Departures) {
+        if let Protocol::Native(roster) = &mut self.protocol {
+            roster.await_interrupted(env, departures);
+        }
     }
 
     pub(super) fn reject_heartbeats(&mut self, outbox: &mut Outbox, error: &Error) {

@@ -6,7 +6,9 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, proto};
 
 use super::assignor;
 use super::queries::{Access, assignment, open_versions};
+use crate::api::{Departure, Departures, SessionRef};
 use crate::api::{Heartbeat, Origin};
+use crate::runtime::Env;
 use crate::runtime::Outbox;
 use crate::service::Change;
 use crate::service::group::state::{Action, GroupChange, Member, Membership, check_instance, unknown_member};
@@ -36,6 +38,8 @@ pub(super) struct Roster {
 /// What is known of a member beside its replicated state.
 struct Presence {
     host: String,
+    /// Of its last heartbeat.
+    session: Option<SessionRef>,
     expires_at: MonoTime,
     /// When it has to have released its revoked partitions.
     release_by: Option<MonoTime>,
@@ -57,6 +61,7 @@ impl Presence {
             expires_at: now.plus_ms(member.session_timeout_ms.into()),
             release_by: None,
             poll: None,
+            session: None,
             host: String::new(),
         };
         presence.follow(now, member);
@@ -147,6 +152,7 @@ impl Roster {
         presence.expires_at = now.plus_ms(member.session_timeout_ms.into());
         presence
             .reject(cx.outbox, &Error::new(ErrorKind::Overloaded, "a newer heartbeat of the member replaced this one"));
+        presence.session = Some(origin.session());
         cx.outbox.waits(&mut origin);
         let until = Some(now.plus_ms(beat.max_wait_ms.min(member.session_timeout_ms / 3).into()));
         let open_versions = open_versions(&cx.env.view, cx.state.groups.get(&self.name), member);
@@ -309,6 +315,16 @@ impl Roster {
             if presence.poll.as_ref().is_some_and(|poll| matches(&poll.origin)) {
                 presence
                     .reject(outbox, &Error::new(ErrorKind::Overloaded, "the heartbeat's session has changed; retry"));
+            }
+        }
+    }
+
+    /// Gives the members whose gateway has failed the time to find another.
+    pub(super) fn await_interrupted(&mut self, env: &Env, departures: &Departures) {
+        let until = env.now.mono.plus_ms(env.node.limits.silence_grace_ms());
+        for presence in self.presences.values_mut() {
+            if presence.session.is_some_and(|session| departures.get(&session) == Some(&Departure::Interrupted)) {
+                presence.expires_at = presence.expires_at.max(until);
             }
         }
     }

@@ -23,9 +23,11 @@ use self::lag::LagMeter;
 use self::live::{LiveGroup, Protocol};
 use self::queries::Access;
 use super::state::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
+use crate::api::Departures;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
 use crate::assertions::impossible;
+use crate::runtime::Env;
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::{Leader, Round, Service};
 use crate::service::{Change, Effects, State};
@@ -229,6 +231,11 @@ impl Service for Coordinator {
 
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
         self.rosters.values_mut().for_each(|roster| roster.stop_waiting(outbox, matches));
+    }
+
+    fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
+        self.stop_waiting(outbox, &|origin| departures.contains_key(&origin.session()));
+        self.rosters.values_mut().for_each(|roster| roster.await_interrupted(env, departures));
     }
 
     fn step_down(self: Box<Self>, outbox: &mut Outbox, _: CloseReason, error: &Error) {

@@ -9,6 +9,7 @@ use std::ops::Range;
 use lockgate_wire::proto::MessageState;
 use roaring::RoaringTreemap;
 
+use super::isolation::Isolation;
 use crate::service::map::PagedMap;
 
 #[derive(Default)]
@@ -35,10 +36,7 @@ pub(super) struct Backlog {
     pub(super) fenced: RoaringTreemap,
     /// Delivered before, by this leader.
     pub(super) returned: RoaringTreemap,
-    /// Held by a lost member together with others.
-    suspects: RoaringTreemap,
-    /// Suspects that were lost again, and are now delivered alone.
-    pub(super) isolated: RoaringTreemap,
+    pub(super) isolation: Isolation,
 }
 
 impl Backlog {
@@ -54,8 +52,8 @@ impl Backlog {
 
     /// Forgets the index, after the ordering has changed.
     pub(super) fn reindex(&mut self) {
-        let Self { start, taken, dead, returned, .. } = std::mem::take(self);
-        *self = Self { start, indexed: start, taken, dead, returned, ..Self::default() };
+        let Self { start, taken, dead, returned, isolation, .. } = std::mem::take(self);
+        *self = Self { start, indexed: start, taken, dead, returned, isolation, ..Self::default() };
     }
 
     /// Makes a message its key's message in progress. Returns false if there is one.
@@ -175,11 +173,7 @@ impl Backlog {
 
     /// Requeues the messages of a lost member. Any of them may have crashed it, so none counts a failure.
     pub(super) fn requeue_lost(&mut self, offsets: Vec<u64>) {
-        for offset in &offsets {
-            if !self.suspects.insert(*offset) {
-                self.isolated.insert(*offset);
-            }
-        }
+        offsets.iter().for_each(|offset| self.isolation.lost_with_others(*offset));
         self.requeue(offsets);
     }
 
@@ -188,10 +182,12 @@ impl Backlog {
         for set in self.sets().into_iter().filter(|set| !set.is_empty()) {
             set.remove(offset);
         }
+        self.isolation.remove(offset);
         self.release_key(offset);
     }
 
     pub(super) fn remove_below(&mut self, end: u64) {
+        self.isolation.remove_below(end);
         (self.start, self.indexed) = (self.start.max(end), self.indexed.max(end));
         for set in self.sets() {
             set.remove_range(..end);
@@ -201,8 +197,8 @@ impl Backlog {
         }
     }
 
-    fn sets(&mut self) -> [&mut RoaringTreemap; 9] {
-        let Self { ready, delayed, blocked, taken, dead, fenced, returned, suspects, isolated, .. } = self;
-        [ready, delayed, blocked, taken, dead, fenced, returned, suspects, isolated]
+    fn sets(&mut self) -> [&mut RoaringTreemap; 7] {
+        let Self { ready, delayed, blocked, taken, dead, fenced, returned, .. } = self;
+        [ready, delayed, blocked, taken, dead, fenced, returned]
     }
 }

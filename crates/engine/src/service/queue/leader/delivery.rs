@@ -23,6 +23,8 @@ const EXPIRY_RECHECK_MS: i64 = 1_000;
 /// The messages that one round examines for a group, and the bytes that it decodes.
 pub(super) const STEP_MESSAGES: usize = 8_192;
 const STEP_BYTES: usize = 4 << 20;
+/// Covers everything around a single message in its frame.
+const FRAMING_BYTES: u32 = 4 << 10;
 /// Ready messages at which indexing pauses. Up to this backlog, the count of delayed messages is exact.
 const READY_AHEAD: usize = 10_000;
 /// Delayed messages at which indexing pauses, at about 20 bytes each.
@@ -40,6 +42,8 @@ pub(super) struct Round<'a, 'b> {
     is_durable: bool,
     /// Whether leases could not be logged now.
     is_suspended: bool,
+    /// While suspects wait for an idle member, this one drains, and the others get the messages behind them.
+    draining: Option<u64>,
 }
 
 impl<'a, 'b> Round<'a, 'b> {
@@ -52,7 +56,18 @@ impl<'a, 'b> Round<'a, 'b> {
         let (ledger, decoded_before) = (cx.state.work.of(group.id), records.decoded_bytes);
         let is_durable = cx.env.has_features(DURABLE_LEASES);
         let is_suspended = is_durable && (cx.is_transferring() || (group.is_ordered() && cx.check_space().is_err()));
-        Self { group, cx, ledger, records, next_tag, examined: 0, decoded_before, is_durable, is_suspended }
+        Self {
+            group,
+            cx,
+            ledger,
+            records,
+            next_tag,
+            examined: 0,
+            decoded_before,
+            is_durable,
+            is_suspended,
+            draining: None,
+        }
     }
 
     /// Returns whether it stopped at the bound of a round.
@@ -167,10 +182,13 @@ impl<'a, 'b> Round<'a, 'b> {
         }
         let arrival = (append_time, self.cx.state.stream.clock_offsets.at(offset));
         let schedule = schedule(record, arrival, (&self.group.config, self.cx.topic.kind == TopicKind::Queue));
-        let due = schedule.not_before.max(self.ledger.failure(offset).retry_at);
-        if schedule.expires <= self.cx.time && !self.cx.env.may_delete() {
-            // A stale view may have a shorter time to live.
+        let failure = self.ledger.failure(offset);
+        let (due, is_exhausted) = (schedule.not_before.max(failure.retry_at), self.group.is_exhausted(failure));
+        if (is_exhausted || schedule.expires <= self.cx.time) && !self.cx.env.may_delete() {
+            // A stale view may have fewer attempts or a shorter time to live.
             self.group.backlog.delay(offset, self.cx.time.saturating_add(EXPIRY_RECHECK_MS));
+        } else if is_exhausted {
+            self.group.kill(self.cx, offset, Death::MaxAttempts);
         } else if schedule.expires <= self.cx.time {
             self.group.kill(self.cx, offset, Death::Expired);
         } else if due > self.cx.time {
@@ -181,10 +199,32 @@ impl<'a, 'b> Round<'a, 'b> {
         None
     }
 
+    fn plan_isolation(&mut self) {
+        let Dispatcher { backlog, members, config, is_paused, .. } = &mut *self.group;
+        self.draining = None;
+        if !backlog.isolation.messages.is_empty()
+            && !*is_paused
+            && backlog.ready.min().is_some_and(|first| backlog.isolation.messages.contains(first))
+            && let Some(member) = members.least_busy()
+        {
+            backlog.isolation.start(self.cx.now());
+            // An exclusive group keeps its order.
+            self.draining = (!config.exclusive && members.next(false, true, None).is_none()).then_some(member);
+        }
+    }
+
+    fn first_ready(&self) -> Option<u64> {
+        let backlog = &self.group.backlog;
+        match self.draining {
+            Some(_) => backlog.ready.iter().find(|offset| !backlog.isolation.messages.contains(*offset)),
+            None => backlog.ready.min(),
+        }
+    }
+
     /// The first ready message that is due and has not expired.
     fn head(&mut self) -> Option<(u64, Arc<Batch>)> {
         loop {
-            let offset = self.group.backlog.ready.min()?;
+            let offset = self.first_ready()?;
             let batch = self.batch(Stage::Delivery, offset)?;
             match batch.record(offset) {
                 None if batch.gap_end(offset).is_some() => {
@@ -210,16 +250,26 @@ impl<'a, 'b> Round<'a, 'b> {
         if group.is_paused || self.is_suspended || numbers == 0 || offset >= group.horizon.limit {
             return None;
         }
-        let alone = group.backlog.isolated.contains(offset);
-        let (id, member, candidates) = group.members.next(group.config.exclusive, alone)?;
+        let alone = group.backlog.isolation.messages.contains(offset);
+        let (id, member, candidates) = group.members.next(group.config.exclusive, alone, self.draining)?;
         let (messages, bytes) = member.capacity();
         let share = if alone { 1 } else { (group.backlog.ready.len() as usize).div_ceil(candidates) };
         Some((id, (member.link, member.attachment), messages.min(share).min(numbers), bytes))
     }
 
+    /// The size above which this message is delivered compressed. One that fits every client's frame only as it was
+    /// published is compressed again, even if the topic would take it uncompressed.
+    fn max_uncompressed_bytes(&self, batch: &Batch, offset: u64) -> Option<u64> {
+        let (record, max) = (batch.record(offset)?, self.cx.topic.config.max_batch_bytes);
+        let common = self.cx.env.node.limits.common_frame_bytes().saturating_sub(FRAMING_BYTES);
+        let needs_compression = record_bytes(record) > common as usize && batch.share_of(record) <= common;
+        Some(if needs_compression { max.min(u64::from(common)) } else { max })
+    }
+
     /// Makes one delivery. `None`: there is no message or no recipient.
     fn deliver(&mut self) -> Option<()> {
-        let first = self.group.backlog.ready.min()?;
+        self.plan_isolation();
+        let first = self.first_ready()?;
         self.group.members.stagger(self.cx.id.partition);
         let is_checked = self.group.head.is_some_and(|head| head.offset == first && head.expires > self.cx.time);
         if is_checked && self.recipient(first).is_none() {
@@ -232,8 +282,8 @@ impl<'a, 'b> Round<'a, 'b> {
             Link::Waiting { max_bytes, .. } => max_bytes,
             _ => self.cx.env.node.limits.delivery_bytes as usize,
         };
-        let (append_time, alone) = (batch.append_time, self.group.backlog.isolated.contains(first));
-        let mut builder = builder_for(batch.record(first)?, self.cx.topic.config.max_batch_bytes);
+        let (append_time, alone) = (batch.append_time, self.group.backlog.isolation.messages.contains(first));
+        let mut builder = builder_for(batch.record(first)?, self.max_uncompressed_bytes(&batch, first)?);
         let (first_tag, lease_ms) = (*self.next_tag, self.group.config.lease_ms);
         let mut leases =
             proto::Leases { first_tag, lease_ms: lease_ms as u32, is_isolated: alone, ..proto::Leases::default() };
@@ -244,7 +294,7 @@ impl<'a, 'b> Round<'a, 'b> {
             let (size, group) = (record_bytes(record), &mut *self.group);
             let fits = offset < group.horizon.limit.min(fence)
                 && bytes + size <= max_bytes
-                && !group.backlog.isolated.contains(offset);
+                && !group.backlog.isolation.messages.contains(offset);
             if !(granted.is_empty() || fits) || builder.push(record).is_err() {
                 break;
             }
@@ -264,6 +314,9 @@ impl<'a, 'b> Round<'a, 'b> {
             // Encoded again, it would exceed the size of any batch.
             self.group.kill(self.cx, first, Death::Malformed);
             return Some(());
+        }
+        if alone {
+            self.group.backlog.isolation.start(self.cx.now());
         }
         *self.next_tag += granted.len() as u64;
         self.group.members.grant(member, first_tag, &granted, (self.cx.now().plus_ms(lease_ms), alone));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use lockgate_catalog::features::DURABLE_LEASES;
+use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_catalog::settings::Ordering;
 use lockgate_catalog::view::TopicView;
 use lockgate_catalog::work_group::WorkGroup;
@@ -210,16 +211,17 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// The extension of a logged lease is confirmed once it is committed, unless the disk is full.
+    /// An extension is confirmed once it is committed, unless the disk is full.
     fn extend(&mut self, cx: &mut Leader<'_>, origin: Origin, (member, mut tags): (u64, Vec<u64>), lease_ms: u32) {
         let deadline = cx.now().plus_ms(if lease_ms == 0 { self.config.lease_ms } else { lease_ms.into() });
         let (decided, has_space) = (self.changes.decided(), cx.check_space().is_ok());
+        self.members.heard_from(cx.env, member);
         tags.retain(|&tag| {
-            let is_logged = self.members.extend(member, tag, deadline);
-            if is_logged == Some(true) && has_space {
+            let is_held = self.members.extend(member, tag, deadline);
+            if is_held && has_space && cx.env.has_features(DURABLE_LEASES) {
                 self.lease_log.log((&mut self.members, &mut self.changes), member, tag..tag + 1);
             }
-            is_logged.is_none()
+            !is_held
         });
         let response = proto::ExtendOk { stale_tags: tags };
         if self.changes.decided() == decided {
@@ -232,13 +234,19 @@ impl Dispatcher {
         (1..=u64::from(cx.state.work.of(self.id).failure(offset).count) + 1).contains(&self.config.max_attempts)
     }
 
+    /// Whether a message's postponed death is due by this view.
+    pub(super) fn is_exhausted(&self, failure: Failure) -> bool {
+        failure.may_be_last && (1..=u64::from(failure.count)).contains(&self.config.max_attempts)
+    }
+
     /// Counts a failure. Without a delay, the backoff applies.
     fn fail(&mut self, cx: &mut Leader<'_>, offset: u64, delay_ms: Option<u64>, was_lost: bool) {
-        if self.is_last_attempt(cx, offset) {
+        let may_be_last = self.is_last_attempt(cx, offset);
+        if may_be_last && (cx.env.may_delete() || !cx.env.view.has_features(LASTING_FAULTS)) {
             return self.kill(cx, offset, Death::MaxAttempts);
         }
         let count = cx.state.work.of(self.id).failure(offset).count.saturating_add(1);
-        let mut failure = Failure { count, was_lost, ..Failure::default() };
+        let mut failure = Failure { count, was_lost, may_be_last, ..Failure::default() };
         let delay_ms = delay_ms.unwrap_or_else(|| backoff_ms(&self.config, offset, failure));
         failure.retry_at = cx.time.saturating_add_unsigned(delay_ms);
         self.changes.push(Decision::Failed(failure), offset);
@@ -252,8 +260,9 @@ impl Dispatcher {
         if self.config.dead_letter.is_none() && cx.env.may_delete() {
             return self.dead_letters.drop_message(&mut self.changes, offset, death);
         }
-        let has_failed = matches!(death, Death::Rejected | Death::MaxAttempts);
-        let count = cx.state.work.of(self.id).failure(offset).count.saturating_add(has_failed.into());
+        let failure = cx.state.work.of(self.id).failure(offset);
+        let has_failed = matches!(death, Death::Rejected | Death::MaxAttempts) && !self.is_exhausted(failure);
+        let count = failure.count.saturating_add(has_failed.into());
         self.changes.push(Decision::Failed(Failure { count, death: death as i32, ..Failure::default() }), offset);
     }
 
@@ -337,15 +346,20 @@ impl Dispatcher {
                 None => return,
                 Some(Overdue::Lease(offset)) => {
                     cx.outbox.metrics.work.expired_leases += 1;
+                    self.backlog.isolation.lost_alone(offset);
                     self.fail(cx, offset, None, false);
                 }
                 // A message of another partition may have crashed the member. This one is marked, so that its next
                 // start is announced, and gets at most its first failure.
                 Some(Overdue::Unannounced(offset)) => {
+                    self.backlog.isolation.lost_alone(offset);
                     let count = cx.state.work.of(self.id).failure(offset).count.max(1);
                     self.changes.push(Decision::Failed(Failure { count, was_lost, ..Failure::default() }), offset);
                 }
-                Some(Overdue::Started(offset)) => self.fail(cx, offset, Some(0), was_lost),
+                Some(Overdue::Started(offset)) => {
+                    self.backlog.isolation.lost_alone(offset);
+                    self.fail(cx, offset, Some(0), was_lost);
+                }
                 Some(Overdue::Suspects(offsets)) => self.backlog.requeue_lost(offsets),
                 Some(Overdue::Batch(offsets)) => {
                     cx.outbox.metrics.work.expired_leases += offsets.len() as u64;
@@ -359,6 +373,10 @@ impl Dispatcher {
     /// Does a bounded amount of work, and returns when more is due.
     pub(super) fn run(&mut self, cx: &mut Leader<'_>, records: &mut Records, next_tag: &mut u64) -> Option<MonoTime> {
         self.trim(cx);
+        // Before a loss can start the next period.
+        if self.backlog.isolation.end_if_due(cx.now()) {
+            self.members.end_reservations();
+        }
         self.expire(cx);
         if self.config.exclusive {
             self.members.replace_stopped();
@@ -384,6 +402,7 @@ impl Dispatcher {
             has_more.then(|| cx.now()),
             horizon,
             self.members.deadline(),
+            self.backlog.isolation.ends_at,
             self.members.end_waits(cx.env, cx.outbox, if is_loading { READ_GRACE_MS } else { 0 }),
             self.backlog.next_due().into_iter().chain(expiry).min().map(|time| cx.when(time)),
             if self.is_ordered() { self.expansion.run(cx, &self.name, &self.backlog) } else { None },

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_wire::proto;
 
 use super::members::Link;
@@ -25,13 +26,22 @@ impl Grant {
     }
 
     pub(super) fn send(self, cx: &mut Leader<'_>) {
-        let (next_offset, Self { link, leases, batch, append_time, .. }) = (self.tags().end, self);
+        let (next_offset, Self { link, mut leases, batch, append_time, .. }) = (self.tags().end, self);
         let metrics = &mut cx.outbox.metrics;
         metrics.work.deliveries += leases.offsets.len() as u64;
         metrics.work.redeliveries += leases.redelivered.iter().filter(|is| **is).count() as u64;
         cx.outbox.count_delivery(cx.id.topic, leases.offsets.len() as u64, batch.len());
         match link {
             Link::Subscribed { subscription: (session, subscription), .. } => {
+                let limits = &cx.env.node.limits;
+                // A successor of an earlier release waits only for the reconnect grace.
+                let silence_ms = if cx.env.has_features(LASTING_FAULTS) {
+                    limits.silence_grace_ms()
+                } else {
+                    limits.reconnect_grace_ms.max(limits.heartbeat_ms.into())
+                };
+                [leases.reconnect_grace_ms, leases.silence_grace_ms] =
+                    [limits.reconnect_grace_ms, silence_ms].map(|ms| Some(u32::try_from(ms).unwrap_or(u32::MAX)));
                 let body = proto::Deliver {
                     subscription_id: subscription.0,
                     next_offset,

@@ -49,7 +49,7 @@ impl LeaseLog {
             (cx.now(), ledger.progress.lease_clock_ms, cx.env.node.limits.reconnect_grace_ms);
         for (offset, lease) in ledger.leases.iter() {
             let left_ms = lease.deadline_ms.saturating_sub(clock_ms).max(grace_ms.min(lease_ms));
-            members.inherit(*offset, lease, now.plus_ms(left_ms), now.plus_ms(grace_ms));
+            members.inherit(*offset, lease, now.plus_ms(left_ms), now.plus_ms(cx.env.node.limits.silence_grace_ms()));
             backlog.take(*offset);
         }
         Self {

@@ -55,8 +55,10 @@ pub(super) struct Member {
     leased_bytes: u64,
     prefetch: usize,
     prefetch_bytes: u64,
-    /// It holds an isolated message, and gets no other.
+    /// It holds only a message that was delivered alone.
     is_isolated: bool,
+    /// It gets no other message beside that one.
+    is_reserved: bool,
     pub(super) kind: Kind,
     /// Identifies its last subscription or request.
     pub(super) attachment: u64,
@@ -84,7 +86,7 @@ impl Member {
 
     fn can_receive(&self) -> bool {
         let is_linked = matches!(self.link, Link::Subscribed { slot_is_free: true, .. } | Link::Waiting { .. });
-        is_linked && !self.is_isolated && matches!(self.capacity(), (1.., 1..))
+        is_linked && !self.is_reserved && matches!(self.capacity(), (1.., 1..))
     }
 }
 
@@ -284,6 +286,7 @@ impl Members {
     fn update(&mut self, id: u64) {
         let Some(member) = self.by_id.get_mut(&id) else { return };
         member.is_isolated &= !member.leases.is_empty();
+        member.is_reserved &= member.is_isolated;
         match (member.can_receive(), member.turn) {
             (true, None) => {
                 self.counter += 1;
@@ -322,11 +325,23 @@ impl Members {
         }
     }
 
-    /// The member that gets the next delivery, and how many can take one. With `alone`, it must hold nothing.
-    pub(super) fn next(&self, is_exclusive: bool, alone: bool) -> Option<(u64, &Member, usize)> {
+    /// Lets the holders of isolated messages take others again.
+    pub(super) fn end_reservations(&mut self) {
+        self.by_id.values_mut().for_each(|member| member.is_reserved = false);
+        self.ids().into_iter().for_each(|id| self.update(id));
+    }
+
+    /// The available member that should become idle first.
+    pub(super) fn least_busy(&self) -> Option<u64> {
+        self.turns.values().copied().min_by_key(|id| (self.held(*id).0, *id))
+    }
+
+    /// The member other than `spared` that gets the next delivery, and how many can take one. With `alone`, it must hold
+    /// nothing.
+    pub(super) fn next(&self, is_exclusive: bool, alone: bool, spared: Option<u64>) -> Option<(u64, &Member, usize)> {
         let (candidates, count) = if is_exclusive { (&self.by_age, 1) } else { (&self.turns, self.turns.len()) };
         let active = self.active.filter(|_| is_exclusive).map(|(id, _)| id);
-        let ids = active.into_iter().chain(candidates.values().copied()).take(count);
+        let ids = active.into_iter().chain(candidates.values().copied()).take(count).filter(|id| Some(*id) != spared);
         let mut candidates = ids.filter_map(|id| Some((id, self.by_id.get(&id)?, count)));
         let is_idle = |member: &Member| {
             member.leases.is_empty() && !matches!(member.kind, Kind::Puller(Pull { holds_others: true, .. }))
@@ -354,7 +369,7 @@ impl Members {
             member.leased_bytes += u64::from(bytes);
             self.expiries.insert((deadline, tag, id));
         }
-        member.is_isolated = alone;
+        (member.is_isolated, member.is_reserved) = (alone, alone);
         let link = match member.link {
             Link::Subscribed { subscription, .. } => Link::Subscribed { subscription, slot_is_free: false },
             _ => Link::None,
@@ -401,13 +416,13 @@ impl Members {
         }
     }
 
-    /// Returns whether the lease is logged, or `None` if the tag is not the member's.
-    pub(super) fn extend(&mut self, id: u64, tag: u64, deadline: MonoTime) -> Option<bool> {
-        let lease = self.by_id.get_mut(&id)?.leases.get_mut(&tag)?;
+    /// Returns whether the tag is the member's.
+    pub(super) fn extend(&mut self, id: u64, tag: u64, deadline: MonoTime) -> bool {
+        let Some(lease) = self.by_id.get_mut(&id).and_then(|member| member.leases.get_mut(&tag)) else { return false };
         self.expiries.remove(&(std::mem::replace(&mut lease.deadline, deadline), tag, id));
         self.expiries.insert((deadline, tag, id));
         (lease.is_extended, lease.is_unconfirmed) = (true, false);
-        Some(lease.is_logged)
+        true
     }
 
     fn remove(&mut self, id: u64) -> Vec<u64> {
@@ -436,9 +451,30 @@ impl Members {
             match departure {
                 Departure::Closed => released.extend(self.remove(id)),
                 Departure::Broken => drop(self.relink(id, Link::Dormant(until))),
+                Departure::Interrupted => self.await_return(env, id),
             }
         }
         Some(released)
+    }
+
+    pub(super) fn interrupt(&mut self, env: &Env, subscription: Subscription) {
+        if let Some(&id) = self.by_subscription.get(&subscription) {
+            self.await_return(env, id);
+        }
+    }
+
+    /// A worker relies on its leases for the silence grace after each Extend, whether or not it is subscribed.
+    pub(super) fn heard_from(&mut self, env: &Env, id: u64) {
+        if self.by_id.get(&id).is_some_and(|member| matches!(member.link, Link::Dormant(_))) {
+            self.await_return(env, id);
+        }
+    }
+
+    /// A member without leases would only delay an exclusive group's standby.
+    fn await_return(&mut self, env: &Env, id: u64) {
+        let limits = &env.node.limits;
+        let grace_ms = if self.held(id).0 > 0 { limits.silence_grace_ms() } else { limits.reconnect_grace_ms };
+        self.relink(id, Link::Dormant(env.now.mono.plus_ms(grace_ms)));
     }
 
     pub(super) fn pop_overdue(&mut self, now: MonoTime) -> Option<Overdue> {

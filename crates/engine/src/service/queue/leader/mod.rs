@@ -12,6 +12,7 @@ mod expansion;
 mod fencing;
 mod grant;
 mod horizon;
+mod isolation;
 mod lease_log;
 mod members;
 mod message;
@@ -236,6 +237,11 @@ impl Deliveries for WorkGroups {
         for dispatcher in self.dispatchers.values_mut() {
             self.is_runnable |= dispatcher.members.free_slot((session, subscription));
         }
+    }
+
+    fn interrupt(&mut self, env: &Env, session: SessionRef, subscription: SubscriptionId) {
+        self.dispatchers.values_mut().for_each(|dispatcher| dispatcher.members.interrupt(env, (session, subscription)));
+        self.wake();
     }
 
     fn unsubscribe(&mut self, session: SessionRef, subscription: SubscriptionId) {

@@ -94,8 +94,8 @@ fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
     let Dispatcher { backlog, members, config, is_paused, .. } = group;
     let (first, has_unindexed) = (backlog.ready.min(), backlog.indexed < cx.end());
     let has_workers = members.len() > 0;
-    let is_isolated = first.is_some_and(|offset| backlog.isolated.contains(offset));
-    let is_unserved = first.is_some() && !is_paused && members.next(config.exclusive, is_isolated).is_none();
+    let is_isolated = first.is_some_and(|offset| backlog.isolation.messages.contains(offset));
+    let is_unserved = first.is_some() && !is_paused && members.next(config.exclusive, is_isolated, None).is_none();
     let is_stopped = has_unindexed && group.is_ordered() && backlog.indexed >= group.expansion.limit(cx);
     let reasons = [
         (first.is_some() && *is_paused, "the group is paused"),

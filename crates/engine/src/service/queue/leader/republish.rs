@@ -45,8 +45,9 @@ impl<'a> Batches<'a> {
         self.bytes += record_bytes(record);
         let partition =
             record.routing_key().map_or(cx.id.partition % partitions, |key| partition_of_key(key, partitions));
+        let limit = self.target.config.max_batch_bytes;
         let (builder, offsets) =
-            self.by_partition.entry(partition).or_insert_with(|| (builder_for(record, max_bytes), Vec::new()));
+            self.by_partition.entry(partition).or_insert_with(|| (builder_for(record, limit), Vec::new()));
         builder.push(record)?;
         offsets.push(offset);
         Ok(true)

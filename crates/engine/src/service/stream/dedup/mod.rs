@@ -25,7 +25,8 @@ pub(super) type Repeats = BTreeMap<u32, u64>;
 
 /// An upper bound on an id's size in the log.
 pub(super) const ID_BYTES: usize = 48;
-/// The largest batch together with its ids, and the most uncommitted batches before them. Raft admits twice this.
+/// The largest batch together with its ids. Raft admits twice this.
+/// A batch that Raft exempts as a large entry may exceed it.
 pub(super) const PAIR_BYTES_MAX: usize = 7 << 20;
 /// How long an idle partition keeps expired ids in memory.
 const EXPIRY_LAG_MS: u64 = 30_000;

@@ -1,0 +1,52 @@
+//! The last resort of the connection memory budget: so many clients are slow that one response each exceeds it.
+
+use lockgate_wire::MonoTime;
+
+use crate::api::output::Level;
+use crate::config::connection_memory::MemoryCharge;
+use crate::config::limits::REPEAT_WARNING_MS;
+use crate::runtime::{Env, Outbox};
+use crate::session::{Phase, Sessions};
+
+/// Fast clients read a burst within this time.
+const EXCEEDED_MS: u64 = 500;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Eviction {
+    exceeded_since: Option<MonoTime>,
+    next_warning: MonoTime,
+}
+
+impl Eviction {
+    /// Closes the connections with the most unread bytes. Those that have read most of a response finish it.
+    pub(super) fn run(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
+        let (now, memory) = (env.now.mono, MemoryCharge::direct(&env.own.limits));
+        let is_exceeded = || memory.total_bytes() > memory.max_bytes();
+        self.exceeded_since = is_exceeded().then(|| self.exceeded_since.unwrap_or(now));
+        if self.exceeded_since.is_none_or(|since| now.ms_since(since) < EXCEEDED_MS) {
+            return;
+        }
+        let mut holders: Vec<_> = sessions
+            .iter_mut()
+            .filter(|(key, one)| !key.is_forwarded() && one.phase != Phase::Closed && one.credit.memory.is_spent())
+            .map(|(key, session)| (session.credit.memory.bytes(), key))
+            .collect();
+        holders.sort_unstable();
+        if !holders.is_empty() && self.next_warning <= now {
+            self.next_warning = now.plus_ms(REPEAT_WARNING_MS);
+            let message = format!(
+                "closing slow connections: clients have {} bytes of unread responses, and limits.connection_memory_bytes \
+                 is {}; raise it, or add a public broker",
+                memory.total_bytes(),
+                memory.max_bytes()
+            );
+            outbox.log(Level::Warn, message);
+        }
+        while is_exceeded()
+            && let Some((_, key)) = holders.pop()
+        {
+            outbox.metrics.connections_stalled += sessions.evict(key);
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! How this node and its peers compare as leaders.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use lockgate_wire::proto::Handicap;
+use lockgate_wire::{MonoTime, NodeId};
+
+use crate::config::limits::PEER_PAUSE_MS_MAX;
+
+/// How long a report lasts. After a shared fault, the first node to recover must not attract all leaderships.
+const REPORT_MS: u64 = 5 * PEER_PAUSE_MS_MAX;
+/// A disk is worse than another if its writes take this many times as long.
+const SLOWER_FACTOR: u32 = 4;
+/// Faster writes are not reported, and count as this.
+pub(crate) const FAST_WRITE_MS: u32 = 5;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Handicaps {
+    pub(crate) own: Handicap,
+    /// The recent reports of each peer's shards, with their expiry.
+    reports: BTreeMap<NodeId, Vec<(Handicap, MonoTime)>>,
+}
+
+impl Handicaps {
+    pub(crate) fn reported(&mut self, now: MonoTime, peer: NodeId, handicap: Handicap) {
+        let reports = self.reports.entry(peer).or_default();
+        reports.retain(|(known, _)| *known != handicap);
+        reports.push((handicap, now.plus_ms(REPORT_MS)));
+    }
+
+    pub(crate) fn expire(&mut self, now: MonoTime) {
+        self.reports.values_mut().for_each(|reports| reports.retain(|(_, until)| now < *until));
+        self.reports.retain(|_, reports| !reports.is_empty());
+    }
+
+    /// Compares a peer's handicap with this node's, first by connectivity and then by disk. Less is better.
+    pub(crate) fn compare(&self, peer: NodeId) -> [Ordering; 2] {
+        let reports = self.reports.get(&peer).into_iter().flatten().map(|(handicap, _)| handicap);
+        let connectivity = |handicap: &Handicap| (handicap.unreachable_gateways, handicap.has_stale_view);
+        let write_ms = reports.clone().map(|handicap| handicap.write_ms).max().unwrap_or(0);
+        let is_slower = |one: u32, other: u32| one / SLOWER_FACTOR >= other.max(FAST_WRITE_MS);
+        [
+            reports.map(connectivity).max().unwrap_or_default().cmp(&connectivity(&self.own)),
+            is_slower(write_ms, self.own.write_ms).cmp(&is_slower(self.own.write_ms, write_ms)),
+        ]
+    }
+
+    /// Whether a peer would be no worse a leader than this node.
+    pub(crate) fn is_fit(&self, peer: NodeId) -> bool {
+        self.compare(peer) <= [Ordering::Equal; 2]
+    }
+}

@@ -1,0 +1,70 @@
+//! Finds the message that crashes workers, without stalling the queue.
+//!
+//! A lost worker's messages count no failure, since any of them may be the cause. From its second loss on, a message is
+//! delivered alone, so that the next crash identifies it. That takes whole workers out of service, so it ends after a
+//! period, and the suspects then run beside other messages. The period doubles with each loss, until it is long enough
+//! for a message that crashes its worker late.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::MonoTime;
+use roaring::RoaringTreemap;
+
+const ISOLATED_FROM_LOSS: u32 = 2;
+const FIRST_PERIOD_MS: u64 = 3_000;
+/// The longest period exceeds the longest lease.
+const MAX_DOUBLINGS: u32 = 14;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Isolation {
+    /// How often each unsettled message was lost together with others.
+    losses: BTreeMap<u64, u32>,
+    /// The messages that are delivered alone.
+    pub(super) messages: RoaringTreemap,
+    /// Those that were lost since the period started. They get the next one.
+    next: RoaringTreemap,
+    /// The period starts when a worker is available.
+    pub(super) ends_at: Option<MonoTime>,
+}
+
+impl Isolation {
+    pub(super) fn lost_with_others(&mut self, offset: u64) {
+        *self.losses.entry(offset).or_default() += 1;
+        self.lost_alone(offset);
+    }
+
+    /// A suspect's remaining attempts are isolated too.
+    pub(super) fn lost_alone(&mut self, offset: u64) {
+        if self.losses.get(&offset).is_some_and(|losses| *losses >= ISOLATED_FROM_LOSS) {
+            self.next.insert(offset);
+            self.messages.insert(offset);
+        }
+    }
+
+    /// A suspect is ready, and a worker is available.
+    pub(super) fn start(&mut self, now: MonoTime) {
+        self.ends_at.get_or_insert_with(|| {
+            self.next.clear();
+            let losses = self.messages.iter().filter_map(|offset| self.losses.get(&offset)).max();
+            let doublings = losses.map_or(0, |losses| losses - ISOLATED_FROM_LOSS);
+            now.plus_ms(FIRST_PERIOD_MS << doublings.min(MAX_DOUBLINGS))
+        });
+    }
+
+    /// Returns whether a period has ended.
+    pub(super) fn end_if_due(&mut self, now: MonoTime) -> bool {
+        self.ends_at.take_if(|at| *at <= now).inspect(|_| self.messages &= &self.next).is_some()
+    }
+
+    pub(super) fn remove(&mut self, offset: u64) {
+        if self.losses.remove(&offset).is_some() {
+            self.messages.remove(offset);
+        }
+    }
+
+    pub(super) fn remove_below(&mut self, end: u64) {
+        self.losses = self.losses.split_off(&end);
+        self.messages.remove_range(..end);
+    }
+}

@@ -1,0 +1,63 @@
+//! Lasting faults for which a load balancer should send a running node's clients elsewhere.
+
+use lockgate_wire::{Error, ErrorKind, NodeId};
+
+use super::status::HealthReport;
+use crate::cluster::Peers;
+use crate::runtime::{Env, Outbox, brokers};
+use crate::session::Sessions;
+
+/// Longer than an election and the leadership transfers that route around a fault.
+const LASTING_MS: u64 = 6_000;
+
+/// Why this node cannot serve its clients, with the remedy.
+pub(super) fn obstacle(shard: &HealthReport<'_>, peers: &Peers) -> Option<String> {
+    if let Some((node, why)) = peers.rejection() {
+        return Some(format!("most nodes reject this one; node {node}: {why}"));
+    }
+    let is_stale = shard.env.stale_view_ms().is_some_and(|ms| ms >= LASTING_MS);
+    // Clients of the only gateway are better off with the topics that it knows.
+    if is_stale && !shard.is_catalog_leaderless() && shard.router.public_brokers() > 1 {
+        return Some("this node reaches the controller but does not apply the catalog; check its disk".into());
+    }
+    isolation(shard, peers)
+}
+
+/// A load balancer moves only new connections. So an isolated node closes those that could reach another one at the same
+/// address. Administrative connections stay, for a recovery.
+pub(super) fn shed_clients(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, reason: String) {
+    let is_shared = |listener: &str| {
+        let others = env.view.nodes.iter().filter(|(node, _)| **node != env.node.node);
+        let mut addresses = others.filter_map(|(_, known)| known.listeners.get(listener)).flatten();
+        addresses.any(|address| env.node.advertised(listener).contains(address))
+    };
+    let movable = sessions.iter_mut().filter(|(key, session)| {
+        // A Kafka client that is told of no leader only repeats its metadata request.
+        let needs_leaders = session.protocol == "kafka" || (session.uses_partitions && session.protocol != "http");
+        !key.is_forwarded() && needs_leaders && is_shared(&session.listener.name)
+    });
+    let error = Error::new(ErrorKind::ConnectionLost, reason);
+    for key in movable.map(|(key, _)| key).collect::<Vec<_>>() {
+        sessions.abort(outbox, key, &error);
+    }
+}
+
+pub(super) fn isolation(&HealthReport { env, view, router, .. }: &HealthReport<'_>, peers: &Peers) -> Option<String> {
+    let is_lost = |node: &NodeId| {
+        let lost = peers.status(*node).and_then(|status| status.unreachable);
+        lost.is_some_and(|lost| env.now.mono.ms_since(lost.since) >= LASTING_MS)
+    };
+    let (lost, all) = (brokers(view).filter(is_lost).count(), brokers(view).count());
+    if 2 * lost <= all {
+        return None;
+    }
+    let served = view.assignments().filter(|one| router.leaders.of(one.partition).is_some());
+    // A group of nodes that still has the majority of some partition may be all that is left of the cluster.
+    let (served, has_majority) =
+        served.fold((0, false), |(count, has), one| (count + 1, has || one.replicas.len() > 1));
+    (!has_majority && 2 * served < view.partition_count()).then(|| {
+        format!(
+            "this node cannot reach {lost} of {all} brokers, nor most partitions; check its network and those nodes"
+        )
+    })
+}
