@@ -94,6 +94,10 @@ export class Worker extends Stream<Message> {
   /** Waits for pending settles and unsubscribes. Unsettled messages are requeued. */
   async close(): Promise<WorkerReport> {
     const [settled, leaseLost, failed] = await call<number[]>(this.handle, "close");
+    if (leaseLost + failed > 0) {
+      const text = `${leaseLost + failed} settles were not confirmed; their messages may be redelivered`;
+      process.emitWarning(`${this.topic}: ${text}`, "LockgateWarning");
+    }
     return { settled, leaseLost, failed };
   }
 

@@ -28,7 +28,9 @@ async fn main() {
 async fn connect() -> Result<Client, ClientError> {
     let Some(timeout_ms) = std::env::args().nth(1) else { return Client::from_env().await };
     let call_timeout = Duration::from_millis(timeout_ms.parse().expect("the tests pass a number"));
-    ConnectOptions::default().or_env().connect(ClientConfig { call_timeout, ..ClientConfig::default() }).await
+    let (options, config) =
+        (ConnectOptions::default().or_env(), ClientConfig { call_timeout, ..ClientConfig::default() });
+    lockgate_client::wait_for_broker(call_timeout, || options.connect(config.clone())).await
 }
 
 async fn run(client: &Client, words: &[&str]) -> Result<(), ClientError> {

@@ -65,15 +65,18 @@ fn possible_loss(partition: &PartitionDescription) -> Option<String> {
 
 fn partition_row(partition: &PartitionDescription) -> [String; 9] {
     let state = partition.error.as_ref().map_or("serving", |error| &error.message);
+    // Only a leader reports these.
+    let known =
+        |text: String| if partition.error.is_some() && partition.leader_node == 0 { "unknown".into() } else { text };
     [
         partition.partition.to_string(),
         leader(partition).map_or_else(|| "none".into(), |node| node.to_string()),
-        partition.leader_epoch.to_string(),
+        known(partition.leader_epoch.to_string()),
         ids(&partition.replica_nodes),
-        ids(&partition.in_sync_nodes),
-        partition.earliest_offset.to_string(),
-        partition.high_watermark.to_string(),
-        output::bytes(partition.size_bytes as f64),
+        known(ids(&partition.in_sync_nodes)),
+        known(partition.earliest_offset.to_string()),
+        known(partition.high_watermark.to_string()),
+        known(output::bytes(partition.size_bytes as f64)),
         state.to_owned(),
     ]
 }
@@ -129,6 +132,12 @@ mod tests {
     use lockgate_wire::proto::PossibleLoss;
 
     use super::*;
+
+    #[test]
+    fn an_unreachable_partition_has_unknown_offsets() {
+        let row = partition_row(&PartitionDescription { error: Some(Default::default()), ..Default::default() });
+        assert_eq!(row[4..8], ["unknown"; 4]);
+    }
 
     #[test]
     fn a_possible_loss_is_told_with_its_partition_time_and_offset_and_no_other_partition_is_named() {

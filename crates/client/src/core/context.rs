@@ -47,6 +47,8 @@ pub(super) struct Context {
     pub(super) timers: Timers,
     pub(super) silence: Silence,
     pub(super) failover: Failover,
+    /// Why a connection was last lost, until the driver takes it.
+    pub(super) last_loss: Option<String>,
     pub(super) rng: Rng,
     pub(super) stats: Stats,
     pub(super) outputs: VecDeque<Output>,
@@ -72,6 +74,7 @@ impl Context {
             timers: Timers::default(),
             silence: Silence::default(),
             failover: Failover::default(),
+            last_loss: None,
             rng: Rng::new(seed),
             stats: Stats::default(),
             outputs: VecDeque::new(),

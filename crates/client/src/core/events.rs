@@ -427,6 +427,7 @@ impl Core {
 
     fn link_down(&mut self, way: Way, reason: &str) {
         self.context.stats.disconnections += 1;
+        self.context.last_loss = self.context.brokers.link(way).map(|link| link.silence());
         self.context.forget_way(way);
         self.context.brokers.move_home();
         let finished = self.calls.link_down(&mut self.context, way, reason);

@@ -145,6 +145,11 @@ impl Core {
         self.context.brokers.is_any_up()
     }
 
+    /// Why a connection was lost since the last call.
+    pub(crate) fn take_loss(&mut self) -> Option<String> {
+        self.context.last_loss.take()
+    }
+
     /// The address of the control connection, or why there is none.
     pub(crate) fn connection(&self) -> Result<&HostPort, String> {
         let link = self.context.brokers.home_link();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockgate_wire::HostPort;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::{Instant, sleep_until};
 
@@ -14,7 +15,7 @@ pub(super) const REAUTHENTICATING: &str = "the credentials were replaced";
 const MAX_EVENTS: usize = 16;
 const CONNECT_PAUSE: Duration = Duration::from_millis(250);
 
-/// A client has lost its last connection, or has one again.
+/// A client has lost a connection, or has one again. If it has others, the second event follows at once.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ConnectionEvent {
@@ -58,13 +59,19 @@ impl Outages {
         (self.is_closed, self.events) = (true, None);
     }
 
-    pub(super) fn observe(&mut self, core: &Core) {
+    pub(super) fn observe(&mut self, core: &mut Core) {
+        core.take_loss().into_iter().for_each(|reason| self.report(Err(reason)));
         let is_connected = core.is_connected();
         self.is_connected = self.is_connected.or(is_connected.then_some(true));
-        if self.is_closed || self.is_connected != Some(!is_connected) {
-            return;
+        if self.is_connected == Some(!is_connected) {
+            self.report(core.connection());
         }
-        let message = match core.connection() {
+    }
+
+    fn report(&mut self, connection: Result<&HostPort, String>) {
+        let is_connected = connection.is_ok();
+        let message = match connection {
+            _ if self.is_closed || self.is_connected != Some(!is_connected) => return,
             Ok(address) => format!("connection regained: {address}"),
             Err(reason) if reason.ends_with(REAUTHENTICATING) => return,
             Err(reason) => format!("connection lost, reconnecting: {reason}"),

@@ -171,7 +171,7 @@ impl Shared {
             }
         }
         state.wake(to_write);
-        state.outages.observe(&state.core);
+        state.outages.observe(&mut state.core);
         while let Some((id, outcome)) = state.core.next_settled() {
             if let Some(waiting) = state.settles.remove(&id) {
                 let _ = waiting.send(outcome);

@@ -106,6 +106,20 @@ async fn a_call_outlives_the_broker_that_comes_back_on_its_port() {
 }
 
 #[tokio::test]
+async fn reports_a_lost_and_a_regained_connection() {
+    let mut broker = Broker::start().await;
+    let client = connect(&broker).await;
+    let mut events = client.connection_events();
+    broker.stop().await;
+    let lost = soon(events.next()).await.unwrap();
+    assert!(!lost.is_connected && lost.message.contains(&broker.seeds()[0]), "{lost:?}");
+    broker.restart().await;
+    assert!(soon(events.next()).await.unwrap().is_connected);
+    client.close();
+    assert_eq!(soon(events.next()).await, None);
+}
+
+#[tokio::test]
 async fn a_broker_that_stops_to_answer_is_unavailable_and_found_dead() {
     let broker = Broker::start().await;
     let call_timeout = Duration::from_millis(200);

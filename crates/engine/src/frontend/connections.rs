@@ -326,6 +326,10 @@ fn time_out(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: Sessio
             session.is_typed = true;
             (&mut outbox.metrics.connections_no_hello, format!("nothing received within {} ms", unused_timeout_ms(env)))
         }
+        Timeout::Authentication if session.was_authenticated && session.phase == Phase::Open => {
+            let (ms, cause) = (limits.hello_timeout_ms, session.identity.authentication_error().message);
+            (&mut outbox.metrics.connections_no_hello, format!("no authentication within {ms} ms: {cause}"))
+        }
         Timeout::Authentication => {
             let what = if session.phase == Phase::Handshake { "Hello" } else { "authentication" };
             (&mut outbox.metrics.connections_no_hello, format!("no {what} within {} ms", limits.hello_timeout_ms))

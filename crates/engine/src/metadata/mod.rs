@@ -126,10 +126,7 @@ impl Metadata {
     /// Handles a client's request here, or relays it to the catalog's leader.
     pub(crate) fn request(&mut self, cx: &mut Context<'_>, origin: Origin, request: ControllerRequest) {
         if matches!(request, ControllerRequest::InitProducer) && self.is_without_controller(cx) {
-            return match self.producer_ids.issue(cx.env) {
-                Ok(response) => cx.outbox.respond(origin, response),
-                Err(error) => cx.outbox.reject(origin, &error),
-            };
+            return self.issue_producer_id(cx, origin);
         }
         let (is_local, leader) = match &request {
             ControllerRequest::Cluster(ClusterRequest::RecoverCatalog(_) | ClusterRequest::ExportCatalog) => {
@@ -157,6 +154,13 @@ impl Metadata {
                 self.controller.relay.send(cx.env, cx.outbox, peers, leader, origin, request);
             }
             _ => self.handle(cx, origin, request),
+        }
+    }
+
+    fn issue_producer_id(&mut self, cx: &mut Context<'_>, origin: Origin) {
+        match self.producer_ids.issue(cx.env) {
+            Ok(response) => cx.outbox.respond(origin, response),
+            Err(error) => cx.outbox.reject(origin, &error),
         }
     }
 
@@ -289,6 +293,12 @@ impl Metadata {
     /// Bootstraps the catalog, finalizes features and registers this node, as far as each is due.
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         self.bootstrap(cx);
+        // A sole controller keeps leading on a stalled disk, but cannot allocate producer ids.
+        if cx.raft.writing_ms(cx.env) >= CONTROLLER_OVERDUE_MS && cx.view.has_features(MEMBERSHIP) {
+            while let Some(origin) = self.controller.producers.pop_front() {
+                self.issue_producer_id(cx, origin);
+            }
+        }
         let is_leader = self.controller.leads_in().is_some();
         if is_leader
             && !self.controller.is_reconciling()

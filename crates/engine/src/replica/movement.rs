@@ -116,10 +116,10 @@ impl Replica {
             self.mover.complete_since = None;
         }
         let preferred = assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != self.id);
-        let hurries =
-            preferred.filter(|preferred| now < self.mover.hurries_until && self.may_yield_to(env, *preferred));
+        let hurries = preferred.filter(|_| now < self.mover.hurries_until);
         let may_transfer = self.mover.last_transfer.is_none_or(|at| now.ms_since(at) >= RETRY_TRANSFER_MS);
-        if let Some(preferred) = hurries.filter(|preferred| may_transfer && self.can_lead(raft, *preferred))
+        if let Some(preferred) = hurries
+            .filter(|preferred| may_transfer && self.can_lead(raft, *preferred) && self.may_yield_to(env, *preferred))
             && raft.host.transfer_leadership(self.group, preferred).is_ok()
         {
             self.mover.last_transfer = Some(now);

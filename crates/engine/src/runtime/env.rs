@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lockgate_catalog::features::LASTING_FAULTS;
+use lockgate_catalog::features::{LASTING_FAULTS, MEMBERSHIP};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::WallMs;
 use lockgate_wire::{Error, MonoTime, NodeId, Now, ShardId};
@@ -86,7 +86,9 @@ impl Env {
 
     /// A sole broker is a majority by itself.
     pub(crate) fn needs_view_lease(&self) -> bool {
-        self.node.peers.is_some() && self.view.has_features(LASTING_FAULTS) && brokers(&self.view).nth(1).is_some()
+        self.node.peers.is_some()
+            && self.view.has_features(MEMBERSHIP | LASTING_FAULTS)
+            && brokers(&self.view).nth(1).is_some()
     }
 
     /// For how long the view lease has been expired, if this process has had one and needs one.

@@ -1,21 +1,25 @@
 //! Lasting faults for which a load balancer should send a running node's clients elsewhere.
 
-use lockgate_wire::{Error, ErrorKind, NodeId};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, proto};
 
 use super::status::HealthReport;
+use crate::api::{Departure, Push};
 use crate::cluster::Peers;
+use crate::config::limits::CATCH_UP_MS;
 use crate::runtime::{Env, Outbox, brokers};
 use crate::session::Sessions;
 
-/// Longer than an election and the leadership transfers that route around a fault.
-const LASTING_MS: u64 = 6_000;
+/// Longer than the leadership transfers that route around a fault.
+const STALE_MS: u64 = 6_000;
+/// Together with a load balancer's checks, this has to fit into the silence grace of the clients' leases.
+const ISOLATED_MS: u64 = 3_000;
 
 /// Why this node cannot serve its clients, with the remedy.
 pub(super) fn obstacle(shard: &HealthReport<'_>, peers: &Peers) -> Option<String> {
     if let Some((node, why)) = peers.rejection() {
         return Some(format!("most nodes reject this one; node {node}: {why}"));
     }
-    let is_stale = shard.env.stale_view_ms().is_some_and(|ms| ms >= LASTING_MS);
+    let is_stale = shard.env.stale_view_ms().is_some_and(|ms| ms >= STALE_MS);
     // Clients of the only gateway are better off with the topics that it knows.
     if is_stale && !shard.is_catalog_leaderless() && shard.router.public_brokers() > 1 {
         return Some("this node reaches the controller but does not apply the catalog; check its disk".into());
@@ -38,14 +42,19 @@ pub(super) fn shed_clients(env: &Env, outbox: &mut Outbox, sessions: &mut Sessio
     });
     let error = Error::new(ErrorKind::ConnectionLost, reason);
     for key in movable.map(|(key, _)| key).collect::<Vec<_>>() {
+        // As in a shutdown, a worker then counts on the silence grace.
+        sessions.get_mut(key).into_iter().for_each(|session| session.departure = Departure::Interrupted);
+        sessions.push(key, Push::GoingAway(proto::GoingAway { deadline_ms: 0, reason: error.message.clone() }));
         sessions.abort(outbox, key, &error);
     }
 }
 
 pub(super) fn isolation(&HealthReport { env, view, router, .. }: &HealthReport<'_>, peers: &Peers) -> Option<String> {
+    // The first node to start after an outage waits for the others.
+    let limit_ms = if env.view_lease_end == MonoTime(0) { CATCH_UP_MS } else { ISOLATED_MS };
     let is_lost = |node: &NodeId| {
         let lost = peers.status(*node).and_then(|status| status.unreachable);
-        lost.is_some_and(|lost| env.now.mono.ms_since(lost.since) >= LASTING_MS)
+        lost.is_some_and(|lost| env.now.mono.ms_since(lost.since) >= limit_ms)
     };
     let (lost, all) = (brokers(view).filter(is_lost).count(), brokers(view).count());
     if 2 * lost <= all {

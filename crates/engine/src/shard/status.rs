@@ -81,7 +81,14 @@ impl HealthReport<'_> {
         warnings.extend(self.frontend.connections.impairments(env, self.sessions));
         warnings.extend(self.frontend.connections.recent_rejection(env));
         warnings.extend(self.metadata.and_then(|metadata| metadata.impairment(env)));
-        warnings.extend(LeaderWatch::describe(env, self.view, &self.awaiting_leader(), &self.unreachable()));
+        let (mut waiting, unreachable) = (self.awaiting_leader(), self.unreachable());
+        let is_first_election = |id: PartitionId| {
+            id != CATALOG
+                && !self.router.leaders.has_had_leader(id)
+                && self.status.leader_watch.is_recent(env.now.mono, id)
+        };
+        waiting.retain(|id| !(unreachable.is_empty() && is_first_election(*id)));
+        warnings.extend(LeaderWatch::describe(env, self.view, &waiting, &unreachable));
         warnings
             .extend(self.metadata.iter().flat_map(|metadata| metadata.controller.blocked_expansions()).take(NAMED_MAX));
         warnings.extend(self.replicas.health().impairments(env));

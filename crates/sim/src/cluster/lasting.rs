@@ -28,6 +28,8 @@ const DURATION: Time = 35 * SECOND;
 const SIGNALS_FROM: Time = 25 * SECOND;
 /// How long the load balancer's health check takes to notice a silent node.
 const HEALTH_CHECK: Time = 4 * SECOND;
+/// How long it takes to notice an isolated one, which has to detect the fault and fail three checks.
+const READINESS_CHECK: Time = 11 * SECOND;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Kind {
@@ -64,7 +66,9 @@ impl Fault {
     /// Whether the load balancer sends new connections to a node.
     pub(super) fn is_in_rotation(self, node: usize, machine: &Machine, now: Time) -> bool {
         let is_silent = (node, Kind::Silent) == (self.node, self.kind) && now >= self.since + HEALTH_CHECK;
-        !is_silent && machine.is_ready() && machine.shards[0].shard.unreadiness().is_none()
+        !is_silent
+            && machine.is_ready()
+            && (now < self.since + READINESS_CHECK || machine.shards[0].shard.unreadiness().is_none())
     }
 }
 

@@ -63,6 +63,8 @@ pub(super) struct Machine {
     works: u64,
     /// Its disk's contents before an earlier start, if this is the disk that gets corrupted.
     older: Option<MemoryDisk>,
+    /// Its final shutdown reached the drain timeout, so its partitions' files are behind its journal.
+    pub(super) is_unflushed: bool,
     /// Its disk has lost data.
     pub(super) is_damaged: bool,
     /// Its disk has been full or has failed during this process, or will for the next one. No data was lost.
@@ -93,6 +95,7 @@ impl Machine {
             wall_jump_ms: 0,
             works: 0,
             older: None,
+            is_unflushed: false,
             is_damaged: false,
             disk_failed: false,
             disk_ever_failed: false,

@@ -6,6 +6,7 @@ use lockgate_wire::replication::{self, Election, Envelope, Message};
 use lockgate_wire::{ConnectionId, Frame, NodeId, Op, OutFrame, PartitionId, ShardId, Term, proto};
 
 use super::network::{Endpoint, LinkNo, side_of};
+use super::stages::Stage;
 use super::{Cluster, ShardRef, SimEvent};
 use crate::history::Observation;
 use crate::oracle::node_at;
@@ -94,6 +95,12 @@ impl Cluster {
                 }
                 Output::Log { about, .. } if about.event == Some(EventKind::JournalAtBound) => {
                     self.faults.count("full journals");
+                }
+                Output::Log { message, .. }
+                    if self.stage == Stage::Stopping && message.contains("partitions not flushed") =>
+                {
+                    self.faults.count("unfinished flushes");
+                    self.machines[shard_ref.node].is_unflushed = true;
                 }
                 Output::Settings(_) | Output::Leaders(_) | Output::Log { .. } => {}
             }

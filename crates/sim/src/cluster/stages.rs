@@ -450,6 +450,9 @@ impl Cluster {
                     return self.report("replicas_are_identical", format!("the catalog of node {id}: {error}"));
                 }
             }
+            if self.machines[node].is_unflushed {
+                continue;
+            }
             let is_here = |partition: &PartitionId| {
                 settled.assignment(*partition).is_some_and(|placed| placed.replica_on(id).is_some())
             };

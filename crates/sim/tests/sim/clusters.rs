@@ -69,7 +69,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
-const REGRESSIONS: [(u64, &str); 38] = [
+const REGRESSIONS: [(u64, &str); 39] = [
     (16, "an older catalog recreated a deleted topic's partition after the journal had released its removal record"),
     (33, "a sole founder published no views once another node led the catalog"),
     (37, "a node failed to start after an older catalog had recreated a replica of a deleted topic"),
@@ -117,6 +117,10 @@ const REGRESSIONS: [(u64, &str); 38] = [
     (405_520_321_632, "a move deleted its source before the new configuration was durable on its target"),
     (405_520_321_714, "a dead message took the key of an inherited lease, and passed it to a later message"),
     (439_205_328_736, "when a tenant's last quota was removed, new publishes overtook the throttled ones"),
+    (
+        1_798_540_714_202,
+        "a worker ended when its own late subscription through another gateway replaced the current one",
+    ),
 ];
 
 #[test]

@@ -311,7 +311,9 @@ impl Partition {
         context.unsubscribed(self.subscription);
         self.shed(0);
         self.lose(context, terms, error.to_string());
-        if error.advice() == Advice::Terminal && !(self.has_opened && context.awaits_token(&error)) {
+        // Only this worker has its member id, so an earlier request of its own has arrived late, through another gateway.
+        let is_superseded = error.kind == ErrorKind::SubscriptionNotFound;
+        if error.advice() == Advice::Terminal && !is_superseded && !(self.has_opened && context.awaits_token(&error)) {
             self.state = State::Ended(Some(ClientError::from_terminal(error)));
             return;
         }

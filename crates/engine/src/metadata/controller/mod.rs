@@ -87,7 +87,7 @@ pub(crate) struct Controller {
     producer_ids: std::ops::Range<i64>,
     producer_ids_expire: MonoTime,
     /// Requests waiting for the next block.
-    producers: VecDeque<Origin>,
+    pub(super) producers: VecDeque<Origin>,
     barrier: ViewBarrier,
     propagation: Propagation,
     pub(crate) relay: Relay,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::features::LASTING_FAULTS;
+use lockgate_catalog::features::{LASTING_FAULTS, MEMBERSHIP};
 use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, TopicId};
 
@@ -71,7 +71,7 @@ impl Propagation {
     /// matter, because its retry would look like no change at all.
     pub(super) fn audience(&mut self, view: &ClusterView, command: &Command) -> Option<Audience> {
         let topic = match command {
-            _ if !view.has_features(LASTING_FAULTS) || view.nodes.len() == 1 => return None,
+            _ if !view.has_features(MEMBERSHIP | LASTING_FAULTS) || view.nodes.len() == 1 => return None,
             Command::AlterTopic { name, .. } => Some(view.topic_by_name(name)?),
             Command::ChangeWorkGroup { change, .. } => Some(view.topic_by_name(&change.topic)?),
             Command::ChangeSettings { set, .. } if DELETION_SETTINGS.iter().any(|name| set.contains_key(*name)) => None,

@@ -247,6 +247,12 @@ pub(crate) struct LeaderWatch {
 }
 
 impl LeaderWatch {
+    /// Whether a partition has been leaderless for no longer than an election takes.
+    pub(crate) fn is_recent(&self, now: MonoTime, id: PartitionId) -> bool {
+        const ELECTION_MS: u64 = 3_000;
+        self.since.get(&id).is_none_or(|since| now.ms_since(*since) < ELECTION_MS)
+    }
+
     /// `waiting` may end with [`CATALOG`].
     pub(crate) fn check(
         &mut self,

@@ -120,3 +120,10 @@ fn a_leader_that_missed_a_confirmed_setting_for_writes_is_replaced() {
     let _: proto::AlterTopicOk = cluster.call(0, &change);
     assert_ne!(cluster.leader(0, connection, TOPIC, 0), stale);
 }
+
+#[test]
+fn producers_start_while_the_sole_controllers_disk_is_frozen() {
+    let mut cluster = controller_and_brokers();
+    cluster.node(0).hold_journal = true;
+    cluster.attempt(1, &proto::InitProducer {}, Bytes::new()).unwrap();
+}

@@ -35,10 +35,11 @@ fn a_first_election_is_told_apart_from_an_outage() {
     let counts = [1, 15_000].map(|ms| {
         cluster.advance(ms);
         let status = cluster.status(0);
+        let warns = cluster.node(0).shards[0].impairments().iter().any(|text| text.contains("without a leader"));
         (0..3).for_each(|node| cluster.cut(node, (node + 1) % 3));
-        (status.leaderless, status.starting)
+        (status.leaderless, status.starting, warns)
     });
-    assert_eq!(counts, [(3, 3), (3, 0)]);
+    assert_eq!(counts, [(3, 3, false), (3, 0, true)]);
 }
 
 #[test]
