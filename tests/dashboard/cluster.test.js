@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { click, fillDialog, notified, shown, stated } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
-import { launch, startCluster } from "./support/server.js";
+import { launch, startCluster, until } from "./support/server.js";
 
 let servers;
 const fixture = useFixture(
@@ -42,6 +42,28 @@ test("the map separates private brokers, and shows a drained and a dead node", a
   await page.visit("overview");
   await shown(page, "Node 3 is dead");
   await shown(page, "Degraded");
+});
+
+test("charts and totals that lack a node show lower bounds, and never zero", async (t) => {
+  await servers[2].stop();
+  const page = await open(t, "overview");
+  const chart = page.getByLabel("Records per second");
+  const legend = (hasText) => chart.locator(".legend", { hasText }).waitFor();
+  await legend(/Published unknown/);
+  assert.equal(await chart.locator(".curve.series-0").count(), 0);
+  await page.getByLabel("Groups furthest behind").getByText("Unknown").waitFor();
+  await page.visit("cluster");
+  await shown(page, "unknown records/s");
+  await page.visit("topics/orders?tab=activity");
+  await legend(/Published unknown/);
+  assert.equal(await chart.locator(".curve.series-0").count(), 0);
+
+  await until("a lower bound", async () => {
+    await fixture.server.publish("orders", [{ value: "order" }]);
+    return /Published\s+≥ \d/.test(await chart.innerText());
+  });
+  assert.notEqual(await chart.locator(".curve.partial").count(), 0);
+  assert.equal(await chart.locator(".curve:not(.partial)").count(), 0);
 });
 
 test("an outage shows its problems, and what is unknown as unknown", async (t) => {

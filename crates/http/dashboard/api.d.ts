@@ -72,7 +72,7 @@ declare namespace Api {
   type TopicActivity = { name: string; size_bytes: number; replica_bytes: number; rates: Rates; ready: number };
   type GroupLag = { group: string; topic: string; lag: number; lag_ms: number };
   type Activity = { topics: TopicActivity[]; groups: GroupLag[]; is_truncated: boolean; unavailable_nodes: number[] };
-  type ActivityPoint = { time_ms: number; rates: Rates; backlog: number; backlog_age_ms: number };
+  type ActivityPoint = { time_ms: number; rates: Rates; backlog: number; backlog_age_ms: number; is_partial: boolean };
   type History = { items: ActivityPoint[]; unavailable_nodes: number[] };
   type Problem = { severity: string; message: string; node: number | null; topic: string | null };
   type Health = { status: string; problems: Problem[] };
@@ -102,12 +102,12 @@ declare namespace Api {
   type Partition = {
     partition: number;
     leader: number | null;
-    leader_epoch: number;
+    leader_epoch: number | null;
     replicas: number[];
     in_sync: number[];
-    earliest_offset: number;
-    high_watermark: number;
-    size_bytes: number;
+    earliest_offset: number | null;
+    high_watermark: number | null;
+    size_bytes: number | null;
     error: string | null;
     last_possible_loss: { from_offset: number; found_ms: number } | null;
   };

@@ -2,7 +2,7 @@
 
 import { get, query } from "./api.js";
 
-/** @typedef {Api.ActivityPoint & { time: number }} Point */
+/** @typedef {Api.ActivityPoint & { time: number, isPartial: boolean }} Point */
 /** @typedef {{ topic?: string[], group?: string }} Subject Without topics, the whole cluster. */
 
 export const SAMPLE_MS = 5000;
@@ -34,5 +34,8 @@ export async function readHistory({ topic, group }, window, signal) {
     topic && (topic.length === 0 || topic.length > MAX_TOPICS)
       ? { items: [], unavailable_nodes: [] }
       : await get(`activity/history${query({ topic, group, window })}`, signal);
-  return { points: items.map((point) => ({ ...point, time: point.time_ms })), unavailable_nodes };
+  // During an upgrade, the response may come from a node that does not set `is_partial`.
+  const lacksNode = unavailable_nodes.length > 0;
+  const points = items.map((point) => ({ ...point, time: point.time_ms, isPartial: lacksNode || point.is_partial }));
+  return { points, unavailable_nodes };
 }

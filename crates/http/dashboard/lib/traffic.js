@@ -7,8 +7,8 @@ const INTERVAL_MS = 2000;
 const HISTORY_MS = 300_000;
 
 /** @typedef {Record<Api.Counter, number>} Rates Per second. */
-/** @typedef {{ time: number, total: Rates, nodes: Map<number, Rates>, p50?: number, p99?: number }} Sample */
-/** @typedef {{ samples: Sample[], counters: Api.NodeTraffic[] }} Traffic */
+/** @typedef {{ time: number, isPartial: boolean, total: Rates, nodes: Map<number, Rates>, p50?: number, p99?: number }} Sample */
+/** @typedef {{ samples: Sample[], now?: Sample, counters: Api.NodeTraffic[], unavailable_nodes: number[] }} Traffic */
 
 /** @type {Api.Counter[]} */
 const COUNTERS = [
@@ -22,7 +22,7 @@ const COUNTERS = [
 ];
 
 /** The history outlives a page, so that the charts continue after a visit to another one. @type {Traffic} */
-let traffic = { samples: [], counters: [] };
+let traffic = { samples: [], counters: [], unavailable_nodes: [] };
 
 /** @param {(counter: Api.Counter) => number} rate */
 const rates = (rate) => /** @type {Rates} */ (Object.fromEntries(COUNTERS.map((name) => [name, rate(name)])));
@@ -45,9 +45,11 @@ export function percentile(boundsUs, counts, fraction) {
 
 /**
  * The traffic between two readings. A node that restarted or missed one of them is left out.
- * @param {Api.NodeTraffic[]} before @param {Api.NodeTraffic[]} after @returns {Sample | undefined}
+ * @param {Api.NodeTraffic[]} before @param {Api.NodeTraffic[]} after
+ * @param {number[]} unavailable The nodes that missed the second reading.
+ * @returns {Sample | undefined}
  */
-export function difference(before, after) {
+export function difference(before, after, unavailable = []) {
   const steps = after.flatMap((now) => {
     const then = before.find((old) => old.node === now.node && old.incarnation === now.incarnation);
     return then && now.time_ms > then.time_ms ? [{ now, then, seconds: (now.time_ms - then.time_ms) / 1000 }] : [];
@@ -63,6 +65,7 @@ export function difference(before, after) {
   const total = rates((name) => sum([...nodes.values()], (node) => node[name]));
   return {
     time: Date.now(),
+    isPartial: unavailable.length > 0 || steps.length < after.length,
     total,
     nodes,
     p50: percentile(bounds, counts, 0.5),
@@ -73,11 +76,11 @@ export function difference(before, after) {
 /** @param {import("./scope.js").Scope} scope */
 export function pollTraffic(scope) {
   return scope.poll(INTERVAL_MS, async (signal) => {
-    /** @type {Api.List<Api.NodeTraffic>} */
-    const { items } = await get("traffic", signal);
-    const sample = difference(traffic.counters, items);
+    /** @type {Api.List<Api.NodeTraffic> & { unavailable_nodes: number[] }} */
+    const { items, unavailable_nodes } = await get("traffic", signal);
+    const sample = difference(traffic.counters, items, unavailable_nodes);
     const samples = traffic.samples.filter(({ time }) => time > Date.now() - HISTORY_MS);
-    traffic = { samples: sample ? [...samples, sample] : samples, counters: items };
+    traffic = { samples: sample ? [...samples, sample] : samples, now: sample, counters: items, unavailable_nodes };
     return traffic;
   });
 }

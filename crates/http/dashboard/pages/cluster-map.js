@@ -1,7 +1,7 @@
 // The path of requests: from clients to public brokers, and from there to private ones.
 
 import { h } from "../lib/dom.js";
-import { byteRate, compact, count, plural, since, sum } from "../lib/format.js";
+import { atLeast, byteRate, compact, count, plural, since, sum } from "../lib/format.js";
 import { badge, meter } from "../ui/widgets.js";
 
 /** @import { Child } from "../lib/dom.js" */
@@ -58,7 +58,9 @@ const link = (title, detail, isActive) =>
 
 /** @param {Api.Node[]} nodes @param {Traffic | undefined} traffic */
 export function clusterMap(nodes, traffic) {
-  const now = traffic?.samples.at(-1);
+  const now = traffic?.now;
+  const total = (/** @type {number | undefined} */ value, format = compact) =>
+    atLeast(value, Boolean(now?.isPartial), format);
   /** @param {string} title @param {Api.Node[]} members @param {string} kind */
   const zone = (title, members, kind) => {
     const hidden = members.length - MAX_NODES_PER_ZONE;
@@ -90,16 +92,17 @@ export function clusterMap(nodes, traffic) {
         h(
           "small.muted",
           direct &&
-            plural(
+            atLeast(
               sum(direct, (one) => one.connections),
-              "connection",
+              direct.length < open.length,
+              (value) => plural(value ?? 0, "connection"),
             ),
         ),
       ),
-      link("Published", `${compact(published)} records/s`, Boolean(published)),
+      link("Published", `${total(published)} records/s`, Boolean(published)),
       zone("Public brokers", open, "public"),
       hidden.length > 0 && [
-        link("Forwarded", `${compact(forwarded)} requests/s\n${byteRate(size)}`, Boolean(forwarded)),
+        link("Forwarded", `${total(forwarded)} requests/s\n${total(size, byteRate)}`, Boolean(forwarded)),
         zone("Private brokers", hidden, "private"),
       ],
     ),

@@ -144,7 +144,10 @@ export function clusterPage(scope) {
     pageHeader("Cluster", "Public brokers serve clients, and forward their requests to private ones."),
     h(
       "div.stack",
-      loaded(nodes, ({ items }) => [card("Map", clusterMap(items, traffic.data)), card("Nodes", nodeRows.draw(items))]),
+      loaded(nodes, ({ items }) => [
+        card("Map", clusterMap(items, traffic.error ? undefined : traffic.data)),
+        card("Nodes", nodeRows.draw(items)),
+      ]),
     ),
     card(
       "Disk and memory",

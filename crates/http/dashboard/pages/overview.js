@@ -39,29 +39,33 @@ const PERIODS = [
 ];
 const RANKED = 5;
 
-/** @param {string} section @param {{ name: string, value: number }[]} all @param {(value: number) => string} format */
-function ranking(section, all, format) {
+/**
+ * @param {string} section @param {{ name: string, value: number }[]} all
+ * @param {typeof count} format @param {boolean} isPartial
+ */
+function ranking(section, all, format, isPartial) {
   const top = all.filter(({ value }) => value > 0).sort((a, b) => b.value - a.value);
-  if (top.length === 0) return empty("None");
+  if (top.length === 0) return empty(isPartial ? "Unknown" : "None");
+  const figure = (/** @type {number} */ value) => atLeast(value, isPartial, format);
   return h(
     "ul.feed",
     top
       .slice(0, RANKED)
-      .map(({ name, value }) => h("li", h("span.text", nameLink(section, name)), h("span.nowrap", format(value)))),
+      .map(({ name, value }) => h("li", h("span.text", nameLink(section, name)), h("span.nowrap", figure(value)))),
   );
 }
 
-/** @param {Api.Activity} activity */
-function rankings({ topics, groups }) {
+/** @param {Api.Activity & { isPartial: boolean }} activity */
+function rankings({ topics, groups, isPartial }) {
   const ages = new Map(groups.toSorted((a, b) => a.lag_ms - b.lag_ms).map(({ group, lag_ms }) => [group, lag_ms]));
   const behind = [...ages].map(([name, value]) => ({ name, value }));
   const busy = topics.map(({ name, rates }) => ({ name, value: rates.published_records + rates.delivered_records }));
   const large = topics.map(({ name, replica_bytes }) => ({ name, value: replica_bytes }));
   return h(
     "div.columns.three",
-    card("Busiest topics", ranking("topics", busy, compact), h("span.muted", "records/s, in and out")),
-    card("Largest topics", ranking("topics", large, bytes), h("span.muted", "all replicas")),
-    card("Groups furthest behind", ranking("groups", behind, duration)),
+    card("Busiest topics", ranking("topics", busy, compact, isPartial), h("span.muted", "records/s, in and out")),
+    card("Largest topics", ranking("topics", large, bytes, isPartial), h("span.muted", "all replicas")),
+    card("Groups furthest behind", ranking("groups", behind, duration, isPartial)),
   );
 }
 
@@ -110,8 +114,9 @@ const current = ({ data, error }) => (error ? undefined : data);
 
 /** @param {Api.Cluster | undefined} cluster @param {import("../lib/traffic.js").Traffic | undefined} traffic */
 function summary(cluster, traffic) {
-  const now = traffic?.samples.at(-1)?.total;
+  const now = traffic?.now?.total;
   const silent = cluster && traffic ? cluster.nodes - traffic.counters.length : 0;
+  const isPartial = silent > 0 || Boolean(traffic?.now?.isPartial);
   const { leaderless = 0, under_replicated: lagging = 0 } = cluster ?? {};
   const partitions = leaderless ? `${count(leaderless)} without a leader` : `${count(lagging)} under-replicated`;
   return tiles(
@@ -127,13 +132,15 @@ function summary(cluster, traffic) {
       cluster ? partitions : "unknown",
       leaderless ? "bad" : lagging > 0 && "warn",
     ],
-    ["Published", atLeast(now?.published_records, silent > 0, compact), "records/s"],
-    ["Delivered", atLeast(now?.delivered_records, silent > 0, compact), "records/s"],
-    ["Forwarded", atLeast(now?.forwarded_requests, silent > 0, compact), "requests/s"],
+    ["Published", atLeast(now?.published_records, isPartial, compact), "records/s"],
+    ["Delivered", atLeast(now?.delivered_records, isPartial, compact), "records/s"],
+    ["Forwarded", atLeast(now?.forwarded_requests, isPartial, compact), "requests/s"],
     [
       "Connections",
-      count(traffic && sum(traffic.counters, (node) => node.connections)),
-      now?.rejected_requests ? `${compact(now.rejected_requests)} rejections/s` : "on responding nodes",
+      atLeast(traffic && sum(traffic.counters, (node) => node.connections), silent > 0),
+      now?.rejected_requests
+        ? `${atLeast(now.rejected_requests, isPartial, compact)} rejections/s`
+        : "on responding nodes",
     ],
   );
 }
@@ -147,24 +154,26 @@ export function overviewPage(scope) {
   const cluster = scope.poll(5000, (signal) => get("cluster", signal));
   const activity = pollActivity(scope);
   const feed = followEvents(scope);
-  const charts = [
-    ...rateCharts((/** @type {import("../lib/traffic.js").Sample} */ sample) => sample.total),
-    chart(
-      "Publish latency",
-      [
-        ["p50", (sample) => sample.p50],
-        ["p99", (sample) => sample.p99],
-      ],
-      duration,
-    ),
-  ];
-  const live = () =>
+  const charts = rateCharts((/** @type {import("../lib/traffic.js").Sample} */ sample) => sample.total);
+  const latency = chart(
+    "Publish latency",
+    [
+      ["p50", (sample) => sample.p50],
+      ["p99", (sample) => sample.p99],
+    ],
+    duration,
+  );
+  const live = () => [
+    gapNotice(current(traffic)),
     loaded(traffic, ({ samples }) =>
       h(
         "div.columns.three",
         charts.map((draw) => draw(samples)),
+        // A percentile of the responding nodes is not a lower bound.
+        latency(samples.map((sample) => ({ ...sample, isPartial: false }))),
       ),
-    );
+    ),
+  ];
   const hourly = rateCharts((/** @type {import("../lib/activity.js").Point} */ point) => point.rates);
   const show = switcher(scope);
   let period = "live";

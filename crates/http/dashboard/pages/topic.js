@@ -66,11 +66,11 @@ function addPartitions({ name, partitions }, refresh) {
 /** @param {Resource<Api.Topic>} topic */
 function partitionsTab(topic) {
   const isCache = topic.data?.kind === "cache";
-  /** @type {(title: string, value: (one: Api.Partition) => number, format?: typeof count) => import("../ui/table.js").Column<Api.Partition>} */
+  /** @type {(title: string, value: (one: Api.Partition) => number | null, format?: typeof count) => import("../ui/table.js").Column<Api.Partition>} */
   const number = (title, value, format = count) => ({
     title,
     class: "num wide",
-    sort: value,
+    sort: (one) => value(one) ?? -1,
     cell: (one) => (one.error ? NONE : format(value(one))),
   });
   const offsets = [

@@ -19,10 +19,10 @@ export function totals(topic) {
   const { partitions } = topic;
   const available = partitions.filter((one) => !one.error);
   return {
-    records: sum(available, (one) => one.high_watermark - one.earliest_offset),
+    records: sum(available, (one) => (one.high_watermark ?? 0) - (one.earliest_offset ?? 0)),
     // Offsets that compaction has removed count as records.
     isUpperBound: isCompacted(topic),
-    bytes: sum(available, (one) => one.size_bytes),
+    bytes: sum(available, (one) => one.size_bytes ?? 0),
     unavailable: partitions.length - available.length,
     lagging: available.filter((one) => one.in_sync.length < one.replicas.length).length,
   };

@@ -1,7 +1,7 @@
 // A line chart of recent samples. The plot stretches to its container, and the labels are ordinary text.
 
 import { h } from "../lib/dom.js";
-import { clock } from "../lib/format.js";
+import { atLeast, clock } from "../lib/format.js";
 
 /** @template Sample @typedef {[label: string, value: (sample: Sample) => number | undefined]} Series */
 
@@ -17,10 +17,11 @@ function roundUp(value, base) {
 }
 
 /**
- * @template {{ time: number }} [Sample=import("../lib/traffic.js").Sample]
+ * The values of a partial sample are lower bounds. They are drawn dashed, and zero is left out as unknown.
+ * @template {{ time: number, isPartial?: boolean }} [Sample=import("../lib/traffic.js").Sample]
  * @param {string} title
  * @param {Series<Sample>[]} series
- * @param {(value: number | undefined) => string} format
+ * @param {(value: number | null | undefined) => string} format
  * @param {number} [base] The ratio between the format's units.
  */
 export function chart(title, series, format, base = 1000) {
@@ -42,6 +43,8 @@ export function chart(title, series, format, base = 1000) {
     const distance = (/** @type {Sample} */ sample) => Math.abs(x(sample) - (pointer ?? 1) * 100);
     const [chosen] = samples.toSorted((a, b) => distance(a) - distance(b));
     const isPointing = pointer !== undefined && chosen !== undefined;
+    const figure = (/** @type {Series<Sample>[1]} */ value) =>
+      atLeast(chosen && value(chosen), Boolean(chosen?.isPartial), format);
 
     return h(
       "section.card.chart",
@@ -50,7 +53,7 @@ export function chart(title, series, format, base = 1000) {
       h(
         "div.legend",
         series.map(([label, value], at) =>
-          h("span", { class: `series-${at}` }, `${label} `, h("strong", format(chosen && value(chosen)))),
+          h("span", { class: `series-${at}` }, `${label} `, h("strong", figure(value))),
         ),
       ),
       h(
@@ -64,9 +67,9 @@ export function chart(title, series, format, base = 1000) {
           { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true", onpointermove, onpointerleave },
           h("path.grid", { d: "M0 0H100M0 50H100M0 100H100" }),
           series.map(([, value], at) =>
-            curves(samples, value, x, top).map(({ line, area }) => [
-              h("path.area", { class: `series-${at}`, d: area }),
-              h("path.curve", { class: `series-${at}`, d: line }),
+            curves(samples, value, x, top).map(({ line, area, isPartial }) => [
+              !isPartial && h("path.area", { class: `series-${at}`, d: area }),
+              h(isPartial ? "path.curve.partial" : "path.curve", { class: `series-${at}`, d: line }),
             ]),
           ),
           isPointing && h("line.cursor", { x1: x(chosen), x2: x(chosen), y1: 0, y2: 100 }),
@@ -79,17 +82,20 @@ export function chart(title, series, format, base = 1000) {
 
 /**
  * The SVG paths of each unbroken run of values.
- * @template {{ time: number }} Sample
+ * @template {{ time: number, isPartial?: boolean }} Sample
  * @param {Sample[]} samples @param {Series<Sample>[1]} value @param {(sample: Sample) => number} x @param {number} top
  */
 function curves(samples, value, x, top) {
   /** @type {Sample[][]} */
   const runs = [];
   const gapMs = Math.max(GAP_MS, 2 * Math.min(...samples.slice(1).map(({ time }, at) => time - samples[at].time)));
+  const isKnown = (/** @type {Sample} */ sample) =>
+    sample.isPartial ? Boolean(value(sample)) : value(sample) !== undefined;
   samples.forEach((sample, at) => {
-    if (value(sample) === undefined) return;
+    if (!isKnown(sample)) return;
     const previous = samples[at - 1];
-    if (!previous || value(previous) === undefined || sample.time - previous.time > gapMs) runs.push([]);
+    const continues = previous && isKnown(previous) && previous.isPartial === sample.isPartial;
+    if (!continues || sample.time - previous.time > gapMs) runs.push([]);
     runs.at(-1)?.push(sample);
   });
   return runs.map((run) => {
@@ -98,6 +104,6 @@ function curves(samples, value, x, top) {
     );
     // The empty last segment makes a single sample a dot.
     const line = `M${points.join("L")}h0`;
-    return { line, area: `${line}V100H${x(run[0]).toFixed(2)}Z` };
+    return { line, area: `${line}V100H${x(run[0]).toFixed(2)}Z`, isPartial: run[0].isPartial };
   });
 }
