@@ -4,11 +4,12 @@ import json
 import os
 import subprocess
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from harness.kafka.rig import Rig
 from harness.process import COMMAND_SECONDS, ROOT, BenchError, output, parse_json
 
 
@@ -16,6 +17,9 @@ from harness.process import COMMAND_SECONDS, ROOT, BenchError, output, parse_jso
 class Context:
     seconds: int
     kills: int
+    warm_seconds: int | None = None
+    shrink: int = 1
+    kafka: Rig = field(default_factory=Rig)
 
     @cached_property
     def lockgate(self) -> Path:

@@ -58,6 +58,13 @@ def single(lockgate: Path) -> Iterator[tuple[Broker, str]]:
 @contextlib.contextmanager
 def cluster(lockgate: Path, settings: dict[str, str]) -> Iterator[str]:
     """Starts three brokers and yields their addresses. The brokers of `bench produce --own` cannot take settings."""
+    with cluster_nodes(lockgate, settings) as (_, addresses):
+        yield addresses
+
+
+@contextlib.contextmanager
+def cluster_nodes(lockgate: Path, settings: dict[str, str]) -> Iterator[tuple[list[Broker], str]]:
+    """Like `cluster`, but also yields the brokers."""
     clients, peers = ([free_address() for _ in range(3)] for _ in range(2))
     with tempfile.TemporaryDirectory(prefix="lockgate-cluster-") as directory, contextlib.ExitStack() as stack:
         secret = create_secret(Path(directory), START_SECONDS, str(lockgate))
@@ -73,7 +80,7 @@ def cluster(lockgate: Path, settings: dict[str, str]) -> Iterator[str]:
             brokers.append(broker)
         for broker in brokers:
             broker.wait_ready()
-        yield ",".join(clients)
+        yield brokers, ",".join(clients)
 
 
 @contextlib.contextmanager

@@ -1,13 +1,25 @@
 """Every benchmark group."""
 
-from harness.groups import bandwidth, cache_memory, cluster, http, interfaces, peers, quotas, search, streams, workers
+from harness.groups import (
+    bandwidth,
+    cache_memory,
+    cluster,
+    http,
+    interfaces,
+    kafka,
+    peers,
+    quotas,
+    search,
+    streams,
+    workers,
+)
 from harness.groups.peers import SWEEP
 
 __all__ = ["GROUPS", "SWEEP", "TARGETS"]
 
 ALL = {
     group.name: group
-    for module in (peers, streams, bandwidth, cluster, http, interfaces, cache_memory, search, quotas, workers)
+    for module in (peers, streams, bandwidth, cluster, http, interfaces, kafka, cache_memory, search, quotas, workers)
     for group in module.GROUPS
 }
 # The groups of the page, in the order of its table. The others are internal budgets.

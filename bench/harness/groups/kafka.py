@@ -1,0 +1,151 @@
+"""Lockgate against Apache Kafka, with Kafka's clients. With their defaults, Lockgate syncs and Kafka does not."""
+
+import math
+import os
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+from harness.context import Context
+from harness.kafka import librdkafka
+from harness.kafka.generator import Result
+from harness.kafka.rig import lockgate_pass
+from harness.kafka.topics import Topics
+from harness.model import Figure, Group, Report, Row, Target, at_least, at_most, number, per_second
+from harness.process import COMMAND_SECONDS
+
+KAFKA, DIRECT, GATEWAY = "Kafka", "Lockgate", "Lockgate through a gateway"
+RATE = "records_per_second"
+FEW_PARTITIONS = 12
+QUIET_RATE = 30
+BACKLOG_RECORDS = 1_660_000
+
+
+def produce(context: Context, topics: Topics, rate: int = 0) -> Result:
+    return context.kafka.generator.run(topics, context.seconds, rate)
+
+
+def quiet_librdkafka(context: Context, topics: Topics) -> Result:
+    return librdkafka.quiet_latency(topics, context.seconds, QUIET_RATE)
+
+
+def catch_up(context: Context, topics: Topics) -> Result:
+    records = BACKLOG_RECORDS // context.shrink
+    context.kafka.generator.run(topics, COMMAND_SECONDS, records=records)
+    os.sync()
+    # The generator also sends one record to each partition.
+    return librdkafka.catch_up(topics, records + len(topics.partitions))
+
+
+@dataclass(frozen=True)
+class Case:
+    name: str
+    load: Callable[[Context, Topics], Result]
+    partitions: int = FEW_PARTITIONS
+    systems: tuple[str, ...] = (KAFKA, DIRECT, GATEWAY)
+
+
+def describe(result: Result) -> str:
+    latencies = [f"{name} {number(result[f'{name}_ms'])} ms" for name in ("p90", "p99") if f"{name}_ms" in result]
+    cpu = f"CPU {number(result['broker_cpu_us'])} µs per record (client {number(result['client_cpu_us'])})"
+    return ", ".join([per_second(result[RATE]), *latencies, cpu, f"{result['resident_mib']:,.0f} MiB"])
+
+
+def group(name: str, replicas: int, cases: list[Case], *rows: Row) -> Group:
+    def measure(context: Context) -> Report:
+        context.kafka.prepare(replicas, context.seconds, context.warm_seconds)
+        report: Report = {"warmth": context.kafka.warmth}
+        for case in cases:
+            load, partitions = partial(case.load, context), max(FEW_PARTITIONS, case.partitions // context.shrink)
+            for system in case.systems:
+                if system == KAFKA:
+                    result = context.kafka.kafka_pass(load, partitions)
+                else:
+                    result = lockgate_pass(context.lockgate, load, partitions, replicas, system == GATEWAY)
+                print(f"  {case.name}, {system}: {describe(result)}", file=sys.stderr)
+                report.setdefault(case.name, {})[system] = result
+        return report
+
+    return Group(name, measure, rows, ("kafka",))
+
+
+def ratio(
+    label: str,
+    case: Case,
+    field: str,
+    target: Target | None,
+    system: str = DIRECT,
+    baseline: tuple[Case, str] | None = None,
+) -> Row:
+    """The default baseline is Kafka in the same case."""
+    other_case, other_system = baseline or (case, KAFKA)
+
+    def read(report: Report) -> Figure:
+        ours, other = report[case.name][system], report[other_case.name][other_system]
+        name = other_system if other_case is case else other_case.name
+        detail = f"{describe(ours)}; {name}: {describe(other)}; JVMs {report['warmth']}"
+        return Figure(ours[field] / other[field] if other[field] else math.inf, detail)
+
+    return Row(label, read, target)
+
+
+def wide(name: str, partitions: int) -> Group:
+    cases = [
+        Case("Java", partial(produce, rate=QUIET_RATE), partitions),
+        Case("librdkafka", quiet_librdkafka, partitions),
+    ]
+    rows = []
+    for case in cases:
+        label = f"{case.name} consumer of {partitions:,} quiet partitions, p90 against Kafka"
+        rows.append(ratio(label, case, "p90_ms", at_most(1)))
+        rows.append(ratio(f"… {case.name} through a gateway", case, "p90_ms", at_most(1), GATEWAY))
+    return group(name, 1, cases, *rows)
+
+
+SINGLE = Case("produce", produce, systems=(KAFKA, DIRECT))
+BACKLOG = Case("catch-up", catch_up, systems=(KAFKA, DIRECT))
+FEW = Case("12 partitions", produce)
+MANY = Case("1,000 partitions", produce, 1000, (KAFKA, DIRECT))
+PACED_FEW = Case("12 partitions", partial(produce, rate=2000))
+PACED_MANY = Case("1,000 partitions", partial(produce, rate=2000), 1000)
+
+GROUPS = (
+    group(
+        "kafka-single",
+        1,
+        [SINGLE],
+        ratio("Java producer against Kafka: one broker, 12 partitions", SINGLE, RATE, at_least(1.2)),
+    ),
+    group(
+        "kafka-catch-up",
+        1,
+        [BACKLOG],
+        ratio("librdkafka catching up on 1.7 GB, against Kafka", BACKLOG, RATE, at_least(1.1)),
+        ratio("… broker CPU per record", BACKLOG, "broker_cpu_us", at_most(1)),
+    ),
+    wide("kafka-wide", 1000),
+    wide("kafka-wide-10k", 10_000),
+    group(
+        "kafka-replicated",
+        3,
+        [FEW],
+        ratio("Java producer against Kafka: three replicas, 12 partitions", FEW, RATE, at_least(2.5)),
+        ratio("… through a gateway, against direct", FEW, RATE, at_least(0.85), GATEWAY, (FEW, DIRECT)),
+    ),
+    group(
+        "kafka-partitions",
+        3,
+        [MANY],
+        ratio("Java producer against Kafka: three replicas, 1,000 partitions", MANY, RATE, at_least(1.5)),
+    ),
+    group(
+        "kafka-latency",
+        3,
+        [PACED_FEW, PACED_MANY],
+        ratio("End-to-end p99 against Kafka: 2,000/s, three replicas, 12 partitions", PACED_FEW, "p99_ms", None),
+        ratio("… 1,000 partitions", PACED_MANY, "p99_ms", None),
+        ratio("… 1,000 partitions against 12", PACED_MANY, "p99_ms", at_most(5), DIRECT, (PACED_FEW, DIRECT)),
+        ratio("… both through a gateway", PACED_MANY, "p99_ms", at_most(5), GATEWAY, (PACED_FEW, GATEWAY)),
+    ),
+)

@@ -1,0 +1,1 @@
+"""Runs Kafka clients against Lockgate and Apache Kafka."""

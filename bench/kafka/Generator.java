@@ -1,0 +1,26 @@
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.nio.charset.StandardCharsets;
+import java.util.Map;
+
+import com.fasterxml.jackson.databind.ObjectMapper;
+
+/** Runs one workload per line of JSON on standard input and prints its result, so that one warm JVM serves all passes. */
+public final class Generator {
+    private Generator() {}
+
+    public static void main(String[] arguments) throws IOException {
+        var json = new ObjectMapper();
+        var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+        for (String line = input.readLine(); line != null; line = input.readLine()) {
+            Map<String, ?> result;
+            try (var pass = new Pass(json.readValue(line, Workload.class))) {
+                result = pass.run();
+            } catch (Exception error) {
+                result = Map.of("error", error.toString());
+            }
+            System.out.println(json.writeValueAsString(result));
+        }
+    }
+}

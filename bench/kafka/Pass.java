@@ -1,0 +1,96 @@
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Random;
+import java.util.concurrent.locks.LockSupport;
+
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+import org.apache.kafka.common.serialization.LongSerializer;
+
+/** Sends keyed 1 KiB records with the default settings. Latency ends at receipt if paced, else at acknowledgement. */
+final class Pass implements AutoCloseable {
+    private final Workload workload;
+    private final KafkaProducer<Long, byte[]> producer;
+    private final Latencies latencies = new Latencies();
+    private final byte[] value = new byte[1024];
+
+    Pass(Workload workload) {
+        this.workload = workload;
+        Map<String, Object> settings = Map.of("bootstrap.servers", workload.address());
+        producer = new KafkaProducer<>(settings, new LongSerializer(), new ByteArraySerializer());
+        new Random(1).nextBytes(value);
+    }
+
+    Map<String, Number> run() throws Exception {
+        var partitions = workload.topics().stream()
+                .flatMap(topic -> producer.partitionsFor(topic).stream())
+                .map(info -> new TopicPartition(info.topic(), info.partition()))
+                .toList();
+        var receiver = workload.rate() > 0 ? new Receiver(workload, partitions, latencies) : null;
+        try (receiver) {
+            // Connections, producer state and fetch sessions are set up before the measurement.
+            partitions.forEach(partition -> send(partition.topic(), partition.partition(), System.nanoTime()));
+            latencies.await(partitions.size(), workload.timeoutSeconds());
+            long leadIn = workload.maxRecords() / 4;
+            measure(workload.seconds() / 3, leadIn);
+            return measure(workload.seconds(), workload.maxRecords() - leadIn);
+        }
+    }
+
+    private Map<String, Number> measure(double seconds, long maxRecords) throws Exception {
+        var self = List.of(ProcessHandle.current().pid());
+        double brokerCpu = cpuMicros(workload.brokers());
+        double clientCpu = cpuMicros(self);
+        long start = System.nanoTime();
+        int sent = 0;
+        for (; sent < maxRecords && System.nanoTime() - start < seconds * 1e9; sent++) {
+            send(workload.topics().get(sent % workload.topics().size()), null, awaitDue(start, sent));
+        }
+        var histogram = latencies.await(sent, workload.timeoutSeconds());
+        return Map.of(
+                "records_per_second", sent * 1e9 / (System.nanoTime() - start),
+                "broker_cpu_us", (cpuMicros(workload.brokers()) - brokerCpu) / sent,
+                "client_cpu_us", (cpuMicros(self) - clientCpu) / sent,
+                "p90_ms", histogram.getValueAtPercentile(90) / 1e6,
+                "p99_ms", histogram.getValueAtPercentile(99) / 1e6);
+    }
+
+    /** Latency starts at the scheduled time, which avoids coordinated omission. */
+    private long awaitDue(long start, int index) {
+        if (workload.rate() == 0) {
+            return System.nanoTime();
+        }
+        long due = start + index * 1_000_000_000L / workload.rate();
+        while (due - System.nanoTime() > 0) {
+            LockSupport.parkNanos(due - System.nanoTime());
+        }
+        return due;
+    }
+
+    private void send(String topic, Integer partition, long due) {
+        producer.send(new ProducerRecord<>(topic, partition, due, value), (metadata, error) -> {
+            if (error != null) {
+                latencies.fail(error);
+            } else if (workload.rate() == 0) {
+                latencies.complete(due);
+            }
+        });
+    }
+
+    private static double cpuMicros(List<Long> processes) {
+        return processes.stream()
+                .map(id -> ProcessHandle.of(id)
+                        .flatMap(process -> process.info().totalCpuDuration())
+                        .orElseThrow(() -> new IllegalStateException("process " + id + " has exited")))
+                .mapToDouble(time -> time.toNanos() / 1e3)
+                .sum();
+    }
+
+    @Override
+    public void close() {
+        producer.close(Duration.ofSeconds(workload.timeoutSeconds()));
+    }
+}

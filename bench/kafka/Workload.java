@@ -1,0 +1,19 @@
+import java.util.List;
+
+/**
+ * A command to the generator.
+ *
+ * @param rate records per second, which a consumer receives; 0 for an unlimited rate without a consumer
+ * @param seconds the duration of the measurement
+ * @param maxRecords ends the pass early, which bounds disk use
+ * @param brokers the ids of the processes whose CPU time is reported
+ * @param timeoutSeconds the bound of each wait
+ */
+record Workload(
+        String address,
+        List<String> topics,
+        int rate,
+        double seconds,
+        long maxRecords,
+        List<Long> brokers,
+        long timeoutSeconds) {}
