@@ -99,6 +99,7 @@ def test_a_slow_replica_that_stays_out_of_sync(deploy: Deploy) -> None:
     with injected(follower, WRITES, "delay_enter=1s"):
         expect_accepted(leader, LARGE, 40 * LARGE_COUNT)
         expect(last, "degraded", "a replica that is out of sync: 1; the first is 1-0")
+        expect(last, "degraded", "1 partition is under-replicated")
     expect_recovery(leader, follower, last)
 
 

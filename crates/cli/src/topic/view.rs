@@ -63,11 +63,14 @@ fn possible_loss(partition: &PartitionDescription) -> Option<String> {
     ))
 }
 
+/// Only a leader reports the epoch, the offsets and the size.
+fn is_measured(partition: &PartitionDescription) -> bool {
+    partition.error.is_none() || partition.leader_node != 0
+}
+
 fn partition_row(partition: &PartitionDescription) -> [String; 9] {
     let state = partition.error.as_ref().map_or("serving", |error| &error.message);
-    // Only a leader reports these.
-    let known =
-        |text: String| if partition.error.is_some() && partition.leader_node == 0 { "unknown".into() } else { text };
+    let known = |text: String| if is_measured(partition) { text } else { "unknown".into() };
     [
         partition.partition.to_string(),
         leader(partition).map_or_else(|| "none".into(), |node| node.to_string()),
@@ -89,11 +92,13 @@ pub(super) fn describe_json(topic: &DescribeTopicOk) -> Value {
         })
     });
     let partitions = topic.partitions.iter().map(|partition| {
+        let known = |value: u64| is_measured(partition).then_some(value);
         json!({
-            "partition": partition.partition, "leader": leader(partition), "leader_epoch": partition.leader_epoch,
+            "partition": partition.partition, "leader": leader(partition),
+            "leader_epoch": known(partition.leader_epoch.into()),
             "replicas": partition.replica_nodes, "in_sync": partition.in_sync_nodes,
-            "generation": partition.generation, "earliest_offset": partition.earliest_offset,
-            "high_watermark": partition.high_watermark, "size_bytes": partition.size_bytes,
+            "generation": partition.generation, "earliest_offset": known(partition.earliest_offset),
+            "high_watermark": known(partition.high_watermark), "size_bytes": known(partition.size_bytes),
             "error": partition.error.as_ref().map(|error| json!({ "kind": error.kind, "message": error.message })),
             "last_possible_loss": partition.last_possible_loss.as_ref().map(|loss| {
                 json!({ "from_offset": loss.from_offset, "found_ms": loss.found_ms })

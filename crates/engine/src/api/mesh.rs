@@ -24,6 +24,8 @@ pub(crate) struct ShardHealth {
     /// Why its disk accepts no new replicas; empty: it does.
     pub(crate) impairment: &'static str,
     pub(crate) leaderless: Vec<proto::LeaderlessReplica>,
+    /// Partitions that are under-replicated only because a follower lags.
+    pub(crate) out_of_sync: u32,
 }
 
 /// The source of a report on tenants' usage: a shard of this node, or another node as a whole.

@@ -11,6 +11,10 @@ use lockgate_wire::{MonoTime, NodeId, PartitionId, TopicId, proto};
 use crate::config::limits::{REPLACE_GRACE_MS, STALLED_AFTER_MS};
 use crate::runtime::Env;
 
+/// The node timeouts for which a node stays live while only this leader is cut off from it. The catalog's leadership
+/// moves within that time, if a voter reaches all nodes.
+const CUT_OFF_TIMEOUTS: u64 = 3;
+
 /// The state of one term of leadership.
 pub(super) struct Liveness {
     /// No silence counts from before this: the term's start, or the end of a stall of this node.
@@ -59,6 +63,24 @@ impl Liveness {
         view.nodes.iter().all(|(node, known)| !known.is_running() || self.last(now, *node, known).is_some())
     }
 
+    /// Whether this node has no link to `node`, and most other nodes have recently reported one.
+    fn only_others_reach(&self, env: &Env, node: NodeId) -> bool {
+        let recent_ms = env.node.limits.cluster.heartbeat_response_ms();
+        let recent = self.heard.iter().filter(|(_, (at, _))| env.now.mono.ms_since(*at) < recent_ms);
+        let cut_off: Vec<NodeId> = recent
+            .clone()
+            .filter(|(_, (_, last))| last.cannot_reach.contains(&node.0))
+            .map(|(from, _)| *from)
+            .collect();
+        cut_off.contains(&env.node.node) && 2 * cut_off.len() <= recent.count()
+    }
+
+    /// The partitions whose leaders report a replica that stays out of sync, although all their nodes are running.
+    pub(super) fn out_of_sync(&self, now: MonoTime, view: &ClusterView) -> u32 {
+        let running = view.nodes.iter().filter(|(_, known)| known.is_running());
+        running.filter_map(|(node, known)| self.last(now, *node, known)).map(|(_, last)| last.out_of_sync).sum()
+    }
+
     /// The state changes that are due.
     pub(super) fn transitions(&mut self, env: &Env, view: &ClusterView) -> Vec<ClusterChange> {
         let (now, timeout_ms) = (env.now.mono, env.node.limits.cluster.node_timeout_ms);
@@ -67,7 +89,10 @@ impl Liveness {
         let change = |(node, known): (&NodeId, &NodeView)| {
             let last = self.last(now, *node, known).filter(|(_, last)| last.incarnation == known.incarnation);
             let is_draining = known.is_drained() || last.is_some_and(|(_, last)| last.is_stopping);
-            let state = match (known.membership.state(), self.silence_ms(now, *node, known) >= timeout_ms) {
+            let silence_ms = self.silence_ms(now, *node, known);
+            let is_silent = silence_ms >= timeout_ms
+                && (silence_ms >= CUT_OFF_TIMEOUTS * timeout_ms || !self.only_others_reach(env, *node));
+            let state = match (known.membership.state(), is_silent) {
                 (NodeState::Live, _) if is_draining => NodeState::Draining,
                 (NodeState::Live, true) => NodeState::Dead,
                 (NodeState::Draining, true) => NodeState::Left,

@@ -18,7 +18,7 @@ use super::planner::Planner;
 use crate::admission::Identity;
 use crate::api::output::{About, EventKind, Level};
 use crate::config::limits::DESCRIBED_ITEMS;
-use crate::runtime::{Env, Outbox};
+use crate::runtime::{Env, Outbox, complete_replicas};
 
 /// For this long after its creation, a topic may be electing its first leaders.
 const FIRST_ELECTION_MS: u64 = 10_000;
@@ -56,10 +56,8 @@ pub(super) fn describe(
         let leader = if cx.peers.is_some() { cx.leaders.of(assignment.partition) } else { Some(own) };
         let leader = leader.filter(|_| stalled.is_none());
         count(&mut nodes, assignment, leader);
-        let is_copying = |replica| [assignment.adding(), assignment.joining].contains(&Some(replica));
-        let running =
-            assignment.wanted().filter(|placed| !is_copying(placed.replica) && is_running(placed.node)).count();
-        all.under_replicated += u32::from(running < topic.replication_factor as usize);
+        all.under_replicated +=
+            u32::from(complete_replicas(assignment, is_running) < topic.replication_factor as usize);
         all.leaderless += u32::from(leader.is_none());
         // An expansion records no time. A partition that stays leaderless on running nodes is reported as stalled.
         let is_added = topic.growths.last().is_some_and(|growth| assignment.partition.partition >= growth.before);
@@ -85,7 +83,8 @@ pub(super) fn describe(
     // Partitions that can be recovered must not be crowded out by those that cannot.
     all.stalled_partitions.sort_by_key(|stalled| stalled.survivors.is_empty());
     all.stalled_partitions.truncate(DESCRIBED_ITEMS);
-    if let Some(Planner { plan, .. }) = planner {
+    if let Some(Planner { plan, liveness, .. }) = planner {
+        all.under_replicated = all.partitions.min(all.under_replicated + liveness.out_of_sync(env.now.mono, view));
         let describe = |(id, reason): &(PartitionId, String)| proto::UnplaceablePartition {
             topic: name(*id),
             partition: id.partition,
@@ -202,7 +201,8 @@ pub(super) fn gauge(
     metrics.heartbeat_age_ms = ages.max().unwrap_or(0);
     let of_plan = |value: fn(&planner::Plan) -> usize| planner.map_or(0, |planner| value(&planner.plan) as u64);
     metrics.unplaceable = of_plan(|plan| plan.unplaceable_count);
-    metrics.under_replicated = of_plan(|plan| plan.under_replicated);
+    let out_of_sync = planner.map_or(0, |planner| planner.liveness.out_of_sync(now, view));
+    metrics.under_replicated = of_plan(|plan| plan.under_replicated) + u64::from(out_of_sync);
     metrics.moves_in_flight = of_plan(|plan| plan.moves_in_flight);
     outbox.metrics.topics_growing = view.topics().filter(|topic| topic.growing().is_some()).count() as u64;
 }

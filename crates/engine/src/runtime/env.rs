@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_catalog::features::{LASTING_FAULTS, MEMBERSHIP};
-use lockgate_catalog::view::ClusterView;
+use lockgate_catalog::view::{Assignment, ClusterView};
 use lockgate_wire::WallMs;
 use lockgate_wire::{Error, MonoTime, NodeId, Now, ShardId};
 
@@ -122,4 +122,10 @@ impl Env {
 /// The nodes that may hold replicas of partitions.
 pub(crate) fn brokers(view: &ClusterView) -> impl Iterator<Item = NodeId> {
     view.nodes.iter().filter(|(_, known)| !known.profile.lacks_broker_role).map(|(node, _)| *node)
+}
+
+/// A partition's replicas on running nodes, without those that are still being copied.
+pub(crate) fn complete_replicas(assignment: &Assignment, is_running: impl Fn(NodeId) -> bool) -> usize {
+    let is_copying = |replica| [assignment.adding(), assignment.joining].contains(&Some(replica));
+    assignment.wanted().filter(|placed| !is_copying(placed.replica) && is_running(placed.node)).count()
 }

@@ -12,7 +12,7 @@ mod outbox;
 mod raft;
 
 pub(crate) use self::background::Background;
-pub(crate) use self::env::{Env, brokers};
+pub(crate) use self::env::{Env, brokers, complete_replicas};
 pub(crate) use self::handicaps::FAST_WRITE_MS;
 pub(crate) use self::leader_rpc::Ticket;
 pub(crate) use self::outbox::{FileOwner, Outbox};

@@ -369,7 +369,7 @@ impl Shard {
         } else {
             self.replicas.follow_leader_preferences(&self.env, &mut self.raft);
         }
-        let health = self.replicas.health().heartbeat(&self.env, &self.raft);
+        let health = self.replicas.health().heartbeat(&self.env, &self.raft, &self.status.lag_watch);
         if health != self.status.health {
             self.status.health = health.clone();
             self.notify(METADATA_SHARD, Message::Health(health));

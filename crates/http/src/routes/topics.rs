@@ -56,17 +56,22 @@ response! {
     Partition from one: proto::PartitionDescription {
         partition: u32,
         leader: Option<u32> = node_id(one.leader_node),
-        leader_epoch: u32,
-        replicas: Vec<u32> = one.replica_nodes,
-        in_sync: Vec<u32> = one.in_sync_nodes,
-        earliest_offset: u64,
-        high_watermark: u64,
-        size_bytes: u64,
-        /// Why it is unavailable. The offsets and the size are then unknown.
+        leader_epoch: Option<u32> = is_measured(&one).then_some(one.leader_epoch),
+        replicas: Vec<u32> = one.replica_nodes.clone(),
+        in_sync: Vec<u32> = one.in_sync_nodes.clone(),
+        earliest_offset: Option<u64> = is_measured(&one).then_some(one.earliest_offset),
+        high_watermark: Option<u64> = is_measured(&one).then_some(one.high_watermark),
+        size_bytes: Option<u64> = is_measured(&one).then_some(one.size_bytes),
+        /// Why it is unavailable. Without a leader, the epoch, the offsets and the size are null.
         error: Option<String> = one.error.map(|error| error.message),
         last_possible_loss: Option<PossibleLoss> = one.last_possible_loss.map(Into::into),
     }
 }
+
+fn is_measured(partition: &proto::PartitionDescription) -> bool {
+    partition.error.is_none() || partition.leader_node != 0
+}
+
 response! { Partitions { items: Vec<Partition>, } }
 response! {
     Topic from topic: proto::DescribeTopicOk {

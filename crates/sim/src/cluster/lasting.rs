@@ -6,10 +6,10 @@
 
 use lockgate_wire::{NodeId, PartitionId};
 
-use super::Cluster;
 use super::elastic::Duty;
 use super::machine::Machine;
 use super::views::CATALOG_GROUP;
+use super::{Cluster, worker_outage};
 use crate::invariants::Verdict;
 use crate::oracle::JOB_PARTITIONS;
 use crate::rng::Rng;
@@ -78,16 +78,21 @@ pub(super) struct Lasting {
     /// `None` until every client has made progress.
     pub(super) fault: Option<Fault>,
     signals: Verdict,
+    /// The end of the worker outage that follows the fault.
+    outage_until: Option<Time>,
 }
 
 impl Lasting {
     pub(super) fn new(rng: Rng) -> Self {
-        Self { rng, fault: None, signals: Err("they were not checked".into()) }
+        Self { rng, fault: None, signals: Err("they were not checked".into()), outage_until: None }
     }
 
     /// Returns whether the stage is complete.
     pub(super) fn advance(&mut self, cluster: &mut Cluster) -> bool {
         let (now, jobs) = (cluster.now, &mut cluster.board.jobs);
+        if let Some(until) = self.outage_until {
+            return now >= until;
+        }
         let Some(fault) = self.fault else {
             jobs.lost_lease = None;
             let partitions = JOB_PARTITIONS as usize;
@@ -122,8 +127,9 @@ impl Lasting {
         }
         if now >= fault.since + DURATION {
             cluster.enforce(SIGNALS, self.signals.clone().map_err(describe));
+            self.outage_until = Some(worker_outage::start(cluster, &mut self.rng));
         }
-        now >= fault.since + DURATION
+        false
     }
 
     fn draw(&mut self, cluster: &Cluster) -> (&'static str, usize, Kind) {

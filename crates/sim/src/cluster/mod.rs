@@ -25,6 +25,7 @@ mod stages;
 mod tests;
 mod views;
 mod work;
+mod worker_outage;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

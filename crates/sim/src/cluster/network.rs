@@ -433,13 +433,17 @@ impl Cluster {
         match rng.below(4) {
             0 => link.sides.iter_mut().for_each(|side| side.stream.die()),
             1 => link.sides[rng.below(2) as usize].stream.die(),
-            _ => {
-                link.sides.iter_mut().for_each(|side| side.stream.die());
-                for side in 0..2 {
-                    let at = self.now + rng.magnitude(MS..=500 * MS);
-                    self.queue.push(at, SimEvent::DetectsLoss { link: number, side });
-                }
-            }
+            _ => self.reset_link(number, rng),
+        }
+    }
+
+    /// Both sides notice the reset within half a second.
+    pub(super) fn reset_link(&mut self, number: LinkNo, rng: &mut Rng) {
+        let Some(link) = self.links.get_mut(&number) else { return };
+        link.sides.iter_mut().for_each(|side| side.stream.die());
+        for side in 0..2 {
+            let at = self.now + rng.magnitude(MS..=500 * MS);
+            self.queue.push(at, SimEvent::DetectsLoss { link: number, side });
         }
     }
 }

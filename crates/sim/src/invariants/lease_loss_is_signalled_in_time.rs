@@ -11,6 +11,11 @@ use crate::history::ClientNo;
 /// The invariant's name.
 pub const NAME: &str = "lease_loss_is_signalled_in_time";
 
+/// A broker can see a reset 500 ms before the worker does, whose margin for that is a fifth of the reconnect grace.
+pub fn holds_with(reconnect_grace_ms: u64) -> bool {
+    reconnect_grace_ms / 5 >= 500
+}
+
 /// A message's partition and offset.
 pub type Message = (u32, u64);
 
@@ -27,6 +32,11 @@ impl Holders {
     /// The worker has settled the lease, or was told of its loss. Returns whether it was confirmed.
     pub fn ended(&mut self, message: Message, tag: u64) -> bool {
         self.0.remove(&(message, tag)).is_some()
+    }
+
+    /// A worker that holds a lease.
+    pub fn first(&self) -> Option<ClientNo> {
+        self.0.values().next().copied()
     }
 
     /// A worker starts on a message.

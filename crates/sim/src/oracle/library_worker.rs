@@ -31,7 +31,10 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Jobs {
     /// The queue, once it exists.
     pub queue: Option<TopicId>,
-    holders: Holders,
+    /// The confirmed leases.
+    pub holders: Holders,
+    /// No long job finishes before this time.
+    pub long_jobs_run_until: Time,
     /// The first lease whose loss was signalled too late.
     pub late_signal: Option<String>,
     /// The last lease whose loss was signalled.
@@ -105,7 +108,9 @@ impl LibraryWorker {
             );
             self.publishing.extend(ticket.map(|ticket| (ticket.batch, partition)));
         }
-        for job in self.jobs.extract_if(.., |job| is_settling || job.ends_at <= environment.now) {
+        let is_prolonged = environment.now < environment.board.jobs.long_jobs_run_until;
+        let is_done = |job: &Job| job.ends_at <= environment.now && !(is_prolonged && job.confirmation.is_some());
+        for job in self.jobs.extract_if(.., |job| is_settling || is_done(job)) {
             environment.board.jobs.holders.ended(job.message(), job.lease.tag);
             let ack = self.core.worker(now, worker).and_then(|mut one| one.apply(&job.lease, Operation::Ack).ok());
             self.acks.extend(ack.map(|id| (id, job.lease.record.partition)));

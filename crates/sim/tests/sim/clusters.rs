@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 37] = [
+const REQUIRED_FAULTS: [&str; 38] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -26,6 +26,7 @@ const REQUIRED_FAULTS: [&str; 37] = [
     "rolling restarts",
     "lasting faults",
     "library workers",
+    "worker outages",
     "topics with few replicas",
     "load spikes",
     "private brokers",
@@ -188,6 +189,7 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "Kafka workloads",
             "Redis workloads",
             "compaction workloads",
+            "library workers",
         ];
         assert!(
             summary.split(", ").all(|one| harmless.iter().any(|name| one.ends_with(name))),

@@ -7,6 +7,7 @@ use lockgate_wire::{GroupId, MonoTime, NodeId, Now, PartitionId, ReplicaId, Term
 use rustc_hash::FxHashMap;
 
 use super::Replicas;
+use super::lag::LagWatch;
 use super::table::Partitions;
 use crate::api::mesh::ShardHealth;
 use crate::api::metrics::TopicMetrics;
@@ -202,7 +203,7 @@ impl Health<'_> {
     }
 
     /// What this shard reports in the node's heartbeats.
-    pub(crate) fn heartbeat(&self, env: &Env, raft: &Raft) -> ShardHealth {
+    pub(crate) fn heartbeat(&self, env: &Env, raft: &Raft, lag: &LagWatch) -> ShardHealth {
         let impairment = if raft.poison().is_some() {
             "a journal has failed"
         } else if raft.journals.synced.is_full() || self.out_of_space() > 0 {
@@ -215,7 +216,11 @@ impl Health<'_> {
         let leaderless = self.partitions.values().filter_map(|partition| {
             partition.replica.leaderless_report(env, raft, partition.log.end(), partition.receiver.is_unfinished())
         });
-        ShardHealth { impairment, leaderless: leaderless.take(LEADERLESS_REPORTED).collect() }
+        ShardHealth {
+            impairment,
+            leaderless: leaderless.take(LEADERLESS_REPORTED).collect(),
+            out_of_sync: lag.count(env),
+        }
     }
 
     /// The replicated partitions without a known leader, each with the last term in which this node may have led it.

@@ -7,7 +7,7 @@ use lockgate_wire::{MonoTime, NodeId, PartitionId};
 use super::Replicas;
 use super::health::of_topic;
 use crate::config::limits::LAG_REPORTED_AFTER_MS;
-use crate::runtime::{Env, Raft};
+use crate::runtime::{Env, Raft, complete_replicas};
 
 /// Since when each partition led here has had a lagging follower at every check.
 #[derive(Default)]
@@ -20,9 +20,22 @@ impl LagWatch {
         self.0 = lagging.map(|id| (id, self.0.get(&id).copied().unwrap_or(env.now.mono))).collect();
     }
 
+    fn lasting(&self, now: MonoTime) -> impl Iterator<Item = PartitionId> {
+        self.0.iter().filter(move |(_, since)| now.ms_since(**since) >= LAG_REPORTED_AFTER_MS).map(|(id, _)| *id)
+    }
+
+    /// Leaves out the partitions that the controller counts as under-replicated from their assignments.
+    pub(crate) fn count(&self, env: &Env) -> u32 {
+        let is_running = |node| env.view.nodes.get(&node).is_some_and(|known| known.is_running());
+        let is_complete = |id: &PartitionId| {
+            let known = env.view.topic(id.topic).zip(env.view.assignment(*id));
+            known.is_some_and(|(topic, one)| complete_replicas(one, is_running) >= topic.replication_factor as usize)
+        };
+        self.lasting(env.now.mono).filter(is_complete).count() as u32
+    }
+
     pub(crate) fn describe(&self, env: &Env, raft: &Raft) -> Option<String> {
-        let lasting = self.0.iter().filter(|(_, since)| env.now.mono.ms_since(**since) >= LAG_REPORTED_AFTER_MS);
-        let mut lagging = lasting.filter_map(|(id, _)| Some((*id, lagging_node(env, raft, *id)?)));
+        let mut lagging = self.lasting(env.now.mono).filter_map(|id| Some((id, lagging_node(env, raft, id)?)));
         let (id, node) = lagging.next()?;
         let (shard, count, topic) = (env.shard, lagging.count() + 1, of_topic(&env.view, id));
         Some(format!(

@@ -43,7 +43,7 @@ fn a_first_election_is_told_apart_from_an_outage() {
 }
 
 #[test]
-fn a_rejected_node_is_not_ready_but_a_sole_survivor_is() {
+fn a_rejected_node_and_a_sole_survivor_are_not_ready_for_different_reasons() {
     let mut cluster = founders();
     cluster.create(0, TOPIC, 3);
     cluster.stop(2);
@@ -53,5 +53,21 @@ fn a_rejected_node_is_not_ready_but_a_sole_survivor_is() {
     assert_eq!([0, 1, 2].map(|node| cluster.node(node).shards[0].unreadiness().is_some()), [false, false, true]);
     (1..3).for_each(|node| cluster.kill(node));
     cluster.advance(5_000);
-    assert_eq!(cluster.node(0).shards[0].unreadiness(), None);
+    let reason = cluster.node(0).shards[0].unreadiness().expect("it can serve no partition");
+    assert!(reason.contains("cannot reach 2 of 3 brokers"), "{reason}");
+}
+
+#[test]
+fn a_node_that_only_the_controller_cannot_reach_stays_live() {
+    let mut cluster = founders();
+    let controller = cluster.status(0).catalog_leader as usize - 1;
+    let (cut_off, observer) = ((controller + 1) % 3, (controller + 2) % 3);
+    cluster.cut(controller, cut_off);
+    cluster.advance(15_000);
+    assert_eq!(cluster.status(observer).catalog_leader as usize - 1, observer);
+    let deaths = [0, 1, 2].map(|node| {
+        let transitions = cluster.node(node).shards[0].metrics().cluster.transitions;
+        transitions[proto::NodeState::Live as usize][proto::NodeState::Dead as usize]
+    });
+    assert_eq!(deaths, [0; 3]);
 }

@@ -94,7 +94,7 @@ pub(super) const CLUSTER_METRICS: &[Metric] = &[
     ),
     gauge(
         "lockgate_partitions_under_replicated",
-        "On the catalog leader: partitions with fewer replicas on running nodes than their replication factor.",
+        "On the catalog leader: partitions with too few replicas on running nodes, or one that stays out of sync.",
         |p| p.engine.cluster.under_replicated,
     ),
     gauge(

@@ -1,0 +1,25 @@
+//! Cuts a library worker off from every node for longer than its grace, so that the other worker gets its running jobs.
+
+use super::Cluster;
+use crate::rng::Rng;
+use crate::time::{SECOND, Time};
+
+/// Longer than the reconnect grace.
+const AFTER_RESET: Time = 8 * SECOND;
+/// Longer than the silence grace.
+const SILENCE: Time = 24 * SECOND;
+
+/// Starts the outage of a worker with a confirmed lease, if there is one. Returns when it ends.
+pub(super) fn start(cluster: &mut Cluster, rng: &mut Rng) -> Time {
+    let Some(worker) = cluster.board.jobs.holders.first() else { return cluster.now };
+    let (client, is_reset) = (worker as usize, rng.coin());
+    let until = cluster.now + if is_reset { AFTER_RESET } else { SILENCE };
+    cluster.faults.count("worker outages");
+    cluster.board.jobs.long_jobs_run_until = until;
+    if is_reset {
+        let links: Vec<_> = cluster.clients[client].links.values().copied().collect();
+        links.into_iter().for_each(|link| cluster.reset_link(link, rng));
+    }
+    (0..cluster.machines.len()).for_each(|node| cluster.block_client(client, node, until));
+    until
+}
