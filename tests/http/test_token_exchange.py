@@ -103,12 +103,17 @@ def test_another_tenant_and_an_unknown_one_reject_a_token_alike(api, provider):
         ({"kubernetes.io": {"namespace": "other"}, "namespace": "shop"}, None),
         ({"groups": ["ops-2", "dev ops"], "email_verified": False, "scope": "writer"}, None),
         ({"roles": ["operator"]}, None),
+        ({"email": "ops@shop.example"}, ["mail"]),
+        ({"email": "ops@shop.example", "email_verified": "true"}, ["mail", "verified"]),
+        ({"email": "ops@shop.example", "email_verified": False}, None),
+        ({"email": "ops@shop.example", "email_verified": "false", "groups": "ops"}, ["operator"]),
     ],
 )
 def test_claims_map_to_roles(api, provider, claims, roles):
     mappings = [
         {"claim": "groups", "value": "ops", "role": "operator"},
         {"claim": "email_verified", "value": "true", "role": "verified"},
+        {"claim": "email", "value": "ops@shop.example", "role": "mail"},
         {"claim": "realm.roles", "value": "audit", "role": "auditor"},
         {"claim": "https://shop.example/team", "value": "web", "role": "web"},
         {"claim": "scope", "value": "write", "role": "writer"},

@@ -46,12 +46,14 @@ pub(crate) async fn exchange(
     let keys = api.0.provider_keys.get(provider, unverified.header.kid.as_deref()).await;
     let keys = keys
         .ok_or_else(|| ApiError::http(503, "the identity provider's keys are unavailable; the node's log says why"))?;
-    let claims = verify(token, &unverified.header, provider, &keys)?;
+    let mut claims = verify(token, &unverified.header, provider, &keys)?;
+    let ignored = remove_unverified(&mut claims);
     let subject = claims["sub"].as_str().filter(|subject| (1..=MAX_SUBJECT_BYTES).contains(&subject.len()));
     let subject = subject.ok_or_else(|| rejected(&format!("its subject must have 1 to {MAX_SUBJECT_BYTES} bytes")))?;
     let roles = mapped_roles(provider, |claim, value| has(&claims, claim, value));
     if roles.is_empty() {
-        let message = format!("identity provider {name} maps no claim of {} to a role", shown(subject));
+        let mut message = format!("identity provider {name} maps no claim of {} to a role", shown(subject));
+        message.extend(ignored.iter().map(|claim| format!("; its {claim} counts once the provider has verified it")));
         return Err(ApiError::new(ErrorKind::Forbidden, message));
     }
     let now_ms = now_ms();
@@ -85,6 +87,17 @@ fn verify(token: &str, header: &Header, provider: &IdentityProvider, keys: &[Jwk
         }
     }
     Err(rejected("no key of the provider verifies it"))
+}
+
+/// Removes the contact claims that the provider marks as unverified, which anyone can enter. Returns their names.
+fn remove_unverified(claims: &mut Value) -> Vec<&'static str> {
+    let remove = |claim: &&str| {
+        let flag = format!("{claim}_verified");
+        // Some providers send the flag as a string, and some that manage the addresses themselves send none.
+        let is_unverified = !claims[&flag].is_null() && !has(claims, &flag, "true");
+        is_unverified && claims.as_object_mut().and_then(|claims| claims.remove(*claim)).is_some()
+    };
+    ["email", "phone_number"].into_iter().filter(remove).collect()
 }
 
 /// Whether a claim is or contains a value. A name that starts with a slash may be a JSON Pointer.
