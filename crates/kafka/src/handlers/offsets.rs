@@ -4,12 +4,13 @@ use bytes::BufMut;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use kafka_protocol::messages::{DeleteRecordsResponse, ListOffsetsResponse};
+use lockgate_catalog::settings::Cleanup;
 use lockgate_wire::op::Body as Native;
-use lockgate_wire::proto;
 use lockgate_wire::typed::Request;
+use lockgate_wire::{TopicId, proto};
 
 use crate::context::Cx;
-use crate::errors::{Failure, Outcome, Result, code};
+use crate::errors::{Code, Failure, Outcome, Result, code};
 use crate::reader::{ByTopic, Reader};
 use crate::response::{Body, Writer, encode, topic_name};
 use crate::topics;
@@ -143,7 +144,18 @@ pub(crate) async fn delete_records(cx: &Cx, request: &mut Reader) -> Result<Body
             .with_error_code(code(&outcome))
             .with_low_watermark(outcome.map_or(-1, |ok| ok.earliest_offset as i64))
     };
-    let topics = for_partitions(cx, request.topics(Reader::i64)?, purge).await.into_iter().map(|(name, partitions)| {
+    let mut outcomes = Vec::new();
+    for (name, partitions) in request.topics(Reader::i64)? {
+        let id = topics::look_up(cx, &name).await.map_or(0, |topic| topic.topic_id);
+        if cx.view().topic(TopicId(id)).is_some_and(|topic| topic.config.cleanup == Cleanup::Compact) {
+            let failure = Failure::new(Code::PolicyViolation, "the topic's cleanup.policy does not include delete");
+            let reject = |(index, offset)| (index, (offset, Err(failure.clone())));
+            outcomes.push((name, partitions.into_iter().map(reject).collect()));
+        } else {
+            outcomes.extend(for_partitions(cx, vec![(name, partitions)], purge).await);
+        }
+    }
+    let topics = outcomes.into_iter().map(|(name, partitions): (_, Vec<_>)| {
         DeleteRecordsTopicResult::default()
             .with_name(topic_name(name))
             .with_partitions(partitions.into_iter().map(partition).collect())

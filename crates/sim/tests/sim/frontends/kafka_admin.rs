@@ -89,3 +89,16 @@ fn a_retention_is_described_and_applied() {
     fixture.brokers.advance(60_000);
     assert_eq!(fetch(&mut fixture, client, &topic, 0), Err(Code::OffsetOutOfRange));
 }
+
+#[test]
+fn records_are_deleted_only_if_the_cleanup_policy_includes_delete() {
+    for (policy, expected) in [("compact", Some(Code::PolicyViolation)), ("compact,delete", None)] {
+        for mut fixture in layouts() {
+            let (client, _) = fixture.kafka_topic(1, &[("cleanup.policy", policy)]);
+            let partitions = vec![DeleteRecordsPartition::default().with_offset(-1)];
+            let trim = DeleteRecordsTopic::default().with_name(text("t").into()).with_partitions(partitions);
+            let response = fixture.call(client, &DeleteRecordsRequest::default().with_topics(vec![trim]));
+            assert_eq!(Code::try_from_code(response.topics[0].partitions[0].error_code), expected);
+        }
+    }
+}
