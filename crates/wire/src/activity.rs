@@ -10,6 +10,7 @@ impl Activity {
         self.delivered_records += other.delivered_records;
         self.delivered_bytes += other.delivered_bytes;
         self.backlog += other.backlog;
+        self.is_partial |= other.is_partial;
         self.backlog_age_ms = self.backlog_age_ms.max(other.backlog_age_ms);
     }
 }

@@ -1,5 +1,6 @@
 """Lost nodes, dependencies, limits and clocks."""
 
+import json
 import signal
 import tempfile
 from collections.abc import Iterator
@@ -8,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from support.api import topic_path
 from support.broker import Broker, start_cluster
 from support.waiting import until
 
@@ -59,6 +61,10 @@ def test_losing_one_node_and_then_the_majority(deploy: Deploy, how: signal.Signa
     expect_state(survivor, second, "unknown")
     expect_unready(survivor, "cannot reach 2 of 3 brokers", "partitions without a leader: 1")
     expect_rejected(survivor, "leader")
+    over_http = survivor.admin.items(f"{topic_path('t')}/partitions")
+    over_cli = json.loads(survivor.cli("topic", "describe", "t", "--json"))["partitions"]
+    unknown = dict.fromkeys(("leader", "leader_epoch", "earliest_offset", "high_watermark", "size_bytes"))
+    assert [{key: one[key] for key in unknown} for one in over_http + over_cli] == [unknown, unknown]
     text = survivor.cli("cluster", "status")
     assert "unknown unplaceable" in text
     assert "settled" not in text
@@ -69,6 +75,22 @@ def test_losing_one_node_and_then_the_majority(deploy: Deploy, how: signal.Signa
     restart(first, second)
     expect_recovery(survivor, first, second)
     expect_state(survivor, second, "live")
+
+
+def test_history_that_lacks_a_node_is_partial(deploy: Deploy) -> None:
+    observer, _, lost = deploy(3, metrics_sample_interval="1s")
+
+    def is_partial() -> dict[int, bool]:
+        points = observer.admin.get("/v1/activity/history", window="recent")["items"]
+        return {point["time_ms"]: point["is_partial"] for point in points}
+
+    before = max(until(lambda: [time for time, partial in is_partial().items() if not partial]))
+    lost.kill()
+    assert set(is_partial().values()) == {True}
+    restart(lost)
+    until(lambda: False in is_partial().values())
+    # The node responds again, but has lost its share of the earlier points.
+    assert is_partial()[before]
 
 
 @full

@@ -20,11 +20,13 @@ pub(super) struct Period {
     /// Some topics without an entry were not idle.
     is_truncated: bool,
     groups: BTreeMap<GroupTopic, Lag>,
+    leaderless: BTreeSet<TopicId>,
 }
 
 impl Period {
     pub(super) fn new(duration_ms: u64, sample: &Sample, traffic: BTreeMap<TopicId, Traffic>) -> Self {
-        let mut period = Self { duration_ms, groups: sample.lags.clone(), ..Self::default() };
+        let mut period =
+            Self { duration_ms, groups: sample.lags.clone(), leaderless: sample.leaderless.clone(), ..Self::default() };
         traffic.values().for_each(|traffic| period.total.add(traffic));
         period.topics = traffic.into_iter().map(|(id, traffic)| (id, (traffic, Lag::default()))).collect();
         for ((_, id), depth) in sample.queues.iter().filter(|(_, depth)| depth.ready > 0) {
@@ -48,6 +50,7 @@ impl Period {
                 traffic.published_records + traffic.delivered_records + backlog.records
             }),
             groups: largest(next.groups.clone(), max_series, |lag| lag.records),
+            leaderless: next.leaderless.clone(),
         }
     }
 
@@ -64,10 +67,11 @@ impl Period {
             true => self.topics.get(id).copied().or((!self.is_truncated).then(Default::default)),
             false => self.groups.get(&(group.clone(), *id)).map(|lag| (Traffic::default(), *lag)),
         });
-        parts.map(|(traffic, backlog)| self.activity(&traffic, backlog)).reduce(|mut sum, part| {
+        let sum = parts.map(|(traffic, backlog)| self.activity(&traffic, backlog)).reduce(|mut sum, part| {
             sum.add(&part);
             sum
-        })
+        })?;
+        Some(Activity { is_partial: !self.leaderless.is_disjoint(topics), ..sum })
     }
 
     fn activity(&self, traffic: &Traffic, backlog: Lag) -> Activity {
@@ -79,6 +83,7 @@ impl Period {
             delivered_bytes: rate(traffic.delivered_bytes),
             backlog: backlog.records,
             backlog_age_ms: backlog.age_ms,
+            is_partial: false,
         }
     }
 }
@@ -90,4 +95,17 @@ fn largest<K: Ord, V>(all: BTreeMap<K, V>, max: usize, size: impl Fn(&V) -> u64)
     let mut entries: Vec<_> = all.into_iter().collect();
     entries.sort_by_key(|(_, value)| Reverse(size(value)));
     entries.into_iter().take(max).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backlog_of_a_topic_with_a_leaderless_partition_is_partial() {
+        let sample = Sample { leaderless: [TopicId(1)].into(), ..Sample::default() };
+        let period = Period::default().followed_by(&Period::new(1, &sample, BTreeMap::new()), 0, 10);
+        let is_partial = |id| period.select(&"".into(), &[TopicId(id)].into()).map(|point| point.is_partial);
+        assert_eq!([1, 2].map(is_partial), [Some(true), Some(false)]);
+    }
 }

@@ -275,6 +275,7 @@ impl Shard {
         if !self.shutdown.has_begun() {
             self.replicas.partitions.for_each(|partition| partition.sample(env, outbox, raft, &mut sample));
         }
+        sample.leaderless = self.replicas.health().awaiting_leader(&self.router.leaders).map(|id| id.topic).collect();
         self.monitor.record(env.now.mono, time, sample, outbox.traffic.drain().collect());
     }
 

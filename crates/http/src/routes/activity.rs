@@ -1,6 +1,6 @@
 //! Rates, sizes and lag by topic and group, with their history, added up over all nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Json;
@@ -19,8 +19,15 @@ pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(get_activity)).routes(routes!(get_activity_history))
 }
 
-/// Returns the sum of the nodes' reports, and the ids of those that gave none.
-async fn gather(session: &Session, request: proto::ReadActivity) -> Result<(proto::ReadActivityOk, Vec<u32>)> {
+struct Gathered {
+    /// The sum of the nodes' reports.
+    report: proto::ReadActivityOk,
+    unavailable_nodes: Vec<u32>,
+    /// The times of the points that a responding node lacks, for example because it has restarted since.
+    partial_times: BTreeSet<i64>,
+}
+
+async fn gather(session: &Session, request: proto::ReadActivity) -> Result<Gathered> {
     let view = session.api.view()?;
     let own = session.api.0.settings.node;
     let (running, stopped): (Vec<_>, Vec<_>) =
@@ -33,14 +40,20 @@ async fn gather(session: &Session, request: proto::ReadActivity) -> Result<(prot
     }));
     let (mut sum, mut unavailable) =
         (proto::ReadActivityOk::default(), stopped.iter().map(|(id, _)| id.0).collect::<Vec<_>>());
+    let mut sampled: Vec<BTreeSet<i64>> = Vec::new();
     for (node, report) in reports.await {
         match report.map_err(ApiError::from) {
-            Ok((report, _)) => sum.add(report),
+            Ok((report @ proto::ReadActivityOk { .. }, _)) => {
+                sampled.push(report.history.keys().copied().collect());
+                sum.add(report);
+            }
             Err(error) if node == own.0 => return Err(error),
             Err(_) => unavailable.push(node),
         }
     }
-    Ok((sum, unavailable))
+    let is_partial = |time: &i64| sampled.iter().any(|times| !times.contains(time));
+    let partial_times = sum.history.keys().copied().filter(is_partial).collect();
+    Ok(Gathered { report: sum, unavailable_nodes: unavailable, partial_times })
 }
 
 response! {
@@ -88,7 +101,7 @@ response! {
 /// Get the rates and sizes of the topics, and the lag of the consumer groups, that the caller can see
 #[utoipa::path(get, path = "/v1/activity", responses((status = 200, description = "As of the last sample.", body = Activity)))]
 async fn get_activity(session: Session) -> Result<Json<Activity>> {
-    let (report, unavailable_nodes) = gather(&session, proto::ReadActivity::default()).await?;
+    let Gathered { report, unavailable_nodes, .. } = gather(&session, proto::ReadActivity::default()).await?;
     let view = session.api.view()?;
     let name = |id| view.topic(TopicId(id)).filter(|topic| !topic.is_system()).map(|topic| topic.name.clone());
     let topics =
@@ -143,6 +156,8 @@ response! {
         backlog: u64,
         /// How long the oldest of them has waited.
         backlog_age_ms: u64,
+        /// A node's or a partition's share is missing, so the values are lower bounds.
+        is_partial: bool,
     }
 }
 response! { ActivityHistory { items: Vec<ActivityPoint>, unavailable_nodes: Vec<u32>, } }
@@ -164,12 +179,17 @@ async fn get_activity_history(session: Session, Query(selection): Query<Selectio
     if let Some(group) = &selection.group {
         request.group = TopicName::parse(group)?.to_string();
     }
-    let (report, unavailable_nodes) = gather(&session, request).await?;
+    let Gathered { report, unavailable_nodes, partial_times } = gather(&session, request).await?;
+    // Only its coordinator reports a group's lag.
+    let needs_all_nodes = selection.group.is_none();
     let items = report.history.into_iter().map(|(time_ms, point)| ActivityPoint {
         time_ms,
         rates: point.into(),
         backlog: point.backlog,
         backlog_age_ms: point.backlog_age_ms,
+        is_partial: point.is_partial
+            || !unavailable_nodes.is_empty()
+            || (needs_all_nodes && partial_times.contains(&time_ms)),
     });
     Ok(Json(ActivityHistory { items: items.collect(), unavailable_nodes }))
 }

@@ -1,6 +1,6 @@
 //! The figures that a shard collects once per `metrics.sample_interval`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lockgate_wire::TopicId;
@@ -72,6 +72,8 @@ pub struct Sample {
     pub unmeasured: u64,
     /// The work groups of the partitions that the shard leads.
     pub queues: BTreeMap<GroupTopic, QueueDepth>,
+    /// The topics with a replica here whose partition has no leader to report it.
+    pub(crate) leaderless: BTreeSet<TopicId>,
     /// Only topics that are not empty.
     pub(crate) sizes: BTreeMap<TopicId, TopicSize>,
 }
