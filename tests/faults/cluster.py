@@ -91,9 +91,10 @@ class Cluster:
 
         wait_until("the cluster has settled on its preferred leaders", is_settled, 3 * TIMEOUT)
 
-    def create(self, topic: str, partitions: int, kind: str = "stream") -> None:
+    def create(self, topic: str, partitions: int, kind: str = "stream", settles: bool = True) -> None:
         self.query("topic", "create", topic, "--kind", kind, "--partitions", partitions, "--replicas", 3)
-        self.wait_settled()
+        if settles:
+            self.wait_settled()
         wait_until(f"every partition of {topic} has a leader", lambda: all(self.leaders(topic)))
 
     def leaders(self, topic: str) -> list[int]:

@@ -17,13 +17,16 @@ def peak_rss_mib(node: Node) -> float:
 
 def key_per_owner(cluster: Cluster) -> list[str]:
     """A key has the same partition in the cache as in a stream of the same size, whose acknowledgements name it."""
-    producer, leaders = Producer(cluster, "events"), cluster.leaders("cache")
-    candidates = [f"key-{number}" for number in range(20 * len(cluster.nodes))]
+    producer, partitions = Producer(cluster, "events"), cluster.query("topic", "describe", "cache")["partitions"]
+    candidates = [f"key-{number}" for number in range(200 * len(cluster.nodes))]
     keys: dict[int, str] = {}
     while len(keys) < len(cluster.nodes):
         assert candidates, f"only the nodes {sorted(keys)} own a key"
         key = candidates.pop()
-        keys[leaders[producer.publish([{"key": key}])[0].partition]] = key
+        partition = partitions[producer.publish([{"key": key}])[0].partition]
+        # The first replica is the preferred leader, so this owner stays.
+        if partition["leader"] == partition["replicas"][0]:
+            keys[partition["leader"]] = key
     producer.process.communicate(timeout=TIMEOUT)
     return list(keys.values())
 
@@ -51,7 +54,8 @@ def measure(run: Run) -> None:
     gateway.settings["routing_upstream_idle_close_ms"] = "24h"
     cluster.start()
     for topic, kind in (("cache", "cache"), ("events", "stream"), ("jobs", "queue")):
-        cluster.create(topic, partitions, kind)
+        # Leaders take up to two minutes to return to their preferred replicas.
+        cluster.create(topic, partitions, kind, settles=False)
     keys, elections = key_per_owner(cluster), cluster.elections()
     run.note(f"{size} nodes, {3 * partitions} partitions, no clients: {peak_rss_mib(gateway):.0f} MiB")
 
