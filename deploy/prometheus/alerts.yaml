@@ -104,7 +104,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The catalog leader {{ $labels.instance }} is not expiring silent nodes
-          description: Check its disk and log. The rule's threshold must exceed cluster.node_timeout.
+          description: Check its disk and log. The rule's threshold must exceed three times cluster.node_timeout.
       - alert: LockgateRegistrationRejected
         expr: increase(lockgate_node_registrations_total{outcome="rejected"}[10m]) > 0
         labels: { severity: warning }
@@ -124,7 +124,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are under-replicated"
-          description: Bring back the node, or remove it to rebuild its replicas now.
+          description: Bring back the node, or remove it to rebuild its replicas now. `lockgate cluster status` names a running node that lags.
       - alert: LockgatePartitionsUnplaceable
         expr: max by (job) (lockgate_partitions_unplaceable) > 0
         for: 5m

@@ -53,6 +53,8 @@ pub const MONITORING: u64 = 1 << 21;
 pub const LASTING_FAULTS: u64 = 1 << 22;
 /// Log entries above `journal.max_write_bytes`, cache items above 4 MiB, and long frame bodies between nodes.
 pub const LARGE_VALUES: u64 = 1 << 23;
+/// A forwarded session's long polls do not count towards its request limit.
+pub const LONG_POLLS: u64 = 1 << 24;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -75,6 +77,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | CACHE_TRANSACTIONS
     | MONITORING
     | LARGE_VALUES
+    | LONG_POLLS
     | CACHE_LIMITS
     | LASTING_FAULTS
     | PLACEMENT
@@ -107,6 +110,7 @@ pub fn names(features: u64) -> String {
         (QUOTAS, "quotas"),
         (MONITORING, "monitoring"),
         (LARGE_VALUES, "large values"),
+        (LONG_POLLS, "long polls"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -1,7 +1,7 @@
 //! What a connection's handlers share: native calls, time, and the state that outlives a request.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -15,10 +15,10 @@ use lockgate_catalog::features::COMPACTION;
 use lockgate_wire::op::Body;
 use lockgate_wire::typed::{Outcome, Request, Response};
 use lockgate_wire::{MonoTime, WallMs, proto};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::errors::NativeResult;
-use crate::handlers::{Login, Parked, Pipelines};
+use crate::handlers::{Fetcher, Login, Pipelines};
 use crate::topics::Topics;
 use crate::{Environment, ToEngine};
 
@@ -38,6 +38,9 @@ struct Calls {
     in_flight: usize,
     /// The records in the responses of `wanted`.
     held_bytes: usize,
+    /// The wanted calls that are fetches, and those of them that have completed.
+    fetches: FxHashSet<u64>,
+    completed_fetches: BTreeSet<u64>,
 }
 
 fn record_bytes(response: &Outcome) -> usize {
@@ -60,7 +63,7 @@ pub(crate) struct Context {
     pub(crate) login: RefCell<Login>,
     pub(crate) topics: RefCell<Topics>,
     pub(crate) pipelines: RefCell<Pipelines>,
-    pub(crate) parked: RefCell<Parked>,
+    pub(crate) fetcher: RefCell<Fetcher>,
     /// The member id that was last given out and has not joined yet.
     pub(crate) new_member: RefCell<Option<String>>,
     /// From when a metadata request may wait for elections.
@@ -90,7 +93,7 @@ impl Context {
             login: RefCell::default(),
             topics: RefCell::default(),
             pipelines: RefCell::default(),
-            parked: RefCell::default(),
+            fetcher: RefCell::default(),
             new_member: RefCell::default(),
             awaits_leaders_from: now.into(),
             requests_reports_from: now.into(),
@@ -106,9 +109,12 @@ impl Context {
     pub(crate) fn call<B: Into<Request>, A: Body>(self: &Rc<Self>, request: B) -> Call<A> {
         let mut calls = self.calls.borrow_mut();
         (calls.last_id, calls.in_flight) = (calls.last_id + 1, calls.in_flight + 1);
-        let id = calls.last_id;
+        let (id, request) = (calls.last_id, request.into());
+        if matches!(request, Request::Fetch(_)) {
+            calls.fetches.insert(id);
+        }
         calls.wanted.insert(id, None);
-        self.to_engine.borrow_mut().push_back(ToEngine::Request(id, request.into()));
+        self.to_engine.borrow_mut().push_back(ToEngine::Request(id, request));
         Call { cx: Rc::downgrade(self), id, response: PhantomData }
     }
 
@@ -119,7 +125,19 @@ impl Context {
         if let Some(slot) = calls.wanted.get_mut(&id) {
             let bytes = record_bytes(slot.insert(response));
             calls.held_bytes += bytes;
+            if calls.fetches.contains(&id) {
+                calls.completed_fetches.insert(id);
+            }
         }
+    }
+
+    /// The id of a fetch that has completed, once.
+    pub(crate) fn next_completed_fetch(&self) -> Option<u64> {
+        self.calls.borrow_mut().completed_fetches.pop_first()
+    }
+
+    pub(crate) fn has_completed_fetch(&self) -> bool {
+        !self.calls.borrow().completed_fetches.is_empty()
     }
 
     /// Ends a call without a response, so that its handler never continues. Returns whether it was still wanted.
@@ -181,6 +199,10 @@ pub(crate) struct Call<A> {
 }
 
 impl<A: Body> Call<A> {
+    pub(crate) fn id(&self) -> u64 {
+        self.id
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.cx.upgrade().is_some_and(|cx| matches!(cx.calls.borrow().wanted.get(&self.id), Some(Some(_))))
     }
@@ -208,6 +230,9 @@ impl<A> Drop for Call<A> {
         if let Some(cx) = self.cx.upgrade() {
             let mut calls = cx.calls.borrow_mut();
             calls.held_bytes -= calls.wanted.remove(&self.id).flatten().as_ref().map_or(0, record_bytes);
+            if calls.fetches.remove(&self.id) {
+                calls.completed_fetches.remove(&self.id);
+            }
         }
     }
 }

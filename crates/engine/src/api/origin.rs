@@ -127,6 +127,8 @@ pub(crate) struct Origin {
     pub(crate) charge: u32,
     /// Whether the charge also counts toward the shard's publish memory.
     pub(crate) publish: bool,
+    /// A waiting fetch of a translator or a gateway, which parks one per partition.
+    pub(crate) is_long_poll: bool,
     /// For a publish whose latency is measured: its level and arrival time.
     pub(crate) timed: Option<(Ack, MonoTime)>,
     /// The subscription that the request starts or ends.
@@ -148,6 +150,7 @@ impl Origin {
             op,
             charge: 0,
             publish: false,
+            is_long_poll: false,
             timed: None,
             subscription: None,
             has_waited: false,

@@ -1,6 +1,6 @@
 //! Everything that the gateway has for one client session: its lanes and its upstream sessions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_wire::proto::{self, Advice, ForwardEnd};
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, NodeId, PartitionId, SubscriptionId};
@@ -24,6 +24,8 @@ use crate::session::Session;
 #[derive(Default)]
 pub(super) struct Client {
     lanes: BTreeMap<PartitionId, Lane>,
+    /// The lanes that may have waiting requests or be empty. Thousands of others may only hold a long poll.
+    active: BTreeSet<PartitionId>,
     /// At most one per owner. A client has few.
     upstreams: Vec<Upstream>,
     last_sequence: u64,
@@ -67,6 +69,7 @@ impl Client {
         let (sequence, since) = (self.last_sequence, env.now.mono);
         let pending = Pending { sequence, origin, partition, request, since, moved_from: None };
         self.lanes.entry(partition).or_default().waiting.push_back(pending);
+        self.active.insert(partition);
     }
 
     pub(super) fn credit(&mut self, partition: PartitionId, subscription: SubscriptionId, bytes: u64) {
@@ -121,12 +124,17 @@ impl Client {
         }
         let mut progress = Progress::default();
         let upstreams = &mut self.upstreams;
-        self.lanes.retain(|_, lane| {
+        self.active.retain(|partition| {
+            let lane = self.lanes.get_mut(partition).expect("an active lane exists");
             loop {
                 let step = next_step(cx, pool, (key, session), upstreams, lane);
                 progress.is_starved |= matches!(step, Step::Starve);
                 let Some(pending) = lane.waiting.pop_front_if(|_| !matches!(step, Step::Wait | Step::Starve)) else {
-                    return !lane.is_empty();
+                    let is_waiting = !lane.waiting.is_empty();
+                    if lane.is_empty() {
+                        self.lanes.remove(partition);
+                    }
+                    return is_waiting;
                 };
                 match step {
                     Step::Send(at) => {
@@ -216,6 +224,7 @@ impl Client {
         let Some(lane) = self.lanes.get_mut(&pending.partition) else {
             return impossible("a forwarded request has no lane");
         };
+        self.active.insert(pending.partition);
         if outcome.as_ref().is_err_and(has_moved) {
             return lane.moved(env, outbox, pending, may_retry);
         }
@@ -258,6 +267,7 @@ impl Client {
             }
             if let Some(lane) = self.lanes.get_mut(&pending.partition) {
                 lane.completed(cx.env, cx.outbox, pending.sequence);
+                self.active.insert(pending.partition);
             }
             complete(cx.env, cx.outbox, pending.origin, Err(error));
         }
@@ -355,7 +365,8 @@ impl Client {
                 }
             }
         }
-        for lane in self.lanes.values_mut() {
+        for partition in &self.active {
+            let lane = self.lanes.get_mut(partition).expect("an active lane exists");
             while let Some(pending) = lane.waiting.pop_front_if(|pending| is_late(pending)) {
                 let message = "the request was not forwarded within routing.forward_timeout_ms; retry";
                 complete(cx.env, cx.outbox, pending.origin, Err(Error::new(ErrorKind::Overloaded, message)));

@@ -45,8 +45,8 @@ pub(super) struct Upstream {
     pub(super) last_used: MonoTime,
     /// What resumes it on the owner.
     identity: Option<proto::ResumeIdentity>,
-    /// Ordered by request id.
-    pub(super) in_flight: VecDeque<Sent>,
+    /// Ordered by request id. Boxed, since long polls complete in any order.
+    pub(super) in_flight: VecDeque<Box<Sent>>,
     in_flight_bytes: usize,
     last_request: u64,
     /// Bytes received from the owner and not yet returned as credit.
@@ -188,7 +188,7 @@ impl Upstream {
         self.in_flight_bytes += bytes;
         pool.in_flight_bytes += bytes as u64;
         (pending.since, self.last_used) = (cx.env.now.mono, cx.env.now.mono);
-        self.in_flight.push_back(Sent { request_id, bytes, relay, pending });
+        self.in_flight.push_back(Box::new(Sent { request_id, bytes, relay, pending }));
         self.transmit(cx, frame);
     }
 
@@ -198,7 +198,7 @@ impl Upstream {
         let sent = self.in_flight.remove(at)?;
         self.in_flight_bytes -= sent.bytes;
         pool.in_flight_bytes -= sent.bytes as u64;
-        Some(sent)
+        Some(*sent)
     }
 
     /// Passes a delivery or a subscription's end on to the client.

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use lockgate_wire::typed::MAX_LONG_POLLS;
+
 use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, SessionKey};
 use crate::config::connection_memory::MemoryCharge;
@@ -15,7 +17,9 @@ const MAX_THROTTLED_BYTES: u64 = 256 << 10;
 pub(crate) struct Credit {
     /// Requests in flight.
     pub(crate) requests: u32,
-    /// Bytes charged for them.
+    /// The long polls among them.
+    long_polls: u32,
+    /// Bytes charged for all of them.
     pub(crate) charged_bytes: u64,
     /// The size of the requests that wait for a tenant's quota.
     pub(crate) throttled_bytes: u64,
@@ -50,17 +54,24 @@ impl Credit {
 
     pub(super) fn charge(&mut self, origin: Origin) {
         self.requests += 1;
+        self.long_polls += u32::from(origin.is_long_poll);
         self.charged_bytes += u64::from(origin.charge);
         self.publishes |= origin.publish;
     }
 
     pub(super) fn release(&mut self, origin: Origin) {
         self.requests -= 1;
+        self.long_polls -= u32::from(origin.is_long_poll);
         self.charged_bytes -= u64::from(origin.charge);
     }
 
+    /// The requests that do not count towards `limits.unanswered_requests`.
+    pub(super) fn exempt_polls(&self) -> u32 {
+        self.long_polls.min(MAX_LONG_POLLS)
+    }
+
     pub(super) fn bound(&self, limits: &Limits) -> Option<Bound> {
-        if self.requests >= limits.unanswered_requests {
+        if self.requests - self.exempt_polls() >= limits.unanswered_requests {
             Some(Bound::UnansweredRequests(limits.unanswered_requests))
         } else if self.charged_bytes + self.unsent_bytes as u64 > limits.unanswered_bytes {
             Some(Bound::UnansweredBytes(limits.unanswered_bytes))

@@ -83,7 +83,9 @@ pub struct ConnectionUse {
     pub is_forwarded: bool,
     /// Requests in flight.
     pub unanswered_requests: u32,
-    /// Bytes charged for them.
+    /// The long polls among them that do not count towards the request limit.
+    pub exempt_polls: u32,
+    /// Bytes charged for all of them.
     pub charged_bytes: u64,
     /// Bytes that its transport has not passed on yet.
     pub outgoing_bytes: u64,
@@ -348,6 +350,7 @@ impl Sessions {
             connection: key.connection(),
             is_forwarded: key.is_forwarded(),
             unanswered_requests: session.credit.requests,
+            exempt_polls: session.credit.exempt_polls(),
             charged_bytes: session.credit.charged_bytes,
             outgoing_bytes: session.credit.unsent_bytes as u64,
             subscriptions: session.subscriptions.len() as u64,

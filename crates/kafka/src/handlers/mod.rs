@@ -18,6 +18,6 @@ pub(crate) mod topic_admin;
 mod topic_ids;
 pub(crate) mod unsupported;
 
-pub(crate) use self::fetch::Parked;
+pub(crate) use self::fetch::Fetcher;
 pub(crate) use self::produce::Pipelines;
 pub(crate) use self::sasl::Login;

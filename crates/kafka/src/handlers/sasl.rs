@@ -80,7 +80,7 @@ pub(crate) fn handshake(cx: &Cx, request: &mut Reader) -> Result<Body> {
         {
             login.step = Some(step);
             // The old token authorized these reads.
-            cx.parked.take();
+            cx.fetcher.take();
             0
         }
         _ if login.mechanism.is_some() => Code::IllegalSaslState.code(),

@@ -22,6 +22,7 @@ pub(super) fn topic_uuid(cx: &Cx, topic_id: u64) -> Uuid {
 }
 
 /// A topic as a request addresses it. With an id, the name is empty until it is resolved.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Address {
     pub(super) name: String,
     pub(super) id: Option<Uuid>,
@@ -34,16 +35,17 @@ pub(super) fn read_topics<T>(
     request: &mut Reader,
     mut partition: impl FnMut(&mut Reader) -> Result<T>,
 ) -> Result<ByAddress<T>> {
-    request.structs(|topic| {
-        let address = match topic.version {
-            13.. => Address { name: String::new(), id: Uuid::from_slice(&topic.fixed(16)?).ok() },
-            _ => Address { name: topic.string()?, id: None },
-        };
-        Ok((address, topic.structs(|one| Ok((one.i32()?, partition(one)?)))?))
-    })
+    request.structs(|topic| Ok((Address::read(topic)?, topic.structs(|one| Ok((one.i32()?, partition(one)?)))?)))
 }
 
 impl Address {
+    pub(super) fn read(request: &mut Reader) -> Result<Self> {
+        Ok(match request.version {
+            13.. => Self { name: String::new(), id: Uuid::from_slice(&request.fixed(16)?).ok() },
+            _ => Self { name: request.string()?, id: None },
+        })
+    }
+
     /// Finds the topic for a request that began at `start`.
     pub(super) async fn resolve(&mut self, cx: &Cx, start: MonoTime) -> Outcome<Topic> {
         let Some(uuid) = self.id else { return topics::find(cx, &self.name).await.map_err(Failure::of_read) };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -104,6 +104,34 @@ pub fn fetch(topic: &MetadataResponseTopic, offsets: impl IntoIterator<Item = (i
         .with_partitions(offsets.into_iter().map(partition).collect());
     let request = FetchRequest::default().with_max_wait_ms(FETCH_WAIT_MS).with_min_bytes(1).with_max_bytes(50 << 20);
     request.with_topics(vec![topic])
+}
+
+/// A client's fetch session with one broker, for one topic. After a failed request, start a new one.
+#[derive(Default, Debug)]
+pub struct FetchSession {
+    id: i32,
+    epoch: i32,
+    offsets: Offsets,
+}
+
+impl FetchSession {
+    /// Reads from these offsets, and names only those that have changed.
+    pub fn request(&mut self, topic: &MetadataResponseTopic, offsets: &Offsets) -> FetchRequest {
+        let before = std::mem::replace(&mut self.offsets, offsets.clone());
+        let changed = offsets.clone().into_iter().filter(|(index, offset)| before.get(index) != Some(offset));
+        let forgotten = ForgottenTopic::default()
+            .with_topic(topic.name.clone().unwrap_or_default())
+            .with_topic_id(topic.topic_id)
+            .with_partitions(before.keys().copied().filter(|index| !offsets.contains_key(index)).collect());
+        let request = fetch(topic, changed).with_forgotten_topics_data(vec![forgotten]);
+        request.with_session_id(self.id).with_session_epoch(self.epoch)
+    }
+
+    /// The broker has responded without an error.
+    pub fn advance(&mut self, response: &FetchResponse) {
+        assert_ne!(response.session_id, 0, "the broker has declined a fetch session");
+        (self.id, self.epoch) = (response.session_id, self.epoch + 1);
+    }
 }
 
 /// The offsets and values of a fetched partition's records.

@@ -17,8 +17,8 @@ const NOTICE_BYTES: u64 = 4 << 10;
 /// Tracks the resources that closed connections still hold in one shard, from one check to the next.
 #[derive(Default, Debug)]
 pub struct ClosedConnections {
-    /// The connections at the last check, with their unanswered requests and charged bytes.
-    before: BTreeMap<ConnectionId, (u64, u64)>,
+    /// The connections at the last check, with their exempt long polls.
+    before: BTreeMap<ConnectionId, u32>,
     /// An upper bound on the requests and bytes left by closed connections.
     left: (u64, u64),
     /// The most peers that the shard has had. Data from a removed peer may still be buffered.
@@ -26,12 +26,11 @@ pub struct ClosedConnections {
 }
 
 impl ClosedConnections {
-    /// Updates the set of connections. A closed connection leaves at most its limit, `most`.
+    /// Updates the set of connections. A closed connection leaves at most its limit, `most`, and its long polls.
     fn follow(&mut self, now: &[ConnectionUse], most: (u64, u64)) {
-        let open: BTreeMap<_, _> =
-            now.iter().map(|c| (c.connection, (u64::from(c.unanswered_requests), c.charged_bytes))).collect();
-        for _ in self.before.keys().filter(|id| !open.contains_key(id)) {
-            self.left = (self.left.0 + most.0, self.left.1 + most.1);
+        let open: BTreeMap<_, _> = now.iter().map(|c| (c.connection, c.exempt_polls)).collect();
+        for (_, polls) in self.before.iter().filter(|(id, _)| !open.contains_key(id)) {
+            self.left = (self.left.0 + most.0 + u64::from(*polls), self.left.1 + most.1);
         }
         self.before = open;
     }
@@ -110,7 +109,7 @@ fn check_connection(
         ("subscriptions", connection.subscriptions, limits.subscriptions_per_session.into()),
         (
             "unanswered requests",
-            connection.unanswered_requests.into(),
+            (connection.unanswered_requests - connection.exempt_polls).into(),
             requests_max + resubscribes(node, connection.subscriptions),
         ),
         ("charged bytes", connection.charged_bytes, charged_max),
@@ -187,6 +186,7 @@ mod tests {
             connection,
             is_forwarded: false,
             unanswered_requests,
+            exempt_polls: 0,
             charged_bytes,
             outgoing_bytes: 0,
             subscriptions: 0,

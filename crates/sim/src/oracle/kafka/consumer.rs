@@ -1,12 +1,14 @@
 //! A member of a classic Kafka group with eager rebalancing. It commits after each poll, and sometimes restarts.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Request;
 
 use super::connections::{BOOTSTRAP, Connections, Target, node_of};
 use super::{PARTITIONS, SharedProgress, TOPIC, decode_value};
-use crate::frontends::kafka::{self, Member, Offsets};
+use crate::frontends::kafka::{self, FetchSession, Member, Offsets};
 use crate::history::{KafkaEvent, Observation};
 use crate::time::{MS, SECOND, Time};
 
@@ -28,13 +30,14 @@ pub(super) struct Consumer {
     /// What it has last committed in this generation.
     committed: Offsets,
     next_heartbeat: Time,
+    sessions: BTreeMap<Target, FetchSession>,
 }
 
 impl Consumer {
     pub(super) fn new(connections: Connections, progress: SharedProgress) -> Self {
-        let (coordinator, assigned, positions, committed, next_heartbeat) = Default::default();
+        let (coordinator, assigned, positions, committed, next_heartbeat, sessions) = Default::default();
         let member = Member::new(GROUP, TOPIC);
-        Self { connections, progress, member, coordinator, assigned, positions, committed, next_heartbeat }
+        Self { connections, progress, member, coordinator, assigned, positions, committed, next_heartbeat, sessions }
     }
 
     pub(super) async fn run(mut self) {
@@ -109,9 +112,12 @@ impl Consumer {
             if offsets.is_empty() {
                 continue;
             }
-            let response = self.connections.call(target, kafka::fetch(&leaders.topic, offsets.clone())).await?;
+            let mut session = self.sessions.remove(&target).unwrap_or_default();
+            let response = self.connections.call(target, session.request(&leaders.topic, &offsets)).await?;
             self.connections.check(ApiKey::Fetch, response.error_code)?;
-            for partition in &response.responses[0].partitions {
+            session.advance(&response);
+            self.sessions.insert(target, session);
+            for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
                 outcome = outcome.and(self.connections.check(ApiKey::Fetch, partition.error_code));
                 let index = partition.partition_index;
                 for (offset, value) in kafka::records(partition).into_iter().filter(|(at, _)| *at >= offsets[&index]) {

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod kafka_admin;
+mod kafka_fetch_sessions;
 mod kafka_groups;
 mod kafka_records;
 mod redis;

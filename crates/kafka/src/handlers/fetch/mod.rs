@@ -1,0 +1,98 @@
+//! Fetch: one native fetch per partition, under a common byte budget and deadline.
+//!
+//! A partition without new records gets a native long poll, which stays parked between Kafka requests. Only partitions
+//! whose poll has returned are visited, so within a fetch session (KIP-227) the cost follows the partitions with data.
+
+mod gather;
+mod response;
+mod session;
+mod slots;
+
+use self::gather::Gather;
+use self::session::{Scope, Session};
+use self::slots::{Key, Slots};
+use super::topic_ids::{Address, read_topics};
+use crate::context::Cx;
+use crate::errors::{Code, Result};
+use crate::reader::Reader;
+use crate::response::Body;
+
+/// The most records in one response, apart from the batch that crosses the limit.
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
+const MAX_WAIT_MS: u64 = 30_000;
+/// With more unknown or forbidden partitions, a connection keeps nothing for its next request.
+const MAX_REJECTED: usize = 2_048;
+
+/// The state that outlives a Fetch request.
+#[derive(Default)]
+pub(crate) struct Fetcher {
+    session: Session,
+    slots: Slots,
+}
+
+pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    // Requests other than Produce run alone.
+    let mut fetcher = cx.fetcher.take();
+    let response = fetcher.serve(cx, request).await;
+    cx.fetcher.replace(fetcher);
+    response
+}
+
+fn size(bytes: i32) -> usize {
+    (bytes.max(0) as usize).min(MAX_RESPONSE_BYTES)
+}
+
+impl Fetcher {
+    async fn serve(&mut self, cx: &Cx, request: &mut Reader) -> Result<Body> {
+        let _replica = if request.version < 15 { request.i32()? } else { -1 };
+        let (max_wait_ms, min_bytes, max_bytes) = (request.i32()?, request.i32()?, request.i32()?);
+        // Without transactions the isolation levels are the same.
+        let (_isolation, session) = (request.i8()?, request.since(7, |one| Ok(Some((one.i32()?, one.i32()?))))?);
+        let requested = read_topics(request, |partition| {
+            let (_leader_epoch, offset) = (partition.since(9, Reader::i32)?, partition.i64()?);
+            let _ = (partition.since(12, Reader::i32)?, partition.since(5, Reader::i64)?);
+            Ok((offset as u64, size(partition.i32()?).max(1)))
+        })?;
+        let scope = match self.session.advance(cx, request.version, session) {
+            Ok(scope) => scope,
+            Err(code) => return Ok(response::reject(request, code)),
+        };
+        if scope == Scope::Full {
+            self.slots.unlist_all();
+        }
+        let mut listed: Vec<Key> = Vec::new();
+        for (address, partitions) in requested.into_iter().filter(|(_, partitions)| !partitions.is_empty()) {
+            let topic = self.slots.name(address);
+            for (index, (offset, max_bytes)) in partitions {
+                self.slots.list((topic, index), offset, max_bytes);
+                listed.push((topic, index));
+            }
+        }
+        if scope == Scope::Full {
+            self.slots.drop_unlisted();
+        } else {
+            for (address, indexes) in request.structs(|one| Ok((Address::read(one)?, one.array(Reader::i32)?)))? {
+                self.slots.forget(&address, &indexes);
+            }
+        }
+        self.slots.prepare(cx).await;
+        let gather = Gather::new(cx, &mut self.slots, size(min_bytes), size(max_bytes).max(1));
+        let parts = gather.run((max_wait_ms.max(0) as u64).min(MAX_WAIT_MS)).await;
+        if scope == Scope::Incremental {
+            let changed = parts.iter().filter(|(key, part)| part.has_content() || self.slots.has_new_bounds(**key));
+            listed.retain(|key| self.slots.has_new_bounds(*key));
+            listed.extend(changed.map(|(key, _)| *key));
+            listed.sort_unstable();
+            listed.dedup();
+        }
+        let is_rejected = |code: &Code| !matches!(code, Code::NotLeaderOrFollower | Code::OffsetOutOfRange);
+        let rejected = parts.values().filter_map(|part| part.error).filter(is_rejected).count();
+        let is_evicted = self.slots.is_oversized() || rejected > MAX_REJECTED;
+        let out = response::begin(request, cx.throttle_ms.take(), Ok(if is_evicted { 0 } else { self.session.id() }));
+        let body = response::finish(out, request.version, &mut self.slots, &listed, parts);
+        if is_evicted {
+            *self = Self::default();
+        }
+        Ok(body)
+    }
+}

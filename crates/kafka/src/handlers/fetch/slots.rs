@@ -1,0 +1,265 @@
+//! The partitions that a connection fetches, with their positions and native reads.
+//!
+//! Between requests, each listed partition has a read in flight, is due for one, or is marked for a restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use lockgate_wire::proto;
+
+use crate::context::{Call, Cx};
+use crate::errors::{Code, NativeResult};
+use crate::handlers::topic_ids::Address;
+use crate::topics::Topic;
+
+/// The most partitions that a connection keeps between requests.
+const MAX_SLOTS: usize = 100_000;
+/// The same for the bytes of topic names.
+const MAX_NAME_BYTES: usize = 4 << 20;
+
+/// A topic's number on this connection, and a partition.
+pub(super) type Key = (u64, i32);
+/// The earliest offset and the high watermark.
+pub(super) type Bounds = (u64, u64);
+
+pub(super) struct Source {
+    /// As the client sends it.
+    pub(super) address: Address,
+    pub(super) name: String,
+    pub(super) topic: Result<Topic, Code>,
+}
+
+#[derive(Default)]
+pub(super) struct Slot {
+    /// The client's fetch offset.
+    requested: u64,
+    /// The next offset to read. After a response it is ahead, at the offset that the client is expected to request.
+    pub(super) offset: u64,
+    pub(super) max_bytes: usize,
+    /// As last seen.
+    pub(super) bounds: Option<Bounds>,
+    /// As last sent to the client.
+    pub(super) reported: Option<Bounds>,
+    read: Option<Call<proto::FetchOk>>,
+    /// Clients leave out partitions whose records they still hold. Those are kept while their read is in flight.
+    is_listed: bool,
+}
+
+/// A listed partition's native response.
+pub(super) struct Completed {
+    pub(super) key: Key,
+    pub(super) was_long_poll: bool,
+    pub(super) response: NativeResult<(proto::FetchOk, Vec<Bytes>)>,
+}
+
+#[derive(Default)]
+pub(super) struct Slots {
+    sources: Sources,
+    slots: BTreeMap<Key, Slot>,
+    by_call: BTreeMap<u64, Key>,
+    /// The reads that are not long polls, with the bytes that they may return.
+    reserved: BTreeMap<Key, usize>,
+    /// Partitions that may have records and wait for a read.
+    due: BTreeSet<Key>,
+    /// The last one that was read, so that busy partitions do not starve the others.
+    turn: Key,
+    /// The first partition whose records did not fit the last response. It starts the next one.
+    pub(super) overflowed: Option<Key>,
+    /// Partitions that the next request puts back at the client's offset.
+    restarts: Vec<Key>,
+}
+
+#[derive(Default)]
+struct Sources {
+    numbers: BTreeMap<Address, u64>,
+    by_number: BTreeMap<u64, Source>,
+    last_number: u64,
+    name_bytes: usize,
+    /// To be looked up before the next read.
+    unresolved: BTreeSet<u64>,
+}
+
+fn partitions_of(topic: u64) -> RangeInclusive<Key> {
+    (topic, i32::MIN)..=(topic, i32::MAX)
+}
+
+impl Slots {
+    pub(super) fn is_oversized(&self) -> bool {
+        self.slots.len() > MAX_SLOTS || self.sources.name_bytes > MAX_NAME_BYTES
+    }
+
+    pub(super) fn lists_none(&self) -> bool {
+        !self.slots.values().any(|slot| slot.is_listed)
+    }
+
+    pub(super) fn source(&self, topic: u64) -> &Source {
+        &self.sources.by_number[&topic]
+    }
+
+    pub(super) fn slot(&mut self, key: Key) -> &mut Slot {
+        self.slots.get_mut(&key).expect("a listed partition has a slot")
+    }
+
+    pub(super) fn has_new_bounds(&self, key: Key) -> bool {
+        self.slots.get(&key).is_some_and(|slot| slot.is_listed && slot.bounds.is_some() && slot.bounds != slot.reported)
+    }
+
+    /// The number of a topic, at least one of whose partitions is listed next.
+    pub(super) fn name(&mut self, address: Address) -> u64 {
+        let Sources { numbers, by_number, last_number, name_bytes, unresolved } = &mut self.sources;
+        let number = *numbers.entry(address).or_insert_with_key(|address| {
+            (*last_number, *name_bytes) = (*last_number + 1, *name_bytes + address.name.len());
+            let topic = Err(Code::UnknownTopicOrPartition);
+            by_number.insert(*last_number, Source { address: address.clone(), name: String::new(), topic });
+            *last_number
+        });
+        unresolved.insert(number);
+        number
+    }
+
+    pub(super) fn list(&mut self, key: Key, offset: u64, max_bytes: usize) {
+        let slot = self.slots.entry(key).or_default();
+        (slot.requested, slot.max_bytes, slot.is_listed) = (offset, max_bytes, true);
+        if slot.offset != offset || slot.read.is_none() {
+            self.restarts.push(key);
+        }
+    }
+
+    pub(super) fn unlist_all(&mut self) {
+        self.slots.values_mut().for_each(|slot| (slot.is_listed, slot.reported) = (false, None));
+    }
+
+    pub(super) fn drop_unlisted(&mut self) {
+        let idle = self.slots.iter().filter(|(_, slot)| !slot.is_listed && slot.read.is_none());
+        idle.map(|(key, _)| *key).collect::<Vec<_>>().into_iter().for_each(|key| self.remove(key));
+    }
+
+    pub(super) fn forget(&mut self, address: &Address, indexes: &[i32]) {
+        let Some(&topic) = self.sources.numbers.get(address) else { return };
+        for key in indexes.iter().map(|index| (topic, *index)) {
+            match self.slots.get_mut(&key) {
+                Some(slot) if slot.read.is_some() => (slot.is_listed, slot.reported) = (false, None),
+                _ => self.remove(key),
+            }
+        }
+    }
+
+    fn remove(&mut self, key: Key) {
+        self.cancel(key);
+        self.slots.remove(&key);
+        self.due.remove(&key);
+        if self.slots.range(partitions_of(key.0)).next().is_none()
+            && let Some(Source { address, .. }) = self.sources.by_number.remove(&key.0)
+        {
+            self.sources.numbers.remove(&address);
+            self.sources.name_bytes -= address.name.len();
+        }
+    }
+
+    fn cancel(&mut self, key: Key) {
+        if let Some(call) = self.slots.get_mut(&key).and_then(|slot| slot.read.take()) {
+            self.by_call.remove(&call.id());
+            self.reserved.remove(&key);
+        }
+    }
+
+    /// Looks up the topics, and positions the partitions, that this request or the last response has changed.
+    pub(super) async fn prepare(&mut self, cx: &Cx) {
+        let start = cx.now.get();
+        while let Some(number) = self.sources.unresolved.pop_first() {
+            let Some(source) = self.sources.by_number.get_mut(&number) else { continue };
+            let (mut address, before) = (source.address.clone(), source.topic.map(|topic| topic.id));
+            source.topic = address.resolve(cx, start).await.map_err(|failure| failure.code);
+            source.name = address.name;
+            if source.topic.map(|topic| topic.id) != before {
+                for key in self.slots.range(partitions_of(number)).map(|(key, _)| *key).collect::<Vec<_>>() {
+                    self.cancel(key);
+                    self.restarts.push(key);
+                }
+            }
+        }
+        for key in std::mem::take(&mut self.restarts) {
+            match self.slots.get_mut(&key) {
+                Some(slot) if slot.is_listed && (slot.offset != slot.requested || slot.read.is_none()) => {
+                    (slot.offset, slot.bounds) = (slot.requested, None);
+                    self.cancel(key);
+                    self.due.insert(key);
+                }
+                Some(slot) if slot.read.is_none() => self.remove(key),
+                _ => {}
+            }
+        }
+        // A read that hangs must not keep the budget from the other partitions.
+        self.reserved.values_mut().for_each(|bytes| *bytes = 1);
+    }
+
+    /// Marks a partition that a request has visited. After an error, its topic may have changed.
+    pub(super) fn restart_later(&mut self, key: Key, has_failed: bool) {
+        self.restarts.push(key);
+        self.sources.unresolved.extend(has_failed.then_some(key.0));
+    }
+
+    /// The number of listed partitions that are being read, and the bytes that they may return.
+    pub(super) fn reading(&self) -> (usize, usize) {
+        let listed = self.reserved.iter().filter(|(key, _)| self.slots[key].is_listed);
+        listed.fold((0, 0), |(count, sum), (_, bytes)| (count + 1, sum + bytes))
+    }
+
+    pub(super) fn mark_due(&mut self, key: Key) {
+        self.due.insert(key);
+    }
+
+    pub(super) fn next_due(&mut self) -> Option<Key> {
+        self.turn = *self.due.range((Excluded(self.turn), Unbounded)).next().or(self.due.first())?;
+        self.due.take(&self.turn)
+    }
+
+    /// Gives the next turn to the partition that overflowed, if it still waits for one.
+    pub(super) fn rewind_turn(&mut self) -> Option<Key> {
+        let key = self.overflowed.take().filter(|key| self.due.contains(key))?;
+        self.turn = (key.0, key.1.saturating_sub(1));
+        Some(key)
+    }
+
+    pub(super) fn is_reading(&self, key: Key) -> bool {
+        self.slots[&key].read.as_ref().is_some_and(|call| !call.is_done())
+    }
+
+    /// The reads and polls whose responses are wanted.
+    pub(super) fn calls(&self) -> usize {
+        self.by_call.len()
+    }
+
+    /// Starts a partition's read, or with a wait its long poll. Fails if its topic was not found.
+    pub(super) fn read(&mut self, cx: &Cx, key: Key, max_bytes: u32, max_wait_ms: u32) -> Result<(), Code> {
+        let (topic_id, slot) = (self.source(key.0).topic?.id, self.slot(key));
+        let fetch = proto::Fetch { topic_id, partition: key.1 as u32, offset: slot.offset, max_bytes, max_wait_ms };
+        assert!(slot.read.is_none(), "a partition has one read at a time");
+        let id = slot.read.insert(cx.call(fetch)).id();
+        self.by_call.insert(id, key);
+        if max_wait_ms == 0 {
+            self.reserved.insert(key, max_bytes as usize);
+        }
+        Ok(())
+    }
+
+    /// What a read of an unlisted partition has returned is dropped, and read again later.
+    pub(super) fn next_completed(&mut self, cx: &Cx) -> Option<Completed> {
+        loop {
+            let Some(&key) = self.by_call.get(&cx.next_completed_fetch()?) else { continue };
+            if self.slots[&key].is_listed {
+                return self.take_completed(key);
+            }
+            self.remove(key);
+        }
+    }
+
+    pub(super) fn take_completed(&mut self, key: Key) -> Option<Completed> {
+        let response = self.slot(key).read.as_ref()?.take()?;
+        let was_long_poll = !self.reserved.contains_key(&key);
+        self.cancel(key);
+        Some(Completed { key, was_long_poll, response })
+    }
+}

@@ -1,0 +1,139 @@
+//! Fetch sessions, and consumers of many partitions.
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic as Topic;
+use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use lockgate_catalog::features::LONG_POLLS;
+use lockgate_sim::frontends::kafka::{FetchSession, Offsets};
+use lockgate_sim::frontends::{Protocol, kafka};
+
+use super::kafka_records::produce;
+use super::{Client, Fixture, STEP_MS, layouts};
+use crate::support::{Brokers, Layout, batch};
+
+/// Each partition of a response, with its number of records.
+type Summary = Vec<(i32, Result<usize, Code>)>;
+
+fn summary(response: &FetchResponse) -> Summary {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .map(|one| {
+            (one.partition_index, Code::try_from_code(one.error_code).map_or(Ok(kafka::records(one).len()), Err))
+        })
+        .collect()
+}
+
+fn poller(client: Client, topic: &Topic, version: i16) -> impl FnMut(&mut Fixture, &[(i32, i64)]) -> Summary {
+    let mut session = FetchSession::default();
+    move |fixture, offsets| {
+        let sent = fixture.send_version(client, &session.request(topic, &offsets.iter().copied().collect()), version);
+        let response = fixture.response(sent);
+        session.advance(&response);
+        summary(&response)
+    }
+}
+
+#[test]
+fn a_session_reports_only_what_has_changed() {
+    for mut fixture in layouts() {
+        let (client, topic) = fixture.kafka_topic(1, &[]);
+        for (end, version) in (0..).zip(7..=*kafka::versions::<FetchRequest>().end()) {
+            let mut poll = poller(client, &topic, version);
+            assert_eq!(poll(&mut fixture, &[(0, end)]), [(0, Ok(0))]);
+            assert_eq!(poll(&mut fixture, &[(0, end)]), []);
+            produce(&mut fixture, client, &topic, batch(&["a"])).unwrap();
+            assert_eq!(poll(&mut fixture, &[(0, end)]), [(0, Ok(1))]);
+            assert_eq!(poll(&mut fixture, &[(0, end)]), [(0, Ok(1))], "the client has not moved on");
+            assert_eq!(poll(&mut fixture, &[(0, end + 1)]), []);
+        }
+    }
+}
+
+#[test]
+fn a_forgotten_partition_returns_with_its_records_and_errors_repeat() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let (client, topic) = fixture.kafka_topic(2, &[]);
+    let mut poll = poller(client, &topic, 12);
+    assert_eq!(poll(&mut fixture, &[(0, 0), (1, 0)]), [(0, Ok(0)), (1, Ok(0))]);
+    produce(&mut fixture, client, &topic, batch(&["a"])).unwrap();
+    assert_eq!(poll(&mut fixture, &[(1, 0)]), []);
+    assert_eq!(poll(&mut fixture, &[(0, 0), (1, 0)]), [(0, Ok(1))]);
+    for _ in 0..2 {
+        assert_eq!(poll(&mut fixture, &[(0, 1), (1, 9)]), [(1, Err(Code::OffsetOutOfRange))]);
+    }
+    assert_eq!(poll(&mut fixture, &[(0, 1), (1, 0)]), [(1, Ok(0))]);
+    assert_eq!(poll(&mut fixture, &[(0, 1)]), []);
+    assert_eq!(poll(&mut fixture, &[(0, 1), (1, 0)]), [(1, Ok(0))], "an added partition reports its bounds");
+}
+
+#[test]
+fn backlogged_partitions_take_turns_when_one_batch_fits() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let (client, topic) = fixture.kafka_topic(4, &[]);
+    for _ in 0..4 {
+        fixture.call(client, &kafka::produce(&topic, (0..4).map(|index| (index, batch(&[&"x".repeat(1_000)])))));
+    }
+    let mut offsets = [0; 4];
+    for _ in 0..8 {
+        let response = fixture.call(client, &kafka::fetch(&topic, (0..).zip(offsets)).with_max_bytes(1_600));
+        summary(&response).into_iter().for_each(|(index, count)| offsets[index as usize] += count.unwrap() as i64);
+    }
+    assert_eq!(offsets, [2; 4]);
+}
+
+#[test]
+fn thousands_of_unknown_partitions_get_no_session() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let (client, topic) = fixture.kafka_topic(1, &[]);
+    let request = kafka::fetch(&topic.with_topic_id(Default::default()), (0..3_000).map(|index| (index, 0)));
+    let response = fixture.call(client, &request.with_session_epoch(0));
+    assert_eq!((response.session_id, summary(&response)[2_999].1), (0, Err(Code::UnknownTopicId)));
+}
+
+#[test]
+fn an_unknown_session_or_epoch_is_rejected() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let (client, topic) = fixture.kafka_topic(1, &[]);
+    let mut call = |id, epoch| {
+        let request = kafka::fetch(&topic, [(0, 0)]).with_session_id(id).with_session_epoch(epoch);
+        let response = fixture.call(client, &request);
+        Code::try_from_code(response.error_code).map_or(Ok(response.session_id), Err)
+    };
+    let id = call(0, 0).unwrap();
+    assert_eq!(call(id ^ 1, 1), Err(Code::FetchSessionIdNotFound));
+    assert_eq!(call(id, 2), Err(Code::InvalidFetchSessionEpoch));
+    assert_eq!(call(id, 1), Ok(id));
+    assert_eq!(call(id, -1), Ok(0));
+    assert_eq!(call(id, 2), Err(Code::FetchSessionIdNotFound));
+}
+
+/// The longest time from an acknowledgement to the record's receipt, with far more partitions than requests per session.
+fn longest_delay_ms(layout: Layout, missing_features: u64) -> u64 {
+    const PARTITIONS: i32 = 40;
+    let brokers = Brokers::with(layout, |config| {
+        config.limits.unanswered_requests = 8;
+        config.peers.iter_mut().for_each(|peers| peers.features.known &= !missing_features);
+    });
+    let mut fixture = Fixture::of(brokers, layout);
+    let (consumer, topic) = fixture.kafka_topic(PARTITIONS, &[]);
+    let producer = fixture.connect_for(Protocol::Kafka, ("t", 0));
+    let mut offsets: Offsets = (0..PARTITIONS).map(|partition| (partition, 0)).collect();
+    let delays = (0..PARTITIONS).step_by(7).map(|partition| {
+        let request = kafka::fetch(&topic, offsets.clone());
+        let poll = fixture.send(consumer, &request);
+        fixture.call(producer, &kafka::produce(&topic, [(partition, batch(&["a"]))]));
+        let acknowledged = fixture.brokers.now_ms();
+        let has_record = |response| summary(&response).contains(&(partition, Ok(1)));
+        assert!(has_record(fixture.response(poll)) || has_record(fixture.call(consumer, &request)));
+        offsets.insert(partition, 1);
+        fixture.brokers.now_ms() - acknowledged
+    });
+    delays.max().unwrap()
+}
+
+#[test]
+fn long_polls_exceed_the_request_limit_once_every_node_allows_it() {
+    assert!(longest_delay_ms(Layout::Standalone, 0) <= STEP_MS);
+    assert!(longest_delay_ms(Layout::Gateway, 0) <= STEP_MS);
+    assert_eq!(longest_delay_ms(Layout::Gateway, LONG_POLLS), kafka::FETCH_WAIT_MS as u64);
+}
