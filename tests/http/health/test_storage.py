@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from support.waiting import until
+from support.waiting import PATIENCE, until
 
 from .conftest import Deploy
 from .faults import SYNCS, WRITES, filled, injected, journal, segments
@@ -98,8 +98,11 @@ def test_a_slow_replica_that_stays_out_of_sync(deploy: Deploy) -> None:
     # Each write ends before it counts as stalled.
     with injected(follower, WRITES, "delay_enter=1s"):
         expect_accepted(leader, LARGE, 40 * LARGE_COUNT)
-        expect(last, "degraded", "a replica that is out of sync: 1; the first is 1-0")
-        expect(last, "degraded", "1 partition is under-replicated")
+        expect(
+            last, "degraded", "a replica that is out of sync: 1; the first is 1-0", "1 partition is under-replicated"
+        )
+    # A disk that has been slow for long enough is reported for another 30 s.
+    until(lambda: not follower.admin.get("/v1/system/ready")["impaired"], 30 + PATIENCE)
     expect_recovery(leader, follower, last)
 
 
