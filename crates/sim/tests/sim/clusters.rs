@@ -70,7 +70,8 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
-const REGRESSIONS: [(u64, &str); 39] = [
+const REGRESSIONS: [(u64, &str); 40] = [
+    (47, "a re-elected controller confirmed a return to its earlier settings before the brokers had it"),
     (16, "an older catalog recreated a deleted topic's partition after the journal had released its removal record"),
     (33, "a sole founder published no views once another node led the catalog"),
     (37, "a node failed to start after an older catalog had recreated a replica of a deleted topic"),

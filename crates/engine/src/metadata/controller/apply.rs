@@ -142,7 +142,7 @@ impl Controller {
                 unreachable!("nobody waits here for {command:?}")
             }
         };
-        match self.propagation.audience(&self.catalog.view(), command) {
+        match self.propagation.audience(&self.catalog.view(), self.leads_in(), command) {
             Some(audience) => self.propagation.hold(env.now.mono, audience, origin, response),
             None => self.wait(env, origin, response, withdraws(command)),
         }

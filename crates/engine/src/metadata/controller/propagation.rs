@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lockgate_catalog::Command;
 use lockgate_catalog::features::{LASTING_FAULTS, MEMBERSHIP};
 use lockgate_catalog::view::{ClusterView, TopicView};
-use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, TopicId};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Term, TopicId};
 
 use super::view_barrier::ViewBarrier;
 use crate::api::{Origin, Outcome};
@@ -56,6 +56,8 @@ pub(super) struct Propagation {
     known_brokers: BTreeMap<NodeId, Vec<NodeId>>,
     /// The last confirmed state of each topic, so that a request that changes nothing does not wait again.
     confirmed: BTreeMap<TopicId, Arc<TopicView>>,
+    /// The term of those confirmations. Another controller may have changed the rules between two terms.
+    term: Option<Term>,
     held: Vec<Held>,
 }
 
@@ -69,7 +71,10 @@ impl Propagation {
 
     /// `None`: the command, which the view includes, can be confirmed at once. The direction of a change does not
     /// matter, because its retry would look like no change at all.
-    pub(super) fn audience(&mut self, view: &ClusterView, command: &Command) -> Option<Audience> {
+    pub(super) fn audience(&mut self, view: &ClusterView, term: Option<Term>, command: &Command) -> Option<Audience> {
+        if std::mem::replace(&mut self.term, term) != term {
+            self.confirmed.clear();
+        }
         let topic = match command {
             _ if !view.has_features(MEMBERSHIP | LASTING_FAULTS) || view.nodes.len() == 1 => return None,
             Command::AlterTopic { name, .. } => Some(view.topic_by_name(name)?),
