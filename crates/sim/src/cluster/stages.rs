@@ -204,9 +204,15 @@ impl Cluster {
             Stage::Settling | Stage::Auditing => had_spike,
             _ => false,
         };
-        let waiting = self.clients.iter().filter(|one| self.stage == Stage::Settling && one.pending_work().is_some());
-        let allowance = waiting.map(|client| client.actor.settling_allowance()).min().unwrap_or(0);
-        self.stage.bound() + allowance + if takes_longer { EXTENSION } else { 0 }
+        let bound = self.stage.bound() + if takes_longer { EXTENSION } else { 0 };
+        let clients = self.clients.iter().filter(|_| self.stage == Stage::Settling);
+        // Clients that had settled by the bound become busy again whenever a leader returns to its preferred replica.
+        let allowance = if (self.now - self.stage_started_at).saturating_sub(bound) > SECOND {
+            clients.map(|one| one.actor.settling_allowance()).max()
+        } else {
+            clients.filter(|one| one.pending_work().is_some()).map(|one| one.actor.settling_allowance()).min()
+        };
+        bound + allowance.unwrap_or(0)
     }
 
     /// The end of the chaos stage, valid during that stage: as planned, or earlier under a reduction.
