@@ -70,7 +70,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
-const REGRESSIONS: [(u64, &str); 40] = [
+const REGRESSIONS: [(u64, &str); 41] = [
     (47, "a re-elected controller confirmed a return to its earlier settings before the brokers had it"),
     (16, "an older catalog recreated a deleted topic's partition after the journal had released its removal record"),
     (33, "a sole founder published no views once another node led the catalog"),
@@ -123,6 +123,7 @@ const REGRESSIONS: [(u64, &str); 40] = [
         1_798_540_714_202,
         "a worker ended when its own late subscription through another gateway replaced the current one",
     ),
+    (1_798_553_600_996, "an expired member that rejoined before its removal was committed got its old partitions"),
 ];
 
 #[test]

@@ -37,6 +37,8 @@ pub(super) struct Roster {
 
 /// What is known of a member beside its replicated state.
 struct Presence {
+    /// A committed member with an earlier epoch is a previous membership, whose partitions may be reassigned.
+    first_epoch: u64,
     host: String,
     /// Of its last heartbeat.
     session: Option<SessionRef>,
@@ -58,6 +60,7 @@ struct Poll {
 impl Presence {
     fn new(now: MonoTime, member: &Member) -> Self {
         let mut presence = Self {
+            first_epoch: member.epoch,
             expires_at: now.plus_ms(member.session_timeout_ms.into()),
             release_by: None,
             poll: None,
@@ -289,7 +292,9 @@ impl Roster {
             let Some((group, member)) = group.and_then(|group| Some((group, group.members.get(id)?))) else { continue };
             // Its permissions were checked for the topics that it has named last.
             let decided = &self.members[id];
-            if (member.instance, &member.topics) != (decided.instance, &decided.topics) {
+            if (member.instance, &member.topics) != (decided.instance, &decided.topics)
+                || member.epoch < presence.first_epoch
+            {
                 continue;
             }
             let view = &cx.env.view;
