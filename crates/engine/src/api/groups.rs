@@ -67,6 +67,8 @@ pub(crate) struct WorkSubscription {
     pub(crate) is_throttled: bool,
     /// The member keeps its leases with lower tags.
     pub(crate) keep_below: u64,
+    /// Its position among the member's subscriptions; 0 if unknown.
+    pub(crate) sequence: u64,
 }
 
 /// A request for a coordinator.

@@ -79,7 +79,7 @@ impl Terms {
         if self.is_stopped { 0 } else { self.throttle.window.unwrap_or(self.config.prefetch) }
     }
 
-    fn subscription(&self) -> proto::WorkSubscription {
+    fn subscription(&self, sequence: u64) -> proto::WorkSubscription {
         proto::WorkSubscription {
             group: self.config.group.clone(),
             member: self.member,
@@ -87,6 +87,7 @@ impl Terms {
             is_throttled: self.throttle.window.is_some() && !self.is_stopped,
             prefetch_bytes: self.config.prefetch_bytes,
             announces_starts: true,
+            sequence,
         }
     }
 }

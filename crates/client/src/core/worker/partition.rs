@@ -21,6 +21,9 @@ use crate::core::{Output, SubscriptionState};
 use crate::error::ClientError;
 use crate::record::ReceivedRecord;
 
+/// How many abandoned subscriptions a partition remembers.
+const MAX_ABANDONED: usize = 16;
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Partition {
@@ -29,6 +32,8 @@ pub(super) struct Partition {
     /// The connection of the current or last subscription.
     at: Option<Way>,
     subscription: u64,
+    /// Subscriptions that were abandoned without a response. One could still arrive after the worker has closed.
+    abandoned: Vec<(Way, u64)>,
     /// The tag after the last one received; `None` if no leases are kept.
     next_tag: Option<u64>,
     /// The subscription's prefetch. `None`: it has to be replaced in any case.
@@ -70,6 +75,7 @@ impl Partition {
             state: State::Waiting,
             at: None,
             subscription: 0,
+            abandoned: Vec::new(),
             next_tag: None,
             window: None,
             was_interrupted: false,
@@ -157,7 +163,7 @@ impl Partition {
             partition: self.number,
             start: self.next_tag.map(start),
             partitioning_version: terms.topic.partitioning_version,
-            work: Some(terms.subscription()),
+            work: Some(terms.subscription(self.subscription)),
             ..Default::default()
         };
         let request = context.new_id();
@@ -191,7 +197,7 @@ impl Partition {
             partition: self.number,
             next_offset: next_tag,
             partitioning_version: terms.topic.partitioning_version,
-            work: Some(terms.subscription()),
+            work: Some(terms.subscription(context.new_id())),
             ..Default::default()
         })
     }
@@ -221,6 +227,10 @@ impl Partition {
         if self.is_at_broker() && has_moved {
             // An Unsubscribe would end the leases if only the route has changed. The next subscription replaces this one.
             self.abandon(context);
+            if let Some(way) = self.at.filter(|_| self.state != State::Active) {
+                self.abandoned.truncate(MAX_ABANDONED - 1);
+                self.abandoned.insert(0, (way, self.subscription));
+            }
             self.lose(context, terms, "leadership moved to another broker".into());
         } else if matches!(self.state, State::Paused { lacks_leader, .. } if lacks_leader || has_moved) {
             self.state = State::Waiting;
@@ -364,6 +374,11 @@ impl Partition {
     fn unsubscribe(&mut self, context: &mut Context) {
         if let Some(way) = self.at.filter(|_| self.is_at_broker()) {
             context.tell(way, &proto::Unsubscribe { subscription_id: self.subscription }, None);
+        }
+        for (way, subscription_id) in std::mem::take(&mut self.abandoned) {
+            if context.brokers.is_up(way) {
+                context.tell(way, &proto::Unsubscribe { subscription_id }, None);
+            }
         }
         self.abandon(context);
         self.next_tag = None;

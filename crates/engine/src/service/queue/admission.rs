@@ -74,6 +74,7 @@ pub(crate) fn subscription(
         announces_starts: work.announces_starts,
         is_throttled: work.is_throttled,
         keep_below,
+        sequence: work.sequence,
     };
     Ok((partition, PartitionRequest::Service(ServiceRequest::Work(group, WorkRequest::Subscribe(request)))))
 }

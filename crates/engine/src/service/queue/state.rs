@@ -63,6 +63,9 @@ pub(crate) struct LoggedLease {
     /// It came from a Lease request, so its member need not subscribe again.
     #[prost(bool, tag = "5")]
     pub(crate) is_pulled: bool,
+    /// Of its member's subscription, so that the next leader also rejects an earlier one.
+    #[prost(uint64, tag = "6")]
+    pub(crate) sequence: u64,
 }
 
 impl Failure {

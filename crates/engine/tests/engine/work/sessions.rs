@@ -1,5 +1,6 @@
 //! What happens to leases when a connection closes, breaks or resumes.
 
+use lockgate_wire::ErrorKind;
 use lockgate_wire::proto::{CloseReason, HelloOutcome, ReconcileOutcome, ReconcilePolicy};
 
 use super::*;
@@ -185,4 +186,39 @@ fn a_session_can_hold_several_work_subscriptions_of_one_partition() {
         q.publish(&["a", "b", "c"]);
         assert_eq!((q.receive(&mut first).len(), q.describe().members), (2, 2));
     }
+}
+
+#[test]
+fn a_subscription_that_its_replacement_has_overtaken_releases_nothing() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[]);
+        q.publish(&["a"]);
+        let (mut worker, mut late) = (q.member(1), q.member(1));
+        worker.work.sequence = 2;
+        late.work = proto::WorkSubscription { sequence: 1, ..worker.work.clone() };
+        q.subscribe(&mut worker, None).unwrap();
+        let held = q.receive(&mut worker);
+        assert_eq!(values(&held), ["a"]);
+        assert_eq!(q.subscribe(&mut late, None).unwrap_err().kind, ErrorKind::SubscriptionNotFound);
+        q.brokers.disconnect(&late.client);
+        q.advance(2 * GRACE_MS);
+        q.ack(&worker, &held);
+        q.assert_drained(1);
+    }
+}
+
+#[test]
+fn the_next_leader_also_rejects_an_overtaken_subscription() {
+    let mut q = Queue::new(Layout::Gateway, &[]);
+    q.publish(&["a"]);
+    let mut worker = q.member(1);
+    worker.work.sequence = 2;
+    q.subscribe(&mut worker, None).unwrap();
+    assert_eq!(values(&q.receive(&mut worker)), ["a"]);
+    q.advance(500);
+    q.brokers.fail_over(("jobs", 0));
+    q.describe();
+    let mut late = q.member(1);
+    late.work = proto::WorkSubscription { sequence: 1, ..worker.work };
+    assert_eq!(q.subscribe(&mut late, None).unwrap_err().kind, ErrorKind::SubscriptionNotFound);
 }

@@ -162,8 +162,12 @@ impl Dispatcher {
     ) -> Result<(), Error> {
         let link = Link::Subscribed { subscription: (origin.session(), requested.subscription), slot_is_free: true };
         let WorkSubscription { member, prefetch, prefetch_bytes, announces_starts, is_throttled, .. } = requested;
+        self.members.check_sequence(member, requested.sequence)?;
         let kind = Kind::Subscriber { announces_starts, is_throttled };
         self.members.attach(cx.outbox, member, (link, kind), (prefetch as usize, prefetch_bytes))?;
+        if cx.env.has_features(LASTING_FAULTS) {
+            self.members.raise_sequence(member, requested.sequence);
+        }
         let released = self.members.release(member, requested.keep_below);
         if is_throttled {
             self.backlog.put_back(released);

@@ -62,6 +62,8 @@ pub(super) struct Member {
     pub(super) kind: Kind,
     /// Identifies its last subscription or request.
     pub(super) attachment: u64,
+    /// The highest sequence number of its subscriptions.
+    sequence: u64,
     joined: u64,
     /// Its place among the members that can take a delivery.
     turn: Option<u64>,
@@ -140,6 +142,16 @@ impl Members {
         self.by_id.get(&id).map_or((0, 0), |member| (member.leases.len(), member.leased_bytes))
     }
 
+    /// Rejects a subscription that its replacement has overtaken.
+    pub(super) fn check_sequence(&self, id: u64, sequence: u64) -> Result<(), Error> {
+        let is_late = self.by_id.get(&id).is_some_and(|member| (1..member.sequence).contains(&sequence));
+        if is_late { Err(superseded()) } else { Ok(()) }
+    }
+
+    pub(super) fn raise_sequence(&mut self, id: u64, sequence: u64) {
+        self.by_id.entry(id).and_modify(|member| member.sequence = member.sequence.max(sequence));
+    }
+
     /// Gives a member a new link and prefetch. Its previous subscription or request ends.
     pub(super) fn attach(
         &mut self,
@@ -156,9 +168,7 @@ impl Members {
         (member.prefetch, member.prefetch_bytes) = prefetch;
         match self.relink(id, link) {
             Link::Subscribed { subscription: (session, subscription), .. } => {
-                let error =
-                    Error::new(ErrorKind::SubscriptionNotFound, "a newer request of the same member replaced it");
-                let closed = Closed::new(subscription, CloseReason::Superseded, &error);
+                let closed = Closed::new(subscription, CloseReason::Superseded, &superseded());
                 outbox.replies.push_back(Reply::Closed { session, closed });
             }
             Link::Waiting { origin, .. } => respond_empty(outbox, origin),
@@ -189,19 +199,20 @@ impl Members {
         );
         member.leased_bytes += u64::from(bytes);
         self.expiries.insert((deadline, tag, id));
+        self.raise_sequence(id, logged.sequence);
         self.relink(id, if is_pulled { Link::None } else { Link::Dormant(claim_by) });
     }
 
     /// Passes the offset and the deadline of each of these leases that is open.
     pub(super) fn mark_logged(&mut self, id: u64, tags: Range<u64>, mut log: impl FnMut(u64, MonoTime, LoggedLease)) {
         let Some(member) = self.by_id.get_mut(&id) else { return };
-        let is_pulled = matches!(member.kind, Kind::Puller(_));
+        let (is_pulled, sequence) = (matches!(member.kind, Kind::Puller(_)), member.sequence);
         for (&tag, lease) in member.leases.range_mut(tags) {
             lease.is_logged = true;
             log(
                 lease.offset,
                 lease.deadline,
-                LoggedLease { member: id, tag, deadline_ms: 0, bytes: lease.bytes, is_pulled },
+                LoggedLease { member: id, tag, deadline_ms: 0, bytes: lease.bytes, is_pulled, sequence },
             );
         }
     }
@@ -571,4 +582,8 @@ impl Members {
 
 pub(super) fn respond_empty(outbox: &mut Outbox, origin: Origin) {
     outbox.respond(origin, Response::Lease(LeaseOk::default(), Vec::new()));
+}
+
+fn superseded() -> Error {
+    Error::new(ErrorKind::SubscriptionNotFound, "a newer request of the same member replaced it")
 }
