@@ -1,11 +1,12 @@
 //! Announcing this shard's leaderships to other nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_wire::{NodeId, OutFrame, PartitionId, Term, proto};
 
 use crate::cluster::Peers;
-use crate::runtime::Outbox;
+use crate::runtime::{Env, Outbox};
 
 /// See the module.
 #[derive(Default)]
@@ -41,12 +42,45 @@ impl Announcer {
     }
 }
 
-/// Tells the reachable nodes that this node does not lead these partitions. It is repeated while they have no leader,
-/// because no successor's announcement replaces this node's.
-pub(crate) fn announce_resignations(outbox: &mut Outbox, peers: &mut Peers, resigned: &[(PartitionId, Term)]) {
-    let frame = OutFrame::push(&proto::Led { resigned: resigned.iter().map(entry).collect(), ..Default::default() });
-    for node in peers.reachable().filter(|_| !resigned.is_empty()).collect::<Vec<_>>() {
-        peers.send(outbox, node, frame.clone());
+/// Tells other nodes which partitions this shard does not lead. A successor's announcement cannot do that if there is
+/// none, or if it is cut off from them.
+#[derive(Default)]
+pub(crate) struct Resignations {
+    /// The leaderships that have ended since the last announcement. The delay lets a successor's arrive first.
+    ended: BTreeMap<PartitionId, Term>,
+    /// Nodes that may have missed one, also of this node's previous process.
+    behind: BTreeSet<NodeId>,
+}
+
+impl Resignations {
+    pub(crate) fn stepped_down(&mut self, partition: PartitionId, term: Term) {
+        self.ended.insert(partition, term);
+    }
+
+    pub(crate) fn node_up(&mut self, node: NodeId) {
+        self.behind.insert(node);
+    }
+
+    /// `leaderless` is repeated to every node. `all` lists every replica that does not lead.
+    pub(crate) fn announce(
+        &mut self,
+        (env, outbox): (&Env, &mut Outbox),
+        peers: &mut Peers,
+        mut leaderless: Vec<(PartitionId, Term)>,
+        all: impl Fn() -> Vec<(PartitionId, Term)>,
+    ) {
+        leaderless.extend(std::mem::take(&mut self.ended));
+        if !env.has_features(LASTING_FAULTS) {
+            return;
+        }
+        for node in peers.reachable().collect::<Vec<_>>() {
+            let missed = if self.behind.remove(&node) { all() } else { Vec::new() };
+            let resigned = leaderless.iter().chain(&missed).map(entry).collect();
+            let body = proto::Led { resigned, ..Default::default() };
+            if !body.resigned.is_empty() && !peers.send(outbox, node, OutFrame::push(&body)) {
+                self.behind.insert(node);
+            }
+        }
     }
 }
 

@@ -15,8 +15,7 @@ use lockgate_catalog::features::{FORWARDING, MEMBERSHIP};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, PartitionId, Term, TopicId};
 
-use self::announce::Announcer;
-pub(crate) use self::announce::announce_resignations;
+use self::announce::{Announcer, Resignations};
 use self::describe::Descriptions;
 pub(crate) use self::describe::undescribed;
 pub(crate) use self::leaders::Leaders;
@@ -55,6 +54,7 @@ pub(crate) struct Router {
     changed: BTreeSet<TopicId>,
     pub(crate) updates: TopologyQueue,
     pub(crate) announcer: Announcer,
+    pub(crate) resignations: Resignations,
     pub(crate) mesh: MeshSlots,
     pub(crate) descriptions: Descriptions,
 }
@@ -71,6 +71,7 @@ impl Router {
             changed: BTreeSet::new(),
             updates: TopologyQueue::default(),
             announcer: Announcer::default(),
+            resignations: Resignations::default(),
             descriptions: Descriptions::default(),
         }
     }
@@ -277,6 +278,7 @@ impl Router {
 
     /// A node is reachable again.
     pub(crate) fn node_up(&mut self, node: NodeId) {
+        self.resignations.node_up(node);
         self.changed.extend(self.leaders.found(node));
     }
 

@@ -27,7 +27,6 @@ use crate::config::settings;
 use crate::metadata::{advance_replacement, in_doubt, locate_replicas};
 use crate::partition::replicas::contradiction;
 use crate::quota::Quotas;
-use crate::routing::announce_resignations;
 use crate::runtime::FileOwner;
 use crate::store::wants_space;
 
@@ -92,6 +91,7 @@ impl Shard {
             let node = self.env.node.node;
             if partition != CATALOG && self.peers.is_some() {
                 self.outbox.broadcast(|| Message::Resigned { partition, term, node });
+                self.router.resignations.stepped_down(partition, term);
             }
         }
     }
@@ -324,6 +324,17 @@ impl Shard {
         fitness.yielding = yielding;
     }
 
+    /// Requests and connection attempts cause rounds often enough that this needs no deadline.
+    pub(super) fn check_isolation(&mut self) {
+        if self.env.now.mono < self.status.next_isolation_check || self.shutdown.has_begun() {
+            return;
+        }
+        self.status.next_isolation_check = self.env.now.mono.plus_ms(readiness::ISOLATION_CHECK_MS);
+        if let Some(reason) = self.peers.as_ref().and_then(|peers| readiness::isolation(&self.health(), peers)) {
+            readiness::shed_clients(&self.env, &mut self.outbox, &mut self.sessions, reason);
+        }
+    }
+
     pub(super) fn next_inspection(&self) -> Option<MonoTime> {
         (self.peers.is_some() && !self.shutdown.has_begun()).then_some(self.status.next_inspection)
     }
@@ -339,18 +350,15 @@ impl Shard {
         if let Some(peers) = &mut self.peers {
             let gone = peers.unreachable().filter(|node| !peers.has_inbound(*node));
             gone.for_each(|node| self.router.leaders.lost_if_leading(node));
-            let resigned = self.replicas.health().resignations(&self.raft, &self.router.leaders);
-            if self.env.has_features(features::LASTING_FAULTS) {
-                announce_resignations(&mut self.outbox, peers, &resigned);
-            }
+            let health = self.replicas.health();
+            let leaderless = health.resignations(&self.raft, |id| self.router.leaders.of(id).is_none());
+            let all = || health.resignations(&self.raft, |_| true);
+            self.router.resignations.announce((&self.env, &mut self.outbox), peers, leaderless, all);
         }
         // A starting node reports what it waits for, and a failed journal its consequences.
         if self.status.is_ready && self.raft.poison().is_none() {
             let (waiting, unreachable) = (self.health().awaiting_leader(), self.health().unreachable());
             self.status.leader_watch.check(&self.env, &mut self.outbox, &self.view, &waiting, &unreachable);
-        }
-        if let Some(reason) = self.peers.as_ref().and_then(|peers| readiness::isolation(&self.health(), peers)) {
-            readiness::shed_clients(&self.env, &mut self.outbox, &mut self.sessions, reason);
         }
         self.status.lag_watch.check(&self.env, &self.raft, &self.replicas);
         self.status.catch_up.check(&self.env, &self.raft, &self.replicas);

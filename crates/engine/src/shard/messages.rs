@@ -278,6 +278,7 @@ impl Shard {
         }
         self.check_fitness();
         self.inspect_replicas();
+        self.check_isolation();
         for command in std::mem::take(&mut self.outbox.reports) {
             self.notify(METADATA_SHARD, Message::OfNode(command));
         }

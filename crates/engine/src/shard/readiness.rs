@@ -13,6 +13,8 @@ use crate::session::Sessions;
 const STALE_MS: u64 = 6_000;
 /// Together with a load balancer's checks, this has to fit into the silence grace of the clients' leases.
 const ISOLATED_MS: u64 = 3_000;
+/// Until its checks fail, a load balancer can send a client back several times. Each return costs up to this.
+pub(super) const ISOLATION_CHECK_MS: u64 = 500;
 
 /// Why this node cannot serve its clients, with the remedy.
 pub(super) fn obstacle(shard: &HealthReport<'_>, peers: &Peers) -> Option<String> {

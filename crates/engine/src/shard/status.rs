@@ -24,6 +24,7 @@ pub(super) struct Status {
     /// A view version that is applied and not yet reported to the controller.
     pub(super) unreported_view: Option<u64>,
     pub(super) next_inspection: MonoTime,
+    pub(super) next_isolation_check: MonoTime,
     pub(super) leader_watch: LeaderWatch,
     pub(super) lag_watch: LagWatch,
     pub(super) fitness: Fitness,

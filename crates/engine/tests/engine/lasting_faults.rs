@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use lockgate_wire::proto::{self, TopicKind};
+use lockgate_wire::{NodeId, PartitionId, TopicId};
 
 use crate::support::*;
 
@@ -138,4 +139,45 @@ fn slow_replicas_take_over_from_a_frozen_one() {
     publish_to_all(&mut brokers, &client, topic);
     brokers.advance(10_000);
     assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);
+}
+
+#[test]
+fn a_node_that_is_cut_off_from_the_new_leader_forgets_the_former_one() {
+    for restarts in [false, true] {
+        let (mut brokers, topic) = brokers(&[0]);
+        let partition = (0..PARTITIONS).find(|partition| brokers.leader(("t", *partition)) == 0).unwrap();
+        let id = PartitionId { topic: TopicId(topic), partition };
+        // Each of the two possible successors is cut off from the other.
+        brokers.cluster.cut(1, 2);
+        brokers.advance(5_000);
+        if restarts {
+            brokers.stop(0);
+            brokers.start(0);
+        } else {
+            let drain = proto::ChangeNode { node_id: 1, intent: proto::NodeIntent::Drain as i32 };
+            brokers.manage::<_, proto::ChangeNodeOk>(&drain).unwrap();
+        }
+        brokers.advance(10_000);
+        let known = [0, 1, 2].map(|node| brokers.cluster.node(node).shards[0].known_leader(id));
+        assert!(known[0].is_some() && !known.contains(&Some(NodeId(1))), "{restarts}: {known:?}");
+    }
+}
+
+#[test]
+fn an_isolated_gateway_sheds_a_returning_client_quickly() {
+    let mut brokers = Brokers::with(Layout::Gateway, |config| {
+        let peers = config.peers.as_mut().unwrap();
+        peers.exposure.is_private = false;
+        peers.listeners.values_mut().for_each(|addresses| *addresses = vec!["balancer:7400".into()]);
+    });
+    let topic = brokers.create("t", TopicKind::Stream, PARTITIONS, &[]);
+    brokers.advance(10_000);
+    [1, 2].into_iter().for_each(|other| brokers.cluster.cut(0, other));
+    brokers.advance(6_000);
+    for _ in 0..4 {
+        let client = brokers.connect_to(0);
+        publish_to_all(&mut brokers, &client, topic);
+        brokers.advance(700);
+        assert!(brokers.cluster.node(0).push_of::<proto::GoingAway>(client.connection).is_some());
+    }
 }

@@ -223,10 +223,11 @@ impl Health<'_> {
         }
     }
 
-    /// The replicated partitions without a known leader, each with the last term in which this node may have led it.
-    pub(crate) fn resignations(&self, raft: &Raft, leaders: &Leaders) -> Vec<(PartitionId, Term)> {
+    /// The selected replicated partitions that are not led here, each with the last term in which it may have been.
+    pub(crate) fn resignations(&self, raft: &Raft, selects: impl Fn(PartitionId) -> bool) -> Vec<(PartitionId, Term)> {
         let term = |one: &Partition| raft.host.status(one.replica.group).map_or(one.state.term, |status| status.term);
-        self.leaderless(leaders).filter(|one| one.replica.has_peers()).map(|one| (one.id, term(one))).collect()
+        let others = self.partitions.values().filter(|one| !one.replica.is_serving() && one.replica.has_peers());
+        others.filter(|one| selects(one.id)).map(|one| (one.id, term(one))).collect()
     }
 
     /// Partitions that lack only a leader. Failed ones are reported separately.
