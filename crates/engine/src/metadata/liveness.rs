@@ -160,6 +160,8 @@ pub(super) fn survivors(
     assignment: &Assignment,
 ) -> Option<Vec<proto::Survivor>> {
     let (mut members, mut survivors, mut has_lasted, mut may_have_leader) = (0, Vec::new(), true, false);
+    // A leaving replica may not count for the quorum.
+    let mut may_be_fewer = false;
     for placed in &assignment.replicas {
         let report = reports.get(&assignment.partition).and_then(|reports| reports.get(&placed.node));
         let is_running = view.nodes.get(&placed.node).is_some_and(NodeView::is_running);
@@ -172,7 +174,7 @@ pub(super) fn survivors(
                 has_lasted &= is_lasting;
                 survivors.push((report.last.unwrap_or_default(), placed.node));
             }
-            // It may be the leader, the learner of a cancelled move, or no member any more.
+            Some(_) if assignment.leaving() == Some(placed.replica) => may_be_fewer = true,
             None if is_running && assignment.leaving() == Some(placed.replica) => may_have_leader = true,
             None if is_running && !may_be_learner => return None,
             _ => {}
@@ -185,6 +187,6 @@ pub(super) fn survivors(
     };
     // The group may have voters that the assignment does not show: during a move, or if a catalog recovery has lost one.
     let has_lasted = has_lasted && !survivors.is_empty() && members > 1;
-    let is_stalled = (2 * survivors.len() <= members && !may_have_leader) || has_lasted;
+    let is_stalled = (2 * survivors.len() + usize::from(may_be_fewer) <= members && !may_have_leader) || has_lasted;
     is_stalled.then(|| survivors.iter().map(describe).collect())
 }

@@ -1,6 +1,7 @@
 //! A replica's part in a move or a recovery: taking their steps promptly, and reporting completed phases.
 
 use lockgate_catalog::change::{ClusterChange, PartitionChange, Step};
+use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_catalog::view::Assignment;
 use lockgate_catalog::{Command, NodeView};
 use lockgate_consensus::Role;
@@ -140,14 +141,21 @@ impl Replica {
     ) -> Option<proto::LeaderlessReplica> {
         let group = self.group;
         let is_candidate = raft.host.status(group).is_some_and(|status| status.role == Role::Candidate);
+        // Such as the learner of a cancelled move. It never campaigns, and could be mistaken for the leader.
+        let is_bystander = self.is_leaving()
+            && env.has_features(LASTING_FAULTS)
+            && !self.is_serving()
+            && raft.host.configuration(group).is_some_and(|members| {
+                !members.voters.contains(&self.id) && !members.voters_outgoing.contains(&self.id)
+            });
         // A partly copied log is ahead of its Raft log, so it cannot continue alone.
-        let is_lost = self.is_failed() || is_copying;
+        let is_lost = self.is_failed() || is_copying || (is_bystander && end == Offset(0));
         let last = raft.host.last_position(group).map(|last| proto::LogPoint {
             index: last.index.0,
             term: last.term.0,
             next_offset: end.0,
         });
-        (is_candidate || self.failure().is_some() || self.needs_leaving_replica(env)).then_some(
+        (is_candidate || is_bystander || self.failure().is_some() || self.needs_leaving_replica(env)).then_some(
             proto::LeaderlessReplica {
                 topic_id: self.partition.topic.0,
                 partition: self.partition.partition,

@@ -51,3 +51,25 @@ fn a_paused_move_copies_nothing_and_a_cancelled_one_leaves_nothing() {
     cluster.set("placement.moves", "running");
     cluster.until(|cluster| cluster.partition(0).in_sync_nodes.len() == 2);
 }
+
+#[test]
+fn the_learner_of_a_cancelled_move_reports_a_stall_and_survives_with_a_complete_copy() {
+    for copied in [RATE, STORED] {
+        let (mut cluster, target) = copying();
+        let holder = cluster.partition(0).leader_node as usize - 1;
+        cluster.until(|cluster| cluster.counts(target).moved_bytes >= copied);
+        cluster.kill(holder);
+        cluster.advance(5_000);
+        let cancelled: proto::CancelMovesOk = cluster.call(target, &proto::CancelMoves::default());
+        assert_eq!(cancelled.cancelled, 1);
+        cluster.advance(5_000);
+        let proto::StalledPartition { topic, partition, generation, survivors, .. } =
+            cluster.status(target).stalled_partitions.remove(0);
+        assert_eq!(survivors.len(), usize::from(copied == STORED));
+        let (node_id, give_up) = (survivors.first().map_or(0, |one| one.node_id), survivors.is_empty());
+        let _: proto::RecoverPartitionOk =
+            cluster.call(target, &proto::RecoverPartition { topic, partition, generation, node_id, give_up });
+        cluster.advance(5_000);
+        assert_eq!(cluster.partition(target).high_watermark, if give_up { 0 } else { 64 });
+    }
+}
