@@ -138,6 +138,10 @@ impl Connections {
         for id in ids {
             let Some(response) = socket.receive(deadline, |bytes| kafka::decode::<R>(bytes, version, id)).await else {
                 self.host.set_status(format!("no response to API {}", R::KEY));
+                // A real client uses its connections concurrently, so their timeouts do not add up.
+                if self.host.now() >= deadline {
+                    self.sockets.clear();
+                }
                 break;
             };
             responses.push(response);
