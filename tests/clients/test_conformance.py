@@ -225,8 +225,12 @@ def test_a_token_that_is_renewed_late(private, launch, provider, tmp_path):
 def test_16_mib_values(private, launch):
     for driver in launch():
         private.cli("topic", "create", cache := unique("cache"), "--kind", "cache", "-p", 1)
-        outcomes = driver.request("fill", driver.queue, LARGE_BYTES), driver.request("store", cache, LARGE_BYTES)
-        assert outcomes == ("ok", f"{LARGE_BYTES} bytes"), driver
+        assert driver.request("fill", driver.queue, LARGE_BYTES) == "ok", driver
+        # A starved machine can cause an election, after which the application has to repeat a put.
+        outcomes = (driver.request("store", cache, LARGE_BYTES) for _ in range(3))
+        assert next((one for one in outcomes if one != "outcome_unknown unknown"), None) == f"{LARGE_BYTES} bytes", (
+            driver
+        )
         assert driver.request("work", driver.queue) == f"{LARGE_BYTES} bytes", driver
 
 

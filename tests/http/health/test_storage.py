@@ -101,7 +101,8 @@ def test_a_slow_replica_that_stays_out_of_sync(deploy: Deploy) -> None:
         expect(
             last, "degraded", "a replica that is out of sync: 1; the first is 1-0", "1 partition is under-replicated"
         )
-    # A disk that has been slow for long enough is reported for another 30 s.
+    # The last delayed write can start a slow-disk warning of 30 s. That write has ended once the replica is in sync.
+    until(lambda: leader.admin.get("/v1/system/health")["status"] == "ok", 30 + PATIENCE)
     until(lambda: not follower.admin.get("/v1/system/ready")["impaired"], 30 + PATIENCE)
     expect_recovery(leader, follower, last)
 
