@@ -85,9 +85,14 @@ impl Connection {
 
     /// Whether it takes another request. If it does, the engine has all that earlier Produce requests contained.
     pub fn may_read(&self) -> bool {
-        let is_submitting = self.cx.pipelines.borrow().is_submitting;
+        let is_busy = self.cx.pipelines.borrow().is_submitting || self.cx.pacing.borrow().is_paused();
         let has_memory = self.large.as_ref().is_none_or(|large| large.is_granted);
-        has_memory && self.waiting.is_none() && self.end.is_none() && !is_submitting && !self.has_requests()
+        has_memory && self.waiting.is_none() && self.end.is_none() && !is_busy && !self.has_requests()
+    }
+
+    /// A new limit for the socket's receive buffer.
+    pub fn take_buffer_limit(&mut self) -> Option<usize> {
+        self.cx.pacing.borrow_mut().take_buffer_limit()
     }
 
     /// Reserves memory for the next request. [`may_read`](Self::may_read) is false until that is granted.

@@ -19,6 +19,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::errors::NativeResult;
 use crate::handlers::{Fetcher, Login, Pipelines};
+use crate::pacing::Pacing;
 use crate::topics::Topics;
 use crate::{Environment, ToEngine};
 
@@ -63,6 +64,7 @@ pub(crate) struct Context {
     pub(crate) login: RefCell<Login>,
     pub(crate) topics: RefCell<Topics>,
     pub(crate) pipelines: RefCell<Pipelines>,
+    pub(crate) pacing: RefCell<Pacing>,
     pub(crate) fetcher: RefCell<Fetcher>,
     /// The member id that was last given out and has not joined yet.
     pub(crate) new_member: RefCell<Option<String>>,
@@ -93,6 +95,7 @@ impl Context {
             login: RefCell::default(),
             topics: RefCell::default(),
             pipelines: RefCell::default(),
+            pacing: RefCell::default(),
             fetcher: RefCell::default(),
             new_member: RefCell::default(),
             awaits_leaders_from: now.into(),

@@ -11,6 +11,7 @@ mod errors;
 pub mod framing;
 mod handlers;
 mod memory;
+mod pacing;
 mod reader;
 mod response;
 mod topics;

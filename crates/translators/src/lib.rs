@@ -82,6 +82,11 @@ impl Translators {
         Some(!one.is_paused)
     }
 
+    /// See [`Translator::take_buffer_limit`].
+    pub fn take_buffer_limit(&mut self, id: ConnectionId) -> Option<usize> {
+        self.connections.get_mut(&id)?.connection.take_buffer_limit()
+    }
+
     /// The largest request of a connection with this frame limit.
     pub fn request_limit(&self, id: ConnectionId, frame_limit: u32) -> u32 {
         self.connections.get(&id).map_or(frame_limit, |one| one.connection.request_limit(frame_limit))

@@ -16,6 +16,10 @@ pub trait Translator {
     fn request_limit(&self, frame_limit: u32) -> u32 {
         frame_limit
     }
+    /// A new limit for the socket's receive buffer.
+    fn take_buffer_limit(&mut self) -> Option<usize> {
+        None
+    }
     /// A request above the frame limit is about to be read.
     fn reserve(&mut self, _bytes: usize, _now: MonoTime) {}
     /// A Kafka request, or any part of a Redis connection's bytes, has arrived.
@@ -93,6 +97,10 @@ impl Translator for lockgate_kafka::Connection {
 
     fn request_limit(&self, frame_limit: u32) -> u32 {
         lockgate_kafka::framing::request_limit(frame_limit)
+    }
+
+    fn take_buffer_limit(&mut self) -> Option<usize> {
+        Self::take_buffer_limit(self)
     }
 
     fn reserve(&mut self, bytes: usize, now: MonoTime) {

@@ -99,6 +99,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
         _ => Err(Failure::new(Code::InvalidRequiredAcks, format!("acks is {acks}; allowed: -1, 0 and 1"))),
     };
     let bytes: usize = batches.iter().flat_map(|(_, batches)| batches).map(|(_, batch)| batch.len()).sum();
+    let charge = cx.pacing.borrow_mut().started(batches.iter().map(|(_, batches)| batches.len()).sum(), bytes);
     let max_decompressed = (bytes * MAX_COMPRESSION_RATIO).clamp(MIN_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES);
     let (mut submitted, mut checked_bytes, start) = (Vec::new(), 0, cx.now.get());
     for (mut address, batches) in batches {
@@ -159,6 +160,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
         };
         response.responses.push(topic.with_partition_responses(partitions));
     }
+    cx.pacing.borrow_mut().finished(charge);
     response.throttle_time_ms = cx.throttle_ms.take();
     if acks == 0 { Ok(Body::new()) } else { encode(&response, version) }
 }

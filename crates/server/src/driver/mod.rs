@@ -42,6 +42,10 @@ pub(crate) trait Handler {
     fn may_read(&mut self, connection: ConnectionId) -> bool;
     /// The largest frame that the connection may send right now.
     fn frame_limit(&self, connection: ConnectionId) -> u32;
+    /// A new limit for the kernel's receive buffer of a paused connection.
+    fn take_buffer_limit(&mut self, _connection: ConnectionId) -> Option<usize> {
+        None
+    }
     /// Called before the rest of a Kafka request of this size is read. `false` leaves it unread until
     /// [`Driver::resume`].
     fn reserve(&mut self, _connection: ConnectionId, _bytes: usize) -> bool {

@@ -47,6 +47,9 @@ pub(crate) trait Socket: io::Read + io::Write + Sized {
         false
     }
 
+    /// Fixes the size of the kernel's receive buffer.
+    fn limit_receive_buffer(&self, bytes: usize) -> io::Result<()>;
+
     /// Shuts down the write side.
     fn finish(&mut self) -> io::Result<()>;
 
@@ -69,6 +72,10 @@ impl Socket for TcpStream {
                 Err(error) => Err(error.into()),
             };
         }
+    }
+
+    fn limit_receive_buffer(&self, bytes: usize) -> io::Result<()> {
+        Ok(rustix::net::sockopt::set_socket_recv_buffer_size(self, bytes)?)
     }
 
     fn finish(&mut self) -> io::Result<()> {

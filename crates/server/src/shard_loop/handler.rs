@@ -64,6 +64,9 @@ impl Handler for EngineHandler<'_> {
     fn frame_limit(&self, connection: ConnectionId) -> u32 {
         self.translators.request_limit(connection, self.shard.frame_limit(connection))
     }
+    fn take_buffer_limit(&mut self, connection: ConnectionId) -> Option<usize> {
+        self.translators.take_buffer_limit(connection)
+    }
     fn reserve(&mut self, connection: ConnectionId, bytes: usize) -> bool {
         bytes <= self.shard.frame_limit(connection).min(lockgate_wire::frame::DEFAULT_MAX_FRAME_BYTES) as usize
             || self.translators.reserve(connection, bytes, self.now.mono)

@@ -99,6 +99,10 @@ impl<S: Socket> Connections<S> {
             }
             connection.paused = !handler.may_read(id);
             if connection.paused {
+                if let Some(bytes) = handler.take_buffer_limit(id) {
+                    // A failure only makes the backpressure weaker.
+                    let _ = connection.transport.socket.limit_receive_buffer(bytes);
+                }
                 return false;
             }
             let is_check_due = *frames > 0 && frames.is_multiple_of(FRAMES_PER_CLOCK_CHECK);

@@ -139,6 +139,10 @@ impl Socket for RingSocket {
         !matches!(self.sending, Sending::Idle)
     }
 
+    fn limit_receive_buffer(&self, bytes: usize) -> io::Result<()> {
+        Ok(rustix::net::sockopt::set_socket_recv_buffer_size(&*self.stream, bytes)?)
+    }
+
     fn finish(&mut self) -> io::Result<()> {
         self.stream.shutdown(Shutdown::Write)
     }

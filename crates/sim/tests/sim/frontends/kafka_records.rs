@@ -190,3 +190,19 @@ fn stalled_and_idle_connections_are_closed() {
     });
     assert_eq!(closed, [[false, false], [true, false], [true, false], [true, true]]);
 }
+
+#[test]
+fn a_wide_request_of_small_batches_leaves_the_next_one_in_the_socket() {
+    for (partitions, is_paced) in [(12, false), (40, true)] {
+        let mut fixture = Fixture::new(Layout::Standalone);
+        let (client, topic) = fixture.kafka_topic(partitions, &[]);
+        let request = kafka::produce(&topic, (0..partitions).map(|index| (index, batch(&["a"]))));
+        fixture.call(client, &request);
+        fixture.brokers.cluster.node(0).hold_journal = true;
+        let sent = [(); 2].map(|()| fixture.send(client, &request));
+        fixture.advance(100);
+        assert_eq!(!fixture.socket(client).sent.is_empty(), is_paced);
+        fixture.brokers.cluster.node(0).release();
+        assert_eq!(sent.map(|sent| fixture.response(sent).responses[0].partition_responses[0].base_offset), [1, 2]);
+    }
+}
