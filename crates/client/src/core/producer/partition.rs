@@ -500,8 +500,10 @@ impl Partition {
     /// next identity, unless an earlier attempt of it is unaccounted for.
     fn lead_to_the_end(&mut self, outcomes: &mut Vec<Outcome>) {
         while self.burnt && self.in_flight.front().is_some_and(|flight| flight.state == Flight::Behind) {
-            if self.in_flight.front().is_some_and(|flight| flight.maybe_applied) {
-                let last = "an earlier attempt got no response, and a preceding batch failed or was lost".into();
+            if let Some(flight) = self.in_flight.front().filter(|flight| flight.maybe_applied) {
+                let cause = flight.last.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+                let last =
+                    format!("an earlier attempt got no response, and a preceding batch failed or was lost{cause}");
                 self.resolve(0, Err(ClientError::OutcomeUnknown { last }), outcomes);
                 continue;
             }
