@@ -32,7 +32,7 @@ pub(super) struct Partition {
     /// The connection of the current or last subscription.
     at: Option<Way>,
     subscription: u64,
-    /// Subscriptions that were abandoned without a response. One could still arrive after the worker has closed.
+    /// Subscriptions on earlier routes. One may not have been replaced, or may arrive after the worker has closed.
     abandoned: Vec<(Way, u64)>,
     /// The tag after the last one received; `None` if no leases are kept.
     next_tag: Option<u64>,
@@ -227,7 +227,7 @@ impl Partition {
         if self.is_at_broker() && has_moved {
             // An Unsubscribe would end the leases if only the route has changed. The next subscription replaces this one.
             self.abandon(context);
-            if let Some(way) = self.at.filter(|_| self.state != State::Active) {
+            if let Some(way) = self.at {
                 self.abandoned.truncate(MAX_ABANDONED - 1);
                 self.abandoned.insert(0, (way, self.subscription));
             }
