@@ -130,12 +130,15 @@ impl Liveness {
             Some((*node, reason))
         };
         let has_waited = now.mono.ms_since(self.since) >= limits.replace_after_ms.min(REPLACE_GRACE_MS);
-        let is_expired = |known: &NodeView| {
+        let is_expired = |node: NodeId, known: &NodeView| {
             let down_ms = u64::try_from(now.wall.0.saturating_sub(known.membership.since_ms)).unwrap_or(0);
-            has_waited && !known.is_running() && down_ms >= limits.replace_after_ms
+            // The controller that recorded the death may have had a clock that was ahead.
+            let seen_ms =
+                self.silence_ms(now.mono, node, known).saturating_sub(CUT_OFF_TIMEOUTS * limits.node_timeout_ms);
+            has_waited && !known.is_running() && down_ms.max(seen_ms) >= limits.replace_after_ms
         };
         let expired: BTreeSet<NodeId> =
-            view.nodes.iter().filter(|(_, known)| is_expired(known)).map(|(node, _)| *node).collect();
+            view.nodes.iter().filter(|(node, known)| is_expired(**node, known)).map(|(node, _)| *node).collect();
         Observations { impaired: running.filter_map(impairment).collect(), expired, ..Observations::default() }
     }
 
