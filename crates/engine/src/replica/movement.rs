@@ -141,15 +141,11 @@ impl Replica {
     ) -> Option<proto::LeaderlessReplica> {
         let group = self.group;
         let is_candidate = raft.host.status(group).is_some_and(|status| status.role == Role::Candidate);
-        // Such as the learner of a cancelled move. It never campaigns, and could be mistaken for the leader.
-        let is_bystander = self.is_leaving()
-            && env.has_features(LASTING_FAULTS)
-            && !self.is_serving()
-            && raft.host.configuration(group).is_some_and(|members| {
-                !members.voters.contains(&self.id) && !members.voters_outgoing.contains(&self.id)
-            });
+        let is_bystander = env.has_features(LASTING_FAULTS) && self.is_bystander(raft);
+        // Every log starts with a snapshot at index 1.
+        let is_empty = || raft.host.last_position(group).is_none_or(|last| last.index.0 <= 1);
         // A partly copied log is ahead of its Raft log, so it cannot continue alone.
-        let is_lost = self.is_failed() || is_copying || (is_bystander && end == Offset(0));
+        let is_lost = self.is_failed() || is_copying || (is_bystander && is_empty());
         let last = raft.host.last_position(group).map(|last| proto::LogPoint {
             index: last.index.0,
             term: last.term.0,
@@ -164,6 +160,16 @@ impl Replica {
                 last,
             },
         )
+    }
+
+    /// Whether it is no voter although the assignment suggests one, as after a cancelled move or two replacements. It
+    /// never campaigns, so the controller would take its silence for a sign of a leader.
+    fn is_bystander(&self, raft: &Raft) -> bool {
+        let Some((assignment, _)) = self.placed.as_ref().filter(|_| !self.is_serving()) else { return false };
+        ![assignment.adding(), assignment.joining].contains(&Some(self.id))
+            && raft.host.configuration(self.group).is_some_and(|members| {
+                !members.voters.contains(&self.id) && !members.voters_outgoing.contains(&self.id)
+            })
     }
 
     /// Whether this replica is the target of a move, whose copying is paced.
