@@ -43,31 +43,57 @@ pub(crate) struct Pipelines {
     /// A Produce request has not queued all of its batches yet.
     pub(crate) is_submitting: bool,
     in_flight: BTreeMap<(u64, u32), usize>,
-    /// A batch that the client has to resend before later ones can succeed.
-    rejected: BTreeMap<(u64, u32), Producer>,
+    rejected: BTreeMap<(u64, u32), Rejected>,
+}
+
+struct Rejected {
+    /// The batch that the client has to resend before later ones can succeed.
+    first: Producer,
+    /// The producer's most recent batch since then.
+    last: Producer,
+}
+
+impl Rejected {
+    fn is_of(&self, batch: Producer) -> bool {
+        (self.first.id, self.first.epoch) == (batch.id, batch.epoch)
+    }
+
+    /// Records a batch, and returns whether it follows the rejected one. Clients resend in order, so one that goes back
+    /// starts at its oldest open batch: another broker may have accepted the rejected one.
+    fn blocks(&mut self, batch: Producer) -> bool {
+        let follows = |earlier: Producer| {
+            (1..1 << 30).contains(&(batch.base_sequence.wrapping_sub(earlier.base_sequence) & i32::MAX))
+        };
+        if !follows(std::mem::replace(&mut self.last, batch)) {
+            self.first = batch;
+        }
+        follows(self.first)
+    }
 }
 
 impl Pipelines {
     /// Returns whether no earlier batch is in flight or has to be resent.
     fn start(&mut self, partition: (u64, u32), batch: Producer) -> bool {
-        let precedes = |earlier: &Producer| {
-            let distance = batch.base_sequence.wrapping_sub(earlier.base_sequence) & i32::MAX;
-            (earlier.id, earlier.epoch) == (batch.id, batch.epoch) && (1..1 << 30).contains(&distance)
-        };
+        let is_blocked = self.rejected.get_mut(&partition).is_some_and(|one| one.is_of(batch) && one.blocks(batch));
         let count = self.in_flight.entry(partition).or_default();
         *count += 1;
-        *count == 1 && !self.rejected.get(&partition).is_some_and(precedes)
+        *count == 1 && !is_blocked
+    }
+
+    /// Some batches have failed before their partitions were known, and may have been the rejected ones.
+    fn skip_unresolved(&mut self) {
+        self.rejected.values_mut().for_each(|one| one.last = one.first);
     }
 
     fn finish(&mut self, partition: (u64, u32), batch: Producer, will_be_resent: bool) {
         if self.in_flight.get_mut(&partition).is_some_and(|count| std::mem::replace(count, *count - 1) == 1) {
             self.in_flight.remove(&partition);
         }
-        let same_producer = self.rejected.get(&partition).filter(|one| (one.id, one.epoch) == (batch.id, batch.epoch));
+        let same_producer = self.rejected.get(&partition).filter(|one| one.is_of(batch));
         if !will_be_resent {
             self.rejected.remove(&partition);
         } else if same_producer.is_none() && self.rejected.len() < MAX_REJECTED {
-            self.rejected.insert(partition, batch);
+            self.rejected.insert(partition, Rejected { first: batch, last: batch });
         }
     }
 }
@@ -102,12 +128,16 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let charge = cx.pacing.borrow_mut().started(batches.iter().map(|(_, batches)| batches.len()).sum(), bytes);
     let max_decompressed = (bytes * MAX_COMPRESSION_RATIO).clamp(MIN_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES);
     let (mut submitted, mut checked_bytes, start) = (Vec::new(), 0, cx.now.get());
+    let mut has_unresolved = false;
     for (mut address, batches) in batches {
         let (mut topic, view) = (address.resolve(cx, start).await, cx.view());
         if let Ok(topic) = &mut topic
             && has_compaction(&view)
         {
             topic.partitioning_version = ANY_PARTITIONING;
+        }
+        if topic.is_err() && !std::mem::replace(&mut has_unresolved, true) {
+            cx.pipelines.borrow_mut().skip_unresolved();
         }
         let config = topic.as_ref().ok().and_then(|topic| view.topic(TopicId(topic.id))).map(|topic| &topic.config);
         let (times, mut partitions) = (config.and_then(|config| allowed_times(cx, config)), Vec::new());
@@ -266,4 +296,21 @@ pub(crate) async fn init_producer_id(cx: &Cx, request: &mut Reader) -> Result<Bo
     let (id, epoch) = outcome.as_ref().map_or((-1, -1), |ok| (ok.producer_id, ok.producer_epoch as i16));
     let response = InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch);
     encode(&response.with_error_code(code(&outcome)), request.version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_batch_blocks_its_successors_until_the_client_resends_without_it() {
+        let mut pipelines = Pipelines::default();
+        let is_first = [0, 1, 2, 0, 1, 2, 1, 2].map(|base_sequence| {
+            let batch = Producer { id: lockgate_wire::ProducerId(7), epoch: 0, base_sequence };
+            let is_first = pipelines.start((1, 0), batch);
+            pipelines.finish((1, 0), batch, true);
+            is_first
+        });
+        assert_eq!(is_first, [true, false, false, true, false, false, true, false]);
+    }
 }
