@@ -17,7 +17,7 @@ pub const NAME: &str = "the_cluster_converges";
 
 /// Checks the newest view against the nodes that run, in ascending order.
 pub fn check(view: &ClusterView, running: &[NodeId], limits: &ClusterLimits) -> Verdict {
-    check_nodes(view, running, limits.controllers)?;
+    check_nodes(view, running, limits.controllers).map_err(|text| format!("{text}; {:?}", plan(view, limits)))?;
     let brokers = view.nodes.values().filter(|node| !node.profile.lacks_broker_role).count();
     for topic in view.topics() {
         let TopicView { name, replication_factor, partitions, .. } = &**topic;
@@ -26,9 +26,7 @@ pub fn check(view: &ClusterView, running: &[NodeId], limits: &ClusterLimits) -> 
         }
         partitions.iter().try_for_each(|assignment| check_partition(assignment, *replication_factor))?;
     }
-    let max_moves_per_node = limits.max_moves_per_node as usize;
-    let policy = Policy { balances: limits.balances, is_paused: false, max_moves_per_node };
-    let plan = planner::plan(view, &policy, &Observations::default());
+    let plan = plan(view, limits);
     // The operator may have removed every node that a topic prefers.
     let unmet_preferences = plan.unplaceable.iter().filter(|(_, reason)| reason.contains("prefer_leader")).count();
     // Without measurements, the plan has moves to preferred nodes whose disks are too full.
@@ -38,6 +36,12 @@ pub fn check(view: &ClusterView, running: &[NodeId], limits: &ClusterLimits) -> 
         return Err(format!("the planner is not done: {plan:?}"));
     }
     Ok(())
+}
+
+fn plan(view: &ClusterView, limits: &ClusterLimits) -> planner::Plan {
+    let max_moves_per_node = limits.max_moves_per_node as usize;
+    let policy = Policy { balances: limits.balances, is_paused: false, max_moves_per_node };
+    planner::plan(view, &policy, &Observations::default())
 }
 
 fn check_nodes(view: &ClusterView, running: &[NodeId], controllers: u32) -> Verdict {

@@ -70,7 +70,11 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
-const REGRESSIONS: [(u64, &str); 41] = [
+const REGRESSIONS: [(u64, &str); 45] = [
+    (1_798_567_400_868, "an unknown outcome behind an evicted producer's batch did not name its cause"),
+    (1_798_567_400_101, "a death that was recorded under a fast clock postponed the rebuild of the node's replicas"),
+    (1_798_567_400_223, "the learner of the first of two disk replacements hid that its partition was stalled"),
+    (1_798_567_400_564, "a Kafka connection waited for the resend of a batch that another broker had accepted"),
     (47, "a re-elected controller confirmed a return to its earlier settings before the brokers had it"),
     (16, "an older catalog recreated a deleted topic's partition after the journal had released its removal record"),
     (33, "a sole founder published no views once another node led the catalog"),
