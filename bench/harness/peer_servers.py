@@ -1,4 +1,4 @@
-"""Other brokers on loopback. Each function yields the broker's address."""
+"""Other brokers on loopback."""
 
 import contextlib
 import tempfile
@@ -13,12 +13,19 @@ from harness.process import BenchError
 
 
 @contextlib.contextmanager
-def serving(create: Callable[[Path], ReferenceServer]) -> Iterator[str]:
+def started(create: Callable[[Path], ReferenceServer]) -> Iterator[ReferenceServer]:
     with tempfile.TemporaryDirectory(prefix="lockgate-peer-") as directory, contextlib.ExitStack() as stack:
         try:
             server = stack.enter_context(create(Path(directory)))
         except AssertionError as error:
             raise BenchError(f"the other broker did not start: {error}") from None
+        yield server
+
+
+@contextlib.contextmanager
+def serving(create: Callable[[Path], ReferenceServer]) -> Iterator[str]:
+    """Yields the broker's address."""
+    with started(create) as server:
         yield server.address
 
 

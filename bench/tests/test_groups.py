@@ -3,8 +3,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from harness import plot
-from harness.groups import http, peers, streams
+from harness import amqp, plot
+from harness.groups import http, peers, queue_latency, streams
 from harness.process import BenchError, output, parse_json
 
 
@@ -41,6 +41,24 @@ def test_peer_ratios_are_lockgate_over_the_peer_and_name_its_version():
     assert figures(peers.PIPELINED, report) == [1.5, 5, 0.5]
     assert peers.throughput("lockgate", "nats")(report).detail == "90,000/s; Nats 1.2.3: 60,000/s"
     assert peers.throughput("lockgate", "valkey")(report) is None
+
+
+def test_the_rabbitmq_row_has_both_brokers_p99_cpu_and_memory():
+    ours = peer("lockgate", 2000, 3000) | {"cpu_us": 50, "resident_mib": 80}
+    theirs = peer("rabbitmq", 1990, 12_000) | {"cpu_us": 400, "resident_mib": 170}
+    figure = queue_latency.p99([ours, theirs])
+    assert figure.value == 0.25
+    assert figure.detail.split("; ") == [
+        "2,000/s, p99 3 ms, CPU 50 µs per message, 80 MiB",
+        "RabbitMQ 1.2.3: 1,990/s, p99 12 ms, CPU 400 µs per message, 170 MiB",
+    ]
+
+
+def test_a_cumulative_confirm_times_each_message_once():
+    confirms = amqp.Confirms({1: 1, 2: 2, 3: 3, 4: 4})
+    confirms.confirm(2, False, now=5)
+    confirms.confirm(3, True, now=7)
+    assert (confirms.latencies, confirms.due, confirms.p99_us()) == ([3, 6, 4], {4: 4}, 6e6)
 
 
 def test_a_sweep_has_the_median_of_each_point():

@@ -8,6 +8,7 @@ from harness.groups import (
     interfaces,
     kafka,
     peers,
+    queue_latency,
     quotas,
     search,
     streams,
@@ -19,7 +20,20 @@ __all__ = ["GROUPS", "SWEEP", "TARGETS"]
 
 ALL = {
     group.name: group
-    for module in (peers, streams, bandwidth, cluster, http, interfaces, kafka, cache_memory, search, quotas, workers)
+    for module in (
+        peers,
+        streams,
+        bandwidth,
+        cluster,
+        http,
+        interfaces,
+        kafka,
+        cache_memory,
+        search,
+        quotas,
+        queue_latency,
+        workers,
+    )
     for group in module.GROUPS
 }
 # The groups of the page, in the order of its table. The others are internal budgets.
@@ -33,6 +47,7 @@ PUBLISHED = (
     "kafka-latency",
     "redis",
     "rabbitmq",
+    "rabbitmq-latency",
     "failover",
 )
 TARGETS = tuple(ALL[name] for name in PUBLISHED)
