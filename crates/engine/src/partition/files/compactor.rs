@@ -105,9 +105,7 @@ impl Compactor {
         self.pinned = (log.segments.synced_end().offset > start).then(|| pinned.unwrap_or((start, now)));
         self.pinned.filter(|(_, since)| now.ms_since(*since) >= PINNED_MS)?;
         self.next = now.plus_ms(PINNED_MS);
-        // Older clients' readers stop at a gap, so gaps appear only on request or where older brokers had a full queue.
-        let is_oversized = topic.config.max_bytes.is_some_and(|max| log.bytes_from(log.start()) > max);
-        if !is_oversized && topic.config.segment_ms.is_none() {
+        if !allows_gaps(env, topic, log) {
             return None;
         }
         let (open, next) = unsettled_offsets(topic, state);
@@ -130,6 +128,9 @@ impl Compactor {
         let (start, now) = (log.start(), env.now.mono);
         self.pinned = self.pinned.filter(|(first, _)| *first == start).or(Some((start, now)));
         self.pinned.filter(|(_, since)| now.ms_since(*since) >= PINNED_UNDER_PRESSURE_MS)?;
+        if !allows_gaps(env, topic, log) {
+            return None;
+        }
         let (mut open, next) = unsettled_offsets(topic, state);
         open.insert_range(next.max(start).0..log.end().0);
         let is_due = |end: Offset| {
@@ -191,6 +192,13 @@ impl Compactor {
     pub(super) fn deadline(&self) -> Option<MonoTime> {
         self.pass.as_ref().map(|_| self.next)
     }
+}
+
+/// Older clients' readers stop at a gap, so a queue gets gaps only on request or where older brokers rejected publishes.
+fn allows_gaps(env: &Env, queue: &TopicView, log: &Log) -> bool {
+    queue.config.segment_ms.is_some()
+        || queue.config.max_bytes.is_some_and(|max| log.bytes_from(log.start()) > max)
+        || Pressure::on(env, queue) == Some(Pressure::Full)
 }
 
 /// The records that segments have below an offset. It is 0 if the last pass went further.

@@ -75,3 +75,40 @@ fn a_stream_whose_retention_fits_the_quota_is_never_refused() {
         q.publish_numbers(30, 10_000);
     }
 }
+
+fn compactions(q: &mut Queue) -> u64 {
+    q.brokers.cluster.node(0).shards.iter_mut().map(|shard| shard.metrics().compactions).sum()
+}
+
+#[test]
+fn a_nearly_full_tenants_queue_gets_gaps_only_on_request() {
+    let mut q = Queue::standalone(&[]);
+    q.publish_records(&[with_header(record("later"), "lockgate-delay-ms", 600_000)]).unwrap();
+    q.publish_numbers(28, 60_000);
+    limit(&mut q, 2_000_000);
+    let mut worker = q.worker(100);
+    assert_eq!(q.drain(&mut worker).len(), 28);
+    q.advance(40_000);
+    assert_eq!(compactions(&mut q), 0);
+    q.alter(&[("segment_ms", "1h")]).unwrap();
+    q.advance(20_000);
+    assert!(compactions(&mut q) > 0);
+}
+
+#[test]
+fn compaction_that_frees_little_backs_off() {
+    let brokers = Brokers::with(Layout::Standalone, |config| config.limits.compaction_bytes_per_second = 100_000);
+    let mut q = Queue::on(brokers, TopicKind::Stream, &[("cleanup", "compact")]);
+    ["a", "b", "c", "d"].iter().for_each(|key| q.publish_keyed(&[&key.repeat(400_000)]));
+    lock_out(&mut q);
+    let seconds_per_pass = [(); 4].map(|()| {
+        let before = compactions(&mut q);
+        (1..200).find(|_| {
+            q.publish_records(&[Record { value: None, ..keyed("z") }]).unwrap();
+            q.advance(1_000);
+            compactions(&mut q) > before
+        })
+    });
+    // Reading the log once takes 16 s.
+    assert!(seconds_per_pass[3] >= Some(58), "{seconds_per_pass:?}");
+}
