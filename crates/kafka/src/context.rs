@@ -142,6 +142,13 @@ impl Context {
         self.calls.borrow_mut().completed_fetches.pop_first()
     }
 
+    /// The ids of the completed fetches that have returned records.
+    pub(crate) fn fetches_with_records(&self) -> Vec<u64> {
+        let calls = self.calls.borrow();
+        let has_records = |id: &u64| matches!(calls.wanted.get(id), Some(Some(response)) if record_bytes(response) > 0);
+        calls.completed_fetches.iter().copied().filter(has_records).collect()
+    }
+
     pub(crate) fn has_completed_fetch(&self) -> bool {
         !self.calls.borrow().completed_fetches.is_empty()
     }

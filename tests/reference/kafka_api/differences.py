@@ -40,15 +40,15 @@ DIFFERENCES = {
         "Produce.resent*.log_append_time_ms",
         "Produce.invalid-checksum.*.error_code",
     ],
-    "Fetch reads ahead, so it can miss a deletion of records since the previous request. "
+    "Fetch reads ahead, so its log start offset can be old. "
+    "A client that keeps fetching within 100 ms can get records that were deleted since its previous request. "
     "Each partition's first batch may exceed that partition's limit. Aborted transactions are empty, never null.": [
         "Fetch.read-ahead.*.log_start_offset",
         "Fetch.oversized.*.partitions.[123].records*",
         "Fetch.*.aborted_transactions",
     ],
-    "A partition that Fetch does not reach within its size or time limit has no error, and offsets of -1.": [
-        f"Fetch.unreached.*.partitions.[123].{field}" for field in ("high_watermark", "*_offset")
-    ],
+    "A partition that Fetch does not reach has no error and its last known offsets, "
+    "or -1 if its leader has not reported any within 100 ms.": [],
     "Until a rebalance completes, a group is described by its previous generation, which may still commit.": [
         "DescribeGroups.rebalancing-*",
         "ListGroups.rebalancing-first.*",

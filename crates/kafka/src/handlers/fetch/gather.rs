@@ -12,7 +12,7 @@ use crate::errors::{Code, Failure};
 use crate::topics;
 
 /// How long a response without records waits for a slow partition, even if the client allows no wait.
-const SLOW_PARTITION_MS: u64 = 500;
+pub(super) const SLOW_PARTITION_MS: u64 = 500;
 /// How long a response with records does.
 const STRAGGLER_MS: u64 = 20;
 /// Reads at once that are expected to return records.

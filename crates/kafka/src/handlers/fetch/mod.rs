@@ -3,12 +3,14 @@
 //! A partition without new records gets a native long poll, which stays parked between Kafka requests. Only partitions
 //! whose poll has returned are visited, so within a fetch session (KIP-227) the cost follows the partitions with data.
 
+mod bounds;
 mod gather;
 mod read_ahead;
 mod response;
 mod session;
 mod slots;
 
+use self::bounds::Lookups;
 use self::gather::Gather;
 use self::read_ahead::ReadAhead;
 use self::session::{Scope, Session};
@@ -31,6 +33,7 @@ pub(crate) struct Fetcher {
     session: Session,
     slots: Slots,
     read_ahead: ReadAhead,
+    lookups: Lookups,
 }
 
 pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
@@ -80,6 +83,10 @@ impl Fetcher {
         }
         self.read_ahead.requested(cx.now.get(), &mut self.slots);
         self.slots.prepare(cx).await;
+        // What is held for a streaming client is as recent as its own prefetch, and is not worth a round trip.
+        if !self.read_ahead.is_streaming() {
+            self.lookups.discard_deleted(cx, &mut self.slots).await;
+        }
         let gather = Gather::new(cx, &mut self.slots, size(min_bytes), size(max_bytes).max(1));
         let parts = gather.run((max_wait_ms.max(0) as u64).min(MAX_WAIT_MS)).await;
         if scope == Scope::Incremental {
@@ -88,6 +95,8 @@ impl Fetcher {
             listed.extend(changed.map(|(key, _)| *key));
             listed.sort_unstable();
             listed.dedup();
+        } else {
+            self.lookups.fill_in(cx, &mut self.slots, &listed, &parts).await;
         }
         let is_rejected = |code: &Code| !matches!(code, Code::NotLeaderOrFollower | Code::OffsetOutOfRange);
         let rejected = parts.values().filter_map(|part| part.error).filter(is_rejected).count();
@@ -96,7 +105,7 @@ impl Fetcher {
         let out = response::begin(request, cx.throttle_ms.take(), Ok(if is_evicted { 0 } else { self.session.id() }));
         let body = response::finish(out, request.version, &mut self.slots, &listed, parts);
         if is_evicted {
-            *self = Self::default();
+            *self = Self { lookups: std::mem::take(&mut self.lookups), ..Self::default() };
         } else if !has_failed {
             self.read_ahead.responded(cx, &mut self.slots, size(max_bytes));
         }

@@ -10,7 +10,7 @@ use crate::context::Cx;
 
 /// A prompt request arrives within this time of the last response.
 const PROMPT_MS: u64 = 100;
-/// After this long, the records may have been deleted, and are read again.
+/// After this long, a read has an outdated high watermark, and is repeated.
 const STALE_MS: u64 = 1_000;
 /// Prompt requests in a row, without a wasted read, after which reading ahead starts.
 const STREAK: u32 = 4;
@@ -20,11 +20,13 @@ const STREAK_AFTER_WASTE: u32 = 64;
 pub(super) struct ReadAhead {
     responded_at: MonoTime,
     missing_streak: u32,
+    /// Prompt requests in a row, with or without wasted reads.
+    prompt_requests: u32,
 }
 
 impl Default for ReadAhead {
     fn default() -> Self {
-        Self { responded_at: MonoTime(0), missing_streak: STREAK }
+        Self { responded_at: MonoTime(0), missing_streak: STREAK, prompt_requests: 0 }
     }
 }
 
@@ -39,6 +41,13 @@ impl ReadAhead {
             ..=PROMPT_MS => self.missing_streak.saturating_sub(1),
             _ => self.missing_streak.max(STREAK),
         };
+        let is_prompt = now.ms_since(self.responded_at) <= PROMPT_MS;
+        self.prompt_requests = if is_prompt { self.prompt_requests.saturating_add(1) } else { 0 };
+    }
+
+    /// Whether the client has been fetching without a pause.
+    pub(super) fn is_streaming(&self) -> bool {
+        self.prompt_requests >= STREAK
     }
 
     /// Starts reads for a next response of up to `max_bytes`.

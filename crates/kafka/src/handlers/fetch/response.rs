@@ -30,7 +30,7 @@ pub(super) fn reject(request: &Reader, code: Code) -> Body {
     out.finish()
 }
 
-/// Clients discard a full response that omits a partition, so one that was not reached has no records and offsets of -1.
+/// Clients discard a full response that omits a partition, so one whose leader has not responded has offsets of -1.
 pub(super) fn finish(
     mut out: Writer,
     version: i16,

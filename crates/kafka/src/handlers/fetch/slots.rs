@@ -178,6 +178,7 @@ impl Slots {
             if source.topic.map(|topic| topic.id) != before {
                 for key in self.slots.range(partitions_of(number)).map(|(key, _)| *key).collect::<Vec<_>>() {
                     self.cancel(key);
+                    self.slot(key).bounds = None;
                     self.restarts.push(key);
                 }
             }
@@ -185,7 +186,9 @@ impl Slots {
         for key in std::mem::take(&mut self.restarts) {
             match self.slots.get_mut(&key) {
                 Some(slot) if slot.is_listed && (slot.offset != slot.requested || slot.read.is_none()) => {
-                    (slot.offset, slot.bounds) = (slot.requested, None);
+                    slot.offset = slot.requested;
+                    // Old bounds must not tell the client that it has caught up.
+                    slot.bounds = slot.bounds.filter(|(earliest, end)| (*earliest..*end).contains(&slot.requested));
                     self.cancel(key);
                     self.due.insert(key);
                 }
@@ -229,6 +232,23 @@ impl Slots {
 
     pub(super) fn is_reading(&self, key: Key) -> bool {
         self.slots[&key].read.as_ref().is_some_and(|call| !call.is_done())
+    }
+
+    /// Whether a partition's current read is a long poll.
+    pub(super) fn is_long_poll(&self, key: Key) -> bool {
+        !self.reserved.contains_key(&key)
+    }
+
+    /// The listed partitions whose read has returned records that no request has collected.
+    pub(super) fn holding_records(&self, cx: &Cx) -> Vec<Key> {
+        let keys = cx.fetches_with_records().into_iter().filter_map(|id| self.by_call.get(&id).copied());
+        keys.filter(|key| self.slots[key].is_listed).collect()
+    }
+
+    pub(super) fn read_again(&mut self, key: Key) {
+        self.cancel(key);
+        self.slot(key).bounds = None;
+        self.mark_due(key);
     }
 
     /// The reads and polls whose responses are wanted.
@@ -295,7 +315,7 @@ impl Slots {
 
     pub(super) fn take_completed(&mut self, key: Key) -> Option<Completed> {
         let response = self.slot(key).read.as_ref()?.take()?;
-        let was_long_poll = !self.reserved.contains_key(&key);
+        let was_long_poll = self.is_long_poll(key);
         self.cancel(key);
         Some(Completed { key, was_long_poll, response })
     }

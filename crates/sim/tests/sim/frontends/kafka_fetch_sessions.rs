@@ -6,6 +6,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use lockgate_catalog::features::LONG_POLLS;
 use lockgate_sim::frontends::kafka::{FetchSession, Offsets};
 use lockgate_sim::frontends::{Protocol, kafka};
+use lockgate_wire::proto;
 
 use super::kafka_records::produce;
 use super::{Client, Fixture, STEP_MS, layouts};
@@ -96,6 +97,48 @@ fn a_backlog_is_read_ahead_until_the_client_seeks() {
         fixture.brokers.cluster.node(0).shards.iter_mut().map(|shard| shard.metrics().delivered_records).sum::<u64>()
     });
     assert_eq!([reads[0], reads[6], reads[9]], [1, 8, 11]);
+}
+
+#[test]
+fn a_stale_read_ahead_is_repeated() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let (client, topic) = fixture.kafka_topic(1, &[]);
+    let append = |fixture: &mut Fixture| produce(fixture, client, &topic, batch(&[&"x".repeat(1_000)])).unwrap();
+    let end = |fixture: &mut Fixture, offset| {
+        let response = fixture.call(client, &kafka::fetch(&topic, [(0, offset)]).with_max_bytes(1_100));
+        response.responses[0].partitions[0].high_watermark
+    };
+    (0..12).for_each(|_| _ = append(&mut fixture));
+    (0..7).for_each(|offset| assert_eq!(end(&mut fixture, offset), 12));
+    fixture.advance(2_000);
+    append(&mut fixture);
+    assert_eq!(end(&mut fixture, 7), 13);
+}
+
+#[test]
+fn a_parked_poll_does_not_return_deleted_records() {
+    for mut fixture in layouts() {
+        let (client, topic) = fixture.kafka_topic(1, &[]);
+        let mut poll = poller(client, &topic, 12);
+        assert_eq!(poll(&mut fixture, &[(0, 0)]), [(0, Ok(0))]);
+        produce(&mut fixture, client, &topic, batch(&["a"])).unwrap();
+        fixture.advance(STEP_MS);
+        let purge = proto::Purge { topic_id: fixture.brokers.topology("t").topic_id, partition: 0, before: None };
+        let _: proto::PurgeOk = fixture.brokers.call(("t", 0), &purge).unwrap();
+        assert_eq!(poll(&mut fixture, &[(0, 0)]), [(0, Err(Code::OffsetOutOfRange))]);
+    }
+}
+
+#[test]
+fn partitions_beyond_the_size_limit_report_their_offsets() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let (client, topic) = fixture.kafka_topic(40, &[]);
+    fixture.call(client, &kafka::produce(&topic, (0..40).map(|index| (index, batch(&["a"])))));
+    for _ in 0..2 {
+        let response = fixture.call(client, &kafka::fetch(&topic, (0..40).map(|index| (index, 0))).with_max_bytes(1));
+        let bounds = response.responses[0].partitions.iter().map(|one| (one.log_start_offset, one.high_watermark));
+        assert_eq!(bounds.collect::<Vec<_>>(), [(0, 1); 40]);
+    }
 }
 
 #[test]

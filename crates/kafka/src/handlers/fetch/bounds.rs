@@ -1,0 +1,78 @@
+//! Looks up the bounds of partitions that a request does not read itself. No rate applies to such a lookup.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::proto;
+
+use super::gather::{MAX_READS, Part, SLOW_PARTITION_MS};
+use super::slots::{Bounds, Key, Slots};
+use crate::context::{Call, Cx};
+
+/// How long a response waits for the bounds of the partitions that it has not reached.
+const UNREACHED_MS: u64 = 100;
+
+#[derive(Default)]
+pub(super) struct Lookups {
+    /// Calls that missed their deadline. They count towards the limit, so that they cannot fill the session.
+    late: BTreeMap<Key, Call<proto::ListOffsetsOk>>,
+}
+
+impl Lookups {
+    /// Discards records that were read before this request and have been deleted since.
+    pub(super) async fn discard_deleted(&mut self, cx: &Cx, slots: &mut Slots) {
+        let held = slots.holding_records(cx);
+        let found = self.look_up(cx, slots, &held, SLOW_PARTITION_MS).await;
+        for key in held {
+            let is_stale = match found.get(&key) {
+                Some((earliest, _)) => slots.slot(key).offset < *earliest,
+                // The repeated read is no long poll, so a slow partition still makes progress.
+                None => slots.is_long_poll(key),
+            };
+            if is_stale {
+                slots.read_again(key);
+            }
+        }
+    }
+
+    /// Finds the bounds that a full response lacks. librdkafka would cache -1 as the partition's watermarks.
+    pub(super) async fn fill_in(&mut self, cx: &Cx, slots: &mut Slots, listed: &[Key], parts: &BTreeMap<Key, Part>) {
+        let is_missing =
+            |key: &Key| slots.slot(*key).bounds.is_none() && !parts.get(key).is_some_and(Part::has_content);
+        let missing: Vec<Key> = listed.iter().copied().filter(is_missing).collect();
+        cx.fetching_bytes.set(parts.values().map(|part| part.bytes).sum());
+        let found = self.look_up(cx, slots, &missing, UNREACHED_MS).await;
+        cx.fetching_bytes.set(0);
+        found.into_iter().for_each(|(key, bounds)| slots.slot(key).bounds = Some(bounds));
+    }
+
+    /// Omits the partitions that fail or do not respond in time.
+    async fn look_up(&mut self, cx: &Cx, slots: &Slots, keys: &[Key], wait_ms: u64) -> BTreeMap<Key, Bounds> {
+        self.late.retain(|_, call| !call.is_done());
+        let (deadline, mut keys, mut found) = (cx.now.get().plus_ms(wait_ms), keys.iter(), BTreeMap::new());
+        let mut calls: BTreeMap<Key, Call<proto::ListOffsetsOk>> = BTreeMap::new();
+        while cx.now.get() < deadline {
+            while calls.len() + self.late.len() < MAX_READS
+                && let Some(&key) = keys.next()
+            {
+                if let Ok(topic) = slots.source(key.0).topic
+                    && !self.late.contains_key(&key)
+                {
+                    let request =
+                        proto::ListOffsets { topic_id: topic.id, partition: key.1 as u32, timestamp_ms: None };
+                    calls.entry(key).or_insert_with(|| cx.call(request));
+                }
+            }
+            if calls.is_empty() {
+                break;
+            }
+            cx.until(deadline, || calls.values().any(Call::is_done)).await;
+            for (key, call) in calls.extract_if(.., |_, call| call.is_done()) {
+                if let Some(Ok((offsets, _))) = call.take() {
+                    found.insert(key, (offsets.earliest_offset, offsets.high_watermark));
+                }
+            }
+        }
+        self.late.extend(calls);
+        found
+    }
+}
