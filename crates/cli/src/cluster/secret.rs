@@ -1,4 +1,4 @@
-//! `lockgate cluster secret`: generates or rotates a cluster secret, without a connection.
+//! `lockgate cluster secret`: generates or rotates a cluster secret. Only finishing a rotation needs a connection.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::args::Global;
 use crate::failure::Failure;
-use crate::output;
+use crate::{connect, output};
 
 #[derive(Debug, Args)]
 pub(crate) struct Secret {
@@ -28,13 +28,35 @@ pub(crate) struct Secret {
     /// Finish a rotation, once every node runs with this file: keep only its new secret or credential
     #[arg(long, value_name = "F", conflicts_with = "cluster")]
     finish_rotation: Option<PathBuf>,
+    /// Finish without checking that the cluster rejects the API key admin, which the previous secret derives
+    #[arg(long, requires = "finish_rotation")]
+    keep_admin_key: bool,
 }
 
 pub(crate) fn parse_cluster(text: &str) -> Result<Uid, String> {
     Uid::parse(text).ok_or_else(|| "a cluster id has 32 hexadecimal digits".into())
 }
 
-fn key(args: &Secret) -> Result<ClusterKey, Failure> {
+/// Fails while the previous secret still gives access through the key that it derives. Only the operator can revoke
+/// that key without locking anybody out.
+async fn check_admin_key_revoked(both: &ClusterKey, global: &Global) -> Result<(), Failure> {
+    let catalog = super::transfer::current_catalog(global).await?;
+    let cluster = catalog.view().cluster_id;
+    if cluster != both.cluster {
+        return Err(Failure::Usage(format!(
+            "the secret is for cluster {}, but the broker is in cluster {cluster}; check --server",
+            both.cluster
+        )));
+    }
+    if both.derives_admin_key_of(&catalog.view()) {
+        let message = "the previous secret derives the API key admin, which is still valid; create another key with its \
+             grants and run `lockgate key delete admin`, or pass --keep-admin-key";
+        return Err(Failure::Usage(message.into()));
+    }
+    Ok(())
+}
+
+fn key(args: &Secret, global: &Global) -> Result<ClusterKey, Failure> {
     let no_entropy = |errno| Failure::Server(ServerError::Entropy { errno });
     let Some(file) = args.rotate.as_ref().or(args.finish_rotation.as_ref()) else {
         return args.cluster.map_or_else(ClusterKey::generate, ClusterKey::generate_for).map_err(no_entropy);
@@ -44,6 +66,9 @@ fn key(args: &Secret) -> Result<ClusterKey, Failure> {
     if args.rotate.is_some() {
         ClusterKey::generate_for(old.cluster).map_err(no_entropy)?.replacing(old).map_err(unusable)
     } else if old.previous.is_some() {
+        if !args.keep_admin_key && old.secret.shared().is_some() {
+            connect::run(global, check_admin_key_revoked(&old, global))?;
+        }
         Ok(ClusterKey { previous: None, ..old })
     } else {
         Err(Failure::Usage(format!("{} has only one secret; give the file that --rotate wrote", file.display())))
@@ -51,7 +76,7 @@ fn key(args: &Secret) -> Result<ClusterKey, Failure> {
 }
 
 pub(crate) fn run(args: &Secret, global: &Global) -> Result<(), Failure> {
-    let key = key(args)?;
+    let key = key(args, global)?;
     let (cluster, secret) = (key.cluster.to_string(), key.reveal());
     let Some(file) = &args.file else {
         return output::print(global, || secret.clone(), || json!({ "cluster": cluster, "secret": secret }));
@@ -66,8 +91,7 @@ pub(crate) fn run(args: &Secret, global: &Global) -> Result<(), Failure> {
                  at a time, then run `lockgate cluster secret --finish-rotation {name}`"
             ),
             None if args.finish_rotation.is_some() => format!(
-                "wrote the new secret of cluster {cluster} to {name}; restart every node with it, one at a time, and \
-                 replace the initial API key admin, which the previous secret can derive"
+                "wrote the new secret of cluster {cluster} to {name}; restart every node with it, one at a time"
             ),
             None => format!("wrote the secret of the new cluster {cluster} to {name}; copy it to every node"),
             Some(_) => format!(

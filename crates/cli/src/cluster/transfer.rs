@@ -14,6 +14,7 @@ use lockgate_catalog::Catalog;
 use lockgate_catalog::backup::checksum;
 use lockgate_client::{Client, ClientConfig};
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
+use lockgate_wire::proto;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -48,14 +49,23 @@ pub(crate) struct Import {
     dry_run: bool,
 }
 
-pub(super) async fn export(args: &Export, global: &Global) -> Result<(), Failure> {
+async fn download(global: &Global) -> Result<(proto::ExportCatalogOk, Bytes), Failure> {
     let (first, config) = log_in(global).await?;
     first.end().await;
     let client = Client::connect(ClientConfig { max_frame_bytes: HARD_MAX_FRAME_BYTES, ..config }).await?;
     let cluster = global.client.get_or_init(|| client).admin().cluster();
     // If there is a leader, the node responds once it has caught up. An export must also work without one.
     drop(cluster.describe().await);
-    let (response, snapshot) = cluster.export_catalog().await?;
+    Ok(cluster.export_catalog().await?)
+}
+
+pub(super) async fn current_catalog(global: &Global) -> Result<Catalog, Failure> {
+    let (_, snapshot) = download(global).await?;
+    decode(&snapshot).map_err(Failure::io("reading the broker's catalog"))
+}
+
+pub(super) async fn export(args: &Export, global: &Global) -> Result<(), Failure> {
+    let (response, snapshot) = download(global).await?;
     let (catalog, text) = export_text(&snapshot).map_err(Failure::io("reading the broker's catalog"))?;
     let (name, node) = (args.file.display(), response.node_id);
     write(&args.file, &text).map_err(Failure::io(format!("writing the export to {name}")))?;

@@ -75,6 +75,13 @@ fn the_secret_is_rotated_in_rolling_restarts() {
         if has_both {
             assert_says(&members.broker(3).log(), "still accepts the previous cluster secret");
             assert_says(&members.broker(3).log(), "the API key admin is derived from the previous cluster secret");
+            members.fails("cluster secret --finish-rotation secret", 2, "API key admin, which is still valid");
+            members.run("cluster secret --finish-rotation secret --keep-admin-key");
+            let grants = "--grant manage:cluster:* --grant view:cluster:* --grant manage:namespace:default/default";
+            fs::write(members.clients.file("admin-key"), members.run(&format!("key create ops {grants}"))).unwrap();
+            members.barrier();
+            members.run("key delete admin");
+            members.barrier();
         }
     }
     assert_eq!(members.run("consume t"), "a\n".repeat(6));

@@ -6,7 +6,9 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use lockgate_engine::ClusterView;
 use lockgate_engine::access::ApiKey;
+use lockgate_wire::proto::PrincipalKind;
 
 use super::{DataDirError, IdentityError};
 use crate::cluster_key::ClusterKey;
@@ -23,6 +25,10 @@ const MAX_FILE_BYTES: u64 = 4096;
 pub(crate) fn derive(cluster: &ClusterKey) -> Option<ApiKey> {
     let secret = cluster.previous.as_ref().unwrap_or(&cluster.secret).shared()?;
     Some(ApiKey::new(NAME, secret.derive("admin key")))
+}
+
+pub(crate) fn is_valid(view: &ClusterView, key: &ApiKey) -> bool {
+    view.access.principal(PrincipalKind::ApiKey, key.name()).is_some_and(|one| one.credential.is(&key.credential()))
 }
 
 /// Creates the key and stores it durably. Founders derive it from the cluster secret, so it is the same on all of them.
