@@ -62,4 +62,16 @@ mod tests {
         bad::<This>(resumes(Some(Committed), 3));
         bad::<This>(resumes(Some(Fenced), 5));
     }
+
+    #[test]
+    fn finds_a_lost_negative_offset() {
+        let resets = |offset| {
+            [Committing(3), Committed, Committing(-2), Committed, Resumed { offset, sent_at: Time::MAX }]
+                .map(|event| plain(Observation::Kafka(0, event)))
+        };
+        good::<This>(resets(-2));
+        for offset in [-1, 0, 3] {
+            bad::<This>(resets(offset));
+        }
+    }
 }

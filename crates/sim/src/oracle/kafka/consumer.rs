@@ -47,6 +47,9 @@ impl Consumer {
             self.connections.back_off_unless(has_succeeded).await;
             host.sleep(self.connections.rng.magnitude(20 * MS..=500 * MS)).await;
             if !host.is_settling() && self.connections.rng.per_mille(RESTART_PER_MILLE) {
+                if self.assigned.is_some() && self.connections.rng.coin() {
+                    self.reset_offsets().await;
+                }
                 self.leave().await;
             }
         }
@@ -147,6 +150,12 @@ impl Consumer {
             }
         }
         (self.positions == self.committed).then_some(())
+    }
+
+    /// Commits a negative offset, as KafkaJS does. The next owner must read it back, and then starts over.
+    async fn reset_offsets(&mut self) {
+        self.positions.values_mut().for_each(|offset| *offset = if self.connections.rng.coin() { -1 } else { -2 });
+        self.commit().await;
     }
 
     /// As in the Java client, there is one attempt, and none without a known coordinator.
