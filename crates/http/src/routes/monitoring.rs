@@ -211,9 +211,18 @@ response! {
 }
 
 /// These can last for good, and scripts for clusters from before 0.4.0 wait for `ok` after each restart.
-fn is_advice(problem: &lockgate_client::Problem) -> bool {
-    problem.severity == lockgate_client::Severity::Notice
-        && ["cannot survive a node's loss", "is waiting for topic"].iter().any(|text| problem.message.contains(text))
+fn is_advice(severity: lockgate_client::Severity, message: &str) -> bool {
+    severity == lockgate_client::Severity::Notice
+        && ["cannot survive a node's loss", "is waiting for topic"].iter().any(|text| message.contains(text))
+}
+
+/// The status for these problems, of which the worst is first.
+fn status_of<'a>(
+    problems: impl IntoIterator<Item = (lockgate_client::Severity, &'a str)>,
+    is_upgraded: bool,
+) -> Severity {
+    let worst = problems.into_iter().find(|(severity, message)| !(is_upgraded && is_advice(*severity, message)));
+    worst.map_or(Severity::Ok, |(severity, _)| severity.into())
 }
 
 /// List what needs an operator's attention
@@ -221,8 +230,7 @@ fn is_advice(problem: &lockgate_client::Problem) -> bool {
 async fn get_health(session: Session) -> Result<Json<Health>> {
     let health = session.admin().cluster().health().await?;
     let is_upgraded = session.api.view().is_ok_and(|view| view.defaults_version < KAFKA_DEFAULTS);
-    let worst = health.problems.iter().find(|problem| !(is_upgraded && is_advice(problem)));
-    let status = worst.map_or(Severity::Ok, |problem| problem.severity.into());
+    let status = status_of(health.problems.iter().map(|one| (one.severity, one.message.as_str())), is_upgraded);
     let problem = |lockgate_client::Problem { severity, message, node, topic, .. }| Problem {
         severity: severity.into(),
         message,
@@ -230,4 +238,21 @@ async fn get_health(session: Session) -> Result<Json<Health>> {
         topic,
     };
     Ok(Json(Health { status, problems: health.problems.into_iter().map(problem).collect() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::Severity::Notice;
+
+    use super::{Severity, status_of};
+
+    #[test]
+    fn advice_leaves_an_upgraded_cluster_ok() {
+        for advice in ["1 topic has fewer than 3 replicas and cannot survive a node's loss", "a is waiting for topic t"]
+        {
+            assert!(matches!(status_of([(Notice, advice)], true), Severity::Ok));
+            assert!(matches!(status_of([(Notice, advice)], false), Severity::Warning));
+            assert!(matches!(status_of([(Notice, advice), (Notice, "node 2 is draining")], true), Severity::Warning));
+        }
+    }
 }

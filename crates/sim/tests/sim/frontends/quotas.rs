@@ -81,6 +81,41 @@ fn a_throttled_fetch_is_empty_and_never_fails() {
 }
 
 #[test]
+fn a_throttled_fetch_reports_the_high_watermark() {
+    let mut fixture = limited(Layout::Standalone, "read_rate");
+    let (client, topic) = fixture.kafka_topic(2, &[]);
+    fixture.call(client, &bulk(&topic, 16));
+    fetch(&mut fixture, client, &topic, 0).unwrap();
+    let response = fixture.call(client, &kafka::fetch(&topic, [(1, 0)]));
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!((kafka::records(partition).len(), partition.high_watermark), (0, 1));
+}
+
+#[test]
+fn a_tenant_pays_only_for_its_part_of_a_produce_request() {
+    let mut fixture = limited(Layout::Standalone, "publish_rate");
+    fixture.brokers.create("acme/shop/t", proto::TopicKind::Stream, 2, &[]);
+    let (client, topic) = fixture.kafka_topic(2, &[]);
+    let foreign = fixture.call(client, &kafka::metadata("acme/shop/t")).topics.remove(0);
+    let mut request = bulk(&topic, 6);
+    request.topic_data.extend(bulk(&foreign, 60).topic_data);
+    let response = fixture.call(client, &request);
+    assert_eq!((response.responses[1].partition_responses[0].error_code, response.throttle_time_ms / 1_000), (0, 5));
+}
+
+#[test]
+fn a_disconnect_refunds_batches_that_were_never_submitted() {
+    let mut fixture = limited(Layout::Standalone, "publish_rate");
+    let (client, topic) = fixture.kafka_topic(2, &[]);
+    let malformed = kafka::produce(&topic, [(0, vec![0; 20 * RATE].into())]);
+    assert!(fixture.call(client, &malformed).throttle_time_ms > 10_000);
+    let socket = fixture.sockets[client.0].take().unwrap();
+    fixture.brokers.cluster.node(socket.node).disconnect(socket.id);
+    let next = fixture.connect(Protocol::Kafka, 0);
+    assert_eq!(seconds(&mut fixture, |fixture| fixture.call(next, &bulk(&topic, 1))), 0);
+}
+
+#[test]
 fn redis_commands_do_not_wait_for_a_producers_debt() {
     let mut fixture = limited(Layout::Standalone, "publish_rate");
     fixture.brokers.create(REDIS_TOPIC, proto::TopicKind::Cache, 6, &[("multi_partition", "split")]);
