@@ -59,6 +59,8 @@ pub const LONG_POLLS: u64 = 1 << 24;
 pub const SIGN_IN: u64 = 1 << 25;
 /// The negative offsets that Kafka clients commit.
 pub const NEGATIVE_OFFSETS: u64 = 1 << 26;
+/// The log entry that bounds the messages which a worker may hold without a replicated lease.
+pub const LEASE_RESERVATIONS: u64 = 1 << 27;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -83,6 +85,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | LARGE_VALUES
     | LONG_POLLS
     | NEGATIVE_OFFSETS
+    | LEASE_RESERVATIONS
     | SIGN_IN
     | CACHE_LIMITS
     | LASTING_FAULTS
@@ -119,6 +122,7 @@ pub fn names(features: u64) -> String {
         (LONG_POLLS, "long polls"),
         (NEGATIVE_OFFSETS, "negative offsets"),
         (SIGN_IN, "sign-in"),
+        (LEASE_RESERVATIONS, "lease reservations"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -11,6 +11,8 @@ impl Activity {
         self.delivered_bytes += other.delivered_bytes;
         self.backlog += other.backlog;
         self.is_partial |= other.is_partial;
+        self.shards += other.shards;
+        self.nodes = self.nodes.max(other.nodes);
         self.backlog_age_ms = self.backlog_age_ms.max(other.backlog_age_ms);
     }
 }

@@ -93,6 +93,18 @@ def test_history_that_lacks_a_node_is_partial(deploy: Deploy) -> None:
     assert is_partial()[before]
 
 
+def test_history_from_before_a_removal_is_partial(deploy: Deploy) -> None:
+    observer, *_, removed = deploy(4, 3, metrics_sample_interval="1s")
+
+    def history() -> dict[int, bool]:
+        points = observer.admin.get("/v1/activity/history", window="recent")["items"]
+        return {point["time_ms"]: point["is_partial"] for point in points}
+
+    before = max(until(lambda: [time for time, partial in history().items() if not partial]))
+    observer.admin.post(f"/v1/nodes/{node_id(removed)}/remove")
+    until(lambda: history()[before] and False in history().values())
+
+
 @full
 def test_losing_the_only_replica(deploy: Deploy) -> None:
     holder, other, last = deploy(3, 1)

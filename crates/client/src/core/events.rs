@@ -11,7 +11,7 @@ use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Now, Op, OutFrame, proto
 use super::brokers::IDLE_CONNECTION_MS;
 use super::call::{self, Finished, Purpose};
 use super::context::{Context, Owner};
-use super::ids::{ProducerKey, ReaderKey, Way};
+use super::ids::{LinkId, ProducerKey, ReaderKey, Way};
 use super::link::{LinkEvent, Received};
 use super::producer::Producer;
 use super::subscriber::Subscriber;
@@ -42,13 +42,7 @@ impl Core {
         // Else it is of a link that no longer counts.
         let Some(way) = way else { return };
         match input {
-            Input::Connected { .. } => {
-                let request = self.context.new_id();
-                let Context { brokers, outputs, .. } = &mut self.context;
-                if let Some(link) = brokers.link_mut(way) {
-                    link.connected(request, outputs);
-                }
-            }
+            Input::Connected { link } => self.connected(now, link, 0),
             Input::DialFailed { reason, .. } | Input::Disconnected { reason, .. } => self.lose_link(way, reason, false),
             Input::Received { frame, .. } => self.received(way, frame),
             Input::BytesReceived { .. } => {
@@ -62,6 +56,16 @@ impl Core {
                 }
             }
             Input::Tick => {}
+        }
+    }
+
+    /// [`Input::Connected`], with the local TCP port or 0.
+    pub(crate) fn connected(&mut self, now: Now, link: LinkId, source_port: u16) {
+        self.context.now = now;
+        let request = self.context.new_id();
+        let Context { brokers, outputs, .. } = &mut self.context;
+        if let Some(link) = brokers.way_of(link).and_then(|way| brokers.link_mut(way)) {
+            link.connected(request, source_port, outputs);
         }
     }
 

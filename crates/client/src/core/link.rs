@@ -109,6 +109,7 @@ impl Manners {
             max_frame_bytes: config.max_frame_bytes,
             heartbeat_ms: 0,
             resume: None,
+            source_port: None,
         };
         let share = config.connect_timeout / config.seeds.len().max(1) as u32;
         Self {
@@ -347,9 +348,13 @@ impl Link {
     }
 
     /// The transport is open: says Hello under this request id.
-    pub(super) fn connected(&mut self, request: u64, out: &mut VecDeque<Output>) {
+    pub(super) fn connected(&mut self, request: u64, source_port: u16, out: &mut VecDeque<Output>) {
         if let State::Dialing { id, deadline } = self.state {
-            let hello = proto::Hello { resume: self.resume.clone(), ..self.manners.hello.clone() };
+            let hello = proto::Hello {
+                resume: self.resume.clone(),
+                source_port: Some(source_port.into()),
+                ..self.manners.hello.clone()
+            };
             out.push_back(Output::Send { link: id, frame: OutFrame::request(request, &hello) });
             self.state = State::Greeting { id, request, deadline };
         }

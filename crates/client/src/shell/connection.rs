@@ -64,34 +64,41 @@ fn end(shared: &Arc<Shared>, link: LinkId, told: Input) {
 async fn open(shared: &Arc<Shared>, link: LinkId, address: &HostPort, to_write: Arc<Notify>) -> io::Result<String> {
     if let Some(connector) = &shared.connector {
         let (reading, writing) = tokio::io::split(connector.connect(address).await?);
-        return Ok(talk(shared, link, address, reading, writing, to_write).await);
+        return Ok(talk(shared, Opened { link, address, source_port: 0 }, reading, writing, to_write).await);
     }
     #[cfg(feature = "quic")]
     if let Some(tls) = shared.tls.as_ref().filter(|tls| tls.over_quic) {
         let (writing, reading) = super::quic::open(tls, address).await?;
         let arrived = writing.stopped();
-        let reason = talk(shared, link, address, reading, writing, to_write).await;
+        let reason = talk(shared, Opened { link, address, source_port: 0 }, reading, writing, to_write).await;
         // What was written last goes with the connection, unlike with TCP, where the kernel still sends it.
         drop(tokio::time::timeout(CLOSE_WITHIN, arrived).await);
         return Ok(reason);
     }
     let stream = dial(address).await?;
+    let opened = Opened { link, address, source_port: stream.local_addr()?.port() };
     Ok(match &shared.tls {
         None => {
             let (reading, writing) = stream.into_split();
-            talk(shared, link, address, reading, writing, to_write).await
+            talk(shared, opened, reading, writing, to_write).await
         }
         Some(tls) => {
             let (reading, writing) = tokio::io::split(tls.connect(&address.host, stream).await?);
-            talk(shared, link, address, reading, writing, to_write).await
+            talk(shared, opened, reading, writing, to_write).await
         }
     })
 }
 
+struct Opened<'a> {
+    link: LinkId,
+    address: &'a HostPort,
+    /// 0 unless the transport is TCP.
+    source_port: u16,
+}
+
 async fn talk(
     shared: &Arc<Shared>,
-    link: LinkId,
-    address: &HostPort,
+    Opened { link, address, source_port }: Opened<'_>,
     reading: impl AsyncRead + Unpin,
     writing: impl AsyncWrite + Unpin + Send + 'static,
     to_write: Arc<Notify>,
@@ -101,7 +108,7 @@ async fn talk(
         if let Some(open) = state.links.get_mut(&link) {
             open.connected = true;
         }
-        state.input(now, Input::Connected { link });
+        state.core.connected(now, link, source_port);
         state.max_frame_bytes
     });
     let mut writer = AbortOnDrop(tokio::spawn(write(Arc::clone(shared), link, writing, to_write)));

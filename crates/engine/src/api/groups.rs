@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
-use lockgate_wire::proto::{ClassicGroup, GroupOffset, SettleAction, TopicPartitions};
+use lockgate_wire::proto::{ClassicGroup, GroupOffset, SettleAction, TopicPartitions, WorkerState};
 use lockgate_wire::{PartitionId, SubscriptionId, TopicId};
 
 /// A request for one work group in one partition.
@@ -24,6 +24,7 @@ pub(crate) enum WorkRequest {
         member: u64,
         tags: Vec<u64>,
         lease_ms: u32,
+        state: Option<WorkerState>,
     },
     /// With the keys of the unsettled messages in this range, unless it is empty.
     Describe(Range<u64>),
@@ -69,6 +70,7 @@ pub(crate) struct WorkSubscription {
     pub(crate) keep_below: u64,
     /// Its position among the member's subscriptions; 0 if unknown.
     pub(crate) sequence: u64,
+    pub(crate) state: Option<WorkerState>,
 }
 
 /// A request for a coordinator.

@@ -87,6 +87,8 @@ pub(crate) enum Departure {
     Closed,
     /// The client may resume it.
     Broken,
+    /// The same, but the client may not have noticed: a reset, a timeout, or a close by a proxy.
+    Unconfirmed,
     /// The path through its gateway has failed, which the client may notice only by a timeout.
     Interrupted,
 }

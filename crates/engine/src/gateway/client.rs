@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_wire::proto::{self, Advice, ForwardEnd};
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, NodeId, PartitionId, SubscriptionId};
 
@@ -382,7 +383,10 @@ impl Client {
             {
                 cx.outbox.done(sent.pending.origin);
             }
-            if departure == Departure::Interrupted {
+            // An older owner would release the leases at once.
+            if departure == Departure::Interrupted
+                || (departure == Departure::Unconfirmed && cx.env.has_features(LASTING_FAULTS))
+            {
                 upstream.close_relays(cx, Relay::has_leases, "has lost this session");
             }
             upstream.end(

@@ -92,6 +92,11 @@ impl Monitor {
     }
 }
 
+/// Marks the points of a node's history that lack the share of one of its shards.
+pub(crate) fn mark_partial(report: &mut ReadActivityOk, shards: u32) {
+    report.history.values_mut().for_each(|point| point.is_partial |= (1..shards).contains(&point.shards));
+}
+
 /// Removes the topics that a principal may not view, and the groups that read any of them.
 pub(crate) fn redact(report: &mut ReadActivityOk, view: &ClusterView, principal: &Principal) {
     let is_visible =
@@ -143,6 +148,20 @@ mod tests {
         assert_eq!(rates(&monitor, ActivityWindow::Hour, &[2, 2]), [2.0; PERIODS]);
         assert_eq!(rates(&monitor, ActivityWindow::Recent, &[]), [3.0; PERIODS]);
         assert_eq!(monitor.minutes[PERIODS - 1].time_ms - monitor.minutes[0].time_ms, 3_600_000);
+    }
+
+    #[test]
+    fn a_point_that_lacks_a_shard_or_a_topic_is_partial() {
+        let (mut whole, mut truncated) = (Monitor::default(), Monitor::default());
+        run(&mut whole, 60, 2);
+        run(&mut truncated, 60, 1);
+        for (topic_ids, is_partial) in [(vec![1], true), (vec![1, 2], true), (vec![2], false), (vec![], false)] {
+            let request = ReadActivity { window: ActivityWindow::Hour as i32, topic_ids, ..ReadActivity::default() };
+            let mut sum = whole.report(&request);
+            sum.add(truncated.report(&request));
+            mark_partial(&mut sum, 2);
+            assert_eq!(sum.history[&0].is_partial, is_partial, "{request:?}");
+        }
     }
 
     #[test]

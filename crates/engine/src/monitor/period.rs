@@ -21,12 +21,19 @@ pub(super) struct Period {
     is_truncated: bool,
     groups: BTreeMap<GroupTopic, Lag>,
     leaderless: BTreeSet<TopicId>,
+    /// The cluster's largest size in the period.
+    nodes: u32,
 }
 
 impl Period {
     pub(super) fn new(duration_ms: u64, sample: &Sample, traffic: BTreeMap<TopicId, Traffic>) -> Self {
-        let mut period =
-            Self { duration_ms, groups: sample.lags.clone(), leaderless: sample.leaderless.clone(), ..Self::default() };
+        let mut period = Self {
+            duration_ms,
+            groups: sample.lags.clone(),
+            leaderless: sample.leaderless.clone(),
+            nodes: sample.nodes,
+            ..Self::default()
+        };
         traffic.values().for_each(|traffic| period.total.add(traffic));
         period.topics = traffic.into_iter().map(|(id, traffic)| (id, (traffic, Lag::default()))).collect();
         for ((_, id), depth) in sample.queues.iter().filter(|(_, depth)| depth.ready > 0) {
@@ -51,6 +58,7 @@ impl Period {
             }),
             groups: largest(next.groups.clone(), max_series, |lag| lag.records),
             leaderless: next.leaderless.clone(),
+            nodes: self.nodes.max(next.nodes),
         }
     }
 
@@ -60,8 +68,10 @@ impl Period {
 
     /// The activity of these topics, or of all; with a group's name, its lag in them. `None`: it is not known here.
     pub(super) fn select(&self, group: &Arc<str>, topics: &BTreeSet<TopicId>) -> Option<Activity> {
+        // Only its coordinator has a share in a group's lag.
+        let (shards, nodes) = if group.is_empty() { (1, self.nodes) } else { (0, 0) };
         if topics.is_empty() {
-            return Some(self.activity(&self.total, Lag::default()));
+            return Some(Activity { shards, nodes, ..self.activity(&self.total, Lag::default()) });
         }
         let parts = topics.iter().filter_map(|id| match group.is_empty() {
             true => self.topics.get(id).copied().or((!self.is_truncated).then(Default::default)),
@@ -71,7 +81,9 @@ impl Period {
             sum.add(&part);
             sum
         })?;
-        Some(Activity { is_partial: !self.leaderless.is_disjoint(topics), ..sum })
+        let lacks_topic =
+            group.is_empty() && self.is_truncated && topics.iter().any(|id| !self.topics.contains_key(id));
+        Some(Activity { is_partial: lacks_topic || !self.leaderless.is_disjoint(topics), shards, nodes, ..sum })
     }
 
     fn activity(&self, traffic: &Traffic, backlog: Lag) -> Activity {
@@ -83,7 +95,7 @@ impl Period {
             delivered_bytes: rate(traffic.delivered_bytes),
             backlog: backlog.records,
             backlog_age_ms: backlog.age_ms,
-            is_partial: false,
+            ..Activity::default()
         }
     }
 }

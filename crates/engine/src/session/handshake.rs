@@ -18,7 +18,7 @@ use super::state::{Phase, Session};
 use super::token::{self, Claim};
 use crate::admission::{Identity, current};
 use crate::api::mesh::{Message, Resume};
-use crate::api::{Origin, Serial, SessionKey, SessionRef, Subscriptions};
+use crate::api::{Departure, Origin, Serial, SessionKey, SessionRef, Subscriptions};
 use crate::assertions::impossible;
 use crate::config::limits::{FORWARD_VERSION, HEARTBEAT_MS};
 use crate::runtime::{Env, Outbox};
@@ -48,6 +48,10 @@ impl Sessions {
             theirs => theirs,
         };
         session.client.id = shown(&hello.client_id);
+        if let Some(port) = hello.source_port {
+            session.client.is_direct = session.client.address.ends_with(&format!(":{port}"));
+            session.departure = Departure::Unconfirmed;
+        }
         session.protocol = match hello.client_name.as_str() {
             _ if !session.is_typed => "native",
             "kafka" => "kafka",

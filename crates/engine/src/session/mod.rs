@@ -224,6 +224,9 @@ impl Sessions {
     /// The client has half-closed its connection: like a Close without a response.
     pub(crate) fn half_close(&mut self, outbox: &mut Outbox, key: SessionKey) {
         let Some(session) = self.attached.get_mut(&key) else { return };
+        if session.client.is_direct && session.departure == Departure::Unconfirmed {
+            session.departure = Departure::Broken;
+        }
         if matches!(session.phase, Phase::Handshake | Phase::Resuming | Phase::Open) {
             session.phase = Phase::Closing(0);
             if session.credit.requests == 0 {
@@ -297,7 +300,7 @@ impl Sessions {
                 self.push(key, Push::GoingAway(notice.clone()));
             }
             self.end_subscriptions_for_shutdown(key, false);
-            if let Some(session) = self.attached.get_mut(&key).filter(|one| one.departure == Departure::Broken) {
+            if let Some(session) = self.attached.get_mut(&key).filter(|one| one.departure != Departure::Closed) {
                 session.departure = Departure::Interrupted;
             }
         }

@@ -46,6 +46,8 @@ pub(crate) struct Client {
     pub(crate) id: String,
     /// The names in its verified TLS certificate, if it has one.
     pub(crate) certificate: Option<Arc<[String]>>,
+    /// No proxy is in between, so the end of the stream comes from the client's machine.
+    pub(crate) is_direct: bool,
 }
 
 impl Client {
@@ -110,7 +112,7 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(env: &Env, address: Arc<str>, listener: Listener) -> Self {
         Self {
-            client: Client { address, id: String::new(), certificate: None },
+            client: Client { address, id: String::new(), certificate: None, is_direct: false },
             listener,
             phase: Phase::Handshake,
             protocol: "",

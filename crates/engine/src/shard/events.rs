@@ -276,6 +276,7 @@ impl Shard {
             self.replicas.partitions.for_each(|partition| partition.sample(env, outbox, raft, &mut sample));
         }
         sample.leaderless = self.replicas.health().awaiting_leader(&self.router.leaders).map(|id| id.topic).collect();
+        sample.nodes = env.view.nodes.len() as u32;
         self.monitor.record(env.now.mono, time, sample, outbox.traffic.drain().collect());
     }
 

@@ -120,6 +120,9 @@ impl NodeInspections {
         }
         gather.missing -= 1;
         if gather.missing == 0 {
+            if let Response::ReadActivity(sum) = &mut part {
+                monitor::mark_partial(sum, env.node.shards.into());
+            }
             return gather.requester.reply(env, outbox, Ok(part));
         }
         self.local.insert(id, Gather { sum: Some(part), ..gather });

@@ -23,7 +23,7 @@ struct Gathered {
     /// The sum of the nodes' reports.
     report: proto::ReadActivityOk,
     unavailable_nodes: Vec<u32>,
-    /// The times of the points that a responding node lacks, for example because it has restarted since.
+    /// The times of the points that a responding node lacks since its restart, or in which a removed node had a share.
     partial_times: BTreeSet<i64>,
 }
 
@@ -51,7 +51,9 @@ async fn gather(session: &Session, request: proto::ReadActivity) -> Result<Gathe
             Err(_) => unavailable.push(node),
         }
     }
-    let is_partial = |time: &i64| sampled.iter().any(|times| !times.contains(time));
+    let is_partial = |time: &i64| {
+        sum.history[time].nodes as usize > sampled.len() || sampled.iter().any(|times| !times.contains(time))
+    };
     let partial_times = sum.history.keys().copied().filter(is_partial).collect();
     Ok(Gathered { report: sum, unavailable_nodes: unavailable, partial_times })
 }

@@ -397,7 +397,7 @@ async fn extend(
     let (topic_id, lease_ms) = (session.topology(&path.name()).await?.id.0, extend.lease_ms.unwrap_or_default());
     let (session, group) = (&session, &path.group);
     let stale = by_member(topic_id, extend.receipts, |partition, member, tags| async move {
-        let request = proto::Extend { topic_id, partition, group: group.clone(), member, tags, lease_ms };
+        let request = proto::Extend { topic_id, partition, group: group.clone(), member, tags, lease_ms, state: None };
         session.read(request).await.map(|proto::ExtendOk { stale_tags }| stale_tags)
     });
     stale.await.map(Json)

@@ -80,9 +80,7 @@ impl Cluster {
                 (ConnectionCommand::Send(_) | ConnectionCommand::Close, None) => {}
             }
         }
-        if let Some(text) = self.board.jobs.late_signal.take()
-            && lease_loss_is_signalled_in_time::holds_with(self.plan.nodes[0].limits.reconnect_grace_ms)
-        {
+        if let Some(text) = self.board.jobs.late_signal.take() {
             self.report(lease_loss_is_signalled_in_time::NAME, text);
         }
         self.schedule_wake(client);

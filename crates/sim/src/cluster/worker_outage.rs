@@ -9,16 +9,19 @@ const AFTER_RESET: Time = 8 * SECOND;
 /// Longer than the silence grace.
 const SILENCE: Time = 24 * SECOND;
 
-/// Starts the outage of a worker with a confirmed lease, if there is one. Returns when it ends.
+/// Starts the outage of a worker with a lease, if there is one. Returns when it ends.
 pub(super) fn start(cluster: &mut Cluster, rng: &mut Rng) -> Time {
     let Some(worker) = cluster.board.jobs.holders.first() else { return cluster.now };
     let (client, is_reset) = (worker as usize, rng.coin());
     let until = cluster.now + if is_reset { AFTER_RESET } else { SILENCE };
     cluster.faults.count("worker outages");
     cluster.board.jobs.long_jobs_run_until = until;
+    let links: Vec<_> = cluster.clients[client].links.values().copied().collect();
     if is_reset {
-        let links: Vec<_> = cluster.clients[client].links.values().copied().collect();
         links.into_iter().for_each(|link| cluster.reset_link(link, rng));
+    } else if rng.coin() {
+        // Only the brokers see this reset.
+        links.into_iter().for_each(|link| cluster.drop_side(link, 1));
     }
     (0..cluster.machines.len()).for_each(|node| cluster.block_client(client, node, until));
     until

@@ -31,13 +31,13 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Jobs {
     /// The queue, once it exists.
     pub queue: Option<TopicId>,
-    /// The confirmed leases.
+    /// The leases of running jobs.
     pub holders: Holders,
     /// No long job finishes before this time.
     pub long_jobs_run_until: Time,
     /// The first lease whose loss was signalled too late.
     pub late_signal: Option<String>,
-    /// The last lease whose loss was signalled.
+    /// The last confirmed lease whose loss was signalled.
     pub lost_lease: Option<String>,
     /// When each client last had a publish to each partition acknowledged.
     pub published_at: BTreeMap<(ClientNo, u32), Time>,
@@ -50,6 +50,7 @@ struct Job {
     ends_at: Time,
     /// The extension that confirms the lease of a long job.
     confirmation: Option<SettleId>,
+    is_confirmed: bool,
     loss: SettleId,
 }
 
@@ -175,6 +176,7 @@ impl LibraryWorker {
     /// Each worker has one long job per partition.
     fn start_jobs(&mut self, environment: &mut Environment<'_>) {
         let Some(mut worker) = self.open.and_then(|(_, key)| self.core.worker(clock(environment), key)) else { return };
+        let mut started = Vec::new();
         while let Next::Message(lease) = worker.take() {
             let is_long = self
                 .jobs
@@ -184,14 +186,22 @@ impl LibraryWorker {
             let job = Job {
                 ends_at: environment.now + if is_long { LONG_JOB } else { 0 },
                 confirmation: is_long.then(|| worker.apply(&lease, extend).ok()).flatten(),
+                is_confirmed: false,
                 loss: worker.watch_lease(&lease),
                 lease,
             };
-            let seen = &mut environment.board.jobs;
-            if let Err(text) = seen.holders.check_start(job.message(), job.lease.tag, self.number) {
+            started.push((job.message(), job.lease.tag));
+            self.jobs.push(job);
+        }
+        // A lease may be lost from the start.
+        self.take_outcomes(environment);
+        started.retain(|lease| self.jobs.iter().any(|job| (job.message(), job.lease.tag) == *lease));
+        let seen = &mut environment.board.jobs;
+        for (message, tag) in started {
+            if let Err(text) = seen.holders.check_start(message, tag, self.number) {
                 seen.late_signal.get_or_insert(text);
             }
-            self.jobs.push(job);
+            seen.holders.started(message, tag, self.number);
         }
     }
 
@@ -202,11 +212,12 @@ impl LibraryWorker {
             for (_, partition) in self.acks.extract_if(.., |(ack, _)| *ack == id).filter(|_| outcome.is_ok()) {
                 seen.finished_at.insert(partition, environment.now);
             }
-            if let Some(job) = self.jobs.iter().find(|job| job.confirmation == Some(id) && outcome.is_ok()) {
-                seen.holders.confirmed(job.message(), job.lease.tag, self.number);
+            if let Some(job) = self.jobs.iter_mut().find(|job| job.confirmation == Some(id) && outcome.is_ok()) {
+                job.is_confirmed = true;
             }
             for job in self.jobs.extract_if(.., |job| job.loss == id) {
-                if seen.holders.ended(job.message(), job.lease.tag) {
+                seen.holders.ended(job.message(), job.lease.tag);
+                if job.is_confirmed {
                     seen.lost_lease =
                         Some(format!("client {} lost the lease of message {:?}", self.number, job.message()));
                 }

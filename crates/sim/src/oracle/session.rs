@@ -166,6 +166,7 @@ impl Session {
             max_frame_bytes: 0,
             heartbeat_ms,
             resume,
+            source_port: None,
         };
         self.request(&hello, Vec::new(), now);
     }

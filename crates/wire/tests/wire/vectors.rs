@@ -203,6 +203,7 @@ fn check_message(v: &FrameVector) {
         "Hello" => check_body(
             v,
             proto::Hello {
+                source_port: None,
                 client_id: text(f, "client_id"),
                 client_name: text(f, "client_name"),
                 features: number(f, "features"),

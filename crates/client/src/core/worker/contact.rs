@@ -27,9 +27,14 @@ impl Contact {
     pub(super) fn delivered(&mut self, now: MonoTime, leases: &proto::Leases, is_first: bool) {
         self.reconnect_grace_ms = leases.reconnect_grace_ms.unwrap_or(DEFAULT_GRACE_MS).into();
         self.silence_grace_ms = leases.silence_grace_ms.unwrap_or(DEFAULT_GRACE_MS).into();
-        if is_first {
-            self.confirmed(now);
+        if is_first || leases.contact_ms.is_some() {
+            self.confirmed(stated_time(now, leases.contact_ms));
         }
+    }
+
+    /// Whether too little of the silence grace is left to start a job.
+    pub(super) fn is_stale(&self, now: MonoTime) -> bool {
+        now.ms_since(self.confirmed_at) > self.silence_grace_ms * 2 / 3
     }
 
     pub(super) fn confirmed(&mut self, sent_at: MonoTime) {
@@ -55,4 +60,9 @@ impl Contact {
         let silent = self.confirmed_at.plus_ms(self.silence_grace_ms * 9 / 10);
         self.closed_at.map_or(silent, |(first, _)| silent.min(first.plus_ms(self.reconnect_grace_ms * 4 / 5)))
     }
+}
+
+/// A time that a delivery states by this worker's clock. An older broker states none.
+pub(super) fn stated_time(now: MonoTime, ms: Option<u64>) -> MonoTime {
+    ms.map_or(now, |ms| MonoTime(0).plus_ms(ms).min(now))
 }

@@ -1,7 +1,6 @@
 //! One partition's leases: the buffered messages, and those that the application holds.
 //!
-//! Times are measured from a message's arrival, so they lag the broker's by the network delay. The margins below allow
-//! for that.
+//! A lease is timed from its earliest possible start, so a delay in transit never makes it seem longer.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,6 +14,8 @@ use crate::work::SettleError;
 
 /// Buffered messages are requeued after this fraction of their lease, because an expiry would count as a failure.
 const REQUEUE_DIVISOR: u64 = 2;
+/// A delivery that may have taken this fraction of its lease is confirmed before it is handed out.
+const LATE_DIVISOR: u64 = 3;
 /// A message that was buffered for more than this fraction of its lease gets a full lease when it is handed out.
 const REFRESH_DIVISOR: u64 = 10;
 /// Automatic extension renews a lease after this fraction of it, which leaves time for a second attempt.
@@ -26,6 +27,8 @@ const RENEW_MS_MAX: u64 = 10_000;
 pub(super) struct Buffered {
     pub(super) message: Leased,
     pub(super) received: MonoTime,
+    leased_at: MonoTime,
+    is_confirmed: bool,
 }
 
 #[derive(Debug)]
@@ -39,11 +42,24 @@ struct Held {
     expires: MonoTime,
     /// The end of the last lease that the application has requested.
     requested: MonoTime,
+    /// An extension has succeeded since the last interruption, so the lease is replicated.
+    is_confirmed: bool,
     /// The application waits for the end of the lease.
     watcher: Option<SettleId>,
 }
 
 impl Held {
+    /// Extends the lease to the end that it already has.
+    fn check(&self, context: &mut Context, settles: &mut Settles, offset: Offset) {
+        if let Ok(lease_ms @ 1..) = u32::try_from(self.requested.max(self.expires).ms_since(context.now.mono)) {
+            settles.push(
+                context,
+                Operation::Extend { lease_ms },
+                Entry { tag: self.tag, offset, waiter: Waiter::None },
+            );
+        }
+    }
+
     fn notify(&mut self, context: &mut Context) {
         context.settled.extend(self.watcher.take().map(|id| (id, Err(SettleError::LeaseLost))));
     }
@@ -69,8 +85,9 @@ impl Buffered {
         Entry { tag: self.message.tag, offset: self.message.record.offset, waiter }
     }
 
-    fn after(&self, divisor: u64) -> MonoTime {
-        self.received.plus_ms((u64::from(self.message.lease_ms) / divisor).max(1))
+    fn requeue_at(&self) -> MonoTime {
+        let lease_ms = u64::from(self.message.lease_ms);
+        self.received.plus_ms((lease_ms / REQUEUE_DIVISOR).max(1)).min(self.leased_at.plus_ms(lease_ms))
     }
 
     fn extend(&self, context: &mut Context, settles: &mut Settles, waiter: Waiter) {
@@ -103,6 +120,9 @@ impl Leases {
             return context.settled.push_back((id, Err(SettleError::LeaseLost)));
         };
         held.watcher = Some(id);
+        if held.expires.min(self.contact.safe_until()) <= context.now.mono {
+            return held.notify(context);
+        }
         self.next_expiry = Some(held.expires.min(self.next_expiry.unwrap_or(held.expires)));
     }
 
@@ -110,8 +130,23 @@ impl Leases {
     pub(super) fn extended(&mut self, sent_at: MonoTime, entry: &Entry, lease_ms: u32) {
         if let Some(held) = self.held.get_mut(&entry.offset).filter(|held| held.tag == entry.tag) {
             held.expires = sent_at.plus_ms(lease_ms.into());
+            held.is_confirmed = true;
             self.next_expiry = self.next_expiry.map(|next| next.min(held.expires));
+        } else if let Ok(at) = self.buffer.binary_search_by_key(&entry.tag, |buffered| buffered.message.tag) {
+            (self.buffer[at].leased_at, self.buffer[at].is_confirmed) = (sent_at, true);
         }
+    }
+
+    /// The lowest tag that the worker relies on, although the leader may not know it.
+    pub(super) fn first_unconfirmed(&self, now: MonoTime) -> Option<u64> {
+        let held = self.held.values().filter(|held| !held.is_confirmed && held.expires > now).map(|held| held.tag);
+        held.chain(self.buffer.iter().find(|one| !one.is_confirmed).map(|one| one.message.tag)).min()
+    }
+
+    /// A leader without disk space confirms leases that it has not replicated.
+    pub(super) fn interrupted(&mut self) {
+        self.held.values_mut().for_each(|held| held.is_confirmed = false);
+        self.buffer.iter_mut().for_each(|buffered| buffered.is_confirmed = false);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -142,13 +177,19 @@ impl Leases {
 
     /// When [`tick`](Self::tick) has something to do.
     pub(super) fn deadline(&self) -> Option<MonoTime> {
-        let requeue = self.buffer.front().map(|oldest| oldest.after(REQUEUE_DIVISOR));
+        let requeue = self.requeue_at();
         let probe = (!self.is_empty()).then(|| self.contact.next_probe());
         requeue.into_iter().chain(self.next_renewal).chain(probe).min()
     }
 
     /// Buffers a delivery, except for redeliveries of messages whose ack is pending.
-    pub(super) fn add(&mut self, context: &mut Context, settles: &mut Settles, mut messages: Vec<Leased>) {
+    pub(super) fn add(
+        &mut self,
+        context: &mut Context,
+        settles: &mut Settles,
+        mut messages: Vec<Leased>,
+        leased_at: MonoTime,
+    ) {
         let again = messages.iter().filter(|message| message.redelivered);
         let mut again: BTreeMap<Offset, u64> = again.map(|message| (message.record.offset, message.tag)).collect();
         if !again.is_empty() {
@@ -159,7 +200,16 @@ impl Leases {
             }
         }
         let received = context.now.mono;
-        self.buffer.extend(messages.into_iter().map(|message| Buffered { message, received }));
+        let (age_ms, is_stale) = (received.ms_since(leased_at), self.contact.is_stale(received));
+        for message in messages {
+            let buffered = Buffered { message, received, leased_at, is_confirmed: false };
+            // Another worker may have it by now.
+            if is_stale || age_ms > u64::from(buffered.message.lease_ms) / LATE_DIVISOR {
+                buffered.extend(context, settles, Waiter::Verification);
+                self.unverified += 1;
+            }
+            self.buffer.push_back(buffered);
+        }
     }
 
     /// Hands out the oldest message. Its lease is renewed for `extend_for_ms`, if that is set.
@@ -172,8 +222,8 @@ impl Leases {
         self.requeue_if_due(context, settles);
         let buffered = self.buffer.pop_front()?;
         let now = context.now.mono;
-        let mut leased_at = buffered.received;
-        if now > buffered.after(REFRESH_DIVISOR) {
+        let mut leased_at = buffered.leased_at;
+        if now.ms_since(leased_at) > u64::from(buffered.message.lease_ms) / REFRESH_DIVISOR {
             buffered.extend(context, settles, Waiter::None);
             leased_at = now;
         }
@@ -187,7 +237,8 @@ impl Leases {
                 lease_ms,
                 renew_at,
                 renew_until,
-                expires: buffered.received.plus_ms(lease_ms.into()),
+                expires: buffered.leased_at.plus_ms(lease_ms.into()),
+                is_confirmed: buffered.is_confirmed,
                 requested: leased_at.plus_ms(lease_ms.into()),
                 watcher: None,
             },
@@ -220,12 +271,16 @@ impl Leases {
         settles.push(context, operation, Entry { tag, ..entry });
     }
 
-    /// Requeues old buffered messages, and renews the held leases that are due.
-    pub(super) fn tick(&mut self, context: &mut Context, settles: &mut Settles) {
+    /// Requeues old buffered messages, renews the held leases that are due, and repeats failed checks below a tag.
+    pub(super) fn tick(&mut self, context: &mut Context, settles: &mut Settles, unchecked_below: u64) {
         self.requeue_if_due(context, settles);
         let now = context.now.mono;
         if self.contact.next_probe() <= now {
             self.probe(context, settles);
+            for (offset, held) in self.held.iter().filter(|(_, held)| !held.is_confirmed && held.tag < unchecked_below)
+            {
+                held.check(context, settles, *offset);
+            }
         }
         if self.next_renewal.is_none_or(|at| at > now) {
             return;
@@ -251,9 +306,14 @@ impl Leases {
         }
     }
 
+    /// On a slow link, a requeue during each verification would never let a job start.
+    fn requeue_at(&self) -> Option<MonoTime> {
+        self.buffer.front().filter(|_| self.unverified == 0).map(Buffered::requeue_at)
+    }
+
     /// The whole buffer goes back at once, so that no message overtakes an earlier one.
     fn requeue_if_due(&mut self, context: &mut Context, settles: &mut Settles) {
-        if self.buffer.front().is_some_and(|oldest| oldest.after(REQUEUE_DIVISOR) <= context.now.mono) {
+        if self.requeue_at().is_some_and(|at| at <= context.now.mono) {
             self.requeue_buffer(context, settles);
         }
     }
@@ -275,22 +335,19 @@ impl Leases {
             held.renew_at = held.renew_at.map(|_| now);
             self.next_renewal = Some(now);
         }
-        // The others are checked by an extension to the end that they already have.
         for (offset, held) in self.held.iter().filter(|(_, held)| held.renew_at != Some(now)) {
-            if let Ok(lease_ms @ 1..) = u32::try_from(held.requested.max(held.expires).ms_since(now)) {
-                settles.push(
-                    context,
-                    Operation::Extend { lease_ms },
-                    Entry { tag: held.tag, offset: *offset, waiter: Waiter::None },
-                );
-            }
+            held.check(context, settles, *offset);
         }
         self.unverified += self.buffer.len();
         self.buffer.iter().for_each(|buffered| buffered.extend(context, settles, Waiter::Verification));
     }
 
-    pub(super) fn verified(&mut self) {
+    pub(super) fn verified(&mut self, now: MonoTime) {
         self.unverified -= 1;
+        if self.unverified == 0 {
+            let is_overdue = |one: &&mut Buffered| one.is_confirmed && one.requeue_at() <= now;
+            self.buffer.iter_mut().filter(is_overdue).for_each(|one| one.received = now);
+        }
     }
 
     /// Forgets a lease that the broker reported as stale.

@@ -79,7 +79,7 @@ impl Terms {
         if self.is_stopped { 0 } else { self.throttle.window.unwrap_or(self.config.prefetch) }
     }
 
-    fn subscription(&self, sequence: u64) -> proto::WorkSubscription {
+    fn subscription(&self, sequence: u64, state: proto::WorkerState) -> proto::WorkSubscription {
         proto::WorkSubscription {
             group: self.config.group.clone(),
             member: self.member,
@@ -88,6 +88,7 @@ impl Terms {
             prefetch_bytes: self.config.prefetch_bytes,
             announces_starts: true,
             sequence,
+            state: Some(state),
         }
     }
 }
@@ -198,7 +199,7 @@ impl Worker {
 
     /// Sends a partition's queued settles.
     pub(super) fn send_settles(&mut self, context: &mut Context, calls: &mut Calls, number: u32) {
-        for failed in self.partitions[number as usize].settles.send(context, calls, &self.terms, number) {
+        for failed in self.partitions[number as usize].send_settles(context, calls, &self.terms) {
             self.complete(context, number, failed);
         }
     }
@@ -219,7 +220,7 @@ impl Worker {
 
     fn complete(&mut self, context: &mut Context, number: u32, Completed { request, result }: Completed) {
         let (Request { operation, entries, sent_at }, mut report) = (request, self.report);
-        self.update(context, number, |partition, context, _| {
+        self.update(context, number, |partition, context, terms| {
             if matches!((&operation, &result), (Operation::Extend { .. }, Ok(_))) {
                 partition.leases.contact.confirmed(sent_at);
             }
@@ -239,13 +240,19 @@ impl Worker {
                 };
                 match entry.waiter {
                     Waiter::None => {}
-                    Waiter::Verification => partition.leases.verified(),
+                    Waiter::Verification => {
+                        partition.leases.verified(context.now.mono);
+                        if result.is_err() && terms.shut_for.is_none() {
+                            partition.leases.requeue_buffer(context, &mut partition.settles);
+                        }
+                    }
                     Waiter::Application(id) => {
                         *counter += u64::from(!matches!(operation, Operation::Extend { .. }));
                         context.settled.push_back((id, outcome));
                     }
                 }
             }
+            partition.report_if_checked(context);
         });
         self.report = report;
     }

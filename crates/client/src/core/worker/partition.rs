@@ -9,9 +9,11 @@ use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{self, ReconcileOutcome};
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Offset, Op, OutFrame, PartitionId};
 
+use super::contact::stated_time;
 use super::leases::Leases;
-use super::settles::Settles;
+use super::settles::{Completed, Sender, Settles};
 use super::{Leased, Terms};
+use crate::core::call::Calls;
 use crate::core::context::{Context, Owner, is_about_leader};
 use crate::core::ids::Way;
 use crate::core::link::Link;
@@ -40,6 +42,8 @@ pub(super) struct Partition {
     window: Option<u32>,
     /// Leases may have ended while there was no subscription.
     was_interrupted: bool,
+    /// A new leader withholds messages until it is told that the leases below this tag are checked.
+    unchecked_below: Option<u64>,
     backoff: Backoff,
     alarm: Alarm,
     /// Why the partition last became unavailable.
@@ -79,6 +83,7 @@ impl Partition {
             next_tag: None,
             window: None,
             was_interrupted: false,
+            unchecked_below: None,
             backoff: Backoff::default(),
             alarm: Alarm::default(),
             last: None,
@@ -134,6 +139,25 @@ impl Partition {
         PartitionId { topic: terms.topic.id, partition: self.number }
     }
 
+    fn worker_state(&self, now: MonoTime) -> proto::WorkerState {
+        let unconfirmed_from = self.leases.first_unconfirmed(now).or(self.next_tag).unwrap_or(0);
+        proto::WorkerState { clock_ms: now.ms_since(MonoTime(0)), unconfirmed_from }
+    }
+
+    /// Returns the requests that could not be started.
+    pub(super) fn send_settles(&mut self, context: &mut Context, calls: &mut Calls, terms: &Terms) -> Vec<Completed> {
+        let state = self.settles.has_queued_extension().then(|| self.worker_state(context.now.mono));
+        self.settles.send(context, calls, terms, Sender { partition: self.number, state })
+    }
+
+    pub(super) fn report_if_checked(&mut self, context: &mut Context) {
+        let is_checked = |tag| self.leases.first_unconfirmed(context.now.mono).is_none_or(|first| first >= tag);
+        if self.state == State::Active && self.unchecked_below.is_some_and(is_checked) {
+            self.unchecked_below = None;
+            self.settles.probe(context);
+        }
+    }
+
     fn is_resumed_at(&self, context: &Context, way: Way) -> bool {
         self.at == Some(way) && context.brokers.link(way).is_some_and(Link::is_resumed)
     }
@@ -165,7 +189,7 @@ impl Partition {
             partition: self.number,
             start: self.next_tag.map(start),
             partitioning_version: terms.topic.partitioning_version,
-            work: Some(terms.subscription(self.subscription)),
+            work: Some(terms.subscription(self.subscription, self.worker_state(context.now.mono))),
             ..Default::default()
         };
         let request = context.new_id();
@@ -199,7 +223,7 @@ impl Partition {
             partition: self.number,
             next_offset: next_tag,
             partitioning_version: terms.topic.partitioning_version,
-            work: Some(terms.subscription(context.new_id())),
+            work: Some(terms.subscription(context.new_id(), self.worker_state(context.now.mono))),
             ..Default::default()
         })
     }
@@ -274,6 +298,7 @@ impl Partition {
         if std::mem::take(&mut self.was_interrupted) {
             self.leases.verify(context, &mut self.settles);
         }
+        self.report_if_checked(context);
         if let Some(link) = self.at.and_then(|way| context.brokers.link(way)?.id()) {
             self.trace(context, terms, SubscriptionState::Active { link });
         }
@@ -300,7 +325,8 @@ impl Partition {
         self.next_tag = Some(deliver.next_offset);
         let is_first = self.leases.is_empty();
         deliver.leases.iter().for_each(|leases| self.leases.contact.delivered(context.now.mono, leases, is_first));
-        self.leases.add(context, &mut self.settles, messages);
+        let leased_at = stated_time(context.now.mono, deliver.leases.as_ref().and_then(|leases| leases.granted_ms));
+        self.leases.add(context, &mut self.settles, messages, leased_at);
         Ok(())
     }
 
@@ -347,7 +373,7 @@ impl Partition {
                 self.state = State::Waiting;
                 self.subscribe(context, terms);
             }
-            State::Active => self.leases.tick(context, &mut self.settles),
+            State::Active => self.leases.tick(context, &mut self.settles, self.unchecked_below.unwrap_or(0)),
             _ => {}
         }
     }
@@ -396,6 +422,8 @@ impl Partition {
 
     fn lose(&mut self, context: &mut Context, terms: &Terms, reason: String) {
         context.stats.subscriptions_lost += 1;
+        self.leases.interrupted();
+        self.unchecked_below = self.next_tag.filter(|_| !self.leases.is_empty());
         self.trace(context, terms, SubscriptionState::Lost { reason: reason.clone() });
         (self.state, self.last, self.was_interrupted) = (State::Waiting, Some(reason), true);
     }

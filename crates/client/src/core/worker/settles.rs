@@ -57,6 +57,13 @@ pub(super) struct Request {
     pub(super) sent_at: MonoTime,
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct Sender {
+    pub(super) partition: u32,
+    /// Only extensions need it.
+    pub(super) state: Option<proto::WorkerState>,
+}
+
 pub(super) struct Completed {
     pub(super) request: Request,
     /// The stale tags, sorted.
@@ -92,6 +99,10 @@ impl Settles {
         self.pending
     }
 
+    pub(super) fn has_queued_extension(&self) -> bool {
+        self.queued.keys().any(|operation| matches!(operation, Operation::Extend { .. }))
+    }
+
     pub(super) fn push(&mut self, context: &mut Context, operation: Operation, entry: Entry) {
         self.queued.entry(operation).or_default().push(entry);
         self.pending += 1;
@@ -116,7 +127,7 @@ impl Settles {
         context: &mut Context,
         calls: &mut Calls,
         terms: &Terms,
-        partition: u32,
+        sender: Sender,
     ) -> Vec<Completed> {
         self.alarm.disarm(&mut context.timers, self.timer);
         let mut failed = Vec::new();
@@ -125,7 +136,7 @@ impl Settles {
             for entries in entries.chunks(MAX_TAGS).map(<[Entry]>::to_vec).chain(probe) {
                 let tags = entries.iter().map(|entry| entry.tag).collect();
                 let request = Request { operation: operation.clone(), entries, sent_at: context.now.mono };
-                match start(context, calls, terms, partition, operation.clone(), tags) {
+                match start(context, calls, terms, sender, operation.clone(), tags) {
                     Ok(call) => drop(self.in_flight.insert(call, request)),
                     Err(error) => {
                         self.pending -= request.entries.len();
@@ -200,7 +211,7 @@ fn start(
     context: &mut Context,
     calls: &mut Calls,
     terms: &Terms,
-    partition: u32,
+    Sender { partition, state }: Sender,
     operation: Operation,
     tags: Vec<u64>,
 ) -> Result<CallId, ClientError> {
@@ -212,7 +223,7 @@ fn start(
         Operation::Retry { delay_ms, error } => (SettleAction::Retry, delay_ms, error),
         Operation::Fail { error } => (SettleAction::Fail, None, error),
         Operation::Extend { lease_ms } => {
-            let extend = proto::Extend { topic_id, partition, group, member, tags, lease_ms };
+            let extend = proto::Extend { topic_id, partition, group, member, tags, lease_ms, state };
             return calls.start(context, &extend, None, terms.timeout, Resend::Safe, purpose);
         }
     };

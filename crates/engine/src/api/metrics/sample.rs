@@ -74,6 +74,8 @@ pub struct Sample {
     pub queues: BTreeMap<GroupTopic, QueueDepth>,
     /// The topics with a replica here whose partition has no leader to report it.
     pub(crate) leaderless: BTreeSet<TopicId>,
+    /// The cluster's size.
+    pub(crate) nodes: u32,
     /// Only topics that are not empty.
     pub(crate) sizes: BTreeMap<TopicId, TopicSize>,
 }

@@ -75,6 +75,7 @@ pub(crate) fn subscription(
         is_throttled: work.is_throttled,
         keep_below,
         sequence: work.sequence,
+        state: work.state,
     };
     Ok((partition, PartitionRequest::Service(ServiceRequest::Work(group, WorkRequest::Subscribe(request)))))
 }
@@ -136,8 +137,12 @@ pub(crate) fn settle(admission: &mut Admission<'_>, body: &proto::Settle) -> Res
 
 pub(crate) fn extend(admission: &mut Admission<'_>, body: &proto::Extend) -> Result {
     at_most("milliseconds of lease", body.lease_ms.into(), MAX_LEASE_MS.into())?;
-    let request =
-        WorkRequest::Extend { member: member(body.member)?, tags: tags(&body.tags)?, lease_ms: body.lease_ms };
+    let request = WorkRequest::Extend {
+        member: member(body.member)?,
+        tags: tags(&body.tags)?,
+        lease_ms: body.lease_ms,
+        state: body.state,
+    };
     admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
 }
 

@@ -119,6 +119,9 @@ pub(crate) struct WorkChange {
     /// The ends of offset ranges that compaction has removed, by their starts.
     #[prost(btree_map = "uint64, uint64", tag = "16")]
     pub(crate) removed: BTreeMap<u64, u64>,
+    /// The new ends of members' reservations; 0 removes one. Needs the feature "lease reservations".
+    #[prost(btree_map = "fixed64, uint64", tag = "17")]
+    pub(crate) reservations: BTreeMap<u64, u64>,
 }
 
 impl WorkChange {
@@ -160,6 +163,8 @@ pub(crate) struct Ledger {
     pub(crate) failures: PagedMap<u64, Failure>,
     pub(crate) leases: PagedMap<u64, LoggedLease>,
     pub(crate) errors: PagedMap<u64, Arc<str>>,
+    /// By member, the offset below which it may hold leases that are not in `leases`.
+    pub(crate) reservations: PagedMap<u64, u64>,
 }
 
 impl Ledger {
@@ -281,6 +286,13 @@ impl Machine for Ledgers {
                 ledger.errors.insert(*offset, text.as_str().into());
             }
         }
+        for (member, end) in &change.reservations {
+            if *end == 0 {
+                ledger.reservations.remove(member);
+            } else {
+                ledger.reservations.insert(*member, *end);
+            }
+        }
         change.removed.iter().for_each(|(start, end)| _ = ledger.settle_range(*start..*end));
         ledger.progress.lease_clock_ms = ledger.progress.lease_clock_ms.max(change.lease_clock_ms);
         ledger.progress.fencing = ledger.progress.fencing.max(change.fencing);
@@ -316,6 +328,8 @@ pub(crate) struct LedgerItem {
     leases: BTreeMap<u64, LoggedLease>,
     #[prost(btree_map = "uint64, string", tag = "6")]
     errors: BTreeMap<u64, String>,
+    #[prost(btree_map = "fixed64, uint64", tag = "7")]
+    reservations: BTreeMap<u64, u64>,
 }
 
 fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> {
@@ -341,11 +355,14 @@ fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> 
         .errors
         .frozen()
         .map(move |(offset, text)| LedgerItem { errors: [(offset, text.to_string())].into(), ..item() });
+    let reservations = in_parts(ledger.reservations.frozen())
+        .map(move |part| LedgerItem { reservations: part.into_iter().collect(), ..item() });
     once(LedgerItem { progress: Some(ledger.progress), ..item() })
         .chain(open)
         .chain(failures)
         .chain(leases)
         .chain(errors)
+        .chain(reservations)
 }
 
 fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
@@ -358,6 +375,7 @@ fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
     }
     item.failures.into_iter().for_each(|(offset, failure)| ledger.failures.insert(offset, failure));
     item.leases.into_iter().for_each(|(offset, lease)| ledger.leases.insert(offset, lease));
+    item.reservations.into_iter().for_each(|(member, end)| ledger.reservations.insert(member, end));
     item.errors.into_iter().for_each(|(offset, text)| ledger.errors.insert(offset, text.into()));
     Some(())
 }

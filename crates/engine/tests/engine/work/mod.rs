@@ -7,6 +7,7 @@ mod dead_letters;
 mod dedup;
 mod handover;
 mod large_messages;
+mod lease_loss;
 mod leases;
 mod ordering;
 mod outages;
@@ -317,7 +318,7 @@ impl Queue {
 
     fn extend_request(&self, worker: &Worker, tags: Vec<u64>, lease_ms: u32) -> proto::Extend {
         let (group, member) = (worker.work.group.clone(), worker.work.member);
-        proto::Extend { topic_id: self.topic, partition: worker.partition, group, member, tags, lease_ms }
+        proto::Extend { topic_id: self.topic, partition: worker.partition, group, member, tags, lease_ms, state: None }
     }
 
     /// Returns the stale tags.

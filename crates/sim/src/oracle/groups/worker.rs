@@ -159,7 +159,15 @@ impl Worker {
         let (partition, group, member) = (self.partition, self.group.name().into(), self.member);
         let (action, delay_ms) = match action {
             Action::Extend => {
-                return io.request(&proto::Extend { topic_id, partition, group, member, tags, lease_ms: 0 });
+                return io.request(&proto::Extend {
+                    topic_id,
+                    partition,
+                    group,
+                    member,
+                    tags,
+                    lease_ms: 0,
+                    state: None,
+                });
             }
             Action::Ack => (SettleAction::Ack, None),
             Action::Fail => (SettleAction::Fail, None),

@@ -137,6 +137,15 @@ impl Backlog {
         }
     }
 
+    /// Makes the delayed messages in this range ready. Their schedules are checked again before a delivery.
+    pub(super) fn release_delayed(&mut self, offsets: Range<u64>) {
+        let mut released = self.delayed.clone();
+        released.remove_range(..offsets.start);
+        released.remove_range(offsets.end..);
+        self.delayed -= &released;
+        self.ready |= released;
+    }
+
     /// Takes a message out of circulation, for a lease or a settle.
     pub(super) fn take(&mut self, offset: u64) {
         self.ready.remove(offset);

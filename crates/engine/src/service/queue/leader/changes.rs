@@ -30,6 +30,8 @@ pub(super) enum Decision {
     Horizon,
     Fencing,
     Lease(LoggedLease),
+    /// The end of this member's reservation.
+    Reservation(u64),
     Error(Arc<str>),
     /// Compaction has removed the offsets up to this one.
     Removed(u64),
@@ -116,6 +118,7 @@ impl Changes {
                     Decision::Lease(lease) => drop(change.leases.insert(offset, lease)),
                     Decision::Error(ref text) => drop(change.errors.insert(offset, text.to_string())),
                     Decision::Removed(end) => drop(change.removed.insert(offset, end)),
+                    Decision::Reservation(member) => drop(change.reservations.insert(member, offset)),
                     Decision::Fencing => change.fencing = offset,
                     Decision::Tick => {}
                     Decision::StartAt => change.start_at = offset,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lockgate_catalog::TopicKind;
-use lockgate_catalog::features::DURABLE_LEASES;
+use lockgate_catalog::features::{DURABLE_LEASES, LEASE_RESERVATIONS};
 use lockgate_catalog::settings::Ordering;
 use lockgate_wire::batch::Record;
 use lockgate_wire::proto;
@@ -12,7 +12,7 @@ use super::changes::Decision;
 use super::dispatcher::{Dispatcher, Head};
 use super::expansion::expansions_before;
 use super::grant::Grant;
-use super::members::Link;
+use super::member::Link;
 use super::message::{builder_for, is_for_another, key_hash, record_bytes, schedule};
 use super::records::{Batch, Records, Stage};
 use crate::service::leader::Leader;
@@ -184,7 +184,10 @@ impl<'a, 'b> Round<'a, 'b> {
         let schedule = schedule(record, arrival, (&self.group.config, self.cx.topic.kind == TopicKind::Queue));
         let failure = self.ledger.failure(offset);
         let (due, is_exhausted) = (schedule.not_before.max(failure.retry_at), self.group.is_exhausted(failure));
-        if (is_exhausted || schedule.expires <= self.cx.time) && !self.cx.env.may_delete() {
+        if offset < self.group.reservations.withheld_below() {
+            let grace_ms = self.cx.env.node.limits.silence_grace_ms();
+            self.group.backlog.delay(offset, self.cx.time.saturating_add_unsigned(grace_ms));
+        } else if (is_exhausted || schedule.expires <= self.cx.time) && !self.cx.env.may_delete() {
             // A stale view may have fewer attempts or a shorter time to live.
             self.group.backlog.delay(offset, self.cx.time.saturating_add(EXPIRY_RECHECK_MS));
         } else if is_exhausted {
@@ -247,11 +250,17 @@ impl<'a, 'b> Round<'a, 'b> {
     fn recipient(&self, offset: u64) -> Option<(u64, (Link, u64), usize, u64)> {
         let group = &*self.group;
         let numbers = if self.is_durable { group.fencing.available() } else { usize::MAX };
-        if group.is_paused || self.is_suspended || numbers == 0 || offset >= group.horizon.limit {
+        let keeps_order =
+            group.reservations.is_pausing() || (group.config.exclusive && group.reservations.withheld_below() > 0);
+        if group.is_paused || self.is_suspended || keeps_order || numbers == 0 || offset >= group.horizon.limit {
             return None;
         }
         let alone = group.backlog.isolation.messages.contains(offset);
         let (id, member, candidates) = group.members.next(group.config.exclusive, alone, self.draining)?;
+        // Neither its reservation nor its settles could be logged.
+        if member.contact.is_some() && self.cx.check_space().is_err() {
+            return None;
+        }
         let (messages, bytes) = member.capacity();
         let share = if alone { 1 } else { (group.backlog.ready.len() as usize).div_ceil(candidates) };
         Some((id, (member.link, member.attachment), messages.min(share).min(numbers), bytes))
@@ -319,6 +328,10 @@ impl<'a, 'b> Round<'a, 'b> {
             self.group.backlog.isolation.start(self.cx.now());
         }
         *self.next_tag += granted.len() as u64;
+        // An idle worker sends no Extend.
+        if self.group.members.held(member).0 == 0 {
+            self.group.members.heard_from(self.cx.env, member, None);
+        }
         self.group.members.grant(member, first_tag, &granted, (self.cx.now().plus_ms(lease_ms), alone));
         if self.is_durable {
             leases.first_fencing = self.group.fencing.take(expansions, granted.len());
@@ -335,18 +348,22 @@ impl<'a, 'b> Round<'a, 'b> {
         if group.config.exclusive {
             group.members.activate(grant.member);
         }
+        let is_unreserved = !group.is_ordered()
+            && group.members.contact(grant.member).is_some()
+            && self.cx.env.has_features(LEASE_RESERVATIONS)
+            && !group.reservations.cover(self.cx.now(), &mut group.changes, &grant);
         // Until the end of a message's logged lease is committed, the next leader would revive that lease.
         let is_logging = group.lease_log.is_uncommitted(&group.changes);
         let replaces = |offset: &u64| {
             self.ledger.leases.get(offset).is_some() || (is_logging && group.backlog.returned.contains(*offset))
         };
-        if self.is_durable && (group.is_ordered() || grant.leases.offsets.iter().any(replaces)) {
+        if self.is_durable && (group.is_ordered() || is_unreserved || grant.leases.offsets.iter().any(replaces)) {
             return group.lease_log.hold((&mut group.members, &mut group.changes), grant);
         }
         if self.is_durable {
             group.lease_log.log_later(self.cx.now(), &grant);
         }
-        grant.send(self.cx);
+        grant.send(self.cx, &group.members);
     }
 }
 

@@ -12,6 +12,7 @@ use lockgate_wire::proto::{self, CloseReason, SettleAction};
 use lockgate_wire::queue::MAX_PREFETCH;
 use lockgate_wire::{Error, LogIndex, MonoTime};
 
+use super::TAG_COUNTER_BITS;
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::dead_letters::DeadLetters;
@@ -20,11 +21,13 @@ use super::expansion::Expansion;
 use super::fencing::Fencing;
 use super::horizon::Horizon;
 use super::lease_log::{LeaseLog, TRANSFER_POLL_MS, log_ended};
-use super::members::{Kind, Link, Members, Overdue};
+use super::member::{Kind, Link};
+use super::members::{Members, Overdue};
 use super::message::backoff_ms;
 use super::records::Records;
 use super::redrive::Redrives;
 use super::report::{self, Arrivals};
+use super::reservations::Reservations;
 use crate::api::{Origin, Outcome, Settle, WorkRequest, WorkSubscription};
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::Leader;
@@ -58,6 +61,7 @@ pub(super) struct Dispatcher {
     pub(super) expansion: Expansion,
     pub(super) dead_letters: DeadLetters,
     pub(super) lease_log: LeaseLog,
+    pub(super) reservations: Reservations,
     pub(super) fencing: Fencing,
     pub(super) redrives: Redrives,
     pub(super) usage: Usage,
@@ -78,6 +82,7 @@ impl Dispatcher {
             failed: 0,
             sampled_dead_letters: ledger.progress.dead_lettered,
             lease_log: LeaseLog::inherit(cx, (ledger, config.lease_ms), &mut members, &mut backlog),
+            reservations: Reservations::inherit(cx, ledger),
             fencing: Fencing::new(ledger.progress.fencing),
             redrives: Redrives::default(),
             usage: Usage::default(),
@@ -141,7 +146,10 @@ impl Dispatcher {
                 }
             }
             WorkRequest::Settle(request) => self.settle(cx, origin, request)?,
-            WorkRequest::Extend { member, tags, lease_ms } => self.extend(cx, origin, (member, tags), lease_ms),
+            WorkRequest::Extend { member, tags, lease_ms, state } => {
+                self.heard_from(cx, member, state);
+                self.extend(cx, origin, (member, tags), lease_ms);
+            }
             WorkRequest::Describe(keys) => cx.outbox.respond(origin, report::describe(self, cx, keys)),
             WorkRequest::List { from, limit } => cx.outbox.respond(origin, report::list(self, cx, from, limit)),
             WorkRequest::Redrive { source, offsets } => {
@@ -168,6 +176,8 @@ impl Dispatcher {
         if cx.env.has_features(LASTING_FAULTS) {
             self.members.raise_sequence(member, requested.sequence);
         }
+        self.reservations.subscribed(cx.now(), member, requested.keep_below.min(cx.term.0 << TAG_COUNTER_BITS));
+        self.heard_from(cx, member, requested.state);
         let released = self.members.release(member, requested.keep_below);
         if is_throttled {
             self.backlog.put_back(released);
@@ -178,6 +188,11 @@ impl Dispatcher {
         cx.outbox
             .respond(origin, proto::SubscribeOk { next_offset: tag, earliest_offset, high_watermark, leader_epoch });
         Ok(())
+    }
+
+    fn heard_from(&mut self, cx: &Leader<'_>, member: u64, state: Option<proto::WorkerState>) {
+        self.members.heard_from(cx.env, member, state.map(|state| state.clock_ms));
+        self.reservations.heard_from(cx.env, member, state);
     }
 
     fn settle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: Settle) -> Result<(), Error> {
@@ -219,7 +234,6 @@ impl Dispatcher {
     fn extend(&mut self, cx: &mut Leader<'_>, origin: Origin, (member, mut tags): (u64, Vec<u64>), lease_ms: u32) {
         let deadline = cx.now().plus_ms(if lease_ms == 0 { self.config.lease_ms } else { lease_ms.into() });
         let (decided, has_space) = (self.changes.decided(), cx.check_space().is_ok());
-        self.members.heard_from(cx.env, member);
         tags.retain(|&tag| {
             let is_held = self.members.extend(member, tag, deadline);
             if is_held && has_space && cx.env.has_features(DURABLE_LEASES) {
@@ -387,6 +401,8 @@ impl Dispatcher {
             self.members.review_active(cx.env);
         }
         self.backlog.release_due(cx.time, STEP_MESSAGES);
+        self.members.departed.drain(..).for_each(|member| self.reservations.close(&mut self.changes, member));
+        let reservations = self.reservations.run(cx.now(), &mut self.changes, &mut self.backlog);
         let has_more = Round::new(self, cx, records, next_tag).run();
         let indexed = (self.members.len() > 0).then_some(self.backlog.indexed);
         let horizon = self.horizon.run(&mut self.changes, indexed, cx.now());
@@ -397,6 +413,7 @@ impl Dispatcher {
         let is_loading = has_more
             || is_suspended
             || self.horizon.is_moving
+            || self.reservations.is_pausing()
             || self.fencing.is_reserving()
             || records.is_reading(self.id);
         let expiry = self.head().map(|head| head.expires).filter(|expires| *expires > cx.time && *expires < i64::MAX);
@@ -405,6 +422,7 @@ impl Dispatcher {
             (is_suspended && indexed.is_some()).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
             has_more.then(|| cx.now()),
             horizon,
+            reservations,
             self.members.deadline(),
             self.backlog.isolation.ends_at,
             self.members.end_waits(cx.env, cx.outbox, if is_loading { READ_GRACE_MS } else { 0 }),
@@ -444,9 +462,17 @@ impl Dispatcher {
         self.changes.has_requests() || self.lease_log.is_holding() || self.lease_log.is_behind(&self.changes)
     }
 
+    /// Logs the leases that are due, or with `all` every one.
+    pub(super) fn log_leases(&mut self, cx: &Leader<'_>, all: bool) {
+        self.lease_log.flush(cx, (&mut self.members, &mut self.changes), all);
+        if (all || self.is_ordered()) && self.lease_log.is_complete() {
+            self.reservations.close_all(&mut self.changes);
+        }
+    }
+
     /// With `is_last`, this leader may not get to propose again.
     pub(super) fn propose(&mut self, cx: &mut Leader<'_>, is_last: bool) {
-        self.lease_log.flush(cx, (&mut self.members, &mut self.changes), is_last);
+        self.log_leases(cx, is_last);
         let clock_ms = if cx.env.has_features(DURABLE_LEASES) { self.lease_log.clock_ms(cx.now()) } else { 0 };
         self.changes.propose(cx, self.id, clock_ms);
     }

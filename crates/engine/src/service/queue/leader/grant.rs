@@ -6,7 +6,8 @@ use bytes::Bytes;
 use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_wire::proto;
 
-use super::members::Link;
+use super::member::Link;
+use super::members::Members;
 use crate::api::{Delivery, Reply, Response};
 use crate::service::leader::Leader;
 
@@ -25,7 +26,8 @@ impl Grant {
         self.leases.first_tag..self.leases.first_tag + self.leases.offsets.len() as u64
     }
 
-    pub(super) fn send(self, cx: &mut Leader<'_>) {
+    pub(super) fn send(self, cx: &mut Leader<'_>, members: &Members) {
+        let contact = members.contact(self.member);
         let (next_offset, Self { link, mut leases, batch, append_time, .. }) = (self.tags().end, self);
         let metrics = &mut cx.outbox.metrics;
         metrics.work.deliveries += leases.offsets.len() as u64;
@@ -42,6 +44,8 @@ impl Grant {
                 };
                 [leases.reconnect_grace_ms, leases.silence_grace_ms] =
                     [limits.reconnect_grace_ms, silence_ms].map(|ms| Some(u32::try_from(ms).unwrap_or(u32::MAX)));
+                leases.granted_ms = contact.map(|contact| contact.worker_ms(cx.now()));
+                leases.contact_ms = contact.map(|contact| contact.worker_ms(contact.at));
                 let body = proto::Deliver {
                     subscription_id: subscription.0,
                     next_offset,

@@ -12,7 +12,8 @@ use lockgate_wire::{Error, MonoTime};
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::grant::Grant;
-use super::members::{Link, Members, respond_empty};
+use super::member::Link;
+use super::members::{Members, respond_empty};
 use crate::runtime::Outbox;
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Ledger, LoggedLease};
@@ -134,7 +135,7 @@ impl LeaseLog {
                 matches!(grant.link, Link::Waiting { .. }) || members.is_subscribed(grant.member, grant.attachment);
             if is_linked && members.tags(grant.member, grant.tags()).count() == grant.leases.offsets.len() {
                 members.mark_sent(grant.member, grant.tags(), Some(cx.now().plus_ms(grant.leases.lease_ms.into())));
-                grant.send(cx);
+                grant.send(cx, members);
                 continue;
             }
             backlog.put_back(members.take(grant.member, grant.tags().collect()).0);
@@ -153,6 +154,11 @@ impl LeaseLog {
 
     pub(super) fn is_uncommitted(&self, changes: &Changes) -> bool {
         !changes.is_committed(self.last)
+    }
+
+    /// Whether every lease is logged, or will be before any later decision.
+    pub(super) fn is_complete(&self) -> bool {
+        self.unlogged.is_empty() && !self.has_skipped
     }
 
     pub(super) fn is_holding(&self) -> bool {

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use lockgate_wire::proto::{CloseReason, LeaseOk};
-use lockgate_wire::{Error, ErrorKind, MonoTime, SubscriptionId};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
 
-use crate::api::{Closed, Departure, Departures, Origin, Pull, Reply, Response, SessionRef};
+use super::member::{Contact, Kind, Lease, Link, Member, Subscription};
+use crate::api::{Closed, Departure, Departures, Origin, Pull, Reply, Response};
 use crate::assertions::impossible;
 use crate::runtime::{Env, Outbox};
 use crate::service::queue::state::LoggedLease;
@@ -18,79 +19,6 @@ use crate::service::queue::state::LoggedLease;
 const MAX_MEMBERS: usize = 100_000;
 /// Leases per group and partition. At the limit, deliveries wait.
 const MAX_LEASES: usize = 1_000_000;
-
-pub(super) type Subscription = (SessionRef, SubscriptionId);
-
-/// How a member receives messages.
-#[derive(Clone, Copy, Default)]
-pub(super) enum Link {
-    /// It only holds receipts.
-    #[default]
-    None,
-    /// After a delivery, the slot is occupied until the session has taken it.
-    Subscribed { subscription: Subscription, slot_is_free: bool },
-    /// Its connection broke, and it may return until then.
-    Dormant(MonoTime),
-    /// A Lease request is waiting.
-    Waiting { origin: Origin, until: MonoTime, max_bytes: usize },
-}
-
-#[derive(Clone, Copy, Default)]
-pub(super) enum Kind {
-    /// An earlier leader's subscriber that has not returned yet.
-    #[default]
-    Inherited,
-    Subscriber {
-        /// It extends a suspect message's lease before it starts on the message.
-        announces_starts: bool,
-        is_throttled: bool,
-    },
-    Puller(Pull),
-}
-
-#[derive(Default)]
-pub(super) struct Member {
-    pub(super) link: Link,
-    leases: BTreeMap<u64, Lease>,
-    leased_bytes: u64,
-    prefetch: usize,
-    prefetch_bytes: u64,
-    /// It holds only a message that was delivered alone.
-    is_isolated: bool,
-    /// It gets no other message beside that one.
-    is_reserved: bool,
-    pub(super) kind: Kind,
-    /// Identifies its last subscription or request.
-    pub(super) attachment: u64,
-    /// The highest sequence number of its subscriptions.
-    sequence: u64,
-    joined: u64,
-    /// Its place among the members that can take a delivery.
-    turn: Option<u64>,
-}
-
-#[derive(Clone, Copy)]
-struct Lease {
-    offset: u64,
-    deadline: MonoTime,
-    bytes: u32,
-    is_extended: bool,
-    is_logged: bool,
-    /// Its member may not have received it, so its expiry is no failure.
-    is_unconfirmed: bool,
-}
-
-impl Member {
-    /// The messages and bytes that its prefetch still allows.
-    pub(super) fn capacity(&self) -> (usize, u64) {
-        (self.prefetch.saturating_sub(self.leases.len()), self.prefetch_bytes.saturating_sub(self.leased_bytes))
-    }
-
-    fn can_receive(&self) -> bool {
-        let is_linked = matches!(self.link, Link::Subscribed { slot_is_free: true, .. } | Link::Waiting { .. });
-        is_linked && !self.is_reserved && matches!(self.capacity(), (1.., 1..))
-    }
-}
 
 /// What a deadline has ended.
 pub(super) enum Overdue {
@@ -126,6 +54,8 @@ pub(super) struct Members {
     has_joined: bool,
     /// The offsets of logged leases that have ended.
     pub(super) ended: Vec<u64>,
+    /// The removed members that may have a reservation.
+    pub(super) departed: Vec<u64>,
 }
 
 impl Members {
@@ -312,6 +242,7 @@ impl Members {
         }
         if matches!(member.link, Link::None) && member.leases.is_empty() {
             self.by_age.remove(&member.joined);
+            self.departed.extend(member.contact.map(|_| id));
             self.by_id.remove(&id);
         }
     }
@@ -462,6 +393,7 @@ impl Members {
             match departure {
                 Departure::Closed => released.extend(self.remove(id)),
                 Departure::Broken => drop(self.relink(id, Link::Dormant(until))),
+                Departure::Unconfirmed => self.await_signal(env, id),
                 Departure::Interrupted => self.await_return(env, id),
             }
         }
@@ -470,15 +402,30 @@ impl Members {
 
     pub(super) fn interrupt(&mut self, env: &Env, subscription: Subscription) {
         if let Some(&id) = self.by_subscription.get(&subscription) {
-            self.await_return(env, id);
+            self.await_signal(env, id);
         }
     }
 
     /// A worker relies on its leases for the silence grace after each Extend, whether or not it is subscribed.
-    pub(super) fn heard_from(&mut self, env: &Env, id: u64) {
+    pub(super) fn heard_from(&mut self, env: &Env, id: u64, clock_ms: Option<u64>) {
+        if let Some(member) = self.by_id.get_mut(&id).filter(|member| member.contact.is_some() || clock_ms.is_some()) {
+            member.contact = Some(Contact::new(member.contact, env.now.mono, clock_ms.unwrap_or(0)));
+        }
         if self.by_id.get(&id).is_some_and(|member| matches!(member.link, Link::Dormant(_))) {
             self.await_return(env, id);
         }
+    }
+
+    pub(super) fn contact(&self, id: u64) -> Option<Contact> {
+        self.by_id.get(&id)?.contact
+    }
+
+    /// Keeps a member's leases until it has signalled their loss, even if it notices nothing but silence.
+    fn await_signal(&mut self, env: &Env, id: u64) {
+        let Some(contact) = self.contact(id).filter(|_| self.held(id).0 > 0) else { return self.await_return(env, id) };
+        let limits = &env.node.limits;
+        let until = contact.at.plus_ms(limits.silence_grace_ms()).max(env.now.mono.plus_ms(limits.reconnect_grace_ms));
+        self.relink(id, Link::Dormant(until));
     }
 
     /// A member without leases would only delay an exclusive group's standby.
@@ -556,7 +503,7 @@ impl Members {
 
     /// Removes every member with an error, and returns the offsets that they held.
     pub(super) fn close_all(&mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) -> Vec<u64> {
-        let Self { by_id: members, counter, mut ended, .. } = std::mem::take(self);
+        let Self { by_id: members, counter, mut ended, departed, .. } = std::mem::take(self);
         ended.extend(
             members
                 .values()
@@ -565,6 +512,7 @@ impl Members {
                 .map(|one| one.offset),
         );
         (self.counter, self.ended) = (counter, ended);
+        self.departed = departed.into_iter().chain(members.keys().copied()).collect();
         for member in members.values() {
             match member.link {
                 Link::Subscribed { subscription: (session, subscription), .. } => {

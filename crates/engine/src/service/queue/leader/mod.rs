@@ -14,12 +14,14 @@ mod grant;
 mod horizon;
 mod isolation;
 mod lease_log;
+mod member;
 mod members;
 mod message;
 mod records;
 mod redrive;
 mod report;
 mod republish;
+mod reservations;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,7 +120,7 @@ impl WorkGroups {
         self.stop_waiting(cx.outbox, &|_| true);
         for one in self.dispatchers.values_mut() {
             one.redrives.end(cx.outbox);
-            one.lease_log.flush(cx, (&mut one.members, &mut one.changes), true);
+            one.log_leases(cx, true);
         }
         self.deadline = self.dispatchers.values().filter_map(|one| one.changes.deadline()).min();
         self.is_runnable = false;

@@ -1,0 +1,108 @@
+//! One member of a work group in one partition.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::{MonoTime, SubscriptionId};
+
+use crate::api::{Origin, Pull, SessionRef};
+
+pub(super) type Subscription = (SessionRef, SubscriptionId);
+
+/// How a member receives messages.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Link {
+    /// It only holds receipts.
+    #[default]
+    None,
+    /// After a delivery, the slot is occupied until the session has taken it.
+    Subscribed { subscription: Subscription, slot_is_free: bool },
+    /// Its connection broke, and it may return until then.
+    Dormant(MonoTime),
+    /// A Lease request is waiting.
+    Waiting { origin: Origin, until: MonoTime, max_bytes: usize },
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) enum Kind {
+    /// An earlier leader's subscriber that has not returned yet.
+    #[default]
+    Inherited,
+    Subscriber {
+        /// It extends a suspect message's lease before it starts on the message.
+        announces_starts: bool,
+        is_throttled: bool,
+    },
+    Puller(Pull),
+}
+
+#[derive(Default)]
+pub(super) struct Member {
+    pub(super) link: Link,
+    pub(super) leases: BTreeMap<u64, Lease>,
+    pub(super) leased_bytes: u64,
+    pub(super) prefetch: usize,
+    pub(super) prefetch_bytes: u64,
+    /// It holds only a message that was delivered alone.
+    pub(super) is_isolated: bool,
+    /// It gets no other message beside that one.
+    pub(super) is_reserved: bool,
+    pub(super) kind: Kind,
+    /// Identifies its last subscription or request.
+    pub(super) attachment: u64,
+    /// The highest sequence number of its subscriptions.
+    pub(super) sequence: u64,
+    pub(super) joined: u64,
+    /// Its place among the members that can take a delivery.
+    pub(super) turn: Option<u64>,
+    /// Set if it reports its clock.
+    pub(super) contact: Option<Contact>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Lease {
+    pub(super) offset: u64,
+    pub(super) deadline: MonoTime,
+    pub(super) bytes: u32,
+    pub(super) is_extended: bool,
+    pub(super) is_logged: bool,
+    /// Its member may not have received it, so its expiry is no failure.
+    pub(super) is_unconfirmed: bool,
+}
+
+impl Member {
+    /// The messages and bytes that its prefetch still allows.
+    pub(super) fn capacity(&self) -> (usize, u64) {
+        (self.prefetch.saturating_sub(self.leases.len()), self.prefetch_bytes.saturating_sub(self.leased_bytes))
+    }
+
+    pub(super) fn can_receive(&self) -> bool {
+        let is_linked = matches!(self.link, Link::Subscribed { slot_is_free: true, .. } | Link::Waiting { .. });
+        is_linked && !self.is_reserved && matches!(self.capacity(), (1.., 1..))
+    }
+}
+
+/// The start of a worker's silence grace. Deliveries state times by the worker's clock, so that it can tell how long
+/// they were in transit.
+#[derive(Clone, Copy)]
+pub(super) struct Contact {
+    pub(super) at: MonoTime,
+    /// The worker's clock showed at least this at that time.
+    worker_time: MonoTime,
+}
+
+impl Contact {
+    /// `clock_ms` is any earlier reading of the worker's clock.
+    pub(super) fn new(previous: Option<Self>, at: MonoTime, clock_ms: u64) -> Self {
+        let known = previous.map(|previous| previous.worker_time(at)).unwrap_or_default();
+        Self { at, worker_time: known.max(MonoTime(0).plus_ms(clock_ms)) }
+    }
+
+    /// A lower bound of the worker's clock, which may run a tenth slower.
+    fn worker_time(self, at: MonoTime) -> MonoTime {
+        MonoTime(self.worker_time.0.saturating_add(at.0.saturating_sub(self.at.0) / 10 * 9))
+    }
+
+    pub(super) fn worker_ms(self, at: MonoTime) -> u64 {
+        self.worker_time(at).ms_since(MonoTime(0))
+    }
+}
