@@ -32,7 +32,7 @@ async fn held_and_buffered_leases_survive_a_resumed_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn after_a_broker_restart_old_leases_are_lost_and_the_buffer_is_dropped() {
+async fn after_a_broker_restart_held_leases_survive_and_the_buffer_is_redelivered() {
     let mut fixture = Fixture::new("--set lease_ms=1h");
     fixture.pipe("queue put q", &numbers(3));
     let mut worker = connect(&fixture.broker.client).await.worker("q", WorkerConfig::default()).await.unwrap();
@@ -41,17 +41,30 @@ async fn after_a_broker_restart_old_leases_are_lost_and_the_buffer_is_dropped() 
     wait_until("the worker notices the crash", || worker.unavailable().is_some());
     fixture.broker = fixture.broker.start_again(&fixture.scratch);
 
-    assert_eq!(first.extend(Duration::from_secs(1)).await, Err(SettleError::LeaseLost));
-    let again = next(&mut worker).await;
-    assert_eq!((again.offset().0, again.attempt()), (0, 1));
-    assert_eq!(first.ack().await, Err(SettleError::LeaseLost));
-    assert_eq!(again.ack().await, Ok(()));
-    // Its redelivery is in the buffer, and is acknowledged in its place.
+    // A worker's first delivery has no reservation yet, so its leases were committed.
+    assert_eq!(first.extend(Duration::from_secs(60)).await, Ok(()));
+    assert_eq!(first.ack().await, Ok(()));
     assert_eq!(second.ack().await, Ok(()));
     let last = next(&mut worker).await;
-    assert_eq!(last.offset().0, 2);
+    assert_eq!((last.offset().0, last.redelivered()), (2, true));
     assert_eq!(last.ack().await, Ok(()));
     assert_eq!(fixture.count("q", "acked"), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_buffered_redelivery_is_acknowledged_in_place_of_a_lost_lease() {
+    let fixture = Fixture::new("--set lease_ms=1h --set retry_backoff_ms=0");
+    fixture.pipe("queue put q", "first\n");
+    let mut worker = connect(&fixture.broker.client).await.worker("q", WorkerConfig::default()).await.unwrap();
+    let message = next(&mut worker).await;
+    message.extend(Duration::from_millis(1)).await.unwrap();
+    wait_until("the message is leased again", || {
+        let message = &fixture.json("queue peek q")[0];
+        message["failures"] == 1 && message["state"] == "leased"
+    });
+    assert_eq!(message.extend(Duration::from_secs(1)).await, Err(SettleError::LeaseLost));
+    assert_eq!(message.ack().await, Ok(()));
+    assert_eq!(fixture.count("q", "acked"), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

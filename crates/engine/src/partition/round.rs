@@ -86,7 +86,9 @@ impl Partition {
         let rides_along = self.log.unflushed_bytes() >= FLUSH_BYTES && self.rides_along(env, raft);
         // A move's small chunks are written as they arrive, so that they do not add up to a burst.
         let flushes_all = is_stopping || (self.receiver.is_unfinished() && self.replica.is_moving_here());
-        self.files.flush(env, &mut self.log, flushes_all, rides_along);
+        let may_close = !self.replica.is_failed() && !self.receiver.is_unfinished();
+        let is_closing = may_close && self.files.compactor.close_active_segment(env, &mut self.log);
+        self.files.flush(env, &mut self.log, flushes_all || is_closing, rides_along);
         self.log.trim(tail_bytes);
         if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
             self.run_periodic_tasks(env, outbox, raft, is_stopping);
@@ -141,13 +143,11 @@ impl Partition {
         let time = self.clock.for_ages(env.now);
         self.log.segments.set_segment_bytes(pressure::segment_bytes(env, topic));
         pressure::purge_surplus(env, raft, &self.replica, &self.log);
-        if self.log.unflushed_bytes() == 0 && !self.log.is_in_flight() {
-            if self.files.compactor.needs_active_segment {
-                self.log.segments.close();
-            } else if topic.config.compacts() || topic.config.segment_ms.is_some() {
-                self.log.segments.close_if_old(time);
-            }
+        let is_flushed = self.log.unflushed_bytes() == 0 && !self.log.is_in_flight();
+        if is_flushed && (topic.config.compacts() || topic.config.segment_ms.is_some()) {
+            self.log.segments.close_if_old(time);
         }
+        self.files.compactor.close_active_segment(env, &mut self.log);
         self.files.compactor.consider(env, topic, (&self.log, &self.state), time);
         if topic.config.compacts() {
             let clean = self.log.segments.compaction_progress().clean.max(self.log.segments.start_offset());

@@ -37,6 +37,8 @@ const EARLY_BYTES_MIN: u64 = 256 << 10;
 const BACKOFF_FACTOR: u64 = 4;
 /// Enough for ten million keys.
 const MAP_BYTES_MAX: u64 = 192 << 20;
+/// The least time between two early closes of the active segment.
+const CLOSE_INTERVAL_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub(crate) struct Compactor {
@@ -49,7 +51,8 @@ pub(crate) struct Compactor {
     /// A pass is due, and waits for another partition's.
     pub(super) is_waiting: bool,
     /// A pass would be due if the active segment were closed.
-    pub(crate) needs_active_segment: bool,
+    needs_active_segment: bool,
+    next_close: MonoTime,
     is_cancelled: bool,
     /// The topic, and its version whose rules the pass follows.
     rules: Option<(TopicId, u64)>,
@@ -147,6 +150,18 @@ impl Compactor {
         let end = log.segments.compaction_candidates(log.end(), WallMs(i64::MAX)).end;
         self.needs_active_segment = is_due(log.end());
         is_due(end).then(|| (end, Keep::Offsets(Box::new(move |range| open.range_cardinality(range) > 0))))
+    }
+
+    /// Closes the active segment if a pass needs it. Returns whether that waits for a flush, which must then not be
+    /// deferred: steady writes would never leave the log flushed.
+    pub(crate) fn close_active_segment(&mut self, env: &Env, log: &mut Log) -> bool {
+        let is_due = self.needs_active_segment && self.next_close <= env.now.mono;
+        let is_flushed = log.unflushed_bytes() == 0 && !log.is_in_flight();
+        if is_due && is_flushed {
+            log.segments.close();
+            self.next_close = env.now.mono.plus_ms(CLOSE_INTERVAL_MS);
+        }
+        is_due && !is_flushed
     }
 
     pub(crate) fn cancel(&mut self) {
