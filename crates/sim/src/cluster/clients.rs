@@ -80,6 +80,9 @@ impl Cluster {
                 (ConnectionCommand::Send(_) | ConnectionCommand::Close, None) => {}
             }
         }
+        if let Some(partition) = self.board.jobs.unconfirmed_job.take() {
+            super::worker_outage::with_leader_crash(self, client, partition);
+        }
         if let Some(text) = self.board.jobs.late_signal.take() {
             self.report(lease_loss_is_signalled_in_time::NAME, text);
         }

@@ -1,5 +1,7 @@
 //! Cuts a library worker off from every node for longer than its grace, so that the other worker gets its running jobs.
 
+use lockgate_wire::PartitionId;
+
 use super::Cluster;
 use crate::rng::Rng;
 use crate::time::{SECOND, Time};
@@ -16,6 +18,10 @@ pub(super) fn start(cluster: &mut Cluster, rng: &mut Rng) -> Time {
     let until = cluster.now + if is_reset { AFTER_RESET } else { SILENCE };
     cluster.faults.count("worker outages");
     cluster.board.jobs.long_jobs_run_until = until;
+    if is_reset && rng.coin() {
+        cluster.board.jobs.wants_unconfirmed_job = true;
+        return until;
+    }
     let links: Vec<_> = cluster.clients[client].links.values().copied().collect();
     if is_reset {
         links.into_iter().for_each(|link| cluster.reset_link(link, rng));
@@ -25,4 +31,17 @@ pub(super) fn start(cluster: &mut Cluster, rng: &mut Rng) -> Time {
     }
     (0..cluster.machines.len()).for_each(|node| cluster.block_client(client, node, until));
     until
+}
+
+/// Starts the outage of a worker that has just started a job, and kills the leader before it logs that lease.
+pub(super) fn with_leader_crash(cluster: &mut Cluster, client: usize, partition: u32) {
+    let topic = cluster.board.jobs.queue.expect("a job has a queue");
+    let group = cluster.catalog.assignment(PartitionId { topic, partition }).expect("the queue is never deleted").group;
+    for node in 0..cluster.machines.len() {
+        cluster.block_client(client, node, cluster.board.jobs.long_jobs_run_until);
+        if cluster.machines[node].leads(group, cluster.now) {
+            cluster.faults.count("crashes with an unlogged lease");
+            cluster.crash(node, false, SECOND / 10);
+        }
+    }
 }

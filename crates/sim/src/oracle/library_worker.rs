@@ -35,6 +35,10 @@ pub struct Jobs {
     pub holders: Holders,
     /// No long job finishes before this time.
     pub long_jobs_run_until: Time,
+    /// The next job is a long one without a confirmation, if it starts before `long_jobs_run_until`.
+    pub wants_unconfirmed_job: bool,
+    /// The partition of that job, once it has started.
+    pub unconfirmed_job: Option<u32>,
     /// The first lease whose loss was signalled too late.
     pub late_signal: Option<String>,
     /// The last confirmed lease whose loss was signalled.
@@ -182,10 +186,16 @@ impl LibraryWorker {
                 .jobs
                 .iter()
                 .all(|job| job.confirmation.is_none() || job.lease.record.partition != lease.record.partition);
+            let seen = &mut environment.board.jobs;
+            let is_unconfirmed =
+                std::mem::take(&mut seen.wants_unconfirmed_job) && environment.now < seen.long_jobs_run_until;
+            if is_unconfirmed {
+                seen.unconfirmed_job = Some(lease.record.partition);
+            }
             let extend = Operation::Extend { lease_ms: lease.lease_ms };
             let job = Job {
-                ends_at: environment.now + if is_long { LONG_JOB } else { 0 },
-                confirmation: is_long.then(|| worker.apply(&lease, extend).ok()).flatten(),
+                ends_at: environment.now + if is_long || is_unconfirmed { LONG_JOB } else { 0 },
+                confirmation: (is_long && !is_unconfirmed).then(|| worker.apply(&lease, extend).ok()).flatten(),
                 is_confirmed: false,
                 loss: worker.watch_lease(&lease),
                 lease,
