@@ -18,17 +18,12 @@ pub(super) struct Lookups {
 }
 
 impl Lookups {
-    /// Discards records that were read before this request and have been deleted since.
+    /// Discards records that were read before this request and have been deleted since. Those of a slow leader are kept,
+    /// as in the client's own prefetch.
     pub(super) async fn discard_deleted(&mut self, cx: &Cx, slots: &mut Slots) {
         let held = slots.holding_records(cx);
-        let found = self.look_up(cx, slots, &held, SLOW_PARTITION_MS).await;
-        for key in held {
-            let is_stale = match found.get(&key) {
-                Some((earliest, _)) => slots.slot(key).offset < *earliest,
-                // The repeated read is no long poll, so a slow partition still makes progress.
-                None => slots.is_long_poll(key),
-            };
-            if is_stale {
+        for (key, (earliest, _)) in self.look_up(cx, slots, &held, SLOW_PARTITION_MS).await {
+            if slots.slot(key).offset < earliest {
                 slots.read_again(key);
             }
         }

@@ -19,6 +19,8 @@ const STRAGGLER_MS: u64 = 20;
 pub(super) const MAX_READS: usize = 32;
 /// This last part of a response stays empty. Filling it would take another round of reads, too small for direct I/O.
 const REMAINDER_DIVISOR: usize = 8;
+/// A response with a lower limit would drop most of what polls of all partitions return.
+const SPARSE_LIMIT_MIN: usize = 1 << 20;
 /// Long polls of one partition in one request.
 const MAX_POLLS: u32 = 1_000;
 /// How long a parked poll waits, plus up to half of that so that a topic's polls do not expire together.
@@ -94,6 +96,7 @@ impl<'a> Gather<'a> {
 
     pub(super) async fn run(mut self, max_wait_ms: u64) -> BTreeMap<Key, Part> {
         self.wait(max_wait_ms).await;
+        self.park_unvisited();
         self.cx.fetching_bytes.set(0);
         for (key, error) in self.errors {
             let source = self.slots.source(key.0);
@@ -173,6 +176,19 @@ impl<'a> Gather<'a> {
             self.park(key);
         } else if !part.is_finished {
             self.slots.mark_due(key);
+        }
+    }
+
+    /// A read reserves its partition's whole limit, so a round trip covers only a few partitions. If those had little
+    /// data, polls of all the others let the next request collect them at once.
+    fn park_unvisited(&mut self) {
+        let is_sparse = (1..self.max_bytes / REMAINDER_DIVISOR).contains(&self.bytes);
+        if is_sparse && self.max_bytes >= SPARSE_LIMIT_MIN && !self.has_failed && self.slots.overflowed.is_none() {
+            while self.polls.bytes(self.cx.calls_in_flight(), self.slots.calls()).is_some()
+                && let Some(key) = self.slots.next_due()
+            {
+                self.park(key);
+            }
         }
     }
 

@@ -235,7 +235,7 @@ impl Slots {
     }
 
     /// Whether a partition's current read is a long poll.
-    pub(super) fn is_long_poll(&self, key: Key) -> bool {
+    fn is_long_poll(&self, key: Key) -> bool {
         !self.reserved.contains_key(&key)
     }
 

@@ -142,6 +142,22 @@ fn partitions_beyond_the_size_limit_report_their_offsets() {
 }
 
 #[test]
+fn slow_leaders_do_not_slow_the_first_sweep_of_many_partitions() {
+    let mut fixture = Fixture::new(Layout::Gateway);
+    let (client, topic) = fixture.kafka_topic(90, &[]);
+    let gateway = fixture.brokers.connect(("t", 0)).node;
+    let local: Vec<u32> = (0..90).filter(|index| fixture.brokers.leader(("t", *index)) == gateway).collect();
+    fixture.call(client, &kafka::produce(&topic, (0..90).map(|index| (index, batch(&["a"])))));
+    fixture.brokers.cluster.forward.holds_responses = true;
+    let mut offsets = [0; 90];
+    for _ in 0..2 {
+        let response = fixture.call(client, &kafka::fetch(&topic, (0..).zip(offsets)).with_max_bytes(50 << 20));
+        summary(&response).into_iter().for_each(|(index, count)| offsets[index as usize] += count.unwrap() as i64);
+    }
+    assert!(local.len() >= 20 && local.iter().all(|index| offsets[*index as usize] == 1), "{local:?} {offsets:?}");
+}
+
+#[test]
 fn thousands_of_unknown_partitions_get_no_session() {
     let mut fixture = Fixture::new(Layout::Standalone);
     let (client, topic) = fixture.kafka_topic(1, &[]);
