@@ -41,7 +41,8 @@ DIFFERENCES = {
         "Produce.invalid-checksum.*.error_code",
     ],
     "Fetch reads ahead, so its log start offset can be old. "
-    "A client that keeps fetching within 100 ms can get records that were deleted since its previous request. "
+    "A client that keeps fetching within 100 ms, or whose leader is slow, "
+    "can get records that were deleted since its previous request. "
     "Each partition's first batch may exceed that partition's limit. Aborted transactions are empty, never null.": [
         "Fetch.read-ahead.*.log_start_offset",
         "Fetch.oversized.*.partitions.[123].records*",

@@ -34,6 +34,10 @@ def fetch(p: Probe, label: str, topic: str, offsets: dict[int, int], **fields: A
     return p.call("Fetch", label, **fetch_fields(p, topic, offsets, **fields))
 
 
+def is_reached(partition: Any, offset: int) -> bool:
+    return bool(partition.error_code or partition.records or 0 <= partition.high_watermark == offset)
+
+
 def fetch_all(p: Probe, label: str, topic: str, offsets: dict[int, int], **fields: Any) -> None:
     """Uses a connection that has not read ahead, and repeats partitions that were not reached."""
     reached: dict[int, Any] = {}
@@ -44,7 +48,7 @@ def fetch_all(p: Probe, label: str, topic: str, offsets: dict[int, int], **field
             response = wire.call("Fetch", p.version("Fetch"), **fetch_fields(p, topic, rest, **fields))
             [result] = response.responses
             assert sorted(one.partition_index for one in result.partitions) == sorted(rest)
-            found = (one for one in result.partitions if one.error_code or one.high_watermark >= 0)
+            found = (one for one in result.partitions if is_reached(one, rest[one.partition_index]))
             reached.update({one.partition_index: one for one in found})
             result.partitions = list(reached.values())
             return len(reached) == len(offsets) and response
