@@ -7,10 +7,9 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use lockgate_engine::{ClusterSecret, ClusterView, NodeCredential, PeerSecret};
+use lockgate_engine::{ClusterSecret, NodeCredential, PeerSecret};
 use lockgate_wire::{NodeId, Uid, WallMs};
 
-use crate::data_dir::{derive_admin_key, is_valid_key};
 use crate::random::random;
 
 /// Makes a leaked secret recognizable.
@@ -102,11 +101,6 @@ impl ClusterKey {
             Ok(PeerSecret::Node(NodeCredential::issue(secret, self.cluster, node, now)))
         };
         Ok(Self { secret: issue(&self.secret)?, previous: self.previous.as_ref().map(issue).transpose()?, ..*self })
-    }
-
-    /// Whether the cluster accepts the API key that this secret derives, or during a rotation the previous one.
-    pub fn derives_admin_key_of(&self, view: &ClusterView) -> bool {
-        derive_admin_key(self).is_some_and(|key| is_valid_key(view, &key))
     }
 
     /// Fails if this is the credential of another node.

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use lockgate_server::data_dir::accepts_derived_key;
 use lockgate_server::{ClusterKey, ServerError};
 use lockgate_wire::Uid;
 use serde_json::json;
@@ -48,7 +49,7 @@ async fn check_admin_key_revoked(both: &ClusterKey, global: &Global) -> Result<(
             both.cluster
         )));
     }
-    if both.derives_admin_key_of(&catalog.view()) {
+    if accepts_derived_key(&catalog.view(), both) {
         let message = "the previous secret derives the API key admin, which is still valid; create another key with its \
              grants and run `lockgate key delete admin`, or pass --keep-admin-key";
         return Err(Failure::Usage(message.into()));

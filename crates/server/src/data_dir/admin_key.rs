@@ -22,9 +22,14 @@ const NAME: &str = "admin";
 const MAX_FILE_BYTES: u64 = 4096;
 
 /// The founders' key. A rotation does not change it, so it comes from the older secret. `None` for a node credential.
-pub(crate) fn derive(cluster: &ClusterKey) -> Option<ApiKey> {
+fn derive(cluster: &ClusterKey) -> Option<ApiKey> {
     let secret = cluster.previous.as_ref().unwrap_or(&cluster.secret).shared()?;
     Some(ApiKey::new(NAME, secret.derive("admin key")))
+}
+
+/// Whether the cluster accepts the API key that this secret derives, or during a rotation the previous one.
+pub fn accepts_derived_key(view: &ClusterView, cluster: &ClusterKey) -> bool {
+    derive(cluster).is_some_and(|key| is_valid(view, &key))
 }
 
 pub(crate) fn is_valid(view: &ClusterView, key: &ApiKey) -> bool {

@@ -26,8 +26,8 @@ use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::cluster_key::ClusterKey;
 use crate::disk::{DIRECTORY_MODE, RealDisk};
-pub use admin_key::FILE as ADMIN_KEY_FILE;
-pub(crate) use admin_key::{derive as derive_admin_key, is_valid as is_valid_key};
+pub(crate) use admin_key::is_valid as is_valid_key;
+pub use admin_key::{FILE as ADMIN_KEY_FILE, accepts_derived_key};
 pub use identity::{BootstrapMode, Identity, IdentityError};
 pub use reading::ReadDir;
 

@@ -2,7 +2,7 @@
 
 use super::supervise::Node;
 use crate::cluster_key::ClusterKey;
-use crate::data_dir::{ADMIN_KEY_FILE, is_valid_key};
+use crate::data_dir::{ADMIN_KEY_FILE, accepts_derived_key, is_valid_key};
 
 impl Node {
     /// Needs the catalog, so the node must be ready.
@@ -13,7 +13,7 @@ impl Node {
                 "this node still accepts the previous cluster secret; once every node runs with the new one, continue \
                  with `lockgate cluster secret --finish-rotation`"
             );
-            if key.derives_admin_key_of(&view) {
+            if accepts_derived_key(&view, key) {
                 tracing::warn!(
                     "the API key admin is derived from the previous cluster secret, which blocks the rotation; create \
                      another key with its grants, then run `lockgate key delete admin`"
