@@ -274,6 +274,13 @@ pub enum Observation {
     Settings(SettingsEvent),
     /// An event of a tenant's signing keys.
     Keys(KeyEvent),
+    /// The response to a tenant manager's request about an identity provider.
+    Provider {
+        /// The request.
+        attempt: ProviderAttempt,
+        /// Whether it succeeded; otherwise it was forbidden.
+        was_allowed: bool,
+    },
     /// An event of the group with Kafka's classic protocol.
     Classic(ClassicEvent),
     /// An event of the cache.
@@ -478,6 +485,23 @@ pub enum SettingsEvent {
         /// The value.
         value: u64,
     },
+}
+
+/// A tenant manager's request about an identity provider.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ProviderAttempt {
+    /// Set a provider that gives the tenant's roles.
+    GiveTenantRoles,
+    /// Set a provider that gives cluster roles.
+    GiveClusterRoles,
+    /// Change the issuer of the operators' provider, which gives cluster roles.
+    Edit,
+    /// Replace the operators' provider with one that gives the tenant's roles.
+    TakeOver,
+    /// Delete the operators' provider.
+    Delete,
+    /// Revoke the keys that sign the operators' tokens.
+    RevokeKeys,
 }
 
 /// A response to the only client that rotates a tenant's signing keys.

@@ -55,6 +55,7 @@ mod revoked_keys_never_return;
 pub mod scrubs_find_damage_only;
 mod settings_change_one_at_a_time;
 mod settles_are_final;
+mod tenants_give_no_cluster_roles;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -168,6 +169,7 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<caches_are_linearizable::CachesAreLinearizable>::default(),
         Box::<transactions_are_atomic::TransactionsAreAtomic>::default(),
         Box::<revoked_keys_never_return::RevokedKeysNeverReturn>::default(),
+        Box::<tenants_give_no_cluster_roles::TenantsGiveNoClusterRoles>::default(),
         Box::<settings_change_one_at_a_time::SettingsChangeOneAtATime>::default(),
         Box::<one_vote_per_term::OneVotePerTerm>::default(),
         Box::<one_leader_per_term::OneLeaderPerTerm>::default(),

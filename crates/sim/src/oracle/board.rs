@@ -98,6 +98,8 @@ pub struct Board {
     pub knows_admin: bool,
     /// The guest's permissions.
     pub grants: GrantHistory,
+    /// Whether the user who manages the identity providers' tenants is known to exist.
+    pub tenant_manager_exists: bool,
     /// Cursors that never move backwards and cannot be lost, with a lower bound of their positions.
     pub steady_cursors: BTreeMap<String, (PartitionId, u64)>,
     /// The most recently opened session. Other clients may steal it.

@@ -149,6 +149,7 @@ impl World {
         }
         clients.extend(crate::oracle::cache_oracles(seed, clients.len() as u32, 0));
         clients.extend(crate::oracle::table_oracle(seed, clients.len() as u32, 0));
+        clients.extend(crate::oracle::provider_oracles(seed, clients.len() as u32));
         let count = clients.len();
         Self {
             seed,
