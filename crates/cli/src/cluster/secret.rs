@@ -4,16 +4,21 @@ use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use lockgate_server::data_dir::accepts_derived_key;
 use lockgate_server::{ClusterKey, ServerError};
-use lockgate_wire::Uid;
+use lockgate_wire::{Uid, proto};
 use serde_json::json;
 
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::{connect, output};
+
+/// How long to wait for the nodes' heartbeats, which a new catalog leader does not have yet.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct Secret {
@@ -32,15 +37,51 @@ pub(crate) struct Secret {
     /// Finish without checking that the cluster rejects the API key admin, which the previous secret derives
     #[arg(long, requires = "finish_rotation")]
     keep_admin_key: bool,
+    /// Finish without checking that every node has restarted with the new secret
+    #[arg(long, requires = "finish_rotation")]
+    skip_node_check: bool,
 }
 
 pub(crate) fn parse_cluster(text: &str) -> Result<Uid, String> {
     Uid::parse(text).ok_or_else(|| "a cluster id has 32 hexadecimal digits".into())
 }
 
-/// Fails while the previous secret still gives access through the key that it derives. Only the operator can revoke
-/// that key without locking anybody out.
-async fn check_admin_key_revoked(both: &ClusterKey, global: &Global) -> Result<(), Failure> {
+/// Fails unless every node reports the new secret. Nodes that drop the previous one would reject the others.
+async fn check_nodes_restarted(secret_id: u64, global: &Global) -> Result<(), Failure> {
+    let cluster = global.client.get().expect("reading the catalog has connected").admin().cluster();
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    loop {
+        let nodes = cluster.describe().await?.nodes;
+        if nodes.iter().all(|node| !node.secret_ids.is_empty()) || Instant::now() >= deadline {
+            return check_reports(&nodes, secret_id).map_err(Failure::Usage);
+        }
+        tokio::time::sleep(REPORT_POLL_INTERVAL).await;
+    }
+}
+
+fn check_reports(nodes: &[proto::NodeStatus], secret_id: u64) -> Result<(), String> {
+    let describe = |node: &proto::NodeStatus| match node.secret_ids.is_empty() {
+        true => format!("node {} has not reported its secrets", node.node_id),
+        false => format!("node {} lacks the new secret", node.node_id),
+    };
+    let pending: Vec<_> = nodes.iter().filter(|node| !node.secret_ids.contains(&secret_id)).map(describe).collect();
+    if pending.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "finishing the rotation could cut nodes off: {}; restart each with both secrets and check `lockgate cluster \
+         status`, or pass --skip-node-check",
+        pending.join(", ")
+    ))
+}
+
+/// Fails while a node still needs the previous secret, or that secret still gives access through the key that it
+/// derives. Only the operator can revoke that key without locking anybody out.
+async fn check_may_finish(both: &ClusterKey, args: &Secret, global: &Global) -> Result<(), Failure> {
+    let checks_admin_key = !args.keep_admin_key && both.secret.shared().is_some();
+    if args.skip_node_check && !checks_admin_key {
+        return Ok(());
+    }
     let catalog = super::transfer::current_catalog(global).await?;
     let cluster = catalog.view().cluster_id;
     if cluster != both.cluster {
@@ -49,7 +90,10 @@ async fn check_admin_key_revoked(both: &ClusterKey, global: &Global) -> Result<(
             both.cluster
         )));
     }
-    if accepts_derived_key(&catalog.view(), both) {
+    if !args.skip_node_check {
+        check_nodes_restarted(both.secret.id(), global).await?;
+    }
+    if checks_admin_key && accepts_derived_key(&catalog.view(), both) {
         let message = "the previous secret derives the API key admin, which is still valid; create another key with its \
              grants and run `lockgate key delete admin`, or pass --keep-admin-key";
         return Err(Failure::Usage(message.into()));
@@ -67,9 +111,7 @@ fn key(args: &Secret, global: &Global) -> Result<ClusterKey, Failure> {
     if args.rotate.is_some() {
         ClusterKey::generate_for(old.cluster).map_err(no_entropy)?.replacing(old).map_err(unusable)
     } else if old.previous.is_some() {
-        if !args.keep_admin_key && old.secret.shared().is_some() {
-            connect::run(global, check_admin_key_revoked(&old, global))?;
-        }
+        connect::run(global, check_may_finish(&old, args, global))?;
         Ok(ClusterKey { previous: None, ..old })
     } else {
         Err(Failure::Usage(format!("{} has only one secret; give the file that --rotate wrote", file.display())))
@@ -124,6 +166,15 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    fn names_nodes_with_old_or_unknown_secrets() {
+        let node = |node_id, ids: &[u64]| proto::NodeStatus { node_id, secret_ids: ids.into(), ..Default::default() };
+        let nodes = [node(1, &[8, 7]), node(2, &[8]), node(3, &[7]), node(4, &[])];
+        assert_eq!(check_reports(&nodes[..2], 8), Ok(()));
+        let error = check_reports(&nodes, 8).unwrap_err();
+        assert!(error.contains(": node 3 lacks the new secret, node 4 has not reported its secrets;"), "{error}");
+    }
 
     #[test]
     fn a_secrets_file_is_its_owners_alone_and_never_written_over() {

@@ -65,6 +65,11 @@ fn the_secret_is_rotated_in_rolling_restarts() {
     for (step, has_both) in [("--rotate", true), ("--finish-rotation", false)] {
         members.secret = members.run(&format!("cluster secret {step} secret"));
         for (id, secret) in [(1, members.secret.clone()), (2, issue(&members, 2)), (3, members.secret.clone())] {
+            if has_both && id == 3 {
+                let finish = "cluster secret --finish-rotation secret --keep-admin-key";
+                members.fails(finish, 2, "node 3 lacks the new secret");
+                members.run(&format!("{finish} --skip-node-check"));
+            }
             members.stop(id);
             // The majority now needs a link between nodes that may have different files.
             members.produce("t", "a\n");

@@ -216,6 +216,11 @@ impl Peers {
         self.nodes().filter(|link| link.shards().is_some()).map(|link| link.node)
     }
 
+    /// The ids of the cluster secrets that this node accepts.
+    pub(crate) fn secret_ids(&self) -> Vec<u64> {
+        self.handshake.prover.secret_ids()
+    }
+
     pub(crate) fn unreachable(&self) -> impl Iterator<Item = NodeId> {
         self.nodes().filter(|link| link.shards().is_none()).map(|link| link.node)
     }

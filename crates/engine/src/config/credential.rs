@@ -47,6 +47,11 @@ pub(crate) struct Subject {
 }
 
 impl PeerSecret {
+    /// The id that nodes report for the cluster secret. It depends on neither the cluster nor the node.
+    pub fn id(&self) -> u64 {
+        Signer::new(self, Uid::default(), NodeId(0)).secret_id()
+    }
+
     /// The cluster secret, if this is it.
     pub fn shared(&self) -> Option<&ClusterSecret> {
         match self {

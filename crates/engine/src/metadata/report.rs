@@ -121,6 +121,10 @@ pub(super) fn describe(
             is_state_unknown,
             cannot_reach: last.map(|(_, last)| last.cannot_reach.clone()).unwrap_or_default(),
             catalog_version: if *node == own { view.version } else { last.map_or(0, |(_, last)| last.catalog_version) },
+            secret_ids: match cx.peers.as_ref() {
+                Some(peers) if *node == own => peers.secret_ids(),
+                _ => last.map(|(_, last)| last.secret_ids.clone()).unwrap_or_default(),
+            },
             ..counts
         });
     }
