@@ -277,7 +277,7 @@ impl Partition {
         let Some(service) = self.service.as_mut().and_then(|service| service.deliveries()) else { return };
         if let Err((reader, segment, error)) = service.read_done(env.now.mono, &self.log, token, result) {
             let error = self.read_failed(env, outbox, raft, segment, &error);
-            self.deliveries().into_iter().for_each(|service| service.fail_reader(outbox, reader, &error));
+            self.deliveries().into_iter().for_each(|service| service.fail_reader(env, outbox, reader, &error));
         }
     }
 

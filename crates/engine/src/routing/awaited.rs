@@ -82,7 +82,13 @@ mod tests {
 
     #[test]
     fn reports_only_persistent_lookups_until_they_stop() {
-        let client = Client { address: "10.0.0.1:5".into(), id: "app".into(), certificate: None, is_direct: false };
+        let client = Client {
+            address: "10.0.0.1:5".into(),
+            id: "app".into(),
+            certificate: None,
+            is_direct: false,
+            signals_lease_loss: false,
+        };
         let (mut awaited, view, at) = (AwaitedTopics::default(), ClusterView::default(), |ms| MonoTime(0).plus_ms(ms));
         for (name, count, pause_ms, logged) in [("burst", 100, 1, 0), ("rare", 2, 9_000, 0), ("steady", 10, 1_000, 1)] {
             assert_eq!((0..count).filter_map(|n| awaited.count(at(n * pause_ms), name, &client)).count(), logged);

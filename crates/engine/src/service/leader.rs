@@ -113,7 +113,7 @@ pub(crate) trait Deliveries {
     ) -> Result<(), (u64, Option<Offset>, SegmentError)>;
 
     /// Ends a reader's subscriptions because its records cannot be read.
-    fn fail_reader(&mut self, outbox: &mut Outbox, reader: u64, error: &Error);
+    fn fail_reader(&mut self, env: &Env, outbox: &mut Outbox, reader: u64, error: &Error);
 }
 
 /// The conditions of a round.

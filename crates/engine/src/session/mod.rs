@@ -254,7 +254,7 @@ impl Sessions {
         }
     }
 
-    /// Closes a client's connection for an operator, without a reconnect grace. Returns whether it was open here.
+    /// Closes a client's connection for an operator, and ends its session. Returns whether it was open here.
     pub(crate) fn disconnect(&mut self, env: &Env, outbox: &mut Outbox, connection: ConnectionId) -> bool {
         let key = SessionKey::direct(connection);
         let open = self.attached.get_mut(&key).filter(|session| !key.is_forwarded() && session.phase != Phase::Closed);
@@ -264,7 +264,13 @@ impl Sessions {
         let Client { address, id, .. } = &session.client;
         outbox.log(Level::Info, format!("connection from {address} (client '{id}') closed by an operator"));
         outbox.metrics.connections_by_operator += 1;
-        self.terminate(env, outbox, key);
+        if let Some((serial, _)) = session.release() {
+            // A library worker relies on its leases until it has signalled their loss.
+            if !session.client.signals_lease_loss {
+                session.departure = Departure::Closed;
+            }
+            self.release(env, outbox, serial, key, None);
+        }
         self.abort(outbox, key, &Error::new(ErrorKind::ConnectionLost, "an operator closed this connection"));
         true
     }

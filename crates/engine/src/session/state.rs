@@ -48,6 +48,8 @@ pub(crate) struct Client {
     pub(crate) certificate: Option<Arc<[String]>>,
     /// No proxy is in between, so the end of the stream comes from the client's machine.
     pub(crate) is_direct: bool,
+    /// Its workers stop their jobs when they lose contact, so their leases should last until then.
+    pub(crate) signals_lease_loss: bool,
 }
 
 impl Client {
@@ -112,7 +114,13 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(env: &Env, address: Arc<str>, listener: Listener) -> Self {
         Self {
-            client: Client { address, id: String::new(), certificate: None, is_direct: false },
+            client: Client {
+                address,
+                id: String::new(),
+                certificate: None,
+                is_direct: false,
+                signals_lease_loss: false,
+            },
             listener,
             phase: Phase::Handshake,
             protocol: "",

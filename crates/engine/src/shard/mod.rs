@@ -3,6 +3,7 @@
 //! Inputs are handled one by one. What they have in common is done once per round: publishes become proposals, all Raft
 //! groups share one journal write, and readers are served.
 
+mod deliveries;
 mod events;
 mod fitness;
 mod messages;

@@ -8,10 +8,9 @@ use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, PartitionId, Subscri
 use super::Shard;
 use crate::admission::{Admission, Admitted, Source};
 use crate::api::mesh::Message;
-use crate::api::mesh::SubscriptionEvent;
 use crate::api::{
-    Closed, ControllerRequest, Delivery, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo,
-    Request, Response, SessionKey, StreamRequest, native,
+    Closed, ControllerRequest, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request,
+    Response, SessionKey, StreamRequest, native,
 };
 use crate::config::placement::{METADATA_SHARD, shard_of};
 use crate::frontend;
@@ -19,7 +18,7 @@ use crate::metadata::{Queries, redact};
 use crate::quota::{Context, Deferred, Quotas};
 use crate::routing::Route;
 use crate::runtime::Ticket;
-use crate::session::{Continued, Delivered, Phase, admit, reconcile};
+use crate::session::{Continued, Phase, admit, reconcile};
 
 impl Shard {
     pub(super) fn frame(&mut self, key: SessionKey, frame: Frame) {
@@ -291,10 +290,21 @@ impl Shard {
     }
 
     /// Ends a subscription that its session has already removed.
-    fn unsubscribe_silently(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) {
+    pub(super) fn unsubscribe_silently(
+        &mut self,
+        key: SessionKey,
+        partition: PartitionId,
+        subscription: SubscriptionId,
+    ) {
+        let origin = self.charge_unsubscribe(key, subscription);
+        self.unsubscribe(origin, partition, subscription);
+    }
+
+    /// Starts an internal request, whose completion frees the subscription's id.
+    pub(super) fn charge_unsubscribe(&mut self, key: SessionKey, subscription: SubscriptionId) -> Origin {
         let origin = Origin::internal(self.env.session(key), Op::Unsubscribe, subscription);
         self.sessions.charge(origin);
-        self.unsubscribe(origin, partition, subscription);
+        origin
     }
 
     fn reconcile(&mut self, origin: Origin, listed: &proto::Reconcile) -> Result<(), Error> {
@@ -427,41 +437,6 @@ impl Shard {
         }
     }
 
-    fn deliver(&mut self, key: SessionKey, delivery: Delivery) {
-        let subscription = delivery.subscription();
-        let is_local = |partition| !self.gateway.relays(key, partition, subscription);
-        if let Some(partition) = self.sessions.defer(key, &delivery, is_local) {
-            let event = SubscriptionEvent::Dropped;
-            return self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
-        }
-        match self.sessions.deliver(key, delivery) {
-            Delivered::Held => {}
-            Delivered::Taken(partition) => self.pace(key, subscription, Deferred::Slot(partition, subscription)),
-            Delivered::Ended(partition) => self.unsubscribe_silently(key, partition, subscription),
-        }
-    }
-
-    /// A session's transport has passed on bytes.
-    pub(super) fn sent(&mut self, key: SessionKey, bytes: usize) {
-        for (partition, subscription) in self.sessions.sent(key, bytes) {
-            self.pace(key, subscription, Deferred::Slot(partition, subscription));
-        }
-        self.gateway.client_drained(key);
-    }
-
-    /// Frees a subscription's slot. A relayed subscription has none here: byte credit paces its owner.
-    fn delivery_taken(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) {
-        if self.gateway.relays(key, partition, subscription) {
-            return;
-        }
-        match (shard_of(partition, self.env.node.shards), self.env.session(key)) {
-            (shard, session) if shard == session.shard => {
-                self.replicas.with(partition, |partition| partition.delivery_taken(session, subscription));
-            }
-            (shard, _) => self.outbox.send_mesh(shard, Message::DeliveryTaken { partition, key, subscription }),
-        }
-    }
-
     /// A session's transport is gone.
     pub(super) fn detach(&mut self, key: SessionKey) {
         let Some(mut session) = self.sessions.detach(&self.env, &mut self.outbox, key) else { return };
@@ -556,7 +531,7 @@ impl Shard {
     }
 
     /// Passes on a subscription's delivery or free slot, now or once its tenant's read rate allows it.
-    fn pace(&mut self, key: SessionKey, subscription: SubscriptionId, work: Deferred) {
+    pub(super) fn pace(&mut self, key: SessionKey, subscription: SubscriptionId, work: Deferred) {
         let session = if self.quotas.is_active() { self.sessions.get(key) } else { None };
         let partition = session.and_then(|session| session.subscriptions.partition(subscription).ok());
         let ready = match partition.filter(|partition| !self.gateway.relays(key, *partition, subscription)) {

@@ -81,8 +81,8 @@ const close = ({ id, address, node, subscriptions }, refresh) =>
   confirm({
     title: `Close the connection from ${address}?`,
     text:
-      `This closes 1 connection to node ${node} with ${plural(subscriptions, "subscription")}, and releases its ` +
-      "leases. Most clients reconnect; to keep one out, delete its user or key.",
+      `This closes 1 connection to node ${node} with ${plural(subscriptions, "subscription")}. ` +
+      "Most clients reconnect; to keep one out, delete its user or key.",
     submit: "Close connection",
     action: async () => {
       await send("DELETE", `connections/${id}`);

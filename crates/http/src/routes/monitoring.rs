@@ -164,7 +164,8 @@ parameters! { ConnectionPath in Path { connection: String, } }
 
 /// Close a client's connection
 ///
-/// Its session ends, which releases its leases. The client may connect again.
+/// Its session ends, and the client may connect again. A library worker of 0.4.0 or later keeps its leases as after a
+/// reset; other clients' are released at once.
 #[utoipa::path(delete, path = "/v1/connections/{connection}", params(ConnectionPath),
     responses((status = 204, description = "Closed.")))]
 async fn close_connection(session: Session, Path(path): Path<ConnectionPath>) -> Result<StatusCode> {

@@ -1,6 +1,7 @@
 //! No other worker gets a message before its holder can know that the lease is lost.
 
 use lockgate_engine::Input;
+use lockgate_storage::disk::Disk;
 
 use super::*;
 
@@ -10,13 +11,16 @@ const PROXIED: u32 = 2;
 
 /// A worker that reports its port and its state, as the client library does.
 fn library_worker(q: &mut Queue, source_port: u32) -> Worker {
+    worker_with(q, 1, &proto::Hello { source_port: Some(source_port), ..Default::default() })
+}
+
+fn worker_with(q: &mut Queue, prefetch: u32, hello: &proto::Hello) -> Worker {
     q.describe();
-    let mut worker = q.member(1);
+    let mut worker = q.member(prefetch);
     let node = q.brokers.cluster.node(worker.client.node);
     worker.client.connection = node.connect_raw(0);
     node.lives(worker.client.connection);
-    let hello = proto::Hello { source_port: Some(source_port), ..Default::default() };
-    let _: proto::HelloOk = node.ask(worker.client.connection, &hello);
+    let _: proto::HelloOk = node.ask(worker.client.connection, hello);
     worker.work.state = Some(proto::WorkerState::default());
     q.subscribe(&mut worker, None).unwrap();
     worker
@@ -40,6 +44,61 @@ fn only_a_close_by_the_worker_itself_shortens_the_grace() {
             assert!(waited.abs_diff(grace_ms) < 500, "{port} {is_reset}: {waited}");
         }
     }
+}
+
+#[test]
+fn an_operators_disconnect_waits_for_the_signal_of_a_library_worker() {
+    for layout in Layout::ALL {
+        for (source_port, grace_ms) in [(Some(DIRECT), SILENCE_GRACE_MS), (None, 0)] {
+            let mut q = Queue::new(layout, &[]);
+            let mut worker = worker_with(&mut q, 1, &proto::Hello { source_port, ..Default::default() });
+            q.publish(&["a"]);
+            q.await_delivery(&mut worker);
+            let (mut other, operator) = (q.worker(1), q.brokers.connect_to(worker.client.node));
+            let proto::InspectNodeOk { incarnation, .. } =
+                q.brokers.ask(&operator, &proto::InspectNode::default()).unwrap();
+            let close = proto::CloseConnection { node_id: 0, incarnation, connection_id: worker.client.connection.0 };
+            assert!(q.brokers.ask::<_, proto::CloseConnectionOk>(&operator, &close).unwrap().existed);
+            let waited = q.await_delivery(&mut other).1;
+            assert!(waited.abs_diff(grace_ms) < 1_500, "{source_port:?}: {waited}");
+        }
+    }
+}
+
+#[test]
+fn an_oversized_delivery_keeps_the_workers_other_leases() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[]);
+        let hello = proto::Hello { source_port: Some(DIRECT), max_frame_bytes: 8 << 20, ..Default::default() };
+        let mut worker = worker_with(&mut q, 2, &hello);
+        q.publish(&["running"]);
+        let (running, _) = q.await_delivery(&mut worker);
+        q.publish(&[&"v".repeat(9 << 20)]);
+        q.advance(1_000);
+        q.closed(&worker);
+        q.ack(&worker, &running);
+        let mut other = q.worker(2);
+        assert_eq!(q.await_delivery(&mut other).0.len(), 1);
+    }
+}
+
+#[test]
+fn a_read_error_keeps_the_leases_of_running_jobs() {
+    let brokers = Brokers::with(Layout::Standalone, |config| config.limits.tail_bytes_per_shard = 0);
+    let mut q = Queue::on(brokers, TopicKind::Queue, &[]);
+    q.publish(&["pushed", "pulled", "unreadable"]);
+    let (mut worker, puller) = (library_worker(&mut q, DIRECT), q.member(1));
+    let (pushed, pulled) = (q.await_delivery(&mut worker).0, q.lease(&puller, 1));
+    q.advance(5_000);
+    let disk = &mut q.brokers.cluster.node(0).disk;
+    for file in disk.files(".log").into_iter().filter(|file| file.contains("partitions/")) {
+        disk.memory.remove(&file).unwrap();
+    }
+    q.worker(1);
+    q.advance(100);
+    assert_eq!(q.closed(&worker).0, proto::CloseReason::Error);
+    q.ack(&worker, &pushed);
+    q.ack(&puller, &pulled);
 }
 
 /// The leader has crashed right after it delivered "held".

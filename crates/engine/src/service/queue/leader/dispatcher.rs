@@ -452,7 +452,7 @@ impl Dispatcher {
     }
 
     pub(super) fn end(mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
-        self.members.close_all(outbox, reason, error);
+        self.members.close_links(outbox, reason, error);
         self.changes.end(outbox, error);
         self.lease_log.end(outbox, error);
         self.redrives.end(outbox);

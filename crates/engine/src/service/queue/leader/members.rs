@@ -501,19 +501,9 @@ impl Members {
         }
     }
 
-    /// Removes every member with an error, and returns the offsets that they held.
-    pub(super) fn close_all(&mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) -> Vec<u64> {
-        let Self { by_id: members, counter, mut ended, departed, .. } = std::mem::take(self);
-        ended.extend(
-            members
-                .values()
-                .flat_map(|member| member.leases.values())
-                .filter(|one| one.is_logged)
-                .map(|one| one.offset),
-        );
-        (self.counter, self.ended) = (counter, ended);
-        self.departed = departed.into_iter().chain(members.keys().copied()).collect();
-        for member in members.values() {
+    /// Ends every subscription and waiting request with an error.
+    pub(super) fn close_links(&self, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
+        for member in self.by_id.values() {
             match member.link {
                 Link::Subscribed { subscription: (session, subscription), .. } => {
                     outbox
@@ -524,7 +514,18 @@ impl Members {
                 Link::None | Link::Dormant(_) => {}
             }
         }
-        members.into_values().flat_map(|member| member.leases.into_values()).map(|lease| lease.offset).collect()
+    }
+
+    /// Reports an error to every member. They keep their leases, since their jobs may still be running.
+    pub(super) fn interrupt_all(&mut self, env: &Env, outbox: &mut Outbox, error: &Error) {
+        self.close_links(outbox, CloseReason::Error, error);
+        for id in self.ids() {
+            match self.by_id[&id].link {
+                Link::Subscribed { .. } if self.held(id).0 > 0 => self.await_signal(env, id),
+                Link::Subscribed { .. } | Link::Waiting { .. } => drop(self.relink(id, Link::None)),
+                Link::None | Link::Dormant(_) => {}
+            }
+        }
     }
 }
 

@@ -265,10 +265,9 @@ impl Deliveries for WorkGroups {
         self.records.read_done(now, log, token, result)
     }
 
-    fn fail_reader(&mut self, outbox: &mut Outbox, group: u64, error: &Error) {
+    fn fail_reader(&mut self, env: &Env, outbox: &mut Outbox, group: u64, error: &Error) {
         if let Some(dispatcher) = self.dispatchers.get_mut(&group) {
-            let released = dispatcher.members.close_all(outbox, CloseReason::Error, error);
-            dispatcher.backlog.requeue(released);
+            dispatcher.members.interrupt_all(env, outbox, error);
         }
     }
 }

@@ -1,0 +1,63 @@
+//! The path of a subscription's deliveries to its session, and their pacing.
+
+use lockgate_wire::{PartitionId, SubscriptionId, proto};
+
+use super::Shard;
+use crate::api::mesh::{Message, SubscriptionEvent};
+use crate::api::{Delivery, Departure, SessionKey};
+use crate::config::placement::shard_of;
+use crate::quota::Deferred;
+use crate::session::Delivered;
+
+impl Shard {
+    pub(super) fn deliver(&mut self, key: SessionKey, delivery: Delivery) {
+        let subscription = delivery.subscription();
+        let is_local = |partition| !self.gateway.relays(key, partition, subscription);
+        if let Some(partition) = self.sessions.defer(key, &delivery, is_local) {
+            let event = SubscriptionEvent::Dropped;
+            return self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
+        }
+        match self.sessions.deliver(key, delivery) {
+            Delivered::Held => {}
+            Delivered::Taken(partition) => self.pace(key, subscription, Deferred::Slot(partition, subscription)),
+            Delivered::Ended(partition) => self.end_undeliverable(key, partition, subscription),
+        }
+    }
+
+    /// Ends a subscription whose client cannot read a delivery. A library worker's earlier jobs may still be running.
+    fn end_undeliverable(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) {
+        if self.sessions.get(key).is_some_and(|session| session.client.signals_lease_loss) {
+            if self.gateway.relays(key, partition, subscription) {
+                self.with_gateway(|gateway, cx| {
+                    gateway.unsubscribe(cx, key, partition, subscription, Departure::Interrupted)
+                });
+                let origin = self.charge_unsubscribe(key, subscription);
+                return self.outbox.respond(origin, proto::UnsubscribeOk {});
+            }
+            let event = SubscriptionEvent::Interrupted;
+            self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
+        }
+        self.unsubscribe_silently(key, partition, subscription);
+    }
+
+    /// A session's transport has passed on bytes.
+    pub(super) fn sent(&mut self, key: SessionKey, bytes: usize) {
+        for (partition, subscription) in self.sessions.sent(key, bytes) {
+            self.pace(key, subscription, Deferred::Slot(partition, subscription));
+        }
+        self.gateway.client_drained(key);
+    }
+
+    /// Frees a subscription's slot. A relayed subscription has none here: byte credit paces its owner.
+    pub(super) fn delivery_taken(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) {
+        if self.gateway.relays(key, partition, subscription) {
+            return;
+        }
+        match (shard_of(partition, self.env.node.shards), self.env.session(key)) {
+            (shard, session) if shard == session.shard => {
+                self.replicas.with(partition, |partition| partition.delivery_taken(session, subscription));
+            }
+            (shard, _) => self.outbox.send_mesh(shard, Message::DeliveryTaken { partition, key, subscription }),
+        }
+    }
+}
