@@ -5,6 +5,7 @@
 //! are. Handlers are `async` functions only to express their steps: there is no runtime, and the connection polls them.
 
 mod api;
+mod backlog;
 mod connection;
 mod context;
 mod errors;

@@ -31,3 +31,17 @@ def test_a_rate_only_slows_the_client(
     assert sum(one["high_watermark"] for one in cluster.partitions(topic)) == len(sent)
     for application in (producer, member):
         assert not re.search("ERROR|TIMED_OUT|request timeout", application.err.read_text()), application.report()
+
+
+def test_a_backlog_beyond_the_delivery_timeout_is_delivered(
+    cluster: Cluster, start: Callable[..., Application]
+) -> None:
+    """The backlog nearly fills the producer's buffer, and is worth 280 s. Records expire after 120 s."""
+    cluster.cli("tenant", "create", "default")
+    cluster.cli("tenant", "quota", "default", "publish_rate=100000")
+    topic, count = cluster.topic(12), 28_000
+    producer = start(max(JARS), "produce", cluster.address, topic, unique("group"))
+    for n in range(count):
+        producer.send(f"{n:0500}")
+    producer.finish()
+    assert sum(one["high_watermark"] for one in cluster.partitions(topic)) == count

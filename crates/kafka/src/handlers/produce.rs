@@ -199,7 +199,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
         response.responses.push(topic.with_partition_responses(partitions));
     }
     cx.pacing.borrow_mut().finished(charge);
-    response.throttle_time_ms = cx.throttle_ms.take();
+    response.throttle_time_ms = cx.backlog.borrow().pause_ms(cx.now.get(), cx.throttle_ms.take() as u64) as i32;
     if acks == 0 { Ok(Body::new()) } else { encode(&response, version) }
 }
 

@@ -1,7 +1,7 @@
 //! A rate slows Kafka and Redis clients, and answers them within their default timeouts.
 
-use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic as Topic;
+use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
 use lockgate_sim::frontends::{Protocol, REDIS_TOPIC, kafka};
 use lockgate_wire::proto;
 
@@ -53,6 +53,34 @@ fn pipelined_produce_requests_pass_on_credit_before_they_time_out() {
     let longest_pause =
         |fixture: &mut Fixture| sent.map(|one| fixture.response(one).throttle_time_ms).into_iter().max();
     assert_eq!(seconds(&mut fixture, |fixture| assert!(longest_pause(fixture) > Some(60_000))), 25);
+}
+
+/// The seconds in which a producer that honours throttle times sends a backlog that is worth this many.
+fn flush_seconds(layout: Layout, software: &'static str, backlog_seconds: usize) -> u64 {
+    let mut fixture = limited(layout, "publish_rate");
+    let (client, topic) = fixture.kafka_topic(2, &[]);
+    let versions = ApiVersionsRequest::default().with_client_software_name(software.into());
+    fixture.call(client, &versions.with_client_software_version("4.0.0".into()));
+    seconds(&mut fixture, |fixture| {
+        (0..backlog_seconds / 10).fold(0, |pause_ms, _| {
+            fixture.advance(pause_ms);
+            fixture.call(client, &bulk(&topic, 10)).throttle_time_ms as u64
+        })
+    })
+}
+
+#[test]
+fn a_java_producers_buffer_passes_on_credit_before_it_expires() {
+    for layout in [Layout::Standalone, Layout::Gateway] {
+        let seconds = flush_seconds(layout, "apache-kafka-java", 340);
+        assert!((88..100).contains(&seconds), "{seconds}");
+    }
+}
+
+#[test]
+fn other_producers_and_longer_floods_keep_to_the_rate() {
+    assert!(flush_seconds(Layout::Standalone, "kafkajs", 340) >= 325);
+    assert!(flush_seconds(Layout::Standalone, "apache-kafka-java", 500) >= 485);
 }
 
 #[test]
