@@ -6,5 +6,8 @@
 /// Kafka clients create missing topics and get three replicas, and `a/b` is an ordinary group id.
 pub const KAFKA_DEFAULTS: u32 = 1;
 
+/// A full tenant's queues delete settled messages behind an unsettled one, without `segment_ms`.
+pub const QUOTA_GAPS: u32 = 1;
+
 /// The version of a cluster that this build creates. Releases before 0.4.0 created version 0.
 pub const DEFAULTS_VERSION: u32 = KAFKA_DEFAULTS;

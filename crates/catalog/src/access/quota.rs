@@ -67,7 +67,10 @@ impl Quota {
     /// The error for a request that a hard limit rejects.
     pub fn exceeded(self, tenant: &str, used: u64, limit: u64) -> Error {
         let (kind, remedy) = match self {
-            Self::StoredBytes => (ErrorKind::QuotaExceeded, "purge or delete topics, settle messages, delete keys"),
+            Self::StoredBytes => (
+                ErrorKind::QuotaExceeded,
+                "purge or delete topics, settle messages, set segment_ms on queues, delete keys",
+            ),
             Self::Partitions => (ErrorKind::QuotaExceeded, "ask for fewer, delete topics"),
             Self::Connections => (ErrorKind::LimitReached, "close connections"),
             Self::PublishRate | Self::ReadRate => (ErrorKind::LimitReached, "slow down"),

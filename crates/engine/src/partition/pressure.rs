@@ -5,8 +5,9 @@
 
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_catalog::defaults::QUOTA_GAPS;
 use lockgate_catalog::settings::Cleanup;
-use lockgate_catalog::{TopicKind, TopicView};
+use lockgate_catalog::{ClusterView, TopicKind, TopicView};
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::Offset;
 
@@ -35,6 +36,11 @@ impl Pressure {
         }
         let tenant = tenant_of(&topic.name).filter(|tenant| env.nearly_full_tenants.contains(*tenant))?;
         Some(if env.full_tenants.contains_key(tenant) { Self::Full } else { Self::NearlyFull })
+    }
+
+    /// Whether queues get gaps without a setting that asks for them. An upgraded cluster may have readers that stop there.
+    pub(super) fn forces_gaps(self, view: &ClusterView) -> bool {
+        self == Self::Full && view.defaults_version >= QUOTA_GAPS
     }
 
     /// Whether a log of this size is worth compacting.
@@ -73,4 +79,19 @@ fn start_of_last(log: &Log, bytes: u64) -> Option<Offset> {
         if log.bytes_from(Offset(middle)) >= bytes { low = middle } else { high = middle }
     }
     Some(log.segments.locate(Offset(low))?.offset).filter(|offset| *offset > log.start())
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::defaults::DEFAULTS_VERSION;
+
+    use super::*;
+
+    #[test]
+    fn an_upgrade_adds_no_gaps_to_queues() {
+        let mut view = ClusterView::default();
+        assert!(!Pressure::Full.forces_gaps(&view));
+        view.defaults_version = DEFAULTS_VERSION;
+        assert!(Pressure::Full.forces_gaps(&view));
+    }
 }

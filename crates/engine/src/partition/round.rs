@@ -87,7 +87,7 @@ impl Partition {
         // A move's small chunks are written as they arrive, so that they do not add up to a burst.
         let flushes_all = is_stopping || (self.receiver.is_unfinished() && self.replica.is_moving_here());
         let may_close = !self.replica.is_failed() && !self.receiver.is_unfinished();
-        let is_closing = may_close && self.files.compactor.close_active_segment(env, &mut self.log);
+        let is_closing = may_close && self.files.compactor.early_close.run(env.now.mono, &mut self.log);
         self.files.flush(env, &mut self.log, flushes_all || is_closing, rides_along);
         self.log.trim(tail_bytes);
         if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
@@ -147,7 +147,7 @@ impl Partition {
         if is_flushed && (topic.config.compacts() || topic.config.segment_ms.is_some()) {
             self.log.segments.close_if_old(time);
         }
-        self.files.compactor.close_active_segment(env, &mut self.log);
+        self.files.compactor.early_close.run(env.now.mono, &mut self.log);
         self.files.compactor.consider(env, topic, (&self.log, &self.state), time);
         if topic.config.compacts() {
             let clean = self.log.segments.compaction_progress().clean.max(self.log.segments.start_offset());

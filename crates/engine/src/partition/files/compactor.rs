@@ -13,6 +13,7 @@ use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::compaction::{Compaction, Keep};
 use lockgate_wire::{MonoTime, Offset, PartitionId, TopicId, WallMs};
 
+use super::early_close::EarlyClose;
 use crate::api::output::{About, Level};
 use crate::assertions::impossible;
 use crate::config::limits::RETENTION_LATE_PART;
@@ -37,8 +38,6 @@ const EARLY_BYTES_MIN: u64 = 256 << 10;
 const BACKOFF_FACTOR: u64 = 4;
 /// Enough for ten million keys.
 const MAP_BYTES_MAX: u64 = 192 << 20;
-/// The least time between two early closes of the active segment.
-const CLOSE_INTERVAL_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub(crate) struct Compactor {
@@ -50,9 +49,7 @@ pub(crate) struct Compactor {
     backs_off_until: MonoTime,
     /// A pass is due, and waits for another partition's.
     pub(super) is_waiting: bool,
-    /// A pass would be due if the active segment were closed.
-    needs_active_segment: bool,
-    next_close: MonoTime,
+    pub(crate) early_close: EarlyClose,
     is_cancelled: bool,
     /// The topic, and its version whose rules the pass follows.
     rules: Option<(TopicId, u64)>,
@@ -65,7 +62,8 @@ pub(crate) struct Compactor {
 impl Compactor {
     /// Starts a pass if one is due.
     pub(crate) fn consider(&mut self, env: &Env, topic: &TopicView, (log, state): (&Log, &State), time: WallMs) {
-        (self.is_waiting, self.needs_active_segment) = (false, false);
+        self.is_waiting = false;
+        self.early_close.set_needed(false, topic);
         if topic.kind != TopicKind::Queue && !topic.config.compacts() {
             self.error = None;
             return self.cancel();
@@ -86,7 +84,8 @@ impl Compactor {
             (TopicKind::Queue, Some(pressure)) => self.urgent_in_queue(env, topic, log, state, pressure),
             _ => {
                 let active = || log.bytes_from(log.segments.synced_end().offset);
-                self.needs_active_segment = pressure.is_some_and(|one| one.justifies(active(), log.size_bytes()));
+                self.early_close
+                    .set_needed(pressure.is_some_and(|one| one.justifies(active(), log.size_bytes())), topic);
                 due_in_stream(env, topic, (log, state), time, pressure)
             }
         };
@@ -148,20 +147,8 @@ impl Compactor {
             return None;
         }
         let end = log.segments.compaction_candidates(log.end(), WallMs(i64::MAX)).end;
-        self.needs_active_segment = is_due(log.end());
+        self.early_close.set_needed(is_due(log.end()), topic);
         is_due(end).then(|| (end, Keep::Offsets(Box::new(move |range| open.range_cardinality(range) > 0))))
-    }
-
-    /// Closes the active segment if a pass needs it. Returns whether that waits for a flush, which must then not be
-    /// deferred: steady writes would never leave the log flushed.
-    pub(crate) fn close_active_segment(&mut self, env: &Env, log: &mut Log) -> bool {
-        let is_due = self.needs_active_segment && self.next_close <= env.now.mono;
-        let is_flushed = log.unflushed_bytes() == 0 && !log.is_in_flight();
-        if is_due && is_flushed {
-            log.segments.close();
-            self.next_close = env.now.mono.plus_ms(CLOSE_INTERVAL_MS);
-        }
-        is_due && !is_flushed
     }
 
     pub(crate) fn cancel(&mut self) {
@@ -209,11 +196,11 @@ impl Compactor {
     }
 }
 
-/// Older clients' readers stop at a gap, so a queue gets gaps only on request or where older brokers rejected publishes.
+/// Older clients' readers stop at a gap, so a queue gets gaps only on request or instead of rejected publishes.
 fn allows_gaps(env: &Env, queue: &TopicView, log: &Log) -> bool {
     queue.config.segment_ms.is_some()
         || queue.config.max_bytes.is_some_and(|max| log.bytes_from(log.start()) > max)
-        || Pressure::on(env, queue) == Some(Pressure::Full)
+        || Pressure::on(env, queue).is_some_and(|pressure| pressure.forces_gaps(&env.view))
 }
 
 /// The records that segments have below an offset. It is 0 if the last pass went further.

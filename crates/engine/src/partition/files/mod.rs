@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod compactor;
+mod early_close;
 mod encoding;
 mod retention;
 

@@ -112,3 +112,34 @@ fn compaction_that_frees_little_backs_off() {
     // Reading the log once takes 16 s.
     assert!(seconds_per_pass[3] >= Some(58), "{seconds_per_pass:?}");
 }
+
+fn full_table(settings: &[(&str, &str)]) -> Queue {
+    let mut q = Queue::on(Brokers::new(Layout::Standalone), TopicKind::Stream, settings);
+    ["a", "b", "c", "d"].iter().for_each(|key| q.publish_keyed(&[&key.repeat(400_000)]));
+    lock_out(&mut q);
+    q
+}
+
+#[test]
+fn tombstones_that_arrive_during_every_flush_free_their_values() {
+    let mut q = full_table(&[("cleanup", "compact")]);
+    q.brokers.cluster.node(0).hold_upkeep = true;
+    for _ in 0..300 {
+        q.publish_records(&[Record { value: None, ..keyed("b") }]).unwrap();
+        q.brokers.cluster.node(0).release_upkeep();
+        q.advance(100);
+    }
+    q.publish_keyed(&["k"]);
+}
+
+#[test]
+fn records_too_young_to_compact_get_few_segments() {
+    let mut q = full_table(&[("cleanup", "compact"), ("min_compaction_lag_ms", "1d")]);
+    let segments = |q: &mut Queue| q.brokers.cluster.node(0).disk.files(".log").len();
+    let before = segments(&mut q);
+    for _ in 0..60 {
+        q.publish_records(&[Record { value: None, ..keyed("z") }]).unwrap();
+        q.advance(1_000);
+    }
+    assert!(segments(&mut q) <= before + 1);
+}
