@@ -17,10 +17,10 @@ use lockgate_wire::typed::{Outcome, Request, Response};
 use lockgate_wire::{MonoTime, WallMs, proto};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::backlog::Backlog;
 use crate::errors::NativeResult;
 use crate::handlers::{Fetcher, Login, Pipelines};
 use crate::pacing::Pacing;
+use crate::throttle::Backlog;
 use crate::topics::Topics;
 use crate::{Environment, ToEngine};
 

@@ -5,9 +5,9 @@
 //! are. Handlers are `async` functions only to express their steps: there is no runtime, and the connection polls them.
 
 mod api;
-mod backlog;
 mod connection;
 mod context;
+mod delivery_credit;
 mod errors;
 pub mod framing;
 mod group_ids;

@@ -4,24 +4,99 @@
 //! if it comes sooner. Clients resend a late request and so duplicate its records, which is why one that is about to
 //! time out passes on credit. If the tenant has no credit left, the connection closes with the request unapplied.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_wire::batch::BatchHeader;
-use lockgate_wire::{TopicId, proto};
+use lockgate_wire::{MonoTime, TopicId, proto};
 
-use crate::backlog::LIBRDKAFKA_TIMEOUT_MS;
 use crate::context::{Call, Cx};
+use crate::delivery_credit::DeliveryCredit;
 use crate::errors::{Fatal, Result};
 
 /// The bounds for a request's own timeout, which most clients also use for their socket.
 const TIMEOUT_MS_MIN: i32 = 5_000;
 const TIMEOUT_MS_MAX: i32 = 30_000;
-/// The least time that a request may wait for credit.
-const CREDIT_WAIT_MS_MIN: u64 = 1_000;
+/// The most that a client is assumed to send ahead.
+const PIPELINE_BYTES: u64 = 32 << 20;
+/// librdkafka ignores throttle times. It has a longer timeout, and sends only what its socket and a proxy's take.
+const LIBRDKAFKA_TIMEOUT_MS: u64 = 60_000;
+const LIBRDKAFKA_PIPELINE_BYTES: u64 = 16 << 20;
+/// Kafka's default `socket.receive.buffer.bytes`. Requests would age in an autotuned buffer.
+const RECEIVE_BUFFER_BYTES: usize = 100 << 10;
+/// The resolution of a backlog's history.
+const STEP_MS: u64 = 1_000;
+/// A backlog ends when nothing has been throttled for this long.
+const CAUGHT_UP_MS: u64 = 5_000;
+
+/// Estimates how long a connection's requests have waited in its socket.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    is_librdkafka: bool,
+    /// Set for the Java client.
+    delivery: Option<DeliveryCredit>,
+    throttled_at: MonoTime,
+    passed_bytes: u64,
+    /// Earlier values of `passed_bytes`. The next request was not sent before the first of these times.
+    history: VecDeque<(MonoTime, u64)>,
+    /// Set by the first long pause, to whether the buffer has yet to be limited.
+    limits_buffer: Option<bool>,
+}
+
+impl Backlog {
+    /// Recognizes the software name in an ApiVersions request.
+    pub(crate) fn identify(&mut self, request: &[u8]) {
+        let names = |name: &[u8]| request.windows(name.len()).take(1_024).any(|part| part == name);
+        self.is_librdkafka |= names(b"rdkafka") || names(b"confluent-kafka");
+        if names(b"apache-kafka-java") {
+            self.delivery.get_or_insert_default();
+        }
+    }
+
+    /// The throttle time for a debt.
+    pub(crate) fn pause_ms(&self, now: MonoTime, debt_ms: u64) -> u64 {
+        self.delivery.as_ref().map_or(debt_ms, |credit| credit.pause_ms(now, debt_ms))
+    }
+
+    /// Returns the limit once.
+    pub(crate) fn take_buffer_limit(&mut self) -> Option<usize> {
+        std::mem::take(self.limits_buffer.as_mut()?).then_some(RECEIVE_BUFFER_BYTES)
+    }
+
+    /// An upper bound for the age of the next request.
+    fn age_ms(&mut self, now: MonoTime) -> u64 {
+        if now.ms_since(self.throttled_at) >= CAUGHT_UP_MS {
+            self.history.clear();
+        }
+        if self.history.back().is_none_or(|(at, _)| now.ms_since(*at) >= STEP_MS) {
+            self.history.push_back((now, self.passed_bytes));
+        }
+        let ahead = if self.is_librdkafka { LIBRDKAFKA_PIPELINE_BYTES } else { PIPELINE_BYTES };
+        while let Some(&(at, bytes)) = self.history.get(1)
+            && (bytes + ahead <= self.passed_bytes || now.ms_since(at) >= LIBRDKAFKA_TIMEOUT_MS)
+        {
+            self.history.pop_front();
+        }
+        now.ms_since(self.history[0].0)
+    }
+
+    fn passed(&mut self, now: MonoTime, bytes: u64, held_ms: u64, debt_ms: u64) {
+        if let Some(credit) = &mut self.delivery {
+            credit.passed(now, bytes, debt_ms);
+        }
+        let delay_ms = held_ms + debt_ms;
+        self.passed_bytes += bytes;
+        if delay_ms > 0 {
+            self.throttled_at = now;
+        }
+        if delay_ms >= STEP_MS && self.is_librdkafka {
+            self.limits_buffer.get_or_insert(true);
+        }
+    }
+}
 
 /// One Produce request's passage through the rates of its topics' tenants.
 pub(crate) struct Clearance {
@@ -74,16 +149,14 @@ impl Clearance {
         let newest_ms = age_of(headers().map(|header| header.max_timestamp).max());
         let oldest_ms = age_of(headers().map(|header| header.base_timestamp).min());
         // No request is older than its newest record.
-        let age_ms = cx.backlog.borrow_mut().request_age_ms(start).min(newest_ms);
-        let delivery_ms = cx.backlog.borrow_mut().track_delivery(start, oldest_ms);
+        let age_ms = cx.backlog.borrow_mut().age_ms(start).min(newest_ms);
+        let due_ms = cx.backlog.borrow_mut().delivery.as_mut().map_or(u64::MAX, |one| one.arrived(start, oldest_ms));
         // The rest of the timeout is for replication.
-        let hold_ms = self.timeout_ms.map_or(u32::MAX, |ms| (ms - ms / 6).saturating_sub(age_ms) as u32);
-        let hold_ms = delivery_ms.map_or(hold_ms, |ms| hold_ms.min(ms as u32));
+        let hold_ms = self.timeout_ms.map_or(u32::MAX, |ms| (ms - ms / 6).saturating_sub(age_ms).min(due_ms) as u32);
         let check = proto::CheckQuota { topic_id, is_read: false, bytes: Some(bytes), hold_ms: Some(hold_ms) };
         let call: Call<proto::CheckQuotaOk> = cx.call(check);
         if let Some(ms) = self.timeout_ms.filter(|_| !self.has_submitted) {
-            cx.until(start.plus_ms((ms - ms / 15).saturating_sub(age_ms).max(CREDIT_WAIT_MS_MIN)), || call.is_done())
-                .await;
+            cx.until(start.plus_ms((ms - ms / 15).saturating_sub(age_ms).max(STEP_MS)), || call.is_done()).await;
             if !call.is_done() {
                 return Err(Fatal(format!(
                     "tenant {tenant} is too far above its publish_rate quota to serve it within {ms} ms; slow its \
@@ -96,7 +169,7 @@ impl Clearance {
             tenant.clone_into(&mut self.tenant);
         }
         let now = cx.now.get();
-        cx.backlog.borrow_mut().passed(now, bytes, now.ms_since(start) + cx.throttle_ms.get() as u64);
+        cx.backlog.borrow_mut().passed(now, bytes, now.ms_since(start), cx.throttle_ms.get() as u64);
         Ok(())
     }
 }

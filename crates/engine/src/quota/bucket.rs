@@ -102,7 +102,8 @@ impl Bucket {
         let is_active = period.refilled >= 1.0 || self.wait_ms(now, Priority::Bulk) > 0;
         let is_saturated = is_active && (!period.was_full || self.tokens < 0.0);
         RateDemand {
-            rate: per_second(period.spent as f64),
+            // A tenant that repays a debt uses its rate, although nothing passes.
+            rate: per_second((period.spent as f64).max(if self.tokens < 0.0 { period.refilled } else { 0.0 })),
             satisfied_rate: if is_saturated { 0 } else { per_second(period.refilled) },
             active_shards: is_active.into(),
             saturated_shards: is_saturated.into(),

@@ -73,14 +73,25 @@ fn flush_seconds(layout: Layout, software: &'static str, backlog_seconds: usize)
 fn a_java_producers_buffer_passes_on_credit_before_it_expires() {
     for layout in [Layout::Standalone, Layout::Gateway] {
         let seconds = flush_seconds(layout, "apache-kafka-java", 340);
-        assert!((88..100).contains(&seconds), "{seconds}");
+        assert!((88..110).contains(&seconds), "{seconds}");
     }
 }
 
 #[test]
-fn other_producers_and_longer_floods_keep_to_the_rate() {
+fn other_producers_and_longer_floods_get_no_more_credit() {
     assert!(flush_seconds(Layout::Standalone, "kafkajs", 340) >= 325);
-    assert!(flush_seconds(Layout::Standalone, "apache-kafka-java", 500) >= 485);
+    assert!(flush_seconds(Layout::Standalone, "apache-kafka-java", 500) >= 250);
+}
+
+#[test]
+fn a_tenant_in_debt_is_shown_at_its_rate() {
+    let mut fixture = limited(Layout::Standalone, "publish_rate");
+    let (client, topic) = fixture.kafka_topic(2, &[]);
+    fixture.call(client, &bulk(&topic, 60));
+    fixture.advance(10_000);
+    let usage: proto::DescribeQuotaOk =
+        fixture.brokers.manage(&proto::DescribeQuota { tenant: "default".into() }).unwrap();
+    assert!(usage.quotas[0].used.is_some_and(|used| used.abs_diff(RATE as u64) < 300), "{usage:?}");
 }
 
 #[test]
