@@ -171,7 +171,14 @@ async fn inspect(client: Client, node_id: u32) -> (u32, Result<proto::InspectNod
         // Expected until an upgrade is finalized.
         let is_unsupported =
             [ErrorKind::NotSupported, ErrorKind::UnknownOp].map(ErrorKind::name).contains(&error.kind());
-        (if is_unsupported { Severity::Notice } else { Severity::Warning }, error.to_string())
+        let reason = match error {
+            // That error names the broker that relayed the request.
+            ClientError::Unavailable { .. } => {
+                format!("no report arrived within {INSPECTION_TIMEOUT:?}; check its load and its links")
+            }
+            _ => error.to_string(),
+        };
+        (if is_unsupported { Severity::Notice } else { Severity::Warning }, reason)
     };
     (node_id, report.map(|(report, _)| report).map_err(problem))
 }
