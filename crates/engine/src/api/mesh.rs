@@ -229,6 +229,6 @@ impl fmt::Debug for MeshFrame {
 pub(crate) enum SubscriptionEvent {
     /// The last delivery was dropped for lack of memory, and is repeated once the slot is free.
     Dropped,
-    /// It has ended without its client's request.
-    Interrupted,
+    /// It has ended without its client's request. The client never got the leases from this tag on.
+    Interrupted { undelivered_tag: Option<u64> },
 }

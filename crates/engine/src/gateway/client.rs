@@ -103,7 +103,7 @@ impl Client {
         }
     }
 
-    fn find_relay(&mut self, subscription: SubscriptionId) -> Option<(&mut Upstream, u64)> {
+    pub(super) fn find_relay(&mut self, subscription: SubscriptionId) -> Option<(&mut Upstream, u64)> {
         self.upstreams.iter_mut().find_map(|upstream| upstream.relays.id_of(subscription).map(|id| (upstream, id)))
     }
 

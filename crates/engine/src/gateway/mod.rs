@@ -80,6 +80,13 @@ impl Gateway {
         }
     }
 
+    /// Tells the owner that a relayed subscription's client gets no leases from this tag on, but keeps the earlier ones.
+    pub(crate) fn interrupt(&mut self, cx: &mut Context<'_>, key: SessionKey, subscription: SubscriptionId, tag: u64) {
+        if let Some((upstream, id)) = self.clients.get_mut(&key).and_then(|client| client.find_relay(subscription)) {
+            upstream.interrupt(cx, id, Some(tag));
+        }
+    }
+
     /// Ends a subscription that it [relays](Self::relays), without telling the client.
     pub(crate) fn unsubscribe(
         &mut self,

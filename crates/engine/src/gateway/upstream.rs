@@ -230,12 +230,23 @@ impl Upstream {
         let relay = self.relays.remove(id)?;
         // Otherwise the next Reconcile omits it.
         if self.state == State::Open {
-            if departure == Departure::Interrupted && relay.has_leases() && cx.env.has_features(LASTING_FAULTS) {
-                self.envelope(cx, proto::Forward { interrupted_subscription: id, ..Default::default() }, None);
+            if departure == Departure::Interrupted && relay.has_leases() {
+                self.interrupt(cx, id, None);
             }
             self.transmit(cx, OutFrame::request(0, &proto::Unsubscribe { subscription_id: id }));
         }
         Some(relay)
+    }
+
+    /// Makes the owner keep a relay's delivered leases when it ends.
+    pub(super) fn interrupt(&mut self, cx: &mut Context<'_>, id: u64, undelivered_tag: Option<u64>) {
+        if self.state == State::Open && cx.env.has_features(LASTING_FAULTS) {
+            self.envelope(
+                cx,
+                proto::Forward { interrupted_subscription: id, undelivered_tag, ..Default::default() },
+                None,
+            );
+        }
     }
 
     /// Ends the relays that match with `owner_moved`.

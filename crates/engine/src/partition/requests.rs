@@ -225,11 +225,13 @@ impl Partition {
         &mut self,
         env: &Env,
         outbox: &mut Outbox,
-        session: SessionRef,
-        subscription: SubscriptionId,
+        (session, subscription): (SessionRef, SubscriptionId),
+        undelivered_tag: Option<u64>,
     ) {
         self.readers.unsubscribe(outbox, session, subscription);
-        self.deliveries().into_iter().for_each(|service| service.interrupt(env, session, subscription));
+        self.deliveries()
+            .into_iter()
+            .for_each(|service| service.interrupt(env, (session, subscription), undelivered_tag));
     }
 
     /// Completes the long polls of these sessions with the data available.

@@ -98,8 +98,8 @@ pub(crate) trait Deliveries {
     /// The session has taken a subscription's last delivery.
     fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId);
 
-    /// Ends a subscription, but keeps its leases for a while.
-    fn interrupt(&mut self, env: &Env, session: SessionRef, subscription: SubscriptionId);
+    /// Ends a subscription, but keeps its delivered leases for a while.
+    fn interrupt(&mut self, env: &Env, subscription: (SessionRef, SubscriptionId), undelivered_tag: Option<u64>);
 
     fn unsubscribe(&mut self, session: SessionRef, subscription: SubscriptionId);
 

@@ -1,10 +1,10 @@
 //! The path of a subscription's deliveries to its session, and their pacing.
 
-use lockgate_wire::{PartitionId, SubscriptionId, proto};
+use lockgate_wire::{PartitionId, SubscriptionId};
 
 use super::Shard;
 use crate::api::mesh::{Message, SubscriptionEvent};
-use crate::api::{Delivery, Departure, SessionKey};
+use crate::api::{Delivery, SessionKey};
 use crate::config::placement::shard_of;
 use crate::quota::Deferred;
 use crate::session::Delivered;
@@ -17,27 +17,28 @@ impl Shard {
             let event = SubscriptionEvent::Dropped;
             return self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
         }
+        let first_tag = delivery.body.leases.as_ref().map(|leases| leases.first_tag);
         match self.sessions.deliver(key, delivery) {
             Delivered::Held => {}
             Delivered::Taken(partition) => self.pace(key, subscription, Deferred::Slot(partition, subscription)),
-            Delivered::Ended(partition) => self.end_undeliverable(key, partition, subscription),
+            Delivered::Ended(partition) => {
+                if let Some(tag) = first_tag
+                    && self.sessions.get(key).is_some_and(|session| session.client.signals_lease_loss)
+                {
+                    self.keep_leases_below(key, partition, subscription, tag);
+                }
+                self.unsubscribe_silently(key, partition, subscription);
+            }
         }
     }
 
-    /// Ends a subscription whose client cannot read a delivery. A library worker's earlier jobs may still be running.
-    fn end_undeliverable(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) {
-        if self.sessions.get(key).is_some_and(|session| session.client.signals_lease_loss) {
-            if self.gateway.relays(key, partition, subscription) {
-                self.with_gateway(|gateway, cx| {
-                    gateway.unsubscribe(cx, key, partition, subscription, Departure::Interrupted)
-                });
-                let origin = self.charge_unsubscribe(key, subscription);
-                return self.outbox.respond(origin, proto::UnsubscribeOk {});
-            }
-            let event = SubscriptionEvent::Interrupted;
-            self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
+    /// A worker cannot read a delivery, but its earlier jobs may still be running.
+    fn keep_leases_below(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId, tag: u64) {
+        if self.gateway.relays(key, partition, subscription) {
+            return self.with_gateway(|gateway, cx| gateway.interrupt(cx, key, subscription, tag));
         }
-        self.unsubscribe_silently(key, partition, subscription);
+        let event = SubscriptionEvent::Interrupted { undelivered_tag: Some(tag) };
+        self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
     }
 
     /// A session's transport has passed on bytes.

@@ -70,7 +70,9 @@ impl Shard {
                 let session = SessionRef { shard: from, key };
                 replicas.with(partition, |partition| match event {
                     SubscriptionEvent::Dropped => partition.delivery_dropped(session, subscription),
-                    SubscriptionEvent::Interrupted => partition.interrupt(env, outbox, session, subscription),
+                    SubscriptionEvent::Interrupted { undelivered_tag } => {
+                        partition.interrupt(env, outbox, (session, subscription), undelivered_tag)
+                    }
                 });
             }
             Message::ViewLease(until) => self.extend_view_lease(until),
@@ -145,6 +147,7 @@ impl Shard {
             PeerEvent::FromGateway { gateway, link, envelope } => {
                 let credit = usize::try_from(envelope.0.credit_bytes).unwrap_or(usize::MAX);
                 let subscription = lockgate_wire::SubscriptionId(envelope.0.interrupted_subscription);
+                let event = SubscriptionEvent::Interrupted { undelivered_tag: envelope.0.undelivered_tag };
                 let received = self.frontend.tunnels.receive(
                     env,
                     outbox,
@@ -157,7 +160,6 @@ impl Shard {
                     && let Some(Ok(partition)) =
                         self.sessions.get(key).map(|one| one.subscriptions.partition(subscription))
                 {
-                    let event = SubscriptionEvent::Interrupted;
                     self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
                 }
                 if credit > 0 {

@@ -296,15 +296,9 @@ impl Shard {
         partition: PartitionId,
         subscription: SubscriptionId,
     ) {
-        let origin = self.charge_unsubscribe(key, subscription);
-        self.unsubscribe(origin, partition, subscription);
-    }
-
-    /// Starts an internal request, whose completion frees the subscription's id.
-    pub(super) fn charge_unsubscribe(&mut self, key: SessionKey, subscription: SubscriptionId) -> Origin {
         let origin = Origin::internal(self.env.session(key), Op::Unsubscribe, subscription);
         self.sessions.charge(origin);
-        origin
+        self.unsubscribe(origin, partition, subscription);
     }
 
     fn reconcile(&mut self, origin: Origin, listed: &proto::Reconcile) -> Result<(), Error> {

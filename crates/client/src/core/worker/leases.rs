@@ -143,7 +143,7 @@ impl Leases {
         held.chain(self.buffer.iter().find(|one| !one.is_confirmed).map(|one| one.message.tag)).min()
     }
 
-    /// A leader without disk space confirms leases that it has not replicated.
+    /// An older leader without disk space confirms leases that it has not replicated.
     pub(super) fn interrupted(&mut self) {
         self.held.values_mut().for_each(|held| held.is_confirmed = false);
         self.buffer.iter_mut().for_each(|buffered| buffered.is_confirmed = false);

@@ -158,7 +158,9 @@ impl Replicas {
     ) {
         for (&key, ended) in changes {
             for &(id, subscription) in ended {
-                self.with(id, |partition| partition.interrupt(env, outbox, SessionRef { shard, key }, subscription));
+                self.with(id, |partition| {
+                    partition.interrupt(env, outbox, (SessionRef { shard, key }, subscription), None)
+                });
             }
         }
         self.partitions.for_each(|partition| partition.stop_waiting(env, outbox, shard, changes));

@@ -1,7 +1,7 @@
 //! No other worker gets a message before its holder can know that the lease is lost.
 
 use lockgate_engine::Input;
-use lockgate_storage::disk::Disk;
+use lockgate_storage::disk::{Disk, DiskError};
 
 use super::*;
 
@@ -76,10 +76,23 @@ fn an_oversized_delivery_keeps_the_workers_other_leases() {
         q.publish(&[&"v".repeat(9 << 20)]);
         q.advance(1_000);
         q.closed(&worker);
-        q.ack(&worker, &running);
         let mut other = q.worker(2);
-        assert_eq!(q.await_delivery(&mut other).0.len(), 1);
+        let (large, waited) = q.await_delivery(&mut other);
+        assert!(attempts(&large) == [(1, false)] && waited < 1_000, "{waited}");
+        q.ack(&worker, &running);
     }
+}
+
+#[test]
+fn an_extension_that_cannot_be_logged_is_not_confirmed() {
+    let mut q = Queue::standalone(&[]);
+    q.publish(&["running"]);
+    let mut worker = library_worker(&mut q, DIRECT);
+    let (running, _) = q.await_delivery(&mut worker);
+    q.brokers.cluster.node(0).disk.fail("grow", "", DiskError::ENOSPC);
+    let extend = q.extend_request(&worker, tags(&running), 0);
+    let error = (0..10_000).find_map(|_| q.brokers.ask::<_, proto::ExtendOk>(&worker.client, &extend).err());
+    assert_eq!(error.map(|error| error.kind), Some(lockgate_wire::ErrorKind::StorageFull));
 }
 
 #[test]

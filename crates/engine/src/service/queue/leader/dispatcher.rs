@@ -230,17 +230,24 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// An extension is confirmed once it is committed, unless the disk is full.
+    /// An extension is confirmed once it is committed. On a full disk it lasts only as long as this leader, so a
+    /// library worker must not rely on it.
     fn extend(&mut self, cx: &mut Leader<'_>, origin: Origin, (member, mut tags): (u64, Vec<u64>), lease_ms: u32) {
         let deadline = cx.now().plus_ms(if lease_ms == 0 { self.config.lease_ms } else { lease_ms.into() });
-        let (decided, has_space) = (self.changes.decided(), cx.check_space().is_ok());
+        let (decided, space, requested) = (self.changes.decided(), cx.check_space(), tags.len());
         tags.retain(|&tag| {
             let is_held = self.members.extend(member, tag, deadline);
-            if is_held && has_space && cx.env.has_features(DURABLE_LEASES) {
+            if is_held && space.is_ok() && cx.env.has_features(DURABLE_LEASES) {
                 self.lease_log.log((&mut self.members, &mut self.changes), member, tag..tag + 1);
             }
             !is_held
         });
+        if let Err(error) = space
+            && tags.len() < requested
+            && self.members.contact(member).is_some()
+        {
+            return cx.outbox.reject(origin, &error);
+        }
         let response = proto::ExtendOk { stale_tags: tags };
         if self.changes.decided() == decided {
             return cx.outbox.respond(origin, response);

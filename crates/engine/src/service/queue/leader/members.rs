@@ -400,10 +400,17 @@ impl Members {
         Some(released)
     }
 
-    pub(super) fn interrupt(&mut self, env: &Env, subscription: Subscription) {
-        if let Some(&id) = self.by_subscription.get(&subscription) {
-            self.await_signal(env, id);
-        }
+    /// Returns the offsets of the undelivered leases, which end at once.
+    pub(super) fn interrupt(
+        &mut self,
+        env: &Env,
+        subscription: Subscription,
+        undelivered_tag: Option<u64>,
+    ) -> Vec<u64> {
+        let Some(&id) = self.by_subscription.get(&subscription) else { return Vec::new() };
+        let undelivered = undelivered_tag.map(|tag| self.release(id, tag)).unwrap_or_default();
+        self.await_signal(env, id);
+        undelivered
     }
 
     /// A worker relies on its leases for the silence grace after each Extend, whether or not it is subscribed.

@@ -241,8 +241,10 @@ impl Deliveries for WorkGroups {
         }
     }
 
-    fn interrupt(&mut self, env: &Env, session: SessionRef, subscription: SubscriptionId) {
-        self.dispatchers.values_mut().for_each(|dispatcher| dispatcher.members.interrupt(env, (session, subscription)));
+    fn interrupt(&mut self, env: &Env, subscription: (SessionRef, SubscriptionId), undelivered_tag: Option<u64>) {
+        for Dispatcher { members, backlog, .. } in self.dispatchers.values_mut() {
+            backlog.put_back(members.interrupt(env, subscription, undelivered_tag));
+        }
         self.wake();
     }
 
