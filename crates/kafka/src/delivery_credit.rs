@@ -12,7 +12,7 @@ const DELIVERY_TIMEOUT_MS: u64 = 120_000;
 /// The age from which records pass on credit.
 const DUE_MS: u64 = 90_000;
 /// The debt that a producer need not pause for. The rest of the tenant's overdraft is for requests in flight.
-const ALLOWANCE_MS: u64 = 240_000;
+pub(crate) const ALLOWANCE_MS: u64 = 240_000;
 /// A producer that stays above the rate repays with this part of it.
 const REPAYMENT_PART: u64 = 10;
 /// A period of throttling ends this long after its debt is repaid.

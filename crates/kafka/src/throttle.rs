@@ -14,7 +14,7 @@ use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::{MonoTime, TopicId, proto};
 
 use crate::context::{Call, Cx};
-use crate::delivery_credit::DeliveryCredit;
+use crate::delivery_credit::{ALLOWANCE_MS, DeliveryCredit};
 use crate::errors::{Fatal, Result};
 
 /// The bounds for a request's own timeout, which most clients also use for their socket.
@@ -31,6 +31,10 @@ const RECEIVE_BUFFER_BYTES: usize = 100 << 10;
 const STEP_MS: u64 = 1_000;
 /// A backlog ends when nothing has been throttled for this long.
 const CAUGHT_UP_MS: u64 = 5_000;
+/// The longest pause for other connections' debt, which a Java producer's credit can raise to minutes.
+const SHARED_PAUSE_MS_MAX: u64 = 25_000;
+/// A connection pauses for its own bytes as if it had this part of the rate, so that this many cannot outrun the rate.
+const OWN_RATE_PART: u64 = 16;
 
 /// Estimates how long a connection's requests have waited in its socket.
 #[derive(Default)]
@@ -40,6 +44,8 @@ pub(crate) struct Backlog {
     delivery: Option<DeliveryCredit>,
     throttled_at: MonoTime,
     passed_bytes: u64,
+    /// When the connection's part of the rate will have paid for its own bytes.
+    own_paid_at: MonoTime,
     /// Earlier values of `passed_bytes`. The next request was not sent before the first of these times.
     history: VecDeque<(MonoTime, u64)>,
     /// Set by the first long pause, to whether the buffer has yet to be limited.
@@ -58,7 +64,18 @@ impl Backlog {
 
     /// The throttle time for a debt.
     pub(crate) fn pause_ms(&self, now: MonoTime, debt_ms: u64) -> u64 {
-        self.delivery.as_ref().map_or(debt_ms, |credit| credit.pause_ms(now, debt_ms))
+        if let Some(credit) = &self.delivery {
+            return credit.pause_ms(now, debt_ms);
+        }
+        // Every connection pauses for the debt that exceeds a Java producer's allowance.
+        let max_ms = self.own_paid_at.ms_since(now).max(SHARED_PAUSE_MS_MAX) + debt_ms.saturating_sub(ALLOWANCE_MS);
+        debt_ms.min(max_ms)
+    }
+
+    /// Adds bytes to the connection's own part of the debt. `rate` is in bytes per second.
+    fn owe(&mut self, now: MonoTime, bytes: u64, rate: u64) {
+        let own_ms = self.own_paid_at.ms_since(now) + bytes * OWN_RATE_PART * 1_000 / rate.max(1);
+        self.own_paid_at = now.plus_ms(own_ms.min(ALLOWANCE_MS));
     }
 
     /// Returns the limit once.
@@ -133,10 +150,11 @@ impl Clearance {
         let unpaid = self.unpaid_bytes.entry(named_tenant).or_default();
         let bytes = std::mem::replace(unpaid, unpaid.saturating_sub(own_bytes)).max(own_bytes);
         if let Some(name) = view.topic(TopicId(id)).and_then(|topic| tenant_of(&topic.name))
-            && view.access.tenants.get(name).is_some_and(|one| one.quotas.contains_key(Quota::PublishRate.name()))
+            && let Some(&rate) = view.access.tenants.get(name).and_then(|one| one.quotas.get(Quota::PublishRate.name()))
             && name != self.tenant
         {
             self.wait(cx, name, id, bytes, batches).await?;
+            cx.backlog.borrow_mut().owe(cx.now.get(), bytes, rate);
         }
         self.has_submitted = true;
         Ok(())

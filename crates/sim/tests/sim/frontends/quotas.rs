@@ -84,6 +84,29 @@ fn other_producers_and_longer_floods_get_no_more_credit() {
 }
 
 #[test]
+fn a_java_producers_credit_pauses_a_light_producer_only_briefly() {
+    let mut fixture = limited(Layout::Standalone, "publish_rate");
+    let (java, topic) = fixture.kafka_topic(2, &[]);
+    let versions = ApiVersionsRequest::default().with_client_software_version("4.0.0".into());
+    fixture.call(java, &versions.clone().with_client_software_name("apache-kafka-java".into()));
+    let mut pause_ms = 0;
+    for _ in 0..34 {
+        fixture.advance(pause_ms);
+        pause_ms = fixture.call(java, &bulk(&topic, 10)).throttle_time_ms as u64;
+    }
+    let light = fixture.connect_for(Protocol::Kafka, ("t", 0));
+    fixture.call(light, &versions.with_client_software_name("kafkajs".into()));
+    assert_eq!(fixture.call(light, &bulk(&topic, 1)).throttle_time_ms, 25_000);
+}
+
+#[test]
+fn a_producer_pauses_for_all_of_its_own_debt() {
+    let mut fixture = limited(Layout::Standalone, "publish_rate");
+    let (client, topic) = fixture.kafka_topic(2, &[]);
+    assert!(fixture.call(client, &bulk(&topic, 100)).throttle_time_ms > 98_000);
+}
+
+#[test]
 fn a_tenant_in_debt_is_shown_at_its_rate() {
     let mut fixture = limited(Layout::Standalone, "publish_rate");
     let (client, topic) = fixture.kafka_topic(2, &[]);
