@@ -49,6 +49,11 @@ struct Held {
 }
 
 impl Held {
+    /// Whether the confirmed lease lasts as long as the application has requested, to the millisecond.
+    fn is_request_granted(&self) -> bool {
+        self.requested.ms_since(self.expires) == 0
+    }
+
     /// Extends the lease to the end that it already has.
     fn check(&self, context: &mut Context, settles: &mut Settles, offset: Offset) {
         if let Ok(lease_ms @ 1..) = u32::try_from(self.requested.max(self.expires).ms_since(context.now.mono)) {
@@ -127,9 +132,21 @@ impl Leases {
     }
 
     /// The broker has confirmed an extension.
-    pub(super) fn extended(&mut self, sent_at: MonoTime, entry: &Entry, lease_ms: u32) {
+    pub(super) fn extended(
+        &mut self,
+        context: &mut Context,
+        settles: &mut Settles,
+        sent_at: MonoTime,
+        entry: &Entry,
+        lease_ms: u32,
+    ) {
         if let Some(held) = self.held.get_mut(&entry.offset).filter(|held| held.tag == entry.tag) {
+            let was_granted = held.is_request_granted();
             held.expires = sent_at.plus_ms(lease_ms.into());
+            // Extensions are retried separately, so an older one can undo the application's latest.
+            if was_granted && !held.is_request_granted() {
+                held.check(context, settles, entry.offset);
+            }
             held.is_confirmed = true;
             self.next_expiry = self.next_expiry.map(|next| next.min(held.expires));
         } else if let Ok(at) = self.buffer.binary_search_by_key(&entry.tag, |buffered| buffered.message.tag) {

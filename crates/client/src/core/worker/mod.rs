@@ -228,7 +228,7 @@ impl Worker {
                 let (outcome, counter) = match &result {
                     Ok(stale) if stale.binary_search(&entry.tag).is_err() => {
                         if let Operation::Extend { lease_ms } = operation {
-                            partition.leases.extended(sent_at, &entry, lease_ms);
+                            partition.leases.extended(context, &mut partition.settles, sent_at, &entry, lease_ms);
                         }
                         (Ok(()), &mut report.settled)
                     }

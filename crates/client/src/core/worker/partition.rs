@@ -347,11 +347,17 @@ impl Partition {
     /// Fails, follows a redirect, or retries after a backoff, as the error advises.
     fn refused(&mut self, context: &mut Context, terms: &Terms, error: Error) {
         context.unsubscribed(self.subscription);
-        self.shed(0);
-        self.lose(context, terms, error.to_string());
         // Only this worker has its member id, so an earlier request of its own has arrived late, through another gateway.
         let is_superseded = error.kind == ErrorKind::SubscriptionNotFound;
-        if error.advice() == Advice::Terminal && !is_superseded && !(self.has_opened && context.awaits_token(&error)) {
+        let is_terminal =
+            error.advice() == Advice::Terminal && !is_superseded && !(self.has_opened && context.awaits_token(&error));
+        if is_terminal {
+            // No later subscription returns these messages.
+            self.leases.requeue_buffer(context, &mut self.settles);
+        }
+        self.shed(0);
+        self.lose(context, terms, error.to_string());
+        if is_terminal {
             self.state = State::Ended(Some(ClientError::from_terminal(error)));
             return;
         }

@@ -96,6 +96,65 @@ fn an_extension_that_cannot_be_logged_is_not_confirmed() {
 }
 
 #[test]
+fn a_rejected_extension_does_not_shorten_the_lease() {
+    let mut q = Queue::standalone(&[]);
+    q.publish(&["running"]);
+    let mut worker = library_worker(&mut q, DIRECT);
+    let (running, _) = q.await_delivery(&mut worker);
+    q.brokers.cluster.node(0).disk.fail("grow", "", DiskError::ENOSPC);
+    let [long, short] = [600_000, 1_000].map(|lease_ms| q.extend_request(&worker, tags(&running), lease_ms));
+    assert!((0..10_000).any(|_| q.brokers.ask::<_, proto::ExtendOk>(&worker.client, &long).is_err()));
+    assert!(q.brokers.ask::<_, proto::ExtendOk>(&worker.client, &short).is_err());
+    q.advance(3_000);
+    assert_eq!(q.describe().leased, 1);
+}
+
+#[test]
+fn an_oversized_delivery_costs_the_other_messages_no_attempt() {
+    for layout in Layout::ALL {
+        // One lease ends before the grace, and one after it.
+        for lease in ["10s", "60s"] {
+            let mut q = Queue::new(layout, &[("lease_ms", lease)]);
+            let hello = proto::Hello { source_port: Some(DIRECT), max_frame_bytes: 8 << 20, ..Default::default() };
+            let mut worker = worker_with(&mut q, 2, &hello);
+            q.publish(&["prefetched"]);
+            q.await_delivery(&mut worker);
+            q.publish(&[&"v".repeat(9 << 20)]);
+            q.advance(1_000);
+            q.closed(&worker);
+            let mut other = q.worker(2);
+            let (large, _) = q.await_delivery(&mut other);
+            q.ack(&other, &large);
+            assert_eq!(attempts(&q.await_delivery(&mut other).0), [(1, true)], "{lease}");
+        }
+    }
+}
+
+fn remove_segments(q: &mut Queue) {
+    let disk = &mut q.brokers.cluster.node(0).disk;
+    for file in disk.files(".log").into_iter().filter(|file| file.contains("partitions/")) {
+        disk.memory.remove(&file).unwrap();
+    }
+}
+
+#[test]
+fn a_read_error_costs_a_held_message_no_attempt() {
+    let brokers = Brokers::with(Layout::Standalone, |config| config.limits.tail_bytes_per_shard = 0);
+    let mut q = Queue::on(brokers, TopicKind::Queue, &[("max_attempts", "1")]);
+    q.publish(&["held", "unreadable"]);
+    let mut worker = q.worker(1);
+    q.await_delivery(&mut worker);
+    q.advance(5_000);
+    remove_segments(&mut q);
+    q.worker(1);
+    q.advance(100);
+    assert_eq!(q.closed(&worker).0, proto::CloseReason::Error);
+    q.advance(SILENCE_GRACE_MS + 1_000);
+    let work = q.describe();
+    assert_eq!((work.first_unsettled, work.leased, work.dead), (0, 0, 0), "{work:?}");
+}
+
+#[test]
 fn a_read_error_keeps_the_leases_of_running_jobs() {
     let brokers = Brokers::with(Layout::Standalone, |config| config.limits.tail_bytes_per_shard = 0);
     let mut q = Queue::on(brokers, TopicKind::Queue, &[]);
@@ -103,10 +162,7 @@ fn a_read_error_keeps_the_leases_of_running_jobs() {
     let (mut worker, puller) = (library_worker(&mut q, DIRECT), q.member(1));
     let (pushed, pulled) = (q.await_delivery(&mut worker).0, q.lease(&puller, 1));
     q.advance(5_000);
-    let disk = &mut q.brokers.cluster.node(0).disk;
-    for file in disk.files(".log").into_iter().filter(|file| file.contains("partitions/")) {
-        disk.memory.remove(&file).unwrap();
-    }
+    remove_segments(&mut q);
     q.worker(1);
     q.advance(100);
     assert_eq!(q.closed(&worker).0, proto::CloseReason::Error);

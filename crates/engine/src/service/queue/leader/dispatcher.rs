@@ -231,12 +231,13 @@ impl Dispatcher {
     }
 
     /// An extension is confirmed once it is committed. On a full disk it lasts only as long as this leader, so a
-    /// library worker must not rely on it.
+    /// library worker gets an error. That worker still relies on the previous deadline, which must not move closer.
     fn extend(&mut self, cx: &mut Leader<'_>, origin: Origin, (member, mut tags): (u64, Vec<u64>), lease_ms: u32) {
         let deadline = cx.now().plus_ms(if lease_ms == 0 { self.config.lease_ms } else { lease_ms.into() });
         let (decided, space, requested) = (self.changes.decided(), cx.check_space(), tags.len());
+        let is_rejected = space.is_err() && self.members.contact(member).is_some();
         tags.retain(|&tag| {
-            let is_held = self.members.extend(member, tag, deadline);
+            let is_held = self.members.extend(member, tag, deadline, !is_rejected);
             if is_held && space.is_ok() && cx.env.has_features(DURABLE_LEASES) {
                 self.lease_log.log((&mut self.members, &mut self.changes), member, tag..tag + 1);
             }
@@ -244,7 +245,7 @@ impl Dispatcher {
         });
         if let Err(error) = space
             && tags.len() < requested
-            && self.members.contact(member).is_some()
+            && is_rejected
         {
             return cx.outbox.reject(origin, &error);
         }

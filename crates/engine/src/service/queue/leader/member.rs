@@ -46,6 +46,8 @@ pub(super) struct Member {
     pub(super) is_isolated: bool,
     /// It gets no other message beside that one.
     pub(super) is_reserved: bool,
+    /// The broker has closed its subscription with an error, so its absence does not indicate a crash.
+    pub(super) is_closed_by_error: bool,
     pub(super) kind: Kind,
     /// Identifies its last subscription or request.
     pub(super) attachment: u64,

@@ -29,7 +29,7 @@ pub(super) enum Overdue {
     Suspects(Vec<u64>),
     /// The same for a puller, whose leases have expired.
     Batch(Vec<u64>),
-    /// Leases that their member has not reclaimed from a new leader, or has never received.
+    /// Leases that their member has not reclaimed from a new leader or after a broker's error, or has never received.
     Unclaimed(Vec<u64>),
     /// A lost member's only message, which it may not have started on.
     Unannounced(u64),
@@ -114,7 +114,7 @@ impl Members {
             self.has_joined |= matches!(kind, Kind::Subscriber { .. });
             Member { joined: self.counter, ..Member::default() }
         });
-        (member.kind, member.attachment) = (kind, self.counter);
+        (member.kind, member.attachment, member.is_closed_by_error) = (kind, self.counter, false);
         member
     }
 
@@ -359,8 +359,9 @@ impl Members {
     }
 
     /// Returns whether the tag is the member's.
-    pub(super) fn extend(&mut self, id: u64, tag: u64, deadline: MonoTime) -> bool {
+    pub(super) fn extend(&mut self, id: u64, tag: u64, deadline: MonoTime, may_shorten: bool) -> bool {
         let Some(lease) = self.by_id.get_mut(&id).and_then(|member| member.leases.get_mut(&tag)) else { return false };
+        let deadline = if may_shorten { deadline } else { deadline.max(lease.deadline) };
         self.expiries.remove(&(std::mem::replace(&mut lease.deadline, deadline), tag, id));
         self.expiries.insert((deadline, tag, id));
         (lease.is_extended, lease.is_unconfirmed) = (true, false);
@@ -408,9 +409,19 @@ impl Members {
         undelivered_tag: Option<u64>,
     ) -> Vec<u64> {
         let Some(&id) = self.by_subscription.get(&subscription) else { return Vec::new() };
-        let undelivered = undelivered_tag.map(|tag| self.release(id, tag)).unwrap_or_default();
-        self.await_signal(env, id);
+        let Some(tag) = undelivered_tag else {
+            self.await_signal(env, id);
+            return Vec::new();
+        };
+        let undelivered = self.release(id, tag);
+        self.await_signal_after_error(env, id);
         undelivered
+    }
+
+    /// The error may end the worker, which is no fault of the messages that it holds.
+    fn await_signal_after_error(&mut self, env: &Env, id: u64) {
+        self.by_id.entry(id).and_modify(|member| member.is_closed_by_error = true);
+        self.await_signal(env, id);
     }
 
     /// A worker relies on its leases for the silence grace after each Extend, whether or not it is subscribed.
@@ -445,6 +456,9 @@ impl Members {
     pub(super) fn pop_overdue(&mut self, now: MonoTime) -> Option<Overdue> {
         if let Some(&(_, id)) = self.dormant.first().filter(|(until, _)| *until <= now) {
             let member = &self.by_id[&id];
+            if member.is_closed_by_error {
+                return Some(Overdue::Unclaimed(self.remove(id)));
+            }
             let (kind, is_extended) = (member.kind, member.leases.values().any(|lease| lease.is_extended));
             let offsets = self.remove(id);
             return Some(match (kind, &offsets[..]) {
@@ -458,7 +472,7 @@ impl Members {
         }
         let &(_, tag, id) = self.expiries.first().filter(|(deadline, ..)| *deadline <= now)?;
         let member @ &Member { kind, is_isolated, .. } = &self.by_id[&id];
-        if member.leases[&tag].is_unconfirmed {
+        if member.is_closed_by_error || member.leases[&tag].is_unconfirmed {
             return Some(Overdue::Unclaimed(self.take(id, vec![tag]).0));
         }
         // A puller has no connection, so only the expiry of its batch shows that it has crashed.
@@ -528,7 +542,7 @@ impl Members {
         self.close_links(outbox, CloseReason::Error, error);
         for id in self.ids() {
             match self.by_id[&id].link {
-                Link::Subscribed { .. } if self.held(id).0 > 0 => self.await_signal(env, id),
+                Link::Subscribed { .. } if self.held(id).0 > 0 => self.await_signal_after_error(env, id),
                 Link::Subscribed { .. } | Link::Waiting { .. } => drop(self.relink(id, Link::None)),
                 Link::None | Link::Dormant(_) => {}
             }
