@@ -122,6 +122,7 @@ impl Metadata {
             lineage: newest.lineage,
             position: newest.has_features(BACKENDS).then(|| newest.position()),
             has_database: newest.has_database,
+            is_rebuilding: !cx.view.is_initialised() || newest.version < cx.view.version,
             ..Default::default()
         };
         if newest.is_foreign(heartbeat.lineage) {
@@ -185,7 +186,10 @@ impl Metadata {
         self.heartbeats.responded(cx, from, response);
         let is_leader = response.leader_node == from.0 && !response.lacks_lease;
         let witness = Witness { sent_at: sent_at.min(cx.env.now.mono), version: response.catalog_version, is_leader };
-        self.heartbeats.view_lease.responded(from, witness);
+        // A node that lost its catalog may have applied a confirmed change that its version no longer shows.
+        if is_leader || !response.is_rebuilding {
+            self.heartbeats.view_lease.responded(from, witness);
+        }
         // A response from before this replica was created says nothing about it.
         let since = catalog_replica_parts(self.controller.replica()).1;
         self.is_outside_quorum |= response.is_outside_quorum && response.catalog_version >= since.0;

@@ -1,5 +1,8 @@
 //! A change that may protect data is confirmed only once no node can delete by the earlier rules.
 
+use lockgate_engine::FOLLOWER_DIRECTORY;
+use lockgate_storage::disk::Disk;
+
 use super::*;
 
 /// The sole controller, and three brokers.
@@ -65,6 +68,27 @@ fn a_broker_that_missed_a_confirmed_change_deletes_nothing() {
         cluster.advance(60_000);
         assert_eq!(has_deleted(&mut cluster), [false; 3]);
     }
+}
+
+#[test]
+fn a_broker_that_lost_its_catalog_renews_no_view_lease() {
+    let (stale, emptied) = (2, 3);
+    let mut cluster = controller_and_brokers();
+    expiring_record(&mut cluster);
+    cluster.cut(0, stale);
+    let _: proto::AlterTopicOk = cluster.call(1, &retention("1d"));
+
+    // The two are a majority of the brokers, and neither has the confirmed change now.
+    cluster.kill(emptied);
+    Disk::remove_directory(&cluster.down(emptied).0, FOLLOWER_DIRECTORY).unwrap();
+    cluster.cut(0, emptied);
+    cluster.restart(emptied);
+    cluster.advance(10_000);
+    assert_eq!(cluster.version(emptied), 0);
+    assert!(cluster.node(stale).shards[0].deleting_view().is_none());
+
+    cluster.heal();
+    cluster.until(|cluster| cluster.node(stale).shards[0].deleting_view().is_some());
 }
 
 #[test]
