@@ -21,18 +21,14 @@ pub fn is_same_cluster(one: &ClusterView, other: &ClusterView) -> bool {
 /// The commands that add the backup's contents to another cluster. They are tried on a copy, so a backup that does not
 /// fit changes nothing. That cluster must have no topics, so that a wrong address cannot alter one that is in use.
 pub fn plan(into: &Catalog, backup: &Catalog, limits: &TopicLimits, time: WallMs) -> Result<Vec<Command>, Error> {
-    let topic = into.view.topics().find(|topic| !topic.is_system()).map(|topic| format!("topic {}", topic.name));
-    let mut tenants = into.access().tenants.iter();
-    let tenant = tenants.find(|(name, own)| backup.access().tenants.get(*name).is_some_and(|theirs| theirs != *own));
-    if let Some(what) = topic.or(tenant.map(|(name, _)| format!("tenant {name}"))) {
+    if let Some(what) = obstacle(into, backup) {
         let message = format!(
             "the export is from another cluster, and this one is in use: it has the {what}; import into a new cluster"
         );
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let mut draft = Draft { catalog: into.clone(), commands: Vec::new() };
-    let change = ClusterChange::RestoreAccess(access_only(backup).snapshot().into());
-    draft.push(Command::ChangeCluster { change, time })?;
+    draft.push(restore_access(backup, time))?;
     for topic in backup.view.topics().filter(|topic| !topic.is_system()) {
         draft.restore_topic(topic, limits, time).map_err(|error| {
             Error::new(error.kind, format!("topic {} cannot be restored: {}", topic.name, error.message))
@@ -40,6 +36,19 @@ pub fn plan(into: &Catalog, backup: &Catalog, limits: &TopicLimits, time: WallMs
     }
     draft.push(Command::ChangeSettings { set: backup.view.settings.values.clone(), if_version: None, time })?;
     Ok(draft.commands)
+}
+
+/// The topic or tenant that shows a cluster to be in use, so that the backup cannot be added to it.
+pub fn obstacle(into: &Catalog, backup: &Catalog) -> Option<String> {
+    let topic = into.view.topics().find(|topic| !topic.is_system()).map(|topic| format!("topic {}", topic.name));
+    let mut tenants = into.access().tenants.iter();
+    let tenant = tenants.find(|(name, own)| backup.access().tenants.get(*name).is_some_and(|theirs| theirs != *own));
+    topic.or(tenant.map(|(name, _)| format!("tenant {name}")))
+}
+
+/// The command that adds the backup's tenants, roles, users and keys.
+pub fn restore_access(backup: &Catalog, time: WallMs) -> Command {
+    Command::ChangeCluster { change: ClusterChange::RestoreAccess(access_only(backup).snapshot().into()), time }
 }
 
 fn access_only(backup: &Catalog) -> Catalog {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use lockgate_wire::{NodeId, PartitionId, TopicId, Uid};
 use prost::{Message, Oneof};
 
+use crate::archive::BackupChange;
 use crate::command::{Endpoints, restore_listeners, store_listeners};
 use crate::movement::MoveReason;
 use crate::node::{NodeIntent, NodeProfile, NodeState};
@@ -57,11 +58,14 @@ pub enum ClusterChange {
     /// The catalog is a copy, and now belongs to the cluster with this id. Finalizes [`CLONES`](crate::features::CLONES).
     #[prost(bytes = "vec", tag = "14")]
     Separate(Vec<u8>),
+    /// A step of a backup or a restore.
+    #[prost(message, tag = "15")]
+    Backup(BackupChange),
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct StoredChange {
-    #[prost(oneof = "ClusterChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "ClusterChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     pub(crate) change: Option<ClusterChange>,
 }
 
@@ -212,7 +216,11 @@ impl ClusterChange {
 
     /// Whether this build knows every step in it.
     pub(crate) fn is_known(&self) -> bool {
-        !matches!(self, Self::Partitions(all) if all.changes.iter().any(|change| change.step.is_none()))
+        match self {
+            Self::Partitions(all) => all.changes.iter().all(|change| change.step.is_some()),
+            Self::Backup(change) => change.action.is_some(),
+            _ => true,
+        }
     }
 }
 

@@ -61,6 +61,8 @@ pub const SIGN_IN: u64 = 1 << 25;
 pub const NEGATIVE_OFFSETS: u64 = 1 << 26;
 /// The log entry that bounds the messages which a worker may hold without a replicated lease.
 pub const LEASE_RESERVATIONS: u64 = 1 << 27;
+/// Backups, restores, retention holds and tiering: their catalog commands, log entries and requests.
+pub const BACKUPS: u64 = 1 << 28;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -86,6 +88,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | LONG_POLLS
     | NEGATIVE_OFFSETS
     | LEASE_RESERVATIONS
+    | BACKUPS
     | SIGN_IN
     | CACHE_LIMITS
     | LASTING_FAULTS
@@ -123,6 +126,7 @@ pub fn names(features: u64) -> String {
         (NEGATIVE_OFFSETS, "negative offsets"),
         (SIGN_IN, "sign-in"),
         (LEASE_RESERVATIONS, "lease reservations"),
+        (BACKUPS, "backups"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -8,6 +8,7 @@
 
 pub mod access;
 mod apply;
+pub mod archive;
 pub mod backup;
 mod catalog;
 pub mod change;

@@ -116,6 +116,9 @@ pub fn alter(
     if config.max_batch_bytes > limits.max_batch_bytes() {
         problems.push(batch_problem(&config, limits));
     }
+    if config.is_tiered() && config.compacts() {
+        problems.push("a compacted stream cannot be tiered; set cleanup = delete, or no local retention".into());
+    }
     if problems.is_empty() {
         return Ok(config);
     }

@@ -14,6 +14,7 @@ use prost::Message;
 
 use crate::access::stored::{StoredPrincipal, StoredRole};
 use crate::access::tenant::Tenant;
+use crate::archive::Backups;
 use crate::command::{Endpoints, restore_listeners, store_listeners, topic_kind, uid};
 use crate::ids::Ids;
 use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_ID};
@@ -67,6 +68,7 @@ impl Catalog {
             tenants: view.access.tenants.iter().map(|(name, tenant)| (name.clone(), Tenant::clone(tenant))).collect(),
             roles: view.access.roles.iter().map(|(name, role)| (name.clone(), StoredRole::from(&**role))).collect(),
             certificate_rules: view.access.certificate_rules.clone(),
+            backups: Some(Backups::clone(&view.backups)).filter(|backups| *backups != Backups::default()),
         };
         stored.encode_to_vec().into()
     }
@@ -103,6 +105,7 @@ impl Catalog {
         view.skipped_topics = Arc::new(restore_ranges("skipped topics", &stored.skipped_topics, ids.topics)?);
         view.skipped_groups = Arc::new(restore_ranges("skipped groups", &stored.skipped_groups, ids.groups)?);
         (view.has_database, view.tenures) = (stored.has_database, stored.tenures.into());
+        view.backups = Arc::new(stored.backups.unwrap_or_default());
         for topic in stored.topics {
             let topic = topic.restore(&view)?;
             if view.topic(topic.id).is_some() || view.topic_by_name(&topic.name).is_some() {
@@ -236,6 +239,8 @@ struct StoredCatalog {
     skipped_groups: BTreeMap<u64, u64>,
     #[prost(uint32, tag = "50")]
     defaults_version: u32,
+    #[prost(message, optional, tag = "51")]
+    backups: Option<Backups>,
 }
 
 impl StoredCatalog {

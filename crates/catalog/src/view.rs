@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs};
 
+use crate::archive::Backups;
 use crate::load::{Load, Loads};
 use crate::movement::{Move, Recovery};
 use crate::node::{Membership, NodeProfile, RemovedNode};
@@ -60,6 +61,8 @@ pub struct ClusterView {
     pub access: Arc<Access>,
     /// What all nodes have over their own configuration.
     pub settings: Arc<ClusterSettings>,
+    /// The archive, the latest restore and the retention holds.
+    pub backups: Arc<Backups>,
     topics: PagedMap<TopicId, Arc<TopicView>>,
     names: PagedMap<Arc<str>, TopicId>,
     pub(crate) loads: Arc<Loads>,
@@ -320,5 +323,10 @@ impl ClusterView {
         let groups = Arc::make_mut(&mut self.deleted_groups);
         topic.partitions.iter().for_each(|partition| groups.insert(partition.group.0));
         self.partitions -= topic.partitions.len();
+        if self.backups.holds.contains_key(&id.0) || self.backups.releases.contains_key(&id.0) {
+            let backups = Arc::make_mut(&mut self.backups);
+            backups.holds.remove(&id.0);
+            backups.releases.remove(&id.0);
+        }
     }
 }

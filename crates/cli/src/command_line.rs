@@ -9,6 +9,7 @@ use crate::access::tenant::{NamespaceCommand, TenantCommand};
 use crate::access::token::TokenCommand;
 use crate::access::{KeyCommand, UserCommand};
 use crate::args::Global;
+use crate::backup::BackupCommand;
 use crate::bench::BenchCommand;
 use crate::cache::CacheCommand;
 use crate::cluster::ClusterCommand;
@@ -97,6 +98,9 @@ pub(crate) enum Command {
     /// Show and change runtime settings
     #[command(subcommand)]
     Settings(SettingsCommand),
+    /// Back up to object storage, and restore a cluster or a topic
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Inspect, verify and repair a data directory
     #[command(subcommand)]
     Storage(StorageCommand),

@@ -59,8 +59,10 @@ impl Flags {
                 unused(&["partitions", "replicas", "fsync"], "--topic selects an existing topic");
             }
             ["bench", "produce" | "consume" | "e2e"] => {}
-            ["cluster", "status" | "moves" | "recover" | "export" | "import", ..] => {}
-            ["bench" | "demo" | "cluster" | "config" | "storage" | "completions", ..] => {
+            ["cluster", "secret"] if self.has("finish_rotation") => {}
+            ["cluster", "secret" | "credential"]
+            | ["backup", "key"]
+            | ["bench" | "demo" | "config" | "storage" | "completions", ..] => {
                 unused(&CONNECTION, &format!("`lockgate {name}` does not connect to a running broker"));
             }
             _ => {}
@@ -69,5 +71,28 @@ impl Flags {
             unused(&["json"], &format!("`lockgate {name}` has no JSON output"));
         }
         warnings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::command_line::Cli;
+
+    fn warns(line: &str) -> bool {
+        let line = format!("lockgate {line} --server 127.0.0.1:1");
+        !Flags::of(&Cli::command().try_get_matches_from(line.split(' ')).unwrap()).warnings().is_empty()
+    }
+
+    #[test]
+    fn only_offline_commands_warn_about_connection_options() {
+        for line in ["cluster move t 0 --from 1 --to 2", "cluster secret --finish-rotation f", "backup status"] {
+            assert!(!warns(line), "{line}");
+        }
+        for line in ["cluster secret --rotate f", "backup key --file f", "storage verify"] {
+            assert!(warns(line), "{line}");
+        }
     }
 }

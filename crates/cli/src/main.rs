@@ -5,6 +5,7 @@
 
 mod access;
 mod args;
+mod backup;
 mod bench;
 mod cache;
 mod cluster;
@@ -82,6 +83,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
     match command {
         Command::Server(args) => server::run(args, global),
         Command::Cluster(command) => cluster::run(command, global),
+        Command::Backup(command) => backup::run(command, global),
         Command::Config(command) => config::run(command, global),
         Command::Completions(args) => completions::run(&args, Cli::command()),
         Command::Demo(args) => demo::run(&args, global),

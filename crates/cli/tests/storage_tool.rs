@@ -231,3 +231,14 @@ fn verify_tells_a_checkpoint_that_is_not_used() {
     assert!(report.contains(&format!("{path} is not used: ")), "{report}");
     assert!(report.contains("\nverdict: recoverable: "), "{report}");
 }
+
+#[test]
+fn verify_and_repair_take_the_node_id_from_the_directory() {
+    let scratch = Scratch::new();
+    stop(scratch.broker_with(&[SETTINGS, &[("LOCKGATE_NODE_ID", "2")]].concat()));
+    assert_eq!(json(&scratch, &["verify"])["node"], 2);
+    text(&scratch, &["repair"]);
+    let mut verify = scratch.command(&["storage", "verify", "--data-dir", "data"]);
+    let output = verify.env("LOCKGATE_NODE_ID", "1").output().unwrap();
+    assert!(shown(&output).contains("it belongs to node 2"), "{}", shown(&output));
+}

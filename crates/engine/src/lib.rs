@@ -14,6 +14,7 @@ mod gateway;
 mod log;
 mod metadata;
 mod monitor;
+mod objects;
 mod partition;
 mod quota;
 mod recovery;
@@ -29,7 +30,7 @@ pub use api::database;
 pub use api::input::Input;
 pub use api::mesh::MeshFrame;
 pub use api::metrics::*;
-pub use api::output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};
+pub use api::output::{About, EventKind, FileToken, Lane, Level, ObjectToken, Output, PeerLink, Standing};
 pub use api::progress::Progress;
 pub use api::secrets::{Password, SecretJob, SecretResult, SecretToken};
 pub use config::connection_memory::{ConnectionMemory, MemoryCharge};
@@ -44,6 +45,10 @@ pub use config::{
     is_journals_directory,
 };
 pub use config::{limits, settings};
+/// A node's settings for its object store.
+pub use lockgate_backup::BackupSettings;
+/// The requests to an object store.
+pub use lockgate_backup::store as object_store;
 /// Users, API keys and grants.
 pub use lockgate_catalog::access;
 /// The bounds of the catalog.

@@ -59,7 +59,7 @@ bodies! {
     Lease, LeaseOk, Settle, SettleOk, Extend, ExtendOk, DescribeWork, DescribeWorkOk, ListMessages, ListMessagesOk,
     Redrive, RedriveOk, Compacted, CacheLimit,
     QuotaUsage, ChangeQuota, ChangeQuotaOk, DescribeQuota, DescribeQuotaOk, CheckQuota, CheckQuotaOk,
-    CheckTopic, CheckTopicOk,
+    CheckTopic, CheckTopicOk, Backup, BackupOk, ArchivePartition, ArchivePartitionOk,
     Discard, DiscardOk, ChangeWorkGroup, ChangeWorkGroupOk, ListWorkGroups, ListWorkGroupsOk, OpenGroups, OpenGroupsOk,
     GroupHeartbeat, GroupHeartbeatOk, LeaveGroup, LeaveGroupOk, CommitOffsets, CommitOffsetsOk, DescribeGroup,
     DescribeGroupOk, ListGroups, ListGroupsOk, DeleteGroup, DeleteGroupOk, AskLeader, AskLeaderOk,

@@ -11,6 +11,32 @@ declare namespace Api {
     leaderless: number;
     under_replicated: number;
     moves_in_flight: number;
+    backup: BackupStatus | null;
+  };
+  type BackupStatus = {
+    enabled: boolean;
+    last_point: string | null;
+    last_point_ms: number | null;
+    age_ms: number | null;
+    cache_age_ms: number | null;
+    overdue: boolean;
+    error: string | null;
+    held: number;
+    held_topics: string[];
+    restore: RestoreStatus | null;
+  };
+  type RestoreStatus = {
+    point: string;
+    topic: string | null;
+    name: string | null;
+    done: boolean;
+    failed: boolean;
+    partitions: number | null;
+    restored_partitions: number;
+    bytes: number;
+    restored_bytes: number;
+    error: string | null;
+    notes: string[];
   };
   type Node = {
     id: number;

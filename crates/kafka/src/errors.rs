@@ -114,3 +114,17 @@ pub(crate) fn message<T>(outcome: &Outcome<T>) -> Option<kafka_protocol::protoco
         .err()
         .map(|failure| crate::response::text(&failure.message[..failure.message.floor_char_boundary(1_024)]))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `OffsetOutOfRange` would reset the consumer's position.
+    #[test]
+    fn a_read_that_fails_in_storage_is_retriable() {
+        for kind in [Kind::Recovering, Kind::StorageFailed, Kind::LogDamaged] {
+            let code = Failure::of_read(Error::new(kind, "failed")).code;
+            assert!(matches!(code, Code::NotLeaderOrFollower | Code::KafkaStorageError), "{kind:?}: {code:?}");
+        }
+    }
+}

@@ -177,7 +177,7 @@ fn unpack(digits: &str) -> Option<(Uid, Vec<u8>)> {
 }
 
 /// Decodes pairs of hexadecimal digits.
-fn decode_hex(digits: &str) -> Option<Vec<u8>> {
+pub(crate) fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     let digit = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
     digits.as_bytes().chunks(2).map(|pair| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?)).collect()
 }

@@ -67,6 +67,13 @@ pub enum ServerError {
         /// The cause.
         error: io::Error,
     },
+    /// The backup key cannot be used.
+    BackupKey {
+        /// Its file.
+        file: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
     /// `io_uring` or a required feature is unavailable to this process.
     NoUring(io::Error),
     /// The admin thread or the signal handlers could not be set up.
@@ -127,6 +134,9 @@ impl fmt::Display for ServerError {
             }
             Self::AdminToken { file, error } => {
                 write!(f, "cannot use the token file {} (admin.token_file): {error}", file.display())
+            }
+            Self::BackupKey { file, error } => {
+                write!(f, "cannot use the key file {} (object_store.key_file): {error}", file.display())
             }
             Self::NoUring(error) => write!(
                 f,

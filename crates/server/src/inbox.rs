@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use lockgate_engine::{
-    ClusterView, FileToken, MeshFrame, PeerLink, Progress, Resources, SecretResult, SecretToken, database,
+    ClusterView, FileToken, MeshFrame, ObjectToken, PeerLink, Progress, Resources, SecretResult, SecretToken, database,
 };
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
@@ -69,6 +69,10 @@ pub(crate) enum Message {
         result: SecretResult,
     },
     DatabaseDone(Result<database::Response, database::Failure>),
+    ObjectDone {
+        token: ObjectToken,
+        outcome: lockgate_engine::object_store::Outcome,
+    },
     /// See [`lockgate_engine::Input::Flush`].
     Flush,
     /// Publish the metrics now, and report the progress.

@@ -21,6 +21,7 @@ mod net;
 #[cfg(test)]
 #[path = "../../cli/tests/support/not_run.rs"]
 mod not_run;
+mod objects;
 mod peers;
 pub mod postgres;
 mod quic;
@@ -43,4 +44,5 @@ pub use error::{Failure, ServerError};
 pub use lockgate_engine::limits::DESCRIBED_ITEMS;
 pub use lockgate_engine::node::state_name;
 pub use lockgate_engine::set_aside;
+pub use objects::create_backup_key;
 pub use run::{Addresses, Server, run};

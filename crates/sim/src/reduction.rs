@@ -44,10 +44,12 @@ pub enum Source {
     Lasting,
     /// Membership and placement changes in an elastic cluster, and node losses.
     Operator,
+    /// Periods in which the object store is down, slow or flaky.
+    Store,
 }
 
 /// The names of the fault sources in `--only`.
-const FAULTS: [(&str, Source); 16] = [
+const FAULTS: [(&str, Source); 17] = [
     ("link", Source::Link),
     ("node", Source::Node),
     ("start", Source::Start),
@@ -64,6 +66,7 @@ const FAULTS: [(&str, Source); 16] = [
     ("rolling", Source::Rolling),
     ("lasting", Source::Lasting),
     ("operator", Source::Operator),
+    ("store", Source::Store),
 ];
 /// The largest accepted part number. No run has this many parts of one source.
 const NUMBER_MAX: u32 = 1_000_000;

@@ -260,6 +260,10 @@ ops! {
     ExportCatalog = 270,
     /// Continues the catalog from an export, or restores one into a new cluster.
     ImportCatalog = 271,
+    /// Creates, lists, verifies or restores backups.
+    Backup = 272,
+    /// Carries a step of a backup or a restore to a partition's leader.
+    ArchivePartition = 273,
 }
 
 /// A feature bit of Hello: the client follows no redirect, so the broker forwards every partition request.

@@ -17,6 +17,10 @@ pub struct TopicConfig {
     pub retention_ms: Option<u64>,
     /// How much a stream's partition keeps; `None`: no bound.
     pub retention_bytes: Option<u64>,
+    /// How long a tiered stream keeps a record on its brokers; `None`: as long as it is retained.
+    pub local_retention_ms: Option<u64>,
+    /// How much a tiered stream's partition keeps there; `None`: all that is retained.
+    pub local_retention_bytes: Option<u64>,
     /// Size at which a partition begins its next segment.
     pub segment_bytes: u64,
     /// The age at which a segment is closed; `None`: it follows from the other settings.
@@ -90,6 +94,11 @@ impl TopicConfig {
         self.cleanup != Cleanup::Delete
     }
 
+    /// Whether older records are kept only in the object store.
+    pub fn is_tiered(&self) -> bool {
+        self.local_retention_ms.or(self.local_retention_bytes).is_some()
+    }
+
     /// When a replica counts a batch as durable, where there are so many. One that forgets what it acknowledged would need another protocol
     /// than Raft: who has others syncs always.
     pub fn fsync_with(&self, replicas: u32) -> Fsync {
@@ -103,6 +112,8 @@ impl TopicConfig {
         max_batch_bytes: 0,
         retention_ms: None,
         retention_bytes: None,
+        local_retention_ms: None,
+        local_retention_bytes: None,
         segment_bytes: 0,
         segment_ms: None,
         cleanup: Cleanup::Delete,

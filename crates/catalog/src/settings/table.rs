@@ -4,7 +4,7 @@ use super::config::{Cleanup, Eviction, MinAck, MultiPartition, Ordering, Overflo
 use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
-use crate::features::{CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUOTAS};
+use crate::features::{BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUOTAS};
 use crate::limits::BATCH_HEADROOM_BYTES;
 
 /// A setting of a topic.
@@ -121,6 +121,22 @@ pub static SETTINGS: &[Setting] = &[
         optional!(Size, MIB, PIB, retention_bytes),
         "maximum size retained per partition; whole segments are deleted, oldest first",
     ),
+    setting(
+        "local_retention_ms",
+        STREAMS,
+        "none",
+        optional!(Duration, SECOND, 36_500 * DAY, local_retention_ms),
+        "age from which uploaded segments are kept only in the object store",
+    )
+    .since(BACKUPS),
+    setting(
+        "local_retention_bytes",
+        STREAMS,
+        "none",
+        optional!(Size, MIB, PIB, local_retention_bytes),
+        "size per partition beyond which uploaded segments are kept only in the object store",
+    )
+    .since(BACKUPS),
     setting(
         "segment_bytes",
         LOGS,

@@ -41,6 +41,8 @@ fn every_limit_is_taken_and_one_beyond_it_is_refused() {
         (TopicKind::Stream, "max_batch_bytes", 1024, 64 * 1024 * 1024 - 65_536),
         (TopicKind::Stream, "retention_ms", 1000, 36_500 * 86_400_000),
         (TopicKind::Stream, "retention_bytes", 1 << 20, 1 << 50),
+        (TopicKind::Stream, "local_retention_ms", 1000, 36_500 * 86_400_000),
+        (TopicKind::Stream, "local_retention_bytes", 1 << 20, 1 << 50),
         (TopicKind::Stream, "segment_bytes", 1 << 20, 1 << 30),
         (TopicKind::Stream, "segment_ms", 1, 36_500 * 86_400_000),
         (TopicKind::Stream, "delete_retention_ms", 0, 36_500 * 86_400_000),

@@ -5,10 +5,10 @@ use lockgate_wire::TopicName;
 use lockgate_wire::proto::{DescribeClusterOk, MoveReason, NodeState, NodeStatus, ReplicaMove, StalledPartition};
 use serde_json::{Value, json};
 
-use crate::escape;
 use crate::node::{intent_name, membership, state_name};
 use crate::output::{self, count};
 use crate::time::time_text;
+use crate::{backup, escape};
 
 pub(super) fn status_text(health: &Health) -> String {
     let status = &health.cluster;
@@ -35,6 +35,7 @@ pub(super) fn status_text(health: &Health) -> String {
             node_rows(status),
         ),
     ];
+    parts.extend(status.backup.as_ref().map(backup::status_text));
     parts.extend(unplaceable_table(status));
     if !status.stalled_partitions.is_empty() {
         parts.push(format!(
@@ -130,6 +131,7 @@ pub(super) fn status_json(health: &Health) -> Value {
         "moves_in_flight": status.moves_in_flight, "moves_paused": status.moves_paused,
         "unplaceable_partitions": unplaceable_json(status),
         "stalled_partitions": status.stalled_partitions.iter().map(stalled_json).collect::<Value>(),
+        "backup": status.backup.as_ref().map(backup::status_json),
     })
 }
 

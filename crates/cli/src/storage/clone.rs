@@ -51,7 +51,7 @@ pub(super) fn run(args: &CloneArgs, global: &Global) -> Result<(), Failure> {
         || {
             format!(
                 "{name} is now node {node} of cluster {cluster}; start it with that cluster's secret, and name the \
-                 other copies with --join"
+                 other copies with --join; retention is on hold until you run `lockgate backup release`"
             )
         },
         || json!({ "node": node.0, "cluster": cluster.to_string(), "source_cluster": source.to_string() }),

@@ -9,7 +9,8 @@ mod verify;
 mod view;
 
 use clap::{Args, Subcommand};
-use lockgate_server::data_dir::ReadDir;
+use lockgate_server::config::Origin;
+use lockgate_server::data_dir::{Identity, ReadDir};
 use lockgate_server::{Config, ServerError, Sources};
 
 use crate::args::Global;
@@ -48,7 +49,7 @@ impl Source {
         let config = load(self.config.as_deref(), self.data_dir.as_ref())?;
         let data = ReadDir::open(&config.data_dir, self.force_read);
         let data = data.map_err(|error| Failure::Server(ServerError::DataDir(error)))?;
-        Ok((config, data))
+        Ok((for_directory(config, &data), data))
     }
 }
 
@@ -57,6 +58,16 @@ fn load(config: Option<&str>, data_dir: Option<&String>) -> Result<Config, Failu
     let flags = data_dir.map(|directory| ("data_dir", directory.clone())).into_iter().collect();
     let sources = Sources::gather(config, flags).map_err(|error| Failure::Config(vec![error]))?;
     Config::load(&sources).map_err(Failure::Config)
+}
+
+/// Takes the node id from the directory unless node.id is set, so that the copy of any node can be checked.
+fn for_directory(mut config: Config, data: &ReadDir) -> Config {
+    let is_unset = config.origins.iter().any(|(name, _, origin)| name == "node.id" && *origin == Origin::Default);
+    // The command itself reports an unreadable identity.
+    if is_unset && let Ok(Some(identity)) = Identity::read(&*data.disk) {
+        config.node = identity.node;
+    }
+    config
 }
 
 pub(crate) fn run(command: StorageCommand, global: &Global) -> Result<(), Failure> {

@@ -67,6 +67,7 @@ pub(super) fn run(args: &Repair, global: &Global) -> Result<(), Failure> {
     let config = super::load(args.config.as_deref(), args.data_dir.as_ref())?;
     let data = ReadDir::open_for_repair(&config.data_dir);
     let data = data.map_err(|error| Failure::Server(ServerError::DataDir(error)))?;
+    let config = super::for_directory(config, &data);
     let dry_run = DryRun::new(&*data.disk).map_err(Failure::Disk)?;
     let scope = match args.replicated {
         None => Scope::Alone,

@@ -32,6 +32,8 @@ enum Need {
     /// A permission on some topic or tenant, whichever the request is about.
     PublishSomewhere,
     OverseeSomething,
+    /// Only brokers may send it.
+    Internal,
 }
 use Need::*;
 
@@ -211,6 +213,13 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         ManageCluster: MoveReplica -> MoveReplicaOk {};
         ManageCluster: RecoverPartition -> RecoverPartitionOk { topic: missing(), };
         ManageCluster: RecoverCatalog -> RecoverCatalogOk { dry_run: true, };
+        ViewCluster: Backup -> BackupOk {};
+        ManageCluster: Backup -> BackupOk { action: p::BackupAction::Release as i32, job: 1, topic: missing(), };
+        Internal: ArchivePartition -> ArchivePartitionOk { topic_id, partition, };
+    }
+    // A poll of an unknown job starts nothing.
+    for action in p::BackupAction::Create as i32..=p::BackupAction::Release as i32 {
+        send! { ManageCluster: Backup -> BackupOk { action, job: 2, is_poll: true, }; }
     }
     outcomes.push((Op::Topology, See, client.topology(&topic()).await.map(drop)));
     let mut batch = BatchBuilder::new(Codec::None);

@@ -19,6 +19,13 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_metadata_database_inconsistent", "../../../tests/postgres/test_lost_rows.py"),
     ("lockgate_metadata_database_errors_total", "../../../tests/postgres/test_outages.py"),
     ("lockgate_metadata_database_activations_total", "../../../tests/postgres/test_outages.py"),
+    ("lockgate_backup_enabled", "backup.rs"),
+    ("lockgate_backup_age_seconds", "backup.rs"),
+    ("lockgate_retention_held_topics", "backup.rs"),
+    ("lockgate_object_store_requests_total", "backup.rs"),
+    ("lockgate_object_store_failures_total", "backup.rs"),
+    ("lockgate_object_store_uploaded_bytes_total", "backup.rs"),
+    ("lockgate_object_store_downloaded_bytes_total", "backup.rs"),
     ("lockgate_metrics_omitted_series", "process/monitoring.rs"),
     ("lockgate_quota_exceeded_total", "../../../tests/http/test_quotas.py"),
     ("lockgate_quota_full_tenants", "../../../tests/http/test_quotas.py"),
@@ -114,6 +121,7 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
 /// What stays as it is in a broker that does what it should, and why.
 const NOT_MOVED: &[(&str, &str)] = &[
     ("lockgate_cache_paced_total", "it needs a slow disk or follower; the engine's tests move it"),
+    ("lockgate_backup_overdue", "it takes more than three minutes without a backup"),
     ("lockgate_internal_errors_total", "it counts bugs"),
     ("lockgate_placement_failures_total", "it takes a plan that races with another change of the catalog"),
     ("lockgate_mesh_misrouted_total", "it counts bugs"),

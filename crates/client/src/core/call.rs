@@ -47,6 +47,10 @@ impl Resend {
 }
 
 pub(crate) fn advice_for(op: Op, error: &Error) -> Advice {
+    // The result of a backup job: it has failed, or a new leader does not know it. The same poll would not help.
+    if op == Op::Backup && matches!(error.kind, ErrorKind::StorageFailed | ErrorKind::Recovering) {
+        return Advice::Terminal;
+    }
     // A queue drains by itself. The counts of topics, grants, cursors and the like stay until they are reduced.
     if error.kind == ErrorKind::LimitReached && op != Op::Publish { Advice::Terminal } else { error.advice() }
 }

@@ -130,7 +130,8 @@ impl Identity {
         action: Action,
     ) -> Result<&'a Arc<TopicView>, Error> {
         if self.rights(view, TopicId(id)).allow(action) {
-            return topic_by_id(view, id);
+            let topic = topic_by_id(view, id)?;
+            return if action == Action::View { Ok(topic) } else { check_open(view, topic) };
         }
         Err(self.forbidden(action, &format!("the topic with id {id}, if it exists")))
     }
@@ -268,6 +269,16 @@ fn topic_by_id(view: &ClusterView, id: u64) -> Result<&Arc<TopicView>, Error> {
             Err(Error::new(ErrorKind::TopicNotFound, message))
         }
     }
+}
+
+/// Rejects a topic that is being restored.
+pub(crate) fn check_open<'a>(view: &ClusterView, topic: &'a Arc<TopicView>) -> Result<&'a Arc<TopicView>, Error> {
+    if view.backups.is_restoring(topic.id) {
+        let message =
+            format!("topic {} is being restored; retry once `lockgate backup status` shows the end", topic.name);
+        return Err(Error::new(ErrorKind::Recovering, message));
+    }
+    Ok(topic)
 }
 
 /// A partition of a topic.

@@ -17,7 +17,7 @@ use lockgate_wire::batch::MAX_DECOMPRESSED_BYTES;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, NodeId, PartitionId, SubscriptionId, WallMs, proto};
 
-pub(crate) use self::identity::{Identity, current, find_partition};
+pub(crate) use self::identity::{Identity, check_open, current, find_partition};
 use crate::api::{ControllerRequest, NodeRequest, PartitionRequest, SecretRequest, not_enabled};
 use crate::config::NodeConfig;
 use crate::config::limits::{

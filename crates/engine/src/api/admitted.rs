@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use lockgate_backup::step::Step;
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_catalog::access::{ApiKey, Grant};
@@ -39,6 +40,8 @@ pub(crate) enum PartitionRequest {
     Service(ServiceRequest),
     /// A replica on another node requests a chunk of a snapshot transfer.
     Copy(CopyRequest),
+    /// A request of the backup coordinator.
+    Archive(Box<Step>),
 }
 
 /// A request about a partition's records, cursors or producers.
@@ -164,6 +167,7 @@ impl PartitionRequest {
             |precondition, response_bytes| Needs { is_new_work: true, response_bytes, ..needs(precondition) };
         match self {
             Self::Copy(_) => needs(Elected),
+            Self::Archive(_) => needs(ServingAndReadable),
             Self::Stream(request) => match request {
                 Stream::Publish { .. } => new_work(Serving, 0),
                 Stream::Subscribe { .. } => new_work(Readable, 0),
@@ -293,6 +297,7 @@ pub(crate) enum ControllerRequest {
     /// The node's data is permanently lost.
     ReplaceNode(NodeId),
     Cluster(ClusterRequest),
+    Backup(proto::Backup),
     /// A node's report about itself: its registration, or a replica that lost data.
     OfNode(Command),
     ChangeSettings {

@@ -12,7 +12,7 @@ use lockgate_wire::{ConnectionId, Frame, ShardId, WallMs};
 
 use super::mesh::MeshFrame;
 use super::metrics::Resources;
-use super::output::{FileToken, PeerLink};
+use super::output::{FileToken, ObjectToken, PeerLink};
 use super::secrets::{SecretResult, SecretToken};
 use super::{Request, database};
 
@@ -152,6 +152,13 @@ pub enum Input {
     },
     /// The result of the [request](crate::Output::Database) in flight.
     DatabaseDone(Result<database::Response, database::Failure>),
+    /// A request to an object store ended.
+    ObjectDone {
+        /// The token of its output.
+        token: ObjectToken,
+        /// The result.
+        outcome: lockgate_backup::store::Outcome,
+    },
     /// A newer view of the cluster, from the shard that follows the metadata.
     View(Arc<ClusterView>),
     /// A measurement of the data directory's volume. Every shard of a cluster member gets one at its start and then

@@ -57,6 +57,7 @@ impl Properties {
             | Request::ListCertificateRules(_)
             | Request::ListIdentityProviders(_)
             | Request::ReadActivity(_)
+            | Request::ArchivePartition(_)
             | Request::InspectNode(_) => LOCAL,
             Request::CreateTopic(_)
             | Request::DeleteTopic(_)
@@ -84,6 +85,10 @@ impl Properties {
             | Request::ChangeCertificateRule(_)
             | Request::ChangeIdentityProvider(_)
             | Request::RotateSigningKey(_) => ADMINISTRATIVE,
+            Request::Backup(body) => {
+                use proto::BackupAction::{List, Status};
+                audited_if(!body.is_poll && !matches!(body.action(), Status | List), LOCAL)
+            }
             Request::RecoverCatalog(body) => audited_if(!body.dry_run, LOCAL),
             Request::ImportCatalog(body, _) => audited_if(!body.dry_run, LOCAL),
 

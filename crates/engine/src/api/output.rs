@@ -17,6 +17,10 @@ use crate::config::NodeConfig;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FileToken(pub u64);
 
+/// Ties an [`ObjectDone`](crate::Input::ObjectDone) to its request; never reused while the process lives.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ObjectToken(pub u64);
+
 /// Which queue a file operation takes. The queues work side by side.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Lane {
@@ -212,6 +216,13 @@ pub enum Output {
     /// Send a request to the metadata database (only from shard 0); at most one is in flight. Answered by
     /// [`DatabaseDone`](crate::Input::DatabaseDone).
     Database(database::Request),
+    /// Send a request to an object store. Its result is an [`ObjectDone`](crate::Input::ObjectDone).
+    Object {
+        /// Comes back with the result.
+        token: ObjectToken,
+        /// The request.
+        request: lockgate_backup::store::Request,
+    },
     /// A newer view of the cluster for all other shards (only from shard 0).
     View(Arc<ClusterView>),
     /// Changes of the leaders that this node knows, each with its term. A partition is always reported by one shard.

@@ -41,6 +41,7 @@ impl ControllerRequest {
             Self::Cluster(ClusterRequest::ImportCatalog(body, export)) => {
                 (Op::ImportCatalog, [&body.encode_length_delimited_to_vec(), &export[..]].concat())
             }
+            Self::Backup(body) => (Op::Backup, body.encode_to_vec()),
             Self::ChangeSettings { set, if_version } => {
                 let body = proto::ChangeSettings { set: set.clone(), if_version: *if_version };
                 (Op::ChangeSettings, body.encode_to_vec())
@@ -107,6 +108,7 @@ impl ControllerRequest {
                 let request = request.map_err(|error| invalid_request(&error.to_string()))?;
                 Self::Cluster(ClusterRequest::ImportCatalog(request, Bytes::copy_from_slice(export)))
             }
+            Some(Op::Backup) => Self::Backup(read(body)?),
             Some(Op::ChangeSettings) => {
                 let proto::ChangeSettings { set, if_version } = read(body)?;
                 Self::ChangeSettings { set, if_version }

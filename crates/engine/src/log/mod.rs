@@ -7,6 +7,7 @@
 mod damage;
 mod flush_timer;
 pub(crate) mod readers;
+mod remote;
 mod scan;
 
 use std::cell::Cell;
@@ -14,12 +15,13 @@ use std::collections::VecDeque;
 
 use lockgate_catalog::settings::{Cleanup, TopicConfig};
 use lockgate_storage::disk::FileOp;
-use lockgate_storage::segment::{LogPoint, Segments, StoredBatch, ToStage, WriteAhead};
+use lockgate_storage::segment::{LogPoint, Retention, Segments, StoredBatch, ToStage, WriteAhead};
 use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
 
 pub(crate) use self::damage::Damaged;
 use self::flush_timer::FlushTimer;
-pub(crate) use self::scan::{Found, Scan};
+pub(crate) use self::remote::Remote;
+pub(crate) use self::scan::{Fetched, Found, ReadFailure, Scan};
 use crate::assertions::impossible;
 use crate::config::limits::{FLUSH_BYTES, RETENTION_LATE_MS, RETENTION_LATE_PART, SEGMENTS_APART_MS};
 
@@ -28,6 +30,8 @@ pub(crate) struct Log {
     pub(crate) segments: Segments,
     /// Records below this offset are deleted, even if their segment still exists.
     purged: Offset,
+    /// Set for a tiered stream.
+    pub(crate) remote: Option<Remote>,
     /// Applied batches, contiguous, up to the end of the log.
     tail: VecDeque<StoredBatch>,
     tail_bytes: u64,
@@ -81,6 +85,7 @@ impl Log {
             end: segments.end_offset(),
             segments,
             purged: Offset(0),
+            remote: None,
             tail: VecDeque::new(),
             tail_bytes: 0,
             unflushed_bytes: 0,
@@ -98,13 +103,38 @@ impl Log {
         let retained = topic.retention_ms.filter(|_| topic.cleanup != Cleanup::Compact).map(|ms| segment_ms(group, ms));
         let configured = topic.segment_ms.or(topic.compacts().then_some(COMPACTED_SEGMENT_MS));
         let lag = topic.max_compaction_lag_ms.filter(|_| topic.compacts()).map(|ms| ms / 2);
-        let ms = [retained, configured, lag].into_iter().flatten().min();
+        let local = topic.local_retention_ms.map(|ms| segment_ms(group, ms));
+        let ms = [retained, configured, lag, local].into_iter().flatten().min();
         self.segments.set_roll_limits(topic.segment_bytes, ms.map(|ms| ms.max(SEGMENT_MS_MIN)));
     }
 
     /// The first offset that can be read.
     pub(crate) fn start(&self) -> Offset {
+        let local = self.local_start();
+        self.adjoining().map_or(local, |remote| remote.start().max(self.purged).min(local))
+    }
+
+    /// The first offset that this replica has itself.
+    pub(crate) fn local_start(&self) -> Offset {
         self.segments.start_offset().max(self.purged)
+    }
+
+    /// The uploaded range, unless offsets are missing between that and the segments.
+    fn adjoining(&self) -> Option<&Remote> {
+        self.remote.as_ref().filter(|remote| remote.end() >= self.segments.start_offset())
+    }
+
+    /// The uploaded range, if only that has this offset.
+    fn remote_at(&self, offset: Offset) -> Option<&Remote> {
+        self.adjoining().filter(|_| offset < self.local_start())
+    }
+
+    /// Whether its first segment or uploaded object has reached this age.
+    pub(crate) fn has_expired(&self, time: WallMs, age_ms: u64) -> bool {
+        let policy = Retention { max_age_ms: Some(age_ms), ..Retention::default() };
+        let uploaded = self.remote_at(self.start()).map(|remote| remote.manifest.start_time);
+        uploaded.is_some_and(|first| first <= time.0.saturating_sub_unsigned(age_ms))
+            || self.segments.expired_until(time, &policy, None).is_some_and(|end| end.offset > self.purged)
     }
 
     /// Hides the records below an offset, and returns their number. The next retention pass removes their segments.
@@ -150,13 +180,16 @@ impl Log {
         self.traffic_bytes.take()
     }
 
-    /// Bytes of the log, wherever they are.
+    /// The bytes that this replica has, in memory or in segments.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.segments.size_bytes() + self.unplanned().map(|batch| batch.batch.len() as u64).sum::<u64>()
     }
 
     /// The bytes from an offset to the end. In segments, up to one index interval before the offset is included.
     pub(crate) fn bytes_from(&self, offset: Offset) -> u64 {
+        if let Some(remote) = self.remote_at(offset).filter(|_| offset < self.segments.start_offset()) {
+            return remote.bytes_from(offset) + self.bytes_from(remote.end());
+        }
         if offset < self.segments.written_offset() && offset < self.end {
             return self.segments.written_bytes_from(offset) + self.unflushed_bytes;
         }

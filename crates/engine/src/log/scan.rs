@@ -1,16 +1,19 @@
-//! Reading a log forward from an offset: from memory where memory has it, else from segments with read-ahead.
+//! Reading a log forward from an offset: from memory where memory has it, else from segments with read-ahead,
+//! and below those from the object store.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use lockgate_backup::format::{Query, split_frames};
 use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_storage::segment::{Position, SegmentError, StoredBatch};
-use lockgate_wire::Offset;
 use lockgate_wire::batch::{BatchHeader, dense_runs};
+use lockgate_wire::{Error, ErrorKind, Offset};
 
-use super::Log;
+use super::{Log, remote};
 use crate::api::output::FileToken;
 use crate::config::limits::READ_AHEAD_BYTES;
+use crate::runtime::{Read, RemoteRead};
 
 /// A forward cursor over a log, with at most one read in flight.
 #[derive(Debug)]
@@ -23,8 +26,7 @@ pub(crate) struct Scan {
     ahead: VecDeque<StoredBatch>,
     /// The first offset that the last read returned.
     last_read: Offset,
-    /// The read in flight: its position and requested size.
-    reading: Option<(Position, usize)>,
+    reading: Option<Reading>,
     /// That read's token.
     token: Option<FileToken>,
     /// Bytes that the next batch needs, when a read was too short for it.
@@ -35,6 +37,33 @@ pub(crate) struct Scan {
     generation: u64,
     /// It has passed offsets whose records compaction has removed.
     pub(crate) has_gaps: bool,
+    /// It may skip the uploaded objects that have only earlier timestamps.
+    pub(crate) since_ms: i64,
+    /// It comes from such objects, and may skip segments likewise.
+    skips_segments: bool,
+}
+
+/// The read in flight.
+#[derive(Clone, Copy, Debug)]
+enum Reading {
+    /// With the requested size.
+    Segment(Position, usize),
+    /// With the end of the manifest.
+    Remote(Offset),
+}
+
+/// The result of a [`Read`].
+pub(crate) enum Fetched {
+    File(DiskResult<Bytes>),
+    Remote(Result<Bytes, Error>),
+}
+
+/// Why it has failed.
+#[derive(Debug)]
+pub(crate) enum ReadFailure {
+    /// With the segment's base offset.
+    Segment(Offset, SegmentError),
+    Remote(Error),
 }
 
 /// The state of a scan at its position.
@@ -42,7 +71,7 @@ pub(crate) enum Found {
     /// Batches can be taken.
     Batches,
     /// A read has to be started.
-    Read(FileOp),
+    Read(Read),
     /// A read is in flight.
     Reading,
     /// Nothing: this is the end of the log.
@@ -64,6 +93,8 @@ impl Scan {
             at_once: READ_AHEAD_BYTES,
             generation: 0,
             has_gaps: false,
+            since_ms: i64::MIN,
+            skips_segments: false,
         }
     }
 
@@ -109,11 +140,6 @@ impl Scan {
         self.reading.is_some()
     }
 
-    /// The segment that is being read.
-    pub(crate) fn segment(&self) -> Option<Offset> {
-        self.reading.map(|(position, _)| position.segment)
-    }
-
     /// The offset after the last batch read.
     fn end(&self) -> Offset {
         self.ahead.back().map_or(self.next, StoredBatch::end_offset)
@@ -121,7 +147,7 @@ impl Scan {
 
     /// Returns a read-ahead to start, so that the disk works while buffered batches are delivered. At most two reads'
     /// worth is buffered.
-    pub(crate) fn read_ahead(&mut self, log: &Log) -> Option<FileOp> {
+    pub(crate) fn read_ahead(&mut self, log: &Log) -> Option<Read> {
         if self.is_reading() || self.next < self.last_read {
             return None;
         }
@@ -173,6 +199,16 @@ impl Scan {
         if !self.ahead.is_empty() {
             return Found::Batches;
         }
+        if let Some(remote) = log.remote_at(self.next) {
+            (self.reading, self.at) = (Some(Reading::Remote(remote.end())), None);
+            let query = Query { since_ms: self.since_ms, ..Query::at(self.next.0) };
+            let read = RemoteRead { manifest: remote.manifest.clone(), query, max_bytes: self.at_once };
+            return Found::Read(Read::Remote(read));
+        }
+        if std::mem::take(&mut self.skips_segments) {
+            let by_time = log.segments.locate_time(self.since_ms).map_or(log.end(), |position| position.offset);
+            self.next = self.next.max(by_time.min(log.tail_start()));
+        }
         if let Some(read) = self.read(log, self.position(log)) {
             return Found::Read(read);
         }
@@ -189,23 +225,53 @@ impl Scan {
         }
     }
 
-    fn read(&mut self, log: &Log, at: Option<Position>) -> Option<FileOp> {
+    fn read(&mut self, log: &Log, at: Option<Position>) -> Option<Read> {
         if self.end() >= log.tail_start() {
             return None;
         }
         let position = at?;
         let op = log.segments.read(position, self.at_once.max(self.need))?;
         let FileOp::Read { len, .. } = op else { return None };
-        self.reading = Some((position, len));
+        self.reading = Some(Reading::Segment(position, len));
         (self.at, self.generation) = (self.position(log), log.segments.generation());
-        Some(op)
+        Some(Read::File(op))
     }
 
-    /// Completes the read. A missing file is no error if retention has removed it: the next [`Self::poll`] handles
+    /// Completes the read.
+    pub(crate) fn arrived(&mut self, log: &Log, result: Fetched) -> Result<(), ReadFailure> {
+        match (self.reading.take(), result) {
+            (Some(Reading::Segment(position, requested)), Fetched::File(result)) => self
+                .segment_arrived(log, (position, requested), result)
+                .map_err(|error| ReadFailure::Segment(position.segment, error)),
+            // Retention has passed this place meanwhile.
+            (Some(Reading::Remote(_)), Fetched::Remote(_)) if self.next < log.start() => Ok(()),
+            (Some(Reading::Remote(end)), Fetched::Remote(result)) => {
+                result.and_then(|bytes| self.frames_arrived(bytes, end)).map_err(ReadFailure::Remote)
+            }
+            _ => unreachable!("one read is in flight, and its result is of its kind"),
+        }
+    }
+
+    fn frames_arrived(&mut self, bytes: Bytes, end: Offset) -> Result<(), Error> {
+        let first = |frames: &[lockgate_backup::format::Frame]| frames.first().map_or(end, |frame| frame.base_offset);
+        let frames = split_frames(bytes).filter(|frames| self.since_ms > i64::MIN || first(frames) <= self.next);
+        let frames = frames.ok_or_else(|| {
+            Error::new(ErrorKind::LogDamaged, format!("the object store's copy of the log lacks offset {}", self.next))
+        })?;
+        (self.next, self.skips_segments) = (self.next.max(first(&frames)), self.since_ms > i64::MIN);
+        self.ahead.extend(frames.into_iter().map(remote::stored));
+        Ok(())
+    }
+
+    /// A missing file is no error if retention has removed it: the next [`Self::poll`] handles
     /// that. If the log still lists the file, it is lost. A failure is ignored while batches are buffered, since it
     /// recurs once they are consumed.
-    pub(crate) fn arrived(&mut self, log: &Log, result: DiskResult<Bytes>) -> Result<(), SegmentError> {
-        let (position, requested) = self.reading.take().expect("one read is in flight");
+    fn segment_arrived(
+        &mut self,
+        log: &Log,
+        (position, requested): (Position, usize),
+        result: DiskResult<Bytes>,
+    ) -> Result<(), SegmentError> {
         if self.generation != log.segments.generation() || log.segments.is_swapping(position) {
             self.at = None;
             return Ok(());
@@ -234,7 +300,8 @@ impl Scan {
             }
             Err(error) => return Err(SegmentError::Disk(error)),
         };
-        if log.start() > end {
+        if log.local_start() > end {
+            self.at = None;
             return Ok(()); // Retention passed this place meanwhile.
         }
         let parsed = log.segments.parse(position, requested, bytes)?;

@@ -64,6 +64,7 @@ impl Metadata {
             planner: None,
             recovering: None,
             database: Database::open(env),
+            backups: Default::default(),
         }
     }
 

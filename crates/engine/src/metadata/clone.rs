@@ -5,10 +5,13 @@
 
 use std::sync::Arc;
 
+use lockgate_catalog::archive::{BackupAction, BackupChange};
 use lockgate_catalog::change::ClusterChange;
+use lockgate_catalog::features::BACKUPS;
 use lockgate_catalog::view::ClusterView;
 
 use crate::config::NodeConfig;
+use crate::runtime::Env;
 
 /// The view as a node may use it.
 pub(super) fn isolate(node: &NodeConfig, mut view: Arc<ClusterView>) -> Arc<ClusterView> {
@@ -21,4 +24,11 @@ pub(super) fn isolate(node: &NodeConfig, mut view: Arc<ClusterView>) -> Arc<Clus
 /// The change that makes the catalog the clone's own, if it needs one.
 pub(super) fn separation(node: &NodeConfig, view: &ClusterView) -> Option<ClusterChange> {
     node.is_source_view(view).then(|| ClusterChange::Separate(node.cluster.0.to_vec()))
+}
+
+/// The change that puts the retention of a new clone's topics on hold, if it needs one.
+pub(super) fn hold(env: &Env) -> Option<ClusterChange> {
+    let action = || Some(BackupAction::HoldClone(env.node.cluster.0.to_vec()));
+    let is_due = env.is_unheld_clone() && env.view.has_features(BACKUPS);
+    is_due.then(|| ClusterChange::Backup(BackupChange { action: action() }))
 }

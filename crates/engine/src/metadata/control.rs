@@ -203,7 +203,8 @@ impl Metadata {
         let planned = match request {
             ClusterRequest::DescribeCluster(_) => {
                 let description = report::describe(cx, &view, planner, is_leader);
-                return cx.outbox.respond(origin, description);
+                let backup = self.backups.describe(cx.env, &view);
+                return cx.outbox.respond(origin, proto::DescribeClusterOk { backup, ..description });
             }
             ClusterRequest::ExportCatalog => match export(self.newest_catalog(cx), &self.heartbeats, cx) {
                 Ok(response) => return cx.outbox.reply(origin, Ok(response)),

@@ -1,5 +1,6 @@
 //! The node's part in the catalog: its replica, its registration, and requests for the controller. Lives on shard 0.
 
+mod backups;
 mod bootstrap;
 mod clone;
 mod control;
@@ -37,6 +38,7 @@ use lockgate_consensus::Event;
 use lockgate_storage::disk::DiskResult;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId, proto};
 
+use self::backups::Backups;
 use self::controller::{Controller, OF_NODE};
 pub(crate) use self::database::Leadership;
 use self::database::{Database, Local};
@@ -49,7 +51,7 @@ use self::producer_ids::LocalProducerIds;
 pub(crate) use self::queries::Queries;
 pub(crate) use self::refresh::{Refresh, in_doubt};
 use self::registration::Registration;
-pub(crate) use self::report::redact;
+pub(crate) use self::report::{redact, redact_backup};
 use crate::api::mesh::ShardHealth;
 use crate::api::output::Level;
 use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, Response, database as protocol, not_enabled};
@@ -76,6 +78,7 @@ pub(crate) struct Metadata {
     recovering: Option<(Origin, Response)>,
     /// On a controller whose backend is a database.
     database: Option<Database>,
+    pub(crate) backups: Backups,
 }
 
 /// What the component borrows from its shard.
@@ -146,6 +149,7 @@ impl Metadata {
                 (true, None)
             }
             ControllerRequest::Cluster(_) => (!cx.view.has_features(MEMBERSHIP), self.heartbeats.leader(cx)),
+            ControllerRequest::Backup(_) if cx.view.has_features(MEMBERSHIP) => (false, self.heartbeats.leader(cx)),
             _ => (false, None),
         };
         let leader = cx.remote_leader().or(leader).filter(|leader| *leader != cx.env.node.node);
@@ -172,9 +176,13 @@ impl Metadata {
 
     /// Handles a request here. One that a peer relayed was authorized there.
     pub(crate) fn handle(&mut self, cx: &mut Context<'_>, origin: Origin, request: ControllerRequest) {
-        if let ControllerRequest::Cluster(request) = request {
-            return self.operate(cx, origin, request);
-        }
+        let request = match request {
+            ControllerRequest::Cluster(request) => return self.operate(cx, origin, request),
+            ControllerRequest::Backup(request) => {
+                return self.backups.handle(cx, &mut self.controller, origin, request);
+            }
+            request => request,
+        };
         if matches!(&request, ControllerRequest::OfNode(command) if is_superseded(&self.controller.catalog().view(), command))
         {
             return cx.outbox.respond(origin, proto::AskControllerOk::default());
@@ -302,7 +310,7 @@ impl Metadata {
         let is_leader = self.controller.leads_in().is_some();
         if is_leader
             && !self.controller.is_reconciling()
-            && let Some(change) = clone::separation(&cx.env.node, cx.view)
+            && let Some(change) = clone::hold(cx.env).or_else(|| clone::separation(&cx.env.node, cx.view))
         {
             // It is proposed again in the next round if this fails.
             drop(self.controller.reconcile(cx.env, cx.raft, change));
@@ -311,6 +319,11 @@ impl Metadata {
         commands.iter().flatten().for_each(|command| self.report(cx, command));
         self.tick_membership(cx);
         self.with_database(|database, local| database.tick(cx, local));
+    }
+
+    /// Unlike [`Self::tick`], this also runs on a standalone node.
+    pub(crate) fn tick_backups(&mut self, cx: &mut Context<'_>) {
+        self.backups.tick(cx, &mut self.controller);
     }
 
     /// The catalog's new view, if there is one.
@@ -360,6 +373,7 @@ impl Metadata {
         let following = [
             self.follower.deadline(env.now.mono),
             self.feed.deadline(),
+            self.backups.deadline(env, &self.controller),
             self.database.as_ref().and_then(|database| database.deadline(env, &self.controller, is_stopping)),
         ];
         [registration, heartbeat, planner, self.controller.deadline()].into_iter().chain(following).flatten().min()
@@ -378,6 +392,7 @@ impl Metadata {
 
     pub(crate) fn gauge(&self, env: &Env, outbox: &mut Outbox, view: &ClusterView) {
         self.database.iter().for_each(|database| database.gauge(env, outbox));
+        self.backups.gauge(env, &mut outbox.metrics.backup);
         report::gauge(&self.heartbeats, self.planner.as_ref(), env, outbox, view);
     }
 

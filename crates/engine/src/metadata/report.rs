@@ -172,6 +172,24 @@ pub(crate) fn redact(description: &mut proto::DescribeClusterOk, identity: &Iden
     description.moves.retain(|one| is_visible(&one.topic));
     description.unplaceable_partitions.retain(|one| is_visible(&one.topic));
     description.stalled_partitions.retain(|one| is_visible(&one.topic));
+    description.backup.iter_mut().for_each(|status| redact_backup(status, identity));
+}
+
+/// Removes the names of topics, and the texts that may have any, from those who may not see them all.
+pub(crate) fn redact_backup(status: &mut proto::BackupStatus, identity: &Identity) {
+    status.held_topics.retain(|topic| identity.rights_by_name(topic).allow(Action::View));
+    if identity.rights_by_name("*/*/*").allow(Action::View) || identity.check_cluster(Action::Manage).is_ok() {
+        return;
+    }
+    let hide =
+        |text: &mut String| *text = if text.is_empty() { String::new() } else { "(needs manage:cluster)".into() };
+    hide(&mut status.error);
+    if let Some(restore) = &mut status.restore {
+        [&mut restore.topic, &mut restore.name, &mut restore.error]
+            .into_iter()
+            .chain(&mut restore.notes)
+            .for_each(hide);
+    }
 }
 
 fn record_nodes(outbox: &mut Outbox, view: &ClusterView, before: &ClusterView, is_leader: bool) {

@@ -4,11 +4,13 @@
 //! `Partition` only connects its components, none of which knows it. The replicated state changes only by applying
 //! committed entries, or by a snapshot transfer.
 
+mod archive;
 mod files;
 mod memory;
 mod pressure;
 pub(crate) mod replicas;
 mod requests;
+mod retention_rules;
 mod round;
 mod schedule;
 mod snapshot_transfer;
@@ -25,8 +27,10 @@ use lockgate_storage::segment::Segments;
 use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, GroupId, PartitionId, ReplicaId, Term};
 
+use self::archive::Archiver;
 use self::files::Files;
 use self::memory::MemoryShare;
+use self::retention_rules::RetentionRules;
 use self::schedule::MaintenanceSchedule;
 use self::snapshot_transfer::{Receiver, Sender};
 use self::staging::Staging;
@@ -51,6 +55,9 @@ pub(crate) struct Partition {
     pub(crate) stream: StreamService,
     /// Only on the serving leader.
     service: Option<Box<dyn Service>>,
+    /// Only on the serving leader, once the cluster uses backups.
+    archiver: Option<Box<Archiver>>,
+    retention: RetentionRules,
     pub(crate) files: Files,
     pub(crate) tombstones: TombstoneRelease,
     pub(crate) memory: MemoryShare,
@@ -69,6 +76,7 @@ impl Partition {
     pub(crate) fn new(id: PartitionId, ids: (GroupId, ReplicaId), segments: Segments, state: State) -> Self {
         let mut log = Log::new(segments, id.partition);
         log.purge(state.stream.purged);
+        log.remote = state.archive.remote();
         Self {
             id,
             replica: Replica::new(id, ids),
@@ -79,6 +87,8 @@ impl Partition {
             readers: Readers::default(),
             state,
             service: None,
+            archiver: None,
+            retention: RetentionRules::default(),
             files: Files::new(id),
             tombstones: TombstoneRelease::default(),
             memory: MemoryShare::default(),
@@ -118,8 +128,9 @@ impl Partition {
     }
 
     /// Starts the service of the partition's kind, if this is the serving leader and one is needed.
-    fn start_service(&mut self, is_requested: bool) {
+    fn start_service(&mut self, env: &Env, is_requested: bool) {
         if self.service.is_none()
+            && !env.view.backups.is_restoring(self.id.topic)
             && let Some(topic) = self.replica.topic().filter(|_| self.replica.is_serving())
         {
             self.service = start_service(topic, &self.state, is_requested);
@@ -134,28 +145,63 @@ impl Partition {
         raft: &mut Raft,
         act: impl FnOnce(&mut dyn Service, &mut Leader<'_>),
     ) {
-        let Self { id, replica, log, state, clock, service: Some(service), .. } = self else { return };
-        let (memory_limit, is_paced) = (self.memory.limit(env.now.mono), self.is_paced);
-        if let Some((term, topic)) = replica.leads_in().zip(replica.topic()) {
-            let time = clock.stamp(env.now).0;
-            act(
-                &mut **service,
-                &mut Leader {
-                    env,
-                    outbox,
-                    raft: raft.into(),
-                    id: *id,
-                    replica,
-                    term,
-                    topic,
-                    log,
-                    state,
-                    time,
-                    memory_limit,
-                    is_paced,
-                },
-            );
+        if let Some(mut service) = self.service.take() {
+            self.with_leader(env, outbox, raft, |_, leader| act(&mut *service, leader));
+            self.service = Some(service);
         }
+    }
+
+    /// Acts on the archiver of a serving leader, which is started if needed.
+    fn with_archiver(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        act: impl FnOnce(&mut Archiver, &mut Leader<'_>),
+    ) {
+        self.with_leader(env, outbox, raft, |archiver, leader| {
+            act(archiver.get_or_insert_with(|| Box::new(Archiver::new(leader))), leader);
+        });
+    }
+
+    fn with_leader(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        act: impl FnOnce(&mut Option<Box<Archiver>>, &mut Leader<'_>),
+    ) {
+        let (memory_limit, is_paced, keeps_settled) =
+            (self.memory.limit(env.now.mono), self.is_paced, self.is_pinned());
+        let Self { id, replica, log, state, clock, archiver, .. } = self;
+        if let Some((term, topic)) = replica.leads_in().zip(replica.topic()) {
+            let (time, raft, id) = (clock.stamp(env.now).0, raft.into(), *id);
+            let mut leader = Leader {
+                env,
+                outbox,
+                raft,
+                id,
+                replica,
+                term,
+                topic,
+                log,
+                state,
+                time,
+                memory_limit,
+                is_paced,
+                keeps_settled,
+            };
+            act(archiver, &mut leader);
+        }
+    }
+
+    /// Whether a backup needs the records that are settled or superseded.
+    fn is_pinned(&self) -> bool {
+        self.archiver.as_ref().is_some_and(|archiver| archiver.pins_records())
+    }
+
+    fn stop_archiver(&mut self, outbox: &mut Outbox, error: &Error) {
+        self.archiver.take().into_iter().for_each(|archiver| archiver.end(outbox, error));
     }
 
     fn stop_service(&mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
@@ -210,6 +256,7 @@ impl Partition {
         let refusal = self.replica.refusal();
         self.with_stream(env, outbox, raft, |stream, cx| stream.step_down(cx, &refusal));
         self.stop_service(outbox, CloseReason::OwnerMoved, &refusal);
+        self.stop_archiver(outbox, &refusal);
         if !raft.host.is_sole(self.replica.group) {
             self.readers.end_all(outbox, CloseReason::OwnerMoved, &refusal);
         }

@@ -52,7 +52,8 @@ impl Pressure {
 /// The size at which a topic's segments roll.
 pub(super) fn segment_bytes(env: &Env, topic: &TopicView) -> u64 {
     let share = |quota: u64| (quota / ACTIVE_PART / topic.partitions.len().max(1) as u64).max(SEGMENT_BYTES_MIN);
-    env.quota(&topic.name, Quota::StoredBytes).map_or(u64::MAX, share).min(topic.config.segment_bytes)
+    let local = topic.config.local_retention_bytes.map_or(u64::MAX, |bytes| (bytes / 2).max(SEGMENT_BYTES_MIN));
+    env.quota(&topic.name, Quota::StoredBytes).map_or(u64::MAX, share).min(local).min(topic.config.segment_bytes)
 }
 
 /// Under pressure, a leader purges the records beyond `retention_bytes` that share a segment with retained ones.

@@ -1,20 +1,21 @@
 //! Dispatches a partition's requests and committed entries to its log, its machines and their services.
 
 use bytes::Bytes;
+use lockgate_backup::store;
 use lockgate_consensus::{Entry, EntryKind};
-use lockgate_storage::disk::DiskResult;
-use lockgate_storage::segment::SegmentError;
-use lockgate_wire::{Error, LogIndex, Offset, ShardId, SubscriptionId, Term};
+use lockgate_wire::{Error, ErrorKind, LogIndex, ShardId, SubscriptionId, Term};
 
 use super::Partition;
 use super::snapshot_transfer::Source;
 use super::staging::check_stage;
 use crate::api::mesh::AccessChanges;
-use crate::api::output::FileToken;
+use crate::api::output::{FileToken, ObjectToken};
 use crate::api::{Departures, Origin, Outcome, PartitionRequest, ReaderId, Resubscribe, SessionRef, StreamRequest};
 use crate::assertions::impossible;
+use crate::log::{Fetched, ReadFailure};
 use crate::replica::Phase;
 use crate::runtime::{Env, Outbox, Raft, Ticket};
+use crate::service::archive::{Action, ArchiveChange};
 use crate::service::entry::{self, Content, External, Stamp};
 use crate::service::stream::{Destination, StreamService, resubscribe};
 use crate::service::{Change, Deliveries, Effects};
@@ -32,7 +33,16 @@ impl Partition {
         if !self.replica.meets(env, raft, needs.precondition) {
             return outbox.reject(origin, &self.replica.refusal());
         }
+        let is_of_client = matches!(request, PartitionRequest::Service(_) | PartitionRequest::Stream(_));
+        // The shard that admitted it may have a newer view.
+        if is_of_client && (self.state.archive.is_restoring() || env.view.backups.is_restoring(self.id.topic)) {
+            let message = format!("partition {} is being restored; retry shortly", self.id);
+            return outbox.reject(origin, &Error::new(ErrorKind::Recovering, message));
+        }
         match request {
+            PartitionRequest::Archive(step) => {
+                self.with_archiver(env, outbox, raft, |archiver, leader| archiver.handle(leader, origin, *step));
+            }
             PartitionRequest::Stream(request) => {
                 if let StreamRequest::Unsubscribe { subscription } = request {
                     self.deliveries()
@@ -49,7 +59,7 @@ impl Partition {
                 }
                 self.log.count_traffic(request.unlogged_traffic_bytes());
                 debug_assert!(self.replica.topic().is_some_and(|topic| self.state.matches(topic)), "a foreign machine");
-                self.start_service(true);
+                self.start_service(env, true);
                 debug_assert!(self.service.is_some(), "a request would get no response");
                 self.with_service(env, outbox, raft, |service, leader| service.handle(leader, origin, request));
             }
@@ -87,6 +97,7 @@ impl Partition {
         let Some(last) = entries.last().map(|entry| entry.index) else {
             return impossible("a commit has no entries");
         };
+        self.archiver.iter_mut().for_each(|archiver| archiver.committed(entries[0].index));
         for entry in entries {
             if matches!(self.replica.phase, Phase::Failed(_)) {
                 return;
@@ -188,16 +199,38 @@ impl Partition {
     ) {
         self.with_stream(env, outbox, raft, |_, cx| StreamService::applying(cx, change));
         let wants_events = self.service.as_ref().is_some_and(|service| service.wants_events());
+        let was_restoring = self.state.archive.is_restoring();
         match self.state.apply(term, change, wants_events) {
+            Effects::Archive(verdict) => {
+                self.log.remote = self.state.archive.remote();
+                self.archiver.iter_mut().zip([verdict]).for_each(|(one, verdict)| one.applied(outbox, index, verdict));
+                if was_restoring && matches!(change, Change::Archive(ArchiveChange { action: Some(Action::Finish(_)) }))
+                {
+                    self.restore_finished(env, outbox, raft);
+                }
+            }
             Effects::Stream(verdict) => {
                 self.with_stream(env, outbox, raft, |stream, cx| stream.applied(cx, index, change, verdict))
             }
             effects => {
                 self.clock.applied(self.state.stream.append_time);
-                self.start_service(false);
+                self.start_service(env, false);
                 self.with_service(env, outbox, raft, |service, leader| service.applied(leader, index, change, effects));
             }
         }
+    }
+
+    /// The log and the state have changed as if under another leader.
+    fn restore_finished(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        self.log.purge(self.state.stream.purged);
+        self.clock.applied(self.state.stream.append_time);
+        if self.replica.is_serving() {
+            self.with_stream(env, outbox, raft, StreamService::lead);
+        }
+    }
+
+    pub(crate) fn object_done(&mut self, token: ObjectToken, outcome: store::Outcome) {
+        self.archiver.iter_mut().zip([outcome]).for_each(|(archiver, outcome)| archiver.object_done(token, outcome));
     }
 
     fn deliveries(&mut self) -> Option<&mut dyn Deliveries> {
@@ -259,10 +292,10 @@ impl Partition {
         outbox: &mut Outbox,
         raft: &mut Raft,
         read: (ReaderId, FileToken),
-        result: DiskResult<bytes::Bytes>,
+        result: Fetched,
     ) {
-        if let Err((segment, error)) = self.readers.read_done(&self.log, read, result) {
-            let error = self.read_failed(env, outbox, raft, segment, &error);
+        if let Err(failure) = self.readers.read_done(&self.log, read, result) {
+            let error = self.read_failed(env, outbox, raft, failure);
             self.readers.fail(outbox, read.0, &error);
         }
     }
@@ -274,26 +307,39 @@ impl Partition {
         outbox: &mut Outbox,
         raft: &mut Raft,
         token: FileToken,
-        result: DiskResult<Bytes>,
+        result: Fetched,
     ) {
         let Some(service) = self.service.as_mut().and_then(|service| service.deliveries()) else { return };
-        if let Err((reader, segment, error)) = service.read_done(env.now.mono, &self.log, token, result) {
-            let error = self.read_failed(env, outbox, raft, segment, &error);
+        if let Err((reader, failure)) = service.read_done(env.now.mono, &self.log, token, result) {
+            let error = self.read_failed(env, outbox, raft, failure);
             self.deliveries().into_iter().for_each(|service| service.fail_reader(env, outbox, reader, &error));
         }
     }
 
-    /// Reports a failed read, and returns the error for its client.
-    fn read_failed(
+    /// A read for an upload has ended.
+    pub(crate) fn upload_read_done(
         &mut self,
         env: &Env,
         outbox: &mut Outbox,
         raft: &mut Raft,
-        segment: Option<Offset>,
-        error: &SegmentError,
-    ) -> Error {
+        token: FileToken,
+        result: Fetched,
+    ) {
+        if let Some(Err(failure)) = self.archiver.as_mut().map(|archiver| archiver.read_done(&self.log, token, result))
+        {
+            let error = self.read_failed(env, outbox, raft, failure);
+            self.archiver.iter_mut().for_each(|archiver| archiver.read_failed(env.now.mono, &error));
+        }
+    }
+
+    /// Reports a failed read, and returns the error for its client.
+    fn read_failed(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, failure: ReadFailure) -> Error {
+        let (segment, error) = match failure {
+            ReadFailure::Segment(segment, error) => (segment, error),
+            ReadFailure::Remote(error) => return error,
+        };
         let has_fallback = self.replica.has_fallback(env, raft);
-        let (error, damage) = self.readers.diagnose(outbox, self.id, (segment, error), has_fallback);
+        let (error, damage) = self.readers.diagnose(outbox, self.id, (segment, &error), has_fallback);
         if let Some((place, description)) = damage {
             self.damaged.met(place, description);
             self.replica.leave_for_damage(env, raft, has_fallback);

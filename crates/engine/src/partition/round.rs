@@ -4,9 +4,10 @@ use bytes::Bytes;
 use lockgate_consensus::Base;
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::Sequence;
-use lockgate_wire::{LogIndex, NodeId, ReplicaId, proto};
+use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, ReplicaId, proto};
 
 use super::files::FileEvent;
+use super::pressure::Pressure;
 use super::snapshot_transfer::{Fault, Source, Target};
 use super::write_ahead::{Ahead, rides_along, write_ahead};
 use super::{Partition, pressure};
@@ -21,16 +22,36 @@ impl Partition {
     /// Proposes the requests that arrived in this round.
     pub(crate) fn begin_round(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         self.with_stream(env, outbox, raft, StreamService::begin_round);
-        self.start_service(false);
+        self.start_service(env, false);
         self.record_memory(env);
-        let (now, is_storing) = (env.now.mono, self.service.as_ref().is_some_and(|service| service.is_storing()));
+        let (now, is_storing) = (env.now.mono, self.is_storing());
         let is_paced = is_storing && (self.files.checkpoints.is_outpaced(now) || self.sender.is_outpaced(now));
         outbox.metrics.cache.paced += u64::from(is_paced && !self.is_paced);
         self.is_paced = is_paced;
         if is_storing {
             self.with_stream(env, outbox, raft, |stream, cx| stream.loss.record(cx));
         }
+        self.run_archiver(env, outbox, raft);
         self.with_service(env, outbox, raft, |service, leader| service.propose(leader));
+    }
+
+    /// Whether clients' data is about to be written other than by publishes.
+    fn is_storing(&self) -> bool {
+        self.service.as_ref().is_some_and(|service| service.is_storing()) || self.state.archive.is_restoring()
+    }
+
+    fn run_archiver(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        let (archive, topic) = (&self.state.archive, self.replica.topic().filter(|_| self.replica.is_serving()));
+        let is_needed =
+            self.archiver.is_some() || env.archive().is_some() || archive.is_tiered() || archive.is_restoring();
+        let Some(retention) = topic.filter(|_| is_needed).map(|topic| self.retention.of_log(env, topic, &self.log))
+        else {
+            return;
+        };
+        if env.uploads.is_stopped {
+            return self.stop_archiver(outbox, &Error::new(ErrorKind::ShuttingDown, "the broker is shutting down"));
+        }
+        self.with_archiver(env, outbox, raft, |archiver, leader| archiver.run(leader, &retention));
     }
 
     /// Serves the readers for which something has changed. Without a lease they wait until the leadership is certain.
@@ -56,7 +77,7 @@ impl Partition {
     }
 
     pub(crate) fn run_service(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {
-        self.start_service(false);
+        self.start_service(env, false);
         let delivers = self.service.as_mut().is_some_and(|service| service.deliveries().is_some());
         if delivers || (self.replica.placed.is_some() && self.state.has_deadlines()) {
             self.clock.keep_steady(env.now);
@@ -114,14 +135,15 @@ impl Partition {
 
     fn run_periodic_tasks(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {
         self.replica.durability.choose_journal(raft, self.replica.group);
-        self.files.retain(env, outbox, raft, &self.replica, &mut self.log, &mut self.clock);
-        if !is_stopping && !self.replica.is_failed() && !self.receiver.is_unfinished() {
+        self.retain(env, outbox, raft);
+        let is_restoring = self.state.archive.is_restoring();
+        if !is_stopping && !self.replica.is_failed() && !self.receiver.is_unfinished() && !is_restoring {
             self.plan_compaction(env, outbox, raft);
         }
         let rides_along = self.rides_along(env, raft);
         self.files.seal(env, raft, &self.replica, &mut self.log, rides_along);
         // During a shutdown, other replicas may have stopped already and would miss the entry.
-        if !is_stopping {
+        if !is_stopping && !is_restoring {
             self.with_stream(env, outbox, raft, |stream, cx| {
                 stream.producer_expiry.propose(cx);
                 expire_ids(cx);
@@ -138,6 +160,21 @@ impl Partition {
         self.replica.return_lead(env, raft);
     }
 
+    fn retain(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
+        let Some(topic) = self.replica.topic() else { return };
+        let time = self.clock.for_ages(env.now);
+        self.retention.check_hold(env, outbox, &self.replica, &self.log, time);
+        if self.retention.is_held_at_startup() {
+            let is_full = self.storage_refusal(env, raft).is_some_and(|error| error.kind == ErrorKind::StorageFull);
+            if is_full || self.files.is_out_of_space() || Pressure::on(env, topic) == Some(Pressure::Full) {
+                self.retention.end_hold();
+            }
+        }
+        let (policy, keep_from) = self.retention.of_segments(env, raft, (&self.replica, topic), &self.log, &self.state);
+        let has_expired = self.files.retain(raft, &self.replica, &mut self.log, (&policy, keep_from), time);
+        outbox.metrics.segments_expired += u64::from(has_expired);
+    }
+
     fn plan_compaction(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         let Some(topic) = self.replica.topic() else { return };
         let time = self.clock.for_ages(env.now);
@@ -148,10 +185,15 @@ impl Partition {
             self.log.segments.close_if_old(time);
         }
         self.files.compactor.early_close.run(env.now.mono, &mut self.log);
-        self.files.compactor.consider(env, topic, (&self.log, &self.state), time);
+        if !self.is_pinned() {
+            self.files.compactor.consider(env, topic, (&self.log, &self.state), time);
+        }
         if topic.config.compacts() {
             let clean = self.log.segments.compaction_progress().clean.max(self.log.segments.start_offset());
-            self.tombstones.run(env, outbox, raft, &self.replica, self.state.stream.tombstones, (clean.0, time));
+            // A tombstone has to reach the backup that has its key's value.
+            let manifest = self.state.archive.current.as_ref().filter(|_| env.node.limits.backup.has_store);
+            let clean = manifest.map_or(clean.0, |manifest| manifest.end.min(clean.0));
+            self.tombstones.run(env, outbox, raft, &self.replica, self.state.stream.tombstones, (clean, time));
         }
     }
 
@@ -249,7 +291,10 @@ impl Partition {
     ) {
         let to = Target { log: &mut self.log, state: &mut self.state, clock: &mut self.clock, files: &mut self.files };
         match self.receiver.add_chunk(env, to, chunk, payload) {
-            Ok(true) => self.stream.fencing.put_up(self.state.stream.fence),
+            Ok(true) => {
+                self.log.remote = self.state.archive.remote();
+                self.stream.fencing.put_up(self.state.stream.fence);
+            }
             Ok(false) => self.maintain_receiver(env, outbox, raft),
             Err(Fault::Discarded(why)) => {
                 outbox.log(

@@ -51,7 +51,8 @@ fn quiet_ms(env: &Env, replica: &Replica, state: &State) -> u64 {
     if replica.topic().and_then(|topic| Pressure::on(env, topic)) == Some(Pressure::Full) {
         return RETENTION_EVERY_MS;
     }
-    let kept_ms = replica.placed.as_ref().and_then(|(_, topic)| topic.config.retention_ms);
+    let limits = replica.topic().map(|topic| [topic.config.retention_ms, topic.config.local_retention_ms]);
+    let kept_ms = limits.into_iter().flatten().flatten().min();
     let shortest_ms = kept_ms.unwrap_or(u64::MAX).min(env.node.limits.producer_expiry_ms);
     (shortest_ms / IDLE_DELAY_DIVISOR).clamp(RETENTION_EVERY_MS, IDLE_MAINTENANCE_MS_MAX)
 }

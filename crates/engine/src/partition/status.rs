@@ -18,6 +18,7 @@ impl Partition {
             || self.lacks_lease
             || self.readers.is_runnable()
             || self.has_runnable_service()
+            || self.archiver.as_ref().is_some_and(|archiver| archiver.is_runnable())
             || self.stream.waits_for_sync()
             || self.stream.fencing.is_wanted(&self.replica, &self.state)
     }
@@ -49,6 +50,7 @@ impl Partition {
         let deadlines = [
             (is_busy || was_used).then(|| self.schedule.deadline(is_busy)),
             self.readers.deadline().into_iter().chain(service).min().filter(|_| !self.lacks_lease),
+            self.archiver.as_ref().and_then(|archiver| archiver.deadline(now)),
             self.files.deadline(&self.log),
             self.receiver.deadline(),
             self.memory.deadline(),
@@ -75,6 +77,17 @@ impl Partition {
     /// The error that a publish would get for lack of storage.
     pub(crate) fn storage_refusal(&self, env: &Env, raft: &Raft) -> Option<Error> {
         storage_refusal(env, raft, &self.replica, &self.log, self.files.error(), Purpose::Publish)
+    }
+
+    /// What holds up its uploads. The coordinator reports the failures of a restore.
+    pub(crate) fn upload_error(&self, env: &Env) -> Option<String> {
+        let error = self.archiver.as_ref()?.error().filter(|_| !env.view.backups.is_restoring(self.id.topic))?;
+        Some(format!("partition {} cannot upload: {error}", self.id))
+    }
+
+    /// Whether it keeps records that had expired long before this start.
+    pub(crate) fn is_retention_held(&self) -> bool {
+        self.retention.is_held_at_startup()
     }
 
     /// The number of places that are known to be damaged, and a description of the first.

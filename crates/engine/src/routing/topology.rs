@@ -11,7 +11,7 @@ use lockgate_wire::{Error, ErrorKind, TopicId, proto};
 use prost::Message as _;
 
 use super::{Router, addresses};
-use crate::admission::find_topic;
+use crate::admission::{check_open, find_topic};
 use crate::api::{Push, SessionKey};
 use crate::config::limits::TOPOLOGY_PUSH_BYTES;
 use crate::runtime::{Env, Outbox};
@@ -37,7 +37,7 @@ impl Router {
                 GROUPS_TOPIC => Ok(()),
                 _ => session.identity.check_name(&name, Action::View),
             });
-            let topic = match permitted.and_then(|()| find_topic(view, name)) {
+            let topic = match permitted.and_then(|()| check_open(view, find_topic(view, name)?)) {
                 Ok(topic) => {
                     if env.node.peers.is_some() {
                         session.interests.follow(topic.id);

@@ -9,10 +9,11 @@ use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::features::{LASTING_FAULTS, MEMBERSHIP};
 use lockgate_catalog::view::{Assignment, ClusterView};
 use lockgate_wire::WallMs;
-use lockgate_wire::{Error, MonoTime, NodeId, Now, ShardId};
+use lockgate_wire::{Error, MonoTime, NodeId, Now, ShardId, TopicId};
 
 use super::executor::Executor;
 use super::handicaps::Handicaps;
+use super::objects::Uploads;
 use crate::api::{SessionKey, SessionRef};
 use crate::config::NodeConfig;
 use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS};
@@ -50,6 +51,9 @@ pub(crate) struct Env {
     pub(crate) caching: Arc<()>,
     /// Cloned by the one partition that is being compacted.
     pub(crate) compacting: Arc<()>,
+    pub(crate) uploads: Uploads,
+    /// This process has started from the catalog of a clone's source.
+    pub(crate) is_new_clone: bool,
     /// Borrowed by the one partition that is running transactions.
     pub(crate) executor: RefCell<Executor>,
 }
@@ -73,6 +77,8 @@ impl Env {
             catching_up: Arc::default(),
             caching: Arc::default(),
             compacting: Arc::default(),
+            uploads: Uploads::default(),
+            is_new_clone: false,
             executor: RefCell::default(),
         }
     }
@@ -80,13 +86,32 @@ impl Env {
     /// The wall clock, unless it was set back since the shard started. A correction takes effect at a tenth of the time
     /// that has passed, as in a queue.
     pub(crate) fn steady_wall(&self) -> WallMs {
-        let elapsed_ms = self.now.mono.ms_since(self.started.mono);
+        let elapsed_ms = self.uptime_ms();
         self.now.wall.max(WallMs(self.started.wall.0.saturating_add_unsigned(elapsed_ms - elapsed_ms / 10)))
     }
 
     /// Whether the view is current enough to delete data by its rules.
     pub(crate) fn may_delete(&self) -> bool {
         !self.is_behind && (self.now.mono < self.view_lease_end || !self.needs_view_lease())
+    }
+
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        self.now.mono.ms_since(self.started.mono)
+    }
+
+    /// Whether this topic was restored or cloned, and keeps its records at any age until the operator releases it.
+    pub(crate) fn holds_retention(&self, topic: TopicId) -> bool {
+        self.view.backups.holds.contains_key(&topic.0) || self.is_unheld_clone()
+    }
+
+    /// Whether the catalog has yet to record a clone's hold, which needs a feature that the source may have lacked.
+    pub(crate) fn is_unheld_clone(&self) -> bool {
+        self.is_new_clone && self.view.backups.held_clone != self.node.cluster.0
+    }
+
+    /// The archive that this shard may upload to.
+    pub(crate) fn archive(&self) -> Option<u64> {
+        self.uploads.verified.filter(|id| self.view.archive().is_some_and(|archive| archive.id == *id))
     }
 
     /// A sole broker is a majority by itself.

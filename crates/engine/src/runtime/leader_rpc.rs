@@ -31,10 +31,16 @@ struct InFlight {
 
 impl LeaderRpc {
     pub(crate) fn send(&mut self, now: MonoTime, (from, to): (PartitionId, PartitionId), request: Request) -> Ticket {
+        let ticket = self.expect(now, from);
+        self.unrouted.push((ticket, to, request));
+        ticket
+    }
+
+    /// A ticket for a request that the sender hands over itself.
+    pub(crate) fn expect(&mut self, now: MonoTime, from: PartitionId) -> Ticket {
         self.last += 1;
         let ticket = Ticket(self.last);
         self.in_flight.insert(ticket, InFlight { from, deadline: now.plus_ms(TIMEOUT_MS), node: None });
-        self.unrouted.push((ticket, to, request));
         ticket
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use lockgate_backup::store::{self, Operation};
 use lockgate_catalog::Command;
 use lockgate_storage::disk::{DiskError, FileOp};
 use lockgate_storage::journal::JournalKind;
@@ -10,9 +11,11 @@ use rustc_hash::FxHashMap;
 
 use super::Env;
 use super::leader_rpc::LeaderRpc;
+use super::objects::{ObjectOwner, ObjectRequests};
+use super::reads::{Read, RemoteRead};
 use crate::api::mesh::{MeshFrame, Message};
 use crate::api::metrics::{ShardMetrics, Traffic};
-use crate::api::output::{About, FileToken, Lane, Level, Output};
+use crate::api::output::{About, FileToken, Lane, Level, ObjectToken, Output};
 use crate::api::{Closed, Origin, Outcome, ReaderId, Reply, Response};
 use crate::config::limits::REPEAT_WARNING_MS;
 
@@ -37,6 +40,9 @@ pub(crate) struct Outbox {
     /// In-flight file operations and their owners.
     pub(crate) files: BTreeMap<FileToken, FileOwner>,
     next_token: u64,
+    pub(crate) objects: ObjectRequests,
+    /// New reads below the local start of tiered logs.
+    pub(crate) remote_reads: Vec<(FileToken, FileOwner, RemoteRead)>,
     /// Per errno that affects all files, when it may be logged again.
     next_errno_log: BTreeMap<i32, MonoTime>,
     /// The node was removed, and is shutting down.
@@ -131,6 +137,27 @@ impl Outbox {
         token
     }
 
+    /// Starts a read of a log.
+    pub(crate) fn read(&mut self, owner: FileOwner, read: Read) -> FileToken {
+        match read {
+            Read::File(op) => self.file(Lane::Read, owner, op),
+            Read::Remote(read) => {
+                self.next_token += 1;
+                self.remote_reads.push((FileToken(self.next_token), owner, read));
+                FileToken(self.next_token)
+            }
+        }
+    }
+
+    /// Starts a request to an object store.
+    pub(crate) fn object(&mut self, owner: ObjectOwner, request: store::Request) -> ObjectToken {
+        let pieces = if let Operation::Put { pieces, .. } = &request.operation { &pieces[..] } else { &[] };
+        let token = self.objects.start(owner, pieces.iter().map(|piece| piece.len() as u64).sum());
+        self.metrics.backup.requests += 1;
+        self.outputs.push(Output::Object { token, request });
+        token
+    }
+
     /// Logs a line.
     pub(crate) fn log(&mut self, level: Level, message: impl Into<String>) {
         self.log_about(level, About::default(), message);
@@ -173,6 +200,8 @@ pub(crate) enum FileOwner {
     Read(PartitionId, ReaderId),
     /// A read for the work groups of a partition.
     Messages(PartitionId),
+    /// A read for the upload of a partition.
+    Upload(PartitionId),
     /// The shard's scrub.
     Scrub,
     /// The background work of the catalog.

@@ -3,18 +3,18 @@
 use bytes::Bytes;
 use lockgate_catalog::view::TopicView;
 use lockgate_consensus::ProposeError;
-use lockgate_storage::disk::DiskResult;
-use lockgate_storage::journal::Purpose;
-use lockgate_storage::segment::SegmentError;
+use lockgate_storage::journal::{Purpose, Sequence};
 use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, PartitionId, SubscriptionId, Term, WallMs};
 
 use super::clock::offset_ms;
+use super::entry::Stamp;
+use super::stream::storage_refusal;
 use super::{Change, Effects, State, entry};
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
-use crate::log::Log;
+use crate::log::{Fetched, Log, ReadFailure};
 use crate::replica::Replica;
 use crate::runtime::{Env, Outbox, Raft, Ticket, journal_slot};
 
@@ -103,14 +103,14 @@ pub(crate) trait Deliveries {
 
     fn unsubscribe(&mut self, session: SessionRef, subscription: SubscriptionId);
 
-    /// A read from a segment has ended. An error comes with the reader that needs it, and with the segment.
+    /// A read of the log has ended. An error comes with the reader that needs it.
     fn read_done(
         &mut self,
         now: MonoTime,
         log: &Log,
         token: FileToken,
-        result: DiskResult<Bytes>,
-    ) -> Result<(), (u64, Option<Offset>, SegmentError)>;
+        result: Fetched,
+    ) -> Result<(), (u64, ReadFailure)>;
 
     /// Ends a reader's subscriptions because its records cannot be read.
     fn fail_reader(&mut self, env: &Env, outbox: &mut Outbox, reader: u64, error: &Error);
@@ -149,6 +149,8 @@ pub(crate) struct Leader<'a> {
     /// The size of the state's data that all replicas have memory for.
     pub(crate) memory_limit: u64,
     pub(crate) is_paced: bool,
+    /// A backup needs the messages that are settled.
+    pub(crate) keeps_settled: bool,
 }
 
 impl Leader<'_> {
@@ -182,8 +184,10 @@ impl Leader<'_> {
     }
 
     pub(crate) fn propose(&mut self, change: Change) -> Result<LogIndex, Error> {
-        // A purge frees space, so it may use the last reserve.
-        let purpose = if matches!(change, Change::Purge(_)) { Purpose::Deletion } else { Purpose::Change };
+        // A purge frees space, and so does the upload of a tiered stream, so they may use the last reserve.
+        let allows_eviction = matches!(change, Change::Archive(_)) && self.topic.config.is_tiered();
+        let purpose =
+            if allows_eviction || matches!(change, Change::Purge(_)) { Purpose::Deletion } else { Purpose::Change };
         self.raft.0.space_error(self.env, self.replica.journal(), purpose).map_or(Ok(()), Err)?;
         // Admission has bounded a cache's write.
         let may_be_large = matches!(change, Change::Cache(_)) && self.env.has_large_values();
@@ -195,6 +199,42 @@ impl Leader<'_> {
             );
             return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64));
         }
+        self.propose_entry(context, data)
+    }
+
+    /// Checks that the partition can take data now, as for a publish.
+    pub(crate) fn check_capacity(&self) -> Result<(), Error> {
+        storage_refusal(self.env, self.raft.0, self.replica, self.log, None, Purpose::Publish).map_or(Ok(()), Err)?;
+        let is_behind = self.log.unflushed_bytes() >= self.env.node.limits.unflushed_bytes_per_partition;
+        if is_behind || self.holds_proposals() { Err(self.overloaded()) } else { Ok(()) }
+    }
+
+    /// Proposes batches that already have their offsets, and continue what was proposed before.
+    pub(crate) fn propose_batches(&mut self, batches: &[(Stamp, Bytes)]) -> Result<LogIndex, Error> {
+        self.check_capacity()?;
+        let (context, data) = match batches {
+            [(stamp, batch)] => (entry::batches_context(&[*stamp]), batch.clone()),
+            _ => entry::copied(batches.iter().map(|(stamp, _)| *stamp), batches.iter().map(|(_, batch)| batch)),
+        };
+        self.propose_entry(context, data)
+    }
+
+    /// What the buffered journal has to sync before all that is applied is durable here.
+    pub(crate) fn durable_after(&self) -> Sequence {
+        self.replica.durability.durable_after(self.raft.0)
+    }
+
+    pub(crate) fn is_synced(&self, sequence: Sequence) -> bool {
+        self.raft.0.journals.buffered.synced_sequence() >= sequence
+    }
+
+    fn overloaded(&self) -> Error {
+        let message = format!("partition {} is at its limit of in-flight work; retry shortly", self.id);
+        Error::new(ErrorKind::Overloaded, message)
+    }
+
+    fn propose_entry(&mut self, context: Bytes, data: Bytes) -> Result<LogIndex, Error> {
+        let bytes = data.len();
         if self.raft.0.exceeds_reserve(self.replica.journal(), bytes) {
             let message = format!("no disk space for a write of {bytes} bytes; retry once space is freed");
             return Err(Error::new(ErrorKind::StorageFull, message));
@@ -204,10 +244,7 @@ impl Leader<'_> {
                 self.raft.0.proposed_bytes[journal_slot(self.replica.journal())] += bytes as u64;
                 Ok(proposed.index)
             }
-            Err(ProposeError::TooManyUncommitted { .. }) => {
-                let message = format!("partition {} is at its limit of in-flight work; retry shortly", self.id);
-                Err(Error::new(ErrorKind::Overloaded, message))
-            }
+            Err(ProposeError::TooManyUncommitted { .. }) => Err(self.overloaded()),
             Err(_) => {
                 Err(Error::new(ErrorKind::LeaderUnknown, format!("partition {} is changing its leader", self.id)))
             }

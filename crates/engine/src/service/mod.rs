@@ -3,6 +3,7 @@
 //! Each kind has a folder with its admission, its replicated [`Machine`] and its leader's [`Service`]. This file
 //! registers them, and holds the protobuf tags of their commands and snapshot items, which are stored formats.
 
+pub(crate) mod archive;
 pub(crate) mod cache;
 mod clock;
 pub(crate) mod entry;
@@ -23,12 +24,14 @@ use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 use prost::Message;
 
+use self::archive::{ArchiveChange, Archived, ArchivedItem};
 use self::cache::{Cache, CacheChange, CacheItem, CacheLeader};
 pub(crate) use self::clock::AppendClock;
 use self::entry::Stamp;
 use self::group::{Coordinator, GroupChange, GroupItem, Groups};
-pub(crate) use self::leader::{Deliveries, Leader, Round, Service};
-use self::machine::{Applying, Items, Machine, Verdict};
+pub(crate) use self::leader::{Deliveries, Leader, PROPOSE_AGAIN_MS, Round, Service};
+use self::machine::{Applying, Machine};
+pub(crate) use self::machine::{Items, Verdict};
 use self::queue::{LedgerItem, Ledgers, WorkChange, WorkGroups};
 use self::slot::{Slot, optional_machines};
 pub(crate) use self::snapshot::Snapshot;
@@ -36,10 +39,10 @@ use self::stream::{
     Boot, ClockChange, CommitCursor, DedupChange, DeleteCursor, EvictProducers, Remembered, Stream, Tombstones,
 };
 
-optional_machines!(Ledgers, Groups, Cache);
+optional_machines!(Ledgers, Groups, Cache, Archived);
 
 /// The machines of a partition, and the entry up to which they are applied. Every partition has the stream machine,
-/// and at most one other.
+/// and at most one other besides that of its backups.
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) index: LogIndex,
@@ -50,12 +53,13 @@ pub(crate) struct State {
     pub(crate) work: Slot<Ledgers>,
     pub(crate) groups: Slot<Groups>,
     pub(crate) cache: Slot<Cache>,
+    pub(crate) archive: Slot<Archived>,
 }
 
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub(crate) change: Option<Change>,
 }
 
@@ -96,6 +100,9 @@ pub(crate) enum Change {
     /// Needs the feature [`COMPACTION`](lockgate_catalog::features::COMPACTION).
     #[prost(message, tag = "13")]
     Tombstones(Tombstones),
+    /// Needs the feature [`BACKUPS`](lockgate_catalog::features::BACKUPS).
+    #[prost(message, tag = "14")]
+    Archive(ArchiveChange),
 }
 
 impl Change {
@@ -114,6 +121,7 @@ pub(crate) enum Effects {
     Stream(Verdict),
     Verdict(Verdict),
     Cache(<Cache as Machine>::Effects),
+    Archive(Verdict),
 }
 
 /// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9 and 13 to 15.
@@ -125,6 +133,8 @@ struct Chunk {
     groups: Vec<GroupItem>,
     #[prost(message, repeated, tag = "12")]
     cache: Vec<CacheItem>,
+    #[prost(message, repeated, tag = "16")]
+    archive: Vec<ArchivedItem>,
 }
 
 impl State {
@@ -138,7 +148,8 @@ impl State {
         self.stream.append_time = self.stream.append_time.max(append_time);
         let header = BatchHeader::parse(batch).map_err(|error| error.to_string())?;
         self.stream.dedup.batch_applied(header.crc, base_offset, &mut self.stream.producers);
-        if let Some(producer) = header.producer() {
+        // The producers of restored batches have another cluster's ids.
+        if let Some(producer) = header.producer().filter(|_| !self.archive.is_restoring()) {
             let (first, last) = (producer.base_sequence, header.last_sequence());
             self.stream.producers.apply(&producer, Remembered { first, last, base_offset, append_time });
         }
@@ -148,7 +159,11 @@ impl State {
     pub(crate) fn apply(&mut self, term: Term, change: &Change, wants_events: bool) -> Effects {
         self.stream.append_time = self.stream.append_time.max(change.time().unwrap_or(self.stream.append_time));
         let at = Applying { term, end: self.next_offset, time: self.stream.append_time, wants_events };
+        self.check_manifest(change);
         match change {
+            Change::Archive(ArchiveChange { action }) => {
+                Effects::Archive(action.as_ref().map_or(Ok(None), |action| self.apply_archive(action, at)))
+            }
             Change::Work(change) => {
                 self.work.apply(change, at);
                 Effects::Verdict(Ok(None))
@@ -172,7 +187,8 @@ impl State {
         let work = self.work.snapshot().map(|item| Chunk { ledgers: vec![item], ..Chunk::default() });
         let groups = self.groups.snapshot().map(|item| Chunk { groups: vec![item], ..Chunk::default() });
         let cache = cache.map(|item| Chunk { cache: vec![item], ..Chunk::default() });
-        let others = work.chain(groups).chain(cache).map(|chunk| chunk.encode_to_vec());
+        let archive = self.archive.snapshot().map(|item| Chunk { archive: vec![item], ..Chunk::default() });
+        let others = archive.chain(work).chain(groups).chain(cache).map(|chunk| chunk.encode_to_vec());
         let items = self.stream.snapshot().map(|item| item.encode_to_vec()).chain(others);
         Snapshot::new(Base { index: self.index, term: self.term, next_offset: self.next_offset }, Box::new(items))
     }
@@ -180,7 +196,8 @@ impl State {
     /// Adds the next chunk of a snapshot. `None`: it cannot be decoded.
     pub(crate) fn restore(&mut self, bytes: &[u8]) -> Option<()> {
         self.stream.restore(Message::decode(bytes).ok()?)?;
-        let Chunk { ledgers, groups, cache } = Chunk::decode(bytes).ok()?;
+        let Chunk { ledgers, groups, cache, archive } = Chunk::decode(bytes).ok()?;
+        self.archive.restore(archive)?;
         self.work.restore(ledgers)?;
         self.groups.restore(groups)?;
         self.cache.restore(cache)

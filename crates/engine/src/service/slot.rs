@@ -22,8 +22,12 @@ impl<M: OptionalMachine> Slot<M> {
         self.0.is_some()
     }
 
+    pub(super) fn get_mut(&mut self) -> &mut M {
+        self.0.get_or_insert_default()
+    }
+
     pub(super) fn apply(&mut self, change: &M::Change, at: Applying) -> M::Effects {
-        self.0.get_or_insert_default().apply(change, at)
+        self.get_mut().apply(change, at)
     }
 
     pub(super) fn snapshot(&self) -> Items<M::Item> {
@@ -35,7 +39,7 @@ impl<M: OptionalMachine> Slot<M> {
 
     /// Adds the next items of a snapshot. `None`: one is invalid.
     pub(super) fn restore(&mut self, items: Vec<M::Item>) -> Option<()> {
-        items.into_iter().try_for_each(|item| self.0.get_or_insert_default().restore(item))
+        items.into_iter().try_for_each(|item| self.get_mut().restore(item))
     }
 }
 

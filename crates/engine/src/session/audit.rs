@@ -147,6 +147,13 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         Request::RecoverPartition(body) => {
             format!("recover partition {} of topic {} from node {}", body.partition, shown(&body.topic), body.node_id)
         }
+        Request::Backup(body) => {
+            // The URL is left out, because a mistaken one may hold credentials.
+            let action = format!("{:?}", body.action()).to_lowercase();
+            let named = [("point", &body.point), ("topic", &body.topic), ("as", &body.name)];
+            let named = named.iter().filter(|(_, value)| !value.is_empty());
+            named.fold(format!("backup {action}"), |line, (name, value)| format!("{line} --{name} {}", shown(value)))
+        }
         Request::RecoverCatalog(_) => "recover the catalog from this node".to_owned(),
         Request::ExportCatalog(_) => "export the catalog".to_owned(),
         Request::ImportCatalog(..) => "import a catalog".to_owned(),

@@ -24,6 +24,7 @@ use crate::cluster::{Peers, removal_reason};
 use crate::config::limits::REPLACE_EVERY_MS;
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::config::settings;
+use crate::log::Fetched;
 use crate::metadata::{advance_replacement, in_doubt, locate_replicas};
 use crate::partition::replicas::contradiction;
 use crate::quota::Quotas;
@@ -133,6 +134,7 @@ impl Shard {
         }
         let before = std::mem::replace(&mut self.view, view);
         self.env.view = self.view.clone();
+        self.env.is_new_clone |= self.env.node.is_source_view(&self.view);
         if self.view.settings != before.settings {
             self.apply_settings();
         }
@@ -206,11 +208,8 @@ impl Shard {
             Some(FileOwner::Background(id)) => {
                 replicas.with(id, |partition| partition.file_done(env, outbox, raft, result))
             }
-            Some(FileOwner::Read(id, reader)) => {
-                replicas.with(id, |partition| partition.read_done(env, outbox, raft, (reader, token), result))
-            }
-            Some(FileOwner::Messages(id)) => {
-                replicas.with(id, |partition| partition.service_read_done(env, outbox, raft, token, result))
+            Some(owner @ (FileOwner::Read(..) | FileOwner::Messages(_) | FileOwner::Upload(_))) => {
+                self.read_done(token, owner, Fetched::File(result))
             }
             Some(FileOwner::Scrub) => self.store.scrubber.read_done(outbox, replicas, result),
             Some(FileOwner::Catalog) => {

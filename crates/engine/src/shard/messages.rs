@@ -431,10 +431,12 @@ impl Shard {
     }
 
     pub(super) fn rpc_done(&mut self, ticket: Ticket, outcome: Outcome) {
-        if let Some(from) = self.outbox.leader_rpc.complete(ticket) {
-            self.replicas.with(from, |partition| {
+        match (self.outbox.leader_rpc.complete(ticket), &mut self.metadata) {
+            (Some(CATALOG), Some(metadata)) => metadata.backups.rpc_done(ticket, outcome),
+            (Some(from), _) => self.replicas.with(from, |partition| {
                 partition.rpc_done(&self.env, &mut self.outbox, &mut self.raft, ticket, &outcome)
-            });
+            }),
+            (None, _) => {}
         }
     }
 

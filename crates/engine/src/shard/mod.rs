@@ -8,6 +8,7 @@ mod events;
 mod fitness;
 mod messages;
 mod node_inspection;
+mod objects;
 mod readiness;
 mod requests;
 mod shutdown;
@@ -36,6 +37,7 @@ use crate::frontend::Frontend;
 use crate::gateway::{self, Gateway};
 use crate::metadata::{self, Metadata, Refresh, wanted_replicas};
 use crate::monitor::Monitor;
+use crate::objects::Objects;
 use crate::partition::replicas::{Replicas, contradiction};
 use crate::quota::Quotas;
 use crate::recovery::RecoveredShard;
@@ -64,6 +66,7 @@ pub struct Shard {
     /// On shard 0 only.
     metadata: Option<Metadata>,
     store: Store,
+    objects: Objects,
     monitor: Monitor,
     status: Status,
     shutdown: Shutdown,
@@ -125,6 +128,7 @@ impl Shard {
             replicas,
             metadata,
             store: Store::default(),
+            objects: Objects::default(),
             monitor: Monitor::default(),
             status: Status::default(),
             shutdown: Shutdown::default(),
@@ -209,6 +213,7 @@ impl Shard {
             Input::FileDone { token, result } => self.file_done(token, result),
             Input::SecretDone { token, result } => self.secret_done(token, result),
             Input::DatabaseDone(result) => self.with_metadata(|metadata, cx| metadata.database_done(cx, result)),
+            Input::ObjectDone { token, outcome } => self.object_done(token, outcome),
             Input::View(view) => self.apply_view(view),
             Input::DiskSpace { capacity_bytes, free_bytes } => self.measure(capacity_bytes, free_bytes),
             Input::Tick => {}
@@ -246,6 +251,7 @@ impl Shard {
         self.frontend.tunnels.fill_links(&mut self.outbox);
         self.drain_tunnels();
         self.forward();
+        self.tick_objects();
         self.route_leader_rpcs();
         self.replicas.collect(&self.env, &mut self.outbox);
         self.replicas.propose(&self.env, &mut self.outbox, &mut self.raft);
@@ -319,6 +325,7 @@ impl Shard {
             self.replicas.deadline(),
             self.metadata.as_ref().and_then(|metadata| metadata.deadline(env, &self.view, is_stopping)),
             self.store.deadline(env, raft, &self.replicas, self.may_scrub()),
+            self.objects.deadline(env, outbox),
             self.next_inspection(),
             self.shutdown.deadline(),
         ]
@@ -425,6 +432,7 @@ impl Shard {
 
     fn drain(&mut self) {
         self.shutdown.begin_drain(self.env.now.mono);
+        self.env.uploads.is_stopped = true;
         self.sessions.drain(&self.env);
         let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down; retry on another one");
         self.with_gateway(|gateway, cx| gateway.cancel_reads(cx, &error));
@@ -560,7 +568,7 @@ impl Shard {
     }
 
     fn health(&self) -> HealthReport<'_> {
-        let Self { env, outbox, raft, frontend, sessions, router, replicas, store, status, .. } = self;
+        let Self { env, outbox, raft, frontend, sessions, router, replicas, store, objects, status, .. } = self;
         let (peers, metadata) = (self.peers.as_ref(), self.metadata.as_ref());
         HealthReport {
             env,
@@ -574,6 +582,7 @@ impl Shard {
             replicas,
             metadata,
             store,
+            objects,
             status,
         }
     }

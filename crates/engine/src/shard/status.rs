@@ -11,6 +11,7 @@ use crate::cluster::Peers;
 use crate::config::limits::NAMED_MAX;
 use crate::frontend::Frontend;
 use crate::metadata::Metadata;
+use crate::objects::Objects;
 use crate::partition::replicas::{CatchUp, LagWatch, LeaderWatch, Replicas, UsageMeter};
 use crate::routing::Router;
 use crate::runtime::{Env, Outbox, Raft};
@@ -54,6 +55,7 @@ pub(super) struct HealthReport<'a> {
     pub(super) replicas: &'a Replicas,
     pub(super) metadata: Option<&'a Metadata>,
     pub(super) store: &'a Store,
+    pub(super) objects: &'a Objects,
     pub(super) status: &'a Status,
 }
 
@@ -98,6 +100,26 @@ impl HealthReport<'_> {
         all.extend(full.map(|error| (Severity::Notice, error.message.clone())));
         all.extend(self.router.impairment(env).map(|message| (Severity::Critical, message)));
         all.extend(self.replicas.health().clock_skew(env).map(|message| (Severity::Notice, message)));
+        all.extend(self.backup_impairments());
+        all
+    }
+
+    fn backup_impairments(&self) -> Vec<(Severity, String)> {
+        let (backups, partitions) = (self.metadata.map(|metadata| &metadata.backups), &self.replicas.partitions);
+        let error = self.objects.error(self.env).or_else(|| backups?.store_error());
+        let error = error.or_else(|| partitions.values().find_map(|partition| partition.upload_error(self.env)));
+        let mut all = backups.map(|backups| backups.impairments(self.env)).unwrap_or_default();
+        all.extend(error.map(|error| (Severity::Warning, format!("object store: {error}"))));
+        let mut held = partitions.values().filter(|partition| partition.is_retention_held());
+        all.extend(held.next().and_then(|first| self.view.topic(first.id.topic)).map(|topic| {
+            let message = format!(
+                "retention is on hold for the first hour in {} partitions, such as of topic {}: their records had expired \
+                 long before this start; raise retention_ms to keep them, or run `lockgate backup release`",
+                1 + held.count(),
+                topic.name
+            );
+            (Severity::Notice, message)
+        }));
         all
     }
 

@@ -5,6 +5,7 @@
 mod access;
 mod assignments;
 mod audit;
+mod backup;
 mod bounded_replicas;
 mod cache_resources;
 mod cluster;

@@ -1,4 +1,4 @@
-// The cluster's nodes and replica moves.
+// The cluster's nodes, replica moves and backups.
 
 import { get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
@@ -8,6 +8,7 @@ import { pollTraffic } from "../lib/traffic.js";
 import { confirm, perform } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import { badge, card, chips, facts, loaded, meter, nameLink, pageHeader, rowButton } from "../ui/widgets.js";
+import { backupCard } from "./cluster-backup.js";
 import { clusterMap, nodeState } from "./cluster-map.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
@@ -139,6 +140,8 @@ export function clusterPage(scope) {
   const nodes = scope.poll(3000, (signal) => get("nodes", signal));
   /** @type {Resource<Api.Moves>} */
   const moves = scope.poll(5000, (signal) => get("moves", signal));
+  /** @type {Resource<Api.Cluster>} */
+  const cluster = scope.poll(5000, (signal) => get("cluster", signal));
   const [nodeRows, resourceRows, moveRows] = [nodeTable(nodes.refresh), resourceTable(), moveTable()];
   return () => [
     pageHeader("Cluster", "Public brokers serve clients, and forward their requests to private ones."),
@@ -149,6 +152,7 @@ export function clusterPage(scope) {
         card("Nodes", nodeRows.draw(items)),
       ]),
     ),
+    backupCard(cluster),
     card(
       "Disk and memory",
       loaded(traffic, ({ counters }) => resourceRows.draw(counters)),

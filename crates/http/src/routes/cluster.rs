@@ -9,7 +9,7 @@ use utoipa_axum::routes;
 use super::Routes;
 use crate::error::Result;
 use crate::extract::{Body, Query};
-use crate::json::{all, node_id};
+use crate::json::{all, node_id, text};
 use crate::leaders::Assignment;
 use crate::session::Session;
 
@@ -56,6 +56,54 @@ response! {
         moves_paused: bool,
         /// No move or membership change is in flight or due.
         is_settled: bool,
+        /// Absent if there is no object store, restore or retention hold.
+        backup: Option<BackupStatus> = cluster.backup.map(BackupStatus::from),
+    }
+}
+response! {
+    BackupStatus from backup: proto::BackupStatus {
+        /// The responding node has an object store.
+        enabled: bool = backup.is_enabled,
+        /// The id of the last complete point.
+        last_point: Option<String> = backup.last_point.as_ref().map(|point| point.id.clone()),
+        /// That point has everything that was acknowledged before this time.
+        last_point_ms: Option<i64> = backup.last_point.as_ref().map(|point| point.time_ms),
+        age_ms: Option<u64> = backup.age_ms,
+        /// The age of its oldest snapshot of a large cache, if that is older.
+        cache_age_ms: Option<u64> = backup.cache_age_ms,
+        overdue: bool = backup.is_overdue,
+        /// Why the point in progress is delayed, or the last attempt failed.
+        error: Option<String> = text(backup.error),
+        /// The partitions that the point in progress waits for.
+        pending_partitions: u32,
+        /// The number of topics whose retention is on hold.
+        held: u32,
+        /// The first 100 of them.
+        held_topics: Vec<String>,
+        /// The latest restore.
+        restore: Option<RestoreStatus> = backup.restore.map(RestoreStatus::from),
+    }
+}
+response! {
+    RestoreStatus from restore: proto::RestoreStatus {
+        point: String,
+        /// Absent if the whole cluster is restored.
+        topic: Option<String> = text(restore.topic),
+        /// The topic's new name.
+        name: Option<String> = text(restore.name),
+        done: bool = restore.is_done,
+        /// It was cancelled, or a topic was left out.
+        failed: bool = restore.has_failed,
+        /// Absent until the point has been read.
+        partitions: Option<u32> = restore.partitions,
+        restored_partitions: u32,
+        /// Approximate.
+        bytes: u64,
+        restored_bytes: u64,
+        /// The error that is being retried.
+        error: Option<String> = text(restore.error),
+        /// What differs from the source.
+        notes: Vec<String>,
     }
 }
 

@@ -20,6 +20,8 @@ pub(super) const RECORD: &str = "kafka_configs";
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 /// Has no effect. Its default is the majority that `acks=all` always needs.
 const MIN_IN_SYNC: &str = "min.insync.replicas";
+/// Has no effect: a local retention turns tiering on. The default says whether the topic has one.
+const REMOTE_STORAGE: &str = "remote.storage.enable";
 const LONG_MAX: &str = "9223372036854775807";
 const CENTURY_MS: u64 = 36_500 * 86_400_000;
 const WEEK_MS: &str = "604800000";
@@ -58,7 +60,15 @@ const MAPPED: &[(&str, &str, Type)] = &[
     ("message.timestamp.type", "timestamps", Type::Timestamps),
 ];
 
-/// Configurations without a native setting of their own, with their defaults. Only the timestamp bounds have an effect.
+/// The local retention of tiered streams, in the form of [`MAPPED`]. These are also [`RECORDED`], because not every
+/// topic or cluster accepts the native setting, while all must accept Kafka's -2 and -1.
+const LOCAL_RETENTION: &[(&str, &str, Type)] = &[
+    ("local.retention.ms", "local_retention_ms", Type::Limit(1_000, CENTURY_MS)),
+    ("local.retention.bytes", "local_retention_bytes", Type::Limit(1 << 20, 1 << 50)),
+];
+
+/// Configurations that are stored as they were given, with their defaults. Only the timestamp bounds and
+/// [`LOCAL_RETENTION`] have an effect.
 const RECORDED: &[(&str, &str, Type)] = &[
     ("compression.type", "producer", Type::Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"])),
     ("compression.gzip.level", "-1", Type::Integer),
@@ -81,7 +91,7 @@ const RECORDED: &[(&str, &str, Type)] = &[
     ("preallocate", "false", BOOLEAN),
     ("remote.log.copy.disable", "false", BOOLEAN),
     ("remote.log.delete.on.disable", "false", BOOLEAN),
-    ("remote.storage.enable", "false", DISABLED),
+    (REMOTE_STORAGE, "false", BOOLEAN),
     ("segment.index.bytes", "10485760", COUNT),
     ("segment.jitter.ms", "0", COUNT),
     ("unclean.leader.election.enable", "false", DISABLED),
@@ -166,6 +176,16 @@ fn value_of<'a>(settings: &'a [proto::Setting], name: &str) -> &'a str {
     settings.iter().find(|setting| setting.name == name).map_or("", |setting| &setting.value)
 }
 
+/// The value of a native local retention, as a number; `None` if the topic has none.
+fn local_limit(settings: &[proto::Setting], native: &str) -> Option<String> {
+    let number = match value_of(settings, native) {
+        "" | "none" => None,
+        text if native.ends_with("_ms") => value::duration_ms(text),
+        text => value::size(text),
+    };
+    number.map(|number| number.to_string())
+}
+
 /// The changes to a topic with the `current` settings. An empty value restores the default.
 pub(super) fn to_settings(configs: &[Config], current: &[proto::Setting]) -> Outcome<BTreeMap<String, String>> {
     let before = recorded(value_of(current, RECORD));
@@ -186,6 +206,14 @@ pub(super) fn to_settings(configs: &[Config], current: &[proto::Setting]) -> Out
             settings.insert((*setting).to_owned(), native);
             spelling
         } else if let Some((_, _, of)) = RECORDED.iter().find(|(kafka, ..)| kafka == name) {
+            if let Some((_, setting, limit)) = LOCAL_RETENTION.iter().find(|(kafka, ..)| kafka == name) {
+                let native = convert(*limit)?.filter(|native| native != "none");
+                if native == local_limit(current, setting) {
+                    settings.remove(*setting);
+                } else {
+                    settings.insert((*setting).to_owned(), native.unwrap_or_default());
+                }
+            }
             convert(*of)?
         } else {
             return Err(invalid("not a topic configuration of Apache Kafka; remove it"));
@@ -256,9 +284,65 @@ pub(super) fn to_entries(settings: &[proto::Setting], replication_factor: u32) -
         Some(entry(name, spelling.map_or(value, |spelled| (*spelled).to_owned()), is_set, of))
     });
     let majority = (replication_factor / 2 + 1).to_string();
+    let is_tiered = LOCAL_RETENTION.iter().any(|(_, native, _)| local_limit(settings, native).is_some());
     let others = RECORDED.iter().map(|&(name, default, of)| {
-        let default = if name == MIN_IN_SYNC { &majority } else { default };
+        if let Some(&(_, native, limit)) = LOCAL_RETENTION.iter().find(|(kafka, ..)| *kafka == name) {
+            let actual = local_limit(settings, native);
+            let agrees = |given: &&str| limit.to_native(given).ok().filter(|native| native != "none") == actual;
+            let value = record.get(name).copied().filter(agrees).map(str::to_owned).or(actual);
+            let is_set = value.is_some();
+            return entry(name, value.unwrap_or_else(|| default.to_owned()), is_set, of);
+        }
+        let default = match name {
+            MIN_IN_SYNC => majority.as_str(),
+            REMOTE_STORAGE if is_tiered => "true",
+            _ => default,
+        };
         entry(name, record.get(name).copied().unwrap_or(default).to_owned(), record.contains_key(name), of)
     });
     mapped.chain(others).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KAFKA: &str = "local.retention.ms";
+    const NATIVE: &str = "local_retention_ms";
+
+    fn topic(native: &str, record: &str) -> Vec<proto::Setting> {
+        let setting =
+            |name: &str, value: &str| proto::Setting { name: name.into(), value: value.into(), ..Default::default() };
+        vec![setting(NATIVE, native), setting(RECORD, record)]
+    }
+
+    #[test]
+    fn local_retention_is_sent_only_if_it_changes() {
+        for (current, given, sent) in [
+            ("none", Some("-2"), None),
+            ("", Some("-1"), None),
+            ("none", None, None),
+            ("1h", Some("3600000"), None),
+            ("none", Some("5"), Some("1000")),
+            ("1h", Some("-2"), Some("")),
+            ("1h", None, Some("")),
+        ] {
+            let changes = to_settings(&[(KAFKA.to_owned(), given.map(str::to_owned))], &topic(current, "")).unwrap();
+            assert_eq!(changes.get(NATIVE).map(String::as_str), sent, "{current} {given:?}");
+        }
+    }
+
+    #[test]
+    fn local_retention_reads_back_as_given_while_it_applies() {
+        for (native, record, reported) in [
+            ("none", "", "-2"),
+            ("none", "local.retention.ms=-1", "-1"),
+            ("none", "local.retention.ms=5000", "-2"),
+            ("1s", "local.retention.ms=5", "5"),
+            ("1h", "local.retention.ms=-2", "3600000"),
+        ] {
+            let entries = to_entries(&topic(native, record), 1);
+            assert_eq!(entries.iter().find(|entry| entry.name == KAFKA).unwrap().value, reported, "{native} {record}");
+        }
+    }
 }

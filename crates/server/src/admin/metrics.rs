@@ -1,6 +1,7 @@
 //! Metric exposition. `/metrics` and its documentation are generated from one [table](METRICS). Per-shard values are
 //! summed unless the table specifies otherwise.
 
+mod backup;
 mod breakdowns;
 mod caches;
 mod cluster;
@@ -21,6 +22,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
+use self::backup::BACKUP_METRICS;
 use self::breakdowns::{BREAKDOWN_METRICS, Backlogs, Series};
 use self::caches::CACHE_METRICS;
 use self::cluster::CLUSTER_METRICS;
@@ -33,8 +35,15 @@ use crate::status::{NodeStatus, Published, ShardStatus};
 
 /// Every metric of a node.
 pub const METRICS: &[Metric] = &{
-    const PARTS: &[&[Metric]] =
-        &[BROKER_METRICS, GROUP_METRICS, CACHE_METRICS, QUOTA_METRICS, CLUSTER_METRICS, BREAKDOWN_METRICS];
+    const PARTS: &[&[Metric]] = &[
+        BROKER_METRICS,
+        GROUP_METRICS,
+        CACHE_METRICS,
+        QUOTA_METRICS,
+        CLUSTER_METRICS,
+        BACKUP_METRICS,
+        BREAKDOWN_METRICS,
+    ];
     const fn count(parts: &[&[Metric]]) -> usize {
         if let [first, rest @ ..] = parts { first.len() + count(rest) } else { 0 }
     }

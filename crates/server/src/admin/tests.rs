@@ -151,10 +151,11 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
         let family = metric.name.strip_suffix("_total").unwrap_or(metric.name);
         assert!(text.contains(&format!("# HELP {family} {}\n", metric.help)), "{} has no help\n{text}", metric.name);
         let shown = text.lines().filter(|line| !line.starts_with('#') && line.starts_with(metric.name)).count();
-        let needs_certificate = metric.name.ends_with("certificate_expires_at_seconds");
+        let is_optional =
+            metric.name.ends_with("certificate_expires_at_seconds") || metric.name == "lockgate_backup_age_seconds";
         assert_eq!(
             shown > 0,
-            !needs_certificate && !matches!(metric.label, Some("topic" | "group,topic" | "owner")),
+            !is_optional && !matches!(metric.label, Some("topic" | "group,topic" | "owner")),
             "{}",
             metric.name
         );

@@ -4,6 +4,7 @@
 //! Every setting is defined in [`table`]. I/O is separate from validation: [`Sources::gather`] reads the inputs, and
 //! [`Config::load`] is a pure function of them.
 
+mod backup;
 mod cluster;
 mod file;
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod metadata;
 pub(crate) mod postgres_url;
 mod profile;
 mod relations;
+pub(crate) mod store_url;
 pub mod table;
 mod telemetry;
 #[cfg(test)]
@@ -41,6 +43,7 @@ use crate::cpus::{Cpu, Placement, Topology};
 use crate::data_dir::Identity;
 use crate::tls::TlsFiles;
 
+pub use backup::ObjectStoreConfig;
 pub use cluster::ClusterConfig;
 pub(crate) use cluster::is_loopback;
 pub use listener_table::LISTENER_SETTINGS;
@@ -144,6 +147,8 @@ pub struct Config {
     pub cluster: Option<ClusterConfig>,
     /// The storage of the catalog's log.
     pub metadata: Backend,
+    /// The object store for backups and tiered streams.
+    pub object_store: ObjectStoreConfig,
     /// The certificate for client connections, if TLS is enabled.
     pub tls: Option<TlsFiles>,
     /// Origins whose web pages may open WebSockets.
@@ -266,6 +271,7 @@ impl Config {
         cluster::derive(&mut values);
         let cluster = ClusterConfig::of(&values, &mut errors);
         let metadata = Backend::of(&values, cluster.as_ref(), &mut errors);
+        let object_store = ObjectStoreConfig::of(&values, &mut errors);
         let has_certificate = values.file("tls.cert_file").is_some();
         let mut listeners = vec![ListenerConfig {
             is_internal: false,
@@ -288,6 +294,7 @@ impl Config {
         Ok(Config {
             cluster,
             metadata,
+            object_store,
             warnings,
             ..Config::from_values(values, &sources.machine, placement, listeners)
         })
@@ -359,6 +366,7 @@ impl Config {
                 .collect(),
             cluster: None,
             metadata: Backend::Raft,
+            object_store: ObjectStoreConfig::default(),
             warnings: Vec::new(),
             tls: values.tls(["tls.cert_file", "tls.key_file", "tls.client_ca_file"]),
             websocket_origins: values.list("websocket.origins"),
@@ -431,6 +439,7 @@ impl Config {
                 max_series: values.number("metrics.max_series") as u32,
                 sample_interval_ms: values.number("metrics.sample_interval"),
                 hold_features: values.word("cluster.finalize_features") == "manual",
+                backup: backup::settings(&values),
                 ..Limits::default()
             },
             pre_drain_ms: values.number("shutdown.pre_drain"),

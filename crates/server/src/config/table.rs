@@ -5,8 +5,8 @@ use lockgate_engine::catalog_limits::{MAX_LABEL_BYTES, MAX_WEIGHT};
 use lockgate_engine::limits::JOURNAL_WRITE_BYTES_MIN;
 use lockgate_engine::settings::{Plain, SETTINGS as RUNTIME};
 
-use super::metadata;
 use super::value::Kind;
+use super::{backup, metadata};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -116,7 +116,7 @@ const fn count(min: u64, max: u64) -> Kind {
     Kind::Plain(Plain::Count { min, max })
 }
 
-const fn bytes(min: u64, max: u64) -> Kind {
+pub(super) const fn bytes(min: u64, max: u64) -> Kind {
     Kind::Plain(Plain::Bytes { min, max, multiple_of: 1 })
 }
 
@@ -124,7 +124,7 @@ const fn blocks(min: u64, max: u64) -> Kind {
     Kind::Plain(Plain::Bytes { min, max, multiple_of: 4 * KIB })
 }
 
-const fn duration(min_ms: u64, max_ms: u64) -> Kind {
+pub(super) const fn duration(min_ms: u64, max_ms: u64) -> Kind {
     Kind::Plain(Plain::Duration { min_ms, max_ms })
 }
 
@@ -537,6 +537,14 @@ pub const SETTINGS: &[Setting] = &[
     runtime("groups.expire_after"),
     runtime("scrub.bytes_per_second"),
     runtime("scrub.every"),
+    backup::URL,
+    backup::KEY_FILE,
+    backup::ENDPOINT,
+    backup::REGION,
+    backup::CACHE_BYTES,
+    backup::INTERVAL,
+    backup::CACHE_INTERVAL,
+    backup::RETENTION,
     runtime("sessions.hello_timeout"),
     setting(
         "sessions.heartbeat",

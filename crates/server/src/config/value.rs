@@ -50,6 +50,8 @@ pub enum Kind {
     Cpus,
     /// Text that is never shown; may be empty.
     Secret,
+    /// A URL; may be empty. Its setting validates it, because an invalid one may hold a password and is not quoted.
+    Url,
 }
 
 /// A setting's value, checked against its [`Kind`].
@@ -69,7 +71,7 @@ pub enum Value {
     Cpus(CpuAllocation),
     /// One of a fixed set of words.
     Choice(&'static str),
-    /// A name chosen by the operator.
+    /// A name or a URL chosen by the operator.
     Name(String),
     /// Text that is never shown.
     Secret(Secret),
@@ -117,6 +119,7 @@ impl Kind {
             ),
             Self::Cpus => CpuAllocation::ALLOWED.into(),
             Self::Secret => "text, which is never shown, or empty".into(),
+            Self::Url => "a URL, or empty".into(),
         }
     }
 
@@ -150,6 +153,7 @@ impl Kind {
             Self::Labels => profile::parse_labels(text).map(Value::Hosts),
             Self::Cpus => CpuAllocation::parse(text).map(Value::Cpus),
             Self::Secret => Some(Value::Secret(Secret::new(text))),
+            Self::Url => Some(Value::Name(text.into())),
         }
     }
 }

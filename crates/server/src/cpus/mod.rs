@@ -118,6 +118,11 @@ impl Placement {
             body();
         })
     }
+
+    /// Lets the calling thread, which a library has started, run on any of the shards' CPUs.
+    pub(crate) fn pin_helper(&self) {
+        pin(&self.cpus);
+    }
 }
 
 impl fmt::Display for Placement {

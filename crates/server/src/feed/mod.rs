@@ -97,6 +97,7 @@ pub fn run(config: &Config, directory: &Path, feed: Feed) -> Result<FeedResult, 
         status: Arc::new(NodeStatus::new(1, data.identity.incarnation)),
         dialler: None,
         database: None,
+        objects: None,
         on_removed: Box::new(drop),
         on_ready: Box::new(move || {
             ready_sender.send(()).ok();

@@ -50,9 +50,10 @@ pub fn start(config: &Config) -> io::Result<()> {
     Ok(())
 }
 
-/// The filter for a level. `quinn`'s packet-level messages are of no use to operators.
+/// The filter for a level. `quinn`'s packet-level messages and `h2`'s frames are of no use to operators.
+/// `object_store` quotes responses, which may hold credentials; the engine reports its failures.
 fn filter_for(level: &str) -> EnvFilter {
-    EnvFilter::new(format!("{level},quinn=error"))
+    EnvFilter::new(format!("{level},quinn=error,h2=error,object_store=off"))
 }
 
 /// Changes the log level.

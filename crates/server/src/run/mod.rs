@@ -23,6 +23,7 @@ use lockgate_engine::Level;
 use crate::config::{Config, IoDriver};
 use crate::driver::uring::UringDriver;
 use crate::error::{Failure, ServerError};
+use crate::objects::BackupKey;
 use crate::tls::{Certificate, Certificates};
 use clients::{ClientListeners, bind, raise_open_file_limit};
 use peers::PeerListener;
@@ -60,6 +61,12 @@ fn run_node(
     let peer_listener = PeerListener::bind(config, &client_listeners)?;
     let admin = bind("admin", config.admin_listen)?;
     let admin_tls = config.admin_tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?;
+    let backup_key = config
+        .object_store
+        .key_file
+        .as_ref()
+        .map(|file| BackupKey::read(file).map_err(|error| ServerError::BackupKey { file: file.clone(), error }));
+    let backup_key = backup_key.transpose()?;
     // Shards keep many files open during recovery, and while they wait for other nodes.
     raise_open_file_limit();
     // `Node::start` locks the data directory, checks its identity, and serves probes from then on, because the
@@ -72,7 +79,7 @@ fn run_node(
     let config = &config.fitted_to_volume();
     let (client, peer) = (client_listeners.address(), peer_listener.as_ref().map(PeerListener::address));
     let started = node
-        .start_shards(config, peer_listener, &sender)
+        .start_shards(config, peer_listener, backup_key, &sender)
         .and_then(|()| node.measure_disk_space(config))
         .and_then(|()| node.wait_until_ready())
         .and_then(|()| node.accept_clients(client_listeners, config, &sender));

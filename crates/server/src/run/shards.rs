@@ -18,6 +18,7 @@ use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
 use crate::driver::uring::UringDriver;
 use crate::inbox::{InboxSender, inbox};
+use crate::objects::{BackupKey, Objects};
 use crate::postgres::Database;
 use crate::random::random;
 use crate::shard_loop::{self, ShardError, ShardSetup};
@@ -32,6 +33,7 @@ impl Node {
         &mut self,
         config: &Config,
         peer_listener: Option<PeerListener>,
+        backup_key: Option<BackupKey>,
         events: &Sender<Event>,
     ) -> Result<(), ServerError> {
         let (mut data, wanted) = (self.data.clone(), config.clone());
@@ -41,8 +43,8 @@ impl Node {
             Ok(data)
         })?;
         let shards = match config.io_driver {
-            IoDriver::Epoll => self.set_up(EpollDriver::new, config, peer_listener, events)?,
-            IoDriver::Uring => self.set_up(UringDriver::new, config, peer_listener, events)?,
+            IoDriver::Epoll => self.set_up(EpollDriver::new, config, peer_listener, backup_key, events)?,
+            IoDriver::Uring => self.set_up(UringDriver::new, config, peer_listener, backup_key, events)?,
         };
         for (id, shard) in (0..).map(ShardId).zip(shards) {
             let component = format!("shard {id}");
@@ -59,6 +61,7 @@ impl Node {
         driver: fn() -> std::io::Result<D>,
         config: &Config,
         peer_listener: Option<PeerListener>,
+        backup_key: Option<BackupKey>,
         events: &Sender<Event>,
     ) -> Result<Vec<ShardBody>, ServerError> {
         let drivers: Vec<D> =
@@ -80,6 +83,8 @@ impl Node {
             ),
             Backend::Postgres(None) | Backend::Raft => None,
         };
+        let objects = backup_key.map(|key| Objects::start(config, key).map(Arc::new));
+        let objects = objects.transpose().map_err(ServerError::Thread)?;
         let clock = Clock::start();
         let mut shards: Vec<ShardBody> = Vec::new();
         for ((id, driver), inbox) in (0..config.shards).map(ShardId).zip(drivers).zip(receivers) {
@@ -106,6 +111,7 @@ impl Node {
                 status: self.status.clone(),
                 dialler: dialler.clone(),
                 database: database.take(),
+                objects: objects.clone(),
                 on_ready,
                 on_removed,
             };

@@ -1,6 +1,7 @@
 //! Hands the engine's outputs to the driver, the frontends, the helper threads and other shards.
 
-use lockgate_engine::{Lane, Output, SecretJob, SecretToken};
+use lockgate_engine::object_store::Request;
+use lockgate_engine::{Lane, ObjectToken, Output, SecretJob, SecretToken};
 use lockgate_storage::journal::{JournalKind, JournalWrite};
 use lockgate_translators::Engine;
 use lockgate_wire::{MonoTime, ShardId};
@@ -10,6 +11,7 @@ use super::workers::FileJob;
 use super::{ShardError, ShardLoop};
 use crate::driver::Driver;
 use crate::inbox::Message;
+use crate::objects::no_key;
 
 impl<D: Driver> ShardLoop<D> {
     /// Executes the engine's outputs, and those that the protocol translators cause in turn.
@@ -62,6 +64,7 @@ impl<D: Driver> ShardLoop<D> {
                 },
                 Output::Secret { token, job } => self.submit_secret_job(token, job),
                 Output::Database(request) => self.database.iter().for_each(|database| database.send(request.clone())),
+                Output::Object { token, request } => self.submit_object_request(token, request),
                 Output::View(view) => {
                     self.peers.update_cluster_size(&self.status, &view);
                     self.status.history.record(&view);
@@ -126,6 +129,14 @@ impl<D: Driver> ShardLoop<D> {
         }
         if let Some(worker) = &mut self.buffered {
             worker.push(write);
+        }
+    }
+
+    fn submit_object_request(&mut self, token: ObjectToken, request: Request) {
+        let own = self.id;
+        match &self.objects {
+            Some(objects) => objects.submit(token, request, self.inboxes[usize::from(own.0)].clone()),
+            None => self.send(own, Message::ObjectDone { token, outcome: Err(no_key()) }),
         }
     }
 

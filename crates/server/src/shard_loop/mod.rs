@@ -44,6 +44,7 @@ use crate::cpus::{Placement, pin};
 use crate::disk::RealDisk;
 use crate::driver::{Driver, Wake};
 use crate::inbox::{InboxSender, Message};
+use crate::objects::Objects;
 use crate::peers::Dialler;
 use crate::postgres::Database;
 use crate::status::{LoopMetrics, NodeStatus, Published};
@@ -88,6 +89,8 @@ pub(crate) struct ShardSetup<D> {
     pub(crate) dialler: Option<Dialler>,
     /// On shard 0 of a controller with a metadata database.
     pub(crate) database: Option<Database>,
+    /// On a node with a backup key.
+    pub(crate) objects: Option<Arc<Objects>>,
     /// Called once, when the engine reports that its replicas serve.
     pub(crate) on_ready: Box<dyn FnOnce() + Send>,
     /// Called once, with the reason, when the node was removed from its cluster.
@@ -182,6 +185,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         buffered: None,
         secrets: None,
         database: setup.database,
+        objects: setup.objects,
         context,
         out,
         on_ready: Some(setup.on_ready),
@@ -232,6 +236,7 @@ struct ShardLoop<D> {
     /// Started with its first job.
     secrets: Option<Worker<(SecretToken, SecretJob)>>,
     database: Option<Database>,
+    objects: Option<Arc<Objects>>,
     context: WorkerContext,
     out: Vec<Output>,
     on_ready: Option<Box<dyn FnOnce() + Send>>,
@@ -429,6 +434,7 @@ impl<D: Driver> ShardLoop<D> {
                 Message::FileDone { token, result } => self.handle(now, Input::FileDone { token, result }),
                 Message::SecretDone { token, result } => self.handle(now, Input::SecretDone { token, result }),
                 Message::DatabaseDone(result) => self.handle(now, Input::DatabaseDone(result)),
+                Message::ObjectDone { token, outcome } => self.handle(now, Input::ObjectDone { token, outcome }),
                 Message::Flush => self.handle(now, Input::Flush),
                 Message::Report(caller) => {
                     self.publish_now();

@@ -237,6 +237,7 @@ impl Beside {
             status: status.clone(),
             dialler: None,
             database: None,
+            objects: None,
             on_removed: Box::new(drop),
             on_ready: Box::new(|| {}),
         };

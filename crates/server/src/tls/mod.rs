@@ -232,6 +232,11 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
+/// Makes that provider the process's default, for libraries that accept no other. It may have one already.
+pub(crate) fn install_default_provider() {
+    drop(Arc::unwrap_or_clone(provider()).install_default());
+}
+
 fn certificates(file: &TlsFile, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {

@@ -21,6 +21,7 @@ mod rounds;
 mod site;
 mod spikes;
 mod stages;
+mod store;
 #[cfg(test)]
 mod tests;
 mod views;
@@ -55,6 +56,7 @@ use machine::Machine;
 use network::{Link, LinkNo};
 use plan::Plan;
 use stages::Stage;
+use store::{Arrival, Store, StoreFault};
 use views::Views;
 
 /// A run that needs more events than this is in a livelock.
@@ -139,6 +141,10 @@ enum SimEvent {
     NodesAreLost { rng: Rng },
     /// These nodes go down together.
     Disaster { victims: Vec<usize>, rng: Rng },
+    /// A request reaches the object store.
+    ReachesStore(Arrival),
+    /// A fault of the object store starts.
+    StoreFault { fault: StoreFault, until: Time },
     /// Checks whether the current stage is complete.
     CheckStage,
     /// Checks that the committed logs of all nodes agree.
@@ -172,6 +178,7 @@ struct Cluster {
     trace: Trace,
     plan: Plan,
     machines: Vec<Machine>,
+    store: Option<Store>,
     links: BTreeMap<LinkNo, Link>,
     next_link: LinkNo,
     /// The end of each directed network partition, by (from, to).
@@ -234,7 +241,8 @@ impl Cluster {
         // Seeded separately, so that they do not perturb the other streams.
         let mut site_rng = Rng::new(seed ^ 0x7369_7465);
         let mut trigger_rng = Rng::new(seed ^ 0x6a_6f69_6e69_6e67);
-        let plan = Plan::draw(seed, &mut rng.fork(), &mut site_rng, &mut trigger_rng);
+        let mut plan = Plan::draw(seed, &mut rng.fork(), &mut site_rng, &mut trigger_rng);
+        let store = Store::draw(seed, &mut plan);
         let machines = plan.nodes.iter().map(|config| Machine::new(config.clone(), &mut rng)).collect();
         let clients = vec![ClientSlot::new(topic_creator(plan.topics.clone(), rng.fork()))];
         let mut board = Board::of_cluster(plan.replicas.clone()).for_seed(seed);
@@ -251,6 +259,7 @@ impl Cluster {
             trace: Trace::new(print_steps),
             plan,
             machines,
+            store,
             links: BTreeMap::new(),
             next_link: 1,
             cuts: BTreeMap::new(),
@@ -352,6 +361,8 @@ impl Cluster {
             SimEvent::MeasureDisks => self.measure_disks(),
             SimEvent::NodesAreLost { mut rng } => self.nodes_are_lost(&mut rng),
             SimEvent::Disaster { victims, mut rng } => self.disaster(&victims, &mut rng),
+            SimEvent::ReachesStore(arrival) => self.reach_store(arrival),
+            SimEvent::StoreFault { fault, until } => self.start_store_fault(fault, until),
             SimEvent::CheckStage => self.check_stage(),
             SimEvent::CheckLogs => self.check_logs(),
         }

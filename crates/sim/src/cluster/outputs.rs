@@ -61,6 +61,7 @@ impl Cluster {
                 Output::StartRefused(reason) => self.node_is_rejected(shard_ref.node, reason),
                 Output::Database(_) => unreachable!("no simulated node has a database"),
                 Output::Removed(reason) => self.node_is_removed(shard_ref.node, &reason),
+                Output::Object { token, request } => self.send_to_store(shard_ref, token, request),
                 Output::Mesh { to, frame } => {
                     let input = Input::Mesh { from: ShardId(shard_ref.shard as u16), frame };
                     self.send_mesh(shard_ref, usize::from(to.0), input);

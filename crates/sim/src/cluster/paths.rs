@@ -66,7 +66,7 @@ impl Cluster {
 }
 
 /// Draws (start, end) periods that do not overlap, and end by `to`.
-fn draw_periods(from: Time, to: Time, rng: &mut Rng) -> Vec<(Time, Time)> {
+pub(super) fn draw_periods(from: Time, to: Time, rng: &mut Rng) -> Vec<(Time, Time)> {
     let (mut periods, mut at) = (Vec::new(), from + rng.below(2 * PAUSE));
     while at < to {
         let until = (at + rng.magnitude(DURATION)).min(to);

@@ -337,6 +337,7 @@ fn draw_topic(number: u64, rng: &mut Rng, site: &mut Rng) -> TopicPlan {
             retention_ms,
             purged,
             expires_per_replica,
+            is_tiered: false,
         },
         settings,
         max_batch_bytes: MAX_BATCH_BYTES,

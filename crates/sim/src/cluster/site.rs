@@ -74,6 +74,7 @@ impl Cluster {
     /// for a replica that starts now.
     pub(super) fn set_clock(&mut self, node: usize, ahead_ms: i64) {
         self.machines[node].wall_jump_ms = ahead_ms;
+        self.store.iter_mut().for_each(|store| store.clock_jumps(node, ahead_ms));
         let wall_ms = self.machines[node].read_clock(self.now).wall.0;
         self.record(Observation::ClockAdopted { wall_ms });
         self.record_clocks();

@@ -18,7 +18,7 @@ use super::plan::Plan;
 use super::{Cluster, SimEvent};
 use crate::disk::SimDisk;
 use crate::history::{ClientNo, Observation, StoredBatch};
-use crate::invariants::{Verdict, all_replicas_recover, bounds_hold, the_cluster_converges};
+use crate::invariants::{Verdict, all_replicas_recover, backups_resume, bounds_hold, the_cluster_converges};
 use crate::oracle::{
     CACHE_WORKLOAD, GROUPS_WORKLOAD, KAFKA_WORKLOAD, REDIS_WORKLOAD, TABLE_WORKLOAD, audit_of, cache_oracles, canary,
     changed_in, cluster_oracles, group_oracles, kafka_oracles, library_worker, quota_lifter, redis_oracles,
@@ -147,7 +147,7 @@ impl Cluster {
             Stage::Recovering => self.recover(elapsed, &responses),
             Stage::Healing => !self.has_pending_canaries(),
             Stage::Settling | Stage::Auditing => !waits && !self.is_publishing() && self.all_are_ready(),
-            Stage::Idle => self.is_stable_and_idle(elapsed),
+            Stage::Idle => self.is_stable_and_idle(elapsed) && self.check_backups_resume().is_ok(),
             Stage::Rolling => self.advance_rolling_restart(elapsed),
             Stage::Lasting => {
                 self.lasting = self.lasting.take().and_then(|mut lasting| (!lasting.advance(self)).then_some(lasting));
@@ -196,12 +196,12 @@ impl Cluster {
 
     /// The time limit of the current stage. It is longer if a partition may depend on a node that was just told to shut
     /// down and has to restart first. It is also longer after a load spike, whose data must cross the slowest
-    /// connections to followers and readers.
+    /// connections to followers and readers. The same holds for the many small objects of a store.
     fn bound(&self) -> Time {
         let had_spike = self.spike.is_some();
         let takes_longer = match self.stage {
             Stage::Healing => had_spike || !self.plan.replicas.is_empty() || self.plan.elastic.is_some(),
-            Stage::Settling | Stage::Auditing => had_spike,
+            Stage::Settling | Stage::Auditing => had_spike || self.store.is_some(),
             _ => false,
         };
         let bound = self.stage.bound() + if takes_longer { EXTENSION } else { 0 };
@@ -241,6 +241,7 @@ impl Cluster {
                     self.faults.count("library workers");
                     self.add_workers(&mut rng);
                 }
+                self.start_store_workload();
                 self.workload_clients = first as usize..self.clients.len();
                 for client in self.workload_clients.clone() {
                     // A client that the reduction omits entirely never connects.
@@ -422,6 +423,11 @@ impl Cluster {
                 return (all_replicas_recover::NAME, text);
             }
         }
+        if self.stage == Stage::Idle
+            && let Err(text) = self.check_backups_resume()
+        {
+            return (backups_resume::NAME, text);
+        }
         let waiting: Vec<_> = self.clients.iter().filter_map(|client| client.pending_work()).collect();
         let ready: Vec<_> = self.machines.iter().map(|machine| machine.is_ready()).collect();
         let (stage, since) = (self.stage, self.stage_started_at as f64 / 1e9);
@@ -464,19 +470,34 @@ impl Cluster {
             };
             for partition in self.board.partitions().into_iter().filter(is_here) {
                 let disk = &self.machines[node].disk;
-                let state = read_state(disk, &directory_of(partition));
+                let state =
+                    if self.logs_retention(partition) { Ok(0) } else { read_state(disk, &directory_of(partition)) };
                 match read_log(disk, partition).and_then(|batches| Ok((batches, state?))) {
-                    Ok((batches, state)) => self.record(Observation::Stored { node: id, partition, batches, state }),
+                    Ok((batches, state)) => {
+                        let facts = self.board.topic(partition.topic).map(|topic| topic.facts);
+                        let keeps_all = facts.is_some_and(|facts| facts.is_tiered && !facts.trims);
+                        if keeps_all && batches.first().is_none_or(|first| first.offset > 0) {
+                            self.faults.count("evicted logs");
+                        }
+                        self.record(Observation::Stored { node: id, partition, batches, state });
+                    }
                     Err(error) => self.report("replicas_are_identical", format!("node {id}: {error}")),
                 }
             }
         }
     }
 
+    /// Whether retention trims the partition's manifest, which is part of its state.
+    fn logs_retention(&self, partition: PartitionId) -> bool {
+        self.store.is_some() && self.board.topic(partition.topic).is_some_and(|topic| topic.facts.expires_per_replica)
+    }
+
     /// Compares checkpoints at equal log indexes only, because timers of queues and groups write entries until the
-    /// shutdown.
+    /// shutdown. So may retention.
     fn compare_group_states(&mut self) {
-        for partition in self.board.group_partitions() {
+        let mut partitions = self.board.group_partitions();
+        partitions.extend(self.board.partitions().into_iter().filter(|partition| self.logs_retention(*partition)));
+        for partition in partitions {
             let newest =
                 |machine: &Machine| checkpoint::load_newest(&machine.disk, &directory_of(partition)).ok()?.checkpoint;
             let states: BTreeSet<_> = self

@@ -91,8 +91,13 @@ impl Cluster {
         }
         self.enforce(pins_stop_balancing::NAME, view.assignments().try_for_each(|one| pins_stop_balancing::check(one)));
         // Retention changes the sizes even of an idle cluster, which only has to become quiet within the stage.
-        if self.is_uneven() {
+        // Points never stop, and do not count.
+        let is_backup = view.backups != before.backups && the_cluster_converges::check_unchanged(&before, view).is_ok();
+        if self.is_uneven() && !is_backup {
             self.views.settled = None;
+        }
+        if view.backups.last_point != before.backups.last_point {
+            self.point_completes();
         }
         if let Some((settled, _)) = &self.views.settled {
             self.enforce(the_cluster_converges::NAME, the_cluster_converges::check_unchanged(settled, view));

@@ -23,6 +23,8 @@ pub struct TopicFacts {
     pub purged: bool,
     /// Each replica applies retention independently, so another leader may have an earlier log start.
     pub expires_per_replica: bool,
+    /// Each replica evicts segments independently, once the object store has them.
+    pub is_tiered: bool,
 }
 
 /// The shared state of all invariants.
@@ -78,6 +80,7 @@ impl Facts {
             retention_ms: None,
             purged: false,
             expires_per_replica: false,
+            is_tiered: false,
         };
         self.topics.get(&topic).map_or(most, |(facts, _)| *facts)
     }

@@ -68,6 +68,7 @@ impl Losses {
             Observation::Cursor { .. }
             | Observation::Work(_)
             | Observation::Group(_)
+            | Observation::Backup(_)
             | Observation::Cache(_)
             | Observation::Transfer(_)
             | Observation::Kafka(..)

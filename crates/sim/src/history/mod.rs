@@ -2,6 +2,7 @@
 //!
 //! A request without a response has an *unknown* outcome: it counts as neither failed nor applied.
 
+mod backups;
 mod cache;
 mod facts;
 mod frontends;
@@ -14,6 +15,7 @@ use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, 
 
 use crate::time::Time;
 
+pub use backups::{BackupEvent, BackupLog};
 pub use cache::{CacheCall, CacheEvent, TransferEvent};
 pub use facts::{Facts, TopicFacts};
 pub use frontends::{CounterEvent, KafkaEvent, KafkaRecord};
@@ -283,6 +285,8 @@ pub enum Observation {
     },
     /// An event of the group with Kafka's classic protocol.
     Classic(ClassicEvent),
+    /// An event of a backup point or a restore.
+    Backup(BackupEvent),
     /// An event of the cache.
     Cache(CacheEvent),
     /// An event of a transaction in the cache.

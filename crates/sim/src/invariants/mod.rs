@@ -4,6 +4,7 @@ mod acknowledged_is_read_once_at_its_offset;
 pub mod all_replicas_recover;
 mod append_times_never_fall;
 mod attempts_never_fall;
+pub mod backups_resume;
 pub mod bounds_hold;
 mod caches_are_linearizable;
 mod commits_are_durable;
@@ -44,12 +45,15 @@ pub mod only_retired_replicas_are_deleted;
 mod order_per_producer;
 pub mod partitions_stay_within_quotas;
 pub mod pins_stop_balancing;
+pub mod points_hold_the_committed_log;
+pub mod points_refer_to_stored_objects;
 mod purges_respect_their_offset;
 mod readers_neither_skip_nor_go_back;
 mod redis_increments_apply_once;
 mod rejected_batches_never_appear;
 mod replicas_are_identical;
 mod responses_follow_the_protocol;
+mod restores_equal_their_point;
 mod retention_respects_age;
 mod revoked_keys_never_return;
 pub mod scrubs_find_damage_only;
@@ -190,6 +194,8 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<kafka_records_are_stored_once_in_order::KafkaRecordsAreStoredOnceInOrder>::default(),
         Box::<kafka_groups_resume_at_their_commit::KafkaGroupsResumeAtTheirCommit>::default(),
         Box::<redis_increments_apply_once::RedisIncrementsApplyOnce>::default(),
+        Box::<points_hold_the_committed_log::PointsHoldTheCommittedLog>::default(),
+        Box::<restores_equal_their_point::RestoresEqualTheirPoint>::default(),
     ]
 }
 

@@ -1,6 +1,7 @@
 //! Each catalog version is identical on all nodes. After healing, all replicas of a partition have the same log, byte
 //! for byte, up to the high watermark. Only the log start may differ, after a purge or where replicas apply retention
-//! independently. Their state machines are also identical, so the next leader knows every cursor and producer sequence.
+//! or evict independently. Their state machines are also identical, so the next leader knows every cursor and producer
+//! sequence.
 
 use std::collections::BTreeMap;
 
@@ -26,21 +27,21 @@ impl ReplicasAreIdentical {
         node: NodeId,
         partition: PartitionId,
         batches: &[StoredBatch],
-        TopicFacts { expires_per_replica, retention_ms, .. }: TopicFacts,
+        TopicFacts { expires_per_replica, retention_ms, is_tiered, .. }: TopicFacts,
     ) -> Verdict {
         let end_of = |batch: &StoredBatch| batch.offset + u64::from(batch.records);
         let (earliest, read) = self.bounds.get(&partition).copied().unzip();
         let purged = batches.iter().take_while(|batch| earliest.is_some_and(|earliest| end_of(batch) <= earliest));
         let batches = &batches[purged.count()..];
         let end = batches.last().map_or(earliest.unwrap_or_default(), end_of);
-        // Only retention by age also deletes the last segment.
-        let has_expired = expires_per_replica && retention_ms.is_some() && batches.is_empty();
+        // Only retention or eviction by age also deletes the last segment.
+        let has_expired = (is_tiered || (expires_per_replica && retention_ms.is_some())) && batches.is_empty();
         if let Some(read) = read.filter(|read| *read != end && !has_expired) {
             return Err(format!("node {node} has partition {partition} up to {end}, readers got it up to {read}"));
         }
         let known = self.logs.entry(partition).or_insert_with(|| (node, batches.to_vec()));
         let begin = |log: &[StoredBatch]| log.first().map_or(u64::MAX, |batch| batch.offset);
-        let both_from = if expires_per_replica { begin(&known.1).max(begin(batches)) } else { 0 };
+        let both_from = if expires_per_replica || is_tiered { begin(&known.1).max(begin(batches)) } else { 0 };
         let (first, log, here) = (known.0, since(&known.1, both_from), since(batches, both_from));
         if let Some((one, other)) = log.iter().zip(here).find(|(one, other)| one != other) {
             return Err(format!("partition {partition}: node {first} has {one:?} where node {node} has {other:?}"));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use lockgate_wire::PartitionId;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, Observation};
+use crate::history::{BackupEvent, Event, Facts, Observation};
 use crate::time::{MS, Time};
 
 /// The maximum rate of the log's clock while it follows a jump.
@@ -38,6 +38,9 @@ impl Invariant for RetentionRespectsAge {
             }
             Observation::Bounds { partition, earliest, .. } | Observation::Audited { partition, earliest, .. } => {
                 return self.check(*partition, *earliest, event.at, facts);
+            }
+            Observation::Backup(BackupEvent::Stored(log, _)) => {
+                return self.check(log.partition, log.offsets.start, event.at, facts);
             }
             _ => {}
         }

@@ -44,6 +44,7 @@ const TRIMMED: TopicFacts = TopicFacts {
     retention_ms: None,
     purged: false,
     expires_per_replica: false,
+    is_tiered: false,
 };
 
 fn topic(facts: TopicFacts) -> Event {

@@ -27,6 +27,7 @@ mod providers;
 mod quotas;
 mod redis;
 mod replacer;
+mod restorer;
 mod session;
 mod settings;
 mod signing_keys;
@@ -174,6 +175,11 @@ pub fn user(number: ClientNo, seeds: Vec<String>, rng: Rng) -> Box<dyn Actor> {
 /// The oracle that requests the replacement of a node's lost disk, starting at `from`.
 pub fn replacer(number: ClientNo, node: NodeId, rng: Rng, from: Time) -> Box<dyn Actor> {
     Box::new(Client::new(number, Box::new(replacer::Replacer::new(node)), rng, from))
+}
+
+/// The oracle that restores a topic under a new name and reads the copy, starting at `from`.
+pub fn restorer(number: ClientNo, source: TopicInfo, rng: Rng, from: Time) -> Box<dyn Actor> {
+    Box::new(Client::new(number, Box::new(restorer::Restorer::new(source)), rng, from).self_contained())
 }
 
 /// The oracle that sends one administrative request, starting now.

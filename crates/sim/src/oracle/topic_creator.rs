@@ -91,6 +91,8 @@ impl TopicCreator {
         }
         match (error.kind, name) {
             (ErrorKind::TopicExists, Some(name)) if is_create => self.describe(io, name),
+            // The feature may not be finalized yet.
+            (ErrorKind::NotSupported, _) if self.plans.iter().any(|plan| plan.facts.is_tiered) => {}
             _ if is_transient(&error) => {}
             _ => io.unexpected(format!("the topic creator got an error: {error}")),
         }

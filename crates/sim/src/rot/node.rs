@@ -218,6 +218,7 @@ impl<'a> OfflineNode<'a> {
             Output::Dial { .. } | Output::Database(_) | Output::StartRefused(_) | Output::Removed(_) => {
                 unreachable!("the node is standalone")
             }
+            Output::Object { .. } => unreachable!("the node has no object store"),
             Output::Mesh { to, frame } => {
                 self.input(usize::from(to.0), Input::Mesh { from: ShardId(shard as u16), frame });
             }

@@ -90,7 +90,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
     }
     describe!(
         Hello HelloOk, Ping PingOk, GoingAway, Reconcile ReconcileOk, Close CloseOk, Topology TopologyOk,
-        TopologyUpdate,
+        TopologyUpdate, Backup BackupOk, ArchivePartition ArchivePartitionOk,
         Publish PublishOk,
         InitProducer InitProducerOk, Subscribe SubscribeOk, Deliver, Credit, Unsubscribe UnsubscribeOk,
         CommitCursor CommitCursorOk, GetCursor GetCursorOk, ListOffsets ListOffsetsOk, Fetch FetchOk,

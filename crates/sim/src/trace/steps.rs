@@ -76,6 +76,10 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
             trace.step(at, origin, "< secret", &[token.0], format_args!("s{}: {result:?}", token.0));
         }
         Input::DatabaseDone(_) => trace.step(at, origin, "< database", &[], format_args!("")),
+        Input::ObjectDone { token, outcome } => {
+            let numbers = [token.0, u64::from(outcome.is_ok())];
+            trace.step(at, origin, "< object", &numbers, format_args!("o{}: {outcome:?}", token.0));
+        }
         Input::View(view) => {
             trace.step(at, origin, "< view", &[view.version], format_args!("version {}", view.version))
         }
@@ -131,6 +135,9 @@ pub(crate) fn trace_output(trace: &mut Trace, at: Time, origin: Origin, output: 
             trace.step(at, origin, "> secret", &[token.0], format_args!("s{}: {job:?}", token.0));
         }
         Output::Database(_) => trace.step(at, origin, "> database", &[], format_args!("")),
+        Output::Object { token, request } => {
+            trace.step(at, origin, "> object", &[token.0], format_args!("o{}: {:?}", token.0, request.operation));
+        }
         Output::View(view) => {
             trace.step(at, origin, "> view", &[view.version], format_args!("version {}", view.version))
         }

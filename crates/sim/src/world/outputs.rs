@@ -36,6 +36,7 @@ impl World {
                 Output::Dial { .. } | Output::Database(_) | Output::StartRefused(_) | Output::Removed(_) => {
                     unreachable!("the node is standalone")
                 }
+                Output::Object { .. } => unreachable!("the node has no object store"),
                 Output::Mesh { to, frame } => self.send_mesh(shard, usize::from(to.0), frame),
                 Output::Journal(write) => self.start_journal_write(shard, write),
                 Output::File { lane, token, op } => {

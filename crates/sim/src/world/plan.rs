@@ -208,7 +208,15 @@ fn draw_topic(number: u64, max_batch_bytes: u32, rng: &mut Rng) -> TopicPlan {
     let (partitions, trims) = (rng.within(1..=4) as u32, trims || retention_ms.is_some());
     TopicPlan {
         name: format!("steady-{number}"),
-        facts: TopicFacts { partitions, interval, trims, retention_ms, purged, expires_per_replica: false },
+        facts: TopicFacts {
+            partitions,
+            interval,
+            trims,
+            retention_ms,
+            purged,
+            expires_per_replica: false,
+            is_tiered: false,
+        },
         settings,
         max_batch_bytes,
         append_time,

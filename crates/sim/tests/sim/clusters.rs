@@ -68,6 +68,20 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
     );
 }
 
+#[test]
+fn seeds_with_an_object_store_pass() {
+    let mut faults = Counts::default();
+    for seed in [22, 24, 27, 28, 29, 30] {
+        let outcome = run(seed, false);
+        assert_eq!(outcome.violation, None, "replay: cargo sim --cluster --seed {seed} --trace");
+        faults += &outcome.faults;
+    }
+    let summary = faults.to_string();
+    for name in ["backup points", "garbage deletions", "evicted logs", "restore workloads", "unconfirmed puts"] {
+        assert!(summary.contains(name), "no {name}: {summary}");
+    }
+}
+
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
 const REGRESSIONS: [(u64, &str); 45] = [

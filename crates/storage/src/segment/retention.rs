@@ -32,6 +32,13 @@ impl Segments {
         if self.in_flight.is_some() {
             return None;
         }
+        let start = self.expired_until(now, policy, keep_from)?;
+        self.in_flight = Some(Maintenance::Start(start));
+        Some(start::advance(&self.config.directory, start))
+    }
+
+    /// The start that [`Segments::expire`] would move to.
+    pub fn expired_until(&self, now: WallMs, policy: &Retention, keep_from: Option<Offset>) -> Option<LogPoint> {
         let mut kept_bytes = self.size_bytes();
         let mut start = None;
         for (gone, segment) in self.segments.iter().enumerate() {
@@ -47,9 +54,7 @@ impl Segments {
             }
             start = Some(segment.end());
         }
-        let start = start?;
-        self.in_flight = Some(Maintenance::Start(start));
-        Some(start::advance(&self.config.directory, start))
+        start
     }
 
     /// Plans to remove all segments and restart the log at a position beyond its end, from which another replica's log

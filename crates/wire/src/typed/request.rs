@@ -89,7 +89,7 @@ requests! {
     MoveReplica,
     RecoverCatalog, ExportCatalog, WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles,
     ChangeCertificateRule, ListCertificateRules, ChangeIdentityProvider, ListIdentityProviders, RotateSigningKey,
-    InspectNode, ReadActivity, CloseConnection, ChangeQuota, DescribeQuota, CheckQuota, CheckTopic,
+    InspectNode, ReadActivity, CloseConnection, ChangeQuota, DescribeQuota, CheckQuota, CheckTopic, Backup,
 
     Subscribe @ leader, CommitCursor @ leader, GetCursor @ leader, ListOffsets @ leader, Fetch @ leader,
     ListCursors @ leader, DeleteCursor @ leader, Purge @ leader, Lease @ leader, Settle @ leader, Extend @ leader,
@@ -97,7 +97,7 @@ requests! {
     DescribeWork @ leader, ListMessages @ leader, Discard @ leader, GroupHeartbeat @ leader, LeaveGroup @ leader,
     CommitOffsets @ leader, DescribeGroup @ leader, ListGroups @ leader, DeleteGroup @ leader, AdoptProducer @ leader,
     ClassicGroup @ leader, DeleteOffsets @ leader, Cache @ leader, ScanCache @ leader, WatchCache @ leader,
-    CacheTransaction @ leader;
+    CacheTransaction @ leader, ArchivePartition @ leader;
 
     Publish @ leader, ImportCatalog
 }

@@ -85,7 +85,7 @@ responses! {
     ListReplicas(ListReplicasOk), ReplaceNode(ReplaceNodeOk), AskController(AskControllerOk),
     DescribePartition(DescribePartitionOk), ForwardedSession(ForwardedSessionOk), Settle(SettleOk), Extend(ExtendOk),
     Redrive(RedriveOk), MeasureLag(MeasureLagOk), ReadActivity(ReadActivityOk), CloseConnection(CloseConnectionOk), ChangeQuota(ChangeQuotaOk), DescribeQuota(DescribeQuotaOk), CheckQuota(CheckQuotaOk),
-    CheckTopic(CheckTopicOk),
+    CheckTopic(CheckTopicOk), Backup(BackupOk), ArchivePartition(ArchivePartitionOk),
     DescribeWork(DescribeWorkOk), ListMessages(ListMessagesOk), Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk),
     ListWorkGroups(ListWorkGroupsOk), OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk),
     LeaveGroup(LeaveGroupOk), CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),

@@ -1,5 +1,6 @@
 //! A shard's counters and gauges: plain numbers, copied out whole. The server gives them names and merges shards.
 
+mod backup;
 mod cluster;
 mod latencies;
 mod sample;
@@ -11,6 +12,7 @@ use lockgate_storage::journal::JournalCounters;
 use lockgate_wire::proto::Ack;
 use lockgate_wire::{ErrorKind, MonoTime, Op};
 
+pub use self::backup::BackupMetrics;
 pub use self::cluster::{ClusterMetrics, DatabaseMetrics};
 pub use self::latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
 pub(crate) use self::sample::Traffic;
@@ -228,6 +230,8 @@ pub struct ShardMetrics {
     pub quotas: QuotaMetrics,
     /// Membership and placement.
     pub cluster: ClusterMetrics,
+    /// Backups and tiering.
+    pub backup: BackupMetrics,
 }
 
 /// See [`ShardMetrics::work`].

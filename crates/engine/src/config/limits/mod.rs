@@ -68,6 +68,8 @@ pub struct Limits {
     pub compaction_bytes_per_second: u64,
     /// The memory of the key maps of all shards.
     pub compaction_memory_bytes: u64,
+    /// Backups and tiering.
+    pub backup: lockgate_backup::BackupSettings,
     /// The memory of all cache replicas. At the bound, keys are evicted or writes are rejected.
     pub cache_memory: MemoryBudget,
     /// The memory of all unread responses. Toward the bound responses shrink or wait; at it, slow connections are closed.
@@ -157,6 +159,7 @@ impl Default for Limits {
             seal_after_ms: 30_000,
             compaction_bytes_per_second: 64 << 20,
             compaction_memory_bytes: 384 << 20,
+            backup: Default::default(),
             cache_memory: MemoryBudget::default(),
             connection_memory: ConnectionMemory::default(),
             delivery_bytes: 1 << 20,

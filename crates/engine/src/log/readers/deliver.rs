@@ -1,6 +1,5 @@
 //! Serves readers: subscription deliveries, fetch responses and snapshot chunks.
 
-use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::filter::FILTERED_BYTES_MAX;
 use lockgate_wire::proto::{self, CloseReason};
@@ -9,17 +8,16 @@ use lockgate_wire::{Error, ErrorKind, Offset, PartitionId};
 use super::inspection::{Inspection, Place};
 use super::payload::payload;
 use super::{Chunk, Copy, Fetch, Next, Subscription};
-use crate::api::output::Lane;
 use crate::api::{Closed, Delivery, ReaderId, Reply, Response};
 use crate::assertions::impossible;
 use crate::config::limits::{FILTER_AT_ONCE_BYTES, READ_AHEAD_BYTES};
 use crate::log::Log;
 use crate::log::scan::{Found, Scan};
-use crate::runtime::{Env, FileOwner, Outbox};
+use crate::runtime::{Env, FileOwner, Outbox, Read};
 
-pub(super) fn start_read(outbox: &mut Outbox, partition: PartitionId, id: ReaderId, scan: &mut Scan, op: FileOp) {
+pub(super) fn start_read(outbox: &mut Outbox, partition: PartitionId, id: ReaderId, scan: &mut Scan, read: Read) {
     outbox.metrics.cold_reads += 1;
-    let token = outbox.file(Lane::Read, FileOwner::Read(partition, id), op);
+    let token = outbox.read(FileOwner::Read(partition, id), read);
     scan.started(token);
 }
 
@@ -162,6 +160,9 @@ pub(super) fn serve_fetch(
     let batches = match fetch.scan.poll_records(log) {
         Found::Reading => return Next::Keep,
         Found::Read(op) => {
+            if matches!(op, Read::Remote(_)) {
+                outbox.waits(&mut fetch.origin);
+            }
             start_read(outbox, partition, id, &mut fetch.scan, op);
             return Next::Keep;
         }
@@ -197,7 +198,9 @@ pub(super) fn read_chunk(
     copy: &mut Copy,
     pieces: &mut Vec<Chunk>,
 ) -> Next {
-    let batches = match copy.scan.poll(log) {
+    // A replica copies only what the leader has itself.
+    let is_evicted = !copy.scan.is_reading() && copy.scan.next() < log.local_start();
+    let batches = match if is_evicted { Found::OutOfRange } else { copy.scan.poll(log) } {
         Found::Reading => return Next::Keep,
         Found::Read(op) => {
             start_read(outbox, partition, id, &mut copy.scan, op);

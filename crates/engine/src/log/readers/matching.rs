@@ -50,10 +50,13 @@ impl Matching {
         max_records: usize,
     ) -> Self {
         let by_time = log.segments.locate_time(matcher.since_ms()).map_or(log.end(), |position| position.offset);
-        let start = range.start.max(log.start()).max(by_time.min(log.tail_start()));
+        let first = range.start.max(log.start());
+        let start = if first < log.local_start() { first } else { first.max(by_time.min(log.tail_start())) };
+        let mut scan = Scan::new(start);
+        scan.since_ms = matcher.since_ms();
         Self {
             origin,
-            scan: Scan::new(start),
+            scan,
             matcher,
             remaining: start..range.end.min(log.end()),
             max_records,
@@ -86,7 +89,10 @@ impl Matching {
                     start_read(outbox, partition, id, &mut self.scan, op);
                     return Next::Keep;
                 }
-                Found::End => break,
+                Found::End => {
+                    self.remaining.start = self.remaining.end;
+                    break;
+                }
                 // Retention has overtaken the search. The next request starts at the new log start.
                 Found::OutOfRange if self.scan.next() < log.start() => break,
                 Found::OutOfRange => Err(out_of_range(partition, log, self.scan.next())),

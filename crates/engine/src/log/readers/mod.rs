@@ -16,8 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeFrom;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use lockgate_storage::disk::DiskResult;
 use lockgate_storage::segment::{ScrubPosition, SegmentError, StoredBatch};
 use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, CloseReason};
@@ -31,7 +29,7 @@ pub(crate) use self::matching::Matching;
 use self::search::Searched;
 pub(crate) use self::search::{Goal, Search};
 use super::Log;
-use super::scan::Scan;
+use super::scan::{Fetched, ReadFailure, Scan};
 use crate::api::output::{About, EventKind, FileToken, Level};
 use crate::api::{Closed, Departures, Origin, ReaderId, Reply, SessionRef};
 use crate::config::limits::CATCH_UP_BYTES_MIN;
@@ -291,17 +289,16 @@ impl Readers {
         self.runnable.clear();
     }
 
-    /// Completes a reader's disk read. An error includes the segment that was being read.
+    /// Completes a reader's read.
     pub(crate) fn read_done(
         &mut self,
         log: &Log,
         (id, token): (ReaderId, FileToken),
-        result: DiskResult<Bytes>,
-    ) -> Result<(), (Option<Offset>, SegmentError)> {
+        result: Fetched,
+    ) -> Result<(), ReadFailure> {
         // The reader that started the read may be gone, and its id reused.
         let Some(reader) = self.readers.get_mut(&id).filter(|reader| reader.scan().reads(token)) else { return Ok(()) };
-        let segment = reader.scan().segment();
-        reader.scan_mut().arrived(log, result).map_err(|error| (segment, error))?;
+        reader.scan_mut().arrived(log, result)?;
         self.runnable.insert(id);
         Ok(())
     }
@@ -317,7 +314,7 @@ impl Readers {
         &mut self,
         outbox: &mut Outbox,
         partition: PartitionId,
-        (segment, error): (Option<Offset>, &SegmentError),
+        (segment, error): (Offset, &SegmentError),
         have_others: bool,
     ) -> (Error, Option<(ScrubPosition, String)>) {
         let message = format!("cannot read partition {partition} at this position: {error}");
@@ -334,7 +331,7 @@ impl Readers {
                     Error::new(ErrorKind::LogDamaged, message.as_str())
                 };
                 let byte = if let SegmentError::Damaged { position, .. } = error { *position } else { 0 };
-                (response, segment.map(|segment| (segment, byte)))
+                (response, Some((segment, byte)))
             }
         };
         if self.logged.len() < LOGGED_READ_FAILURES && self.logged.insert(message.clone()) {

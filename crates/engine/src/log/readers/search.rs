@@ -1,6 +1,5 @@
 //! Searches for the first record with a timestamp, through segments and memory.
 
-use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::batch::{BatchHeader, RecordRef, find_record};
 use lockgate_wire::{Offset, WallMs};
@@ -11,6 +10,7 @@ use crate::api::Origin;
 use crate::config::limits::{MAX_DECOMPRESSED_BYTES, READ_AHEAD_BYTES};
 use crate::log::Log;
 use crate::log::scan::{Found, Scan};
+use crate::runtime::Read;
 
 /// What the search is for.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ pub(crate) struct Search {
 
 /// The progress of a search.
 pub(super) enum Searched {
-    Read(FileOp),
+    Read(Read),
     Reading,
     /// The first record with this timestamp or a later one, and its timestamp.
     Ended(Option<(Offset, i64)>),
@@ -55,6 +55,7 @@ pub(super) enum Searched {
 impl Search {
     pub(crate) fn new(log: &Log, time: WallMs, goal: Goal) -> Self {
         let scan = match log.segments.locate_time(time.0) {
+            _ if log.start() < log.local_start() => Scan::new(log.start()),
             Some(position) if position.offset <= log.end() => Scan::at(log, position),
             // No segment has a late enough timestamp, so only memory remains. Data written ahead does not count yet.
             _ => Scan::new(log.tail_start()),
@@ -65,6 +66,7 @@ impl Search {
     pub(super) fn run(&mut self, log: &Log, inspection: &mut Inspection) -> Searched {
         let mut is_moved = false;
         loop {
+            self.scan.since_ms = self.time.0;
             match self.scan.poll_records(log) {
                 Found::Read(op) => return Searched::Read(op),
                 Found::Reading => return Searched::Reading,

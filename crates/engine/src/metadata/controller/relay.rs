@@ -32,7 +32,7 @@ pub(super) struct Relayed {
 impl Relayed {
     /// Fails a request whose outcome is unknown.
     fn lose(self, outbox: &mut Outbox) {
-        let is_harmless = [Op::InitProducer, Op::DescribeCluster].map(Op::number).contains(&self.origin.op);
+        let is_harmless = [Op::InitProducer, Op::DescribeCluster, Op::Backup].map(Op::number).contains(&self.origin.op);
         let error = if is_harmless {
             Error::new(ErrorKind::LeaderUnknown, "the catalog leader did not respond; retry shortly")
         } else {

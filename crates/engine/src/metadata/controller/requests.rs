@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::Command;
 use lockgate_catalog::change::ClusterChange;
-use lockgate_catalog::features::{CACHE_TRANSACTIONS, MEMBERSHIP};
+use lockgate_catalog::features::{BACKUPS, CACHE_TRANSACTIONS, MEMBERSHIP};
 use lockgate_catalog::plan::{self, NewTopic};
+use lockgate_catalog::settings::needed_features;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, proto};
@@ -70,6 +71,13 @@ impl Controller {
             _ if (first_access_version..self.catalog.access().version).contains(&origin.access_version) => {
                 Err(stale_access())
             }
+            ControllerRequest::CreateTopic(proto::CreateTopic { settings: set, .. })
+            | ControllerRequest::AlterTopic { set, .. }
+                if needed_features(&set) & BACKUPS != 0 && !env.node.limits.backup.has_store =>
+            {
+                let message = "local retention needs an object store; set object_store.url on every node first";
+                Err(Error::new(ErrorKind::InvalidRequest, message))
+            }
             ControllerRequest::CreateTopic(topic) => {
                 let kind = topic.kind();
                 let proto::CreateTopic { name, partitions, replication_factor, mut settings, .. } = topic;
@@ -106,7 +114,9 @@ impl Controller {
             ControllerRequest::ChangeSettings { set, if_version } => {
                 settings::check(set).map(|set| Command::ChangeSettings { set, if_version, time })
             }
-            ControllerRequest::Cluster(_) => return outbox.bug("a cluster request bypassed the planner"),
+            ControllerRequest::Cluster(_) | ControllerRequest::Backup(_) => {
+                return outbox.bug("a request bypassed the planner or the backup coordinator");
+            }
             ControllerRequest::ReplaceNode(node) => Ok(Command::ReplaceNode { node, time }),
             // The reporting node's catalog may be unable to represent everything in this one.
             ControllerRequest::OfNode(command) if plan::changes_nothing(&view, &command) => {
@@ -245,6 +255,12 @@ impl Controller {
         self.execute(env, outbox, raft, origin, proposed.map(|()| (last, response)));
     }
 
+    /// Checks that this node leads, and that the request was authorized by the current rules.
+    pub(crate) fn check_requester(&self, origin: Origin) -> Result<(), Error> {
+        self.serving.ok_or_else(|| self.refusal())?;
+        if (1..self.catalog.access().version).contains(&origin.access_version) { Err(stale_access()) } else { Ok(()) }
+    }
+
     /// Carries out an operator's request: the command, if one is needed, and then the response.
     pub(crate) fn execute(
         &mut self,
@@ -254,11 +270,8 @@ impl Controller {
         origin: Origin,
         planned: Result<(Option<Command>, Response), Error>,
     ) {
-        if self.serving.is_none() {
-            return outbox.reject(origin, &self.refusal());
-        }
-        if (1..self.catalog.access().version).contains(&origin.access_version) {
-            return outbox.reject(origin, &stale_access());
+        if let Err(error) = self.check_requester(origin) {
+            return outbox.reject(origin, &error);
         }
         match planned {
             Ok((Some(command), response)) => {

@@ -73,6 +73,10 @@ impl Compactor {
                 Some(format!("topic {} is not compacted while it has work groups in use; delete them", topic.name));
             return self.cancel();
         }
+        if state.archive.is_tiered() {
+            self.error = Some(format!("topic {} is not compacted, because it was tiered; use a new topic", topic.name));
+            return self.cancel();
+        }
         if self.pass.is_some() || env.now.mono < self.next || !env.may_delete() || !env.has_features(COMPACTION) {
             return;
         }

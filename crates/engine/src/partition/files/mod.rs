@@ -9,8 +9,8 @@ mod retention;
 use bytes::Bytes;
 use lockgate_consensus::Base;
 use lockgate_storage::disk::{DiskError, DiskResult, FileOp};
-use lockgate_storage::segment::LogPoint;
-use lockgate_wire::{MonoTime, PartitionId};
+use lockgate_storage::segment::{LogPoint, Retention};
+use lockgate_wire::{MonoTime, Offset, PartitionId, WallMs};
 
 use self::checkpoint::Checkpointer;
 use self::compactor::Compactor;
@@ -21,7 +21,7 @@ use crate::config::partition_directory;
 use crate::log::{Flush, Log};
 use crate::replica::Replica;
 use crate::runtime::{Background, Env, FileOwner, Outbox, Raft};
-use crate::service::{AppendClock, State};
+use crate::service::State;
 
 /// What a finished plan completes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -208,19 +208,17 @@ impl Files {
         log.flush_deadline().filter(|_| self.may_flush)
     }
 
+    /// Expires segments by a policy, but none with offsets from the given one on. Returns whether any have expired.
     pub(crate) fn retain(
         &mut self,
-        env: &Env,
-        outbox: &mut Outbox,
         raft: &Raft,
         replica: &Replica,
         log: &mut Log,
-        clock: &mut AppendClock,
-    ) {
-        let (now, is_disk_full) = (env.now, self.is_out_of_space());
-        let queue = Queue { queue: &mut self.background, is_disk_full };
-        let has_expired = self.segments.retain(env, raft, queue, replica, log, || clock.for_ages(now));
-        outbox.metrics.segments_expired += u64::from(has_expired);
+        limits: (&Retention, Offset),
+        time: WallMs,
+    ) -> bool {
+        let is_disk_full = self.is_out_of_space();
+        self.segments.retain(raft, Queue { queue: &mut self.background, is_disk_full }, replica, log, limits, time)
     }
 
     /// The next write ahead of the journal syncs closed segments itself, so they are left to it if batches ride along.

@@ -1,7 +1,5 @@
 //! Sealing and expiring a partition's segments, once the journal has made their contents durable.
 
-use lockgate_catalog::TopicKind;
-use lockgate_catalog::settings::{Cleanup, TopicConfig};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::Sequence;
 use lockgate_storage::segment::Retention;
@@ -10,6 +8,7 @@ use lockgate_wire::{MonoTime, Offset, WallMs};
 use super::{Done, log_failed_sync};
 use crate::log::Log;
 use crate::partition::pressure::Pressure;
+use crate::partition::retention_rules::DurableOffset;
 use crate::replica::Replica;
 use crate::runtime::{Background, Env, Outbox, Raft};
 
@@ -22,8 +21,8 @@ pub(super) struct SegmentLifecycle {
     pub(super) is_urgent: bool,
     /// Since when a rolled segment waits for its seal, and what the journal has to make durable first.
     rolled: Option<(MonoTime, Sequence)>,
-    /// Offsets below the first are durable, those below the second are once the buffered journal is synced that far.
-    durable: (Offset, Offset, Sequence),
+    /// Follows the log's end.
+    durable: DurableOffset,
 }
 
 /// The partition's file operations.
@@ -37,51 +36,26 @@ impl SegmentLifecycle {
     /// Returns whether segments have expired.
     pub(super) fn retain(
         &mut self,
-        env: &Env,
         raft: &Raft,
         Queue { queue, is_disk_full }: Queue<'_>,
         replica: &Replica,
         log: &mut Log,
-        now: impl FnOnce() -> WallMs,
+        (policy, keep_from): (&Retention, Offset),
+        time: WallMs,
     ) -> bool {
-        let Some((_, topic)) = &replica.placed else { return false };
         if !may_let_go(log) {
             return false;
         }
-        // A queue keeps its messages until they are settled.
-        let is_queue = topic.kind == TopicKind::Queue;
-        let TopicConfig { retention_ms, retention_bytes, .. } = topic.config;
-        // The retention limits may have been raised. Until the view is current, only purged records are removed.
-        let (max_age_ms, max_bytes) = if !env.may_delete() || is_queue || topic.config.cleanup == Cleanup::Compact {
-            (None, None)
-        } else {
-            (retention_ms, retention_bytes)
-        };
-        let policy = Retention { max_age_ms, max_bytes, purged: log.purged() };
-        let durable = self.durable_offset(raft, replica, log);
+        let durable = self.durable.follow(raft, replica, log.end());
         // A seal queued behind a write that lacks space would keep retention from freeing any.
         if is_disk_full && queue.take_back(&Done::Sealed) {
             self.seals_durable = false;
             log.segments.cancel_seal();
         }
 
-        let Some(start) = log.segments.expire(now(), &policy, Some(durable)) else { return false };
+        let Some(start) = log.segments.expire(time, policy, Some(durable.min(keep_from))) else { return false };
         queue.plan_reclaim(start, Done::StartMoved);
         true
-    }
-
-    /// Advances and returns the offset below which all records are durable in the partition's journal.
-    fn durable_offset(&mut self, raft: &Raft, replica: &Replica, log: &Log) -> Offset {
-        let (durable, next, after) = self.durable;
-        let reached = raft.journals.buffered.synced_sequence() >= after;
-        if reached {
-            self.durable = (next, log.end(), replica.durability.durable_after(raft));
-        }
-        match replica.durability.is_marked() {
-            false => log.end(),
-            true if reached => next,
-            true => durable,
-        }
     }
 
     /// `may_sync`: nothing written ahead of the journal will rely on the closed segments.

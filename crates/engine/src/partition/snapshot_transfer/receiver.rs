@@ -174,7 +174,7 @@ impl Receiver {
         let patience_ms = if settled.is_none() { CHUNK_TIMEOUT_MS } else { TRANSFER_STALL_MS };
         source.deadline = Some(env.now.mono.plus_ms(patience_ms));
         let (state_index, next_chunk) = source.state.as_ref().map(|state| state.next()).unwrap_or_default();
-        let repeats = !std::mem::replace(&mut source.has_requested, true) && log.start() < log.end();
+        let repeats = !std::mem::replace(&mut source.has_requested, true) && log.local_start() < log.end();
         let question = proto::CopyLog {
             topic_id: own.partition.topic.0,
             partition: own.partition.partition,

@@ -100,7 +100,7 @@ impl Sender {
             }
             return None;
         }
-        Some(request.from.max(source.log.start()))
+        Some(request.from.max(source.log.local_start()))
     }
 
     /// Sends the chunks that have been read. The last one carries the current state, and the leader retains all later

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::iter::once;
 use std::sync::Arc;
 
+use lockgate_backup::format::SavedOffsets;
 use lockgate_wire::proto::{self, GroupOffset};
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
 use prost::Message;
@@ -250,11 +251,24 @@ impl Groups {
         self.offset_bytes = self.offset_bytes + added - replaced;
     }
 
+    /// Sets offsets from a backup, whichever members their groups have.
+    pub(crate) fn load(&mut self, saved: &SavedOffsets) -> Result<(), Error> {
+        saved.groups.iter().try_for_each(|group| self.put_offsets(&group.name, &group.offsets))
+    }
+
+    fn put_offsets(&mut self, name: &str, offsets: &[GroupOffset]) -> Result<(), Error> {
+        if self.get(name).is_none() && self.by_name.len() >= MAX_GROUPS {
+            return Err(too_many_groups());
+        }
+        self.check_growth(name, offsets)?;
+        offsets.iter().for_each(|offset| self.put_offset(name, offset.clone()));
+        Ok(())
+    }
+
     /// At the limit, groups can still commit what they have committed before.
-    fn check_growth(&self, name: &str, commit: &Commit) -> Result<(), Error> {
+    fn check_growth(&self, name: &str, offsets: &[GroupOffset]) -> Result<(), Error> {
         let previous = |offset| self.get(name)?.offsets.get(&partition_of(offset));
-        let growth: usize =
-            commit.offsets.iter().map(|new| charge(new).saturating_sub(previous(new).map_or(0, charge))).sum();
+        let growth: usize = offsets.iter().map(|new| charge(new).saturating_sub(previous(new).map_or(0, charge))).sum();
         if self.offset_bytes + growth <= MAX_OFFSET_BYTES {
             return Ok(());
         }
@@ -309,11 +323,7 @@ impl Machine for Groups {
             }
             Some(Action::Commit(commit)) => {
                 self.get(name).unwrap_or(&Group::default()).check_commit(name, commit)?;
-                if self.get(name).is_none() && self.by_name.len() >= MAX_GROUPS {
-                    return Err(too_many_groups());
-                }
-                self.check_growth(name, commit)?;
-                commit.offsets.iter().for_each(|offset| self.put_offset(name, offset.clone()));
+                self.put_offsets(name, &commit.offsets)?;
                 Ok(Some(proto::CommitOffsetsOk {}.into()))
             }
             Some(Action::Delete(())) => {

@@ -146,7 +146,7 @@ pub(super) struct Retention {
 impl Retention {
     /// A stale view may lack a group.
     fn releasable(&self, cx: &Leader<'_>) -> Option<Offset> {
-        let is_allowed = cx.topic.kind == TopicKind::Queue && cx.env.may_delete();
+        let is_allowed = cx.topic.kind == TopicKind::Queue && cx.env.may_delete() && !cx.keeps_settled;
         let first = is_allowed.then(|| first_unsettled(cx.topic, cx.state, cx.log))?;
         (first > self.proposed.max(cx.log.start())).then_some(first)
     }

@@ -47,6 +47,9 @@ pub(crate) struct Failure {
 /// The most error texts that wait for their dead letters. Further dead letters have none.
 const MAX_ERRORS: usize = 20_000;
 
+/// A restored group's fencing numbers have to exceed those that its source has used since the backup.
+pub(super) const RESTORED_FENCING_STEP: u64 = 1 << 36;
+
 /// A lease that the next leader honours.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct LoggedLease {
@@ -254,6 +257,15 @@ impl Ledgers {
     pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
         self.by_id.keys().copied()
     }
+
+    /// Its items in a backup, which has no leases.
+    pub(crate) fn export(&self) -> impl Iterator<Item = LedgerItem> + use<> {
+        self.by_id.clone().into_iter().flat_map(|(group, ledger)| {
+            let progress = Progress { fencing: ledger.progress.fencing + RESTORED_FENCING_STEP, ..ledger.progress };
+            let (leases, reservations) = Default::default();
+            ledger_items(group, Ledger { progress, leases, reservations, ..ledger })
+        })
+    }
 }
 
 impl Machine for Ledgers {
@@ -316,7 +328,7 @@ impl Machine for Ledgers {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LedgerItem {
     #[prost(uint64, tag = "1")]
-    group: u64,
+    pub(crate) group: u64,
     #[prost(message, optional, tag = "2")]
     progress: Option<Progress>,
     /// Ranges of unsettled offsets, each as its distance from the end of the previous one, then its length.

@@ -227,27 +227,46 @@ struct CursorItem {
     committed_ms: i64,
 }
 
+impl Stream {
+    pub(crate) fn cursor_items(&self) -> impl Iterator<Item = StreamItem> + use<> {
+        self.cursors.frozen().map(|(name, position)| {
+            let cursor = CursorItem { name, offset: position.offset.0, committed_ms: position.committed.0 };
+            StreamItem { cursors: vec![cursor], ..StreamItem::default() }
+        })
+    }
+
+    /// Its items in a backup, apart from the cursors. Terms and boots mean nothing in another cluster.
+    pub(crate) fn export(&self) -> impl Iterator<Item = StreamItem> + use<> {
+        let dedup = self.dedup.committed().map(|item| StreamItem { dedup: vec![item], ..StreamItem::default() });
+        let loss = self.loss.map(|loss| loss_item(PossibleLoss { term: Term(0), ..loss }));
+        self.clock_items().chain(dedup).chain([StreamItem { loss, ..self.position_item() }])
+    }
+
+    fn clock_items(&self) -> impl Iterator<Item = StreamItem> + use<> {
+        let parts = in_parts(self.clock_offsets.0.clone().into_iter());
+        parts.map(|clock_offsets| StreamItem { clock_offsets, ..StreamItem::default() })
+    }
+
+    fn position_item(&self) -> StreamItem {
+        let (append_time_ms, fence_version, fence_offset) =
+            (self.append_time.0, self.fence.version, self.fence.offset.0);
+        StreamItem { append_time_ms, fence_version, fence_offset, ..StreamItem::default() }
+    }
+}
+
 fn stream_items(stream: &Stream) -> impl Iterator<Item = StreamItem> + use<> {
     let producers = stream.producers.frozen();
     let producers =
         producers.map(|(id, one)| StreamItem { producers: vec![producer_item(id, &one)], ..StreamItem::default() });
-    let cursors = stream.cursors.frozen().map(|(name, position)| {
-        let cursor = CursorItem { name, offset: position.offset.0, committed_ms: position.committed.0 };
-        StreamItem { cursors: vec![cursor], ..StreamItem::default() }
-    });
-    let offsets = in_parts(stream.clock_offsets.0.clone().into_iter());
-    let offsets = offsets.map(|clock_offsets| StreamItem { clock_offsets, ..StreamItem::default() });
+    let (cursors, offsets) = (stream.cursor_items(), stream.clock_items());
     let dedup = stream.dedup.snapshot().map(|item| StreamItem { dedup: vec![item], ..StreamItem::default() });
     producers.chain(cursors).chain(offsets).chain(dedup).chain([StreamItem {
         tombstones: Some(stream.tombstones).filter(|tombstones| *tombstones != Tombstones::default()),
-        append_time_ms: stream.append_time.0,
         purged: stream.purged.0,
-        fence_version: stream.fence.version,
-        fence_offset: stream.fence.offset.0,
         boot: stream.boot,
         loss: stream.loss.map(loss_item),
         evicted_up_to: stream.producers.evicted_up_to.map(|id| id.0),
-        ..StreamItem::default()
+        ..stream.position_item()
     }])
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Tombstones {
     pub(crate) released: u64,
     /// Every replica had compacted up to here at `time_ms`.
     #[prost(uint64, tag = "2")]
-    compacted: u64,
+    pub(crate) compacted: u64,
     #[prost(int64, tag = "3")]
     time_ms: i64,
 }

@@ -1,6 +1,7 @@
 //! Dispatches every request to the function that validates and authorizes it.
 
 mod access;
+mod backup;
 mod dry_run;
 mod tenancy;
 
@@ -98,6 +99,8 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         }
         Request::ImportCatalog(body, export) => admission
             .manage_cluster(ControllerRequest::Cluster(ClusterRequest::ImportCatalog(*body, export.clone())))?,
+        Request::Backup(body) => backup::operate(admission, body)?,
+        Request::ArchivePartition(body) => backup::step(admission, body)?,
         Request::ChangeSettings(body) => {
             let proto::ChangeSettings { set, if_version } = body.clone();
             admission.manage_cluster(ControllerRequest::ChangeSettings { set, if_version })?

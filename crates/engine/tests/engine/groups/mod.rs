@@ -1,6 +1,7 @@
 //! Consumer groups: assignment, membership and committed offsets. This file has the fixture.
 
 mod assignment;
+mod backup;
 mod commits;
 mod expiry;
 mod membership;

@@ -52,6 +52,10 @@ impl Brokers {
     }
 
     pub fn with(layout: Layout, change: impl Fn(&mut NodeConfig)) -> Self {
+        Self::on(layout, Cluster::of(Self::configs(layout, change)))
+    }
+
+    pub fn configs(layout: Layout, change: impl Fn(&mut NodeConfig)) -> Vec<NodeConfig> {
         let mut configs = match layout {
             Layout::Standalone => vec![config(2)],
             _ => (0..3).map(|number| member(number, 3, 2)).collect(),
@@ -60,9 +64,13 @@ impl Brokers {
             config.limits.routing.force_gateway = layout == Layout::Gateway;
             change(config);
         }
+        configs
+    }
+
+    /// Waits until a new cluster is ready.
+    pub fn on(layout: Layout, mut cluster: Cluster) -> Self {
         // Shown when a test that loops over the layouts fails.
         println!("layout: {layout:?}");
-        let mut cluster = Cluster::of(configs);
         cluster.until_ready();
         cluster.advance(1_000);
         Self { cluster, layout, key: None, shared: BTreeMap::new(), connections: 0 }

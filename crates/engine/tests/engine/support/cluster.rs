@@ -11,7 +11,7 @@ use lockgate_wire::{
     ConnectionId, Error, ErrorKind, Frame, HostPort, MonoTime, NodeId, Now, Op, ShardId, Uid, WallMs, proto,
 };
 
-use super::{FaultyDisk, ForwardLinks, Node, config};
+use super::{FaultyDisk, ForwardLinks, Node, Store, config};
 
 /// Connections between nodes have numbers from here on.
 pub const FIRST_PEER: u64 = 1 << 40;
@@ -54,6 +54,10 @@ pub struct Cluster {
     pub forward: ForwardLinks,
     /// The operations of all frames that were delivered between nodes.
     pub peer_ops: BTreeSet<u16>,
+    /// The store that `object_store.url` names.
+    pub store: Store,
+    /// A node whose URL names another one.
+    pub wrong_store: Option<(usize, Store)>,
 }
 
 impl Default for Cluster {
@@ -96,7 +100,10 @@ impl Cluster {
     }
 
     pub fn of(configs: Vec<NodeConfig>) -> Self {
-        let now = Now { mono: MonoTime(1_000_000_000), wall: WallMs(1_700_000_000_000) };
+        Self::starting_at(configs, Now { mono: MonoTime(1_000_000_000), wall: WallMs(1_700_000_000_000) })
+    }
+
+    pub fn starting_at(configs: Vec<NodeConfig>, now: Now) -> Self {
         let nodes = configs.into_iter().map(|config| Some(Node::start_at(FaultyDisk::default(), config, now)));
         Self {
             nodes: nodes.collect(),
@@ -113,6 +120,8 @@ impl Cluster {
             closed: None,
             forward: ForwardLinks::default(),
             peer_ops: BTreeSet::new(),
+            store: Store::default(),
+            wrong_store: None,
         }
     }
 
@@ -129,13 +138,15 @@ impl Cluster {
     /// Lets everybody work until nobody has anything to do at this moment.
     pub fn run(&mut self) {
         loop {
-            let mut wishes = Vec::new();
+            let (mut wishes, mut has_responded) = (Vec::new(), false);
             for (number, node) in self.nodes.iter_mut().enumerate() {
                 let Some(node) = node else { continue };
                 node.run();
+                let wrong = self.wrong_store.as_ref().filter(|(wrong, _)| *wrong == number);
+                has_responded |= wrong.map_or(&self.store, |(_, store)| store).serve(node);
                 wishes.extend(std::mem::take(&mut node.wishes).into_iter().map(|wish| (number, wish)));
             }
-            if wishes.is_empty() {
+            if wishes.is_empty() && !has_responded {
                 return;
             }
             wishes.into_iter().for_each(|(number, wish)| self.carry_out(number, wish));

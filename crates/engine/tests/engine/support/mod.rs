@@ -8,6 +8,7 @@ mod cluster;
 mod disk;
 mod forward;
 mod rig;
+mod store;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -29,6 +30,7 @@ pub use cluster::*;
 pub use disk::FaultyDisk;
 pub use forward::ForwardLinks;
 pub use rig::Rig;
+pub use store::Store;
 
 /// Consecutive rounds without an output after which a shard counts as spinning.
 const QUIET_ROUNDS_MAX: u32 = 100;
@@ -58,6 +60,8 @@ pub struct Node {
     pub ready: usize,
     /// What it wants of the network between nodes.
     pub wishes: Vec<Wish>,
+    /// Its requests to an object store. Only a [`Cluster`] responds to them.
+    objects: Vec<store::PendingObject>,
     next_connection: u64,
     next_request: u64,
     /// While set, these are kept back instead of carried out.
@@ -148,6 +152,7 @@ impl Node {
             refusal: None,
             ready: 0,
             wishes: Vec::new(),
+            objects: Vec::new(),
             next_connection: 0,
             next_request: 0,
             hold_journal: false,
@@ -448,6 +453,7 @@ impl Node {
                 let result = work_on_secret(job);
                 self.input(shard, Input::SecretDone { token, result });
             }
+            Output::Object { token, request } => self.objects.push((shard, token, request)),
             Output::Database(_) => unreachable!("no node of these tests has a database"),
             Output::Response { .. } | Output::Push { .. } => self.typed.push(output),
             Output::Stopped => self.stopped += 1,

@@ -1,6 +1,7 @@
 //! Work groups: leases, settlement, schedules, ordering and limits. This file has the fixture.
 
 mod administration;
+mod backup;
 mod capacity;
 mod compaction;
 mod dead_letters;

@@ -48,6 +48,8 @@ impl Cache {
         let head = CacheItem { version: self.version, forgotten_ms: self.writers.forgotten_ms, ..CacheItem::default() };
         let writes = self.writers.frozen().map(|write| CacheItem { write: Some(write), ..CacheItem::default() });
         let (mut pages, mut at, mut stream) = (self.table.pages().to_vec().into_iter().peekable(), 0, BytesMut::new());
+        // A restore from a backup applies a snapshot entry by entry, so a checkpoint may fall within an item.
+        let mut unrestored = Some(self.unrestored.clone());
         let pieces = from_fn(move || {
             while stream.len() < PIECE_BYTES
                 && let Some(page) = pages.peek()
@@ -57,6 +59,7 @@ impl Cache {
                 at = (at + 1) % page.items.len();
                 pages.next_if(|_| at == 0);
             }
+            unrestored.take_if(|_| pages.peek().is_none()).into_iter().for_each(|rest| stream.extend_from_slice(&rest));
             let piece = stream.split_to(stream.len().min(PIECE_BYTES)).freeze();
             (!piece.is_empty()).then(|| CacheItem { piece, ..CacheItem::default() })
         });

@@ -13,7 +13,7 @@ use super::dispatcher::{Dispatcher, Head};
 use super::expansion::expansions_before;
 use super::grant::Grant;
 use super::member::Link;
-use super::message::{builder_for, is_for_another, key_hash, record_bytes, schedule};
+use super::message::{builder_for, held_until, is_for_another, key_hash, record_bytes, schedule};
 use super::records::{Batch, Records, Stage};
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Death, Ledger};
@@ -181,7 +181,8 @@ impl<'a, 'b> Round<'a, 'b> {
             return None;
         }
         let arrival = (append_time, self.cx.state.stream.clock_offsets.at(offset));
-        let schedule = schedule(record, arrival, (&self.group.config, self.cx.topic.kind == TopicKind::Queue));
+        let is_queue = self.cx.topic.kind == TopicKind::Queue;
+        let schedule = schedule(record, arrival, (&self.group.config, is_queue), held_until(self.cx));
         let failure = self.ledger.failure(offset);
         let (due, is_exhausted) = (schedule.not_before.max(failure.retry_at), self.group.is_exhausted(failure));
         if offset < self.group.reservations.withheld_below() {

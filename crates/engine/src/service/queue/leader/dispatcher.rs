@@ -32,7 +32,7 @@ use crate::api::{Origin, Outcome, Settle, WorkRequest, WorkSubscription};
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::Leader;
 use crate::service::queue::capacity::{self, Usage};
-use crate::service::queue::state::{Death, Failure, WorkChange};
+use crate::service::queue::state::{Death, Failure, RESTORED_FENCING_STEP, WorkChange};
 
 /// How much longer a Lease request waits while messages are being read from disk.
 const READ_GRACE_MS: u64 = 2_000;
@@ -83,7 +83,9 @@ impl Dispatcher {
             sampled_dead_letters: ledger.progress.dead_lettered,
             lease_log: LeaseLog::inherit(cx, (ledger, config.lease_ms), &mut members, &mut backlog),
             reservations: Reservations::inherit(cx, ledger),
-            fencing: Fencing::new(ledger.progress.fencing),
+            fencing: Fencing::new(
+                ledger.progress.fencing.max(cx.state.archive.loaded.map_or(0, |_| RESTORED_FENCING_STEP)),
+            ),
             redrives: Redrives::default(),
             usage: Usage::default(),
             arrivals: Arrivals::default(),

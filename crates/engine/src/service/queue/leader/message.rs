@@ -7,6 +7,7 @@ use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::partitioner::fingerprint;
 use lockgate_wire::queue::{Schedule, header};
 
+use crate::service::Leader;
 use crate::service::queue::state::Failure;
 
 /// An upper bound on what the encoding adds to a record, and to each of its headers.
@@ -37,16 +38,17 @@ pub(super) fn is_for_another(record: &Record, group: &str) -> bool {
 }
 
 /// When a message may be delivered, in partition time. Only a queue's records carry a schedule of their own.
-/// `clock_offset_ms` converts its absolute times.
+/// `clock_offset_ms` converts its absolute times. The topic's time to live ends no earlier than `held_until`.
 pub(super) fn schedule(
     record: &Record,
     (append_time, clock_offset_ms): (i64, i64),
     (config, is_queue): (&TopicConfig, bool),
+    held_until: i64,
 ) -> Schedule {
     // The headers are read in wall-clock time, as of the record's arrival.
     let (append_time, mut schedule) = (append_time.saturating_sub(clock_offset_ms), Schedule::default());
     if let Some(ttl_ms) = config.message_ttl_ms {
-        schedule.expires = append_time.saturating_add_unsigned(ttl_ms);
+        schedule.expires = append_time.saturating_add_unsigned(ttl_ms).max(held_until.saturating_sub(clock_offset_ms));
     }
     for header in record.headers.iter().filter(|_| is_queue) {
         // Admission rejects an invalid value, unless the batch is too highly compressed to check. It is ignored then.
@@ -54,6 +56,12 @@ pub(super) fn schedule(
     }
     let convert = |time: i64, unset: i64| if time == unset { time } else { time.saturating_add(clock_offset_ms) };
     Schedule { not_before: convert(schedule.not_before, i64::MIN), expires: convert(schedule.expires, i64::MAX) }
+}
+
+/// See [`schedule`]. A hold may be released at any time, so it lasts only until the next check.
+pub(super) fn held_until(cx: &Leader<'_>) -> i64 {
+    const RECHECK_MS: i64 = 5_000;
+    if cx.env.holds_retention(cx.id.topic) { cx.time.saturating_add(RECHECK_MS) } else { i64::MIN }
 }
 
 /// The delay before the retry that follows a failure. The jitter is derived from the message, and only adds to it.

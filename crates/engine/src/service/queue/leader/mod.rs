@@ -25,12 +25,9 @@ mod reservations;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use lockgate_catalog::TopicKind;
-use lockgate_storage::disk::DiskResult;
-use lockgate_storage::segment::SegmentError;
 use lockgate_wire::proto::CloseReason;
-use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, SubscriptionId};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, SubscriptionId};
 
 use self::dispatcher::Dispatcher;
 use self::records::Records;
@@ -40,7 +37,7 @@ use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
 use crate::assertions::impossible;
-use crate::log::Log;
+use crate::log::{Fetched, Log, ReadFailure};
 use crate::runtime::{Env, Outbox, Ticket};
 use crate::service::leader::{Deliveries, Leader, Round, Service};
 use crate::service::{Change, Effects, State};
@@ -80,7 +77,8 @@ impl WorkGroups {
         self.next_tag = self.next_tag.max(cx.term.0 << TAG_COUNTER_BITS | 1);
         let topic = cx.topic;
         // A higher id belongs to a group that this node's view does not have yet.
-        let is_deleted = |id: &u64| *id <= topic.version && topic.work_groups.values().all(|group| group.id != *id);
+        let is_deleted =
+            |id: &u64| topic.has_seen_group(*id) && topic.work_groups.values().all(|group| group.id != *id);
         for (id, dispatcher) in self.dispatchers.extract_if(.., |id, _| is_deleted(id)) {
             let error = Error::new(ErrorKind::GroupNotFound, format!("work group {} was deleted", dispatcher.name));
             dispatcher.end(cx.outbox, CloseReason::Error, &error);
@@ -261,8 +259,8 @@ impl Deliveries for WorkGroups {
         now: MonoTime,
         log: &Log,
         token: FileToken,
-        result: DiskResult<Bytes>,
-    ) -> Result<(), (u64, Option<Offset>, SegmentError)> {
+        result: Fetched,
+    ) -> Result<(), (u64, ReadFailure)> {
         self.wake();
         self.records.read_done(now, log, token, result)
     }

@@ -3,16 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use lockgate_storage::disk::DiskResult;
-use lockgate_storage::segment::{SegmentError, StoredBatch};
+use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, Record, decode};
 use lockgate_wire::{MonoTime, Offset};
 
 use super::message::record_bytes;
-use crate::api::output::{FileToken, Lane};
+use crate::api::output::FileToken;
 use crate::config::limits::{CATCH_UP_BYTES_MIN, RETRY_FILE_MS};
-use crate::log::{Found, Log, Scan};
+use crate::log::{Fetched, Found, Log, ReadFailure, Scan};
 use crate::runtime::{Env, FileOwner};
 use crate::service::leader::Leader;
 
@@ -175,7 +173,7 @@ impl Records {
             Found::Read(op) => {
                 cx.outbox.metrics.cold_reads += 1;
                 cursor.read_bytes = (cursor.read_bytes * 2).min(max.max(CATCH_UP_BYTES_MIN));
-                cursor.scan.started(cx.outbox.file(Lane::Read, FileOwner::Messages(cx.id), op));
+                cursor.scan.started(cx.outbox.read(FileOwner::Messages(cx.id), op));
                 None
             }
             Found::Reading | Found::End | Found::OutOfRange => None,
@@ -191,16 +189,15 @@ impl Records {
         now: MonoTime,
         log: &Log,
         token: FileToken,
-        result: DiskResult<Bytes>,
-    ) -> Result<(), (u64, Option<Offset>, SegmentError)> {
+        result: Fetched,
+    ) -> Result<(), (u64, ReadFailure)> {
         let Some(((group, _), cursor)) = self.cursors.iter_mut().find(|(_, cursor)| cursor.scan.reads(token)) else {
             return Ok(());
         };
         self.last_used = now;
-        let segment = cursor.scan.segment();
         cursor.scan.arrived(log, result).map_err(|error| {
             cursor.retry_at = Some(now.plus_ms(RETRY_FILE_MS));
-            (*group, segment, error)
+            (*group, error)
         })
     }
 

@@ -140,9 +140,13 @@ impl Window {
         self.by_offset.insert(seen.offset, seen);
     }
 
+    /// The ids whose records are in the log.
+    pub(crate) fn committed(&self) -> impl Iterator<Item = WindowItem> + use<> {
+        in_parts(self.by_offset.frozen().map(|(_, seen)| seen)).map(|ids| WindowItem { ids, pending: None })
+    }
+
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = WindowItem> + use<> {
-        let ids = in_parts(self.by_offset.frozen().map(|(_, seen)| seen)).map(|ids| WindowItem { ids, pending: None });
-        ids.chain(self.pending.clone().into_iter().flat_map(|mut change| {
+        self.committed().chain(self.pending.clone().into_iter().flat_map(|mut change| {
             let parts = in_parts(std::mem::take(&mut change.ids).into_iter()).chain([Vec::new()]);
             parts.map(move |ids| WindowItem { ids: Vec::new(), pending: Some(DedupChange { ids, ..*change }) })
         }))

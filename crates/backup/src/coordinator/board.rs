@@ -1,0 +1,98 @@
+//! What the coordinator's tasks tell each other and the operator, and the status that follows from it.
+
+use lockgate_catalog::ClusterView;
+use lockgate_catalog::archive::Restore;
+use lockgate_wire::{Error, TopicId, WallMs, proto};
+
+use crate::BackupSettings;
+use crate::format::{PointName, point_id};
+
+/// The held topics that a status names.
+const NAMED_MAX: usize = 100;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Board {
+    /// Counts the requests for a manual point.
+    pub(super) requested: u64,
+    /// One of them wants a new archive.
+    pub(super) wants_archive: bool,
+    /// The last request that has a result, which earlier ones share.
+    pub(super) served: Option<(u64, Result<PointName, Error>)>,
+    /// The requests whose jobs still run.
+    pub(super) waiting: usize,
+    /// The roots of the points that are being verified.
+    pub(super) verified: Vec<String>,
+    pub(super) pending_partitions: u32,
+    pub(super) point_error: Option<Error>,
+    pub(super) collection_error: Option<String>,
+    /// The progress of the restore with this id.
+    pub(super) restore: (u64, proto::RestoreStatus),
+}
+
+impl Board {
+    pub(super) fn is_served(&self, request: u64) -> bool {
+        self.served.as_ref().map_or(0, |(last, _)| *last) >= request
+    }
+
+    /// Adds what only the coordinator knows.
+    pub(super) fn complete(&self, view: &ClusterView, status: &mut proto::BackupStatus) {
+        status.pending_partitions = self.pending_partitions;
+        let point_error = self.point_error.as_ref().map(|error| error.message.clone());
+        status.error = point_error.or_else(|| self.collection_error.clone()).unwrap_or_default();
+        if let Some(restore) = view.backups.restore.as_ref().filter(|restore| restore.id == self.restore.0) {
+            status.restore = Some(describe(restore, self.restore.1.clone()));
+        }
+    }
+}
+
+fn describe(restore: &Restore, progress: proto::RestoreStatus) -> proto::RestoreStatus {
+    proto::RestoreStatus {
+        point: PointName::parse(&restore.root).map(|point| point.id()).unwrap_or_default(),
+        topic: restore.topic.clone(),
+        name: restore.name.clone(),
+        is_done: restore.is_done,
+        has_failed: restore.has_failed,
+        notes: restore.notes.clone(),
+        error: if restore.is_done { String::new() } else { progress.error.clone() },
+        ..progress
+    }
+}
+
+/// Whether a point is of any use. A new cluster's would hide those that it is about to be restored from.
+pub(super) fn wants_points(view: &ClusterView) -> bool {
+    let has_topic = || view.topics().any(|topic| !topic.is_system() && !view.backups.is_restoring(topic.id));
+    view.backups.running_restore().is_none_or(|restore| !restore.topic.is_empty())
+        && (view.backups.last_point.is_some() || has_topic())
+}
+
+/// What any node knows from its view. `uptime_ms` is that node's.
+pub fn status(view: &ClusterView, settings: &BackupSettings, now: WallMs, uptime_ms: u64) -> proto::BackupStatus {
+    let (backups, age_ms) = (&view.backups, |time_ms: i64| now.0.saturating_sub(time_ms).max(0).cast_unsigned());
+    let last = backups.last_point;
+    let unprotected_ms = || match last {
+        Some(point) => age_ms(point.time_ms),
+        None => {
+            view.topics().find(|topic| !topic.is_system()).map_or(0, |topic| age_ms(topic.created.0).min(uptime_ms))
+        }
+    };
+    let held = backups.holds.iter().filter(|(_, is_restoring)| !**is_restoring);
+    let names = held.clone().filter_map(|(id, _)| Some(view.topic(TopicId(*id))?.name.clone()));
+    proto::BackupStatus {
+        is_enabled: settings.has_store,
+        last_point: last.map(|point| proto::BackupPoint {
+            id: point_id(point.archive, point.number),
+            time_ms: point.time_ms,
+            is_manual: point.is_manual,
+            is_own: view.archive().is_some_and(|archive| archive.id == point.archive),
+            ..Default::default()
+        }),
+        age_ms: last.map(|point| age_ms(point.time_ms)),
+        cache_age_ms: last.filter(|point| point.cache_time_ms < point.time_ms).map(|point| age_ms(point.cache_time_ms)),
+        is_overdue: settings.has_store && wants_points(view) && unprotected_ms() > settings.overdue_ms(),
+        restore: backups.restore.as_ref().map(|restore| describe(restore, Default::default())),
+        held: held.count() as u32,
+        held_topics: names.take(NAMED_MAX).collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,179 @@
+//! Deletes expired points, and the objects that neither a point nor a live manifest refers to.
+//!
+//! Keys suffice to tell. The newest point stands for the live manifests: they continue its generations from its starts
+//! on, and whatever else they have was uploaded after the point before it. All ages are by the store's clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use lockgate_catalog::ClusterView;
+use lockgate_wire::{Error, PartitionId};
+
+use super::points::is_forked;
+use super::port::Port;
+use super::reader::{Listed, Reader};
+use crate::format::{ObjectName, Root, archive_directory};
+use crate::store::{LISTED_MAX, Operation};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+/// The newest points, which are kept at any age.
+const ALWAYS_KEPT: usize = 2;
+/// The first collection of a term comes this soon, since the leader may change more often than collections are due.
+const FIRST_PAUSE_MS: u64 = 300_000;
+
+/// Runs for as long as its node leads the catalog.
+pub(super) async fn run(port: Port) {
+    let mut pause_ms = port.settings.grace_ms().min(FIRST_PAUSE_MS);
+    loop {
+        port.sleep(pause_ms).await;
+        let error = collect(&port).await.err();
+        pause_ms = port.settings.grace_ms().min(if error.is_some() { FIRST_PAUSE_MS } else { u64::MAX });
+        port.board().collection_error =
+            error.map(|error| format!("expired objects cannot be deleted: {}", error.message));
+    }
+}
+
+async fn collect(port: &Port) -> Result<(), Error> {
+    let reader = Reader::own(port);
+    let (mut points, view) = (reader.points().await?, port.view());
+    let Some(archive) = view.archive().filter(|archive| !is_forked(archive, &points)) else { return Ok(()) };
+    points.retain(|(point, _)| point.archive == archive.id);
+    let [.., (_, previous), _] = points[..] else { return Ok(()) };
+    let is_in_use = |root: &String| {
+        port.view().backups.running_restore().is_some_and(|restore| restore.root == *root)
+            || port.board().verified.contains(root)
+    };
+    let (mut references, mut expired, mut later_topics) = (References::default(), Vec::new(), BTreeSet::new());
+    for ((point, _), fate) in points.iter().zip(fates(&points, port.settings.retention_ms)).rev() {
+        let fate = if is_in_use(&point.key()) { Fate::Kept } else { fate };
+        let root = if fate == Fate::Expired { None } else { Some(reader.root(point).await?) };
+        // The last point with a deleted topic is the way to get that back.
+        match root.filter(|root| fate == Fate::Kept || !root.topics().is_subset(&later_topics)) {
+            Some(root) => {
+                later_topics.extend(root.topics());
+                references.add(&root);
+            }
+            None => expired.push(point.key()),
+        }
+    }
+    if expired.iter().any(is_in_use) {
+        return Ok(());
+    }
+    for keys in expired.chunks(LISTED_MAX) {
+        port.store("", Operation::Delete { keys: keys.to_vec() }).await?;
+    }
+    let (before_ms, mut cursor) = (previous.0.saturating_sub_unsigned(port.settings.grace_ms()), None);
+    loop {
+        let (entries, next) = reader.list(&archive_directory(archive.id), cursor).await?;
+        let old = entries.into_iter().filter(|entry| entry.modified.0 < before_ms).map(|entry| entry.key);
+        let keys: Vec<_> = old.filter(|key| references.is_garbage(&view, key)).collect();
+        if !keys.is_empty() {
+            port.store("", Operation::Delete { keys }).await?;
+        }
+        cursor = next;
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Fate {
+    Kept,
+    /// Within the retention, but close enough to another point.
+    Redundant,
+    Expired,
+}
+
+/// Keeps the first point of each hour for a day, and then of each day.
+fn fates(points: &[Listed], retention_ms: u64) -> Vec<Fate> {
+    let newest = points.last().map_or(0, |(_, stored)| stored.0);
+    let fate = |(at, (point, stored)): (usize, &Listed)| {
+        let age_ms = newest.saturating_sub(stored.0).max(0).cast_unsigned();
+        let period = if age_ms < DAY_MS { HOUR_MS } else { DAY_MS }.cast_signed();
+        let is_first = at.checked_sub(1).is_none_or(|before| points[before].1.0 / period != stored.0 / period);
+        match age_ms {
+            _ if at + ALWAYS_KEPT >= points.len() => Fate::Kept,
+            _ if age_ms > retention_ms => Fate::Expired,
+            _ if age_ms < HOUR_MS || is_first || point.is_manual => Fate::Kept,
+            _ => Fate::Redundant,
+        }
+    };
+    points.iter().enumerate().map(fate).collect()
+}
+
+/// What the retained points refer to.
+#[derive(Default)]
+struct References {
+    /// The partitions of the newest point; `None` until that is added.
+    newest: Option<BTreeSet<PartitionId>>,
+    /// By partition and generation.
+    ranges: BTreeMap<(PartitionId, u64), Vec<Range<u64>>>,
+    snapshots: BTreeSet<u64>,
+}
+
+impl References {
+    /// Takes the newest point first.
+    fn add(&mut self, root: &Root) {
+        for part in &root.parts {
+            self.snapshots.insert(part.snapshot);
+            let range = part.start..if self.newest.is_none() { u64::MAX } else { part.end };
+            let ranges = self.ranges.entry((part.id(), part.generation)).or_default();
+            match ranges.last_mut().filter(|last| range.start <= last.end && last.start <= range.end) {
+                Some(last) => *last = last.start.min(range.start)..last.end.max(range.end),
+                None => ranges.extend(Some(range).filter(|range| !range.is_empty())),
+            }
+        }
+        self.newest.get_or_insert_with(|| root.parts.iter().map(|part| part.id()).collect());
+    }
+
+    fn is_garbage(&self, view: &ClusterView, key: &str) -> bool {
+        let Some((partition, name)) = ObjectName::parse(key) else { return false };
+        let is_known = self.newest.as_ref().is_some_and(|newest| newest.contains(&partition));
+        // Such as those of a topic that is being restored.
+        let is_unknown = !is_known && view.topic(partition.topic).is_some();
+        match name {
+            _ if is_unknown => false,
+            ObjectName::State(snapshot) => !self.snapshots.contains(&snapshot),
+            ObjectName::Extent { generation, range } => {
+                let mut kept = self.ranges.get(&(partition, generation)).into_iter().flatten();
+                !kept.any(|kept| range.start < kept.end && kept.start < range.end)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_wire::WallMs;
+
+    use super::*;
+    use crate::format::PointName;
+
+    fn point(minute: u64, is_manual: bool) -> Listed {
+        let time = WallMs((minute * 60_000).cast_signed());
+        (PointName { archive: 1, number: minute, time, is_manual }, time)
+    }
+
+    #[test]
+    fn repeated_thinning_keeps_minutes_hours_days_and_manual_points() {
+        let mut points = Vec::new();
+        for hour in 0..240 {
+            points.extend((60 * hour..60 * hour + 60).map(|minute| point(minute, minute == 7_777)));
+            let mut fates = fates(&points, 7 * DAY_MS).into_iter();
+            points.retain(|_| fates.next() == Some(Fate::Kept));
+        }
+        let days = (3..9).map(|day| day * 1_440);
+        let mut expected: Vec<u64> = days.chain((216..239).map(|hour| hour * 60)).chain(14_340..14_400).collect();
+        expected.push(7_777);
+        expected.sort_unstable();
+        assert_eq!(points.iter().map(|(point, _)| point.number).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn the_two_newest_points_outlive_the_retention() {
+        let points = [point(0, true), point(1, false), point(100_000, false)];
+        assert_eq!(fates(&points, DAY_MS), [Fate::Expired, Fate::Kept, Fate::Kept]);
+    }
+}

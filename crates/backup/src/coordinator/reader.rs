@@ -1,0 +1,125 @@
+//! Reads points from a store: their list, their roots, and the objects of their parts.
+
+use bytes::Bytes;
+use lockgate_catalog::Catalog;
+use lockgate_wire::{Error, WallMs};
+use prost::Message;
+
+use super::port::Port;
+use crate::format::{Extent, Manifest, POINTS, Page, Part, Piece, PointName, Root, state_key};
+use crate::store::{Entry, Failure, Operation, Response};
+
+/// The most points in one store, over all its archives.
+const POINTS_MAX: usize = 1_000_000;
+
+/// A point, and when its root was stored.
+pub(super) type Listed = (PointName, WallMs);
+
+/// One store.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    pub(super) port: &'a Port,
+    /// Its URL; empty: the cluster's own.
+    pub(super) source: &'a str,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn own(port: &'a Port) -> Self {
+        Self { port, source: "" }
+    }
+
+    pub(super) async fn get(self, key: &str) -> Result<Bytes, Failure> {
+        self.port.store(self.source, Operation::Get { key: key.into() }).await.map(Response::into_object)
+    }
+
+    /// A page of a listing, and the cursor of the next.
+    pub(super) async fn list(self, directory: &str, cursor: Option<u64>) -> Result<(Vec<Entry>, Option<u64>), Failure> {
+        match self.port.store(self.source, Operation::List { directory: directory.into(), cursor }).await? {
+            Response::Listing { entries, cursor } => Ok((entries, cursor)),
+            _ => unreachable!("a listing returns entries"),
+        }
+    }
+
+    /// The points of all archives, ordered by archive and number.
+    pub(super) async fn points(self) -> Result<Vec<Listed>, Error> {
+        let (mut points, mut cursor) = (Vec::new(), None);
+        loop {
+            let (entries, next) = self.list(POINTS, cursor).await?;
+            points.extend(entries.iter().filter_map(|entry| Some((PointName::parse(&entry.key)?, entry.modified))));
+            if points.len() > POINTS_MAX {
+                return Err(super::invalid(format!(
+                    "the store has more than {POINTS_MAX} points; delete old archives"
+                )));
+            }
+            cursor = next;
+            if cursor.is_none() {
+                points.sort_unstable();
+                points.dedup_by_key(|(point, _)| *point);
+                return Ok(points);
+            }
+        }
+    }
+
+    pub(super) async fn root(self, point: &PointName) -> Result<Root, Failure> {
+        let key = point.key();
+        Root::read(self.get(&key).await?).ok_or_else(|| Failure::malformed(&key))
+    }
+
+    /// A root with its catalog.
+    pub(super) async fn contents(self, point: &PointName) -> Result<(Root, Catalog), Failure> {
+        let root = self.root(point).await?;
+        let catalog = Catalog::restore(&root.catalog).map_err(|_| Failure::malformed(&point.key()))?;
+        Ok((root, catalog))
+    }
+
+    pub(super) async fn piece(self, archive: u64, part: &Part, number: u32) -> Result<Piece, Failure> {
+        let key = state_key(archive, part.id(), part.snapshot, number);
+        Piece::decode(self.get(&key).await?).map_err(|_| Failure::malformed(&key))
+    }
+
+    /// The objects with a part's records from an offset on.
+    pub(super) async fn walk(self, archive: u64, part: &Part, from: u64) -> Result<Walk<'a>, Failure> {
+        let from = from.max(part.start);
+        let mut manifest = Manifest::default();
+        if from < part.end {
+            let is_whole = |manifest: &Manifest| {
+                manifest.end >= part.end
+                    && manifest.extents.first().is_some_and(|first| first.base <= part.start)
+                    && manifest.extents.is_sorted_by(|one, next| one.end == next.base)
+            };
+            let found = self.piece(archive, part, 0).await?.manifest.filter(is_whole);
+            manifest = found.ok_or_else(|| Failure::malformed(&state_key(archive, part.id(), part.snapshot, 0)))?;
+        }
+        let extents = std::mem::take(&mut manifest.extents);
+        let mut walk = Walk { reader: self, manifest, from, end: part.end, stack: Vec::new() };
+        walk.push(extents);
+        Ok(walk)
+    }
+}
+
+/// Visits a manifest's objects of records in order, and holds one page per level.
+pub(super) struct Walk<'a> {
+    reader: Reader<'a>,
+    manifest: Manifest,
+    from: u64,
+    end: u64,
+    /// The next extent is the last.
+    stack: Vec<Extent>,
+}
+
+impl Walk<'_> {
+    fn push(&mut self, extents: Vec<Extent>) {
+        self.stack.extend(extents.into_iter().rev().filter(|extent| extent.end > self.from && extent.base < self.end));
+    }
+
+    /// The next objects with their keys; none at the end. After an error, the walk continues behind the failed page.
+    pub(super) async fn next(&mut self) -> Result<Vec<(String, Extent)>, Failure> {
+        while let Some(page) = self.stack.pop_if(|extent| extent.level > 0) {
+            let key = self.manifest.key(&page);
+            let children = Page::children(&page, &self.reader.get(&key).await?);
+            self.push(children.ok_or_else(|| Failure::malformed(&key))?);
+        }
+        let objects = std::iter::from_fn(|| self.stack.pop_if(|extent| extent.level == 0));
+        Ok(objects.map(|extent| (self.manifest.key(&extent), extent)).collect())
+    }
+}

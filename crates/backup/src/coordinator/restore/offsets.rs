@@ -1,0 +1,58 @@
+//! Sets the consumer groups' offsets in the topics that are being restored, before any consumer can use those.
+
+use lockgate_catalog::plan;
+use lockgate_wire::group::GROUPS_TOPIC;
+use lockgate_wire::proto::GroupOffset;
+use lockgate_wire::{Error, PartitionId, TopicId};
+use prost::Message;
+
+use super::partitions::Loader;
+use crate::coordinator::port::Port;
+use crate::format::{SavedOffsets, state_key};
+use crate::step::Step;
+use crate::store::Failure;
+
+/// The groups of one request. Each entry of a chunk has one offset, of at most about 5 kB.
+const GROUPS_PER_STEP_BYTES: usize = 32 << 10;
+
+pub(super) async fn restore(loader: &Loader<'_>) -> Result<(), Error> {
+    let Some(system) = loader.source.topic_by_name(GROUPS_TOPIC) else { return Ok(()) };
+    for part in loader.root.parts_of(system.id) {
+        let mut offsets = SavedOffsets::default();
+        for number in 0..part.pieces {
+            for chunk in loader.reader.piece(loader.archive, part, number).await?.chunks {
+                let malformed = |_| Failure::malformed(&state_key(loader.archive, part.id(), part.snapshot, number));
+                for mut group in SavedOffsets::decode(chunk).map_err(malformed)?.groups {
+                    group.offsets.retain_mut(|offset| renumber(loader, &group.name, offset));
+                    offsets.groups.extend(Some(group).filter(|group| !group.offsets.is_empty()));
+                    if offsets.encoded_len() >= GROUPS_PER_STEP_BYTES {
+                        send(loader.reader.port, part.partition, std::mem::take(&mut offsets)).await?;
+                    }
+                }
+            }
+        }
+        if !offsets.groups.is_empty() {
+            send(loader.reader.port, part.partition, offsets).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives an offset its topic's new id. Returns false if the topic is not being restored in the group's namespace.
+fn renumber(loader: &Loader<'_>, group: &str, offset: &mut GroupOffset) -> bool {
+    let view = loader.reader.port.view();
+    let id = loader.ids.get(&offset.topic_id).copied().map(TopicId).filter(|id| view.backups.is_restoring(*id));
+    let Some(topic) = id.and_then(|id| view.topic(id)) else { return false };
+    offset.topic_id = topic.id.0;
+    let [own, others] = [group, &topic.name].map(|name| name.rsplit_once('/').map(|(namespace, _)| namespace));
+    own == others
+}
+
+async fn send(port: &Port, partition: u32, offsets: SavedOffsets) -> Result<(), Error> {
+    let system = || port.view().topic_by_name(GROUPS_TOPIC).map(|topic| topic.id);
+    if system().is_none() {
+        port.propose(plan::create_groups_topic(&port.view(), port.now().wall)?).await?;
+    }
+    let topic = system().expect("the system topic is never deleted");
+    port.step(PartitionId { topic, partition }, Step::Offsets(offsets)).await.map(drop)
+}

@@ -1,0 +1,93 @@
+//! Creates a point's topics, fitted to this cluster's brokers.
+
+use std::sync::Arc;
+
+use lockgate_catalog::archive::{BackupAction, Fences, Restore, RestoredTopic};
+use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
+use lockgate_catalog::plan::{self, NewTopic};
+use lockgate_catalog::{ClusterView, Command, TopicView};
+use lockgate_wire::{Error, ErrorKind};
+
+use crate::coordinator::port::Port;
+use crate::format::Root;
+
+/// The topics of the point that a restore is for.
+pub(in crate::coordinator) fn topics<'a>(
+    restore: &'a Restore,
+    root: &'a Root,
+    source: &'a ClusterView,
+) -> impl Iterator<Item = &'a Arc<TopicView>> {
+    let wanted = source.topics().filter(|topic| restore.topic.is_empty() || topic.name == restore.topic);
+    wanted.filter(|topic| !topic.is_system() && root.parts_of(topic.id).len() == topic.partitions.len())
+}
+
+/// The command that creates a topic's copy, and notes on what differs.
+pub(in crate::coordinator) fn creation(
+    port: &Port,
+    source: &ClusterView,
+    topic: &TopicView,
+    name: &str,
+) -> Result<(Command, Vec<String>), Error> {
+    let world = port.world.borrow();
+    let mut view = ClusterView::clone(&world.view);
+    view.away.clone_from(&world.avoided);
+    let (mut settings, mut notes) = (topic.config.own_settings(), Vec::new());
+    // A source with one or two brokers had no choice.
+    let was_limited = topic.replication_factor as usize >= source.lasting_brokers().count();
+    let wanted = topic.replication_factor.max(if was_limited { DEFAULT_REPLICATION_FACTOR } else { 1 });
+    let replication_factor = wanted.min(view.lasting_brokers().count() as u32).max(1);
+    if replication_factor != topic.replication_factor {
+        notes.push(format!("topic {name}: replicas changed from {} to {replication_factor}", topic.replication_factor));
+    }
+    if view.brokers_for(&topic.config).count() < replication_factor as usize
+        && let Some(selector) = settings.remove("require")
+    {
+        notes.push(format!("topic {name}: dropped require = {selector}, which too few brokers match"));
+    }
+    if topic.config.is_tiered() && !port.settings.has_store {
+        settings.retain(|setting, _| !setting.starts_with("local_retention_"));
+        notes.push(format!("topic {name}: all records are local, because this cluster has no object store"));
+    }
+    let (kind, partitions) = (topic.kind, topic.partitions.len() as u32);
+    let new = NewTopic { name: name.into(), kind, partitions, replication_factor, settings };
+    Ok((plan::create_topic(&view, &world.limits, new, world.now.wall)?, notes))
+}
+
+/// Creates a topic's copy, or records why it is left out. Its data is `stale_ms` older than the point.
+pub(super) async fn create(
+    port: &Port,
+    source: &ClusterView,
+    topic: &TopicView,
+    name: &str,
+    stale_ms: i64,
+) -> Result<(), Error> {
+    let propose = async |topic| port.change(BackupAction::CreateTopic(Box::new(topic))).await;
+    let result = match creation(port, source, topic, name) {
+        Ok((command, mut notes)) => {
+            let seconds = stale_ms.unsigned_abs().div_ceil(1_000);
+            notes.extend(
+                (stale_ms > 0).then(|| format!("cache {name} is {seconds} s older than the rest of the point")),
+            );
+            let fences = topic.growths.iter().map(|growth| growth.fences.iter().map(|fence| fence.0).collect());
+            let (creation, expansions) = (command.encode().into(), fences.map(|offsets| Fences { offsets }).collect());
+            propose(RestoredTopic {
+                source: topic.id.0,
+                creation,
+                expansions,
+                work_groups: topic.restored_groups(),
+                notes,
+            })
+            .await
+        }
+        Err(error) => Err(error),
+    };
+    match result {
+        Err(error)
+            if matches!(error.kind, ErrorKind::TopicExists | ErrorKind::InvalidSetting | ErrorKind::InvalidRequest) =>
+        {
+            let notes = vec![format!("topic {name} was left out: {}", error.message)];
+            propose(RestoredTopic { source: topic.id.0, notes, ..RestoredTopic::default() }).await
+        }
+        result => result.map_err(|error| Error::new(error.kind, format!("topic {name}: {}", error.message))),
+    }
+}

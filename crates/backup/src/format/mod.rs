@@ -1,0 +1,18 @@
+//! The objects of a store. Each is written once and never changed.
+//!
+//! | Key | Content |
+//! |---|---|
+//! | `points/<archive>-<number>-<time>-<a or m>` | A [`Root`], which is written last and makes its point complete |
+//! | `<archive>/marker` | Nothing of note; it shows that a node has the right store and key |
+//! | `<archive>/<partition>/<generation>-<base>-<end>-<suffix>` | [`Frame`]s, or a [`Page`] of a [`Manifest`] |
+//! | `<archive>/<partition>/state-<snapshot>-<number>` | A [`Piece`] of a partition's state |
+
+mod frames;
+mod keys;
+mod manifest;
+mod root;
+
+pub use self::frames::{FRAME_HEADER_BYTES, Frame, frames_from, split_frames};
+pub use self::keys::{ObjectName, POINTS, PointName, archive_directory, marker_key, point_id, state_key};
+pub use self::manifest::{Extent, Lookup, Manifest, Page, Query};
+pub use self::root::{Part, Piece, Root, SavedGroup, SavedOffsets};

@@ -1,0 +1,122 @@
+//! Backups, restores and retention holds.
+
+use std::sync::Arc;
+
+use lockgate_wire::{Error, Offset, TopicId};
+
+use super::membership::invalid;
+use crate::archive::{Archive, BackupAction, Backups, MAX_NOTES, Restore, RestoredTopic};
+use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_WORK_GROUPS};
+use crate::{Catalog, Command, Growth, Outcome, TopicView, work_group};
+
+impl Catalog {
+    pub(super) fn change_backups(&mut self, action: &BackupAction) -> Result<(), Error> {
+        match action {
+            BackupAction::Open(id) => {
+                let cluster = self.view.cluster_id.0.to_vec();
+                self.backups().archive = Some(Archive { id: *id, cluster, reserved: 0 });
+            }
+            BackupAction::Reserve(number) => {
+                let archive = self.view.archive().filter(|archive| archive.reserved < *number);
+                let archive = archive.ok_or_else(|| invalid(format!("point {number} is reserved already")))?.clone();
+                self.backups().archive = Some(Archive { reserved: *number, ..archive });
+            }
+            BackupAction::Complete(point) => self.backups().last_point = Some(*point),
+            BackupAction::StartRestore(_) if self.view.backups.running_restore().is_some() => {
+                return Err(invalid("another restore is running; wait for it, or cancel it".into()));
+            }
+            BackupAction::StartRestore(restore) => self.backups().restore = Some(Restore::clone(restore)),
+            BackupAction::CreateTopic(topic) => self.create_restored(topic)?,
+            BackupAction::FinishTopic(topic) => {
+                self.backups().holds.entry(*topic).and_modify(|is_restoring| *is_restoring = false);
+            }
+            BackupAction::EndRestore(()) => self.end_restore(None)?,
+            BackupAction::CancelRestore(()) => self.end_restore(Some("it was cancelled"))?,
+            BackupAction::HoldClone(cluster) if *cluster == self.view.backups.held_clone => {}
+            BackupAction::HoldClone(cluster) => {
+                let topics: Vec<u64> = self.view.topics().filter(|one| !one.is_system()).map(|one| one.id.0).collect();
+                let backups = self.backups();
+                topics.into_iter().for_each(|topic| _ = backups.holds.entry(topic).or_default());
+                backups.held_clone.clone_from(cluster);
+            }
+            BackupAction::Release(topic) => {
+                let (index, backups) = (self.applied.0, self.backups());
+                backups.holds.retain(|id, is_restoring| *is_restoring || ![0, *id].contains(topic));
+                backups.releases.retain(|_, _| *topic != 0);
+                backups.releases.insert(*topic, index);
+            }
+        }
+        Ok(())
+    }
+
+    fn backups(&mut self) -> &mut Backups {
+        Arc::make_mut(&mut self.view.backups)
+    }
+
+    fn running_restore(&self) -> Result<&Restore, Error> {
+        self.view.backups.running_restore().ok_or_else(|| invalid("no restore is running".into()))
+    }
+
+    fn create_restored(&mut self, restored: &RestoredTopic) -> Result<(), Error> {
+        if self.running_restore()?.topics.contains_key(&restored.source) {
+            return Ok(());
+        }
+        let mut id = 0;
+        if !restored.creation.is_empty() {
+            // A rejected command must leave no topic behind.
+            let mut draft = self.clone();
+            id = draft.create_as_restored(restored)?.0;
+            *self = draft;
+            self.backups().holds.insert(id, true);
+        }
+        let restore = self.backups().restore.as_mut().expect("it is running");
+        restore.topics.insert(restored.source, id);
+        restore.has_failed |= id == 0;
+        restore.notes.extend_from_slice(&restored.notes);
+        restore.notes.truncate(MAX_NOTES);
+        Ok(())
+    }
+
+    fn create_as_restored(&mut self, restored: &RestoredTopic) -> Result<TopicId, Error> {
+        let Ok(creation @ Command::CreateTopic { .. }) = Command::decode(&restored.creation) else {
+            return Err(invalid("a restored topic needs the command that creates it".into()));
+        };
+        let Outcome::TopicCreated { topic: id } = self.create_topic(&creation)? else {
+            unreachable!("that is its only outcome")
+        };
+        let mut topic = TopicView::clone(self.view.topic(id).expect("it was just created"));
+        let sizes = restored.expansions.iter().map(|fences| fences.offsets.len()).chain([topic.partitions.len()]);
+        if !std::iter::once(0).chain(sizes).is_sorted_by(|before, after| before < after)
+            || restored.expansions.len() > MAX_GROWTHS_PER_TOPIC
+            || restored.work_groups.len() > MAX_WORK_GROUPS
+        {
+            return Err(invalid(format!("topic {} has invalid expansions or too many work groups", topic.name)));
+        }
+        for (fences, version) in restored.expansions.iter().zip(2..) {
+            let fences: Vec<_> = fences.offsets.iter().copied().map(Offset).collect();
+            topic.growths.push(Growth { version, before: fences.len() as u32, fences });
+            topic.partitioning_version = version;
+        }
+        let name = lockgate_wire::name::TopicName::parse(&topic.name)?;
+        for group in restored.work_groups.values().filter(|group| !group.overrides.is_empty()) {
+            super::check_dead_letter(&name, &work_group::with_overrides(&topic, &group.overrides)?)?;
+        }
+        topic.work_groups = Arc::new(restored.work_groups.clone());
+        self.view.put_topic(topic);
+        Ok(id)
+    }
+
+    fn end_restore(&mut self, failure: Option<&str>) -> Result<(), Error> {
+        let created = self.running_restore()?.topics.values().copied().map(TopicId);
+        let (unfinished, others): (Vec<_>, Vec<_>) = created.partition(|id| self.view.backups.is_restoring(*id));
+        let was_deleted = others.iter().any(|id| self.view.deleted_topics().contains(id.0));
+        let failure = failure.or(was_deleted.then_some("a topic was deleted while the restore was running"));
+        unfinished.into_iter().for_each(|id| self.view.delete_topic(id));
+        let restore = self.backups().restore.as_mut().expect("it is running");
+        (restore.is_done, restore.has_failed) = (true, restore.has_failed || failure.is_some());
+        restore.notes.splice(..0, failure.map(str::to_owned));
+        restore.notes.truncate(MAX_NOTES);
+        restore.topics.clear();
+        Ok(())
+    }
+}

@@ -1,0 +1,221 @@
+//! The catalog's record of backups and restores, and its changes. These types are also their stored form.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::{TopicId, WallMs};
+use prost::{Message, Oneof};
+
+use crate::change::ClusterChange;
+use crate::work_group::WorkGroup;
+use crate::{ClusterView, Command, TopicView};
+
+/// The most notes of one restore.
+pub const MAX_NOTES: usize = 100;
+/// The ids of restored work groups start here. No catalog index gets this far.
+const RESTORED_GROUP_IDS: u64 = 1 << 52;
+
+/// See the module.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Backups {
+    /// Use [`ClusterView::archive`], which ignores that of a clone's source.
+    #[prost(message, optional, tag = "1")]
+    pub archive: Option<Archive>,
+    /// It may be in an earlier archive.
+    #[prost(message, optional, tag = "2")]
+    pub last_point: Option<CompletedPoint>,
+    /// The latest restore.
+    #[prost(message, optional, tag = "3")]
+    pub restore: Option<Restore>,
+    /// The topics whose retention is on hold, each with whether it is still being restored.
+    #[prost(btree_map = "uint64, bool", tag = "4")]
+    pub holds: BTreeMap<u64, bool>,
+    /// The id of the last clone whose topics were put on hold.
+    #[prost(bytes = "vec", tag = "5")]
+    pub held_clone: Vec<u8>,
+    /// The catalog index of each topic's last release. Topic 0 stands for all.
+    #[prost(btree_map = "uint64, uint64", tag = "6")]
+    pub releases: BTreeMap<u64, u64>,
+}
+
+/// A cluster's directory in its object store.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Archive {
+    /// Its name.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The cluster that opened it.
+    #[prost(bytes = "vec", tag = "2")]
+    pub cluster: Vec<u8>,
+    /// This cluster has written no point with a higher number.
+    #[prost(uint64, tag = "3")]
+    pub reserved: u64,
+}
+
+/// A point that is whole in the store.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct CompletedPoint {
+    /// Its archive.
+    #[prost(fixed64, tag = "1")]
+    pub archive: u64,
+    /// Its number there.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// It has everything that was acknowledged before this time…
+    #[prost(int64, tag = "3")]
+    pub time_ms: i64,
+    /// …and for large caches, before this one.
+    #[prost(int64, tag = "4")]
+    pub cache_time_ms: i64,
+    /// The operator asked for it.
+    #[prost(bool, tag = "5")]
+    pub is_manual: bool,
+}
+
+/// A restore, which each catalog leader continues until it is done.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Restore {
+    /// The id of the job that started it.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The store's URL; empty: the cluster's own.
+    #[prost(string, tag = "2")]
+    pub source: String,
+    /// The key of the point's root object.
+    #[prost(string, tag = "3")]
+    pub root: String,
+    /// The full name of the one topic to restore; empty: the whole cluster.
+    #[prost(string, tag = "4")]
+    pub topic: String,
+    /// That topic's new full name.
+    #[prost(string, tag = "5")]
+    pub name: String,
+    /// The new id of each topic that has been created, by its id in the point; 0: it was left out.
+    #[prost(btree_map = "uint64, uint64", tag = "6")]
+    pub topics: BTreeMap<u64, u64>,
+    /// It has ended.
+    #[prost(bool, tag = "7")]
+    pub is_done: bool,
+    /// It was cancelled, or a topic was left out.
+    #[prost(bool, tag = "8")]
+    pub has_failed: bool,
+    /// What differs from the source.
+    #[prost(string, repeated, tag = "9")]
+    pub notes: Vec<String>,
+}
+
+/// Requires [`BACKUPS`](crate::features::BACKUPS).
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BackupChange {
+    /// Always present in a decoded command.
+    #[prost(oneof = "BackupAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    pub action: Option<BackupAction>,
+}
+
+/// See [`BackupChange`].
+#[derive(Clone, PartialEq, Eq, Oneof)]
+pub enum BackupAction {
+    /// Continues in the archive with this id.
+    #[prost(fixed64, tag = "1")]
+    Open(u64),
+    /// Reserves a point's number, which has to be a new one.
+    #[prost(uint64, tag = "2")]
+    Reserve(u64),
+    /// Records a point.
+    #[prost(message, tag = "3")]
+    Complete(CompletedPoint),
+    /// Starts a restore, unless one is running.
+    #[prost(message, boxed, tag = "4")]
+    StartRestore(Box<Restore>),
+    /// Creates a topic, which takes no requests until its data is restored.
+    #[prost(message, boxed, tag = "5")]
+    CreateTopic(Box<RestoredTopic>),
+    /// This topic's data is restored.
+    #[prost(uint64, tag = "6")]
+    FinishTopic(u64),
+    /// Ends the restore. Topics that are not finished are deleted.
+    #[prost(message, tag = "7")]
+    EndRestore(()),
+    /// The same at the operator's request.
+    #[prost(message, tag = "8")]
+    CancelRestore(()),
+    /// Puts every topic on hold, once for the clone with this id.
+    #[prost(bytes = "vec", tag = "9")]
+    HoldClone(Vec<u8>),
+    /// Ends this topic's hold; 0: every topic's.
+    #[prost(uint64, tag = "10")]
+    Release(u64),
+}
+
+impl BackupAction {
+    /// The command.
+    pub fn at(self, time: WallMs) -> Command {
+        Command::ChangeCluster { change: ClusterChange::Backup(BackupChange { action: Some(self) }), time }
+    }
+}
+
+/// See [`BackupAction::CreateTopic`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RestoredTopic {
+    /// Its id in the point.
+    #[prost(uint64, tag = "1")]
+    pub source: u64,
+    /// An encoded [`Command::CreateTopic`]; empty: the topic is left out.
+    #[prost(bytes = "vec", tag = "2")]
+    pub creation: Vec<u8>,
+    /// The fences of each partition expansion, oldest first.
+    #[prost(message, repeated, tag = "3")]
+    pub expansions: Vec<Fences>,
+    /// With the ids of [`TopicView::restored_groups`].
+    #[prost(btree_map = "string, message", tag = "4")]
+    pub work_groups: BTreeMap<String, WorkGroup>,
+    /// For the restore's notes.
+    #[prost(string, repeated, tag = "5")]
+    pub notes: Vec<String>,
+}
+
+/// See [`Growth::fences`](crate::Growth).
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Fences {
+    /// One per partition before the expansion.
+    #[prost(uint64, repeated, tag = "1")]
+    pub offsets: Vec<u64>,
+}
+
+impl Backups {
+    /// The restore that is running.
+    pub fn running_restore(&self) -> Option<&Restore> {
+        self.restore.as_ref().filter(|restore| !restore.is_done)
+    }
+
+    /// Whether this topic's data is still being restored.
+    pub fn is_restoring(&self, topic: TopicId) -> bool {
+        self.holds.get(&topic.0) == Some(&true)
+    }
+
+    /// Whether the operator has released this topic after a catalog version.
+    pub fn is_released_since(&self, topic: TopicId, version: u64) -> bool {
+        [0, topic.0].iter().any(|id| self.releases.get(id).is_some_and(|at| *at > version))
+    }
+}
+
+impl ClusterView {
+    /// The archive that this cluster writes to.
+    pub fn archive(&self) -> Option<&Archive> {
+        self.backups.archive.as_ref().filter(|archive| archive.cluster == self.cluster_id.0)
+    }
+}
+
+impl TopicView {
+    /// Whether a work group with this id was created no later than this version of the topic.
+    pub fn has_seen_group(&self, id: u64) -> bool {
+        id <= self.version || id >= RESTORED_GROUP_IDS
+    }
+
+    /// Its work groups as a restored copy has them. Their own ids could recur as indexes of the other catalog.
+    pub fn restored_groups(&self) -> BTreeMap<String, WorkGroup> {
+        let renumber = |((name, group), id): ((&String, &WorkGroup), u64)| {
+            (name.clone(), WorkGroup { id: if group.id == 0 { 0 } else { id }, ..group.clone() })
+        };
+        self.work_groups.iter().zip(RESTORED_GROUP_IDS..).map(renumber).collect()
+    }
+}

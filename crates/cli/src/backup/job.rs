@@ -1,0 +1,110 @@
+//! The polling protocol of `message Backup`, continued across leader changes and broker restarts.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
+
+use lockgate_client::core::Resend;
+use lockgate_client::{Client, ClientError};
+use lockgate_wire::ErrorKind;
+use lockgate_wire::proto::{self, BackupAction, BackupOk, BackupStatus};
+use tokio::time::{Instant, sleep};
+
+use crate::args::Global;
+use crate::{escape, output};
+
+/// The pause between polls doubles from the first to the second.
+const POLL_MIN: Duration = Duration::from_millis(50);
+pub(super) const POLL_MAX: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a command waits for its first response, and for a later one.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
+/// A shorter outage is not reported.
+const OUTAGE_NOTICE: Duration = Duration::from_secs(2);
+
+/// Reports a recurring message when it changes.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// Empty if there is none now.
+    pub(super) last: String,
+}
+
+impl Changes {
+    pub(super) fn note(&mut self, global: &Global, label: &str, message: &str) {
+        if message != self.last {
+            message.clone_into(&mut self.last);
+            if !message.is_empty() {
+                output::note(global, format!("{label}: {}", escape::message(message)));
+            }
+        }
+    }
+}
+
+/// One command's requests.
+pub(super) struct Job<'a> {
+    client: &'a Client,
+    global: &'a Global,
+    /// Whether a broker has accepted a request.
+    pub(super) is_accepted: bool,
+}
+
+impl<'a> Job<'a> {
+    pub(super) fn new(client: &'a Client, global: &'a Global) -> Self {
+        Self { client, global, is_accepted: false }
+    }
+
+    pub(super) async fn status(&mut self) -> Result<BackupStatus, ClientError> {
+        Ok(self.send(super::request(BackupAction::Status)).await?.status.unwrap_or_default())
+    }
+
+    /// Starts the job, and polls until it is done. `progress` gets every earlier response.
+    pub(super) async fn run(
+        &mut self,
+        request: proto::Backup,
+        mut progress: impl FnMut(&BackupOk),
+    ) -> Result<BackupOk, ClientError> {
+        let mut request = proto::Backup { job: RandomState::new().hash_one(std::process::id()).max(1), ..request };
+        let mut pause = POLL_MIN;
+        loop {
+            let response = self.send(request.clone()).await?;
+            if response.is_done {
+                return Ok(response);
+            }
+            progress(&response);
+            request.is_poll = true;
+            sleep(pause).await;
+            pause = POLL_MAX.min(2 * pause);
+        }
+    }
+
+    /// Retries until a broker responds. The job's id makes that safe.
+    async fn send(&mut self, mut request: proto::Backup) -> Result<BackupOk, ClientError> {
+        let limit = if self.is_accepted { OUTAGE_TIMEOUT } else { FIRST_RESPONSE_TIMEOUT };
+        let (begin, mut outages) = (Instant::now(), Changes::default());
+        loop {
+            let error = match self.client.request::<_, BackupOk>(&request, REQUEST_TIMEOUT, Resend::Safe).await {
+                Ok((response, _)) => {
+                    self.is_accepted = true;
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
+            let why = match &error {
+                // A new leader does not know the job.
+                ClientError::Refused(refusal) if refusal.kind == ErrorKind::Recovering => {
+                    request.is_poll = false;
+                    refusal.message.clone()
+                }
+                ClientError::Unavailable { last, .. } | ClientError::OutcomeUnknown { last } => last.clone(),
+                _ => return Err(error),
+            };
+            if begin.elapsed() >= limit {
+                return Err(error);
+            }
+            if begin.elapsed() >= OUTAGE_NOTICE {
+                outages.note(self.global, "waiting for the cluster", &why);
+            }
+            sleep(POLL_MAX).await;
+        }
+    }
+}

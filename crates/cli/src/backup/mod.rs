@@ -1,0 +1,176 @@
+//! `lockgate backup`: backups in object storage, and restores from it. The brokers do the work.
+
+mod job;
+mod restore;
+mod view;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use lockgate_client::ClientError;
+use lockgate_wire::proto::{self, BackupAction, BackupOk, BackupPoint};
+use serde_json::json;
+
+use self::job::{Changes, Job};
+pub(crate) use self::view::{status_json, status_text};
+use crate::args::Global;
+use crate::connect::{self, connect};
+use crate::failure::Failure;
+use crate::output::{self, count};
+use crate::time::time_text;
+use crate::units::{self, MAX_SECONDS};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Generate the key that encrypts backups, for object_store.key_file
+    Key {
+        /// The new file, readable only by its owner
+        #[arg(long, value_name = "F")]
+        file: PathBuf,
+    },
+    /// Show the last backup point, the latest restore and retention holds
+    Status,
+    /// Create a backup point, and wait until it is complete
+    Create(Create),
+    /// List the backup points in a store
+    List {
+        #[command(flatten)]
+        source: Source,
+        /// Only points that have this topic
+        #[arg(long, value_name = "T", value_parser = NonEmptyStringValueParser::new())]
+        topic: Option<String>,
+    },
+    /// Download and check every object of a backup point
+    Verify {
+        #[command(flatten)]
+        source: Source,
+        /// The point; defaults to the newest
+        #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+        point: Option<String>,
+    },
+    /// Restore a backup point into a cluster without topics, or one topic into any cluster
+    Restore(restore::Restore),
+    /// Let retention delete old records of restored or cloned topics again
+    Release {
+        /// Only this topic
+        #[arg(long, value_name = "T", value_parser = NonEmptyStringValueParser::new())]
+        topic: Option<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Start a new archive, and upload everything again
+    #[arg(long)]
+    full: bool,
+    /// How long to wait; the backup continues afterwards
+    #[arg(long, value_name = "D", default_value = "1h", value_parser = units::duration(1..=MAX_SECONDS * 1_000))]
+    timeout: Duration,
+}
+
+/// The store to read.
+#[derive(Debug, Args)]
+pub(crate) struct Source {
+    /// URL of the store, which the brokers read with their key and credentials; defaults to object_store.url
+    #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
+    from: Option<String>,
+}
+
+impl Source {
+    fn request(&self, action: BackupAction) -> proto::Backup {
+        proto::Backup { from: self.from.clone().unwrap_or_default(), ..request(action) }
+    }
+}
+
+pub(crate) fn run(command: BackupCommand, global: &Global) -> Result<(), Failure> {
+    match command {
+        BackupCommand::Key { file } => key(&file, global),
+        BackupCommand::Status => connect::run(global, status(global)),
+        BackupCommand::Create(args) => connect::run(global, create(&args, global)),
+        BackupCommand::List { source, topic } => connect::run(global, list(&source, topic, global)),
+        BackupCommand::Verify { source, point } => connect::run(global, verify(&source, point, global)),
+        BackupCommand::Restore(args) => connect::run(global, restore::run(&args, global)),
+        BackupCommand::Release { topic } => connect::run(global, release(topic, global)),
+    }
+}
+
+fn request(action: BackupAction) -> proto::Backup {
+    proto::Backup { action: action as i32, ..Default::default() }
+}
+
+async fn execute(request: proto::Backup, global: &Global) -> Result<BackupOk, Failure> {
+    let client = connect(global).await?;
+    Ok(Job::new(&client, global).run(request, |_| ()).await?)
+}
+
+/// The point that a finished job is about.
+fn point_of(response: &BackupOk) -> Result<&BackupPoint, ClientError> {
+    response.points.first().ok_or_else(|| ClientError::Protocol("the response names no backup point".into()))
+}
+
+fn key(file: &Path, global: &Global) -> Result<(), Failure> {
+    let name = file.display().to_string();
+    lockgate_server::create_backup_key(file).map_err(Failure::io(format!("writing the key to {name}")))?;
+    let text = || {
+        format!(
+            "wrote a backup key to {name}; set object_store.key_file to it on every node, and keep a copy outside the \
+             cluster: no backup can be restored without it"
+        )
+    };
+    output::confirm(global, text, || json!({ "file": name }))
+}
+
+async fn status(global: &Global) -> Result<(), Failure> {
+    let status = Job::new(&connect(global).await?, global).status().await?;
+    output::print(global, || status_text(&status), || status_json(&status))
+}
+
+async fn create(args: &Create, global: &Global) -> Result<(), Failure> {
+    let client = connect(global).await?;
+    let (mut job, mut errors) = (Job::new(&client, global), Changes::default());
+    let request = proto::Backup { is_full: args.full, ..request(BackupAction::Create) };
+    let report = |response: &BackupOk| {
+        errors.note(global, "waiting", response.status.as_ref().map_or("", |status| status.error.as_str()));
+    };
+    let ended = tokio::time::timeout(args.timeout, job.run(request, report)).await;
+    let Ok(response) = ended else {
+        let why = if errors.last.is_empty() { "see `lockgate backup status`" } else { errors.last.as_str() };
+        let what = format!("the backup is not complete after {:?} (--timeout), and continues: {why}", args.timeout);
+        return Err(Failure::Incomplete { what, unknown: false });
+    };
+    let response = response?;
+    let point = point_of(&response)?;
+    if !global.json {
+        output::note(global, format!("the point has everything acknowledged before {}", time_text(point.time_ms)));
+    }
+    output::print(global, || point.id.clone(), || json!({ "id": point.id, "time_ms": point.time_ms }))
+}
+
+async fn list(source: &Source, topic: Option<String>, global: &Global) -> Result<(), Failure> {
+    let request = proto::Backup { topic: topic.unwrap_or_default(), ..source.request(BackupAction::List) };
+    let points = execute(request, global).await?.points;
+    output::print(global, || view::points_text(&points), || view::points_json(&points))
+}
+
+async fn verify(source: &Source, point: Option<String>, global: &Global) -> Result<(), Failure> {
+    let request = proto::Backup { point: point.unwrap_or_default(), ..source.request(BackupAction::Verify) };
+    let response = execute(request, global).await?;
+    let id = &point_of(&response)?.id;
+    output::print(global, || view::verified_text(id, &response), || view::verified_json(id, &response))?;
+    if response.problem_count == 0 {
+        return Ok(());
+    }
+    Err(Failure::Damaged(format!(
+        "point {id} has {}; replace them from a copy of the store, or run `lockgate backup create --full`",
+        count(response.problem_count, "missing or damaged object")
+    )))
+}
+
+async fn release(topic: Option<String>, global: &Global) -> Result<(), Failure> {
+    let which = topic.as_ref().map_or_else(|| "all topics".to_owned(), |topic| format!("topic {topic}"));
+    let request = proto::Backup { topic: topic.unwrap_or_default(), ..request(BackupAction::Release) };
+    let status = execute(request, global).await?.status.unwrap_or_default();
+    output::confirm(global, || format!("retention applies to {which}"), || status_json(&status))
+}

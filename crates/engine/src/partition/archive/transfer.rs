@@ -1,0 +1,147 @@
+//! A partition's requests to an object store, each repeated until it succeeds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_backup::UniqueIds;
+use lockgate_backup::store::{Failure, Operation, Outcome, Request, Response};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
+
+use crate::api::output::ObjectToken;
+use crate::runtime::{ObjectOwner, UploadSlot};
+use crate::service::archive::{Action, ArchiveChange};
+use crate::service::{Change, Leader, PROPOSE_AGAIN_MS};
+
+/// The pause after a failure doubles from this.
+const RETRY_MS: u64 = 250;
+const RETRY_MS_MAX: u64 = 8_000;
+/// How soon a partition looks for a free upload slot again.
+const SLOT_RETRY_MS: u64 = 25;
+/// A request that takes this long is reported.
+const SLOW_MS: u64 = 15_000;
+
+/// What the parts of an [`Archiver`](super::Archiver) share.
+#[derive(Default)]
+pub(super) struct Io {
+    /// The results since the last run.
+    pub(super) outcomes: BTreeMap<ObjectToken, Outcome>,
+    /// When to run again without a result.
+    pub(super) deadline: Option<MonoTime>,
+    pub(super) ids: UniqueIds,
+    /// The last command that was proposed.
+    pub(super) proposed: LogIndex,
+    /// The last entry with restored batches.
+    pub(super) loaded: LogIndex,
+    /// What has held up the last run.
+    pub(super) error: Option<String>,
+}
+
+impl Io {
+    pub(super) fn wake_at(&mut self, at: MonoTime) {
+        self.deadline = Some(self.deadline.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    pub(super) fn slot(&mut self, cx: &Leader<'_>, is_awaited: bool) -> Option<UploadSlot> {
+        let slot = cx.env.uploads.slot(is_awaited);
+        if slot.is_none() {
+            self.wake_at(cx.now().plus_ms(SLOT_RETRY_MS));
+        }
+        slot
+    }
+
+    /// Whether the state shows every command that was proposed.
+    pub(super) fn is_applied(&self, cx: &Leader<'_>) -> bool {
+        cx.state.index >= self.proposed
+    }
+
+    pub(super) fn propose(&mut self, cx: &mut Leader<'_>, action: Action) -> bool {
+        self.propose_change(cx, Change::Archive(ArchiveChange { action: Some(action) }))
+    }
+
+    pub(super) fn propose_change(&mut self, cx: &mut Leader<'_>, change: Change) -> bool {
+        let result = cx.propose(change);
+        self.check(cx, result).map(|index| self.proposed = index).is_some()
+    }
+
+    /// Takes the result of a proposal. One that has failed is to be repeated.
+    pub(super) fn check<T>(&mut self, cx: &Leader<'_>, result: Result<T, Error>) -> Option<T> {
+        if let Err(error) = &result {
+            self.wake_at(cx.now().plus_ms(PROPOSE_AGAIN_MS));
+            if matches!(error.kind, ErrorKind::StorageFull | ErrorKind::StorageFailed) {
+                self.error = Some(error.message.clone());
+            }
+        }
+        result.ok()
+    }
+}
+
+/// See the module.
+pub(super) struct Transfer {
+    request: Request,
+    /// The request in flight.
+    token: Option<ObjectToken>,
+    /// When that was sent, or when the next one is due.
+    time: MonoTime,
+    retry_ms: u64,
+    response: Option<Response>,
+    failure: Option<Failure>,
+    slot: Option<UploadSlot>,
+}
+
+impl Transfer {
+    pub(super) fn put(key: String, pieces: Vec<Bytes>, slot: UploadSlot) -> Self {
+        Self { slot: Some(slot), ..Self::new(None, Operation::Put { key, pieces }) }
+    }
+
+    /// `source` is a store's URL, or empty for the cluster's own.
+    pub(super) fn get(source: &str, key: String) -> Self {
+        Self::new((!source.is_empty()).then(|| source.into()), Operation::Get { key })
+    }
+
+    fn new(source: Option<Arc<str>>, operation: Operation) -> Self {
+        let (request, time) = (Request { source, operation }, MonoTime::default());
+        Self { request, token: None, time, retry_ms: RETRY_MS, response: None, failure: None, slot: None }
+    }
+
+    /// Advances it, and returns whether it is done. Call it in every run, or its result is lost.
+    pub(super) fn poll(&mut self, cx: &mut Leader<'_>, io: &mut Io) -> bool {
+        if let Some(outcome) = self.token.and_then(|token| io.outcomes.remove(&token)) {
+            (self.token, self.time) = (None, cx.now().plus_ms(self.retry_ms));
+            self.retry_ms = (2 * self.retry_ms).min(RETRY_MS_MAX);
+            (self.response, self.failure) = (outcome.as_ref().ok().cloned(), outcome.err());
+        }
+        if self.response.is_some() {
+            if let Operation::Put { pieces, .. } = &mut self.request.operation {
+                (*pieces, self.slot) = (Vec::new(), None);
+            }
+            return true;
+        }
+        if self.token.is_none() && self.time <= cx.now() {
+            self.token = Some(cx.outbox.object(ObjectOwner::Partition(cx.id), self.request.clone()));
+            self.time = cx.now();
+        }
+        let is_slow = cx.now().ms_since(self.time) >= SLOW_MS;
+        if !is_slow {
+            io.wake_at(if self.token.is_some() { self.time.plus_ms(SLOW_MS) } else { self.time });
+        }
+        let slow =
+            || is_slow.then(|| format!("no response for {} s to: {:?}", SLOW_MS / 1_000, self.request.operation));
+        io.error = self.failure.as_ref().map(|failure| failure.message.clone()).or_else(slow).or(io.error.take());
+        false
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.response.is_some()
+    }
+
+    /// What a get has returned.
+    pub(super) fn object(&self) -> Option<Bytes> {
+        self.response.clone().map(Response::into_object)
+    }
+
+    /// The last failure, if only an operator can remedy it.
+    pub(super) fn lasting_failure(&self) -> Option<&Failure> {
+        self.failure.as_ref().filter(|failure| !failure.is_transient())
+    }
+}

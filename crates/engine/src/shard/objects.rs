@@ -1,0 +1,59 @@
+//! Results from object stores and reads of logs, dispatched to the components that wait for them.
+
+use lockgate_backup::store::{Outcome, Response};
+
+use super::Shard;
+use crate::api::output::{FileToken, ObjectToken};
+use crate::log::Fetched;
+use crate::runtime::{FileOwner, ObjectOwner};
+
+impl Shard {
+    pub(super) fn object_done(&mut self, token: ObjectToken, outcome: Outcome) {
+        let metrics = &mut self.outbox.metrics.backup;
+        metrics.failures += u64::from(outcome.is_err());
+        if let Ok(Response::Object(bytes)) = &outcome {
+            metrics.downloaded_bytes += bytes.len() as u64;
+        }
+        let Some((owner, sent_bytes)) = self.outbox.objects.complete(token) else {
+            return self.outbox.bug("an object store request finished that was never started");
+        };
+        metrics.uploaded_bytes += if outcome.is_ok() { sent_bytes } else { 0 };
+        match owner {
+            ObjectOwner::Marker => {
+                let before = self.env.archive();
+                self.objects.marker.done(&mut self.env, outcome);
+                if self.env.archive() != before {
+                    self.replicas.wake(|partition| partition.replica.is_serving());
+                }
+            }
+            ObjectOwner::Coordinator => {
+                self.metadata
+                    .iter_mut()
+                    .zip([outcome])
+                    .for_each(|(one, outcome)| one.backups.object_done(token, outcome));
+            }
+            ObjectOwner::Partition(id) => self.replicas.with(id, |partition| partition.object_done(token, outcome)),
+            ObjectOwner::Reads => self.objects.reads.downloaded(&self.env, token, outcome),
+        }
+    }
+
+    pub(super) fn tick_objects(&mut self) {
+        self.objects.marker.run(&self.env, &mut self.outbox);
+        for (token, owner, result) in self.objects.reads.run(&self.env, &mut self.outbox) {
+            self.read_done(token, owner, Fetched::Remote(result));
+        }
+        self.with_metadata(|metadata, cx| metadata.tick_backups(cx));
+    }
+
+    pub(super) fn read_done(&mut self, token: FileToken, owner: FileOwner, result: Fetched) {
+        let (env, outbox, raft, replicas) = (&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas);
+        match owner {
+            FileOwner::Read(id, reader) => {
+                replicas.with(id, |one| one.read_done(env, outbox, raft, (reader, token), result))
+            }
+            FileOwner::Messages(id) => replicas.with(id, |one| one.service_read_done(env, outbox, raft, token, result)),
+            FileOwner::Upload(id) => replicas.with(id, |one| one.upload_read_done(env, outbox, raft, token, result)),
+            _ => outbox.bug("a log was read for a component that reads none"),
+        }
+    }
+}
