@@ -313,6 +313,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use the metadata database"
           description: Its log gives the reason. Metadata changes fail while no controller can use the database.
+      - alert: LockgateBackupOverdue
+        expr: max by (job) (lockgate_backup_overdue) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has no recent backup"
+          description: "`lockgate backup status` shows the last backup point, and what delays the next."
 
   - name: lockgate-info
     rules:

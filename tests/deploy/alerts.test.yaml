@@ -58,6 +58,8 @@ tests:
       - series: 'lockgate_peer_certificate_expires_at_seconds{job="PeerCertificateExpiring"}'
         values: 1300000x9 1200000x29 9000000x40
       - { series: 'lockgate_metadata_database_unavailable{job="MetadataDatabaseUnavailable"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_backup_overdue{job="BackupOverdue",instance="a"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_backup_overdue{job="BackupOverdue",instance="b"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_internal_errors_total{job="InternalErrors"}', values: 0x9 1x70 }
       - { series: 'lockgate_group_lag_seconds{job="GroupFallingBehind"}', values: 1x9 400x29 1x40 }
       - { series: 'lockgate_queue_ready_age_seconds{job="QueueFallingBehind"}', values: 1x9 400x29 1x40 }
@@ -108,6 +110,7 @@ tests:
           - { labels: '{alertname="LockgatePeersUnreachable",job="PeersUnreachable"}', value: 1 }
           - { labels: '{alertname="LockgateDeadLetterBacklog",job="DeadLetterBacklog"}', value: 1 }
           - { labels: '{alertname="LockgateMetadataDatabaseUnavailable",job="MetadataDatabaseUnavailable"}', value: 1 }
+          - { labels: '{alertname="LockgateBackupOverdue",job="BackupOverdue"}', value: 1 }
       - expr: *new
         eval_time: 12m
         exp_samples:

@@ -10,7 +10,7 @@ from launcher import BINARY
 
 from support import chart, image
 from support.chart import pods, render, selected
-from support.layouts import DISKLESS, EVERY_OPTION, LAYOUTS, SEPARATE
+from support.layouts import BACKUP, DISKLESS, EVERY_OPTION, LAYOUTS, OBJECT_STORE, SEPARATE
 from support.tools import run
 
 PUBLIC = {"lockgate-broker-101"}
@@ -151,6 +151,38 @@ def test_only_controllers_get_the_databases_client_certificate() -> None:
         assert ("/etc/lockgate/postgres-client" in paths) == (name in CONTROLLERS)
 
 
+def test_every_node_gets_the_object_store_with_its_key_and_credentials():
+    manifests = render({**SEPARATE, "objectStore": OBJECT_STORE, "backup": BACKUP})
+    for pod in pods(manifests).values():
+        pool, (container,) = pod["metadata"]["labels"]["lockgate/pool"], pod["spec"]["containers"]
+        config = tomllib.loads(manifests["ConfigMap"]["lockgate"]["data"][f"{pool}.toml"])
+        assert config["backup"] == {"interval": "30s", "cache_interval": "1h30m", "retention": "30d"}
+        assert config["object_store"] == {
+            "url": "s3://backups/lockgate",
+            "endpoint": "http://store.example:9000",
+            "region": "eu-west-1",
+            "key_file": "/etc/lockgate/object-store/key",
+            "cache_bytes": "64MiB",
+        }
+        (secret,) = [volume["secret"] for volume in pod["spec"]["volumes"] if volume["name"] == "object-store"]
+        assert (secret["secretName"], secret["items"]) == ("backup-key", [{"key": "key", "path": "key"}])
+        assert "/etc/lockgate/object-store" in [mount["mountPath"] for mount in container["volumeMounts"]]
+        assert container["envFrom"] == [{"secretRef": {"name": "store"}}]
+
+
+def test_a_restore_with_a_workload_identity_needs_no_url_and_no_credentials():
+    manifests = render({"objectStore": {"keySecretName": "backup-key"}, "serviceAccountName": "restorer"})
+    config = tomllib.loads(manifests["ConfigMap"]["lockgate"]["data"]["broker.toml"])
+    assert config["object_store"] == {"key_file": "/etc/lockgate/object-store/key"}
+    for pod in pods(manifests).values():
+        assert pod["spec"]["serviceAccountName"] == "restorer"
+        assert "envFrom" not in pod["spec"]["containers"][0]
+
+
+def test_the_values_of_a_chart_without_backups_still_render():
+    assert render({"objectStore": None, "backup": None}) == render({})
+
+
 def test_the_longest_name_fits_a_stateful_set():
     assert max(map(len, render(SEPARATE, "a" * 32)["StatefulSet"])) == 52
     assert "at most 41" in chart.template(SEPARATE, "a" * 33).stderr
@@ -186,6 +218,12 @@ BAD_VALUES = [
     ({"settings": {"metadata.postgres_url": "postgres://db"}}, "use the values under metadata"),
     ({**DISKLESS, "metadata": {"backend": "raft"}}, "controllers.storage.persistent is false"),
     ({"metadata": DISKLESS["metadata"], "brokers": {"storage": {"persistent": False}}}, "brokers.storage.persistent"),
+    ({"objectStore": {"url": "s3://backups"}}, "set objectStore.keySecretName"),
+    ({"objectStore": {**OBJECT_STORE, "url": "s3://id:secret@backups"}}, "url"),
+    ({"objectStore": {**OBJECT_STORE, "endpoint": "store.example:9000"}}, "endpoint"),
+    ({"backup": {"retention": "a week"}}, "retention"),
+    ({"settings": {"object_store": {"url": "s3://backups"}}}, "use the values under objectStore"),
+    ({"brokers": {"settings": {"backup.interval": "5m"}}}, "use the values under backup"),
     ({"cluster": {"removedNodes": ["broker-4"]}}, "removedNodes"),
     ({"podDisruptionBudget": {"rollingUpdates": True}}, "needs Kubernetes 1.30 or later"),
     ({"podDisruptionBudget": {"rollingUpdates": True, "enabled": False}}, "set podDisruptionBudget.enabled"),

@@ -40,6 +40,29 @@ metadata:
     # An existing Secret whose tls.crt and tls.key are mounted in /etc/lockgate/postgres-client, for sslcert and sslkey.
     clientSecretName: ""
 
+# The store for backups and tiered streams; see docs/operations/object-storage.md.
+objectStore:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY. Setting it turns backups on.
+  url: ""
+  # The URL of an S3-compatible server or an emulator.
+  endpoint: ""
+  region: ""
+  # An existing Secret with the file of `lockgate backup key` under the key `key`. Without a URL, it allows restores.
+  keySecretName: ""
+  # An existing Secret whose entries become environment variables, such as AWS_ACCESS_KEY_ID. For workload identity, set
+  # serviceAccountName instead.
+  credentialsSecretName: ""
+  # Each pod's memory for reads of tiered records. Default: 256MiB.
+  cacheBytes: ""
+
+backup:
+  # The time between backup points. Default: 1m.
+  interval: ""
+  # The time between snapshots of cache partitions above 16 MiB. Default: 15m.
+  cacheInterval: ""
+  # How long backup points are kept. Default: 7d.
+  retention: ""
+
 # Public brokers: the endpoints of the client Service. Node ids start at 1, or at 101 with dedicated controllers.
 brokers:
   replicas: 3
@@ -180,6 +203,7 @@ securityContext:
 podAnnotations: {}
 podLabels: {}
 priorityClassName: ""
+# An existing ServiceAccount, such as one with a workload identity for the object store.
 serviceAccountName: ""
 extraEnv: []
 extraVolumes: []

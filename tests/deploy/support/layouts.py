@@ -21,6 +21,15 @@ TLS = {
     "peer": {"secretName": "peer-tls"},
     "admin": {"secretName": "admin-tls"},
 }
+OBJECT_STORE = {
+    "url": "s3://backups/lockgate",
+    "endpoint": "http://store.example:9000",
+    "region": "eu-west-1",
+    "keySecretName": "backup-key",
+    "credentialsSecretName": "store",
+    "cacheBytes": "64MiB",
+}
+BACKUP = {"interval": "30s", "cacheInterval": "1h30m", "retention": "30d"}
 EVERY_OPTION = {
     **SEPARATE,
     "image": {"repository": "registry.example/lockgate", "tag": "1", "pullSecrets": ["registry"]},
@@ -40,6 +49,8 @@ EVERY_OPTION = {
     },
     "internalListener": {"enabled": True},
     "tls": TLS,
+    "objectStore": OBJECT_STORE,
+    "backup": BACKUP,
     "metrics": {"tokenSecretName": "metrics"},
     "antiAffinity": "preferred",
     "networkPolicy": {"enabled": True, "adminFrom": [{"namespaceSelector": {"matchLabels": {"team": "ops"}}}]},

@@ -86,6 +86,7 @@ the listed keys: a database's Secrets can also hold its CA's private key.
 {{- $all := dict
   "cluster" (dict "name" (include "lockgate.clusterSecret" .root) "keys" (list "secret"))
   "metrics" (dict "name" $values.metrics.tokenSecretName "keys" (list "token"))
+  "object-store" (dict "name" ($values.objectStore).keySecretName "keys" (list "key"))
   "client-tls" (dict "name" $values.tls.client.secretName "keys" (ternary $withCa $pair $values.tls.client.requireClientCertificate))
   "peer-tls" (dict "name" $values.tls.peer.secretName "keys" $withCa)
   "admin-tls" (dict "name" $values.tls.admin.secretName "keys" $pair)

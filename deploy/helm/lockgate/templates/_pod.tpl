@@ -108,6 +108,10 @@ env:
   {{- with $values.extraEnv }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
+{{- with ($values.objectStore).credentialsSecretName }}
+envFrom:
+  - secretRef: { name: {{ quote . }} }
+{{- end }}
 ports:
   - { name: client, containerPort: 7400 }
   - { name: peer, containerPort: 7401 }

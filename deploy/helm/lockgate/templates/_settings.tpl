@@ -21,6 +21,8 @@
   "^(node\\.roles|broker\\.visibility)$" "use controllers.replicas and privateBrokers.replicas"
   "^cluster\\.(nodes|join|secret_file)$" "use the values under cluster"
   "^metadata\\.(backend|postgres_url|postgres_url_file)$" "use the values under metadata"
+  "^object_store\\.(url|endpoint|region|key_file|cache_bytes)$" "use the values under objectStore"
+  "^backup\\.(interval|cache_interval|retention)$" "use the values under backup"
   "^broker\\.advertise$" "use service.advertise"
   "^shards\\.count$" (printf "use %s.shards" .pool.key)
   "^listener\\.internal\\." "use the values under internalListener"
@@ -40,6 +42,21 @@
 {{- end -}}
 {{- if .pool.usesDatabase -}}
 {{- $_ = set $settings "metadata.postgres_url_file" (print "/etc/lockgate/postgres/" $values.metadata.postgres.key) -}}
+{{- end -}}
+{{- /* An upgrade with --reuse-values from an older chart has neither map. */ -}}
+{{- $store := $values.objectStore | default dict -}}
+{{- $backup := $values.backup | default dict -}}
+{{- range $name, $value := dict
+  "object_store.url" $store.url
+  "object_store.endpoint" $store.endpoint
+  "object_store.region" $store.region
+  "object_store.key_file" (and $store.keySecretName "/etc/lockgate/object-store/key")
+  "object_store.cache_bytes" $store.cacheBytes
+  "backup.interval" $backup.interval
+  "backup.cache_interval" $backup.cacheInterval
+  "backup.retention" $backup.retention
+-}}
+{{- if $value }}{{ $_ = set $settings $name $value }}{{ end -}}
 {{- end -}}
 {{- if $values.tls.client.secretName -}}
 {{- $_ = set $settings "tls.cert_file" "/etc/lockgate/client-tls/tls.crt" -}}

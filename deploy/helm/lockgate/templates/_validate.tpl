@@ -29,6 +29,10 @@
 {{- end -}}
 {{- end -}}
 
+{{- if and ($values.objectStore).url (not $values.objectStore.keySecretName) -}}
+{{- fail "objectStore.url is set, but backups are always encrypted; set objectStore.keySecretName to a Secret with the file of `lockgate backup key`" -}}
+{{- end -}}
+
 {{- if and (ne $values.service.type "ClusterIP") (not $values.service.advertise) -}}
 {{- fail (printf "service.type is %s, but clients outside Kubernetes cannot reach the pods; set service.advertise to the host:port that they use" $values.service.type) -}}
 {{- end -}}
