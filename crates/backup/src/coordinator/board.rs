@@ -1,8 +1,10 @@
 //! What the coordinator's tasks tell each other and the operator, and the status that follows from it.
 
+use std::collections::BTreeMap;
+
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::archive::Restore;
-use lockgate_wire::{Error, TopicId, WallMs, proto};
+use lockgate_wire::{Error, PartitionId, TopicId, WallMs, proto};
 
 use crate::BackupSettings;
 use crate::format::{PointName, point_id};
@@ -26,6 +28,10 @@ pub(super) struct Board {
     pub(super) pending_partitions: u32,
     pub(super) point_error: Option<Error>,
     pub(super) collection_error: Option<String>,
+    /// What the steps that are still being repeated have reported.
+    pub(super) step_errors: BTreeMap<PartitionId, String>,
+    /// The archive in which the last verification has found a problem, and a description.
+    pub(super) damage: Option<(u64, String)>,
     /// The progress of the restore with this id.
     pub(super) restore: (u64, proto::RestoreStatus),
 }
@@ -38,11 +44,24 @@ impl Board {
     /// Adds what only the coordinator knows.
     pub(super) fn complete(&self, view: &ClusterView, status: &mut proto::BackupStatus) {
         status.pending_partitions = self.pending_partitions;
+        let step_error = |of_restore: bool| {
+            let mut errors =
+                self.step_errors.iter().filter(|(id, _)| view.backups.is_restoring(id.topic) == of_restore);
+            errors.next().map(|(_, error)| error.clone())
+        };
         let point_error = self.point_error.as_ref().map(|error| error.message.clone());
-        status.error = point_error.or_else(|| self.collection_error.clone()).unwrap_or_default();
+        status.error = step_error(false).or(point_error).or_else(|| self.lasting_error(view)).unwrap_or_default();
         if let Some(restore) = view.backups.restore.as_ref().filter(|restore| restore.id == self.restore.0) {
-            status.restore = Some(describe(restore, self.restore.1.clone()));
+            let mut progress = self.restore.1.clone();
+            progress.error = step_error(true).unwrap_or(progress.error);
+            status.restore = Some(describe(restore, progress));
         }
+    }
+
+    /// A problem of the store that does not keep points from completing.
+    pub(super) fn lasting_error(&self, view: &ClusterView) -> Option<String> {
+        let damage = self.damage.as_ref().filter(|(archive, _)| view.archive().is_some_and(|own| own.id == *archive));
+        damage.map(|(_, message)| message.clone()).or_else(|| self.collection_error.clone())
     }
 }
 

@@ -36,6 +36,12 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
                 board.verified.swap_remove(at.expect("it was pinned"));
             });
             verify::run(reader, &point, &response).await?;
+            if port.view().backups.last_point.is_some_and(|last| last.archive == point.archive) {
+                let problem = response.borrow().problems.first().cloned();
+                let described =
+                    |first| format!("`lockgate backup verify` has found point {} damaged: {first}", point.id());
+                port.board().damage = problem.map(|first| (point.archive, described(first)));
+            }
             vec![describe(&port, &point)]
         }
         proto::BackupAction::Restore => vec![describe(&port, &start_restore(reader, &request, topic.as_ref()).await?)],

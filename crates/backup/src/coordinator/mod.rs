@@ -166,7 +166,7 @@ impl Coordinator {
     pub fn store_error(&self) -> Option<String> {
         let board = self.port.board();
         let of_point = board.point_error.as_ref().filter(|error| error.kind == ErrorKind::StorageFailed);
-        of_point.map(|error| error.message.clone()).or_else(|| board.collection_error.clone())
+        of_point.map(|error| error.message.clone()).or_else(|| board.lasting_error(&self.port.view()))
     }
 
     /// Adds the progress and the errors that only the coordinator knows.

@@ -203,6 +203,7 @@ impl Port {
     /// reports a failure, and `recovering` if there is no leader.
     pub(super) async fn step(&self, partition: PartitionId, step: Step) -> Result<Option<Report>, Error> {
         let mut sound_at = self.now().mono;
+        let _clearing = self.on_drop(|board| drop(board.step_errors.remove(&partition)));
         loop {
             let result = self.step_once(partition, step.clone()).await;
             let Some(topic) = self.view().topic(partition.topic).cloned() else { return Ok(None) };
@@ -210,6 +211,7 @@ impl Port {
                 Ok(report) if !report.is_pending => return Ok(Some(report)),
                 Ok(report) if report.error.is_empty() => {
                     sound_at = self.now().mono;
+                    self.board().step_errors.remove(&partition);
                     continue;
                 }
                 Ok(report) => (ErrorKind::StorageFailed, report.error, false),
@@ -218,11 +220,12 @@ impl Port {
                 }
                 Err(error) => (ErrorKind::Recovering, error.message, false),
             };
+            let message = format!("partition {} of topic {}: {why}", partition.partition, topic.name);
             if is_final || self.now().mono.ms_since(sound_at) >= STEP_TIMEOUT_MS {
-                return Err(Error::new(
-                    kind,
-                    format!("partition {} of topic {}: {why}", partition.partition, topic.name),
-                ));
+                return Err(Error::new(kind, message));
+            }
+            if kind == ErrorKind::StorageFailed {
+                self.board().step_errors.insert(partition, message);
             }
             self.sleep(STEP_RETRY_MS).await;
         }

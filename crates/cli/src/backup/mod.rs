@@ -163,7 +163,8 @@ async fn verify(source: &Source, point: Option<String>, global: &Global) -> Resu
         return Ok(());
     }
     Err(Failure::Damaged(format!(
-        "point {id} has {}; replace them from a copy of the store, or run `lockgate backup create --full`",
+        "point {id} has {}; replace them from a copy of the store, or run `lockgate backup create --full`, \
+         after purging any tiered records that they alone held",
         count(response.problem_count, "missing or damaged object")
     )))
 }

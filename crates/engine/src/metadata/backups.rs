@@ -14,7 +14,7 @@ use super::controller::Controller;
 use crate::api::metrics::BackupMetrics;
 use crate::api::output::{Level, ObjectToken};
 use crate::api::{Origin, Outcome, ReplyTo, Response};
-use crate::config::limits::NAMED_MAX;
+use crate::config::limits::{NAMED_MAX, SLOW_OBJECT_MS};
 use crate::runtime::{Env, ObjectOwner, Ticket};
 
 /// See the module.
@@ -27,7 +27,8 @@ pub(crate) struct Backups {
 struct Running {
     term: Term,
     coordinator: Coordinator,
-    objects: BTreeMap<ObjectToken, lockgate_backup::Ticket>,
+    /// With the time at which each was sent.
+    objects: BTreeMap<ObjectToken, (lockgate_backup::Ticket, MonoTime)>,
     steps: BTreeMap<Ticket, lockgate_backup::Ticket>,
     proposals: BTreeMap<Ticket, lockgate_backup::Ticket>,
 }
@@ -66,7 +67,7 @@ impl Backups {
         for (ticket, effect) in running.coordinator.poll(inputs(cx, controller)) {
             match effect {
                 Effect::Store(request) => {
-                    running.objects.insert(cx.outbox.object(ObjectOwner::Coordinator, request), ticket);
+                    running.objects.insert(cx.outbox.object(ObjectOwner::Coordinator, request), (ticket, env.now.mono));
                 }
                 Effect::Step(id, step) => {
                     let step = StepRequest { step: Some(step) }.encode_to_vec().into();
@@ -89,7 +90,7 @@ impl Backups {
 
     pub(crate) fn object_done(&mut self, token: ObjectToken, outcome: store::Outcome) {
         if let Some(running) = &mut self.running
-            && let Some(ticket) = running.objects.remove(&token)
+            && let Some((ticket, _)) = running.objects.remove(&token)
         {
             running.coordinator.complete(ticket, Completion::Store(outcome));
         }
@@ -132,7 +133,13 @@ impl Backups {
 
     fn status(&self, env: &Env, view: &ClusterView) -> proto::BackupStatus {
         let mut status = lockgate_backup::status(view, &env.node.limits.backup, env.now.wall, env.uptime_ms());
-        self.running.iter().for_each(|running| running.coordinator.complete_status(&mut status));
+        if let Some(Running { coordinator, objects, .. }) = &self.running {
+            coordinator.complete_status(&mut status);
+            let waited_ms = objects.values().next().map_or(0, |(_, sent)| env.now.mono.ms_since(*sent));
+            if status.error.is_empty() && waited_ms >= SLOW_OBJECT_MS {
+                status.error = format!("a request to the object store has not finished in {} s", waited_ms / 1_000);
+            }
+        }
         status
     }
 
@@ -162,7 +169,7 @@ impl Backups {
         );
         let held = (status.held > 0).then(|| {
             let (count, names) = (status.held, status.held_topics[..status.held_topics.len().min(NAMED_MAX)].join(", "));
-            format!("retention is on hold for {count} restored or cloned topics ({names}); end that with `lockgate backup release`")
+            format!("retention is on hold for restored or cloned topics ({count} in all: {names}); end that with `lockgate backup release`")
         });
         let warnings = warnings.into_iter().map(|message| (proto::Severity::Warning, message));
         warnings.chain(held.map(|message| (proto::Severity::Notice, message))).collect()

@@ -6,13 +6,12 @@ use lockgate_backup::format::{archive_directory, marker_key};
 use lockgate_backup::store::{FailureKind, Operation, Outcome, Request};
 use lockgate_wire::MonoTime;
 
+use crate::config::limits::SLOW_OBJECT_MS;
 use crate::runtime::{Env, ObjectOwner, Outbox};
 
 /// The pause after a success, unless `backup.interval` is shorter. A directory may be unmounted at any time.
 const CHECK_EVERY_MS: u64 = 60_000;
 const RETRY_MS: u64 = 2_000;
-/// A check that takes this long is reported.
-const SLOW_MS: u64 = 15_000;
 
 /// See the module.
 #[derive(Default)]
@@ -56,8 +55,8 @@ impl MarkerCheck {
     }
 
     pub(super) fn error(&self, env: &Env) -> Option<String> {
-        let is_slow = self.sent.is_some_and(|at| env.now.mono.ms_since(at) >= SLOW_MS);
-        let slow = || is_slow.then(|| format!("no response for {} s", SLOW_MS / 1_000));
+        let is_slow = self.sent.is_some_and(|at| env.now.mono.ms_since(at) >= SLOW_OBJECT_MS);
+        let slow = || is_slow.then(|| format!("a request has not finished in {} s", SLOW_OBJECT_MS / 1_000));
         wanted(env).and_then(|_| self.error.clone().or_else(slow))
     }
 }

@@ -121,7 +121,10 @@ impl Waiting {
         self.failure = failure.map(|failure| failure.message).or(self.failure.take());
         cache.download(env, outbox, (key, extent), false);
         (self.deadline <= env.now.mono).then(|| {
-            let why = self.failure.take().unwrap_or_else(|| format!("no response for {} s", READ_TIMEOUT_MS / 1_000));
+            let why = self
+                .failure
+                .take()
+                .unwrap_or_else(|| format!("its download has not finished in {} s", READ_TIMEOUT_MS / 1_000));
             let message =
                 format!("offset {} is only in the object store, which cannot be read ({why}); retry", query.from);
             Err(Error::new(ErrorKind::Recovering, message))

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use lockgate_backup::store;
 use lockgate_consensus::{Entry, EntryKind};
-use lockgate_wire::{Error, ErrorKind, LogIndex, ShardId, SubscriptionId, Term};
+use lockgate_wire::{Error, LogIndex, ShardId, SubscriptionId, Term};
 
 use super::Partition;
 use super::snapshot_transfer::Source;
@@ -34,10 +34,8 @@ impl Partition {
             return outbox.reject(origin, &self.replica.refusal());
         }
         let is_of_client = matches!(request, PartitionRequest::Service(_) | PartitionRequest::Stream(_));
-        // The shard that admitted it may have a newer view.
-        if is_of_client && (self.state.archive.is_restoring() || env.view.backups.is_restoring(self.id.topic)) {
-            let message = format!("partition {} is being restored; retry shortly", self.id);
-            return outbox.reject(origin, &Error::new(ErrorKind::Recovering, message));
+        if let Some(error) = self.restore_refusal(env).filter(|_| is_of_client) {
+            return outbox.reject(origin, &error);
         }
         match request {
             PartitionRequest::Archive(step) => {

@@ -1,7 +1,7 @@
 //! What a partition reports: to the round's scheduler, to the controller and to operators.
 
 use lockgate_storage::journal::Purpose;
-use lockgate_wire::{Error, LogIndex, MonoTime, Now, Offset, ReplicaId, WallMs, proto};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Now, Offset, ReplicaId, WallMs, proto};
 
 use super::Partition;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
@@ -77,6 +77,13 @@ impl Partition {
     /// The error that a publish would get for lack of storage.
     pub(crate) fn storage_refusal(&self, env: &Env, raft: &Raft) -> Option<Error> {
         storage_refusal(env, raft, &self.replica, &self.log, self.files.error(), Purpose::Publish)
+    }
+
+    /// The error for clients while it is being restored. The shard that admitted a request may have a newer view.
+    pub(super) fn restore_refusal(&self, env: &Env) -> Option<Error> {
+        let is_restoring = self.state.archive.is_restoring() || env.view.backups.is_restoring(self.id.topic);
+        is_restoring
+            .then(|| Error::new(ErrorKind::Recovering, format!("partition {} is being restored; retry later", self.id)))
     }
 
     /// What holds up its uploads. The coordinator reports the failures of a restore.
@@ -201,7 +208,8 @@ impl Partition {
             earliest_offset: self.log.start().0,
             high_watermark: self.log.end().0,
             size_bytes: self.size_bytes(),
-            error: if leader == 0 { Some(self.replica.refusal().to_proto()) } else { None },
+            error: if leader == 0 { Some(self.replica.refusal()) } else { self.restore_refusal(env) }
+                .map(|error| error.to_proto()),
             last_possible_loss: self.state.stream.loss.map(PossibleLoss::to_proto),
         }
     }

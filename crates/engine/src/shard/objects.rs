@@ -9,6 +9,7 @@ use crate::runtime::{FileOwner, ObjectOwner};
 
 impl Shard {
     pub(super) fn object_done(&mut self, token: ObjectToken, outcome: Outcome) {
+        self.objects.log_failure(&self.env, &mut self.outbox, &outcome);
         let metrics = &mut self.outbox.metrics.backup;
         metrics.failures += u64::from(outcome.is_err());
         if let Ok(Response::Object(bytes)) = &outcome {

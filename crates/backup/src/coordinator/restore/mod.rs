@@ -9,7 +9,7 @@ mod topics;
 
 use lockgate_catalog::archive::{BackupAction, Restore};
 use lockgate_catalog::{Command, backup};
-use lockgate_wire::Error;
+use lockgate_wire::{Error, ErrorKind};
 
 use self::partitions::Loader;
 pub(super) use self::topics::{creation, topics};
@@ -24,7 +24,9 @@ const RETRY_MS: u64 = 2_000;
 pub(super) async fn run(port: Port, restore: Restore) {
     port.board().restore = (restore.id, Default::default());
     while let Err(error) = attempt(&port, &restore).await {
-        port.board().restore.1.error = error.message;
+        let advice =
+            if error.kind == ErrorKind::StorageFailed { "; `lockgate backup restore --cancel` gives up" } else { "" };
+        port.board().restore.1.error = error.message + advice;
         port.sleep(RETRY_MS).await;
     }
 }

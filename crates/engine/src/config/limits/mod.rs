@@ -450,6 +450,8 @@ pub const INSPECTED_BYTES: usize = 16 << 20;
 pub const INSPECT_AGAIN_MS: u64 = 1;
 /// A retried file operation waits this long.
 pub const RETRY_FILE_MS: u64 = 500;
+/// A request to the object store that takes this long is reported.
+pub const SLOW_OBJECT_MS: u64 = 15_000;
 /// How long the response to a topic change, or an error that reveals topic state, waits for all shards to apply its
 /// view.
 pub const VIEW_WAIT_MS: u64 = 5_000;

@@ -9,6 +9,7 @@ use lockgate_backup::store::{Failure, Operation, Outcome, Request, Response};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
 use crate::api::output::ObjectToken;
+use crate::config::limits::SLOW_OBJECT_MS;
 use crate::runtime::{ObjectOwner, UploadSlot};
 use crate::service::archive::{Action, ArchiveChange};
 use crate::service::{Change, Leader, PROPOSE_AGAIN_MS};
@@ -18,8 +19,6 @@ const RETRY_MS: u64 = 250;
 const RETRY_MS_MAX: u64 = 8_000;
 /// How soon a partition looks for a free upload slot again.
 const SLOT_RETRY_MS: u64 = 25;
-/// A request that takes this long is reported.
-const SLOW_MS: u64 = 15_000;
 
 /// What the parts of an [`Archiver`](super::Archiver) share.
 #[derive(Default)]
@@ -121,12 +120,15 @@ impl Transfer {
             self.token = Some(cx.outbox.object(ObjectOwner::Partition(cx.id), self.request.clone()));
             self.time = cx.now();
         }
-        let is_slow = cx.now().ms_since(self.time) >= SLOW_MS;
+        let is_slow = cx.now().ms_since(self.time) >= SLOW_OBJECT_MS;
         if !is_slow {
-            io.wake_at(if self.token.is_some() { self.time.plus_ms(SLOW_MS) } else { self.time });
+            io.wake_at(if self.token.is_some() { self.time.plus_ms(SLOW_OBJECT_MS) } else { self.time });
         }
-        let slow =
-            || is_slow.then(|| format!("no response for {} s to: {:?}", SLOW_MS / 1_000, self.request.operation));
+        let slow = || {
+            is_slow.then(|| {
+                format!("a request has not finished in {} s: {:?}", SLOW_OBJECT_MS / 1_000, self.request.operation)
+            })
+        };
         io.error = self.failure.as_ref().map(|failure| failure.message.clone()).or_else(slow).or(io.error.take());
         false
     }

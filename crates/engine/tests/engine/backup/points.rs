@@ -151,3 +151,26 @@ fn an_abandoned_full_backup_opens_no_archive() {
     brokers.advance(5_000);
     assert_eq!(archive(brokers.back_up()), before);
 }
+
+#[test]
+fn damage_that_verify_has_found_shows_in_health_until_it_is_replaced() {
+    let mut brokers = with_orders(Layout::Standalone, &[], 3);
+    let point = brokers.back_up();
+    brokers.cluster.store.state().memory.objects.retain(|key, _| !key.contains("-1-2-"));
+    assert_eq!(brokers.verify(&point).problem_count, 1);
+    assert!(brokers.reports("object store:") && brokers.backup_status().error.contains("damaged"));
+    brokers.back_up_fully();
+    assert!(!brokers.reports("object store:") && brokers.backup_status().error.is_empty());
+}
+
+#[test]
+fn status_names_a_partition_whose_upload_hangs() {
+    let mut brokers = with_orders(Layout::Standalone, &[], 3);
+    brokers.cluster.store.state().frozen_keys = Some("state-");
+    let request = job(BackupAction::Create);
+    for _ in 0..20 {
+        let _: proto::BackupOk = brokers.manage(&request).unwrap();
+        brokers.advance(1_000);
+    }
+    assert!(brokers.backup_status().error.contains("partition 0 of topic default/default/orders"));
+}

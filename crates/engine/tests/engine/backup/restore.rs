@@ -240,6 +240,7 @@ fn clients_are_told_to_retry_during_a_restore() {
         let (mut brokers, expected) = stalled_restore(layout);
         let described: proto::DescribeTopicOk =
             brokers.manage(&proto::DescribeTopic { name: "orders".into() }).unwrap();
+        assert!(described.partitions[0].error.as_ref().is_some_and(|error| error.message.contains("being restored")));
         let (topic_id, client) = (described.topic_id, brokers.connect_to(0));
         let results = [
             brokers.request(&client, &proto::Topology { topics: vec!["orders".into()] }, Bytes::new()),
