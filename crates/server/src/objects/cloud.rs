@@ -39,6 +39,10 @@ pub(super) fn s3(mut builder: AmazonS3Builder, bucket: &str, config: &ObjectStor
     if let Some(region) = &config.region {
         builder = builder.with_region(region.as_str());
     }
+    // Hashing a payload for its signature takes three quarters of an upload's CPU time, and TLS already protects it.
+    if builder.get_config_value(&AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp)).as_deref() == Some("false") {
+        builder = builder.with_unsigned_payload(true);
+    }
     Ok(Box::new(builder.with_bucket_name(bucket).with_retry(retry()).build()?))
 }
 
