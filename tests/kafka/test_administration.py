@@ -1,6 +1,7 @@
 """Topics, configuration and groups through the libraries' admin clients."""
 
 import asyncio
+import subprocess
 
 import aiokafka.admin
 import kafka
@@ -299,6 +300,35 @@ def test_a_config_reads_back_as_written_until_its_setting_changes(single):
     assert {name: entry.value for name, entry in described.items() if not entry.is_default} == written
     single.cli("topic", "alter", topic, "--set", "retention_ms=1m")
     assert configs(admin, topic)["retention.ms"] == "60000"
+
+
+@pytest.mark.filterwarnings("ignore:alter_configs:DeprecationWarning")
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_local_retention_is_only_recorded_without_a_store(single, policy):
+    admin, topic = admin_of(single), unique("topic")
+    written = {"cleanup.policy": policy, "retention.ms": "60000", "local.retention.ms": "3600000"}
+    result(admin.create_topics([NewTopic(topic, 1, config=written)]))
+    assert configs(admin, topic).items() >= written.items()
+    for value in ("0", "1073741824", "1073741824", "9223372036854775807"):
+        result(change(admin, topic, "local.retention.bytes", value))
+        assert configs(admin, topic).items() >= (written | {"local.retention.bytes": value}).items()
+    written["local.retention.ms"] = "5"
+    result(admin.alter_configs([ConfigResource("topic", topic, set_config=written)]))
+    defaults = {"local.retention.bytes": "-2", "remote.storage.enable": "false"}
+    assert configs(admin, topic).items() >= (written | defaults).items()
+
+
+def test_local_retention_tiers_a_topic_until_it_is_compacted(tmp_path):
+    store, key = tmp_path / "objects", tmp_path / "backup.key"
+    store.mkdir()
+    subprocess.run([brokers.BINARY, "backup", "key", "--file", key], check=True, capture_output=True, timeout=PATIENCE)
+    with brokers.single(tmp_path, object_store_url=f"file://{store}", object_store_key_file=key) as cluster:
+        admin, written = admin_of(cluster), {"local.retention.ms": "3600000"}
+        result(admin.create_topics([NewTopic("events", 1, config=written)]))
+        assert cluster.topic_settings("events")["local_retention_ms"] == "1h"
+        result(change(admin, "events", "cleanup.policy", "compact"))
+        assert cluster.topic_settings("events")["local_retention_ms"] == "none"
+        assert configs(admin, "events").items() >= (written | {"cleanup.policy": "compact"}).items()
 
 
 @pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])

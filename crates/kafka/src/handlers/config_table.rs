@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use lockgate_catalog::limits::MAX_SETTING_VALUE_BYTES;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{self, SettingOrigin};
-use lockgate_wire::value;
+use lockgate_wire::{Error, ErrorKind, value};
 
 use crate::errors::{Code, Failure, Outcome};
 
@@ -60,8 +60,8 @@ const MAPPED: &[(&str, &str, Type)] = &[
     ("message.timestamp.type", "timestamps", Type::Timestamps),
 ];
 
-/// The local retention of tiered streams, in the form of [`MAPPED`]. These are also [`RECORDED`], because not every
-/// topic or cluster accepts the native setting, while all must accept Kafka's -2 and -1.
+/// The local retention of tiered streams, in the form of [`MAPPED`]. These are also [`RECORDED`], and only that where
+/// tiering cannot apply: every topic and cluster must accept them, as the releases without tiering did.
 const LOCAL_RETENTION: &[(&str, &str, Type)] = &[
     ("local.retention.ms", "local_retention_ms", Type::Limit(1_000, CENTURY_MS)),
     ("local.retention.bytes", "local_retention_bytes", Type::Limit(1 << 20, 1 << 50)),
@@ -186,6 +186,37 @@ fn local_limit(settings: &[proto::Setting], native: &str) -> Option<String> {
     number.map(|number| number.to_string())
 }
 
+/// The native local retention that a valid Kafka value stands for, in the form of [`local_limit`].
+fn given_limit(of: Type, given: &str) -> Option<String> {
+    of.to_native(given).ok().filter(|native| native != "none")
+}
+
+/// Takes Kafka's local retention out of the native settings of a compacted topic. One that was set natively stays, and
+/// makes the change fail. `record` is the topic's before these changes.
+fn untier_compacted(changes: &mut BTreeMap<String, String>, current: &[proto::Setting], record: &BTreeMap<&str, &str>) {
+    if !changes.get("cleanup").map_or(value_of(current, "cleanup"), String::as_str).contains("compact") {
+        return;
+    }
+    for &(name, setting, of) in LOCAL_RETENTION {
+        let is_changed = changes.remove(setting).is_some();
+        if let Some(actual) = local_limit(current, setting)
+            && (is_changed || record.get(name).and_then(|given| given_limit(of, given)) == Some(actual))
+        {
+            changes.insert(setting.to_owned(), String::new());
+        }
+    }
+}
+
+/// Takes a native local retention out of rejected changes, and returns whether to submit them again. Only the catalog
+/// leader knows whether it has an object store and the cluster feature.
+pub(super) fn untier_rejected(changes: &mut BTreeMap<String, String>, error: &Error) -> bool {
+    let count = changes.len();
+    if matches!(error.kind, ErrorKind::InvalidRequest | ErrorKind::InvalidSetting | ErrorKind::NotSupported) {
+        changes.retain(|name, value| value.is_empty() || LOCAL_RETENTION.iter().all(|(_, native, _)| native != name));
+    }
+    changes.len() < count
+}
+
 /// The changes to a topic with the `current` settings. An empty value restores the default.
 pub(super) fn to_settings(configs: &[Config], current: &[proto::Setting]) -> Outcome<BTreeMap<String, String>> {
     let before = recorded(value_of(current, RECORD));
@@ -223,6 +254,7 @@ pub(super) fn to_settings(configs: &[Config], current: &[proto::Setting]) -> Out
             None => record.remove(name.as_str()),
         };
     }
+    untier_compacted(&mut settings, current, &before);
     // Spellings alone must not make a change fail.
     if record.values().map(|pair| pair.len() + 1).sum::<usize>() > MAX_SETTING_VALUE_BYTES {
         record.retain(|name, _| MAPPED.iter().all(|(kafka, ..)| kafka != name));
@@ -288,7 +320,7 @@ pub(super) fn to_entries(settings: &[proto::Setting], replication_factor: u32) -
     let others = RECORDED.iter().map(|&(name, default, of)| {
         if let Some(&(_, native, limit)) = LOCAL_RETENTION.iter().find(|(kafka, ..)| *kafka == name) {
             let actual = local_limit(settings, native);
-            let agrees = |given: &&str| limit.to_native(given).ok().filter(|native| native != "none") == actual;
+            let agrees = |given: &&str| actual.is_none() || given_limit(limit, given) == actual;
             let value = record.get(name).copied().filter(agrees).map(str::to_owned).or(actual);
             let is_set = value.is_some();
             return entry(name, value.unwrap_or_else(|| default.to_owned()), is_set, of);
@@ -333,11 +365,23 @@ mod tests {
     }
 
     #[test]
-    fn local_retention_reads_back_as_given_while_it_applies() {
+    fn compaction_leaves_local_retention_only_recorded() {
+        let config = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
+        let (compact, local) = (config(CLEANUP_POLICY, "compact"), config(KAFKA, "5000"));
+        let created = to_settings(&[local, compact.clone()], &[]).unwrap();
+        assert_eq!((created.get(NATIVE), created[RECORD].as_str()), (None, "local.retention.ms=5000"));
+        for (record, sent) in [("local.retention.ms=5000", Some("")), ("", None)] {
+            let changes = to_settings(std::slice::from_ref(&compact), &topic("5s", record)).unwrap();
+            assert_eq!((changes.get(NATIVE).map(String::as_str), changes.get(RECORD)), (sent, None), "{record}");
+        }
+    }
+
+    #[test]
+    fn local_retention_reads_back_as_given_unless_another_applies() {
         for (native, record, reported) in [
             ("none", "", "-2"),
             ("none", "local.retention.ms=-1", "-1"),
-            ("none", "local.retention.ms=5000", "-2"),
+            ("none", "local.retention.ms=5000", "5000"),
             ("1s", "local.retention.ms=5", "5"),
             ("1h", "local.retention.ms=-2", "3600000"),
         ] {

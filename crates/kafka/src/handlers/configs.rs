@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
     AlterConfigsResponse, DescribeConfigsResponse, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
+use lockgate_catalog::features::BACKUPS;
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::settings::{self, SETTINGS, TopicLimits};
 use lockgate_wire::group::TIMEOUT_MS;
@@ -17,10 +18,10 @@ use lockgate_wire::name::shown;
 use lockgate_wire::proto::check_topic::Change;
 use lockgate_wire::{ErrorKind, proto};
 
-use super::config_table::{CLEANUP_POLICY, Config, Entry, RECORD, to_entries, to_settings};
+use super::config_table::{CLEANUP_POLICY, Config, Entry, RECORD, to_entries, to_settings, untier_rejected};
 use super::topic_admin::validate;
 use crate::context::{Cx, has_compaction};
-use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
+use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
 use crate::framing::MAX_PRODUCE_BYTES;
 use crate::reader::Reader;
 use crate::response::{Body, Writer, encode, text};
@@ -63,6 +64,7 @@ pub(super) fn changes(cx: &Cx, configs: &[Config], current: &[proto::Setting]) -
         for setting in SETTINGS.iter().filter(|setting| setting.feature != 0) {
             let has_effect = |value: String| match setting.name {
                 RECORD => value.contains("message.timestamp."),
+                _ if setting.feature == BACKUPS => false,
                 _ => !value.is_empty() && value != setting.default,
             };
             if set.remove(setting.name).is_some_and(has_effect) {
@@ -204,6 +206,13 @@ fn resolve(current: &[Entry], (name, operation, value): Operation) -> Outcome<Co
     Ok((name, value))
 }
 
+async fn submit(cx: &Cx, alter: proto::AlterTopic, validate_only: bool) -> NativeResult<()> {
+    if validate_only || alter.set.is_empty() {
+        return validate(cx, Change::Alter(alter)).await;
+    }
+    cx.call::<_, proto::AlterTopicOk>(alter).await.map(drop)
+}
+
 /// With `replaces`, the configurations that are not named return to their defaults.
 async fn change(
     cx: &Cx,
@@ -219,13 +228,14 @@ async fn change(
         let named = operations.iter().map(|operation| resolve(&current, operation.clone()));
         let configs = reset.map(|entry| Ok((entry.name.to_owned(), None))).chain(named).collect::<Outcome<Vec<_>>>()?;
         let set = changes(cx, &configs, &topic.settings)?;
-        let alter = proto::AlterTopic { name: topic.name, set, if_version: Some(topic.version) };
-        if validate_only || alter.set.is_empty() {
-            return validate(cx, Change::Alter(alter)).await.map_err(Failure::of_admin);
+        let mut alter = proto::AlterTopic { name: topic.name, set, if_version: Some(topic.version) };
+        let mut result = submit(cx, alter.clone(), validate_only).await;
+        if result.as_ref().is_err_and(|error| untier_rejected(&mut alter.set, error)) {
+            result = submit(cx, alter, validate_only).await;
         }
-        match cx.call::<_, proto::AlterTopicOk>(alter).await {
+        match result {
             Err(error) if error.kind == ErrorKind::VersionMismatch => {}
-            altered => return altered.map(drop).map_err(Failure::of_admin),
+            altered => return altered.map_err(Failure::of_admin),
         }
     }
     Err(Failure::new(Code::RequestTimedOut, "the topic is being changed concurrently; retry"))

@@ -12,7 +12,7 @@ use lockgate_wire::proto::check_topic::Change;
 use lockgate_wire::{ErrorKind, proto};
 use uuid::Uuid;
 
-use super::config_table::{Config, to_entries};
+use super::config_table::{Config, to_entries, untier_rejected};
 use super::configs;
 use super::metadata::{elected, election_deadline};
 use super::topic_ids::topic_uuid;
@@ -105,11 +105,16 @@ async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<C
     }
     let mut settings = configs::changes(cx, &topic.configs, &[])?;
     settings.retain(|_, value| !value.is_empty());
-    let all = configs::preview(proto::TopicKind::Stream, &settings)?;
+    let mut all = configs::preview(proto::TopicKind::Stream, &settings)?;
     let name = topics::full_name(cx, &topic.name).await.map_err(Failure::of_admin)?;
-    let request =
+    let mut request =
         proto::CreateTopic { name, kind: proto::TopicKind::Stream as i32, partitions, replication_factor, settings };
-    let (id, factor) = submit_raised(cx, request, validate_only).await.map_err(Failure::of_admin)?;
+    let mut result = submit_raised(cx, request.clone(), validate_only).await;
+    if result.as_ref().is_err_and(|error| untier_rejected(&mut request.settings, error)) {
+        all = configs::preview(proto::TopicKind::Stream, &request.settings)?;
+        result = submit_raised(cx, request, validate_only).await;
+    }
+    let (id, factor) = result.map_err(Failure::of_admin)?;
     cx.topics.borrow_mut().remove(&topic.name);
     let configs = to_entries(&all, factor).into_iter().map(|entry| {
         CreatableTopicConfigs::default()
