@@ -38,7 +38,8 @@ pub enum Item {
         /// A human-readable reason.
         error: String,
     },
-    /// The partition is available again.
+    /// The partition is available again. If the broker could not read its records, this is emitted only once it
+    /// delivers them, or the reader is at the end.
     PartitionRecovered {
         /// The partition.
         partition: u32,

@@ -5,6 +5,7 @@
 mod fences;
 mod item;
 mod partition;
+mod status;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -180,7 +181,7 @@ impl Reader {
             }
             Taken::Lost { partition, .. } | Taken::Recovered { partition } => {
                 if let Some(place) = self.place_of_number(*partition) {
-                    self.partitions[place].status_queued -= 1;
+                    self.partitions[place].status.taken();
                 }
             }
             Taken::EndOfPartition { .. } | Taken::Failed { .. } => {}

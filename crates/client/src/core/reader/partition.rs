@@ -14,6 +14,7 @@ use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Offset, Op, Ou
 
 use super::Terms;
 use super::item::{Chunk, Taken};
+use super::status::Status;
 use crate::core::context::{Context, Owner, is_about_leader};
 use crate::core::ids::Way;
 use crate::core::retry::Backoff;
@@ -24,9 +25,6 @@ use crate::error::ClientError;
 /// Credit that is left is made whole after this long, however much it is: the broker may have a batch that is larger than that,
 /// and than any was when the reader was opened.
 pub const CREDIT_MADE_WHOLE_AFTER_MS: u64 = 500;
-
-/// What the caller hears of one partition's losses and recoveries ahead of taking it; more of the kind is not said.
-pub(super) const MAX_QUEUED_STATUS: u32 = 4;
 
 /// See the module.
 #[derive(Debug)]
@@ -46,6 +44,8 @@ pub(super) struct Partition {
     pub(super) opened_at: Option<Offset>,
     /// Where to stop, once known.
     end: Option<Offset>,
+    /// The last one that a broker has reported.
+    high_watermark: Offset,
     /// The newest partitioning that something of it may have.
     partitioning_version: u32,
     /// The subscription that counts.
@@ -57,15 +57,10 @@ pub(super) struct Partition {
     queued_bytes: u64,
     /// The most of both together. It does not get smaller as long as the subscription lives.
     window_bytes: u64,
-    /// The caller was told of the loss and not yet of the recovery.
-    lost: bool,
-    /// The caller knows that a broker's limit is the reason.
-    is_limit_reported: bool,
+    pub(super) status: Status,
     /// A filter or compaction leaves offsets out.
     pub(super) has_gaps: bool,
     end_told: bool,
-    /// Items about losses and recoveries that are not taken.
-    pub(super) status_queued: u32,
     backoff: Backoff,
     /// What the last attempt met.
     pub(super) last: Option<String>,
@@ -97,17 +92,16 @@ impl Partition {
             position: None,
             opened_at: None,
             end: None,
+            high_watermark: Offset(0),
             partitioning_version: 0,
             subscription: 0,
             request: 0,
             granted_bytes: 0,
             queued_bytes: 0,
             window_bytes: 0,
-            lost: false,
-            is_limit_reported: false,
+            status: Status::new(number),
             has_gaps: false,
             end_told: false,
-            status_queued: 0,
             backoff: Backoff::default(),
             last: None,
             alarm: Alarm::default(),
@@ -325,6 +319,9 @@ impl Partition {
         self.partitioning_version = self.partitioning_version.max(deliver.partitioning_version);
         context.stats.bytes_delivered += payload.len() as u64;
         self.has_gaps |= deliver.has_gaps || terms.filter.is_some();
+        if !payload.is_empty() || deliver.next_offset > position.0 {
+            self.status.recovered(items);
+        }
         let mut returned = 0;
         for (index, batch) in split(payload).enumerate() {
             let batch = batch.map_err(|error| error.to_string())?;
@@ -375,8 +372,10 @@ impl Partition {
 
     /// Tells that the end was reached, the first time, and stops there if so asked.
     fn look_for_end(&mut self, context: &mut Context, terms: &Terms, high_watermark: Offset, items: &mut Vec<Taken>) {
+        self.high_watermark = high_watermark;
         let end = self.end.unwrap_or(high_watermark);
         let Some(position) = self.position.filter(|position| *position >= end) else { return };
+        self.status.recovered(items);
         self.backoff.succeeded();
         if !std::mem::replace(&mut self.end_told, true) {
             items.push(Taken::EndOfPartition { partition: self.number, offset: position.min(end) });
@@ -444,6 +443,10 @@ impl Partition {
             proto::CloseReason::TopicDeleted => Error::new(ErrorKind::TopicNotFound, "the topic was deleted"),
             _ => Error::new(ErrorKind::LeaderUnknown, format!("the subscription was closed: {}", reason.as_str_name())),
         });
+        let is_behind = self.position.is_some_and(|position| position < self.high_watermark);
+        if is_behind && matches!(error.kind, ErrorKind::Recovering | ErrorKind::StorageFailed) {
+            self.status.read_failed();
+        }
         self.refused(context, terms, error, items);
     }
 
@@ -517,10 +520,9 @@ impl Partition {
             return self.subscribe(context, terms);
         };
         self.pause(context, terms, Some(&error));
-        // Only the caller can lift a limit, so it is reported even for a new partition, or after another reason.
-        if error.kind == ErrorKind::LimitReached && !self.is_limit_reported && self.status_queued < MAX_QUEUED_STATUS {
-            (self.lost, self.is_limit_reported) = (false, true);
-            self.tell_silent(error.to_string(), items);
+        // Unlike other losses, this is also reported for a partition that has no position yet.
+        if error.kind == ErrorKind::LimitReached {
+            self.status.limit_reached(error.to_string(), items);
         }
         self.tell_lost(context, terms, error.to_string(), items);
     }
@@ -549,11 +551,7 @@ impl Partition {
         if let Some(link) = self.at.and_then(|way| context.brokers.link(way)?.id()) {
             self.tell_state(context, terms, SubscriptionState::Active { link });
         }
-        self.is_limit_reported = false;
-        if std::mem::take(&mut self.lost) {
-            self.status_queued += 1;
-            items.push(Taken::Recovered { partition: self.number });
-        }
+        self.status.subscribed(items);
     }
 
     fn tell_lost(&mut self, context: &mut Context, terms: &Terms, reason: String, items: &mut Vec<Taken>) {
@@ -561,16 +559,7 @@ impl Partition {
         self.tell_state(context, terms, SubscriptionState::Lost { reason: reason.clone() });
         self.last = Some(reason.clone());
         if self.position.is_some() {
-            self.tell_silent(reason, items);
-        }
-    }
-
-    /// Says that the partition gives nothing for now, once until it does again.
-    fn tell_silent(&mut self, reason: String, items: &mut Vec<Taken>) {
-        if !self.lost && self.status_queued < MAX_QUEUED_STATUS {
-            self.lost = true;
-            self.status_queued += 1;
-            items.push(Taken::Lost { partition: self.number, reason });
+            self.status.lost(reason, items);
         }
     }
 }

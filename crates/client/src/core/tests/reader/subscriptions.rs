@@ -180,3 +180,41 @@ fn a_high_batch_limit_gets_a_small_window_that_is_refilled_at_once() {
         assert_eq!(credit.bytes, delivered(offset, &[&value]).len() as u64);
     }
 }
+
+/// The broker closes the subscription because it cannot read, and accepts the next one at offset 0.
+fn fail_read(world: &mut World, subscribe: &proto::Subscribe, high_watermark: u64) -> proto::Subscribe {
+    let closed = proto::SubscriptionClosed {
+        subscription_id: subscribe.subscription_id,
+        error: Some(error(ErrorKind::Recovering).to_proto()),
+        ..Default::default()
+    };
+    let link = world.link();
+    world.push(link, &closed, vec![]);
+    while !world.sent.iter().any(|(_, frame)| frame.op() == Some(Op::Subscribe)) {
+        world.advance_to_deadline();
+        world.push(link, &proto::Ping {}, vec![]);
+    }
+    subscribed(world, 0, high_watermark)
+}
+
+#[test]
+fn an_unreadable_partition_is_lost_once_and_recovers_with_its_records() {
+    let mut world = World::connected();
+    let key = open(&mut world, 1, &ReaderConfig::default());
+    let mut subscribe = subscribed(&mut world, 0, 9);
+    for _ in 0..3 {
+        subscribe = fail_read(&mut world, &subscribe, 9);
+    }
+    assert_eq!(drain(&mut world, key), ["lost"]);
+    deliver(&mut world, &subscribe, 0, &["a"], 9);
+    assert_eq!(drain(&mut world, key), ["recovered", "0=a"]);
+}
+
+#[test]
+fn a_partition_at_its_end_recovers_without_records() {
+    let mut world = World::connected();
+    let key = open(&mut world, 1, &ReaderConfig::default());
+    let subscribe = subscribed(&mut world, 0, 0);
+    fail_read(&mut world, &subscribe, 0);
+    assert_eq!(drain(&mut world, key), ["end at 0", "lost", "recovered"]);
+}
