@@ -1,5 +1,5 @@
 //! What the engine asks of an object store. The server encrypts every object, and ends each request within
-//! [`REQUEST_TIMEOUT_MS`]. Requests run concurrently, and callers bound their number.
+//! [`Operation::timeout_ms`]. Requests run concurrently, and callers bound their number.
 
 mod memory;
 
@@ -11,8 +11,9 @@ use lockgate_wire::{Error, ErrorKind, WallMs};
 
 pub use self::memory::MemoryStore;
 
-/// The longest time until a request has its result, retries included.
-pub const REQUEST_TIMEOUT_MS: u64 = 100_000;
+const REQUEST_TIMEOUT_MS: u64 = 100_000;
+/// A repeated download starts from the beginning, so a slow one gets time to finish.
+const DOWNLOAD_TIMEOUT_MS: u64 = 900_000;
 /// The most entries in one page of a listing.
 pub const LISTED_MAX: usize = 1_000;
 /// No object is larger.
@@ -105,6 +106,13 @@ pub enum FailureKind {
 
 /// How a request ends.
 pub type Outcome = Result<Response, Failure>;
+
+impl Operation {
+    /// The longest time until it has its result, retries included.
+    pub fn timeout_ms(&self) -> u64 {
+        if matches!(self, Self::Get { .. }) { DOWNLOAD_TIMEOUT_MS } else { REQUEST_TIMEOUT_MS }
+    }
+}
 
 impl Failure {
     /// For an object that is authentic, but does not hold what its key says.

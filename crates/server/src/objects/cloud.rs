@@ -14,8 +14,11 @@ use crate::config::store_url::Provider;
 const RETRIES: usize = 3;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// Of one attempt, with its body. The largest object then needs about 4.5 MB/s.
-const ATTEMPT_TIMEOUT: &str = "60s";
+/// Until a response starts, which includes an upload, and then between its bytes. Uploading the largest object thus
+/// needs about 4.5 MB/s.
+const STALL_TIMEOUT: &str = "60s";
+/// Replaces the library's 30 s for a whole attempt. The executor's time limit ends a request before this.
+const ATTEMPT_TIMEOUT: &str = "3600s";
 
 type Built = object_store::Result<Box<dyn ObjectStore>>;
 
@@ -76,7 +79,7 @@ fn retry() -> RetryConfig {
 /// Installs the crypto provider, without which `reqwest` panics, and returns the HTTP client's options.
 fn prepare_http(config: &ObjectStoreConfig) -> Vec<(ClientConfigKey, &'static str)> {
     crate::tls::install_default_provider();
-    let mut options = vec![(ClientConfigKey::Timeout, ATTEMPT_TIMEOUT)];
+    let mut options = vec![(ClientConfigKey::Timeout, ATTEMPT_TIMEOUT), (ClientConfigKey::ReadTimeout, STALL_TIMEOUT)];
     if config.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://")) {
         options.push((ClientConfigKey::AllowHttp, "true"));
     }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lockgate_engine::ObjectToken;
-use lockgate_engine::object_store::{Failure, Operation, Outcome, REQUEST_TIMEOUT_MS, Request};
+use lockgate_engine::object_store::{Failure, Operation, Outcome, Request};
 use tokio::runtime::{Builder, Runtime};
 
 use self::failures::{misconfigured, unavailable};
@@ -31,8 +31,8 @@ const WORKERS_MIN: usize = 2;
 const WORKERS_MAX: usize = 4;
 /// Threads for a directory's files and for name resolution, started on demand.
 const BLOCKING_THREADS_MAX: usize = 32;
-/// Leaves time to deliver the outcome.
-const TIME_LIMIT: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS - 2_000);
+/// The part of a request's timeout that is left for delivering its outcome.
+const DELIVERY_MS: u64 = 2_000;
 /// The pause while a shard's inbox is full.
 const DELIVERY_RETRY: Duration = Duration::from_millis(1);
 
@@ -96,15 +96,16 @@ async fn supervise(stores: Arc<Stores>, request: Request) -> Outcome {
         Operation::List { directory, .. } => format!("list {directory}/"),
         Operation::Delete { .. } => "delete objects".to_owned(),
     };
+    let limit = Duration::from_millis(request.operation.timeout_ms() - DELIVERY_MS);
     let mut task = tokio::spawn(async move { stores.execute(request).await });
-    let ended = tokio::time::timeout(TIME_LIMIT, &mut task).await;
+    let ended = tokio::time::timeout(limit, &mut task).await;
     task.abort();
     match ended {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(_)) => Err(unavailable(format!("cannot {action}: the store's client failed; see the broker's log"))),
         Err(_) => Err(unavailable(format!(
             "cannot {action}: no result within {} s; check the store's load and the network",
-            TIME_LIMIT.as_secs()
+            limit.as_secs()
         ))),
     }
 }
