@@ -107,7 +107,7 @@ pub struct Restore {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupChange {
     /// Always present in a decoded command.
-    #[prost(oneof = "BackupAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "BackupAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub action: Option<BackupAction>,
 }
 
@@ -144,6 +144,10 @@ pub enum BackupAction {
     /// Ends this topic's hold; 0: every topic's.
     #[prost(uint64, tag = "10")]
     Release(u64),
+    /// Changes nothing, and fails unless this is the last reserved number. Its commit proves that no later leader was
+    /// elected before it was proposed.
+    #[prost(uint64, tag = "11")]
+    CheckReserved(u64),
 }
 
 impl BackupAction {

@@ -1,4 +1,4 @@
-//! Deletes expired points, and the objects that neither a point nor a live manifest refers to.
+//! Deletes expired and abandoned points, and the objects that neither a point nor a live manifest refers to.
 //!
 //! Keys suffice to tell. The newest point stands for the live manifests: they continue its generations from its starts
 //! on, and whatever else they have was uploaded after the point before it. All ages are by the store's clock.
@@ -12,7 +12,7 @@ use lockgate_wire::{Error, PartitionId};
 use super::points::is_forked;
 use super::port::Port;
 use super::reader::{Listed, Reader};
-use crate::format::{ObjectName, Root, archive_directory};
+use crate::format::{ObjectName, PointName, Root, archive_directory};
 use crate::store::{LISTED_MAX, Operation};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -36,17 +36,20 @@ pub(super) async fn run(port: Port) {
 
 async fn collect(port: &Port) -> Result<(), Error> {
     let reader = Reader::own(port);
-    let (mut points, view) = (reader.points().await?, port.view());
-    let Some(archive) = view.archive().filter(|archive| !is_forked(archive, &points)) else { return Ok(()) };
+    let (listing, view) = (reader.listing().await?, port.view());
+    let Some(archive) = view.archive().filter(|archive| !is_forked(archive, &listing.roots())) else { return Ok(()) };
+    let mut points = listing.complete();
     points.retain(|(point, _)| point.archive == archive.id);
-    let [.., (_, previous), _] = points[..] else { return Ok(()) };
-    let is_in_use = |root: &String| {
-        port.view().backups.running_restore().is_some_and(|restore| restore.root == *root)
-            || port.board().verified.contains(root)
+    let [.., (_, previous), (newest, _)] = points[..] else { return Ok(()) };
+    let before_ms = previous.0.saturating_sub_unsigned(port.settings.grace_ms());
+    let is_in_use = |point: &PointName| {
+        let root = point.key();
+        port.view().backups.running_restore().is_some_and(|restore| restore.root == root)
+            || port.board().verified.contains(&root)
     };
     let (mut references, mut expired, mut later_topics) = (References::default(), Vec::new(), BTreeSet::new());
     for ((point, _), fate) in points.iter().zip(fates(&points, port.settings.retention_ms)).rev() {
-        let fate = if is_in_use(&point.key()) { Fate::Kept } else { fate };
+        let fate = if is_in_use(point) { Fate::Kept } else { fate };
         let root = if fate == Fate::Expired { None } else { Some(reader.root(point).await?) };
         // The last point with a deleted topic is the way to get that back.
         match root.filter(|root| fate == Fate::Kept || !root.topics().is_subset(&later_topics)) {
@@ -54,16 +57,25 @@ async fn collect(port: &Port) -> Result<(), Error> {
                 later_topics.extend(root.topics());
                 references.add(&root);
             }
-            None => expired.push(point.key()),
+            None => expired.push(*point),
+        }
+    }
+    // A confirmation may arrive at any time, so an unconfirmed root keeps its objects until it is deleted.
+    for (point, stored) in listing.incomplete().into_iter().filter(|(point, _)| point.archive == archive.id) {
+        if point.number < newest.number && stored.0 < before_ms {
+            expired.push(point);
+        } else if listing.has_root(&point) {
+            references.add(&reader.root(&point).await?);
         }
     }
     if expired.iter().any(is_in_use) {
         return Ok(());
     }
+    let expired: Vec<_> = expired.iter().flat_map(|point| [point.confirmation_key(), point.key()]).collect();
     for keys in expired.chunks(LISTED_MAX) {
         port.store("", Operation::Delete { keys: keys.to_vec() }).await?;
     }
-    let (before_ms, mut cursor) = (previous.0.saturating_sub_unsigned(port.settings.grace_ms()), None);
+    let mut cursor = None;
     loop {
         let (entries, next) = reader.list(&archive_directory(archive.id), cursor).await?;
         let old = entries.into_iter().filter(|entry| entry.modified.0 < before_ms).map(|entry| entry.key);
@@ -149,7 +161,6 @@ mod tests {
     use lockgate_wire::WallMs;
 
     use super::*;
-    use crate::format::PointName;
 
     fn point(minute: u64, is_manual: bool) -> Listed {
         let time = WallMs((minute * 60_000).cast_signed());

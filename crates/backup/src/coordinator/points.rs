@@ -24,6 +24,8 @@ const CUTS_IN_FLIGHT: usize = 64;
 /// The pause after a failure doubles from this.
 const RETRY_MS: u64 = 500;
 const RETRY_MS_MAX: u64 = 15_000;
+/// Of a marker or a confirmation, which only have to exist.
+const TOKEN_CONTENT: &[u8] = b"lockgate";
 /// Rounds defer compaction, so this part of the interval stays free of them.
 const PAUSE_PART: u64 = 10;
 
@@ -134,13 +136,13 @@ impl Rounds<'_> {
                 }
                 failure
             })?;
-            if !is_forked(&archive, &reader.points().await?) {
+            if !is_forked(&archive, &reader.listing().await?.roots()) {
                 return Ok(archive.id);
             }
             port.log(format!("archive {directory} has points of another copy of this cluster, and is left to that"));
         }
         let id = port.unique_id();
-        port.store("", Operation::Put { key: marker_key(id), pieces: vec![Bytes::from_static(b"lockgate")] }).await?;
+        port.store("", Operation::Put { key: marker_key(id), pieces: vec![Bytes::from_static(TOKEN_CONTENT)] }).await?;
         port.change(BackupAction::Open(id)).await?;
         port.board().wants_archive &= !wants_archive;
         port.log(format!("backups go to the new archive {}", archive_directory(id)));
@@ -164,6 +166,10 @@ impl Rounds<'_> {
         let point = PointName { archive: self.archive, number, time: round.time, is_manual: round.is_manual };
         let root = Root::new(catalog.snapshot(), self.previous.values().copied().collect());
         port.store("", Operation::Put { key: point.key(), pieces: vec![root.encode_to_vec().into()] }).await?;
+        // A later leader may have collected the objects before the root arrived. After this commit, all of them see it.
+        port.change(BackupAction::CheckReserved(number)).await?;
+        let pieces = vec![Bytes::from_static(TOKEN_CONTENT)];
+        port.store("", Operation::Put { key: point.confirmation_key(), pieces }).await?;
         let cache_time_ms = root.parts.iter().map(|part| part.time_ms).fold(round.time.0, i64::min);
         let (archive, time_ms, is_manual) = (self.archive, round.time.0, round.is_manual);
         port.change(BackupAction::Complete(CompletedPoint { archive, number, time_ms, cache_time_ms, is_manual }))

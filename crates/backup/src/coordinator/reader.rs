@@ -1,5 +1,7 @@
 //! Reads points from a store: their list, their roots, and the objects of their parts.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use lockgate_catalog::Catalog;
 use lockgate_wire::{Error, WallMs};
@@ -14,6 +16,36 @@ const POINTS_MAX: usize = 1_000_000;
 
 /// A point, and when its root was stored.
 pub(super) type Listed = (PointName, WallMs);
+
+/// The directory of points. Each object comes with the time at which it was stored.
+#[derive(Default)]
+pub(super) struct Listing {
+    roots: BTreeMap<PointName, WallMs>,
+    confirmations: BTreeMap<PointName, WallMs>,
+}
+
+impl Listing {
+    /// All roots, confirmed or not, ordered by archive and number.
+    pub(super) fn roots(&self) -> Vec<Listed> {
+        self.roots.iter().map(|(point, stored)| (*point, *stored)).collect()
+    }
+
+    /// The confirmed roots, in the same order.
+    pub(super) fn complete(&self) -> Vec<Listed> {
+        self.roots().into_iter().filter(|(point, _)| self.confirmations.contains_key(point)).collect()
+    }
+
+    /// The points that have only a root or only a confirmation.
+    pub(super) fn incomplete(&self) -> Vec<Listed> {
+        let is_complete = |point: &PointName| self.has_root(point) && self.confirmations.contains_key(point);
+        let all = self.roots.iter().chain(&self.confirmations).map(|(point, stored)| (*point, *stored));
+        all.filter(|(point, _)| !is_complete(point)).collect()
+    }
+
+    pub(super) fn has_root(&self, point: &PointName) -> bool {
+        self.roots.contains_key(point)
+    }
+}
 
 /// One store.
 #[derive(Clone, Copy)]
@@ -40,22 +72,27 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The points of all archives, ordered by archive and number.
+    /// The complete points of all archives, ordered by archive and number.
     pub(super) async fn points(self) -> Result<Vec<Listed>, Error> {
-        let (mut points, mut cursor) = (Vec::new(), None);
+        Ok(self.listing().await?.complete())
+    }
+
+    pub(super) async fn listing(self) -> Result<Listing, Error> {
+        let (mut listing, mut cursor) = (Listing::default(), None);
         loop {
             let (entries, next) = self.list(POINTS, cursor).await?;
-            points.extend(entries.iter().filter_map(|entry| Some((PointName::parse(&entry.key)?, entry.modified))));
-            if points.len() > POINTS_MAX {
+            for Entry { key, modified } in entries {
+                listing.roots.extend(PointName::parse(&key).map(|point| (point, modified)));
+                listing.confirmations.extend(PointName::parse_confirmation(&key).map(|point| (point, modified)));
+            }
+            if listing.roots.len().max(listing.confirmations.len()) > POINTS_MAX {
                 return Err(super::invalid(format!(
                     "the store has more than {POINTS_MAX} points; delete old archives"
                 )));
             }
             cursor = next;
             if cursor.is_none() {
-                points.sort_unstable();
-                points.dedup_by_key(|(point, _)| *point);
-                return Ok(points);
+                return Ok(listing);
             }
         }
     }

@@ -6,6 +6,8 @@ use lockgate_wire::{PartitionId, TopicId, WallMs};
 
 /// The directory of all archives' roots.
 pub const POINTS: &str = "points";
+/// What a confirmation's key adds to its root's.
+const CONFIRMATION: &str = "-ok";
 
 /// The directory of an archive's other objects.
 pub fn archive_directory(archive: u64) -> String {
@@ -45,6 +47,16 @@ impl PointName {
     pub fn key(&self) -> String {
         let kind = if self.is_manual { 'm' } else { 'a' };
         format!("{POINTS}/{:016x}-{:012}-{}-{kind}", self.archive, self.number, self.time.0.max(0))
+    }
+
+    /// The key of the object without which the root does not count.
+    pub fn confirmation_key(&self) -> String {
+        self.key() + CONFIRMATION
+    }
+
+    /// The point that a key confirms. `None`: it is another key.
+    pub fn parse_confirmation(key: &str) -> Option<Self> {
+        Self::parse(key.strip_suffix(CONFIRMATION)?)
     }
 
     /// See [`point_id`].
@@ -105,6 +117,8 @@ mod tests {
     fn keys_are_parsed_back_and_foreign_ones_are_not() {
         let point = PointName { archive: 0xab, number: 7, time: WallMs(1_700), is_manual: true };
         assert_eq!(PointName::parse(&point.key()), Some(point));
+        assert_eq!(PointName::parse_confirmation(&point.confirmation_key()), Some(point));
+        assert_eq!(PointName::parse(&point.confirmation_key()).or(PointName::parse_confirmation(&point.key())), None);
         let partition = PartitionId { topic: TopicId(3), partition: 4 };
         assert_eq!(ObjectName::parse(&state_key(1, partition, 0xcd, 2)), Some((partition, ObjectName::State(0xcd))));
         let manifest = Manifest { topic: 3, partition: 4, generation: 9, ..Manifest::default() };

@@ -2,7 +2,8 @@
 //!
 //! | Key | Content |
 //! |---|---|
-//! | `points/<archive>-<number>-<time>-<a or m>` | A [`Root`], which is written last and makes its point complete |
+//! | `points/<archive>-<number>-<time>-<a or m>` | A [`Root`], which is written after all that it refers to |
+//! | `points/<archive>-<number>-<time>-<a or m>-ok` | Nothing of note; this confirmation makes the root's point complete |
 //! | `<archive>/marker` | Nothing of note; it shows that a node has the right store and key |
 //! | `<archive>/<partition>/<generation>-<base>-<end>-<suffix>` | [`Frame`]s, or a [`Page`] of a [`Manifest`] |
 //! | `<archive>/<partition>/state-<snapshot>-<number>` | A [`Piece`] of a partition's state |

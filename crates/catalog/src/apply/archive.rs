@@ -21,6 +21,11 @@ impl Catalog {
                 let archive = archive.ok_or_else(|| invalid(format!("point {number} is reserved already")))?.clone();
                 self.backups().archive = Some(Archive { reserved: *number, ..archive });
             }
+            BackupAction::CheckReserved(number) => {
+                if self.view.archive().is_none_or(|archive| archive.reserved != *number) {
+                    return Err(invalid(format!("point {number} is no longer the last reserved one")));
+                }
+            }
             BackupAction::Complete(point) => self.backups().last_point = Some(*point),
             BackupAction::StartRestore(_) if self.view.backups.running_restore().is_some() => {
                 return Err(invalid("another restore is running; wait for it, or cancel it".into()));

@@ -1,5 +1,5 @@
-//! Every root in the store refers only to objects that exist: pieces, pages, and contiguous extents for its offset
-//! ranges. That includes a root that arrives late, or from a deposed catalog leader.
+//! Every confirmed root in the store refers only to objects that exist: pieces, pages, and contiguous extents for its
+//! offset ranges. That includes a root or a confirmation that arrives late, or from a deposed catalog leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +16,12 @@ pub const NAME: &str = "points_refer_to_stored_objects";
 /// A part of a root, with the key and the extent of each object of its records, in order.
 pub type PartObjects = (Part, Vec<(String, Extent)>);
 
-/// The keys that each root in the store refers to, by the root's key.
+/// The keys that each confirmed root in the store refers to, by the root's key.
 #[derive(Default)]
 pub struct References(BTreeMap<String, BTreeSet<String>>);
 
 impl References {
-    /// Checks a root that has just been stored, and returns its parts.
+    /// Checks a root that has just been confirmed, and returns its parts.
     pub fn add(&mut self, store: &MemoryStore, point: &PointName) -> Result<Vec<PartObjects>, String> {
         let (key, mut walk) = (point.key(), Walk { store, archive: point.archive, keys: BTreeSet::new() });
         let root = store.get(&key).ok().and_then(Root::read).ok_or_else(|| format!("{key} cannot be decoded"))?;

@@ -4,7 +4,7 @@ use super::*;
 use crate::support::batch;
 
 #[test]
-fn an_unchanged_cluster_uploads_only_roots() {
+fn an_unchanged_cluster_uploads_only_roots_and_confirmations() {
     let mut brokers = with_orders(Layout::Direct, &[], 10);
     brokers.create("jobs", TopicKind::Queue, 4, &[]);
     brokers.create("cache", TopicKind::Cache, 4, &[]);
@@ -18,7 +18,7 @@ fn an_unchanged_cluster_uploads_only_roots() {
     assert!(store.state().requests - requests <= 6, "each shard only checks the marker");
     let point = brokers.back_up();
     let written = store.state().written.clone();
-    assert!(matches!(&written[..], [root] if root.starts_with("points/")), "{written:?}");
+    assert!(written.len() == 2 && written.iter().all(|key| key.starts_with("points/")), "{written:?}");
     brokers.assert_intact(&point);
 }
 
@@ -96,6 +96,41 @@ fn garbage_collection_deletes_only_what_no_retained_point_needs() {
     let points = brokers.run_job(&job(BackupAction::List)).unwrap().points;
     assert!((3..6).contains(&points.len()) && points.iter().all(|point| point.id != first), "{points:?}");
     points.iter().for_each(|point| brokers.assert_intact(&point.id));
+}
+
+#[test]
+fn a_point_that_arrives_after_its_objects_were_collected_is_not_listed() {
+    // Its root is late, or its confirmation.
+    for delayed_keys in ["points/", "-ok"] {
+        let mut brokers = brokers_with(Layout::Standalone, BackupSettings { retention_ms: 10_000, ..settings() });
+        brokers.create("orders", TopicKind::Stream, 1, &[]);
+        brokers.fill(ORDERS, 0..30);
+        let store = brokers.cluster.store.clone();
+        store.state().delayed_keys = Some(delayed_keys);
+        assert_eq!(brokers.run_job(&job(BackupAction::Create)).unwrap_err().kind, ErrorKind::StorageFailed);
+        assert_eq!(brokers.backup_status().last_point, None);
+        store.state().delayed_keys = None;
+        brokers.crash_all(0);
+        brokers.purge_before(ORDERS, 20);
+        // Returns the listed points, once all earlier ones have expired.
+        let outlast_retention = |brokers: &mut Brokers| {
+            for _ in 0..4 {
+                brokers.back_up();
+                brokers.advance(11_000);
+            }
+            brokers.run_job(&job(BackupAction::List)).unwrap().points
+        };
+        let points = outlast_retention(&mut brokers);
+        assert!(store.keys().iter().all(|key| !key.contains("-9-10-")), "{:?}", store.keys());
+
+        let delayed = std::mem::take(&mut store.state().delayed);
+        for operation in &delayed {
+            store.state().memory.execute(operation, brokers.cluster.now.wall).unwrap();
+        }
+        assert_eq!(brokers.run_job(&job(BackupAction::List)).unwrap().points, points);
+        let points = outlast_retention(&mut brokers);
+        assert_eq!(store.keys().iter().filter(|key| key.starts_with("points/")).count(), 2 * points.len());
+    }
 }
 
 #[test]

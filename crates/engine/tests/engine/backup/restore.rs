@@ -1,6 +1,6 @@
 //! Restores of streams and caches, and their interruption.
 
-use lockgate_backup::format::Root;
+use lockgate_backup::format::{PointName, Root};
 use lockgate_wire::ProducerId;
 use lockgate_wire::batch::Producer;
 use lockgate_wire::proto::{CacheAction, CacheOp, CacheStatus};
@@ -46,7 +46,7 @@ fn a_log_may_start_above_32_bits() {
     let mut brokers = with_orders(Layout::Standalone, &[], 0);
     let point = brokers.back_up();
     // No test can publish that many records, so the point of an empty log is edited.
-    let key = key_with(&brokers.cluster.store, "points/");
+    let key = brokers.cluster.store.keys().into_iter().find(|key| PointName::parse(key).is_some()).unwrap();
     let mut root = Root::read(brokers.cluster.store.state().memory.get(&key).unwrap()).unwrap();
     root.parts.iter_mut().for_each(|part| (part.start, part.end) = (START, START));
     brokers.cluster.store.state().memory.objects.get_mut(&key).unwrap().0 = root.encode_to_vec().into();

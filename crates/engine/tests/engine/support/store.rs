@@ -25,6 +25,10 @@ pub struct StoreState {
     pub is_frozen: bool,
     /// The same for the reads and writes of keys that contain this.
     pub frozen_keys: Option<&'static str>,
+    /// Writes of keys that contain this time out, and are kept in `delayed`.
+    pub delayed_keys: Option<&'static str>,
+    /// The writes that are still on their way to the store.
+    pub delayed: Vec<Operation>,
     /// The requests that got a response.
     pub requests: u64,
     /// The keys that were written, in order.
@@ -74,6 +78,10 @@ impl Store {
             return Some(Err(Failure { kind: FailureKind::Unavailable, message: "the store is down".into() }));
         }
         if let Operation::Put { key, .. } = operation {
+            if state.delayed_keys.is_some_and(|part| key.contains(part)) {
+                state.delayed.push(operation.clone());
+                return Some(Err(Failure { kind: FailureKind::Unavailable, message: "the write timed out".into() }));
+            }
             state.written.push(key.clone());
         }
         Some(state.memory.execute(operation, now))

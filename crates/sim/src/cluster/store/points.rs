@@ -1,4 +1,4 @@
-//! Reads each point when its root reaches the store, and passes its contents to the invariants.
+//! Reads each point when the store has its root and its confirmation, and passes its contents to the invariants.
 
 use bytes::Bytes;
 use lockgate_backup::format::{Extent, PointName, split_frames};
@@ -50,7 +50,7 @@ impl Store {
 }
 
 impl Cluster {
-    /// Checks a root that a process of this node has written.
+    /// Checks a point that a process of this node has written.
     pub(super) fn check_point(&mut self, point: &PointName, node: usize, wall_skew_ms: i64) {
         let Some(store) = &mut self.store else { return };
         let parts = match store.references.add(&store.objects, point) {

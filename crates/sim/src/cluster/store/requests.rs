@@ -13,8 +13,10 @@ use crate::reduction::Source;
 use crate::time::{MS, SECOND, Time, WALL_START_MS};
 use crate::trace::Origin;
 
-/// The longest delay of a request or a failure. It is below the least age of the garbage that is collected.
+/// The longest delay of a request or a failure, except for a late root.
 const DELAY_MAX: Time = 5 * SECOND;
+/// Multiplies the delay of a root whose write has failed, so that it may arrive after its objects were collected.
+const LATE_ROOT_FACTOR: Time = 6;
 /// The share of requests that fail while the store is flaky.
 const FLAKY_PER_MILLE: u64 = 300;
 
@@ -79,6 +81,8 @@ impl Cluster {
         }
         let is_late = fails || fault == Some(StoreFault::Slow);
         let delay = if is_late { rng.magnitude(MS..=DELAY_MAX) } else { rng.within(1..=store.latency) };
+        let is_root = matches!(&request.operation, Operation::Put { key, .. } if PointName::parse(key).is_some());
+        let delay = if fails && is_root { delay * LATE_ROOT_FACTOR } else { delay };
         let (token, wall_skew_ms) = ((!fails).then_some(token), self.machines[from.node].wall_skew_ms);
         let arrival = Arrival { from, token, operation: request.operation, wall_skew_ms };
         self.queue.push(self.now + delay, SimEvent::ReachesStore(arrival));
@@ -99,7 +103,9 @@ impl Cluster {
                 if is_orphan || token.is_none() {
                     self.faults.count("unconfirmed puts");
                 }
-                if let Some(point) = PointName::parse(&key) {
+                let has = |key: String| store.objects.get(&key).is_ok();
+                let point = PointName::parse(&key).or_else(|| PointName::parse_confirmation(&key));
+                if let Some(point) = point.filter(|point| has(point.key()) && has(point.confirmation_key())) {
                     self.check_point(&point, from.node, wall_skew_ms);
                 }
             }
