@@ -85,7 +85,7 @@ async fn follow(args: &Restore, job: &mut Job<'_>, global: &Global) -> Result<Re
         errors.note(global, "retrying", &restore.error);
         sleep(POLL_MAX).await;
         match job.status().await?.restore.filter(|latest| is_same(latest, &restore)) {
-            Some(latest) => (restore, seen_at) = (latest, Instant::now()),
+            Some(latest) => (restore, seen_at) = (keep_progress(latest, &restore), Instant::now()),
             None if seen_at.elapsed() < STALE_STATUS_TIMEOUT => {}
             None => {
                 let what = "the cluster no longer reports this restore; see `lockgate backup status`".into();
@@ -94,6 +94,20 @@ async fn follow(args: &Restore, job: &mut Job<'_>, global: &Global) -> Result<Re
         }
     }
     Ok(restore)
+}
+
+/// A new catalog leader, like a new attempt, counts the restored data again from zero.
+fn keep_progress(latest: RestoreStatus, earlier: &RestoreStatus) -> RestoreStatus {
+    if latest.is_done {
+        return latest;
+    }
+    RestoreStatus {
+        partitions: latest.partitions.or(earlier.partitions),
+        restored_partitions: latest.restored_partitions.max(earlier.restored_partitions),
+        bytes: latest.bytes.max(earlier.bytes),
+        restored_bytes: latest.restored_bytes.max(earlier.restored_bytes),
+        ..latest
+    }
 }
 
 fn is_same(one: &RestoreStatus, other: &RestoreStatus) -> bool {
@@ -129,4 +143,23 @@ async fn cancel(global: &Global) -> Result<(), Failure> {
         _ => "no restore is in progress".to_owned(),
     };
     output::confirm(global, text, || restore.as_ref().map_or(Value::Null, view::restore_json))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_does_not_go_backwards() {
+        let at = |restored_partitions, restored_bytes| RestoreStatus {
+            partitions: Some(4),
+            restored_partitions,
+            bytes: 100,
+            restored_bytes,
+            ..RestoreStatus::default()
+        };
+        for (latest, shown) in [(RestoreStatus::default(), at(2, 60)), (at(1, 25), at(2, 60)), (at(3, 80), at(3, 80))] {
+            assert_eq!(keep_progress(latest, &at(2, 60)), shown);
+        }
+    }
 }
