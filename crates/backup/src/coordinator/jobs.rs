@@ -19,6 +19,8 @@ const LISTED_POINTS_MAX: usize = 5_000;
 /// The archives that an error names.
 const NAMED_ARCHIVES_MAX: usize = 10;
 
+const NO_POINTS: &str = "the store has no backup points; check its URL";
+
 pub(super) type Response = Rc<RefCell<proto::BackupOk>>;
 
 pub(super) async fn run(port: Port, request: proto::Backup, response: Response) -> Result<(), Error> {
@@ -86,6 +88,10 @@ async fn create(port: &Port, is_full: bool) -> Result<PointName, Error> {
 
 async fn list(reader: Reader<'_>, topic: Option<&TopicName>) -> Result<Vec<proto::BackupPoint>, Error> {
     let mut points: Vec<_> = reader.points().await?.into_iter().map(|(point, _)| point).collect();
+    // A store reports a mistyped prefix as empty.
+    if points.is_empty() && !reader.source.is_empty() {
+        return Err(invalid(NO_POINTS.into()));
+    }
     points.sort_by_key(|point| point.time);
     points.drain(..points.len().saturating_sub(LISTED_POINTS_MAX));
     // A wrong key should show now, and not when the backup is needed.
@@ -150,7 +156,7 @@ async fn choose(reader: Reader<'_>, request: &proto::Backup, topic: Option<&Topi
     }
     Err(invalid(match topic.filter(|_| !points.is_empty()) {
         Some(topic) => format!("none of the store's {} points has topic {topic}; check its name", points.len()),
-        None => "the store has no backup points; check its URL".into(),
+        None => NO_POINTS.into(),
     }))
 }
 

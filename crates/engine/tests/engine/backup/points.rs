@@ -162,6 +162,15 @@ fn backups_and_local_retention_need_a_store() {
 }
 
 #[test]
+fn listing_another_store_without_points_fails() {
+    let mut brokers = with_store(Layout::Standalone);
+    assert!(brokers.run_job(&job(BackupAction::List)).unwrap().points.is_empty());
+    brokers.cluster.store.state().source = Some(Store::default());
+    let error = brokers.run_job(&proto::Backup { from: "file:///typo".into(), ..job(BackupAction::List) }).unwrap_err();
+    assert!(error.kind == ErrorKind::InvalidRequest && error.message.contains("no backup points"), "{error}");
+}
+
+#[test]
 fn clients_cannot_send_the_coordinators_steps() {
     for layout in Layout::ALL {
         let mut brokers = with_orders(layout, &[], 0);
