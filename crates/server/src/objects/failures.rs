@@ -14,7 +14,7 @@ const CODE_BYTES_MAX: usize = 64;
 /// Parts of the URLs at which the library looks for credentials if the environment has none.
 const METADATA_SERVICES: [&str; 3] = ["/latest/api/token", "/computeMetadata/", "/metadata/identity/"];
 
-const CHECK_ADDRESS: &str = "check the URL, object_store.endpoint and object_store.region";
+pub(super) const CHECK_ADDRESS: &str = "check the URL, object_store.endpoint and object_store.region";
 const CHECK_CREDENTIALS: &str = "check the credentials in the broker's environment, and their permissions";
 
 pub(super) fn misconfigured(message: impl Into<String>) -> Failure {
@@ -62,7 +62,7 @@ fn diagnose(error: &object_store::Error) -> (FailureKind, String) {
         _ if is_full || status == Some(507) || code.contains("Quota") => {
             (Unavailable, "the store is full", "free space, or lower backup.retention")
         }
-        Some(404) => (Misconfigured, "the bucket does not exist", "create it, or correct the URL"),
+        Some(404) => (Misconfigured, "the bucket does not exist", CHECK_ADDRESS),
         Some(401 | 403) => (Misconfigured, "access is denied", CHECK_CREDENTIALS),
         Some(400) if code.contains("Token") => (Misconfigured, "access is denied", CHECK_CREDENTIALS),
         Some(300..=400 | 405) if !matches!(code, "RequestTimeout" | "IncompleteBody") => {

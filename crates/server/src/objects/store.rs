@@ -12,7 +12,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload};
 
 use super::cloud;
-use super::failures::{classify, damaged, misconfigured, root_cause, unavailable};
+use super::failures::{CHECK_ADDRESS, classify, damaged, misconfigured, root_cause, unavailable};
 use super::key::OVERHEAD_BYTES;
 use crate::config::ObjectStoreConfig;
 use crate::config::store_url::StoreUrl;
@@ -80,9 +80,9 @@ impl Store {
     fn failure(&self, action: &str, error: &object_store::Error) -> Failure {
         let action = format!("{action} in {}", self.url);
         match classify(&action, error) {
-            Failure { kind: FailureKind::Missing, .. } => misconfigured(format!(
-                "cannot {action}: the bucket does not exist; create it, or correct the URL or object_store.endpoint"
-            )),
+            Failure { kind: FailureKind::Missing, .. } => {
+                misconfigured(format!("cannot {action}: the bucket does not exist; {CHECK_ADDRESS}"))
+            }
             failure => failure,
         }
     }
@@ -159,7 +159,7 @@ fn existing_directory(path: &std::path::Path) -> io::Result<PathBuf> {
 
 fn no_directory(url: &StoreUrl, error: &io::Error) -> Failure {
     let message =
-        format!("cannot use the directory {url}: {error}; create or mount it on every node, or correct the URL");
+        format!("cannot use the directory {url}: {error}; it must exist on every node: mount it, or correct the URL");
     match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::PermissionDenied => {
             misconfigured(message)

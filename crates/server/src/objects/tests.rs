@@ -162,5 +162,7 @@ async fn s3_errors_are_classified_and_hold_no_credential() {
         let failure = s3_failure(status, code).await;
         assert_eq!(failure.kind, kind, "{failure:?}");
         assert!(failure.message.contains("a/1 in s3://bucket/prefix") && !failure.message.contains("hunter2"));
+        // A new bucket would not help a restore.
+        assert!(!failure.message.contains("create"), "{failure:?}");
     }
 }
