@@ -63,6 +63,8 @@ pub const NEGATIVE_OFFSETS: u64 = 1 << 26;
 pub const LEASE_RESERVATIONS: u64 = 1 << 27;
 /// Backups, restores, retention holds and tiering: their catalog commands, log entries and requests.
 pub const BACKUPS: u64 = 1 << 28;
+/// The grants that Kafka's ACLs need, and users with a single SCRAM verifier or none.
+pub const PROVISIONING: u64 = 1 << 31;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -89,6 +91,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | NEGATIVE_OFFSETS
     | LEASE_RESERVATIONS
     | BACKUPS
+    | PROVISIONING
     | SIGN_IN
     | CACHE_LIMITS
     | LASTING_FAULTS
@@ -127,6 +130,7 @@ pub fn names(features: u64) -> String {
         (SIGN_IN, "sign-in"),
         (LEASE_RESERVATIONS, "lease reservations"),
         (BACKUPS, "backups"),
+        (PROVISIONING, "provisioning"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::ops::BitOr;
 
-use lockgate_wire::name::{DEFAULT_PART, TopicName, check_principal_name, check_tenant_name, shown};
+use lockgate_wire::name::{DEFAULT_PART, MAX_NAME_BYTES, TopicName, check_principal_name, check_tenant_name, shown};
 use lockgate_wire::{Error, ErrorKind, NodeId};
 
 use super::tenant::tenant_of;
+use crate::features::{PROVISIONING, TENANTS};
 
 /// What may be done.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -59,6 +60,8 @@ enum Object {
     Namespace(String),
     Node(NodeId),
     Role(String),
+    /// A pattern of `TENANT/NAMESPACE/ID`. The transactional id is any text, and may contain slashes.
+    Transaction(String),
 }
 
 /// See the module. Only combinations that mean something exist.
@@ -76,6 +79,8 @@ impl Grant {
             ("publish", Some("topic"), Some(topics)) => Self::on_topics(Action::Publish, topics),
             ("subscribe", Some("topic"), Some(topics)) => Self::on_topics(Action::Subscribe, topics),
             ("manage", Some("topic"), Some(topics)) => Self::on_topics(Action::Manage, topics),
+            ("publish", Some("transaction"), Some(ids)) => Self::on_transactions(Action::Publish, ids),
+            ("view", Some("transaction"), Some(ids)) => Self::on_transactions(Action::View, ids),
             ("view", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::View)),
             ("manage", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::Manage)),
             ("manage", Some("tenant"), Some(name)) => check_tenant_name(name)
@@ -94,7 +99,8 @@ impl Grant {
                 let message = format!(
                     "invalid permission `{}`; expected publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* \
                      in a name matches any characters), view:cluster:*, manage:cluster:*, manage:tenant:NAME, \
-                     manage:namespace:TENANT/NAME, manage:node:ID or assume:role:NAME",
+                     manage:namespace:TENANT/NAME, manage:node:ID, assume:role:NAME, publish:transaction:ID or \
+                     view:transaction:ID",
                     shown(text)
                 );
                 Err(Error::new(ErrorKind::InvalidRequest, message))
@@ -105,12 +111,22 @@ impl Grant {
     fn on_topics(action: Action, pattern: &str) -> Result<Self, Error> {
         // With letters for its stars a pattern is a name, of the same length.
         TopicName::parse(&pattern.replace('*', "x"))?;
-        let full = match pattern.matches('/').count() {
-            0 => format!("{DEFAULT_PART}/{DEFAULT_PART}/{pattern}"),
-            1 => format!("{DEFAULT_PART}/{pattern}"),
-            _ => pattern.to_owned(),
-        };
-        Ok(Self { action, object: Object::Topic(full) })
+        Ok(Self { action, object: Object::Topic(full_pattern(pattern)) })
+    }
+
+    fn on_transactions(action: Action, pattern: &str) -> Result<Self, Error> {
+        let full = full_pattern(pattern);
+        let (namespace, id) = split_namespace(&full);
+        TopicName::parse(&format!("{}/x", namespace.replace('*', "x")))?;
+        if id.is_empty() || id.len() > MAX_NAME_BYTES || id.contains(char::is_control) {
+            let message = format!(
+                "invalid transactional id `{}` of {} bytes; use 1 to {MAX_NAME_BYTES} bytes without control characters",
+                shown(id),
+                id.len()
+            );
+            return Err(Error::new(ErrorKind::InvalidName, message));
+        }
+        Ok(Self { action, object: Object::Transaction(full) })
     }
 
     pub(crate) fn on_cluster(action: Action) -> Self {
@@ -134,15 +150,21 @@ impl Grant {
     /// Whether it allows nothing outside a tenant.
     pub(crate) fn is_within(&self, tenant: &str) -> bool {
         match &self.object {
-            Object::Topic(name) | Object::Namespace(name) | Object::Role(name) => tenant_of(name) == Some(tenant),
+            Object::Topic(name) | Object::Namespace(name) | Object::Role(name) | Object::Transaction(name) => {
+                tenant_of(name) == Some(tenant)
+            }
             Object::Tenant(name) => name == tenant,
             Object::Cluster | Object::Node(_) => false,
         }
     }
 
-    /// Whether it needs the cluster feature [`TENANTS`](crate::features::TENANTS).
-    pub fn needs_tenants(&self) -> bool {
-        !matches!(self.object, Object::Topic(_) | Object::Cluster)
+    /// The cluster [feature](crate::features) without which an older build could not parse it, or 0.
+    pub fn feature(&self) -> u64 {
+        match self.object {
+            Object::Topic(_) | Object::Cluster => 0,
+            Object::Tenant(_) | Object::Namespace(_) | Object::Node(_) | Object::Role(_) => TENANTS,
+            Object::Transaction(_) => PROVISIONING,
+        }
     }
 
     /// The grants of the first key: all topics, and the cluster.
@@ -164,7 +186,8 @@ impl Grant {
     /// Whether it allows all that the other one does.
     pub(crate) fn includes(&self, other: &Self) -> bool {
         let has_all = match (&self.object, &other.object) {
-            (Object::Topic(pattern), Object::Topic(other)) => covers(pattern, other),
+            (Object::Topic(pattern), Object::Topic(other))
+            | (Object::Transaction(pattern), Object::Transaction(other)) => covers(pattern, other),
             (one, other) => one == other,
         };
         has_all && self.action == other.action
@@ -174,6 +197,10 @@ impl Grant {
     pub(crate) fn meets(&self, other: &Self) -> bool {
         match (&self.object, &other.object) {
             (Object::Topic(one), Object::Topic(two)) => self.action == other.action && patterns_meet(one, two),
+            (Object::Transaction(one), Object::Transaction(two)) => {
+                self.action == other.action && patterns_meet(one, two)
+            }
+            (_, Object::Transaction(ids)) => self.managed_namespaces().is_some_and(|all| patterns_meet(&all, ids)),
             // Who manages the cluster may look at it too.
             (Object::Cluster, Object::Cluster) => self.action == Action::Manage || self.action == other.action,
             (Object::Tenant(_) | Object::Namespace(_), _) => {
@@ -189,7 +216,20 @@ impl Grant {
             Object::Topic(pattern) => Some(pattern.clone()),
             Object::Tenant(name) => Some(format!("{name}/*/*")),
             Object::Namespace(name) => Some(format!("{name}/*")),
-            Object::Cluster | Object::Node(_) | Object::Role(_) => None,
+            Object::Cluster | Object::Node(_) | Object::Role(_) | Object::Transaction(_) => None,
+        }
+    }
+
+    /// The pattern of its topics, if it manages every topic of their namespaces.
+    fn managed_namespaces(&self) -> Option<String> {
+        self.pattern().filter(|pattern| self.action == Action::Manage && pattern.ends_with("/*"))
+    }
+
+    /// Whether it allows this with the transactional id `TENANT/NAMESPACE/ID`.
+    pub fn allows_transaction(&self, action: Action, name: &str) -> bool {
+        match &self.object {
+            Object::Transaction(pattern) => (action == self.action || action == Action::View) && covers(pattern, name),
+            _ => self.managed_namespaces().is_some_and(|all| covers(&all, name)),
         }
     }
 
@@ -217,6 +257,7 @@ impl fmt::Display for Grant {
             Object::Namespace(name) => write!(f, "{action}:namespace:{name}"),
             Object::Node(node) => write!(f, "{action}:node:{node}"),
             Object::Role(name) => write!(f, "{action}:role:{name}"),
+            Object::Transaction(pattern) => write!(f, "{action}:transaction:{pattern}"),
         }
     }
 }
@@ -257,9 +298,26 @@ impl BitOr for TopicRights {
     }
 }
 
+/// Completes a pattern that omits its tenant, or also its namespace.
+fn full_pattern(pattern: &str) -> String {
+    match pattern.matches('/').count() {
+        0 => format!("{DEFAULT_PART}/{DEFAULT_PART}/{pattern}"),
+        1 => format!("{DEFAULT_PART}/{pattern}"),
+        _ => pattern.to_owned(),
+    }
+}
+
+/// Splits a full pattern into `TENANT/NAMESPACE` and the rest.
+fn split_namespace(full: &str) -> (&str, &str) {
+    full.match_indices('/').nth(1).map_or((full, ""), |(at, _)| (&full[..at], &full[at + 1..]))
+}
+
 /// Whether all names that `name` stands for are among those of the pattern. Both are full.
 fn covers(pattern: &str, name: &str) -> bool {
-    pattern.split('/').zip(name.split('/')).all(|(pattern, part)| part_covers(pattern.as_bytes(), part.as_bytes()))
+    pattern
+        .splitn(3, '/')
+        .zip(name.splitn(3, '/'))
+        .all(|(pattern, part)| part_covers(pattern.as_bytes(), part.as_bytes()))
 }
 
 /// A star takes as little as it can, and one character more whenever what follows it does not fit. A star in the text is
@@ -286,7 +344,7 @@ fn part_covers(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 fn patterns_meet(one: &str, two: &str) -> bool {
-    one.split('/').zip(two.split('/')).all(|(one, two)| parts_meet(one.as_bytes(), two.as_bytes()))
+    one.splitn(3, '/').zip(two.splitn(3, '/')).all(|(one, two)| parts_meet(one.as_bytes(), two.as_bytes()))
 }
 
 /// Whether some text matches both patterns. If both have a star, each can absorb the middle of the other, so only their

@@ -82,6 +82,12 @@ impl Principal {
         !self.is_foreign_to(&all) && self.effective_grants().any(meets)
     }
 
+    /// Whether it may use ([`Action::Publish`]) or describe ([`Action::View`]) the transactional id
+    /// `TENANT/NAMESPACE/ID`. Managing every topic of a namespace includes its transactional ids.
+    pub fn may_on_transaction(&self, action: Action, name: &str) -> bool {
+        !self.is_foreign_to(name) && self.effective_grants().any(|grant| grant.allows_transaction(action, name))
+    }
+
     /// Whether there are topics with which it may do this.
     pub fn may_on_some_topic(&self, action: Action) -> bool {
         self.effective_grants().any(|grant| grant.is_on_topics(action))

@@ -87,7 +87,7 @@ pub enum TenancyChange {
 }
 
 impl TenancyChange {
-    /// The cluster feature without which an older build could not decode it.
+    /// The cluster features without which an older build could not decode it.
     pub fn feature(&self) -> u64 {
         if self.provider().is_some_and(needs_sign_in_feature) {
             SIGN_IN
@@ -95,6 +95,9 @@ impl TenancyChange {
             TOKENS
         } else if matches!(self, Self::Quota(_)) {
             QUOTAS
+        } else if let Self::Role(change) = self {
+            let grants = change.grant.iter().chain(&change.revoke).filter_map(|text| Grant::parse(text).ok());
+            grants.fold(TENANTS, |features, grant| features | grant.feature())
         } else {
             TENANTS
         }

@@ -181,6 +181,17 @@ impl Identity {
         if may { Ok(()) } else { Err(self.forbidden(action, "any topic")) }
     }
 
+    /// Authorizes using ([`Action::Publish`]) or describing ([`Action::View`]) the transactional id
+    /// `TENANT/NAMESPACE/ID`.
+    pub(crate) fn check_transaction(&self, name: &str, action: Action) -> Result<(), Error> {
+        let may = match &self.state {
+            State::Known(principal) => principal.may_on_transaction(action, name),
+            State::Anonymous => true,
+            State::Unauthenticated { .. } => false,
+        };
+        if may { Ok(()) } else { Err(self.forbidden(action, &format!("transactional id {}", shown(name)))) }
+    }
+
     /// Authorizes an action on the cluster.
     pub(crate) fn check_cluster(&self, action: Action) -> Result<(), Error> {
         let may = match &self.state {

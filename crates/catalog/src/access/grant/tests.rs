@@ -103,3 +103,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn transactional_ids_need_their_own_grant() {
+    let may = |text: &str, action, id: &str| grant(text).allows_transaction(action, &format!("default/default/{id}"));
+    assert!(may("publish:transaction:pay-*", Action::Publish, "pay-a/b: c"));
+    assert!(may("publish:transaction:pay", Action::View, "pay"));
+    assert!(!may("publish:transaction:pay", Action::Publish, "pay/1"));
+    assert!(!may("publish:transaction:pay", Action::Publish, "*"));
+    assert!(!may("view:transaction:pay", Action::Publish, "pay"));
+    for text in ["publish:topic:*/*/*", "manage:topic:pay*", "manage:topic:shop/*", "manage:cluster:*"] {
+        assert!(!may(text, Action::View, "pay"), "{text}");
+    }
+    assert_eq!(grant("publish:transaction:pay").feature(), PROVISIONING);
+}
+
+#[test]
+fn namespace_managers_use_every_transactional_id() {
+    for text in ["manage:topic:*/*/*", "manage:topic:a/b/*", "manage:namespace:a/b", "manage:tenant:a"] {
+        assert!(grant(text).allows_transaction(Action::Publish, "a/b/pay/1"), "{text}");
+        assert!(grant(text).meets(&grant("publish:transaction:a/b/pay")), "{text}");
+    }
+}

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Grant, PrincipalKind, check_grants};
-use lockgate_catalog::features::TENANTS;
 use lockgate_wire::name::check_principal_name;
 use lockgate_wire::{Error, proto};
 
@@ -67,11 +66,9 @@ fn kind(number: i32) -> Result<PrincipalKind> {
 }
 
 fn grants(admission: &Admission<'_>, texts: &[String]) -> Result<BTreeSet<Grant>> {
-    let grants = texts.iter().map(|text| Grant::parse(text)).collect::<Result<_>>()?;
+    let grants: BTreeSet<Grant> = texts.iter().map(|text| Grant::parse(text)).collect::<Result<_>>()?;
     check_grants(&grants)?;
-    if grants.iter().any(Grant::needs_tenants) {
-        check_feature(admission, TENANTS)?;
-    }
+    check_feature(admission, grants.iter().fold(0, |features, grant| features | grant.feature()))?;
     Ok(grants)
 }
 
