@@ -1,53 +1,13 @@
 //! One permission: an action on the objects that a pattern names, written `publish:topic:orders*`.
 
 use std::fmt;
-use std::ops::BitOr;
 
 use lockgate_wire::name::{DEFAULT_PART, MAX_NAME_BYTES, TopicName, check_principal_name, check_tenant_name, shown};
 use lockgate_wire::{Error, ErrorKind, NodeId};
 
+use super::action::{Action, TopicRights};
 use super::tenant::tenant_of;
 use crate::features::{PROVISIONING, TENANTS};
-
-/// What may be done.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Action {
-    /// Write records.
-    Publish,
-    /// Read records and keep cursors.
-    Subscribe,
-    /// See users and keys.
-    View,
-    /// Create, change and delete.
-    Manage,
-    /// Have the grants of a role.
-    Assume,
-}
-
-impl Action {
-    /// The word for it in a grant.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Publish => "publish",
-            Self::Subscribe => "subscribe",
-            Self::View => "view",
-            Self::Manage => "manage",
-            Self::Assume => "assume",
-        }
-    }
-}
-
-impl fmt::Display for Action {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Publish => "publish to",
-            Self::Subscribe => "subscribe to",
-            Self::View => "view",
-            Self::Manage => "manage",
-            Self::Assume => "assume",
-        })
-    }
-}
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Object {
@@ -62,6 +22,10 @@ enum Object {
     Role(String),
     /// A pattern of `TENANT/NAMESPACE/ID`. The transactional id is any text, and may contain slashes.
     Transaction(String),
+    /// A pattern of consumer groups' full names.
+    Group(String),
+    /// `TENANT/NAMESPACE/*`. It only records Kafka's IdempotentWrite, since every publisher gets a producer id.
+    Producer(String),
 }
 
 /// See the module. Only combinations that mean something exist.
@@ -76,11 +40,20 @@ impl Grant {
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut parts = text.splitn(3, ':');
         match (parts.next().unwrap_or_default(), parts.next(), parts.next()) {
-            ("publish", Some("topic"), Some(topics)) => Self::on_topics(Action::Publish, topics),
-            ("subscribe", Some("topic"), Some(topics)) => Self::on_topics(Action::Subscribe, topics),
-            ("manage", Some("topic"), Some(topics)) => Self::on_topics(Action::Manage, topics),
-            ("publish", Some("transaction"), Some(ids)) => Self::on_transactions(Action::Publish, ids),
-            ("view", Some("transaction"), Some(ids)) => Self::on_transactions(Action::View, ids),
+            (word, Some("topic"), Some(topics)) if let Some(action) = Action::find(word, Action::ON_TOPICS) => {
+                Ok(Self { action, object: Object::Topic(name_pattern(topics)?) })
+            }
+            (word, Some("group"), Some(groups)) if let Some(action) = Action::find(word, Action::ON_GROUPS) => {
+                Ok(Self { action, object: Object::Group(name_pattern(groups)?) })
+            }
+            (word, Some("transaction"), Some(ids))
+                if let Some(action) = Action::find(word, Action::ON_TRANSACTIONS) =>
+            {
+                Self::on_transactions(action, ids)
+            }
+            ("publish", Some("producer"), Some(all)) if all == "*" || all.ends_with("/*") => {
+                Ok(Self { action: Action::Publish, object: Object::Producer(name_pattern(all)?) })
+            }
             ("view", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::View)),
             ("manage", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::Manage)),
             ("manage", Some("tenant"), Some(name)) => check_tenant_name(name)
@@ -99,19 +72,13 @@ impl Grant {
                 let message = format!(
                     "invalid permission `{}`; expected publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* \
                      in a name matches any characters), view:cluster:*, manage:cluster:*, manage:tenant:NAME, \
-                     manage:namespace:TENANT/NAME, manage:node:ID, assume:role:NAME, publish:transaction:ID or \
-                     view:transaction:ID",
+                     manage:namespace:TENANT/NAME, manage:node:ID, assume:role:NAME, or a grant for a Kafka ACL, \
+                     such as read:topic:NAME, read:group:NAME or publish:transaction:ID",
                     shown(text)
                 );
                 Err(Error::new(ErrorKind::InvalidRequest, message))
             }
         }
-    }
-
-    fn on_topics(action: Action, pattern: &str) -> Result<Self, Error> {
-        // With letters for its stars a pattern is a name, of the same length.
-        TopicName::parse(&pattern.replace('*', "x"))?;
-        Ok(Self { action, object: Object::Topic(full_pattern(pattern)) })
     }
 
     fn on_transactions(action: Action, pattern: &str) -> Result<Self, Error> {
@@ -150,9 +117,12 @@ impl Grant {
     /// Whether it allows nothing outside a tenant.
     pub(crate) fn is_within(&self, tenant: &str) -> bool {
         match &self.object {
-            Object::Topic(name) | Object::Namespace(name) | Object::Role(name) | Object::Transaction(name) => {
-                tenant_of(name) == Some(tenant)
-            }
+            Object::Topic(name)
+            | Object::Namespace(name)
+            | Object::Role(name)
+            | Object::Group(name)
+            | Object::Transaction(name)
+            | Object::Producer(name) => tenant_of(name) == Some(tenant),
             Object::Tenant(name) => name == tenant,
             Object::Cluster | Object::Node(_) => false,
         }
@@ -161,9 +131,10 @@ impl Grant {
     /// The cluster [feature](crate::features) without which an older build could not parse it, or 0.
     pub fn feature(&self) -> u64 {
         match self.object {
+            Object::Topic(_) if self.is_fine_grained() => PROVISIONING,
             Object::Topic(_) | Object::Cluster => 0,
             Object::Tenant(_) | Object::Namespace(_) | Object::Node(_) | Object::Role(_) => TENANTS,
-            Object::Transaction(_) => PROVISIONING,
+            Object::Group(_) | Object::Transaction(_) | Object::Producer(_) => PROVISIONING,
         }
     }
 
@@ -174,33 +145,49 @@ impl Grant {
         topics.into_iter().chain([Self::on_cluster(Action::Manage)])
     }
 
+    /// Whether it is a grant on topics that stands for one of Kafka's operations, and allows nothing with groups.
+    pub(crate) fn is_fine_grained(&self) -> bool {
+        matches!(self.object, Object::Topic(_))
+            && !matches!(self.action, Action::Publish | Action::Subscribe | Action::Manage)
+    }
+
     /// Whether it allows this with some topic.
     pub(crate) fn is_on_topics(&self, action: Action) -> bool {
         match self.object {
-            Object::Topic(_) => self.action == action,
+            Object::Topic(_) => TopicRights::of(self.action).allow(action),
             Object::Tenant(_) | Object::Namespace(_) => true,
             _ => false,
         }
     }
 
     /// Whether it allows all that the other one does.
-    pub(crate) fn includes(&self, other: &Self) -> bool {
-        let has_all = match (&self.object, &other.object) {
-            (Object::Topic(pattern), Object::Topic(other))
-            | (Object::Transaction(pattern), Object::Transaction(other)) => covers(pattern, other),
-            (one, other) => one == other,
-        };
-        has_all && self.action == other.action
+    pub fn includes(&self, other: &Self) -> bool {
+        match (&self.object, &other.object) {
+            (Object::Topic(pattern), Object::Topic(names))
+            | (Object::Group(pattern), Object::Group(names))
+            | (Object::Transaction(pattern), Object::Transaction(names))
+            | (Object::Producer(pattern), Object::Producer(names)) => {
+                self.action.includes(other.action) && covers(pattern, names)
+            }
+            _ => self == other,
+        }
     }
 
     /// Whether it allows some of what the other one does.
     pub(crate) fn meets(&self, other: &Self) -> bool {
         match (&self.object, &other.object) {
-            (Object::Topic(one), Object::Topic(two)) => self.action == other.action && patterns_meet(one, two),
-            (Object::Transaction(one), Object::Transaction(two)) => {
-                self.action == other.action && patterns_meet(one, two)
+            (Object::Topic(one), Object::Topic(two)) => {
+                TopicRights::of(self.action).overlap(TopicRights::of(other.action)) && patterns_meet(one, two)
+            }
+            (Object::Group(one), Object::Group(two)) | (Object::Transaction(one), Object::Transaction(two)) => {
+                (self.action.includes(other.action) || other.action.includes(self.action)) && patterns_meet(one, two)
             }
             (_, Object::Transaction(ids)) => self.managed_namespaces().is_some_and(|all| patterns_meet(&all, ids)),
+            // A subscriber may use every group of its topics' namespaces.
+            (_, Object::Group(names)) => {
+                let all = format!("{}/*", split_namespace(names).0);
+                self.subscribes_with_groups() && self.pattern().is_some_and(|topics| patterns_meet(&topics, &all))
+            }
             // Who manages the cluster may look at it too.
             (Object::Cluster, Object::Cluster) => self.action == Action::Manage || self.action == other.action,
             (Object::Tenant(_) | Object::Namespace(_), _) => {
@@ -210,13 +197,23 @@ impl Grant {
         }
     }
 
+    /// Whether it allows reading some topic, and using consumer groups without a grant on them.
+    pub(crate) fn subscribes_with_groups(&self) -> bool {
+        !self.is_fine_grained() && self.is_on_topics(Action::Subscribe)
+    }
+
+    /// Whether it is a grant on groups that allows this with the group of this full name.
+    pub(crate) fn allows_group(&self, action: Action, name: &str) -> bool {
+        matches!(&self.object, Object::Group(pattern) if self.action.implies(action) && covers(pattern, name))
+    }
+
     /// The topics that it covers, if any.
     fn pattern(&self) -> Option<String> {
         match &self.object {
             Object::Topic(pattern) => Some(pattern.clone()),
             Object::Tenant(name) => Some(format!("{name}/*/*")),
             Object::Namespace(name) => Some(format!("{name}/*")),
-            Object::Cluster | Object::Node(_) | Object::Role(_) | Object::Transaction(_) => None,
+            _ => None,
         }
     }
 
@@ -228,7 +225,7 @@ impl Grant {
     /// Whether it allows this with the transactional id `TENANT/NAMESPACE/ID`.
     pub fn allows_transaction(&self, action: Action, name: &str) -> bool {
         match &self.object {
-            Object::Transaction(pattern) => (action == self.action || action == Action::View) && covers(pattern, name),
+            Object::Transaction(pattern) => self.action.implies(action) && covers(pattern, name),
             _ => self.managed_namespaces().is_some_and(|all| covers(&all, name)),
         }
     }
@@ -258,44 +255,16 @@ impl fmt::Display for Grant {
             Object::Node(node) => write!(f, "{action}:node:{node}"),
             Object::Role(name) => write!(f, "{action}:role:{name}"),
             Object::Transaction(pattern) => write!(f, "{action}:transaction:{pattern}"),
+            Object::Group(pattern) => write!(f, "{action}:group:{pattern}"),
+            Object::Producer(pattern) => write!(f, "{action}:producer:{pattern}"),
         }
     }
 }
 
-/// What may be done with one topic.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TopicRights(u8);
-
-impl TopicRights {
-    /// Nothing.
-    pub const NONE: Self = Self(0);
-    /// Everything.
-    pub const ALL: Self = Self(0b111);
-
-    fn of(action: Action) -> Self {
-        match action {
-            Action::Publish => Self(0b001),
-            Action::Subscribe => Self(0b010),
-            Action::Manage => Self(0b100),
-            Action::View | Action::Assume => Self::NONE,
-        }
-    }
-
-    /// Whether this is allowed. Who may do anything with a topic may look at it.
-    pub fn allow(self, action: Action) -> bool {
-        match action {
-            Action::View => self != Self::NONE,
-            action => self.0 & Self::of(action).0 != 0,
-        }
-    }
-}
-
-impl BitOr for TopicRights {
-    type Output = Self;
-
-    fn bitor(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
+/// Validates and completes a pattern of topics or groups.
+fn name_pattern(pattern: &str) -> Result<String, Error> {
+    // With letters for its stars a pattern is a name, of the same length.
+    TopicName::parse(&pattern.replace('*', "x")).map(|_| full_pattern(pattern))
 }
 
 /// Completes a pattern that omits its tenant, or also its namespace.

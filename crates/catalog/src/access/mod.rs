@@ -3,6 +3,7 @@
 //! Part of the view, so that every shard decides for itself and nobody is asked. Apart from the tenants' signing keys
 //! and client secrets, it holds no secret, only what one is checked against.
 
+mod action;
 mod credential;
 mod grant;
 pub mod quota;
@@ -21,8 +22,9 @@ use lockgate_wire::{Error, ErrorKind, NodeId, TopicName, WallMs};
 
 use self::tenant::{Role, Tenant, tenant_of};
 use crate::limits::{MAX_ASSUMED_ROLES, MAX_GRANTS};
+pub use action::{Action, TopicRights};
 pub use credential::{ApiKey, Credential, PasswordHash, ScramVerifier, Verifiers};
-pub use grant::{Action, Grant, TopicRights};
+pub use grant::Grant;
 /// Whether somebody is a user or an API key; each has names of its own.
 pub use lockgate_wire::proto::PrincipalKind;
 
@@ -74,12 +76,29 @@ impl Principal {
         self.effective_grants().fold(TopicRights::NONE, |rights, grant| rights | grant.topic_rights(name))
     }
 
-    /// Whether it has a permission on any topic, existing or not, of this topic's namespace.
+    /// Whether it has `publish`, `subscribe` or `manage` on any topic, existing or not, of this topic's namespace.
     pub fn has_topics_beside(&self, name: &TopicName) -> bool {
         let all = format!("{}/{}/*", name.tenant(), name.namespace());
         let actions = ["publish", "subscribe", "manage"].map(|action| Grant::parse(&format!("{action}:topic:{all}")));
-        let meets = |grant: &Grant| actions.iter().flatten().any(|whole| grant.meets(whole));
+        let meets =
+            |grant: &Grant| !grant.is_fine_grained() && actions.iter().flatten().any(|whole| grant.meets(whole));
         !self.is_foreign_to(&all) && self.effective_grants().any(meets)
+    }
+
+    /// Whether it may use ([`Action::Read`]), describe ([`Action::View`]) or delete ([`Action::Delete`]) a consumer
+    /// group. It also needs rights on the group's topics.
+    pub fn may_on_group(&self, action: Action, group: &TopicName) -> bool {
+        let by_name = self.effective_grants().any(|grant| grant.allows_group(action, group.as_str()));
+        let by_topics = || action == Action::View || self.effective_grants().any(Grant::subscribes_with_groups);
+        !self.is_foreign_to(group.as_str()) && (by_name || (by_topics() && self.has_topics_beside(group)))
+    }
+
+    /// Whether a listing may show the group of this full name, provided that its topics are visible.
+    pub fn may_list_group(&self, name: &str) -> bool {
+        if self.effective_grants().any(Grant::is_fine_grained) {
+            return TopicName::parse(name).is_ok_and(|group| self.may_on_group(Action::View, &group));
+        }
+        !self.is_foreign_to(name)
     }
 
     /// Whether it may use ([`Action::Publish`]) or describe ([`Action::View`]) the transactional id

@@ -22,8 +22,8 @@ use crate::output;
 
 /// What is written in a list of grants.
 const GRANT: &str = "publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* matches any characters), \
-     view:cluster:*, manage:cluster:*, manage:tenant:NAME, manage:namespace:TENANT/NAME, manage:node:ID or \
-     assume:role:NAME";
+     view:cluster:*, manage:cluster:*, manage:tenant:NAME, manage:namespace:TENANT/NAME, manage:node:ID, \
+     assume:role:NAME, or a grant for a Kafka ACL, such as publish:transaction:ID";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {

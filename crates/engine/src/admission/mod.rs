@@ -141,8 +141,13 @@ impl Admission<'_> {
         if is_enabled { Ok(()) } else { Err(not_enabled(GROUPS, ErrorKind::NotSupported)) }
     }
 
-    pub(crate) fn manage_topic(&self, name: &str, request: ControllerRequest) -> Result<Admitted<'static>, Error> {
-        self.named(name, Action::Manage).map(|_| Admitted::Controller(request))
+    pub(crate) fn change_topic(
+        &self,
+        name: &str,
+        action: Action,
+        request: ControllerRequest,
+    ) -> Result<Admitted<'static>, Error> {
+        self.named(name, action).map(|_| Admitted::Controller(request))
     }
 
     pub(crate) fn view_cluster<'r>(&self, query: Query<'r>) -> Result<Admitted<'r>, Error> {

@@ -18,12 +18,15 @@ const IDEMPOTENT_WRITE: i8 = 12;
 
 /// Without the operations that any grant implies.
 pub(super) fn on_topic(rights: TopicRights) -> impl Iterator<Item = i8> {
-    const BY_ACTION: [(Action, &[i8]); 3] = [
-        (Action::Subscribe, &[READ]),
-        (Action::Publish, &[WRITE]),
-        (Action::Manage, &[CREATE, DELETE, ALTER, ALTER_CONFIGS]),
+    const BY_ACTION: [(Action, i8); 6] = [
+        (Action::Read, READ),
+        (Action::Write, WRITE),
+        (Action::Create, CREATE),
+        (Action::Delete, DELETE),
+        (Action::Alter, ALTER),
+        (Action::Configure, ALTER_CONFIGS),
     ];
-    BY_ACTION.into_iter().filter(move |(action, _)| rights.allow(*action)).flat_map(|(_, all)| all).copied()
+    BY_ACTION.into_iter().filter(move |(action, _)| rights.allow(*action)).map(|(_, operation)| operation)
 }
 
 /// The bit field for a resource that the login has been allowed to describe.

@@ -23,7 +23,7 @@ fn a_grant_is_kept_in_its_full_form() {
 #[test]
 fn what_means_nothing_is_no_grant() {
     let wrong =
-        ["", "publish", "publish:topic", "read:topic:a", "publish:cluster:*", "view:topic:a", "manage:cluster:a"];
+        ["", "publish", "publish:topic", "assume:topic:a", "publish:cluster:*", "write:group:a", "manage:cluster:a"];
     for text in wrong {
         let error = Grant::parse(text).unwrap_err();
         assert_eq!(error.kind, ErrorKind::InvalidRequest, "{text}");
@@ -124,4 +124,30 @@ fn namespace_managers_use_every_transactional_id() {
         assert!(grant(text).allows_transaction(Action::Publish, "a/b/pay/1"), "{text}");
         assert!(grant(text).meets(&grant("publish:transaction:a/b/pay")), "{text}");
     }
+}
+
+#[test]
+fn a_fine_grained_grant_allows_one_operation() {
+    let actions = [Action::Read, Action::Write, Action::Create, Action::Delete, Action::Alter, Action::Configure];
+    let rights = |word: &str| grant(&format!("{word}:topic:a")).topic_rights("default/default/a");
+    for held in actions {
+        let allowed: Vec<_> = actions.into_iter().filter(|action| rights(held.name()).allow(*action)).collect();
+        assert_eq!(allowed, [held]);
+        assert!(rights("all").allow(held) && !rights("view").allow(held) && !rights("inspect").allow(held));
+        assert!(rights(held.name()).allow(Action::View) && !rights(held.name()).allow(Action::Manage));
+        assert_eq!(grant(&format!("{}:topic:a", held.name())).feature(), PROVISIONING);
+    }
+    assert!(!rights("all").allow(Action::Manage));
+    assert!(!grant("all:topic:*").allows_transaction(Action::View, "default/default/a"));
+}
+
+#[test]
+fn revoking_a_bundle_covers_its_operations() {
+    for (bundle, part) in [("publish", "write"), ("subscribe", "read"), ("manage", "delete")] {
+        let (bundle, part) = (grant(&format!("{bundle}:topic:a*")), grant(&format!("{part}:topic:ab")));
+        assert!(bundle.includes(&part) && !part.includes(&bundle));
+        assert!(bundle.meets(&part) && grant("all:topic:ab").meets(&bundle));
+    }
+    assert!(grant("subscribe:topic:a").meets(&grant("read:group:g")));
+    assert!(!grant("read:topic:a").meets(&grant("read:group:g")));
 }

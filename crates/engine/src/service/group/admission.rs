@@ -44,9 +44,17 @@ fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: G
         let message = format!("{principal} cannot use group {group} of another tenant; use TENANT/NAMESPACE/GROUP");
         return Err(Error::new(ErrorKind::Forbidden, message));
     }
+    let action = match op {
+        GroupOp::Describe | GroupOp::Leave { .. } => Action::View,
+        GroupOp::Delete | GroupOp::DeleteOffsets(_) => Action::Delete,
+        _ => Action::Read,
+    };
     // Checked before the group's existence, which would otherwise show in the response.
-    if let Some(principal) = admission.identity.principal().filter(|own| !own.has_topics_beside(group)) {
-        let message = format!("{principal} has no permission on any topic in the namespace of group {group}");
+    if let Some(principal) = admission.identity.principal().filter(|own| !own.may_on_group(action, group)) {
+        let message = format!(
+            "{principal} has no permission to {action} group {group}; grant {action}:group:{group}, or subscribe on a \
+             topic in its namespace"
+        );
         return Err(Error::new(ErrorKind::Forbidden, message));
     }
     if coordinator_of(group) != at.1 {

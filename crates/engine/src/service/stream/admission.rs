@@ -138,7 +138,7 @@ pub(crate) fn delete_cursor(
 }
 
 pub(crate) fn purge(admission: &mut Admission<'_>, body: &proto::Purge) -> Result<Admitted<'static>, Error> {
-    let partition = admission.locate(body.topic_id, body.partition, Action::Manage)?;
+    let partition = admission.locate(body.topic_id, body.partition, Action::Delete)?;
     Ok(stream(partition, StreamRequest::Purge { before: body.before.map(Offset) }))
 }
 

@@ -10,15 +10,18 @@ use crate::admission::{Admission, has_large_values, invalid};
 pub(super) fn check_topic(admission: &Admission<'_>, body: &proto::CheckTopic) -> Result<(), Error> {
     let (view, time) = (admission.view, admission.time);
     let limits = admission.node.topic_limits(has_large_values(admission));
-    let managed = |name: &str| admission.named(name, Action::Manage);
     let command = match body.change.clone().ok_or_else(|| invalid("the request has no change"))? {
         Change::Create(topic) => {
-            let (name, kind) = (managed(&topic.name)?, topic.kind());
+            let (name, kind) = (admission.named(&topic.name, Action::Create)?, topic.kind());
             let proto::CreateTopic { partitions, replication_factor, settings, .. } = topic;
             plan::create_topic(view, &limits, NewTopic { name, kind, partitions, replication_factor, settings }, time)
         }
-        Change::Alter(topic) => plan::alter_topic(view, &limits, &managed(&topic.name)?, topic.set, None, time),
-        Change::Expand(topic) => plan::add_partitions(view, &managed(&topic.name)?, topic.partitions, time),
+        Change::Alter(topic) => {
+            plan::alter_topic(view, &limits, &admission.named(&topic.name, Action::Configure)?, topic.set, None, time)
+        }
+        Change::Expand(topic) => {
+            plan::add_partitions(view, &admission.named(&topic.name, Action::Alter)?, topic.partitions, time)
+        }
     };
     plan::check_planned(view, &command?)
 }

@@ -40,19 +40,23 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
                 )));
             }
             queue::check_dead_letter(admission, &body.settings)?;
-            admission.manage_topic(&body.name, ControllerRequest::CreateTopic(body.clone()))?
+            admission.change_topic(&body.name, Action::Create, ControllerRequest::CreateTopic(body.clone()))?
         }
         Request::DeleteTopic(proto::DeleteTopic { name }) => {
-            admission.manage_topic(name, ControllerRequest::DeleteTopic { name: name.clone() })?
+            admission.change_topic(name, Action::Delete, ControllerRequest::DeleteTopic { name: name.clone() })?
         }
         Request::AlterTopic(body) => {
             queue::check_dead_letter(admission, &body.set)?;
             let proto::AlterTopic { name, set, if_version } = body.clone();
-            admission.manage_topic(&body.name, ControllerRequest::AlterTopic { name, set, if_version })?
+            admission.change_topic(
+                &body.name,
+                Action::Configure,
+                ControllerRequest::AlterTopic { name, set, if_version },
+            )?
         }
         Request::AddPartitions(body) => {
             let proto::AddPartitions { name, partitions } = body.clone();
-            admission.manage_topic(&body.name, ControllerRequest::AddPartitions { name, partitions })?
+            admission.change_topic(&body.name, Action::Alter, ControllerRequest::AddPartitions { name, partitions })?
         }
         Request::CheckTopic(body) => dry_run::check_topic(admission, body).map(|()| Admitted::CheckTopic)?,
         Request::ListSettings(_) => admission.view_cluster(Query::Settings)?,
@@ -76,8 +80,10 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             admission.identity.check_cluster(Action::View)?;
             Admitted::Controller(ControllerRequest::Cluster(ClusterRequest::DescribeCluster(*body)))
         }
-        Request::ChangeReplication(body) => admission
-            .manage_topic(&body.name, ControllerRequest::Cluster(ClusterRequest::ChangeReplication(body.clone())))?,
+        Request::ChangeReplication(body) => {
+            let request = ControllerRequest::Cluster(ClusterRequest::ChangeReplication(body.clone()));
+            admission.change_topic(&body.name, Action::Manage, request)?
+        }
         Request::ChangeNode(body) => {
             admission.identity.check_node(NodeId(body.node_id))?;
             Admitted::Controller(ControllerRequest::Cluster(ClusterRequest::ChangeNode(*body)))

@@ -12,7 +12,7 @@ use crate::service::group::state::{Group, Groups, Member, not_found};
 /// The metadata strings in one description. Further offsets are listed without theirs, so that it fits a frame.
 const DESCRIBED_METADATA_BYTES: usize = 1 << 20;
 
-/// A group has no permissions of its own: those on its topics apply.
+/// Admission has authorized the group's name. This checks the permissions on its topics.
 pub(super) struct Access<'a> {
     pub(super) view: &'a ClusterView,
     pub(super) principal: Option<&'a Principal>,
@@ -76,7 +76,7 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
 
 pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usize) -> proto::ListGroupsOk {
     let mut visible = groups.by_name.after(after).filter(|(name, group)| {
-        access.principal.is_none_or(|own| !own.is_foreign_to(name)) && access.allows(Action::View, &topics_of(group))
+        access.principal.is_none_or(|own| own.may_list_group(name)) && access.allows(Action::View, &topics_of(group))
     });
     let page = visible.by_ref().take(limit).map(|(name, group)| summary(name, group)).collect();
     proto::ListGroupsOk { groups: page, more: visible.next().is_some() }

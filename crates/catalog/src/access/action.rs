@@ -1,0 +1,156 @@
+//! The actions of grants, and the rights that they give on a topic.
+//!
+//! `publish`, `subscribe` and `manage` are bundles. Each of Kafka's ACL operations has an action of its own, so that an
+//! ACL allows no more than it says and is listed as it was created.
+
+use std::fmt;
+use std::ops::BitOr;
+
+/// What may be done.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Action {
+    /// Write records, or use a transactional id.
+    Publish,
+    /// Read records and keep cursors.
+    Subscribe,
+    /// See that something exists, and describe it.
+    View,
+    /// Create, change and delete.
+    Manage,
+    /// Have the grants of a role.
+    Assume,
+    /// On a topic, [`Self::Subscribe`] without consumer groups. On a group, join it and commit offsets.
+    Read,
+    /// [`Self::Publish`] without describing consumer groups.
+    Write,
+    /// Create a topic.
+    Create,
+    /// Delete a topic or its records, or a group or its offsets.
+    Delete,
+    /// Add partitions.
+    Alter,
+    /// Change a topic's settings.
+    Configure,
+    /// Read a topic's settings, which every other grant on it allows too.
+    Inspect,
+    /// Every one of Kafka's operations on the resource.
+    All,
+}
+
+impl Action {
+    pub(super) const ON_TOPICS: &[Self] = &[
+        Self::Publish,
+        Self::Subscribe,
+        Self::Manage,
+        Self::View,
+        Self::Read,
+        Self::Write,
+        Self::Create,
+        Self::Delete,
+        Self::Alter,
+        Self::Configure,
+        Self::Inspect,
+        Self::All,
+    ];
+    pub(super) const ON_GROUPS: &[Self] = &[Self::Read, Self::View, Self::Delete, Self::All];
+    pub(super) const ON_TRANSACTIONS: &[Self] = &[Self::Publish, Self::View, Self::All];
+
+    pub(super) fn find(word: &str, among: &[Self]) -> Option<Self> {
+        among.iter().copied().find(|action| action.name() == word)
+    }
+
+    /// The word for it in a grant.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Publish => "publish",
+            Self::Subscribe => "subscribe",
+            Self::View => "view",
+            Self::Manage => "manage",
+            Self::Assume => "assume",
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Create => "create",
+            Self::Delete => "delete",
+            Self::Alter => "alter",
+            Self::Configure => "configure",
+            Self::Inspect => "inspect",
+            Self::All => "all",
+        }
+    }
+
+    /// Whether revoking this action also revokes the other one.
+    pub(super) fn includes(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Publish, Self::Write)
+            | (Self::Subscribe, Self::Read)
+            | (Self::Manage, Self::Create | Self::Delete | Self::Alter | Self::Configure) => true,
+            (Self::All, Self::Subscribe | Self::Manage) => false,
+            (Self::All, _) => true,
+            _ => self == other,
+        }
+    }
+
+    /// Whether it allows the other one on a group or a transactional id. Every action allows describing.
+    pub(super) fn implies(self, other: Self) -> bool {
+        other == Self::View || self.includes(other)
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Publish => "publish to",
+            Self::Subscribe => "subscribe to",
+            other => other.name(),
+        })
+    }
+}
+
+/// What may be done with one topic.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TopicRights(u8);
+
+impl TopicRights {
+    /// Nothing.
+    pub const NONE: Self = Self(0);
+    /// Everything.
+    pub const ALL: Self = Self(u8::MAX);
+
+    pub(super) fn of(action: Action) -> Self {
+        /// What only `manage` allows, such as changing replication and work groups.
+        const MANAGE_ONLY: u8 = 0b0100_0000;
+        Self(match action {
+            Action::Publish | Action::Write => 0b0000_0001,
+            Action::Subscribe | Action::Read => 0b0000_0010,
+            Action::Create => 0b0000_0100,
+            Action::Delete => 0b0000_1000,
+            Action::Alter => 0b0001_0000,
+            Action::Configure => 0b0010_0000,
+            Action::Manage => 0b0011_1100 | MANAGE_ONLY,
+            Action::View | Action::Inspect => 0b1000_0000,
+            Action::All => !MANAGE_ONLY,
+            Action::Assume => 0,
+        })
+    }
+
+    pub(super) fn overlap(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+
+    /// Whether this is allowed. Every right on a topic allows describing it.
+    pub fn allow(self, action: Action) -> bool {
+        match action {
+            Action::View | Action::Inspect => self != Self::NONE,
+            Action::Assume => false,
+            action => (self | Self::of(action)) == self,
+        }
+    }
+}
+
+impl BitOr for TopicRights {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
