@@ -1,11 +1,12 @@
 //! Compiles `proto/lockgate.proto` without a `protoc` on the machine.
 
 /// Messages that carry a secret: `src/secret.rs` prints them without it.
-const SECRET: [&str; 6] = [
+const SECRET: [&str; 7] = [
     "lockgate.Auth",
     "lockgate.Login",
     "lockgate.CreateUser",
     "lockgate.SetPassword",
+    "lockgate.ProvisionPrincipal",
     "lockgate.CreateApiKeyOk",
     "lockgate.SignInSettings",
 ];

@@ -8,6 +8,7 @@ mod growth;
 mod membership;
 mod movement;
 mod producer;
+mod provisioning;
 mod recovery;
 mod replacement;
 mod settings;

@@ -53,6 +53,10 @@ pub const MAX_PRINCIPALS: usize = 100_000;
 /// The PBKDF2 rounds of a new SCRAM verifier, which can be guessed at like the hash beside it. Clients do as many at
 /// every login.
 pub const SCRAM_ITERATIONS: u32 = 60_000;
+/// The rounds of a SCRAM verifier that a client supplies. Kafka's tools default to the lowest.
+pub const SUPPLIED_SCRAM_ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=SCRAM_ITERATIONS;
+/// The salt of such a verifier.
+pub const MAX_SCRAM_SALT_BYTES: usize = 256;
 /// Grants of one user or API key.
 pub const MAX_GRANTS: usize = 100;
 /// Roles of one user or API key. Authorization checks the grants of each.

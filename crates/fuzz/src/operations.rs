@@ -54,6 +54,7 @@ bodies! {
     NodeHeartbeat, NodeHeartbeatOk, WatchCatalog, WatchCatalogOk,
     Auth, AuthOk, CreateUser, CreateUserOk, SetPassword, SetPasswordOk, CreateApiKey, CreateApiKeyOk, DeletePrincipal,
     DeletePrincipalOk, ListPrincipals, ListPrincipalsOk, ChangeGrants, ChangeGrantsOk,
+    ProvisionPrincipal, ProvisionPrincipalOk,
     PeerHello, PeerHelloOk, PeerProof, PeerProofOk, Replicate, AskController, AskControllerOk, Led, DescribePartition,
     DescribePartitionOk, Fenced, Lagging, CopyLog, CopyLogOk, Forward, ForwardedSession, ForwardedSessionOk,
     Lease, LeaseOk, Settle, SettleOk, Extend, ExtendOk, DescribeWork, DescribeWorkOk, ListMessages, ListMessagesOk,

@@ -196,6 +196,8 @@ ops! {
     ListIdentityProviders = 181,
     /// Gives a tenant a new signing key.
     RotateSigningKey = 182,
+    /// Changes a principal's grants or one of its SCRAM verifiers, creating the user if necessary.
+    ProvisionPrincipal = 183,
     /// Lists the cluster's nodes.
     ListNodes = 192,
     /// Lists the partition replicas on a node.

@@ -20,6 +20,7 @@ print_the_name_alone!(
     proto::Login,
     proto::CreateUser,
     proto::SetPassword,
+    proto::ProvisionPrincipal,
     proto::CreateApiKeyOk,
     proto::SignInSettings,
 );

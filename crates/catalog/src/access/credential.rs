@@ -68,6 +68,11 @@ pub enum Credential {
 }
 
 impl Credential {
+    /// Whether no secret matches it, as for a user whose ACLs were created before its password.
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Password(verifiers) if verifiers.password_hash().is_none() && !verifiers.has_verifier())
+    }
+
     /// Whether they are the same, in the same time wherever they differ.
     pub fn is(&self, other: &Self) -> bool {
         match (self, other) {
@@ -88,7 +93,39 @@ impl fmt::Debug for Credential {
     }
 }
 
+/// A SCRAM mechanism.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ScramMechanism {
+    /// SCRAM-SHA-256.
+    Sha256,
+    /// SCRAM-SHA-512.
+    Sha512,
+}
+
+impl ScramMechanism {
+    /// Every mechanism.
+    pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
+
+    /// Its name in SASL.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Sha256 => "SCRAM-SHA-256",
+            Self::Sha512 => "SCRAM-SHA-512",
+        }
+    }
+
+    /// The length of its salted password and its keys.
+    pub fn key_bytes(self) -> usize {
+        match self {
+            Self::Sha256 => 32,
+            Self::Sha512 => 64,
+        }
+    }
+}
+
 /// What is kept of a password, made when it was set: one for our own protocol, one for clients that speak SCRAM.
+///
+/// A provisioned user may lack any of them. A missing `hash` or `scram` is stored as its default value.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct Verifiers {
@@ -101,6 +138,32 @@ pub struct Verifiers {
     /// The same for SCRAM-SHA-512. Absent if the password was set before the cluster feature "kafka".
     #[prost(message, optional, tag = "3")]
     pub scram_sha512: Option<ScramVerifier>,
+}
+
+impl Verifiers {
+    /// The hash that a plaintext password is checked against, if the user has one.
+    pub fn password_hash(&self) -> Option<&PasswordHash> {
+        Some(&self.hash).filter(|hash| !hash.hash.is_empty())
+    }
+
+    /// The verifier for a mechanism, if the user has one.
+    pub fn verifier(&self, mechanism: ScramMechanism) -> Option<&ScramVerifier> {
+        match mechanism {
+            ScramMechanism::Sha256 => Some(&self.scram).filter(|verifier| !verifier.stored_key.is_empty()),
+            ScramMechanism::Sha512 => self.scram_sha512.as_ref(),
+        }
+    }
+
+    pub(crate) fn set_verifier(&mut self, mechanism: ScramMechanism, verifier: Option<ScramVerifier>) {
+        match mechanism {
+            ScramMechanism::Sha256 => self.scram = verifier.unwrap_or_default(),
+            ScramMechanism::Sha512 => self.scram_sha512 = verifier,
+        }
+    }
+
+    pub(crate) fn has_verifier(&self) -> bool {
+        ScramMechanism::ALL.into_iter().any(|mechanism| self.verifier(mechanism).is_some())
+    }
 }
 
 impl fmt::Debug for Verifiers {

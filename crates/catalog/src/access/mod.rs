@@ -23,7 +23,7 @@ use lockgate_wire::{Error, ErrorKind, NodeId, TopicName, WallMs};
 use self::tenant::{Role, Tenant, tenant_of};
 use crate::limits::{MAX_ASSUMED_ROLES, MAX_GRANTS};
 pub use action::{Action, TopicRights};
-pub use credential::{ApiKey, Credential, PasswordHash, ScramVerifier, Verifiers};
+pub use credential::{ApiKey, Credential, PasswordHash, ScramMechanism, ScramVerifier, Verifiers};
 pub use grant::Grant;
 /// Whether somebody is a user or an API key; each has names of its own.
 pub use lockgate_wire::proto::PrincipalKind;

@@ -74,7 +74,7 @@ impl StoredRole {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct StoredTenancyChange {
-    #[prost(oneof = "TenancyChange", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "TenancyChange", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub(crate) change: Option<TenancyChange>,
 }
 

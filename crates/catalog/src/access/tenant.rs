@@ -8,7 +8,7 @@ use prost::Message;
 use super::Grant;
 use super::quota::QuotaChange;
 use super::token::{KeyRotation, ProviderChange, Seed, SigningKey, needs_sign_in_feature};
-use crate::features::{QUOTAS, SIGN_IN, TENANTS, TOKENS};
+use crate::features::{PROVISIONING, QUOTAS, SIGN_IN, TENANTS, TOKENS};
 
 /// The tenant of a principal or a role, whose name is then `TENANT/NAME`. `None`: it belongs to the cluster.
 pub fn tenant_of(name: &str) -> Option<&str> {
@@ -60,7 +60,8 @@ pub struct Role {
     pub created: WallMs,
 }
 
-/// A change of tenants, roles, certificate rules or token settings. The requests of the protocol are its stored form.
+/// A change of tenants, roles, certificate rules, token settings or a provisioned principal. The requests of the
+/// protocol are its stored form.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum TenancyChange {
     /// A tenant.
@@ -84,6 +85,9 @@ pub enum TenancyChange {
     /// A tenant's quotas.
     #[prost(message, tag = "7")]
     Quota(QuotaChange),
+    /// A principal's grants or SCRAM verifiers.
+    #[prost(message, tag = "8")]
+    Principal(proto::ProvisionPrincipal),
 }
 
 impl TenancyChange {
@@ -95,6 +99,8 @@ impl TenancyChange {
             TOKENS
         } else if matches!(self, Self::Quota(_)) {
             QUOTAS
+        } else if matches!(self, Self::Principal(_)) {
+            PROVISIONING
         } else if let Self::Role(change) = self {
             let grants = change.grant.iter().chain(&change.revoke).filter_map(|text| Grant::parse(text).ok());
             grants.fold(TENANTS, |features, grant| features | grant.feature())
@@ -123,6 +129,9 @@ impl TenancyChange {
             Self::Certificate(change) => change.rule.is_some(),
             Self::Provider(change) => change.request.provider.is_some(),
             Self::Key(_) => false,
+            Self::Principal(change) => {
+                !change.grant.is_empty() || (!change.scram_mechanism.is_empty() && !change.delete_scram)
+            }
         }
     }
 
@@ -133,6 +142,7 @@ impl TenancyChange {
             Self::Namespace(_) | Self::Quota(_) => false,
             Self::Role(change) => change.delete || !change.revoke.is_empty(),
             Self::Certificate(_) | Self::Provider(_) | Self::Key(_) => true,
+            Self::Principal(change) => !change.revoke.is_empty() || !change.scram_mechanism.is_empty(),
         }
     }
 
@@ -142,6 +152,7 @@ impl TenancyChange {
             Self::Tenant(_) | Self::Certificate(_) | Self::Quota(_) => None,
             Self::Namespace(change) => Some(&change.tenant),
             Self::Role(change) => tenant_of(&change.name),
+            Self::Principal(change) => tenant_of(&change.name),
             Self::Provider(_) if self.provider().is_some_and(|provider| provider.cluster_roles) => None,
             Self::Provider(change) => Some(&change.request.tenant),
             Self::Key(change) => Some(&change.request.tenant),

@@ -45,7 +45,9 @@ impl Catalog {
     pub(super) fn put_access(&mut self, access: Access) -> Result<Outcome, Error> {
         // Without any principal there is nobody to lock out: everything is still open.
         let is_open = access.principals().len() == 0 && self.view.access.principals().len() == 0;
-        if !is_open && !access.principals().any(|principal| principal.may_on_cluster(Action::Manage)) {
+        let manages =
+            |principal: &Arc<Principal>| principal.may_on_cluster(Action::Manage) && !principal.credential.is_empty();
+        if !is_open && !access.principals().any(manages) {
             let message = "no principal would be left to manage the cluster; grant manage:cluster:* to another user \
                  or API key first";
             return Err(Error::new(ErrorKind::LastManager, message));

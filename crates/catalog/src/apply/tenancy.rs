@@ -8,6 +8,7 @@ use lockgate_wire::{Error, ErrorKind, WallMs, proto};
 
 use super::access::check_scope;
 use super::membership::invalid;
+use super::provisioning::provision;
 use super::tokens::{change_provider, rotate_key};
 use crate::access::tenant::{Role, TenancyChange, Tenant, tenant_of};
 use crate::access::{Access, Grant, PrincipalKind, check_grants, in_words};
@@ -28,6 +29,7 @@ impl Catalog {
             TenancyChange::Quota(change) => {
                 change.apply(&mut tenant_mut(&mut access, &change.request.tenant)?.quotas)?
             }
+            TenancyChange::Principal(change) => provision(&mut access, change, time)?,
             TenancyChange::Key(rotation) => rotate_key(&mut access, rotation, time)?,
         }
         self.put_access(access)

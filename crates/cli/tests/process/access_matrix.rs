@@ -189,6 +189,7 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         ManageTenant: CreateApiKey -> CreateApiKeyOk { name: principal(), grants: vec![name()], };
         ManageTenant: DeletePrincipal -> DeletePrincipalOk { name: principal(), };
         ManageTenant: ChangeGrants -> ChangeGrantsOk { name: principal(), };
+        ManageTenant: ProvisionPrincipal -> ProvisionPrincipalOk { name: principal(), };
         ManageTenant: ChangeRole -> ChangeRoleOk { name: principal(), };
         ManageTenant: ChangeNamespace -> ChangeNamespaceOk { tenant: tenant.into(), name: name(), delete: true, };
         ManageTenant: ChangeIdentityProvider -> ChangeIdentityProviderOk { tenant: tenant.into(), name: name(), };

@@ -69,6 +69,7 @@ impl Properties {
             | Request::CreateApiKey(_)
             | Request::DeletePrincipal(_)
             | Request::ChangeGrants(_)
+            | Request::ProvisionPrincipal(_)
             | Request::ChangeSettings(_)
             | Request::ReplaceNode(_)
             | Request::ChangeNode(_)

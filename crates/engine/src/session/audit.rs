@@ -123,6 +123,14 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
                 principal(body.kind(), &body.name)
             )
         }
+        Request::ProvisionPrincipal(body) => {
+            let scram = match body.scram_mechanism.as_str() {
+                "" => String::new(),
+                mechanism => format!(", and {} its {} credential", set_or_delete(body.delete_scram), shown(mechanism)),
+            };
+            let (grant, revoke) = (list(&body.grant), list(&body.revoke));
+            format!("provision {}: grant {grant} and revoke {revoke}{scram}", principal(body.kind(), &body.name))
+        }
         Request::ChangeSettings(body) => format!("set {}", settings(&body.set)),
         Request::ReplaceNode(body) => format!("replace node {}", body.node_id),
         Request::ChangeNode(body) => {

@@ -245,7 +245,7 @@ impl Authenticator {
             },
             auth::Credential::Login(proto::Login { password, .. }) => {
                 let hash = match stored {
-                    Some(Credential::Password(verifiers)) => Some(verifiers.hash.clone()),
+                    Some(Credential::Password(verifiers)) => verifiers.password_hash().cloned(),
                     Some(Credential::Key(_) | Credential::Token(_)) | None => None,
                 };
                 let job = SecretJob::Check { password: Password(password.clone()), hash };

@@ -38,6 +38,7 @@ mod moving;
 mod newest;
 mod nodes;
 mod possible_loss;
+mod provisioning;
 mod publish;
 mod quotas;
 mod readers;

@@ -98,6 +98,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         DeleteTopic DeleteTopicOk, DescribeTopic DescribeTopicOk, ListTopics ListTopicsOk, AlterTopic AlterTopicOk,
         Auth AuthOk, CreateUser CreateUserOk, SetPassword SetPasswordOk, CreateApiKey CreateApiKeyOk,
         DeletePrincipal DeletePrincipalOk, ListPrincipals ListPrincipalsOk, ChangeGrants ChangeGrantsOk,
+        ProvisionPrincipal ProvisionPrincipalOk,
         ListSettings ListSettingsOk, ChangeSettings ChangeSettingsOk,
         ChangeIdentityProvider ChangeIdentityProviderOk, ListIdentityProviders ListIdentityProvidersOk,
         RotateSigningKey RotateSigningKeyOk, InspectNode InspectNodeOk,

@@ -118,6 +118,8 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         ListIdentityProvidersOk,
         RotateSigningKey,
         RotateSigningKeyOk,
+        ProvisionPrincipal,
+        ProvisionPrincipalOk,
         ListNodes,
         ListNodesOk,
         ListReplicas,
@@ -293,6 +295,7 @@ fn messages_with_a_secret_print_none() {
         format!("{:?}", proto::Auth { credential: Some(proto::auth::Credential::Login(login)) }),
         format!("{:?}", proto::CreateUser { password: secret(), ..Default::default() }),
         format!("{:?}", proto::SetPassword { password: secret(), ..Default::default() }),
+        format!("{:?}", proto::ProvisionPrincipal { server_key: secret().into(), ..Default::default() }),
         format!("{:?}", proto::CreateApiKeyOk { api_key: secret() }),
     ];
     assert!(printed.iter().all(|text| !text.is_empty() && !text.contains("s3cret")), "{printed:?}");

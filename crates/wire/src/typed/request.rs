@@ -86,7 +86,7 @@ requests! {
     DescribeTopic, ListTopics, AlterTopic, AddPartitions, CreateUser, SetPassword, CreateApiKey, DeletePrincipal,
     ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode, ChangeWorkGroup,
     ListWorkGroups, OpenGroups, DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition,
-    MoveReplica,
+    MoveReplica, ProvisionPrincipal,
     RecoverCatalog, ExportCatalog, WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles,
     ChangeCertificateRule, ListCertificateRules, ChangeIdentityProvider, ListIdentityProviders, RotateSigningKey,
     InspectNode, ReadActivity, CloseConnection, ChangeQuota, DescribeQuota, CheckQuota, CheckTopic, Backup,

@@ -91,7 +91,7 @@ responses! {
     LeaveGroup(LeaveGroupOk), CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
     DeleteGroup(DeleteGroupOk), DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk),
     ChangeReplication(ChangeReplicationOk), CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk),
-    MoveReplica(MoveReplicaOk),
+    MoveReplica(MoveReplicaOk), ProvisionPrincipal(ProvisionPrincipalOk),
     RecoverCatalog(RecoverCatalogOk), ImportCatalog(ImportCatalogOk), WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk),
     ChangeNamespace(ChangeNamespaceOk), ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
     ChangeCertificateRule(ChangeCertificateRuleOk), ListCertificateRules(ListCertificateRulesOk),

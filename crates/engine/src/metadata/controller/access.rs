@@ -1,6 +1,7 @@
 //! How a command changes access, which decides its order and when it is acknowledged.
 
 use lockgate_catalog::Command;
+use lockgate_catalog::access::tenant::TenancyChange;
 
 /// Whether a change may revoke access.
 pub(super) fn withdraws(command: &Command) -> bool {
@@ -32,4 +33,13 @@ pub(super) fn shuts_out(command: &Command) -> bool {
 /// Whether a change adds a credential or a permission.
 pub(super) fn lets_in(command: &Command) -> bool {
     gives(command) || matches!(command, Command::SetPassword { .. })
+}
+
+/// Whether a change may create a user or an API key, other than the founding key.
+pub(super) fn may_create_principal(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::CreatePrincipal { is_founding: false, .. }
+            | Command::ChangeTenancy { change: TenancyChange::Principal(_), .. }
+    )
 }

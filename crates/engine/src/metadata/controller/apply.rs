@@ -126,6 +126,7 @@ impl Controller {
                 TenancyChange::Certificate(_) => proto::ChangeCertificateRuleOk {}.into(),
                 TenancyChange::Provider(_) => proto::ChangeIdentityProviderOk {}.into(),
                 TenancyChange::Quota(_) => proto::ChangeQuotaOk {}.into(),
+                TenancyChange::Principal(_) => proto::ProvisionPrincipalOk {}.into(),
                 TenancyChange::Key(_) => proto::RotateSigningKeyOk {}.into(),
             }),
             (_, Command::CreatePrincipal { .. }) => Ok(proto::CreateUserOk {}.into()),

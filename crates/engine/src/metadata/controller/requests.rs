@@ -11,7 +11,7 @@ use lockgate_storage::journal::Purpose;
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, proto};
 
-use super::access::{gives, lets_in, shuts_out};
+use super::access::{gives, lets_in, may_create_principal, shuts_out};
 use super::relay::{self, OF_NODE};
 use super::{Controller, Wanted};
 use crate::admission::find_topic;
@@ -170,8 +170,7 @@ impl Controller {
             self.gives_at = index;
         }
         // The first user or key shuts out anonymous clients.
-        let is_first = matches!(command, Command::CreatePrincipal { is_founding: false, .. })
-            && !self.catalog.access().is_required;
+        let is_first = may_create_principal(command) && !self.catalog.access().is_required;
         if shuts_out(command) || is_first {
             self.shuts_out_at = index;
         }

@@ -4,12 +4,14 @@
 use std::collections::BTreeSet;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_catalog::access::tenant::{TenancyChange, tenant_of};
 use lockgate_catalog::access::{Grant, PrincipalKind, check_grants};
+use lockgate_catalog::features::PROVISIONING;
+use lockgate_catalog::limits::{MAX_GRANTS, MAX_SCRAM_SALT_BYTES};
 use lockgate_wire::name::check_principal_name;
 use lockgate_wire::{Error, proto};
 
-use crate::admission::{Admission, Admitted, Query, check_feature, invalid, page};
+use crate::admission::{Admission, Admitted, Query, at_most, check_feature, invalid, page};
 use crate::api::secrets::Password;
 use crate::api::{ControllerRequest, SecretRequest};
 use crate::config::limits::PASSWORD_BYTES;
@@ -47,6 +49,25 @@ pub(super) fn change_grants(admission: &Admission<'_>, body: &proto::ChangeGrant
     let name = managed(admission, &body.name)?;
     let (grant, revoke) = (grants(admission, &body.grant)?, grants(admission, &body.revoke)?);
     Ok(change(Command::ChangeGrants { kind: kind(body.kind)?, name, grant, revoke, time: admission.time }))
+}
+
+/// Setting only a verifier is a password change. The catalog validates the rest; this bounds the log entry.
+pub(super) fn provision(admission: &Admission<'_>, body: &proto::ProvisionPrincipal) -> Result {
+    if body.grant.is_empty() && body.revoke.is_empty() && !body.scram_mechanism.is_empty() && !body.delete_scram {
+        admission.identity.check_password_of(&body.name)?;
+    } else {
+        admission.identity.check_manager_of(tenant_of(&body.name))?;
+    }
+    check_principal_name(&body.name)?;
+    check_feature(admission, PROVISIONING)?;
+    for texts in [&body.grant, &body.revoke] {
+        at_most("grants in one request", texts.len() as u64, MAX_GRANTS as u64)?;
+        grants(admission, texts)?;
+    }
+    for bytes in [body.scram_mechanism.len(), body.salt.len(), body.stored_key.len(), body.server_key.len()] {
+        at_most("bytes in a SCRAM salt, key or mechanism", bytes as u64, MAX_SCRAM_SALT_BYTES as u64)?;
+    }
+    Ok(change(Command::ChangeTenancy { change: TenancyChange::Principal(body.clone()), time: admission.time }))
 }
 
 /// The name of a principal that the session may manage.

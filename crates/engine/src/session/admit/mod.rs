@@ -187,6 +187,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::ListPrincipals(body) => access::list(admission, body)?,
         Request::DeletePrincipal(body) => access::delete(admission, body)?,
         Request::ChangeGrants(body) => access::change_grants(admission, body)?,
+        Request::ProvisionPrincipal(body) => access::provision(admission, body)?,
     })
 }
 
