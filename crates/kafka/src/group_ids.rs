@@ -15,7 +15,7 @@ use crate::errors::NativeResult;
 use crate::topics::Namespace;
 
 /// Starts an escaped id. In the rest, `_` and two hex digits stand for a byte.
-const ESCAPED: &str = "__k.";
+pub(crate) const ESCAPED: &str = "__k.";
 /// An id that is too long keeps its start, followed by `__` and this much of its hash.
 const HASH_BYTES: usize = 16;
 

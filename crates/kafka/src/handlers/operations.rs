@@ -5,16 +5,17 @@ use lockgate_wire::proto;
 
 use crate::context::Cx;
 
-const READ: i8 = 3;
-const WRITE: i8 = 4;
-const CREATE: i8 = 5;
-const DELETE: i8 = 6;
+pub(super) const ALL: i8 = 2;
+pub(super) const READ: i8 = 3;
+pub(super) const WRITE: i8 = 4;
+pub(super) const CREATE: i8 = 5;
+pub(super) const DELETE: i8 = 6;
 pub(super) const ALTER: i8 = 7;
 pub(super) const DESCRIBE: i8 = 8;
 const CLUSTER_ACTION: i8 = 9;
-const DESCRIBE_CONFIGS: i8 = 10;
+pub(super) const DESCRIBE_CONFIGS: i8 = 10;
 pub(super) const ALTER_CONFIGS: i8 = 11;
-const IDEMPOTENT_WRITE: i8 = 12;
+pub(super) const IDEMPOTENT_WRITE: i8 = 12;
 
 /// Without the operations that any grant implies.
 pub(super) fn on_topic(rights: TopicRights) -> impl Iterator<Item = i8> {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use lockgate_catalog::access::{Credential, Principal, PrincipalKind, ScramVerifier};
+use bytes::Bytes;
+use lockgate_catalog::access::{Credential, Principal, PrincipalKind, ScramMechanism, ScramVerifier};
 use lockgate_catalog::limits::SCRAM_ITERATIONS;
 use ring::{digest, hmac};
 use subtle::ConstantTimeEq;
@@ -29,6 +30,14 @@ impl Hash {
 
     fn sign(self, key: &[u8], message: &str) -> hmac::Tag {
         hmac::sign(&hmac::Key::new(self.algorithm(), key), message.as_bytes())
+    }
+
+    /// The stored key and the server key of a salted password (RFC 5802, section 3).
+    pub(super) fn keys(self, salted_password: &[u8]) -> (Bytes, Bytes) {
+        let client_key = self.sign(salted_password, "Client Key");
+        let stored_key = digest::digest(self.algorithm().digest_algorithm(), client_key.as_ref());
+        let server_key = self.sign(salted_password, "Server Key");
+        (Bytes::copy_from_slice(stored_key.as_ref()), Bytes::copy_from_slice(server_key.as_ref()))
     }
 }
 
@@ -69,8 +78,8 @@ impl Exchange {
         let name = user_of(login)?;
         let user = cx.view().access.principal(PrincipalKind::User, &name).cloned();
         let verifier = user.as_ref().and_then(|user| match (&user.credential, hash) {
-            (Credential::Password(verifiers), Hash::Sha256) => Some(verifiers.scram.clone()),
-            (Credential::Password(verifiers), Hash::Sha512) => verifiers.scram_sha512.clone(),
+            (Credential::Password(verifiers), Hash::Sha256) => verifiers.verifier(ScramMechanism::Sha256).cloned(),
+            (Credential::Password(verifiers), Hash::Sha512) => verifiers.verifier(ScramMechanism::Sha512).cloned(),
             _ => None,
         });
         let user = user.filter(|_| verifier.is_some());

@@ -1,0 +1,89 @@
+//! CreateAcls. Each ACL becomes one grant, and the grants of one principal are added atomically.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::BufMut;
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::{self, PrincipalKind};
+
+use super::translation::{Resource, Translator, invalid, parse_principal};
+use super::{ALLOW, ANY_HOST, DENY};
+use crate::context::Cx;
+use crate::errors::{Outcome, Result, code, message};
+use crate::handlers::principals;
+use crate::reader::Reader;
+use crate::response::{Body, Writer};
+
+/// ACLs in one request.
+const MAX_CREATED: usize = 10_000;
+
+type Holder = (PrincipalKind, String);
+
+struct NewAcl {
+    resource: Resource,
+    principal: String,
+    host: String,
+    operation: i8,
+    permission: i8,
+}
+
+impl NewAcl {
+    fn read(request: &mut Reader) -> Result<Self> {
+        Ok(Self {
+            resource: Resource::read(request)?,
+            principal: request.string()?,
+            host: request.string()?,
+            operation: request.i8()?,
+            permission: request.i8()?,
+        })
+    }
+
+    fn grant(&self, translator: &Translator) -> Outcome<(Holder, String)> {
+        if self.permission != ALLOW {
+            return Err(invalid(format!("invalid permission type {}; use ALLOW", self.permission)));
+        }
+        if self.host != ANY_HOST {
+            return Err(invalid(format!(
+                "an ACL cannot be restricted to the host {}; use the host *, and restrict addresses in the network",
+                shown(&self.host)
+            )));
+        }
+        Ok((parse_principal(&self.principal)?, translator.grant(&self.resource, self.operation)?.to_string()))
+    }
+}
+
+async fn create_all(cx: &Cx, acls: &[NewAcl]) -> Outcome<Vec<Outcome<()>>> {
+    let translator = Translator::of_login(cx).await?;
+    principals::check_count("ACLs", acls.len(), MAX_CREATED)?;
+    // The other ACLs alone would allow what the DENY is meant to exclude.
+    if acls.iter().any(|acl| acl.permission == DENY) {
+        return Err(invalid(
+            "DENY is not supported, so no ACL of this request was created; allow only the names or prefixes that the \
+             principal needs",
+        ));
+    }
+    let planned: Vec<_> = acls.iter().map(|acl| acl.grant(&translator)).collect();
+    let mut grants = BTreeMap::<&Holder, BTreeSet<&String>>::new();
+    for (holder, grant) in planned.iter().flatten() {
+        grants.entry(holder).or_default().insert(grant);
+    }
+    let (deadline, mut outcomes) = (principals::retry_deadline(cx), BTreeMap::new());
+    for (holder, own) in grants {
+        let (kind, name, grant) = (holder.0 as i32, holder.1.clone(), own.into_iter().cloned().collect());
+        let change = proto::ProvisionPrincipal { kind, name, grant, ..Default::default() };
+        outcomes.insert(holder.clone(), principals::provision(cx, &change, deadline).await);
+    }
+    Ok(planned.into_iter().map(|one| one.and_then(|(holder, _)| outcomes[&holder].clone())).collect())
+}
+
+pub(crate) async fn create(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let acls = request.structs(NewAcl::read)?;
+    let outcomes = create_all(cx, &acls).await.unwrap_or_else(|failure| vec![Err(failure); acls.len()]);
+    let mut out = Writer::unthrottled(request.is_flexible);
+    out.structs(outcomes, |out, outcome| {
+        out.bytes.put_i16(code(&outcome));
+        out.string(&message(&outcome).unwrap_or_default());
+    });
+    out.end_struct();
+    Ok(out.finish())
+}

@@ -1,0 +1,82 @@
+//! Listing and changing users and API keys, for the requests about ACLs and SCRAM credentials.
+
+use lockgate_catalog::access::Principal;
+use lockgate_wire::error::Advice;
+use lockgate_wire::proto::{self, PrincipalKind};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
+
+use crate::context::Cx;
+use crate::errors::{Code, Failure, Outcome};
+
+/// How long one request repeats changes that the catalog leader has deferred, and how often.
+const RETRY_FOR_MS: u64 = 10_000;
+const RETRY_EVERY_MS: u64 = 20;
+
+/// An anonymous client would lock itself out by creating the first user.
+pub(super) async fn require_login(cx: &Cx) -> Outcome<()> {
+    let own: proto::WhoAmIOk = cx.call(proto::WhoAmI {}).await.map_err(Failure::of_cluster)?;
+    if own.is_anonymous {
+        let message = "no users or API keys exist, so everything is allowed; log in with the administrator key, or \
+                       run `lockgate user create` first";
+        return Err(Failure::new(Code::SecurityDisabled, message));
+    }
+    Ok(())
+}
+
+pub(super) fn check_count(what: &str, count: usize, max: usize) -> Outcome<()> {
+    if count <= max {
+        return Ok(());
+    }
+    Err(Failure::new(Code::InvalidRequest, format!("{count} {what} in one request; send at most {max} at a time")))
+}
+
+/// Visits the principals that the engine lets the login see.
+pub(super) async fn each(
+    cx: &Cx,
+    kind: PrincipalKind,
+    mut visit: impl FnMut(&Principal) -> Outcome<()>,
+) -> Outcome<()> {
+    let mut next = Some(String::new());
+    while let Some(after) = next {
+        let list = proto::ListPrincipals { kind: kind as i32, after, limit: 0 };
+        let page: proto::ListPrincipalsOk = cx.call(list).await.map_err(Failure::of_cluster)?;
+        next = page.principals.last().filter(|_| page.more).map(|last| last.name.clone());
+        let view = cx.view();
+        for principal in page.principals.iter().filter_map(|listed| view.access.principal(kind, &listed.name)) {
+            visit(principal.as_ref())?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn retry_deadline(cx: &Cx) -> MonoTime {
+    cx.now.get().plus_ms(RETRY_FOR_MS)
+}
+
+/// The catalog leader defers a change that races with another one. Tools send many at once, and few of them retry.
+pub(super) async fn provision(cx: &Cx, change: &proto::ProvisionPrincipal, deadline: MonoTime) -> Outcome<()> {
+    loop {
+        match cx.call::<_, proto::ProvisionPrincipalOk>(change.clone()).await {
+            Ok(_) => return Ok(()),
+            Err(error) if matches!(error.advice(), Advice::Retry | Advice::Redirect) && cx.now.get() < deadline => {
+                cx.until(cx.now.get().plus_ms(RETRY_EVERY_MS), || false).await;
+            }
+            Err(error) => return Err(failure(error, &change.name)),
+        }
+    }
+}
+
+fn failure(error: Error, name: &str) -> Failure {
+    let code = match error.kind {
+        ErrorKind::Forbidden if !name.contains('/') => {
+            let message = format!("{}; a tenant's users are named TENANT/NAME", error.message);
+            return Failure::new(Code::ClusterAuthorizationFailed, message);
+        }
+        ErrorKind::PrincipalNotFound => Code::ResourceNotFound,
+        ErrorKind::LastManager => Code::PolicyViolation,
+        ErrorKind::NotSupported => Code::UnsupportedVersion,
+        ErrorKind::InvalidName => Code::InvalidRequest,
+        _ => return Failure::of_cluster(error),
+    };
+    Failure::new(code, error.message)
+}
