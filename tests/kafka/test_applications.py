@@ -195,10 +195,7 @@ def test_the_consumer_group_protocol_fails_visibly(single):
 @pytest.mark.parametrize(
     ("api", "fields"),
     [
-        ("CreateAcls", {"creations": [{"resource_name": "t"}]}),
-        ("DeleteAcls", {"filters": [{"resource_name_filter": "t"}]}),
         ("AlterClientQuotas", {"entries": [{"entity": [{"entity_type": "user"}], "ops": [{"key": "k"}]}]}),
-        ("AlterUserScramCredentials", {"deletions": [{"name": "ann"}]}),
         ("AlterReplicaLogDirs", {"dirs": [{"path": "/", "topics": [{"name": "t", "partitions": [0]}]}]}),
         ("ElectLeaders", {"topic_partitions": [{"topic": "t", "partitions": [0]}]}),
         ("OffsetForLeaderEpoch", {"topics": [{"topic": "t", "partitions": [{"partition": 0}]}]}),

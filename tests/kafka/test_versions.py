@@ -12,6 +12,9 @@ from support.wire import SCHEMAS, Wire, batch, values_in
 CHECKS = {}
 # test_security.py covers these.
 SECURITY = {"SaslHandshake", "SaslAuthenticate", "DescribeAcls"}
+# test_provisioning.py covers these.
+SECURITY |= {"CreateAcls", "DeleteAcls", "DescribeClientQuotas"}
+SECURITY |= {"AlterUserScramCredentials", "DescribeUserScramCredentials"}
 # Kafka 4.0 removed older versions, so its clients need at least these.
 JAVA_4_MINIMUM = {"Produce": 3, "Fetch": 4, "ListOffsets": 1, "OffsetCommit": 2, "OffsetFetch": 1, "CreateTopics": 2}
 JAVA_4_MINIMUM |= {"DeleteTopics": 1, "DescribeConfigs": 1}

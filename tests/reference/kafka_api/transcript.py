@@ -11,7 +11,7 @@ from support import brokers
 from support.waiting import until
 from support.wire import Wire
 
-from . import groups, records, security, topics
+from . import groups, provisioning, records, security, topics
 from .probe import TOPIC, Probe, Versions, advertised, new_topic
 
 Transcript = list[tuple[str, object]]
@@ -21,7 +21,7 @@ OPEN = [
     *(records.rejections, records.idempotence),
     *(groups.names, groups.offsets, groups.rebalance, groups.static_members, groups.consumer_protocol),
 ]
-SECURED = [security.logins, security.permissions]
+SECURED = [security.logins, provisioning.acls, provisioning.scram_users, security.permissions]
 # These only save time.
 KAFKA_SETTINGS = {"group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1}
 _marks = itertools.count(1)
