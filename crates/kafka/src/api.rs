@@ -11,7 +11,7 @@ use crate::context::Cx;
 use crate::errors::{Code, Fatal, Result};
 use crate::handlers::{
     acls, configs, fetch, group_admin, group_offsets, membership, metadata, offsets, produce, replicas, sasl,
-    topic_admin, unsupported,
+    scram_users, topic_admin, unsupported,
 };
 use crate::reader::{MAX_ANONYMOUS_ITEMS, Reader};
 use crate::response::{Body, encode};
@@ -47,6 +47,11 @@ pub(crate) const APIS: &[(ApiKey, i16, i16)] = &[
     (ApiKey::OffsetDelete, 0, 0),
     (ApiKey::DescribeCluster, 0, 2),
     (ApiKey::DescribeAcls, 0, 3),
+    (ApiKey::CreateAcls, 0, 3),
+    (ApiKey::DeleteAcls, 0, 3),
+    (ApiKey::DescribeUserScramCredentials, 0, 0),
+    (ApiKey::AlterUserScramCredentials, 0, 0),
+    (ApiKey::DescribeClientQuotas, 0, 1),
     (ApiKey::DescribeLogDirs, 0, 4),
     // It always fails. Unless it is advertised, librdkafka waits for it without reporting an error.
     (ApiKey::ConsumerGroupHeartbeat, 0, 1),
@@ -150,6 +155,11 @@ async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -
         ApiKey::AlterConfigs => configs::alter(cx, request).await,
         ApiKey::IncrementalAlterConfigs => configs::alter_incrementally(cx, request).await,
         ApiKey::DescribeAcls => acls::describe(cx, request).await,
+        ApiKey::CreateAcls => acls::create(cx, request).await,
+        ApiKey::DeleteAcls => acls::delete(cx, request).await,
+        ApiKey::DescribeUserScramCredentials => scram_users::describe(cx, request).await,
+        ApiKey::AlterUserScramCredentials => scram_users::alter(cx, request).await,
+        ApiKey::DescribeClientQuotas => scram_users::describe_quotas(request),
         ApiKey::DescribeLogDirs => replicas::describe_log_dirs(cx, request).await,
         _ => unsupported::reject(api, request),
     }

@@ -13,7 +13,6 @@ const ERROR: i16 = 35;
 fn reason(api: ApiKey) -> String {
     let remedy = match api {
         ApiKey::ConsumerGroupHeartbeat | ApiKey::ConsumerGroupDescribe => "set group.protocol=classic",
-        ApiKey::CreateAcls | ApiKey::DeleteAcls | ApiKey::AlterUserScramCredentials => "use `lockgate user`",
         _ => "see \"Kafka clients\" in its manual",
     };
     format!("Lockgate does not support {api:?}; {remedy}")
@@ -42,8 +41,6 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
         ApiKey::DeleteShareGroupOffsets => failed!(DeleteShareGroupOffsetsResponse, why),
         ApiKey::AlterPartitionReassignments => failed!(AlterPartitionReassignmentsResponse, why),
         ApiKey::ListPartitionReassignments => failed!(ListPartitionReassignmentsResponse, why),
-        ApiKey::DescribeClientQuotas => failed!(DescribeClientQuotasResponse, why),
-        ApiKey::DescribeUserScramCredentials => failed!(DescribeUserScramCredentialsResponse, why),
         ApiKey::UpdateFeatures => failed!(UpdateFeaturesResponse, why),
         ApiKey::UnregisterBroker => failed!(UnregisterBrokerResponse, why),
         ApiKey::AddRaftVoter => failed!(AddRaftVoterResponse, why),
@@ -91,56 +88,25 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
             let topics = request.structs(|one| Ok(topic.clone().with_name(Some(topic_name(one.string()?)))))?;
             encode(&kafka::DescribeTopicPartitionsResponse::default().with_topics(topics), version)
         }
-        ApiKey::CreateAcls | ApiKey::DeleteAcls | ApiKey::AlterUserScramCredentials | ApiKey::AlterClientQuotas => {
-            reject_changes(api, request)
-        }
+        ApiKey::AlterClientQuotas => reject_quotas(request),
         _ => reject_partitions(api, request),
     }
 }
 
-/// Responses with an error for each requested change.
-fn reject_changes(api: ApiKey, request: &mut Reader) -> Result<Body> {
-    let (mut out, why) = (Writer::unthrottled(request.is_flexible), reason(api));
-    let error = |out: &mut Writer| {
-        out.bytes.put_i16(ERROR);
-        out.string(&why);
-    };
-    match api {
-        ApiKey::AlterUserScramCredentials => {
-            let mut users = request.structs(|one| Ok((one.string()?, one.i8()?).0))?;
-            users.extend(request.structs(|one| Ok((one.string()?, one.fixed(5)?, one.bytes()?, one.bytes()?).0))?);
-            out.structs(users, |out, user| {
-                out.string(&user);
-                error(out);
-            });
-        }
-        ApiKey::AlterClientQuotas => {
-            use kafka::alter_client_quotas_response::{EntityData, EntryData};
-            let entries = request.structs(|entry| {
-                let entity = entry.structs(|one| {
-                    Ok(EntityData::default()
-                        .with_entity_type(text(one.string()?))
-                        .with_entity_name(one.nullable_string()?.map(text)))
-                })?;
-                let _operations = entry.structs(|one| Ok((one.string()?, one.fixed(9)?)))?;
-                Ok(EntryData::default().with_entity(entity).with_error_code(ERROR).with_error_message(Some(text(&why))))
-            })?;
-            return encode(&kafka::AlterClientQuotasResponse::default().with_entries(entries), request.version);
-        }
-        _ => {
-            let acls = request.structs(|one| {
-                Ok((one.i8()?, one.string()?, one.since(1, Reader::i8)?, one.string()?, one.string()?, one.i16()?).0)
-            })?;
-            out.structs(acls, |out, _| {
-                error(out);
-                if api == ApiKey::DeleteAcls {
-                    out.length(0);
-                }
-            });
-        }
-    }
-    out.end_struct();
-    Ok(out.finish())
+/// A response with an error for each requested change.
+fn reject_quotas(request: &mut Reader) -> Result<Body> {
+    use kafka::alter_client_quotas_response::{EntityData, EntryData};
+    let why = reason(ApiKey::AlterClientQuotas);
+    let entries = request.structs(|entry| {
+        let entity = entry.structs(|one| {
+            Ok(EntityData::default()
+                .with_entity_type(text(one.string()?))
+                .with_entity_name(one.nullable_string()?.map(text)))
+        })?;
+        let _operations = entry.structs(|one| Ok((one.string()?, one.fixed(9)?)))?;
+        Ok(EntryData::default().with_entity(entity).with_error_code(ERROR).with_error_message(Some(text(&why))))
+    })?;
+    encode(&kafka::AlterClientQuotasResponse::default().with_entries(entries), request.version)
 }
 
 /// Topics with plain arrays of partition numbers.
