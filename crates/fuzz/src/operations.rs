@@ -41,6 +41,7 @@ bodies! {
     RotateSigningKey, RotateSigningKeyOk, InspectNode, InspectNodeOk,
     Search, SearchOk, MeasureLag, MeasureLagOk, ReadActivity, ReadActivityOk, CloseConnection, CloseConnectionOk,
     AdoptProducer, AdoptProducerOk, ClassicGroup, ClassicGroupOk, DeleteOffsets, DeleteOffsetsOk,
+    ConsumerHeartbeat, ConsumerHeartbeatOk,
     Cache, CacheOk, ScanCache, ScanCacheOk, WatchCache, WatchCacheOk, CacheTransaction, CacheTransactionOk,
     ListNodes, ListNodesOk, ListReplicas, ListReplicasOk, ReplaceNode, ReplaceNodeOk,
     WhoAmI, WhoAmIOk, ChangeTenant, ChangeTenantOk, ChangeNamespace, ChangeNamespaceOk,

@@ -11,8 +11,16 @@ pub const GROUPS_TOPIC: &str = "default/default/__groups";
 pub const GROUPS_PARTITIONS: u32 = 8;
 /// The most topics that one member reads.
 pub const MAX_TOPICS: usize = 64;
-/// The most topics that a member of a classic group reads. It may subscribe by a pattern.
+/// The most topics that a Kafka client reads as a member. It may subscribe by a pattern.
 pub const MAX_CLASSIC_TOPICS: usize = 10_000;
+/// The longest pattern by which a member subscribes.
+pub const MAX_PATTERN_BYTES: usize = 8_192;
+/// The epoch of a `ConsumerHeartbeat` that joins.
+pub const JOIN_EPOCH: i64 = 0;
+/// The epoch of one that leaves.
+pub const LEAVE_EPOCH: i64 = -1;
+/// The epoch with which a static member stops, and keeps its partitions for its successor.
+pub const SUSPEND_EPOCH: i64 = -2;
 /// The longest metadata string of a committed offset.
 pub const MAX_METADATA_BYTES: usize = 4_096;
 /// The allowed session and release timeouts.

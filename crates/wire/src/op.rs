@@ -128,6 +128,8 @@ ops! {
     ClassicGroup = 87,
     /// Deletes some of a consumer group's offsets.
     DeleteOffsets = 88,
+    /// Joins, stays in or leaves a group of Kafka's consumer protocol.
+    ConsumerHeartbeat = 89,
     /// Reads and writes keys of one cache partition.
     Cache = 96,
     /// Lists the keys of a cache partition.

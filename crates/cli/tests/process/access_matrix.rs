@@ -155,6 +155,9 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         Subscribe: ClassicGroup -> ClassicGroupOk {
             topic_id: groups_id, partition: at, group: group(), step: Some(p::classic_group::Step::Leave(true)),
         };
+        Subscribe: ConsumerHeartbeat -> ConsumerHeartbeatOk {
+            topic_id: groups_id, partition: at, group: group(), member: name(), epoch: -1,
+        };
         Subscribe: DeleteOffsets -> DeleteOffsetsOk { topic_id: groups_id, partition: at, group: group(), };
         Subscribe: CommitOffsets -> CommitOffsetsOk {
             topic_id: groups_id, partition: at, group: group(), offsets: offsets.clone(),

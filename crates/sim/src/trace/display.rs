@@ -104,6 +104,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         RotateSigningKey RotateSigningKeyOk, InspectNode InspectNodeOk,
         Search SearchOk, MeasureLag MeasureLagOk, ReadActivity ReadActivityOk, CloseConnection CloseConnectionOk,
         AdoptProducer AdoptProducerOk, ClassicGroup ClassicGroupOk, DeleteOffsets DeleteOffsetsOk,
+        ConsumerHeartbeat ConsumerHeartbeatOk,
         Cache CacheOk, ScanCache ScanCacheOk, WatchCache WatchCacheOk, CacheTransaction CacheTransactionOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         WhoAmI WhoAmIOk, ChangeTenant ChangeTenantOk, ChangeNamespace ChangeNamespaceOk,

@@ -216,6 +216,8 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         ClassicGroupOk,
         DeleteOffsets,
         DeleteOffsetsOk,
+        ConsumerHeartbeat,
+        ConsumerHeartbeatOk,
         Cache,
         CacheOk,
         ScanCache,

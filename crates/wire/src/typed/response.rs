@@ -97,6 +97,7 @@ responses! {
     ChangeCertificateRule(ChangeCertificateRuleOk), ListCertificateRules(ListCertificateRulesOk),
     ChangeIdentityProvider(ChangeIdentityProviderOk), ListIdentityProviders(ListIdentityProvidersOk),
     RotateSigningKey(RotateSigningKeyOk), InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk),
+    ConsumerHeartbeat(ConsumerHeartbeatOk),
     ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk),
     CacheTransaction(CacheTransactionOk),
     WatchCache(WatchCacheOk);
