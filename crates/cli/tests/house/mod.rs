@@ -51,7 +51,21 @@ const PURE: &[(&str, &[&str])] = &[
     ("storage", &["bytes", "crc32c", "rustc-hash"]),
     ("consensus", &["bytes", "raft", "rustc-hash", "slog"]),
     ("catalog", &["bytes", "prost", "sha2", "subtle"]),
-    ("engine", &["allocator-api2", "bytes", "hmac", "prost", "ring", "roaring", "rustc-hash", "sha2", "subtle"]),
+    (
+        "engine",
+        &[
+            "allocator-api2",
+            "bytes",
+            "hmac",
+            "prost",
+            "regex-automata",
+            "ring",
+            "roaring",
+            "rustc-hash",
+            "sha2",
+            "subtle",
+        ],
+    ),
 ];
 
 /// Pure sources beside the pure crates.

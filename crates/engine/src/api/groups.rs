@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
-use lockgate_wire::proto::{ClassicGroup, GroupOffset, SettleAction, TopicPartitions, WorkerState};
+use lockgate_wire::proto::{ClassicGroup, ConsumerHeartbeat, GroupOffset, SettleAction, TopicPartitions, WorkerState};
 use lockgate_wire::{PartitionId, SubscriptionId, TopicId};
 
 /// A request for one work group in one partition.
@@ -104,6 +104,8 @@ pub(crate) enum GroupOp {
     DeleteOffsets(Vec<TopicPartitions>),
     /// It has a step. A join has a profile, and its topics are sorted.
     Classic(ClassicGroup),
+    /// Its topic names are sorted.
+    Consumer(ConsumerHeartbeat),
 }
 
 #[derive(Debug)]

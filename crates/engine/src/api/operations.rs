@@ -117,6 +117,7 @@ impl Properties {
 
             Request::GroupHeartbeat(body) => poll(body.max_wait_ms.min(MAX_HEARTBEAT_WAIT_MS), PARTITION_READ),
             Request::ClassicGroup(_) => poll(MAX_HEARTBEAT_WAIT_MS, PARTITION_READ),
+            Request::ConsumerHeartbeat(_) => PARTITION_READ,
             Request::DescribeGroup(_) | Request::ListGroups(_) => PARTITION_READ,
             Request::LeaveGroup(_) => PARTITION_WRITE,
             Request::CommitOffsets(body) => audited_if(body.member.is_empty(), PARTITION_WRITE),

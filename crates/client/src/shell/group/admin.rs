@@ -146,7 +146,7 @@ impl Groups {
         let bounds = self.look_up(&topics, None, |client, topic, partition| async move {
             tokio::time::timeout(LOOKUP_TIMEOUT, client.list_offsets(&topic, partition, None)).await.ok()?.ok()
         });
-        let is_classic = described.members.iter().any(|member| member.classic.is_some());
+        let is_kafka = described.members.iter().any(|member| member.classic.is_some() || member.consumer.is_some());
         let progress = |(partition, id, bounds): (TopicPartition, PartitionId, Option<Offsets>)| {
             let committed = committed.get(&(id.topic.0, id.partition)).copied();
             let lag =
@@ -156,7 +156,7 @@ impl Groups {
                 partition,
                 committed,
                 high_watermark: bounds.map(|bounds| bounds.high_watermark),
-                lag: bounds.filter(|_| committed.is_some() || !is_classic).map(lag),
+                lag: bounds.filter(|_| committed.is_some() || !is_kafka).map(lag),
             }
         };
         let partitions = bounds.await.into_iter().map(progress).collect();

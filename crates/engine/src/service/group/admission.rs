@@ -3,13 +3,14 @@
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::{KAFKA, NEGATIVE_OFFSETS};
+use lockgate_catalog::features::{CONSUMER_PROTOCOL, KAFKA, NEGATIVE_OFFSETS};
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::group::{
-    DEFAULT_RELEASE_TIMEOUT_MS, DEFAULT_SESSION_TIMEOUT_MS, GROUPS_TOPIC, MAX_CLASSIC_TOPICS, MAX_HEARTBEAT_WAIT_MS,
-    MAX_METADATA_BYTES, MAX_TOPICS, TIMEOUT_MS, coordinator_of,
+    DEFAULT_RELEASE_TIMEOUT_MS, DEFAULT_SESSION_TIMEOUT_MS, GROUPS_TOPIC, JOIN_EPOCH, MAX_CLASSIC_TOPICS,
+    MAX_HEARTBEAT_WAIT_MS, MAX_METADATA_BYTES, MAX_PATTERN_BYTES, MAX_TOPICS, SUSPEND_EPOCH, TIMEOUT_MS,
+    coordinator_of,
 };
-use lockgate_wire::name::{TopicName, check_member_id};
+use lockgate_wire::name::{MAX_NAME_BYTES, TopicName, check_member_id, shown};
 use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId, proto};
 
@@ -134,7 +135,8 @@ pub(crate) fn leave(admission: &Admission<'_>, body: &proto::LeaveGroup) -> Resu
 
 pub(crate) fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets) -> Result {
     let group = group_name(&body.group)?;
-    if !body.member.is_empty() {
+    let is_kafka_member = body.instance == 0 && is_consumer_id(&body.member);
+    if !body.member.is_empty() && !is_kafka_member {
         check_member_id(&body.member)?;
     }
     if body.offsets.is_empty() {
@@ -197,4 +199,53 @@ pub(crate) fn classic(admission: &mut Admission<'_>, body: &proto::ClassicGroup)
         Step::Sync(_) | Step::Heartbeat(_) | Step::Leave(_) => {}
     }
     admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::Classic(request))
+}
+
+/// Kafka's consumers choose their own ids, and librdkafka's contain `+` and `/`.
+fn is_consumer_id(id: &str) -> bool {
+    (1..=MAX_NAME_BYTES).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// The coordinator authorizes the subscription, because most heartbeats do not repeat it.
+pub(crate) fn consumer_heartbeat(admission: &Admission<'_>, body: &proto::ConsumerHeartbeat) -> Result {
+    let (group, mut beat) = (group_name(&body.group)?, body.clone());
+    admission.identity.check_any_topic(Action::Subscribe)?;
+    check_feature(admission, CONSUMER_PROTOCOL)?;
+    if !is_consumer_id(&beat.member) {
+        let id = shown(&beat.member);
+        return Err(invalid(format!("member id `{id}` is not 1 to {MAX_NAME_BYTES} printable ASCII characters")));
+    }
+    match beat.epoch {
+        ..SUSPEND_EPOCH => {
+            return Err(invalid(format!("member epoch {} is below the lowest, {SUSPEND_EPOCH}", beat.epoch)));
+        }
+        SUSPEND_EPOCH if beat.instance_id.is_empty() => {
+            return Err(invalid(format!("member epoch {SUSPEND_EPOCH} needs an instance id; leave with epoch -1")));
+        }
+        JOIN_EPOCH if beat.topics.is_none() && beat.pattern.is_none() => {
+            return Err(invalid("a join needs topic names or a pattern"));
+        }
+        JOIN_EPOCH if beat.owned.iter().flat_map(|owned| &owned.topics).any(|one| !one.partitions.is_empty()) => {
+            return Err(invalid("a joining member cannot own partitions; give them up first"));
+        }
+        _ => {}
+    }
+    let names = beat.topics.iter().flat_map(|topics| &topics.names);
+    at_most("topics of one member", names.clone().count() as u64, MAX_CLASSIC_TOPICS as u64)?;
+    for (what, bytes) in [
+        ("bytes in a topic name", names.map(String::len).max().unwrap_or(0)),
+        ("bytes in an instance id", beat.instance_id.len()),
+        ("bytes in a client id", beat.client_id.len()),
+        ("bytes in a client host", beat.client_host.len()),
+        ("bytes in a rack", beat.rack.len()),
+    ] {
+        at_most(what, bytes as u64, MAX_NAME_BYTES as u64)?;
+    }
+    at_most("bytes in a pattern", beat.pattern.as_ref().map_or(0, String::len) as u64, MAX_PATTERN_BYTES as u64)?;
+    beat.session_timeout_ms = timeout("session", beat.session_timeout_ms, DEFAULT_SESSION_TIMEOUT_MS)?;
+    if let Some(topics) = &mut beat.topics {
+        topics.names.sort_unstable();
+        topics.names.dedup();
+    }
+    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::Consumer(beat))
 }

@@ -41,6 +41,9 @@ pub(crate) struct Member {
     /// Set in a classic group, where `instance` is 0, `epoch` is the generation, and `owned` only describes.
     #[prost(message, optional, tag = "7")]
     pub(crate) classic: Option<proto::ClassicMember>,
+    /// Set under Kafka's consumer protocol, where `instance` is 0 and `topics` are those that its subscription selects.
+    #[prost(message, optional, tag = "8")]
+    pub(crate) consumer: Option<proto::ConsumerMember>,
 }
 
 /// A partition that no other member may get until its owner has released it or left.
@@ -162,6 +165,10 @@ impl Group {
         self.members.values().next().is_some_and(|member| member.classic.is_some())
     }
 
+    pub(crate) fn is_consumer(&self) -> bool {
+        self.members.values().next().is_some_and(|member| member.consumer.is_some())
+    }
+
     /// The next offset to read, unless none or a negative one was committed.
     pub(crate) fn position(&self, partition: PartitionId) -> Option<u64> {
         self.offsets.get(&partition).filter(|at| at.negative == 0).map(|at| at.offset)
@@ -203,6 +210,16 @@ impl Group {
         let owns = |id: &PartitionId| {
             owned.binary_search_by_key(id, Ownership::id).is_ok_and(|at| owned[at].since <= commit.epoch)
         };
+        if let Some(member) = member.filter(|member| member.consumer.is_some()) {
+            // As in Kafka, the current epoch may commit any partition. Releasing a partition ends that epoch.
+            let (id, epoch, current) = (&commit.member, commit.epoch, member.epoch);
+            if epoch == current || (epoch < current && commit.offsets.iter().all(|one| owns(&partition_of(one)))) {
+                return Ok(());
+            }
+            let message =
+                format!("member {id} of group {name} has epoch {current}, not {epoch}; nothing was committed");
+            return Err(Error::new(ErrorKind::PartitionNotOwned, message).with_limit(current));
+        }
         commit.offsets.iter().map(partition_of).find(|id| !owns(id)).map_or(Ok(()), |id| {
             let (member, epoch) = (&commit.member, commit.epoch);
             let message = format!(

@@ -153,6 +153,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::DeleteGroup(body) => group::delete(admission, body)?,
         Request::DeleteOffsets(body) => group::delete_offsets(admission, body)?,
         Request::ClassicGroup(body) => group::classic(admission, body)?,
+        Request::ConsumerHeartbeat(body) => group::consumer_heartbeat(admission, body)?,
         Request::Cache(body) => cache::execute(admission, body)?,
         Request::CacheTransaction(body) => cache::transact(admission, body)?,
         Request::ScanCache(body) => cache::scan(admission, body)?,

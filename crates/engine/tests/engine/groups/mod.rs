@@ -3,6 +3,7 @@
 mod assignment;
 mod backup;
 mod commits;
+mod consumer_protocol;
 mod expiry;
 mod membership;
 

@@ -21,15 +21,22 @@ type Shares = BTreeMap<u64, Vec<(usize, Vec<u32>)>>;
 
 /// Revokes and assigns partitions. Members whose assignment changes get this generation as their epoch.
 pub(super) fn rebalance(view: &ClusterView, members: &mut BTreeMap<String, Member>, generation: u64) -> Plan {
-    let count = |topic: u64| match view.topic(TopicId(topic)) {
-        Some(topic) => Some(topic.open_partitions().len() as u32),
-        None => (!view.deleted_topics().contains(topic)).then_some(0),
-    };
-    rebalance_with(count, members, generation)
+    rebalance_with(|topic| partition_count(view, topic), members, generation)
 }
 
-/// `count` is a topic's number of partitions, which is too low in a stale view. `None`: the topic was deleted.
-fn rebalance_with(count: impl Fn(u64) -> Option<u32>, members: &mut BTreeMap<String, Member>, generation: u64) -> Plan {
+/// A topic's number of partitions, which is too low in a stale view. `None`: the topic was deleted.
+pub(super) fn partition_count(view: &ClusterView, topic: u64) -> Option<u32> {
+    match view.topic(TopicId(topic)) {
+        Some(topic) => Some(topic.open_partitions().len() as u32),
+        None => (!view.deleted_topics().contains(topic)).then_some(0),
+    }
+}
+
+/// What each member should own, in the order of `members`. `count` is [`partition_count`].
+pub(super) fn balanced_targets(
+    count: impl Fn(u64) -> Option<u32>,
+    members: &BTreeMap<String, Member>,
+) -> Vec<BTreeSet<PartitionId>> {
     let mut targets = vec![BTreeSet::new(); members.len()];
     for (topic, shares) in balance(count, members) {
         for (member, partitions) in shares {
@@ -37,6 +44,11 @@ fn rebalance_with(count: impl Fn(u64) -> Option<u32>, members: &mut BTreeMap<Str
                 .extend(partitions.into_iter().map(|partition| PartitionId { topic: TopicId(topic), partition }));
         }
     }
+    targets
+}
+
+fn rebalance_with(count: impl Fn(u64) -> Option<u32>, members: &mut BTreeMap<String, Member>, generation: u64) -> Plan {
+    let targets = balanced_targets(count, members);
     let taken: BTreeSet<PartitionId> = members.values().flat_map(|member| &member.owned).map(Ownership::id).collect();
     let mut plan = Plan { reassigned: Vec::new(), unowned: 0 };
     for ((id, member), target) in members.iter_mut().zip(targets) {

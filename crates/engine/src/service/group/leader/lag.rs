@@ -88,7 +88,7 @@ impl LagMeter {
                 let ids =
                     (0..topic.partitions.len() as u32).map(|partition| PartitionId { topic: topic.id, partition });
                 // Without a commit, a Kafka client may have started at either end.
-                let start = (!group.is_classic()).then_some(0);
+                let start = (!group.is_classic() && !group.is_consumer()).then_some(0);
                 let positions = ids.filter_map(|id| Some((id, group.position(id).or(start)?)));
                 self.positions.insert((name.clone(), topic.id), positions.collect());
             }

@@ -1,55 +1,82 @@
-//! A group that has members or a change in flight, under either protocol.
+//! A group that has members or a change in flight, under any protocol.
 
+use lockgate_wire::group::JOIN_EPOCH;
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::classic_group::Step;
+use lockgate_wire::proto::{self, ClassicOutcome, ConsumerOutcome};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
 use super::classic::ClassicRoster;
+use super::consumer::{ConsumerRoster, rejected};
 use super::membership::Roster;
+use super::queries::Access;
 use crate::api::Departures;
 use crate::api::Origin;
+use crate::api::output::Level;
 use crate::runtime::Env;
 use crate::runtime::Outbox;
+use crate::service::group::state::unknown_member;
 use crate::service::leader::Leader;
 
 pub(super) struct LiveGroup {
     pub(super) visit_at: Option<MonoTime>,
     pub(super) protocol: Protocol,
+    /// Whether the log already says that a joiner waits for a change of protocol.
+    has_warned: bool,
+}
+
+/// The protocol of a request.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Native,
+    Classic,
+    Consumer,
 }
 
 pub(super) enum Protocol {
     Native(Roster),
     Classic(ClassicRoster),
+    Consumer(ConsumerRoster),
 }
 
-/// Evaluates an expression that both kinds of roster support.
+/// Evaluates an expression that every kind of roster supports.
 macro_rules! either {
     ($protocol:expr, $roster:ident => $expression:expr) => {
         match $protocol {
             Protocol::Native($roster) => $expression,
             Protocol::Classic($roster) => $expression,
+            Protocol::Consumer($roster) => $expression,
         }
     };
 }
 
-pub(super) fn changing_protocol(name: &str) -> Error {
+fn changing_protocol(name: &str) -> Error {
     Error::new(ErrorKind::Recovering, format!("the last members of group {name} are leaving; retry shortly"))
 }
 
 impl LiveGroup {
     /// Stored members decide the protocol.
-    pub(super) fn new(cx: &Leader<'_>, name: &str, is_classic: bool) -> Self {
+    pub(super) fn new(cx: &Leader<'_>, name: &str, kind: Kind) -> Self {
         let stored = cx.state.groups.get(name).filter(|group| !group.members.is_empty());
-        let protocol = match stored.map_or(is_classic, |group| group.is_classic()) {
-            true => Protocol::Classic(ClassicRoster::new(cx, name)),
-            false => Protocol::Native(Roster::new(cx, name)),
+        let kind = match stored {
+            Some(group) if group.is_classic() => Kind::Classic,
+            Some(group) if group.is_consumer() => Kind::Consumer,
+            Some(_) => Kind::Native,
+            None => kind,
         };
-        Self { visit_at: None, protocol }
+        let protocol = match kind {
+            Kind::Native => Protocol::Native(Roster::new(cx, name)),
+            Kind::Classic => Protocol::Classic(ClassicRoster::new(cx, name)),
+            Kind::Consumer => Protocol::Consumer(ConsumerRoster::new(cx, name)),
+        };
+        Self { visit_at: None, protocol, has_warned: false }
     }
 
     pub(super) fn native(&mut self, name: &str) -> Result<&mut Roster, Error> {
-        match &mut self.protocol {
-            Protocol::Native(roster) => Ok(roster),
-            Protocol::Classic(roster) if roster.members() == 0 => Err(changing_protocol(name)),
-            Protocol::Classic(_) => {
+        match (self.members(), &mut self.protocol) {
+            (_, Protocol::Native(roster)) => Ok(roster),
+            (0, _) => Err(changing_protocol(name)),
+            _ => {
                 let message =
                     format!("group {name} has Kafka clients as members; stop them first, or use another group");
                 Err(Error::new(ErrorKind::GroupNotEmpty, message))
@@ -57,23 +84,104 @@ impl LiveGroup {
         }
     }
 
-    /// Whether it is rebalancing although the replicated state may not show that.
-    pub(super) fn is_rebalancing(&self) -> bool {
-        matches!(&self.protocol, Protocol::Classic(roster) if roster.is_rebalancing())
+    pub(super) fn classic_step(
+        &mut self,
+        cx: &mut Leader<'_>,
+        name: &str,
+        origin: Origin,
+        request: proto::ClassicGroup,
+    ) -> Result<(), Error> {
+        match (self.members(), &mut self.protocol) {
+            (_, Protocol::Classic(roster)) => roster.handle(cx, origin, request),
+            (0, _) => Err(changing_protocol(name)),
+            (_, Protocol::Native(_)) => {
+                let outcome = ClassicOutcome::InconsistentProtocol as i32;
+                cx.outbox.respond(origin, proto::ClassicGroupOk { outcome, ..Default::default() });
+                Ok(())
+            }
+            (_, Protocol::Consumer(roster)) => match request.step {
+                Some(Step::Join(_)) => Err(self.defer_join(cx.outbox, name, "consumer")),
+                Some(Step::Leave(_)) => roster.evict(cx, origin, &request),
+                _ => Err(unknown_member(name, &shown(&request.member))),
+            },
+        }
     }
 
-    /// The size of a classic group's members, whose metadata and assignments are opaque.
-    pub(super) fn classic_bytes(&self) -> usize {
-        if let Protocol::Classic(roster) = &self.protocol { roster.bytes } else { 0 }
+    pub(super) fn consumer_heartbeat(
+        &mut self,
+        cx: &mut Leader<'_>,
+        name: &str,
+        access: &Access<'_>,
+        origin: Origin,
+        beat: &proto::ConsumerHeartbeat,
+    ) -> Result<(), Error> {
+        match (self.members(), &mut self.protocol) {
+            (_, Protocol::Consumer(roster)) => roster.heartbeat(cx, access, origin, beat),
+            _ if beat.epoch != JOIN_EPOCH => Err(unknown_member(name, &beat.member)),
+            (0, _) => Err(changing_protocol(name)),
+            (_, Protocol::Classic(_)) => Err(self.defer_join(cx.outbox, name, "classic")),
+            (_, Protocol::Native(_)) => {
+                let reason = format!("group {name} has native members; stop them first, or use another group");
+                cx.outbox.respond(origin, rejected(ConsumerOutcome::InconsistentProtocol, reason));
+                Ok(())
+            }
+        }
+    }
+
+    /// Kafka's two protocols never share a group. Clients retry this error, so a rolling restart completes the change.
+    /// They do not report it, so the coordinator does.
+    fn defer_join(&mut self, outbox: &mut Outbox, name: &str, current: &str) -> Error {
+        let message = format!(
+            "group {name} has members with group.protocol={current}; clients of the other protocol wait until all \
+             of those have left"
+        );
+        if !std::mem::replace(&mut self.has_warned, true) {
+            outbox.log(Level::Warn, message.clone());
+        }
+        Error::new(ErrorKind::Overloaded, message)
+    }
+
+    /// Adds what is not replicated.
+    pub(super) fn describe(&self, member: &mut proto::GroupMember) {
+        match &self.protocol {
+            Protocol::Native(roster) => member.host = roster.host_of(&member.member),
+            Protocol::Classic(_) => {}
+            Protocol::Consumer(roster) => member.target = roster.target_of(&member.member),
+        }
+    }
+
+    /// Whether it is rebalancing although the replicated state may not show that.
+    pub(super) fn is_rebalancing(&self) -> bool {
+        match &self.protocol {
+            Protocol::Native(_) => false,
+            Protocol::Classic(roster) => roster.is_rebalancing(),
+            Protocol::Consumer(roster) => roster.is_rebalancing(),
+        }
+    }
+
+    /// The size of its Kafka members, which the clients choose.
+    pub(super) fn kafka_bytes(&self) -> usize {
+        match &self.protocol {
+            Protocol::Native(_) => 0,
+            Protocol::Classic(roster) => roster.bytes,
+            Protocol::Consumer(roster) => roster.bytes,
+        }
     }
 
     /// Subscribed partitions that no member may read. Unknown for a classic group.
     pub(super) fn unowned(&self) -> usize {
-        if let Protocol::Native(roster) = &self.protocol { roster.unowned } else { 0 }
+        match &self.protocol {
+            Protocol::Native(roster) => roster.unowned,
+            Protocol::Classic(_) => 0,
+            Protocol::Consumer(roster) => roster.unowned(),
+        }
     }
 
     pub(super) fn view_changed(&mut self) {
         either!(&mut self.protocol, roster => roster.needs_plan = true);
+        if let Protocol::Consumer(roster) = &mut self.protocol {
+            roster.may_have_deleted_topics = true;
+        }
     }
 
     pub(super) fn members(&self) -> usize {
@@ -100,11 +208,17 @@ impl LiveGroup {
         match &mut self.protocol {
             Protocol::Native(roster) => roster.applied(outbox, index),
             Protocol::Classic(roster) => roster.applied(index),
+            Protocol::Consumer(roster) => roster.applied(index),
         }
     }
 
     pub(super) fn stop_waiting(&mut self, outbox: &mut Outbox, matches: impl Fn(&Origin) -> bool) {
-        either!(&mut self.protocol, roster => roster.stop_waiting(outbox, matches));
+        match &mut self.protocol {
+            Protocol::Native(roster) => roster.stop_waiting(outbox, matches),
+            Protocol::Classic(roster) => roster.stop_waiting(outbox, matches),
+            // Its heartbeats are no long polls.
+            Protocol::Consumer(_) => {}
+        }
     }
 
     /// Kafka clients bring session timeouts that cover a reconnect.

@@ -186,6 +186,7 @@ impl Roster {
             epoch: self.generation,
             owned: self.members.remove(&beat.member).map(|previous| previous.owned).unwrap_or_default(),
             classic: None,
+            consumer: None,
         };
         if let Some(mut previous) = self.presences.insert(beat.member.clone(), Presence::new(cx.now(), &member))
             && let Err(fenced) = check_instance(&self.name, &beat.member, Some(&member), 0)

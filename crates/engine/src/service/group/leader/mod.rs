@@ -6,6 +6,7 @@
 
 mod assignor;
 mod classic;
+mod consumer;
 mod expiry;
 mod lag;
 mod live;
@@ -14,13 +15,14 @@ mod queries;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use lockgate_wire::group::JOIN_EPOCH;
 use lockgate_wire::proto::classic_group::Step;
-use lockgate_wire::proto::{self, ClassicOutcome, CloseReason, GroupState};
+use lockgate_wire::proto::{self, CloseReason, GroupState};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
 use self::expiry::Expiry;
 use self::lag::LagMeter;
-use self::live::{LiveGroup, Protocol};
+use self::live::{Kind, LiveGroup, Protocol};
 use self::queries::Access;
 use super::state::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
 use crate::api::Departures;
@@ -32,8 +34,8 @@ use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::{Leader, Round, Service};
 use crate::service::{Change, Effects, State};
 
-/// The metadata and assignments of all classic groups of one coordinator.
-const MAX_CLASSIC_BYTES: usize = 128 << 20;
+/// The metadata, subscriptions and assignments of one coordinator's Kafka clients.
+const MAX_KAFKA_BYTES: usize = 128 << 20;
 
 /// Groups that one round visits.
 const STEP_GROUPS: usize = 256;
@@ -65,6 +67,7 @@ impl Coordinator {
             // A classic member's id is no secret.
             GroupOp::Commit { member, instance, .. } => member.is_empty() || *instance == 0,
             GroupOp::Classic(request) => !matches!(request.step, Some(Step::Heartbeat(_))),
+            GroupOp::Consumer(beat) => beat.epoch == JOIN_EPOCH,
             op => matches!(op, GroupOp::Delete | GroupOp::DeleteOffsets(_)),
         };
         if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
@@ -74,8 +77,8 @@ impl Coordinator {
             GroupOp::Describe => {
                 let mut body = queries::describe(&access, groups, &name)?;
                 body.summary.iter_mut().for_each(|group| self.mark_rebalancing(group));
-                if let Some(Protocol::Native(roster)) = self.rosters.get(&name).map(|group| &group.protocol) {
-                    body.members.iter_mut().for_each(|member| member.host = roster.host_of(&member.member));
+                if let Some(group) = self.rosters.get(&name) {
+                    body.members.iter_mut().for_each(|member| group.describe(member));
                 }
                 cx.outbox.respond(origin, body);
                 return Ok(());
@@ -88,26 +91,24 @@ impl Coordinator {
             }
             GroupOp::Heartbeat(heartbeat) => {
                 self.check_capacity(cx, &name)?;
-                return self.visit(cx, &name, false).native(&name)?.heartbeat(cx, &access, origin, heartbeat);
+                return self.visit(cx, &name, Kind::Native).native(&name)?.heartbeat(cx, &access, origin, heartbeat);
             }
             GroupOp::Leave { member, instance } => {
-                return self.visit(cx, &name, false).native(&name)?.leave(cx, origin, &member, instance);
+                return self.visit(cx, &name, Kind::Native).native(&name)?.leave(cx, origin, &member, instance);
             }
             GroupOp::Classic(request) => {
                 self.check_capacity(cx, &name)?;
                 if matches!(request.step, Some(Step::Join(_) | Step::Sync(_))) {
-                    self.check_classic_bytes(prost::Message::encoded_len(&request))?;
+                    self.check_kafka_bytes(prost::Message::encoded_len(&request))?;
                 }
-                let group = self.visit(cx, &name, true);
-                return match (group.members(), &mut group.protocol) {
-                    (_, Protocol::Classic(roster)) => roster.handle(cx, origin, request),
-                    (0, Protocol::Native(_)) => Err(live::changing_protocol(&name)),
-                    (_, Protocol::Native(_)) => {
-                        let outcome = ClassicOutcome::InconsistentProtocol as i32;
-                        cx.outbox.respond(origin, proto::ClassicGroupOk { outcome, ..Default::default() });
-                        Ok(())
-                    }
-                };
+                return self.visit(cx, &name, Kind::Classic).classic_step(cx, &name, origin, request);
+            }
+            GroupOp::Consumer(beat) => {
+                self.check_capacity(cx, &name)?;
+                if beat.epoch >= JOIN_EPOCH && (beat.topics.is_some() || beat.pattern.is_some()) {
+                    self.check_kafka_bytes(prost::Message::encoded_len(&beat))?;
+                }
+                return self.visit(cx, &name, Kind::Consumer).consumer_heartbeat(cx, &name, &access, origin, &beat);
             }
             GroupOp::DeleteOffsets(topics) => Action::DeleteOffsets(Partitions { topics }),
             GroupOp::Commit { member, instance, epoch, mut offsets } => {
@@ -136,21 +137,21 @@ impl Coordinator {
         if is_full && groups.get(name).is_none() { Err(too_many_groups()) } else { Ok(()) }
     }
 
-    fn check_classic_bytes(&self, added: usize) -> Result<(), Error> {
-        let bytes = self.rosters.values().map(LiveGroup::classic_bytes).sum::<usize>() + added;
-        if bytes <= MAX_CLASSIC_BYTES {
+    fn check_kafka_bytes(&self, added: usize) -> Result<(), Error> {
+        let bytes = self.rosters.values().map(LiveGroup::kafka_bytes).sum::<usize>() + added;
+        if bytes <= MAX_KAFKA_BYTES {
             return Ok(());
         }
         let message = format!(
-            "this coordinator would hold {bytes} bytes of member metadata; at most {MAX_CLASSIC_BYTES} are allowed; \
+            "this coordinator would hold {bytes} bytes of member metadata; at most {MAX_KAFKA_BYTES} are allowed; \
              stop unused consumers"
         );
-        Err(Error::new(ErrorKind::Overloaded, message).with_limit(MAX_CLASSIC_BYTES as u64))
+        Err(Error::new(ErrorKind::Overloaded, message).with_limit(MAX_KAFKA_BYTES as u64))
     }
 
     /// The group's roster, which is visited in this round. A group without members takes the requester's protocol.
-    fn visit(&mut self, cx: &Leader<'_>, name: &str, is_classic: bool) -> &mut LiveGroup {
-        let roster = self.rosters.entry(name.to_owned()).or_insert_with(|| LiveGroup::new(cx, name, is_classic));
+    fn visit(&mut self, cx: &Leader<'_>, name: &str, kind: Kind) -> &mut LiveGroup {
+        let roster = self.rosters.entry(name.to_owned()).or_insert_with(|| LiveGroup::new(cx, name, kind));
         if let Some(at) = roster.visit_at.replace(cx.now()) {
             self.visits.remove(&(at, name.to_owned()));
         }
@@ -181,7 +182,7 @@ impl Service for Coordinator {
             _ => {}
         }
         if self.rosters.contains_key(name) {
-            self.visit(cx, name, false).applied(cx.outbox, index);
+            self.visit(cx, name, Kind::Native).applied(cx.outbox, index);
         }
     }
 
@@ -195,7 +196,7 @@ impl Service for Coordinator {
             let view = &cx.env.view;
             for (name, group) in cx.state.groups.by_name.iter() {
                 if !group.members.is_empty() || group.committed_topics().any(|id| view.deleted_topics().contains(id)) {
-                    self.visit(cx, name, false).view_changed();
+                    self.visit(cx, name, Kind::Native).view_changed();
                 }
             }
         }

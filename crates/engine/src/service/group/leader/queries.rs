@@ -1,12 +1,14 @@
 //! What a coordinator reports about its groups, and to whom.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use lockgate_catalog::access::{Action, Principal};
 use lockgate_catalog::view::{ClusterView, Growth};
 use lockgate_wire::proto::{self, GroupState};
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
 
+use super::consumer::elect_assignor;
 use crate::service::group::state::{Group, Groups, Member, not_found};
 
 /// The metadata strings in one description. Further offsets are listed without theirs, so that it fits a frame.
@@ -69,9 +71,21 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
     };
     let (generation, members) = (group.generation, group.members.len() as u32);
     let classic = group.members.values().next().and_then(|member| member.classic.as_ref());
-    let protocol_type = classic.map(|member| member.protocol_type.clone()).unwrap_or_default();
+    let (protocol_type, assignor) = if group.is_consumer() {
+        ("consumer".to_owned(), elect_assignor(group.members.values().map(Arc::as_ref)))
+    } else {
+        (classic.map(|member| member.protocol_type.clone()).unwrap_or_default(), proto::Assignor::Unspecified)
+    };
     let topics = topics_of(group).into_iter().collect();
-    proto::GroupSummary { name: name.to_owned(), generation, members, state: state as i32, protocol_type, topics }
+    proto::GroupSummary {
+        name: name.to_owned(),
+        generation,
+        members,
+        state: state as i32,
+        protocol_type,
+        topics,
+        assignor: assignor as i32,
+    }
 }
 
 pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usize) -> proto::ListGroupsOk {
@@ -90,11 +104,14 @@ pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Resu
     let topic_names: BTreeMap<u64, String> = named.collect();
     let member = |(id, member): (&String, &Member)| proto::GroupMember {
         member: id.clone(),
-        host: member.classic.as_ref().map_or("", |classic| classic.client_host.trim_start_matches('/')).into(),
+        host: host_of(member).trim_start_matches('/').into(),
         topics: member.topics.clone(),
         assigned: by_topic(member, false),
         revoking: by_topic(member, true),
         classic: member.classic.as_ref().map(with_selected_protocol),
+        consumer: member.consumer.clone(),
+        epoch: if member.consumer.is_some() { member.epoch } else { 0 },
+        target: Vec::new(),
     };
     let mut metadata_bytes = 0;
     let offsets = group.offsets.iter().filter(|(id, _)| topic_names.contains_key(&id.topic.0)).map(|(_, offset)| {
@@ -110,6 +127,15 @@ pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Resu
         negative_offsets,
         topic_names,
     })
+}
+
+/// Only the hosts of Kafka clients are stored.
+fn host_of(member: &Member) -> &str {
+    match (&member.classic, &member.consumer) {
+        (Some(classic), _) => &classic.client_host,
+        (_, Some(consumer)) => &consumer.client_host,
+        (None, None) => "",
+    }
 }
 
 fn by_topic(member: &Member, is_revoked: bool) -> Vec<proto::TopicPartitions> {
