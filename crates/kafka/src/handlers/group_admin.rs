@@ -20,12 +20,21 @@ use crate::reader::Reader;
 use crate::response::{Body, encode, text};
 use crate::topics::{self, Group};
 
-const GROUP_TYPE: &str = "classic";
+/// Whether its members use `group.protocol=consumer`.
+pub(super) fn is_consumer_group(group: &proto::GroupSummary) -> bool {
+    group.assignor() != proto::Assignor::Unspecified
+}
 
-fn state_name(group: &proto::GroupSummary) -> &'static str {
+/// The protocol is a property of the members, so a group without any is classic.
+fn group_type(group: &proto::GroupSummary) -> &'static str {
+    if is_consumer_group(group) { "consumer" } else { "classic" }
+}
+
+pub(super) fn state_name(group: &proto::GroupSummary) -> &'static str {
     match group.state() {
         GroupState::Empty => "Empty",
         GroupState::Stable => "Stable",
+        GroupState::Rebalancing if is_consumer_group(group) => "Reconciling",
         GroupState::Rebalancing => "PreparingRebalance",
     }
 }
@@ -69,18 +78,18 @@ async fn own_groups(cx: &Cx) -> NativeResult<Vec<proto::GroupSummary>> {
 pub(crate) async fn list(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let states = request.since(4, |request| request.array(Reader::string))?;
     let types = request.since(5, |request| request.array(Reader::string))?;
-    let has_type = types.is_empty() || types.iter().any(|one| one.eq_ignore_ascii_case(GROUP_TYPE));
+    let passes =
+        |filter: &[String], value: &str| filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(value));
     let outcome = own_groups(cx).await.map_err(|error| match Failure::of_group(error) {
         // Clients do not look for another coordinator here, but they retry this.
         failure if failure.code == Code::NotCoordinator => Failure::new(Code::CoordinatorLoadInProgress, ""),
         failure => failure,
     });
-    let is_wanted = |group: &&proto::GroupSummary| {
-        has_type && (states.is_empty() || states.iter().any(|state| state.eq_ignore_ascii_case(state_name(group))))
-    };
+    let is_wanted =
+        |group: &&proto::GroupSummary| passes(&types, group_type(group)) && passes(&states, state_name(group));
     let groups = outcome.iter().flatten().filter(is_wanted).map(|group| {
         ListedGroup::default()
-            .with_group_type(text(GROUP_TYPE))
+            .with_group_type(text(group_type(group)))
             .with_group_id(GroupId(text(&group.name)))
             .with_protocol_type(text(protocol_type(group)))
             .with_group_state(text(state_name(group)))
@@ -105,7 +114,9 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let names = request.array(Reader::string)?;
     let authorized = Authorized::load_if(cx, request.since(3, Reader::bool)?).await;
     for name in names.into_iter().filter(|name| seen.insert(name.clone())) {
-        let outcome = description(cx, &name).await.map_err(Failure::of_group);
+        // As in Kafka, only ConsumerGroupDescribe finds a group of the consumer protocol.
+        let is_classic = |group: &proto::DescribeGroupOk| !group.summary.as_ref().is_some_and(is_consumer_group);
+        let outcome = description(cx, &name).await.map(|group| group.filter(is_classic)).map_err(Failure::of_group);
         let mut described =
             DescribedGroup::default().with_group_id(GroupId(text(name))).with_error_code(code(&outcome));
         described.group_state = text("Dead");

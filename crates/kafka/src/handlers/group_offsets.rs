@@ -13,6 +13,7 @@ use lockgate_wire::error::Advice;
 use lockgate_wire::group::MAX_METADATA_BYTES;
 use lockgate_wire::{ErrorKind, proto};
 
+use super::consumer_protocol::check_member;
 use super::group_admin::description;
 use super::membership::check_instance;
 use crate::context::Cx;
@@ -92,6 +93,10 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let committed = committed.await.map_err(|error: lockgate_wire::Error| match error.kind {
         // A commit from outside a group that has members.
         ErrorKind::GroupNotEmpty | ErrorKind::MemberFenced => Failure::new(Code::UnknownMemberId, error.message),
+        // Only for a member of the consumer protocol does the error have a limit, which is its epoch.
+        ErrorKind::PartitionNotOwned if error.details.limit.is_some() && request.version >= 9 => {
+            Failure::new(Code::StaleMemberEpoch, error.message)
+        }
         ErrorKind::RequestTooLarge => Failure::new(Code::InvalidCommitOffsetSize, error.message),
         _ => {
             cx.topics.borrow_mut().clear();
@@ -120,10 +125,19 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
     encode(&OffsetCommitResponse::default().with_topics(topics.collect()), request.version.max(2))
 }
 
+/// The id and epoch of the member that sends an OffsetFetch, from version 9 on.
+type Requester = Option<(String, i32)>;
+
 /// A group's offsets by Kafka's topic name and partition.
-async fn committed(cx: &Cx, group: &str) -> NativeResult<BTreeMap<String, BTreeMap<i32, proto::GroupOffset>>> {
-    let (namespace, mut by_topic) = (topics::namespace(cx).await?, BTreeMap::<String, BTreeMap<_, _>>::new());
-    let group = description(cx, group).await?.unwrap_or_default();
+async fn committed(
+    cx: &Cx,
+    group: &str,
+    member: Requester,
+) -> Outcome<BTreeMap<String, BTreeMap<i32, proto::GroupOffset>>> {
+    let namespace = topics::namespace(cx).await.map_err(Failure::of_group)?;
+    let group = description(cx, group).await.map_err(Failure::of_group)?.unwrap_or_default();
+    member.map_or(Ok(()), |(id, epoch)| check_member(&group, &id, epoch))?;
+    let mut by_topic = BTreeMap::<String, BTreeMap<_, _>>::new();
     for offset in group.offsets.into_iter().chain(group.negative_offsets) {
         if let Some(full) = group.topic_names.get(&offset.topic_id) {
             by_topic
@@ -137,13 +151,13 @@ async fn committed(cx: &Cx, group: &str) -> NativeResult<BTreeMap<String, BTreeM
 
 pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let read = |one: &mut Reader| {
-        let (group, _member) = (one.string()?, one.since(9, |one| Ok((one.string()?, one.i32()?)))?);
-        Ok((group, one.nullable_structs(|topic| Ok((topic.string()?, topic.array(Reader::i32)?)))?))
+        let (group, member) = (one.string()?, one.since(9, |one| Ok(Some((one.string()?, one.i32()?))))?);
+        Ok((group, (member, one.nullable_structs(|topic| Ok((topic.string()?, topic.array(Reader::i32)?)))?)))
     };
     let mut response = OffsetFetchResponse::default();
     if request.version < 8 {
-        let (group, requested) = read(request)?;
-        let (error_code, topics) = fetch_group(cx, &group, requested).await;
+        let (group, (member, requested)) = read(request)?;
+        let (error_code, topics) = fetch_group(cx, &group, member, requested).await;
         response.error_code = if request.version >= 2 { error_code } else { 0 };
         return encode(&response.with_topics(topics), request.version.max(1));
     }
@@ -154,8 +168,8 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
             .with_committed_offset(one.committed_offset)
             .with_metadata(one.metadata)
     };
-    for (group, requested) in BTreeMap::from_iter(request.structs(read)?) {
-        let (error_code, topics) = fetch_group(cx, &group, requested).await;
+    for (group, (member, requested)) in BTreeMap::from_iter(request.structs(read)?) {
+        let (error_code, topics) = fetch_group(cx, &group, member, requested).await;
         let topics = topics.into_iter().map(|topic| {
             OffsetFetchResponseTopics::default()
                 .with_name(topic.name)
@@ -171,9 +185,10 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
 async fn fetch_group(
     cx: &Cx,
     group: &str,
+    member: Requester,
     requested: Option<Vec<(String, Vec<i32>)>>,
 ) -> (i16, Vec<OffsetFetchResponseTopic>) {
-    let outcome = committed(cx, group).await.map_err(Failure::of_group);
+    let outcome = committed(cx, group, member).await;
     let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     match requested {
         Some(topics) => {

@@ -78,7 +78,7 @@ pub(super) async fn check_instance(cx: &Cx, group: String, id: String, instance_
 }
 
 /// The client's id, as far as member ids allow it, and a random suffix.
-fn new_member_id(cx: &Cx, prefix: &str) -> String {
+pub(super) fn new_member_id(cx: &Cx, prefix: &str) -> String {
     let is_allowed = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let prefix: String =
         prefix.chars().filter(is_allowed).skip_while(|c| !c.is_ascii_alphanumeric()).take(200).collect();
