@@ -4,7 +4,6 @@ import struct
 import time
 from dataclasses import replace
 
-import confluent_kafka
 import pytest
 
 from support import brokers
@@ -176,20 +175,6 @@ def test_timestamp_bounds_are_enforced(wire):
     topic, now = create(wire, configs={"message.timestamp.after.max.ms": "3600000"}), int(time.time() * 1000)
     codes = [wire.produce(topic, batch([b"v"], timestamp=now + ms)).error_code for ms in (-(10**8), 0, 10**8)]
     assert codes == [0, 0, INVALID_TIMESTAMP]
-
-
-def test_the_consumer_group_protocol_fails_visibly(single):
-    errors = []
-    options = {"bootstrap.servers": single.address, "group.id": unique("group"), "group.protocol": "consumer"}
-    consumer = confluent_kafka.Consumer(options | {"error_cb": errors.append})
-    consumer.subscribe([single.topic()])
-
-    def failed():
-        message = consumer.poll(0.1)
-        return errors or (message is not None and message.error())
-
-    assert "not supported" in str(until(failed))
-    consumer.close()
 
 
 @pytest.mark.parametrize(

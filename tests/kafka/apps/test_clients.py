@@ -9,15 +9,19 @@ from .launch import JARS
 from .topics import is_committed
 
 PARTITIONS = 8
+CLIENTS = [(client, "classic") for client in (*JARS, "sarama")]
+# Before Kafka 4, the consumer protocol was a preview.
+CLIENTS += [(client, "consumer") for client in JARS if not client.startswith("java-3")]
 
 
 @pytest.mark.parametrize("node", [1, 3], ids=["gateway", "private"])
-@pytest.mark.parametrize("client", [*JARS, "sarama"])
-def test_a_client_survives_the_loss_of_a_leader_and_coordinator(cluster, start, client, node):
+@pytest.mark.parametrize(("client", "protocol"), CLIENTS)
+def test_a_client_survives_the_loss_of_a_leader_and_coordinator(cluster, start, client, protocol, node):
     topic, sent = cluster.topic(PARTITIONS), []
     with Wire(cluster.nodes[node].settings["listener_inside_bind"]) as wire:
         group = until(lambda: wire.coordinator(name := unique("group")) == node and name)
-    producer, member = (start(client, role, cluster.address, topic, group) for role in ("produce", "consume"))
+    arguments = [cluster.address, topic, group, *([protocol] if client in JARS else [])]
+    producer, member = (start(client, role, *arguments) for role in ("produce", "consume"))
 
     def feed_until_received(count):
         wanted = {str(len(sent) + n) for n in range(count)}

@@ -10,6 +10,8 @@ def properties(options):
         "codec": "compression.codec",
         "transactional_id": "transactional.id",
         "instance": "group.instance.id",
+        "protocol": "group.protocol",
+        "assignor": "group.remote.assignor",
         "ca": "ssl.ca.location",
         "mechanism": "sasl.mechanism",
     }

@@ -15,7 +15,6 @@ DIFFERENCES = {
         "ApiVersions.*_features*",
         "SaslHandshake.*.mechanisms.*",
         "InitProducerId.transactional.*",
-        "ConsumerGroupHeartbeat.join.error_code",
         "CreateTopics.assigned.*",
         "*.config-unsupported.*",
     ],

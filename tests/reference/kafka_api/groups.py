@@ -4,6 +4,7 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
+from support.consumer_protocol import describe, heartbeat
 from support.waiting import until
 from support.wire import Wire
 
@@ -189,12 +190,33 @@ def static_members(p: Probe) -> None:
 
 
 def consumer_protocol(p: Probe) -> None:
-    """kafka-python has no schema for ConsumerGroupHeartbeat."""
-    version = p.version("ConsumerGroupHeartbeat")
-    header = struct.pack(">hhihb", 68, version, 0, 0, 0)
-    # Member m joins group g and subscribes to topic t. Version 1 adds a pattern.
-    body = b"\2g\2m" + struct.pack(">ibbi", 0, 0, 0, 1000) + b"\2\2t" + bytes(1 + version) + b"\1\0"
-    p.wire.socket.sendall(len(header + body).to_bytes(4) + header + body)
-    throttle, error = struct.unpack_from(">ih", p.wire.frame(), 5)
-    response = {"throttle_time_ms": throttle, "error_code": error}
-    p.results.append((f"{p.prefix}v{version} ConsumerGroupHeartbeat.join", response))
+    """Each server chooses its own epochs and heartbeat intervals."""
+    group, topic = p.prefix + "consumers", p.topic("consumed", 2)
+
+    def beat(label: str, member: str, epoch: int, **fields: Any) -> int:
+        version = p.version("ConsumerGroupHeartbeat")
+        response = heartbeat(p.wire, group, member, epoch, version, **fields)
+        compared = {name: response[name] for name in ("error_code", "member_id")}
+        compared["assignment"] = response["assignment"] and list(response["assignment"].values())
+        p.results.append((f"{p.prefix}v{version} ConsumerGroupHeartbeat.{label}", compared))
+        return int(response["epoch"])
+
+    def described(label: str) -> None:
+        version = p.version("ConsumerGroupDescribe")
+        response = describe(p.wire, group, version)
+        compared = {name: response[name] for name in ("error_code", "state", "assignor")}
+        compared["members"] = [member | {"epoch": member["epoch"] > 0, "host": ""} for member in response["members"]]
+        p.results.append((f"{p.prefix}v{version} ConsumerGroupDescribe.{label}", compared))
+
+    described("missing")
+    epoch = beat("join", "a", 0, instance="host", topics=[topic], assignor="range")
+    beat("unchanged", "a", epoch)
+    described("stable")
+    beat("future-epoch", "a", epoch + 9)
+    beat("unknown", "b", epoch)
+    beat("unknown-assignor", "b", 0, topics=[topic], assignor="sticky")
+    beat("unreleased", "b", 0, instance="host", topics=[topic])
+    beat("suspend", "a", -2, instance="host")
+    beat("succeed", "b", 0, instance="host", topics=[topic], assignor="range")
+    beat("replaced", "a", epoch, instance="host")
+    beat("leave", "b", -1, instance="host")

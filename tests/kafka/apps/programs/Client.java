@@ -10,13 +10,13 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Drives the Java client. Arguments: produce|consume ADDRESS TOPIC GROUP. Each line is one record's value. */
+/** Drives the Java client. Arguments: produce|consume ADDRESS TOPIC GROUP [PROTOCOL]. Each line is one value. */
 public class Client {
     public static void main(String[] arguments) throws IOException {
         if (arguments[0].equals("produce")) {
             produce(arguments[1], arguments[2]);
         } else {
-            consume(arguments[1], arguments[2], arguments[3]);
+            consume(arguments[1], arguments[2], arguments[3], arguments.length > 4 ? arguments[4] : "classic");
         }
     }
 
@@ -33,9 +33,10 @@ public class Client {
         }
     }
 
-    static void consume(String address, String topic, String group) {
-        Map<String, Object> config =
-                Map.of("bootstrap.servers", address, "group.id", group, "auto.offset.reset", "earliest");
+    static void consume(String address, String topic, String group, String protocol) {
+        Map<String, Object> config = Map.of(
+                "bootstrap.servers", address, "group.id", group, "group.protocol", protocol,
+                "auto.offset.reset", "earliest");
         try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(topic));
             while (true) {
