@@ -65,6 +65,8 @@ pub const LEASE_RESERVATIONS: u64 = 1 << 27;
 pub const BACKUPS: u64 = 1 << 28;
 /// The grants that Kafka's ACLs need, and users with a single SCRAM verifier or none.
 pub const PROVISIONING: u64 = 1 << 31;
+/// Groups of Kafka's consumer protocol: their heartbeats and their stored members.
+pub const CONSUMER_PROTOCOL: u64 = 1 << 30;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -92,6 +94,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | LEASE_RESERVATIONS
     | BACKUPS
     | PROVISIONING
+    | CONSUMER_PROTOCOL
     | SIGN_IN
     | CACHE_LIMITS
     | LASTING_FAULTS
@@ -131,6 +134,7 @@ pub fn names(features: u64) -> String {
         (LEASE_RESERVATIONS, "lease reservations"),
         (BACKUPS, "backups"),
         (PROVISIONING, "provisioning"),
+        (CONSUMER_PROTOCOL, "consumer protocol"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

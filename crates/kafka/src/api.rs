@@ -10,8 +10,8 @@ use lockgate_wire::{OutFrame, proto};
 use crate::context::Cx;
 use crate::errors::{Code, Fatal, Result};
 use crate::handlers::{
-    acls, configs, fetch, group_admin, group_offsets, membership, metadata, offsets, produce, replicas, sasl,
-    scram_users, topic_admin, unsupported,
+    acls, configs, consumer_protocol, fetch, group_admin, group_offsets, membership, metadata, offsets, produce,
+    replicas, sasl, scram_users, topic_admin, unsupported,
 };
 use crate::reader::{MAX_ANONYMOUS_ITEMS, Reader};
 use crate::response::{Body, encode};
@@ -53,8 +53,8 @@ pub(crate) const APIS: &[(ApiKey, i16, i16)] = &[
     (ApiKey::AlterUserScramCredentials, 0, 0),
     (ApiKey::DescribeClientQuotas, 0, 1),
     (ApiKey::DescribeLogDirs, 0, 4),
-    // It always fails. Unless it is advertised, librdkafka waits for it without reporting an error.
     (ApiKey::ConsumerGroupHeartbeat, 0, 1),
+    (ApiKey::ConsumerGroupDescribe, 0, 1),
 ];
 
 /// The supported API keys, each with its lowest and highest version.
@@ -142,6 +142,8 @@ async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -
         ApiKey::SyncGroup => membership::sync(cx, request).await,
         ApiKey::Heartbeat => membership::heartbeat(cx, request).await,
         ApiKey::LeaveGroup => membership::leave(cx, request).await,
+        ApiKey::ConsumerGroupHeartbeat => consumer_protocol::heartbeat(cx, request, client_id).await,
+        ApiKey::ConsumerGroupDescribe => consumer_protocol::describe(cx, request).await,
         ApiKey::OffsetCommit => group_offsets::commit(cx, request).await,
         ApiKey::OffsetFetch => group_offsets::fetch(cx, request).await,
         ApiKey::OffsetDelete => group_offsets::delete(cx, request).await,

@@ -4,6 +4,7 @@ pub(crate) mod acls;
 mod brokers;
 mod config_table;
 pub(crate) mod configs;
+pub(crate) mod consumer_protocol;
 pub(crate) mod fetch;
 pub(crate) mod group_admin;
 pub(crate) mod group_offsets;

@@ -11,11 +11,7 @@ use crate::response::{Body, Writer, encode, text, topic_name};
 const ERROR: i16 = 35;
 
 fn reason(api: ApiKey) -> String {
-    let remedy = match api {
-        ApiKey::ConsumerGroupHeartbeat | ApiKey::ConsumerGroupDescribe => "set group.protocol=classic",
-        _ => "see \"Kafka clients\" in its manual",
-    };
-    format!("Lockgate does not support {api:?}; {remedy}")
+    format!("Lockgate does not support {api:?}; see \"Kafka clients\" in its manual")
 }
 
 pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
@@ -33,7 +29,6 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
         }};
     }
     match api {
-        ApiKey::ConsumerGroupHeartbeat => failed!(ConsumerGroupHeartbeatResponse, why),
         ApiKey::ShareGroupHeartbeat => failed!(ShareGroupHeartbeatResponse, why),
         ApiKey::ShareFetch => failed!(ShareFetchResponse, why),
         ApiKey::ShareAcknowledge => failed!(ShareAcknowledgeResponse, why),
@@ -58,12 +53,6 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
         ApiKey::GetTelemetrySubscriptions => failed!(GetTelemetrySubscriptionsResponse),
         ApiKey::PushTelemetry => failed!(PushTelemetryResponse),
         ApiKey::ListConfigResources => failed!(ListConfigResourcesResponse),
-        ApiKey::ConsumerGroupDescribe => each_failed!(
-            ConsumerGroupDescribeResponse.with_groups,
-            request.array(Reader::string)?,
-            kafka::consumer_group_describe_response::DescribedGroup,
-            with_group_id
-        ),
         ApiKey::ShareGroupDescribe => each_failed!(
             ShareGroupDescribeResponse.with_groups,
             request.array(Reader::string)?,
