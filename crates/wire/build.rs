@@ -11,12 +11,18 @@ const SECRET: [&str; 7] = [
     "lockgate.SignInSettings",
 ];
 
+/// Enums and oneofs that may gain variants.
+const OPEN_ENUMS: [&str; 5] = [".lockgate.Assignor", ".lockgate.ConsumerOutcome", ".lockgate.Isolation", ".lockgate.TransactionState", ".lockgate.ChangeTransaction.step"];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto/lockgate.proto");
     let descriptors = protox::compile(["proto/lockgate.proto"], ["proto"])?;
     let mut config = prost_build::Config::new();
     // Inline, it would enlarge every request.
     config.boxed(".lockgate.IdentityProvider.sign_in");
+    for open in OPEN_ENUMS {
+        config.enum_attribute(open, "#[non_exhaustive]");
+    }
     config.bytes(["."]).btree_map(["."]).skip_debug(SECRET).compile_fds(descriptors)?;
     Ok(())
 }

@@ -16,11 +16,11 @@ pub const HOLD_MS: u64 = 2_000;
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StepRequest {
     /// Absent if a later release sent an unknown one.
-    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub step: Option<Step>,
 }
 
-/// The first three are of a backup, and the others of a restore.
+/// `Begin` to `Offsets` are of a restore, and the others of a backup.
 #[derive(Clone, PartialEq, Eq, Oneof)]
 pub enum Step {
     /// Keeps the consumers' progress as it is now, for the round with this id.
@@ -47,6 +47,23 @@ pub enum Step {
     /// Sets offsets in a partition of the consumer groups' topic.
     #[prost(message, tag = "8")]
     Offsets(SavedOffsets),
+    /// A transaction coordinator defers new commits, and responds once the earlier ones have reached their partitions.
+    #[prost(message, tag = "9")]
+    PauseCommits(PauseCommits),
+    /// Ends that pause for the round with this id.
+    #[prost(fixed64, tag = "10")]
+    ResumeCommits(u64),
+}
+
+/// See [`Step::PauseCommits`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct PauseCommits {
+    /// The round's id.
+    #[prost(fixed64, tag = "1")]
+    pub round: u64,
+    /// The pause ends by itself after this long.
+    #[prost(uint64, tag = "2")]
+    pub max_ms: u64,
 }
 
 /// See [`Step::Cut`].
@@ -127,4 +144,7 @@ pub struct Report {
     /// The pieces that the state has.
     #[prost(uint32, tag = "7")]
     pub pieces: u32,
+    /// The transactions that the coordinator has ever committed. Absent if a pause ended before all had finished.
+    #[prost(uint64, optional, tag = "8")]
+    pub commits: Option<u64>,
 }

@@ -63,6 +63,8 @@ pub const NEGATIVE_OFFSETS: u64 = 1 << 26;
 pub const LEASE_RESERVATIONS: u64 = 1 << 27;
 /// Backups, restores, retention holds and tiering: their catalog commands, log entries and requests.
 pub const BACKUPS: u64 = 1 << 28;
+/// Kafka transactions: their log entries, batches and requests, and relayed requests between leaders.
+pub const TRANSACTIONS: u64 = 1 << 29;
 /// The grants that Kafka's ACLs need, and users with a single SCRAM verifier or none.
 pub const PROVISIONING: u64 = 1 << 31;
 /// Groups of Kafka's consumer protocol: their heartbeats and their stored members.
@@ -90,6 +92,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | MONITORING
     | LARGE_VALUES
     | LONG_POLLS
+    | TRANSACTIONS
     | NEGATIVE_OFFSETS
     | LEASE_RESERVATIONS
     | BACKUPS
@@ -126,6 +129,7 @@ pub fn names(features: u64) -> String {
         (PLACEMENT, "placement"),
         (LASTING_FAULTS, "lasting faults"),
         (QUOTAS, "quotas"),
+        (TRANSACTIONS, "transactions"),
         (MONITORING, "monitoring"),
         (LARGE_VALUES, "large values"),
         (LONG_POLLS, "long polls"),

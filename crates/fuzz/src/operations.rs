@@ -61,6 +61,8 @@ bodies! {
     Lease, LeaseOk, Settle, SettleOk, Extend, ExtendOk, DescribeWork, DescribeWorkOk, ListMessages, ListMessagesOk,
     Redrive, RedriveOk, Compacted, CacheLimit,
     QuotaUsage, ChangeQuota, ChangeQuotaOk, DescribeQuota, DescribeQuotaOk, CheckQuota, CheckQuotaOk,
+    ChangeTransaction, ChangeTransactionOk, ListTransactions, ListTransactionsOk, MarkTransaction, MarkTransactionOk,
+    ListProducers, ListProducersOk,
     CheckTopic, CheckTopicOk, Backup, BackupOk, ArchivePartition, ArchivePartitionOk,
     Discard, DiscardOk, ChangeWorkGroup, ChangeWorkGroupOk, ListWorkGroups, ListWorkGroupsOk, OpenGroups, OpenGroupsOk,
     GroupHeartbeat, GroupHeartbeatOk, LeaveGroup, LeaveGroupOk, CommitOffsets, CommitOffsetsOk, DescribeGroup,

@@ -22,6 +22,7 @@ pub mod search;
 mod secret;
 pub mod text;
 pub mod transaction;
+pub mod transactional_id;
 pub mod typed;
 pub mod value;
 

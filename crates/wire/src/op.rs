@@ -64,6 +64,8 @@ ops! {
     InitProducer = 33,
     /// Lets a partition accept an unknown producer at one sequence.
     AdoptProducer = 34,
+    /// Lists a partition's producers, with their open transactions.
+    ListProducers = 35,
     /// Subscribes to a partition.
     Subscribe = 48,
     /// Push: batches of a subscription.
@@ -130,6 +132,12 @@ ops! {
     DeleteOffsets = 88,
     /// Joins, stays in or leaves a group of Kafka's consumer protocol.
     ConsumerHeartbeat = 89,
+    /// Starts, extends or ends a Kafka transaction.
+    ChangeTransaction = 93,
+    /// Lists a coordinator's transactional ids.
+    ListTransactions = 94,
+    /// Starts or ends a transaction in one of its partitions.
+    MarkTransaction = 95,
     /// Reads and writes keys of one cache partition.
     Cache = 96,
     /// Lists the keys of a cache partition.

@@ -4,6 +4,7 @@
 
 mod board;
 mod collector;
+mod commit_pause;
 mod jobs;
 mod points;
 mod port;

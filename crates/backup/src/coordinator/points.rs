@@ -1,7 +1,7 @@
 //! Creates points.
 //!
 //! A round first freezes every partition's progress: group offsets, cursors and settlements. Only then does it cut the
-//! logs. Whatever a consumer wrote before it recorded its progress is thus in the point, and nothing has to pause.
+//! logs. Whatever a consumer wrote before it recorded its progress is thus in the point, and no publish has to pause.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,7 @@ use lockgate_wire::{Error, ErrorKind, PartitionId, WallMs};
 use prost::Message;
 
 use super::board::wants_points;
+use super::commit_pause::CommitPause;
 use super::port::{Port, concurrently};
 use super::reader::{Listed, Reader};
 use crate::format::{Part, PointName, Root, archive_directory, marker_key};
@@ -32,7 +33,7 @@ const PAUSE_PART: u64 = 10;
 /// Runs for as long as its node leads the catalog.
 pub(super) async fn run(port: Port) {
     let interval_ms = port.settings.interval_ms;
-    let mut rounds = Rounds { port: &port, archive: 0, previous: BTreeMap::new() };
+    let mut rounds = Rounds { port: &port, archive: 0, previous: BTreeMap::new(), commits: CommitPause::default() };
     let (mut next, mut retry_ms) = (port.now().mono, RETRY_MS);
     let is_requested = || {
         let board = port.board();
@@ -74,6 +75,7 @@ struct Rounds<'a> {
     archive: u64,
     /// The parts of this coordinator's last round in that archive.
     previous: BTreeMap<PartitionId, Part>,
+    commits: CommitPause,
 }
 
 /// One attempt at a point.
@@ -156,8 +158,14 @@ impl Rounds<'_> {
             round.frozen.borrow_mut().extend(is_frozen.then_some(id));
             Ok(())
         };
-        let at_freeze = port.view();
-        concurrently(FREEZES_IN_FLIGHT, partitions(&at_freeze)?.into_iter().map(&freeze)).await?;
+        let mut at_freeze = port.view();
+        partitions(&at_freeze)?;
+        let freeze_all = async {
+            // A transaction that committed before the pause may have written to a newer topic.
+            at_freeze = port.view();
+            concurrently(FREEZES_IN_FLIGHT, partitions(&at_freeze)?.into_iter().map(&freeze)).await
+        };
+        self.commits.around(port, round.id, freeze_all).await?;
         // Its commit also proves that this catalog has every topic that the frozen consumers wrote to.
         let number = port.view().archive().map_or(0, |archive| archive.reserved) + 1;
         port.change(BackupAction::Reserve(number)).await?;

@@ -146,6 +146,7 @@ fn consumer_group_metrics_show_a_partition_that_its_owner_does_not_release() {
         instance: 1,
         epoch,
         offsets,
+        ..Default::default()
     })
     .unwrap();
     expect(

@@ -286,7 +286,7 @@ impl Client {
         partition: u32,
         timestamp_ms: Option<i64>,
     ) -> Result<Offsets, ClientError> {
-        let asked = proto::ListOffsets { topic_id: self.id_of(topic)?, partition, timestamp_ms };
+        let asked = proto::ListOffsets { topic_id: self.id_of(topic)?, partition, timestamp_ms, ..Default::default() };
         let ok: proto::ListOffsetsOk = self.call(&asked, Resend::Safe).await?;
         let at = ok.offset.zip(ok.timestamp_ms).map(|(offset, timestamp)| (Offset(offset), timestamp));
         Ok(Offsets { earliest: Offset(ok.earliest_offset), high_watermark: Offset(ok.high_watermark), at })
@@ -307,7 +307,14 @@ impl Client {
         max_wait: Duration,
     ) -> Result<Fetched, ClientError> {
         let max_wait_ms = u32::try_from(max_wait.as_millis()).unwrap_or(u32::MAX);
-        let asked = proto::Fetch { topic_id: self.id_of(topic)?, partition, offset: offset.0, max_bytes, max_wait_ms };
+        let asked = proto::Fetch {
+            topic_id: self.id_of(topic)?,
+            partition,
+            offset: offset.0,
+            max_bytes,
+            max_wait_ms,
+            ..Default::default()
+        };
         let timeout = self.inner.config.call_timeout.saturating_add(max_wait);
         let answer = self.exchange::<proto::Fetch, proto::FetchOk>(&asked, None, timeout, Resend::Safe).await;
         let (ok, batches) = answer.map_err(|error| out_of_range(error, partition))?;

@@ -14,12 +14,13 @@ use lockgate_catalog::work_group::WorkGroupChange;
 use lockgate_consensus::Base;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::filter::Filter;
-use lockgate_wire::proto::{self, Ack};
+use lockgate_wire::proto::{self, Ack, Isolation};
 use lockgate_wire::search::Matcher;
 use lockgate_wire::{LogIndex, NodeId, Offset, PartitionId, ProducerId, ReplicaId, SubscriptionId, WallMs};
 
 use super::groups::{GroupRequest, WorkRequest};
 use super::secrets::Password;
+use super::transactions::TransactionRequest;
 use crate::config::limits::CACHE_OPERATION_BYTES;
 
 /// Where a reader starts.
@@ -73,6 +74,7 @@ pub(crate) enum StreamRequest {
         offset: Offset,
         max_bytes: usize,
         max_wait_ms: u32,
+        isolation: Isolation,
     },
     Search {
         matcher: Box<Matcher>,
@@ -85,6 +87,7 @@ pub(crate) enum StreamRequest {
     },
     ListOffsets {
         time: Option<WallMs>,
+        isolation: Isolation,
     },
     CommitCursor {
         name: String,
@@ -105,6 +108,11 @@ pub(crate) enum StreamRequest {
         producer: ProducerId,
         sequence: i32,
     },
+    MarkTransaction(Box<proto::TransactionMark>),
+    ListProducers {
+        after: ProducerId,
+        only_open: bool,
+    },
     /// Without an offset: everything.
     Purge {
         before: Option<Offset>,
@@ -118,6 +126,7 @@ pub(crate) enum ServiceRequest {
     Work(String, WorkRequest),
     Group(Box<GroupRequest>),
     Cache(CacheRequest),
+    Transaction(Box<TransactionRequest>),
 }
 
 /// The state that a replica must be in to handle a request.
@@ -176,7 +185,9 @@ impl PartitionRequest {
                 Stream::MeasureLag { may_read, .. } => new_work(Readable, usize::from(*may_read) * SEARCH_BYTES),
                 Stream::Credit { .. } | Stream::Unsubscribe { .. } => needs(Precondition::None),
                 Stream::CommitCursor { .. } | Stream::DeleteCursor { .. } | Stream::Purge { .. } => needs(Serving),
+                Stream::MarkTransaction(_) => needs(ServingAndReadable),
                 Stream::ListOffsets { .. }
+                | Stream::ListProducers { .. }
                 | Stream::GetCursor { .. }
                 | Stream::ListCursors { .. }
                 | Stream::AdoptProducer { .. } => needs(Readable),
@@ -190,7 +201,7 @@ impl PartitionRequest {
                 | Work::List { .. }
                 | Work::Discard(_) => needs(ServingAndReadable),
             },
-            Self::Service(ServiceRequest::Group(_)) => needs(ServingAndReadable),
+            Self::Service(ServiceRequest::Group(_) | ServiceRequest::Transaction(_)) => needs(ServingAndReadable),
             Self::Service(ServiceRequest::Cache(request)) => match request {
                 CacheRequest::Execute(ops, _) => {
                     // Reads and deletes may use the journal's reserve.

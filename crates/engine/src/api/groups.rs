@@ -5,8 +5,19 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
-use lockgate_wire::proto::{ClassicGroup, ConsumerHeartbeat, GroupOffset, SettleAction, TopicPartitions, WorkerState};
+use lockgate_wire::proto::{
+    ClassicGroup, ConsumerHeartbeat, GroupOffset, SettleAction, TopicPartitions, TransactionalProducer, WorkerState,
+};
 use lockgate_wire::{PartitionId, SubscriptionId, TopicId};
+
+/// Sorted partitions in the protocol's form.
+pub(crate) fn topic_partitions(sorted: &[PartitionId]) -> Vec<TopicPartitions> {
+    let topic = |ids: &[PartitionId]| TopicPartitions {
+        topic_id: ids[0].topic.0,
+        partitions: ids.iter().map(|id| id.partition).collect(),
+    };
+    sorted.chunk_by(|one, next| one.topic == next.topic).map(topic).collect()
+}
 
 /// A request for one work group in one partition.
 #[derive(Debug)]
@@ -95,6 +106,8 @@ pub(crate) enum GroupOp {
         instance: u64,
         epoch: u64,
         offsets: Vec<GroupOffset>,
+        /// The transaction that they belong to.
+        producer: Option<TransactionalProducer>,
     },
     Describe,
     List {

@@ -19,18 +19,22 @@ mod request;
 mod response;
 pub(crate) mod secrets;
 mod snapshot_request;
+mod transactions;
 
 pub(crate) use lockgate_wire::typed::{Closed, Delivery, Outcome, Push, Request, Response, close_reason};
 
 pub(crate) use self::admitted::*;
-pub(crate) use self::groups::{GroupOp, GroupRequest, Heartbeat, Pull, Settle, WorkRequest, WorkSubscription};
-pub(crate) use self::operations::{Cost, Metered, Priority, Properties};
+pub(crate) use self::groups::{
+    GroupOp, GroupRequest, Heartbeat, Pull, Settle, WorkRequest, WorkSubscription, topic_partitions,
+};
+pub(crate) use self::operations::{Cost, Metered, Priority, Properties, TRANSACTION_HOLD_MS};
 pub(crate) use self::origin::{
     Departure, Departures, Origin, ReaderId, ReplyTo, Serial, SessionKey, SessionRef, Subscriptions,
 };
 pub(crate) use self::request::Incoming;
 pub(crate) use self::response::Reply;
 pub(crate) use self::snapshot_request::{chunk_request, chunk_request_id, partition_of_chunk_request};
+pub(crate) use self::transactions::{TransactionListing, TransactionRequest, TransactionStep};
 
 /// The error for a request that needs a cluster feature before that is finalized.
 pub(crate) fn not_enabled(feature: u64, kind: lockgate_wire::ErrorKind) -> lockgate_wire::Error {

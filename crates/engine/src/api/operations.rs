@@ -20,10 +20,21 @@ pub(crate) struct Properties {
     pub(crate) is_audited: bool,
     /// How long the client asked the partition to wait for data.
     pub(crate) long_poll_ms: u32,
+    /// It is forwarded even where other requests are redirected. A Kafka client's partition leader sends it.
+    pub(crate) is_never_redirected: bool,
 }
 
+/// How long a coordinator holds a request that waits for partitions or for the previous transaction.
+pub(crate) const TRANSACTION_HOLD_MS: u32 = 5_000;
+
 /// Served by the client's own broker.
-const LOCAL: Properties = Properties { is_forwarded: false, is_retriable: false, is_audited: false, long_poll_ms: 0 };
+const LOCAL: Properties = Properties {
+    is_forwarded: false,
+    is_retriable: false,
+    is_audited: false,
+    long_poll_ms: 0,
+    is_never_redirected: false,
+};
 const ADMINISTRATIVE: Properties = Properties { is_audited: true, ..LOCAL };
 const PARTITION_WRITE: Properties = Properties { is_forwarded: true, ..LOCAL };
 const PARTITION_READ: Properties = Properties { is_retriable: true, ..PARTITION_WRITE };
@@ -58,6 +69,7 @@ impl Properties {
             | Request::ListIdentityProviders(_)
             | Request::ReadActivity(_)
             | Request::ArchivePartition(_)
+            | Request::MarkTransaction(_)
             | Request::InspectNode(_) => LOCAL,
             Request::CreateTopic(_)
             | Request::DeleteTopic(_)
@@ -120,8 +132,24 @@ impl Properties {
             Request::ConsumerHeartbeat(_) => PARTITION_READ,
             Request::DescribeGroup(_) | Request::ListGroups(_) => PARTITION_READ,
             Request::LeaveGroup(_) => PARTITION_WRITE,
-            Request::CommitOffsets(body) => audited_if(body.member.is_empty(), PARTITION_WRITE),
+            Request::CommitOffsets(body) => {
+                audited_if(body.member.is_empty() && body.producer.is_none(), PARTITION_WRITE)
+            }
             Request::DeleteGroup(_) | Request::DeleteOffsets(_) => audited_if(true, PARTITION_WRITE),
+
+            Request::ChangeTransaction(body) => {
+                use proto::change_transaction::Step;
+                let properties = match body.step {
+                    // A repeated start would fence the producer that the first has created.
+                    Some(Step::Init(_)) => PARTITION_WRITE,
+                    Some(Step::Abort(_)) => audited_if(true, PARTITION_WRITE),
+                    // Without an epoch bump, a copy that is still on its way could end the next transaction.
+                    Some(Step::End(end)) if !end.bumps_epoch => PARTITION_WRITE,
+                    _ => PARTITION_READ,
+                };
+                Properties { is_never_redirected: true, ..poll(TRANSACTION_HOLD_MS, properties) }
+            }
+            Request::ListTransactions(_) | Request::ListProducers(_) => PARTITION_READ,
 
             Request::Cache(body) if body.ops.iter().any(proto::CacheOp::is_write) => PARTITION_WRITE,
             Request::CacheTransaction(body) if body.writer.is_some() => PARTITION_WRITE,

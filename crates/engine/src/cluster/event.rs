@@ -35,7 +35,7 @@ pub(crate) enum PeerEvent {
     /// The response to a controller request relayed by this shard: the catalog version and the client's outcome.
     ControllerResponse { request_id: u64, response: Result<(u64, Outcome), Error> },
     /// A request from a partition's leader on the peer.
-    Rpc { by: ConnectionId, request_id: u64, frame: Frame },
+    Rpc { by: ConnectionId, request_id: u64, frame: Frame, relay: bool },
     /// The outcome of such a request from this shard.
     RpcDone { request_id: u64, outcome: Outcome },
     /// The peer's heartbeat.

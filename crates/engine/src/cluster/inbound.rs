@@ -178,7 +178,9 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
         Some(Op::CloseConnection) => PeerEvent::Inspect { from, request: NodeRequest::Close(frame.message()?) },
         Some(Op::WatchCatalog) => PeerEvent::Watch { from, watch: frame.message()? },
         Some(Op::AskLeader) => {
-            PeerEvent::Rpc { by, request_id, frame: Frame::nested(frame.payload).map_err(|error| error.to_error())? }
+            let proto::AskLeader { relay } = frame.message()?;
+            let frame = Frame::nested(frame.payload).map_err(|error| error.to_error())?;
+            PeerEvent::Rpc { by, request_id, frame, relay }
         }
         Some(Op::Led) => {
             let proto::Led { partitions, resigned, handicap } = frame.message()?;

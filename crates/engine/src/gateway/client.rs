@@ -422,7 +422,8 @@ fn next_step(
     if session.identity.unauthenticated_since().is_some() {
         return Step::Reject(session.identity.authentication_error());
     }
-    let owner = match cx.router.route(cx.view, first.partition, (key, session.routing_listener())) {
+    let listener = session.listener_for(Properties::of(&first.request).is_never_redirected);
+    let owner = match cx.router.route(cx.view, first.partition, (key, listener)) {
         Route::Reject(error) => return Step::Reject(error),
         Route::ForwardingDisabled(owner) => return Step::Reject(unavailable(owner, "does not support forwarding")),
         Route::Gateway(owner) if first.moved_from == Some(owner) => {

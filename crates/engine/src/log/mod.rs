@@ -9,6 +9,7 @@ mod flush_timer;
 pub(crate) mod readers;
 mod remote;
 mod scan;
+mod visibility;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -16,12 +17,14 @@ use std::collections::VecDeque;
 use lockgate_catalog::settings::{Cleanup, TopicConfig};
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::{LogPoint, Retention, Segments, StoredBatch, ToStage, WriteAhead};
+use lockgate_wire::proto::Isolation;
 use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
 
 pub(crate) use self::damage::Damaged;
 use self::flush_timer::FlushTimer;
 pub(crate) use self::remote::Remote;
 pub(crate) use self::scan::{Fetched, Found, ReadFailure, Scan};
+pub(crate) use self::visibility::Visibility;
 use crate::assertions::impossible;
 use crate::config::limits::{FLUSH_BYTES, RETENTION_LATE_MS, RETENTION_LATE_PART, SEGMENTS_APART_MS};
 
@@ -32,6 +35,8 @@ pub(crate) struct Log {
     purged: Offset,
     /// Set for a tiered stream.
     pub(crate) remote: Option<Remote>,
+    /// Set once it has had a transaction.
+    pub(crate) visibility: Option<Box<Visibility>>,
     /// Applied batches, contiguous, up to the end of the log.
     tail: VecDeque<StoredBatch>,
     tail_bytes: u64,
@@ -86,6 +91,7 @@ impl Log {
             segments,
             purged: Offset(0),
             remote: None,
+            visibility: None,
             tail: VecDeque::new(),
             tail_bytes: 0,
             unflushed_bytes: 0,
@@ -152,6 +158,27 @@ impl Log {
     /// The offset after the last applied record: the high watermark.
     pub(crate) fn end(&self) -> Offset {
         self.end
+    }
+
+    /// The last stable offset, if an open transaction keeps it below the end.
+    pub(crate) fn stable_offset(&self) -> Option<Offset> {
+        let first_open = self.visibility.as_ref()?.first_open?;
+        Some(first_open.max(self.start())).filter(|stable| *stable < self.end())
+    }
+
+    /// The offset at which a reader has to wait.
+    pub(crate) fn readable_end(&self, isolation: Isolation) -> Offset {
+        self.stable_offset().filter(|_| isolation != Isolation::Uncommitted).unwrap_or(self.end())
+    }
+
+    /// The offset from which a reader has no lag, if that is below the end.
+    pub(crate) fn records_end(&self) -> Option<Offset> {
+        let visibility = self.visibility.as_ref().filter(|visibility| visibility.first_open.is_none())?;
+        Some(visibility.records_end.max(self.start())).filter(|end| *end < self.end())
+    }
+
+    pub(crate) fn hides(&self, stored: &StoredBatch, isolation: Isolation) -> bool {
+        self.visibility.as_ref().is_some_and(|visibility| visibility.hides(stored, isolation))
     }
 
     /// The first offset in memory, or the log end if there is none.

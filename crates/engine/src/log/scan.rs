@@ -7,7 +7,8 @@ use bytes::Bytes;
 use lockgate_backup::format::{Query, split_frames};
 use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_storage::segment::{Position, SegmentError, StoredBatch};
-use lockgate_wire::batch::{BatchHeader, dense_runs};
+use lockgate_wire::batch::{BatchHeader, dense_runs, empty};
+use lockgate_wire::proto::Isolation;
 use lockgate_wire::{Error, ErrorKind, Offset};
 
 use super::{Log, remote};
@@ -35,8 +36,12 @@ pub(crate) struct Scan {
     at_once: usize,
     /// The segments' generation that `at` and the read in flight belong to.
     generation: u64,
-    /// It has passed offsets whose records compaction has removed.
+    /// It has passed offsets without a record: compacted or aborted ones, or markers.
     pub(crate) has_gaps: bool,
+    /// What [`Self::poll_records`] and [`Self::take_records`] return of transactions.
+    pub(crate) isolation: Isolation,
+    /// [`Visibility::forgotten_below`](super::Visibility) when the oldest buffered batch was read.
+    forgotten_below: Offset,
     /// It may skip the uploaded objects that have only earlier timestamps.
     pub(crate) since_ms: i64,
     /// It comes from such objects, and may skip segments likewise.
@@ -93,6 +98,8 @@ impl Scan {
             at_once: READ_AHEAD_BYTES,
             generation: 0,
             has_gaps: false,
+            isolation: Isolation::Records,
+            forgotten_below: Offset(0),
             since_ms: i64::MIN,
             skips_segments: false,
         }
@@ -158,11 +165,13 @@ impl Scan {
         self.at.filter(|_| self.generation == log.segments.generation())
     }
 
-    /// Like [`Self::poll`], but passes the offsets that have no record.
+    /// Like [`Self::poll`], but passes the offsets that have no record, and ends at an open transaction.
     pub(crate) fn poll_records(&mut self, log: &Log) -> Found {
         loop {
-            let found = self.poll(log);
-            if !matches!(found, Found::Batches) || self.first(log).is_none_or(|first| first.records_end() > self.next) {
+            let found = self.poll_stable(log);
+            let has_records =
+                |first: &StoredBatch| first.records_end() > self.next && !log.hides(first, self.isolation);
+            if !matches!(found, Found::Batches) || self.first(log).is_none_or(has_records) {
                 return found;
             }
             self.has_gaps = true;
@@ -170,9 +179,35 @@ impl Scan {
         }
     }
 
+    /// Like [`Self::poll`], but ends at an open transaction.
+    pub(crate) fn poll_stable(&mut self, log: &Log) -> Found {
+        let Some(visibility) = &log.visibility else { return self.poll(log) };
+        // A batch that was read before its aborted range was forgotten would now count as committed.
+        if self.forgotten_below != visibility.forgotten_below {
+            if self.is_reading() {
+                return Found::Reading;
+            }
+            if !std::mem::take(&mut self.ahead).is_empty() {
+                self.at = None;
+            }
+            self.forgotten_below = visibility.forgotten_below;
+        }
+        let held_back = log.readable_end(self.isolation)..log.end();
+        match if held_back.contains(&self.next) && !self.is_reading() { Found::End } else { self.poll(log) } {
+            Found::Batches if held_back.contains(&self.next) && self.is_reading() => Found::Reading,
+            Found::Batches if held_back.contains(&self.next) => Found::End,
+            found => found,
+        }
+    }
+
     /// Like [`Self::take`], in the form that clients read.
     pub(crate) fn take_records(&mut self, log: &Log, max_bytes: usize) -> Vec<StoredBatch> {
-        let (from, mut taken) = (self.next, self.take(log, max_bytes));
+        let (from, mut taken) = (self.next, self.take_below(log, max_bytes, log.readable_end(self.isolation)));
+        if let Some(visibility) = &log.visibility {
+            let count = taken.len();
+            taken.retain(|stored| !visibility.hides(stored, self.isolation));
+            self.has_gaps |= taken.len() < count;
+        }
         if taken.iter().any(is_compacted) {
             self.has_gaps = true;
             taken.retain(|stored| !stored.is_gap());
@@ -181,6 +216,12 @@ impl Scan {
             }
         }
         taken
+    }
+
+    /// Takes one batch after [`Self::poll_stable`]. A marker or an aborted batch becomes a gap.
+    pub(crate) fn take_or_gap(&mut self, log: &Log) -> Option<StoredBatch> {
+        let stored = self.take(log, 0).pop()?;
+        Some(if log.hides(&stored, self.isolation) { StoredBatch { batch: empty(), ..stored } } else { stored })
     }
 
     fn first<'a>(&'a self, log: &'a Log) -> Option<&'a StoredBatch> {
@@ -321,11 +362,15 @@ impl Scan {
 
     /// Takes batches up to `max_bytes`, the first whatever its size.
     pub(crate) fn take(&mut self, log: &Log, max_bytes: usize) -> Vec<StoredBatch> {
+        self.take_below(log, max_bytes, Offset(u64::MAX))
+    }
+
+    fn take_below(&mut self, log: &Log, max_bytes: usize, end: Offset) -> Vec<StoredBatch> {
         let mut bytes = 0;
         let mut fits = |batch: &StoredBatch| {
             let is_first = bytes == 0;
             bytes += batch.batch.len();
-            is_first || bytes <= max_bytes
+            is_first || (bytes <= max_bytes && batch.base_offset < end)
         };
         let mut taken: Vec<StoredBatch> = Vec::new();
         if self.ahead.is_empty() {

@@ -77,6 +77,7 @@ impl Partition {
         let mut log = Log::new(segments, id.partition);
         log.purge(state.stream.purged);
         log.remote = state.archive.remote();
+        state.stream.transactions.publish_to(&mut log.visibility);
         Self {
             id,
             replica: Replica::new(id, ids),

@@ -163,6 +163,7 @@ impl Partition {
         }
         if is_new {
             (self.state.index, self.state.term) = (entry.index, entry.term);
+            self.state.stream.transactions.publish_to(&mut self.log.visibility);
             self.files.checkpoints.applied(bytes);
             if self.state.has_data() {
                 raft.state_entry_bytes += bytes;

@@ -145,7 +145,7 @@ impl Partition {
         // During a shutdown, other replicas may have stopped already and would miss the entry.
         if !is_stopping && !is_restoring {
             self.with_stream(env, outbox, raft, |stream, cx| {
-                stream.producer_expiry.propose(cx);
+                stream.clean_up(cx);
                 expire_ids(cx);
                 refresh_clock_offset(cx);
             });
@@ -292,7 +292,8 @@ impl Partition {
         let to = Target { log: &mut self.log, state: &mut self.state, clock: &mut self.clock, files: &mut self.files };
         match self.receiver.add_chunk(env, to, chunk, payload) {
             Ok(true) => {
-                self.log.remote = self.state.archive.remote();
+                (self.log.remote, self.log.visibility) = (self.state.archive.remote(), None);
+                self.state.stream.transactions.publish_to(&mut self.log.visibility);
                 self.stream.fencing.put_up(self.state.stream.fence);
             }
             Ok(false) => self.maintain_receiver(env, outbox, raft),

@@ -168,6 +168,12 @@ impl Partition {
             size.replica_bytes += bytes;
             size.led_bytes += if self.replica.is_serving() { bytes } else { 0 };
         }
+        if self.replica.is_serving()
+            && self.state.stream.transactions.has_producers()
+            && let Some(open) = self.state.stream.transactions.measure(self.clock.stamp(env.now))
+        {
+            sample.transactions.entry(self.id.topic).or_default().add(&open);
+        }
         self.with_service(env, outbox, raft, |service, leader| service.sample(leader, sample));
     }
 

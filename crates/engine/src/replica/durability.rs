@@ -23,13 +23,22 @@ pub(crate) struct Durability {
     large_bytes: u64,
     /// Most batches are large enough to be written ahead of the journal.
     has_large_batches: bool,
+    /// The partition takes part in transactions, whose writes a power loss must not undo.
+    requires_sync: bool,
     /// The record in the synced journal that says that the buffered journal is in use.
     mark: Option<Sequence>,
 }
 
 impl Default for Durability {
     fn default() -> Self {
-        Self { fsync: Fsync::Always, large_surplus: 0, large_bytes: 0, has_large_batches: false, mark: None }
+        Self {
+            fsync: Fsync::Always,
+            large_surplus: 0,
+            large_bytes: 0,
+            has_large_batches: false,
+            requires_sync: false,
+            mark: None,
+        }
     }
 }
 
@@ -37,7 +46,7 @@ impl Durability {
     /// The journal that carries the partition's entries.
     pub(crate) fn journal(&self) -> JournalKind {
         match self.fsync {
-            Fsync::Interval { .. } if !self.has_large_batches => JournalKind::Buffered,
+            Fsync::Interval { .. } if !self.has_large_batches && !self.requires_sync => JournalKind::Buffered,
             Fsync::Always | Fsync::Interval { .. } => JournalKind::Synced,
         }
     }
@@ -78,6 +87,15 @@ impl Durability {
         if surplus != 0 {
             self.has_large_batches = surplus > 0;
         }
+        if self.journal() != before {
+            raft.host.set_durability(group, self.journal());
+        }
+    }
+
+    /// Overrides `fsync = interval` from the next entry on, or stops doing so.
+    pub(crate) fn require_sync(&mut self, raft: &mut Raft, group: GroupId, requires_sync: bool) {
+        let before = self.journal();
+        self.requires_sync = requires_sync;
         if self.journal() != before {
             raft.host.set_durability(group, self.journal());
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use lockgate_wire::{MonoTime, NodeId, PartitionId};
 
-use crate::api::Request;
+use crate::api::{Origin, Request};
 
 /// How long a request waits for its response.
 const TIMEOUT_MS: u64 = 10_000;
@@ -13,6 +13,14 @@ const TIMEOUT_MS: u64 = 10_000;
 /// Identifies a request to its sender.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Ticket(pub(crate) u64);
+
+/// Where an outcome goes.
+#[derive(Clone, Copy)]
+pub(crate) enum Requester {
+    Partition(PartitionId),
+    /// Another node, which has no link to the recipient.
+    Peer(Origin),
+}
 
 /// The requests of one shard. Senders bound their number.
 #[derive(Default)]
@@ -24,7 +32,7 @@ pub(crate) struct LeaderRpc {
 }
 
 struct InFlight {
-    from: PartitionId,
+    from: Requester,
     deadline: MonoTime,
     node: Option<NodeId>,
 }
@@ -38,6 +46,20 @@ impl LeaderRpc {
 
     /// A ticket for a request that the sender hands over itself.
     pub(crate) fn expect(&mut self, now: MonoTime, from: PartitionId) -> Ticket {
+        self.start(now, Requester::Partition(from))
+    }
+
+    /// Passes another node's request on.
+    pub(crate) fn relay(&mut self, now: MonoTime, from: Origin, to: PartitionId, request: Request) {
+        let ticket = self.start(now, Requester::Peer(from));
+        self.unrouted.push((ticket, to, request));
+    }
+
+    pub(crate) fn is_relayed(&self, ticket: Ticket) -> bool {
+        self.in_flight.get(&ticket).is_some_and(|request| matches!(request.from, Requester::Peer(_)))
+    }
+
+    fn start(&mut self, now: MonoTime, from: Requester) -> Ticket {
         self.last += 1;
         let ticket = Ticket(self.last);
         self.in_flight.insert(ticket, InFlight { from, deadline: now.plus_ms(TIMEOUT_MS), node: None });
@@ -53,7 +75,7 @@ impl LeaderRpc {
     }
 
     /// Returns the sender, unless the request already has its outcome.
-    pub(crate) fn complete(&mut self, ticket: Ticket) -> Option<PartitionId> {
+    pub(crate) fn complete(&mut self, ticket: Ticket) -> Option<Requester> {
         self.in_flight.remove(&ticket).map(|request| request.from)
     }
 

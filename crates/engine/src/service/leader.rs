@@ -173,6 +173,11 @@ impl Leader<'_> {
         Offset::min(self.log.end(), self.state.next_offset).0
     }
 
+    /// The same without what an open transaction holds back.
+    pub(crate) fn stable_end(&self) -> u64 {
+        self.log.stable_offset().map_or(self.end(), |stable| stable.0.min(self.end()))
+    }
+
     /// Half a journal write leaves space for everything that accompanies an entry.
     pub(crate) fn max_entry_bytes(&self) -> usize {
         self.env.node.journal.max_write_bytes as usize / 2

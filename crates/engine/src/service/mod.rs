@@ -6,6 +6,7 @@
 pub(crate) mod archive;
 pub(crate) mod cache;
 mod clock;
+mod coordinators;
 pub(crate) mod entry;
 pub(crate) mod group;
 mod leader;
@@ -15,6 +16,7 @@ pub(crate) mod queue;
 mod slot;
 mod snapshot;
 pub(crate) mod stream;
+pub(crate) mod transaction;
 
 use bytes::Bytes;
 use lockgate_catalog::TopicKind;
@@ -27,8 +29,9 @@ use prost::Message;
 use self::archive::{ArchiveChange, Archived, ArchivedItem};
 use self::cache::{Cache, CacheChange, CacheItem, CacheLeader};
 pub(crate) use self::clock::AppendClock;
+use self::coordinators::Coordinators;
 use self::entry::Stamp;
-use self::group::{Coordinator, GroupChange, GroupItem, Groups};
+use self::group::{GroupChange, GroupItem, Groups};
 pub(crate) use self::leader::{Deliveries, Leader, PROPOSE_AGAIN_MS, Round, Service};
 use self::machine::{Applying, Machine};
 pub(crate) use self::machine::{Items, Verdict};
@@ -36,13 +39,15 @@ use self::queue::{LedgerItem, Ledgers, WorkChange, WorkGroups};
 use self::slot::{Slot, optional_machines};
 pub(crate) use self::snapshot::Snapshot;
 use self::stream::{
-    Boot, ClockChange, CommitCursor, DedupChange, DeleteCursor, EvictProducers, Remembered, Stream, Tombstones,
+    Boot, ClockChange, CommitCursor, DedupChange, DeleteCursor, EvictProducers, ParticipationChange, Remembered,
+    Stream, Tombstones,
 };
+use self::transaction::{TransactionChange, TransactionItem, Transactions};
 
-optional_machines!(Ledgers, Groups, Cache, Archived);
+optional_machines!(Ledgers, Groups, Cache, Archived, Transactions);
 
 /// The machines of a partition, and the entry up to which they are applied. Every partition has the stream machine,
-/// and at most one other besides that of its backups.
+/// that of its backups, and those of one [`ServiceKind`].
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) index: LogIndex,
@@ -52,6 +57,7 @@ pub(crate) struct State {
     pub(crate) stream: Stream,
     pub(crate) work: Slot<Ledgers>,
     pub(crate) groups: Slot<Groups>,
+    pub(crate) transactions: Slot<Transactions>,
     pub(crate) cache: Slot<Cache>,
     pub(crate) archive: Slot<Archived>,
 }
@@ -59,7 +65,7 @@ pub(crate) struct State {
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     pub(crate) change: Option<Change>,
 }
 
@@ -103,6 +109,11 @@ pub(crate) enum Change {
     /// Needs the feature [`BACKUPS`](lockgate_catalog::features::BACKUPS).
     #[prost(message, tag = "14")]
     Archive(ArchiveChange),
+    /// This and the next need the feature [`TRANSACTIONS`](lockgate_catalog::features::TRANSACTIONS).
+    #[prost(message, tag = "15")]
+    Transaction(TransactionChange),
+    #[prost(message, tag = "16")]
+    Participation(ParticipationChange),
 }
 
 impl Change {
@@ -124,7 +135,7 @@ pub(crate) enum Effects {
     Archive(Verdict),
 }
 
-/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9 and 13 to 15.
+/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9, 13 to 15 and 17.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Chunk {
     #[prost(message, repeated, tag = "10")]
@@ -135,6 +146,8 @@ struct Chunk {
     cache: Vec<CacheItem>,
     #[prost(message, repeated, tag = "16")]
     archive: Vec<ArchivedItem>,
+    #[prost(message, repeated, tag = "18")]
+    transactions: Vec<TransactionItem>,
 }
 
 impl State {
@@ -149,7 +162,12 @@ impl State {
         let header = BatchHeader::parse(batch).map_err(|error| error.to_string())?;
         self.stream.dedup.batch_applied(header.crc, base_offset, &mut self.stream.producers);
         // The producers of restored batches have another cluster's ids.
-        if let Some(producer) = header.producer().filter(|_| !self.archive.is_restoring()) {
+        if self.archive.is_restoring() {
+            self.stream.transactions.restore_batch(&header, self.next_offset);
+            return Ok(());
+        }
+        self.stream.transactions.apply_batch(&header, base_offset, self.next_offset);
+        if let Some(producer) = header.producer().filter(|_| !header.is_marker()) {
             let (first, last) = (producer.base_sequence, header.last_sequence());
             self.stream.producers.apply(&producer, Remembered { first, last, base_offset, append_time });
         }
@@ -168,7 +186,21 @@ impl State {
                 self.work.apply(change, at);
                 Effects::Verdict(Ok(None))
             }
-            Change::Group(change) => Effects::Verdict(self.groups.apply(change, at)),
+            Change::Group(change) => {
+                let check = change.check_transaction(&self.stream.transactions);
+                Effects::Verdict(check.and_then(|()| self.groups.apply(change, at)))
+            }
+            Change::Transaction(change) => {
+                self.transactions.apply(change, at);
+                Effects::Verdict(Ok(None))
+            }
+            Change::Participation(change) => {
+                let verdict = self.stream.transactions.apply(change, at.end);
+                if let (Ok(Some(ended)), true) = (&verdict, self.groups.is_held()) {
+                    self.groups.get_mut().end_transaction(*ended);
+                }
+                Effects::Stream(verdict.map(|_| None))
+            }
             Change::Cache(change) => Effects::Cache(self.cache.apply(change, at)),
             change => Effects::Stream(self.stream.apply(change, at)),
         }
@@ -188,7 +220,8 @@ impl State {
         let groups = self.groups.snapshot().map(|item| Chunk { groups: vec![item], ..Chunk::default() });
         let cache = cache.map(|item| Chunk { cache: vec![item], ..Chunk::default() });
         let archive = self.archive.snapshot().map(|item| Chunk { archive: vec![item], ..Chunk::default() });
-        let others = archive.chain(work).chain(groups).chain(cache).map(|chunk| chunk.encode_to_vec());
+        let ids = self.transactions.snapshot().map(|item| Chunk { transactions: vec![item], ..Chunk::default() });
+        let others = archive.chain(work).chain(groups).chain(ids).chain(cache).map(|chunk| chunk.encode_to_vec());
         let items = self.stream.snapshot().map(|item| item.encode_to_vec()).chain(others);
         Snapshot::new(Base { index: self.index, term: self.term, next_offset: self.next_offset }, Box::new(items))
     }
@@ -196,7 +229,8 @@ impl State {
     /// Adds the next chunk of a snapshot. `None`: it cannot be decoded.
     pub(crate) fn restore(&mut self, bytes: &[u8]) -> Option<()> {
         self.stream.restore(Message::decode(bytes).ok()?)?;
-        let Chunk { ledgers, groups, cache, archive } = Chunk::decode(bytes).ok()?;
+        let Chunk { ledgers, groups, cache, archive, transactions } = Chunk::decode(bytes).ok()?;
+        self.transactions.restore(transactions)?;
         self.archive.restore(archive)?;
         self.work.restore(ledgers)?;
         self.groups.restore(groups)?;
@@ -207,7 +241,7 @@ impl State {
     pub(crate) fn matches(&self, topic: &TopicView) -> bool {
         let held = [
             (ServiceKind::Work, self.work.is_held()),
-            (ServiceKind::Groups, self.groups.is_held()),
+            (ServiceKind::Groups, self.groups.is_held() || self.transactions.is_held()),
             (ServiceKind::Cache, self.cache.is_held()),
         ];
         held.into_iter().all(|(kind, is_held)| !is_held || kind == ServiceKind::of(topic))
@@ -268,7 +302,7 @@ pub(crate) fn start_service(topic: &TopicView, state: &State, is_requested: bool
     Some(match ServiceKind::of(topic) {
         ServiceKind::Work if is_plain_stream() => return None,
         ServiceKind::Work => Box::new(WorkGroups::default()),
-        ServiceKind::Groups => Box::new(Coordinator::default()),
+        ServiceKind::Groups => Box::new(Coordinators::default()),
         ServiceKind::Cache => Box::new(CacheLeader::default()),
     })
 }

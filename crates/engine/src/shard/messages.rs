@@ -4,24 +4,20 @@ use std::sync::Arc;
 
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::replication::{Envelope, Message as RaftMessage};
-use lockgate_wire::{
-    ConnectionId, Error, ErrorKind, Frame, FrameKind, MonoTime, NodeId, Op, OutFrame, PartitionId, ShardId, Term, proto,
-};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, NodeId, Op, PartitionId, ShardId, Term, proto};
 
 use super::Shard;
-use crate::admission::{Admission, Admitted, Identity, Source};
 use crate::api::input::Input;
 use crate::api::mesh::SubscriptionEvent;
 use crate::api::mesh::{Message, Reporter};
 use crate::api::output::Output;
-use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request, SessionRef, native};
+use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request, SessionRef};
 use crate::cluster::{Caller, PeerEvent};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
 use crate::metadata::{Leadership, Metadata, observe};
 use crate::partition::replicas::{Replicas, contradiction};
 use crate::recovery::set_aside::check_catalog;
 use crate::runtime::Ticket;
-use crate::session::admit;
 
 impl Shard {
     pub(super) fn mesh(&mut self, from: ShardId, message: Message) {
@@ -180,7 +176,7 @@ impl Shard {
                     metadata.controller.responded(cx.env, cx.outbox, request_id, response)
                 });
             }
-            PeerEvent::Rpc { by, request_id, frame } => self.rpc_from_peer(by, request_id, frame),
+            PeerEvent::Rpc { by, request_id, frame, relay } => self.rpc_from_peer(by, request_id, frame, relay),
             PeerEvent::RpcDone { request_id, outcome } => self.rpc_done(Ticket(request_id), outcome),
             PeerEvent::Inspect { from, request } => {
                 let origin = origin(from.link, from.request_id, Request::from(request.clone()).op());
@@ -377,82 +373,10 @@ impl Shard {
             peers.respond(&self.env, &mut self.outbox, self.view.version, link, origin, outcome);
         }
     }
-
-    pub(super) fn route_leader_rpcs(&mut self) {
-        while let Some(ticket) = self.outbox.leader_rpc.overdue(self.env.now.mono) {
-            self.rpc_done(ticket, Err(Error::new(ErrorKind::OutcomeUnknown, "its leader did not respond in time")));
-        }
-        for (ticket, partition, request) in self.outbox.leader_rpc.take_unrouted() {
-            let leader = self.view.assignment(partition).and_then(|assignment| self.router.leader(assignment));
-            match leader.filter(|leader| *leader != self.env.node.node).zip(self.peers.as_mut()) {
-                Some((leader, peers)) => {
-                    let payload = request.encode(ticket.0).into_pieces();
-                    let frame = OutFrame::new(FrameKind::Request, ticket.0, &proto::AskLeader {}, payload);
-                    if peers.send(&mut self.outbox, leader, frame) {
-                        self.outbox.leader_rpc.sent_to(ticket, leader);
-                    } else {
-                        self.rpc_done(ticket, Err(unreachable(leader)));
-                    }
-                }
-                None if leader.is_none() => {
-                    let message = format!("partition {partition} has no leader");
-                    self.rpc_done(ticket, Err(Error::new(ErrorKind::LeaderUnknown, message)));
-                }
-                None => self.serve_rpc(ReplyTo::LeaderRpc, ticket.0, Ok(request)),
-            }
-        }
-    }
-
-    pub(super) fn rpc_from_peer(&mut self, link: ConnectionId, request_id: u64, frame: Frame) {
-        self.serve_rpc(ReplyTo::Peer(link), request_id, native::decode_request(frame).request);
-    }
-
-    /// A broker acts with all permissions. They were checked when the dead-letter topic was set.
-    fn serve_rpc(&mut self, reply_to: ReplyTo, request_id: u64, request: Result<Request, Error>) {
-        let origin = Origin::new(self.env.shard, reply_to, request_id, Op::AskLeader.number());
-        let (view, node, time, identity) =
-            (&*self.view, &*self.env.node, self.env.now.wall, &mut Identity::anonymous());
-        let mut admission = Admission { view, node, identity, source: Source::Broker, time };
-        let admitted = request.and_then(|request| -> Result<(PartitionId, _), Error> {
-            match admit(&mut admission, &request)? {
-                Admitted::Partition(partition, request) => Ok((partition, request)),
-                _ => Err(Error::new(ErrorKind::Forbidden, "AskLeader carries only partition requests")),
-            }
-        });
-        match admitted {
-            Ok((partition, request)) => {
-                self.notify(
-                    shard_of(partition, self.env.node.shards),
-                    Message::Partition { origin, partition, request },
-                );
-            }
-            Err(error) => self.outbox.reject(origin, &error),
-        }
-    }
-
-    pub(super) fn rpc_done(&mut self, ticket: Ticket, outcome: Outcome) {
-        match (self.outbox.leader_rpc.complete(ticket), &mut self.metadata) {
-            (Some(CATALOG), Some(metadata)) => metadata.backups.rpc_done(ticket, outcome),
-            (Some(from), _) => self.replicas.with(from, |partition| {
-                partition.rpc_done(&self.env, &mut self.outbox, &mut self.raft, ticket, &outcome)
-            }),
-            (None, _) => {}
-        }
-    }
-
-    pub(super) fn fail_rpcs_to(&mut self, node: NodeId) {
-        for ticket in self.outbox.leader_rpc.in_flight_to(node) {
-            self.rpc_done(ticket, Err(unreachable(node)));
-        }
-    }
 }
 
 /// Everything that a shard leads.
 fn led(replicas: &Replicas, metadata: Option<&Metadata>) -> Vec<(PartitionId, Term)> {
     let catalog = metadata.and_then(|metadata| Some((CATALOG, metadata.controller.leads_in()?)));
     replicas.led().chain(catalog).collect()
-}
-
-fn unreachable(node: NodeId) -> Error {
-    Error::new(ErrorKind::OutcomeUnknown, format!("its leader, node {node}, is unreachable"))
 }

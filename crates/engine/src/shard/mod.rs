@@ -11,6 +11,7 @@ mod node_inspection;
 mod objects;
 mod readiness;
 mod requests;
+mod rpc;
 mod shutdown;
 mod status;
 

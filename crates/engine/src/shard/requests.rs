@@ -9,8 +9,8 @@ use super::Shard;
 use crate::admission::{Admission, Admitted, Source};
 use crate::api::mesh::Message;
 use crate::api::{
-    Closed, ControllerRequest, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request,
-    Response, SessionKey, StreamRequest, native,
+    Closed, ControllerRequest, Departure, Incoming, Origin, Outcome, PartitionRequest, Properties, Reply, ReplyTo,
+    Request, Response, SessionKey, StreamRequest, native,
 };
 use crate::config::placement::{METADATA_SHARD, shard_of};
 use crate::frontend;
@@ -214,7 +214,7 @@ impl Shard {
             // The response sets the position.
             self.sessions.track_position(origin.key(), id, 0, !body.filter.is_empty());
         }
-        match self.route(origin.key(), partition) {
+        match self.route(origin.key(), partition, Properties::of(request).is_never_redirected) {
             Ok(Destination::Replica) => self.serve(origin, partition, admitted),
             Ok(Destination::Gateway) => self.gateway.submit(&self.env, origin, partition, request.clone()),
             Err(error) => self.outbox.reject(origin, &error),
@@ -229,7 +229,7 @@ impl Shard {
         }
     }
 
-    fn route(&mut self, key: SessionKey, partition: PartitionId) -> Result<Destination, Error> {
+    fn route(&mut self, key: SessionKey, partition: PartitionId, must_forward: bool) -> Result<Destination, Error> {
         let Some(session) = self.peers.as_ref().and_then(|_| self.sessions.get_mut(key)) else {
             return Ok(Destination::Replica);
         };
@@ -237,7 +237,7 @@ impl Shard {
         if self.gateway.is_busy(key, partition) {
             return Ok(Destination::Gateway);
         }
-        match self.router.route(&self.view, partition, (key, session.routing_listener())) {
+        match self.router.route(&self.view, partition, (key, session.listener_for(must_forward))) {
             Route::Local => Ok(Destination::Replica),
             Route::Gateway(_) => Ok(Destination::Gateway),
             Route::ForwardingDisabled(owner) => {
@@ -332,7 +332,7 @@ impl Shard {
             (self.env.session(key), resubscribe.partition, resubscribe.subscription);
         self.sessions.track_position(key, subscription, entry.next_offset, !entry.filter.is_empty());
         let shard = shard_of(partition, self.env.node.shards);
-        match self.route(key, partition) {
+        match self.route(key, partition, false) {
             Ok(Destination::Replica) if entry.work.is_none() && shard == session.shard => {
                 self.replicas.resubscribe(
                     &self.env,

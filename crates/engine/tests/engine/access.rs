@@ -532,7 +532,7 @@ fn the_end_of_a_subscription_that_waits_for_another_shard_outlives_a_change_of_g
         let c = connect_as(&mut node, shard, &key);
         node.subscribe(c, 1, (topic, 0), At::Latest(true), 1 << 20).unwrap();
         node.hold_mesh = true;
-        let question = proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: None };
+        let question = proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: None, ..Default::default() };
         let other = connect_as(&mut node, shard, &key);
         node.send_and_run(other, &question, Bytes::new());
         let ended = node.send_and_run(c, &proto::Unsubscribe { subscription_id: 1 }, Bytes::new());

@@ -225,7 +225,8 @@ fn the_journal_may_refer_to_segments_that_retention_has_removed() {
     let mut node = node.crash();
     assert_eq!(say(&mut node, topic, &large("c")), Ok(12));
     let c = node.connect(0);
-    let fetch = proto::Fetch { topic_id: topic, partition: 0, offset: 12, max_bytes: 0, max_wait_ms: 0 };
+    let fetch =
+        proto::Fetch { topic_id: topic, partition: 0, offset: 12, max_bytes: 0, max_wait_ms: 0, ..Default::default() };
     let answer: proto::FetchOk = node.ask(c, &fetch);
     assert!(answer.earliest_offset > 0);
 }

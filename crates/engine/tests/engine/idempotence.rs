@@ -272,7 +272,7 @@ fn a_duplicate_is_known_also_when_the_record_is_gone_by_retention() {
 }
 
 fn list(topic_id: u64) -> proto::ListOffsets {
-    proto::ListOffsets { topic_id, partition: 0, timestamp_ms: None }
+    proto::ListOffsets { topic_id, partition: 0, timestamp_ms: None, ..Default::default() }
 }
 
 fn new_producer(node: &mut Node, c: ConnectionId) -> i64 {

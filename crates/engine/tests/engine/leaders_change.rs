@@ -204,7 +204,14 @@ fn a_reader_above_a_new_leaders_commit_mark_is_not_told_that_it_is_out_of_range(
     // The others have both, and would hear with the next heartbeat that the second one is committed.
     ["a", "b"].into_iter().for_each(|value| rig.publish(leader, 0, value));
     rig.cluster.kill(leader);
-    let fetch = proto::Fetch { topic_id: rig.topic, partition: 0, offset: 2, max_bytes: 1 << 20, max_wait_ms: 0 };
+    let fetch = proto::Fetch {
+        topic_id: rig.topic,
+        partition: 0,
+        offset: 2,
+        max_bytes: 1 << 20,
+        max_wait_ms: 0,
+        ..Default::default()
+    };
     let mut asked = Vec::new();
     // Both are asked at every step of the election, also between its end and the commit of the winner's first entry.
     rig.cluster.until(|cluster| {

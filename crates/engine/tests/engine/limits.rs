@@ -63,7 +63,14 @@ fn a_client_that_takes_no_answers_is_not_read_beyond_its_bound() {
     node.publish(c, topic, 0, batch(&[&"x".repeat(3_000)])).unwrap();
     node.set_hold_written(true);
     for _ in 0..10 {
-        let fetch = proto::Fetch { topic_id: topic, partition: 0, offset: 0, max_bytes: 1, max_wait_ms: 0 };
+        let fetch = proto::Fetch {
+            topic_id: topic,
+            partition: 0,
+            offset: 0,
+            max_bytes: 1,
+            max_wait_ms: 0,
+            ..Default::default()
+        };
         node.send_and_run(c, &fetch, Bytes::new());
     }
     assert!(node.unread(c) >= 5, "{} unread", node.unread(c));
@@ -206,7 +213,14 @@ fn a_publisher_that_is_read_now_and_then_and_a_reader_that_takes_nothing_are_not
     }
     node.set_hold_written_of(reader);
     for _ in 0..10 {
-        let fetch = proto::Fetch { topic_id: topic, partition: 0, offset: 0, max_bytes: 1, max_wait_ms: 0 };
+        let fetch = proto::Fetch {
+            topic_id: topic,
+            partition: 0,
+            offset: 0,
+            max_bytes: 1,
+            max_wait_ms: 0,
+            ..Default::default()
+        };
         node.send_and_run(reader, &fetch, Bytes::new());
     }
     node.advance(2 * BACKPRESSURE_REPORTED_AFTER_MS);
@@ -227,7 +241,7 @@ fn readers_take_turns_in_looking_into_what_unpacks_to_much() {
         node.publish(c, topic, partition, large.clone()).unwrap();
     }
     for partition in [0, 0, 1, 1] {
-        let search = proto::ListOffsets { topic_id: topic, partition, timestamp_ms: Some(1_000) };
+        let search = proto::ListOffsets { topic_id: topic, partition, timestamp_ms: Some(1_000), ..Default::default() };
         node.send(c, &search, Bytes::new());
     }
     let answers = [(); 5].map(|()| {
@@ -304,7 +318,8 @@ fn a_batch_that_makes_a_larger_frame_than_a_client_takes_ends_its_subscription_o
         let (ended, _, error) = node.ended(c).expect("it is told");
         assert_eq!((ended, error.kind), (id, ErrorKind::FrameTooLarge), "{error}");
         assert_eq!(error.details.earliest_offset, Some(1), "where it can go on");
-        let fetch = proto::Fetch { topic_id: topic, partition, offset: 0, max_bytes: 1, max_wait_ms: 0 };
+        let fetch =
+            proto::Fetch { topic_id: topic, partition, offset: 0, max_bytes: 1, max_wait_ms: 0, ..Default::default() };
         let told = node.try_ask::<_, proto::FetchOk>(c, &fetch).unwrap_err();
         assert_eq!((told.kind, told.details), (error.kind, error.details), "a fetch is told the same");
         node.subscribe(c, id + 1, (topic, partition), At::Offset(1), 1 << 20).unwrap();

@@ -65,7 +65,8 @@ fn fetches_that_wait_for_data_hold_up_nobody_else_on_the_way_to_their_shard() {
     let (patient, other) = (node.connect(0), node.connect(0));
     let topic = node.create_topic(patient, "orders", 8, &[]);
     let partition = remote(topic);
-    let fetch = proto::Fetch { topic_id: topic, partition, offset: 0, max_bytes: 0, max_wait_ms: 30_000 };
+    let fetch =
+        proto::Fetch { topic_id: topic, partition, offset: 0, max_bytes: 0, max_wait_ms: 30_000, ..Default::default() };
     let waiting: Vec<u64> = (0..10).map(|_| node.send_and_run(patient, &fetch, Bytes::new())).collect();
     node.publish(other, topic, partition, batch(&["a"])).unwrap();
     assert!(waiting.into_iter().all(|id| node.answer(patient, id).unwrap().is_ok()));
@@ -85,7 +86,7 @@ fn searches_that_wait_for_their_turn_hold_up_nobody_else_on_the_way_to_their_sha
     let value = Some(vec![0; INSPECTED_BYTES].into());
     builder.push(&Record { value, timestamp_ms: 1_000, ..Record::default() }).unwrap();
     node.publish(near, topic, partition, builder.build(None)).unwrap();
-    let search = proto::ListOffsets { topic_id: topic, partition, timestamp_ms: Some(1_000) };
+    let search = proto::ListOffsets { topic_id: topic, partition, timestamp_ms: Some(1_000), ..Default::default() };
     let before: Vec<u64> = (0..20).map(|_| node.send(near, &search, Bytes::new())).collect();
     let waiting = node.send(far, &search, Bytes::new());
     let published = node.send_and_run(other, &publish(topic, partition), batch(&["a"]));
@@ -168,7 +169,8 @@ fn frames_that_cross_while_a_connection_ends_leave_nothing_behind() {
     let partition = remote(topic);
     node.publish(c, topic, partition, batch(&["a"])).unwrap();
     node.hold_mesh = true;
-    let fetch = proto::Fetch { topic_id: topic, partition, offset: 1, max_bytes: 0, max_wait_ms: 10_000 };
+    let fetch =
+        proto::Fetch { topic_id: topic, partition, offset: 1, max_bytes: 0, max_wait_ms: 10_000, ..Default::default() };
     node.send_and_run(c, &fetch, Bytes::new());
     node.send_and_run(c, &crate::support::subscribe(1, (topic, partition), At::Earliest(true), 1 << 20), Bytes::new());
     node.disconnect(c);

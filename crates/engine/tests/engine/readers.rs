@@ -74,8 +74,8 @@ fn offsets_by_time_are_found_in_segments_and_in_memory() {
     let c = node.connect(0);
     let topic = half_cold(&mut node, c);
     let mut ask = |time| {
-        let ok: proto::ListOffsetsOk =
-            node.ask(c, &proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: time });
+        let ok: proto::ListOffsetsOk = node
+            .ask(c, &proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: time, ..Default::default() });
         assert_eq!((ok.earliest_offset, ok.high_watermark), (0, 20));
         (ok.offset, ok.timestamp_ms)
     };
@@ -206,7 +206,7 @@ fn a_fetch_answers_at_once_when_there_is_something() {
 }
 
 fn fetch(topic_id: u64, offset: u64, max_wait_ms: u32) -> proto::Fetch {
-    proto::Fetch { topic_id, partition: 0, offset, max_bytes: 0, max_wait_ms }
+    proto::Fetch { topic_id, partition: 0, offset, max_bytes: 0, max_wait_ms, ..Default::default() }
 }
 
 #[test]
@@ -439,7 +439,7 @@ fn a_segment_that_is_gone_without_retention_ends_its_readers_instead_of_being_lo
     node.subscribe(c, 1, (topic, 0), At::Earliest(true), ALL).unwrap();
     let (id, reason, error) = node.ended(c).unwrap();
     assert_eq!((id, reason, error.kind), (1, CloseReason::Error, ErrorKind::StorageFailed));
-    let search = proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: Some(2_500) };
+    let search = proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: Some(2_500), ..Default::default() };
     let error = node.try_ask::<_, proto::ListOffsetsOk>(c, &search).unwrap_err();
     assert_eq!(error.kind, ErrorKind::StorageFailed);
     node.subscribe(c, 2, (topic, 0), At::Offset(12), ALL).unwrap();

@@ -489,7 +489,7 @@ proptest! {
                     c = node.connect(1);
                 }
             }
-            let list = proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: None };
+            let list = proto::ListOffsets { topic_id: topic, partition: 0, timestamp_ms: None, ..Default::default() };
             let kept: proto::ListOffsetsOk = node.ask(c, &list);
             prop_assert_eq!(kept.high_watermark, log.len() as u64);
             let read = node.read_all(c, topic, 0, kept.earliest_offset);

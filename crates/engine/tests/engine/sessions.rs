@@ -249,7 +249,14 @@ fn a_connection_that_goes_gives_back_everything_it_held() {
         }
         node.hold_journal = true;
         for partition in 0..8 {
-            let fetch = proto::Fetch { topic_id: topic, partition, offset: 1, max_bytes: 0, max_wait_ms: 20_000 };
+            let fetch = proto::Fetch {
+                topic_id: topic,
+                partition,
+                offset: 1,
+                max_bytes: 0,
+                max_wait_ms: 20_000,
+                ..Default::default()
+            };
             node.send(c, &fetch, Bytes::new());
             node.send(c, &publish(topic, partition), batch(&["b"]));
             let name = "c".to_string();
@@ -279,7 +286,14 @@ fn connections_that_break_together_cost_no_more_looks_at_partitions_than_one() {
     for (partition, reader) in (0..).zip(&readers) {
         node.subscribe(*reader, 1, (topic, partition), At::Latest(true), 1 << 20).unwrap();
         let partition = partition + READERS as u32;
-        let fetch = proto::Fetch { topic_id: topic, partition, offset: 0, max_bytes: 0, max_wait_ms: 20_000 };
+        let fetch = proto::Fetch {
+            topic_id: topic,
+            partition,
+            offset: 0,
+            max_bytes: 0,
+            max_wait_ms: 20_000,
+            ..Default::default()
+        };
         node.send_and_run(*reader, &fetch, Bytes::new());
     }
     let looks = |node: &mut Node| (0..2).map(|shard| node.metrics(shard).partitions_maintained).sum::<u64>();

@@ -19,7 +19,8 @@ fn describe(node: &mut Node, c: ConnectionId) -> proto::DescribeTopicOk {
 }
 
 fn offsets(node: &mut Node, c: ConnectionId, topic_id: u64) -> (u64, u64) {
-    let ok: proto::ListOffsetsOk = node.ask(c, &proto::ListOffsets { topic_id, partition: 0, timestamp_ms: None });
+    let ok: proto::ListOffsetsOk =
+        node.ask(c, &proto::ListOffsets { topic_id, partition: 0, timestamp_ms: None, ..Default::default() });
     (ok.earliest_offset, ok.high_watermark)
 }
 
@@ -347,7 +348,14 @@ fn readers_of_a_deleted_topic_are_told_and_its_files_go() {
         node.publish(c, topic, partition, batch(&["a"])).unwrap();
         node.subscribe(c, 1 + u64::from(partition), (topic, partition), At::Latest(true), 1 << 20).unwrap();
     }
-    let fetch = proto::Fetch { topic_id: topic, partition: 0, offset: 1, max_bytes: 0, max_wait_ms: 30_000 };
+    let fetch = proto::Fetch {
+        topic_id: topic,
+        partition: 0,
+        offset: 1,
+        max_bytes: 0,
+        max_wait_ms: 30_000,
+        ..Default::default()
+    };
     let waits = node.send_and_run(c, &fetch, Default::default());
     node.advance(3_000);
     assert!(!node.disk.files(&format!("partitions/{topic}-")).is_empty());

@@ -88,7 +88,20 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
         let Group { name: group, topic_id, partition } = topics::group(cx, &group).await?;
         let member = if generation < 0 { String::new() } else { member.clone() };
         let epoch = generation as u64;
-        store(cx, proto::CommitOffsets { topic_id, partition, group, member, instance: 0, epoch, offsets }).await
+        store(
+            cx,
+            proto::CommitOffsets {
+                topic_id,
+                partition,
+                group,
+                member,
+                instance: 0,
+                epoch,
+                offsets,
+                ..Default::default()
+            },
+        )
+        .await
     };
     let committed = committed.await.map_err(|error: lockgate_wire::Error| match error.kind {
         // A commit from outside a group that has members.

@@ -83,6 +83,7 @@ fn list(topic_id: u64, partition: u32, time: i64) -> proto::ListOffsets {
         topic_id,
         partition,
         timestamp_ms: (time >= 0 || time == MAX_TIMESTAMP).then_some(time.max(0)),
+        ..Default::default()
     }
 }
 

@@ -43,6 +43,7 @@ impl Auditor {
                 topic_id: partition.topic.0,
                 partition: partition.partition,
                 timestamp_ms: None,
+                ..Default::default()
             }),
             Some(Task::Read { partition, next: Some(offset), .. }) => io.request(&proto::Fetch {
                 topic_id: partition.topic.0,
@@ -50,6 +51,7 @@ impl Auditor {
                 offset: *offset,
                 max_bytes: READ_BYTES,
                 max_wait_ms: 0,
+                ..Default::default()
             }),
         };
         self.in_flight = Some(io.now);

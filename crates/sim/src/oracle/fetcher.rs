@@ -53,6 +53,7 @@ impl Fetcher {
             offset: chain.next,
             max_bytes,
             max_wait_ms,
+            ..Default::default()
         });
         self.in_flight = Some((io.now, max_bytes));
     }

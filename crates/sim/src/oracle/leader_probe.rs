@@ -31,6 +31,7 @@ impl Role for LeaderProbe {
             topic_id: partition.topic.0,
             partition: partition.partition,
             timestamp_ms: None,
+            ..Default::default()
         });
         self.in_flight = Some((partition, io.now));
     }

@@ -41,6 +41,7 @@ impl Prober {
             topic_id: partition.topic.0,
             partition: partition.partition,
             timestamp_ms,
+            ..Default::default()
         };
         let request = match io.rng.below(8) {
             0..=2 => {
@@ -59,6 +60,7 @@ impl Prober {
                     topic_id: nothing.topic.0,
                     partition: nothing.partition,
                     timestamp_ms: None,
+                    ..Default::default()
                 });
                 Request::Missing(ErrorKind::PartitionNotFound)
             }

@@ -150,10 +150,17 @@ impl Role for Restorer {
             }),
             Step::Await => io.request(&proto::Backup::default()),
             Step::Describe => io.request(&proto::DescribeTopic { name: NAME.to_owned() }),
-            Step::Locate { partition } => io.request(&proto::ListOffsets { topic_id, partition, timestamp_ms: None }),
-            Step::Read { partition, next: offset, .. } => {
-                io.request(&proto::Fetch { topic_id, partition, offset, max_bytes: READ_BYTES, max_wait_ms: 0 })
+            Step::Locate { partition } => {
+                io.request(&proto::ListOffsets { topic_id, partition, timestamp_ms: None, ..Default::default() })
             }
+            Step::Read { partition, next: offset, .. } => io.request(&proto::Fetch {
+                topic_id,
+                partition,
+                offset,
+                max_bytes: READ_BYTES,
+                max_wait_ms: 0,
+                ..Default::default()
+            }),
             Step::Done => return,
         };
         self.is_in_flight = true;

@@ -112,7 +112,7 @@ impl<'a> OfflineNode<'a> {
 
     fn contents(&mut self, id: PartitionId) -> Result<Contents, Error> {
         let (topic_id, partition) = (id.topic.0, id.partition);
-        let list = proto::ListOffsets { topic_id, partition, timestamp_ms: None };
+        let list = proto::ListOffsets { topic_id, partition, timestamp_ms: None, ..Default::default() };
         let bounds: proto::ListOffsetsOk = self.request(&list, Bytes::new())?.0;
         let list = proto::ListCursors { topic_id, partition, after: String::new(), limit: 1_000 };
         let cursors: proto::ListCursorsOk = self.request(&list, Bytes::new())?.0;
@@ -125,7 +125,14 @@ impl<'a> OfflineNode<'a> {
         };
         let mut offset = contents.earliest;
         while offset < contents.high_watermark {
-            let fetch = proto::Fetch { topic_id, partition, offset, max_bytes: READ_BYTES, max_wait_ms: 0 };
+            let fetch = proto::Fetch {
+                topic_id,
+                partition,
+                offset,
+                max_bytes: READ_BYTES,
+                max_wait_ms: 0,
+                ..Default::default()
+            };
             match self.request::<_, proto::FetchOk>(&fetch, Bytes::new()) {
                 Ok((fetched, payload)) => {
                     contents.batches.extend(batch::split(payload).map_while(Result::ok));

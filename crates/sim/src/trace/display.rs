@@ -124,6 +124,8 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         Redrive RedriveOk, Compacted, CacheLimit,
         QuotaUsage, ChangeQuota ChangeQuotaOk, DescribeQuota DescribeQuotaOk, CheckQuota CheckQuotaOk,
         CheckTopic CheckTopicOk,
+        ChangeTransaction ChangeTransactionOk, ListTransactions ListTransactionsOk, MarkTransaction MarkTransactionOk,
+        ListProducers ListProducersOk,
         Discard DiscardOk, ChangeWorkGroup ChangeWorkGroupOk, ListWorkGroups ListWorkGroupsOk, OpenGroups OpenGroupsOk,
         GroupHeartbeat GroupHeartbeatOk, LeaveGroup LeaveGroupOk, CommitOffsets CommitOffsetsOk,
         DescribeGroup DescribeGroupOk, ListGroups ListGroupsOk, DeleteGroup DeleteGroupOk, AskLeader AskLeaderOk

@@ -118,8 +118,8 @@ impl fmt::Display for BatchError {
             }
             Self::Attributes(bits) => write!(
                 f,
-                "invalid attributes {bits:#06x}: a producer may set only the codec (bits 0 to 2); transactions, \
-                 control batches and append time are not supported"
+                "invalid attributes {bits:#06x}: a producer may set only the codec (bits 0 to 2), and with a \
+                 producer id the transactional flag (bit 4)"
             ),
             Self::Count { count, last_offset_delta } => write!(
                 f,

@@ -17,6 +17,10 @@ pub(super) const PRODUCER_AT: usize = 43;
 pub(super) const CODEC_MASK: i16 = 0b111;
 /// Attribute bit: the records' time is the max timestamp, which the broker set on append.
 pub(super) const APPEND_TIME_BIT: i16 = 1 << 3;
+/// Attribute bit: the batch belongs to a Kafka transaction.
+pub(super) const TRANSACTIONAL_BIT: i16 = 1 << 4;
+/// Attribute bit: the batch is a marker, which only a broker writes.
+pub(super) const CONTROL_BIT: i16 = 1 << 5;
 
 /// What stands before the records, magic aside (it is checked).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -107,6 +111,16 @@ impl BatchHeader {
     /// Whether the records' time is the append time, in `max_timestamp`.
     pub fn is_append_time(&self) -> bool {
         self.attributes & APPEND_TIME_BIT != 0
+    }
+
+    /// Whether it belongs to a Kafka transaction, as its records or its marker.
+    pub fn is_transactional(&self) -> bool {
+        self.attributes & TRANSACTIONAL_BIT != 0
+    }
+
+    /// Whether it is a [marker](super::marker), which has no application's record.
+    pub fn is_marker(&self) -> bool {
+        self.attributes & CONTROL_BIT != 0
     }
 
     /// The idempotent producer, if one numbered the batch.

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::header::{CODEC_MASK, CRC_FROM};
+use super::header::{CODEC_MASK, CRC_FROM, TRANSACTIONAL_BIT};
 use super::record::{Reader, RecordRef};
 use super::{
     BatchError, BatchHeader, Codec, HEADER_BYTES, MAX_DECOMPRESSED_BYTES, MIN_RECORD_BYTES, TIMESTAMP_MS_RANGE,
@@ -32,7 +32,8 @@ pub fn validate_with(
     if header.is_sparse() {
         return Err(BatchError::Count { count: header.count, last_offset_delta: header.last_offset_delta });
     }
-    if header.attributes & !CODEC_MASK != 0 {
+    let allowed = if header.producer().is_some() { CODEC_MASK | TRANSACTIONAL_BIT } else { CODEC_MASK };
+    if header.attributes & !allowed != 0 {
         return Err(BatchError::Attributes(header.attributes));
     }
     check_timestamps(&header)?;

@@ -98,7 +98,8 @@ requests! {
     CommitOffsets @ leader, DescribeGroup @ leader, ListGroups @ leader, DeleteGroup @ leader, AdoptProducer @ leader,
     ConsumerHeartbeat @ leader,
     ClassicGroup @ leader, DeleteOffsets @ leader, Cache @ leader, ScanCache @ leader, WatchCache @ leader,
-    CacheTransaction @ leader, ArchivePartition @ leader;
+    CacheTransaction @ leader, ArchivePartition @ leader, ChangeTransaction @ leader, ListTransactions @ leader,
+    MarkTransaction @ leader, ListProducers @ leader;
 
     Publish @ leader, ImportCatalog
 }

@@ -100,6 +100,8 @@ responses! {
     ConsumerHeartbeat(ConsumerHeartbeatOk),
     ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk),
     CacheTransaction(CacheTransactionOk),
+    ChangeTransaction(ChangeTransactionOk), ListTransactions(ListTransactionsOk), MarkTransaction(MarkTransactionOk),
+    ListProducers(ListProducersOk),
     WatchCache(WatchCacheOk);
 
     Publish(PublishOk), Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk),

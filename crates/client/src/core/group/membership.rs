@@ -256,7 +256,16 @@ impl Membership {
         let Identity { coordinator, group, member } = self.identity.clone();
         let (topic_id, partition) = (coordinator.topic.0, coordinator.partition);
         let (instance, epoch) = (self.instance, self.epoch);
-        Some(proto::CommitOffsets { topic_id, partition, group, member, instance, epoch, offsets })
+        Some(proto::CommitOffsets {
+            topic_id,
+            partition,
+            group,
+            member,
+            instance,
+            epoch,
+            offsets,
+            ..Default::default()
+        })
     }
 
     pub(crate) fn commit_done(&mut self, commit: &proto::CommitOffsets, result: Result<(), ClientError>) {

@@ -31,7 +31,7 @@ fn send(nodes: &mut Nodes, key: ProducerKey, partition: u32, value: &str) -> Tic
 
 /// Asks for something that only the leader of a partition knows.
 fn ask(nodes: &mut Nodes, partition: u32) -> CallId {
-    let asked = proto::ListOffsets { topic_id: topic(1).id.0, partition, timestamp_ms: None };
+    let asked = proto::ListOffsets { topic_id: topic(1).id.0, partition, timestamp_ms: None, ..Default::default() };
     nodes.world.with(|core, now| core.call(now, &asked, None, TIMEOUT, Resend::Safe)).unwrap()
 }
 

@@ -4,6 +4,7 @@ mod backup;
 mod cluster;
 mod latencies;
 mod sample;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ pub use self::cluster::{ClusterMetrics, DatabaseMetrics};
 pub use self::latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
 pub(crate) use self::sample::Traffic;
 pub use self::sample::{GroupTopic, Lag, OwnerMetrics, QueueDepth, Resources, Sample};
+pub use self::transactions::{OpenTransactions, TransactionMetrics};
 
 /// A snapshot of a shard's metrics. Fields are counters since startup unless marked otherwise.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -224,6 +226,8 @@ pub struct ShardMetrics {
     pub work: WorkMetrics,
     /// Consumer groups that this shard coordinates.
     pub groups: GroupMetrics,
+    /// The transaction coordinators that it leads.
+    pub transactions: TransactionMetrics,
     /// Cache partitions that this shard leads.
     pub cache: CacheMetrics,
     /// The effects of tenants' quotas.

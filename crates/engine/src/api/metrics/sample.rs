@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use lockgate_wire::TopicId;
 
+use super::OpenTransactions;
+
 /// The node's memory and data volume, as the server has measured them. 0: unknown.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Resources {
@@ -72,6 +74,8 @@ pub struct Sample {
     pub unmeasured: u64,
     /// The work groups of the partitions that the shard leads.
     pub queues: BTreeMap<GroupTopic, QueueDepth>,
+    /// The topics with an open transaction in a partition that the shard leads.
+    pub transactions: BTreeMap<TopicId, OpenTransactions>,
     /// The topics with a replica here whose partition has no leader to report it.
     pub(crate) leaderless: BTreeSet<TopicId>,
     /// The cluster's size.

@@ -55,6 +55,8 @@ pub struct Limits {
     pub evict_producers_after_ms: u64,
     /// An idempotent producer that published nothing for this long is forgotten.
     pub producer_expiry_ms: u64,
+    /// The longest timeout that a transactional producer may ask for.
+    pub transaction_timeout_ms: u64,
     /// Batches a partition's log has applied and not yet written to segments. At the bound publishes wait.
     pub unflushed_bytes_per_partition: u64,
     /// Memory that a shard's partitions keep for readers at the end of the log, shared evenly among them.
@@ -153,6 +155,7 @@ impl Default for Limits {
             producers_headroom_part: 10,
             evict_producers_after_ms: 5_000,
             producer_expiry_ms: 24 * 3_600_000,
+            transaction_timeout_ms: 3_600_000,
             unflushed_bytes_per_partition: 64 << 20,
             tail_bytes_per_shard: 64 << 20,
             catch_up_bytes_per_shard: 64 << 20,

@@ -1,9 +1,10 @@
 //! Serves readers: subscription deliveries, fetch responses and snapshot chunks.
 
 use lockgate_storage::segment::StoredBatch;
+use lockgate_wire::batch::marker;
 use lockgate_wire::filter::FILTERED_BYTES_MAX;
-use lockgate_wire::proto::{self, CloseReason};
-use lockgate_wire::{Error, ErrorKind, Offset, PartitionId};
+use lockgate_wire::proto::{self, CloseReason, Isolation};
+use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, PartitionId, ProducerId, Term};
 
 use super::inspection::{Inspection, Place};
 use super::payload::payload;
@@ -58,6 +59,10 @@ pub(super) fn deliver(
     match reader.scan.poll_records(log) {
         Found::End => {
             (reader.has_caught_up, reader.catches_up) = (true, None);
+            // The log ends in markers or aborted batches, and the reader has to learn that it is past them.
+            if reader.scan.next() > reader.last.0 {
+                send(env, outbox, log, (partition, id), reader, &[], partitioning_version);
+            }
             Next::Keep
         }
         Found::Reading => Next::Keep,
@@ -139,7 +144,7 @@ fn send(
     let body = proto::Deliver {
         subscription_id: subscription.0,
         next_offset: reader.scan.next().0,
-        high_watermark: log.end().0,
+        high_watermark: log.readable_end(Isolation::Records).0,
         append_time_ms: payload.append_times,
         partitioning_version,
         leases: None,
@@ -166,6 +171,7 @@ pub(super) fn serve_fetch(
             start_read(outbox, partition, id, &mut fetch.scan, op);
             return Next::Keep;
         }
+        Found::End if fetch.scan.next() > fetch.offset => progress_marker(log, &fetch.scan).into_iter().collect(),
         Found::End if fetch.deadline > env.now.mono => {
             outbox.waits(&mut fetch.origin);
             return Next::Keep;
@@ -185,9 +191,19 @@ pub(super) fn serve_fetch(
         high_watermark: log.end().0,
         append_time_ms: payload.append_times,
         has_gaps: fetch.scan.has_gaps,
+        stable_offset: log.stable_offset().map(|offset| offset.0),
     };
     outbox.respond(fetch.origin, Response::Fetch(body, payload.pieces));
     Next::Drop
+}
+
+/// Kafka's clients pass an offset only by receiving a batch, so the last skipped one is replaced with a marker.
+fn progress_marker(log: &Log, scan: &Scan) -> Option<StoredBatch> {
+    let (append_time, base_offset) = (log.last_append_time(), Offset(scan.next().0 - 1));
+    (scan.isolation != Isolation::Records).then(|| {
+        let batch = marker(ProducerId(0), 0, false, append_time.0);
+        StoredBatch { index: LogIndex(0), term: Term(0), append_time, base_offset, count: 1, batch }
+    })
 }
 
 pub(super) fn read_chunk(

@@ -27,7 +27,12 @@ impl LagProbe {
     }
 
     pub(super) fn run(&mut self, outbox: &mut Outbox, partition: PartitionId, id: ReaderId, log: &Log) -> Next {
-        let first = match self.scan.poll_records(log) {
+        let mut found = self.scan.poll_records(log);
+        // Records that wait behind an open transaction are a backlog too.
+        if matches!(found, Found::End) && self.scan.next() < log.end() {
+            found = self.scan.poll(log);
+        }
+        let first = match found {
             Found::Reading => return Next::Keep,
             Found::Read(op) if self.may_read => {
                 start_read(outbox, partition, id, &mut self.scan, op);
@@ -37,7 +42,9 @@ impl LagProbe {
             Found::Batches => self.scan.take(log, 0).pop(),
         };
         let age_ms = first.map(|batch| self.time.0.saturating_sub(batch.append_time.0).max(0).cast_unsigned());
-        let body = proto::MeasureLagOk { earliest_offset: log.start().0, high_watermark: log.end().0, age_ms };
+        let records_end = log.records_end().map(|offset| offset.0);
+        let body =
+            proto::MeasureLagOk { earliest_offset: log.start().0, high_watermark: log.end().0, age_ms, records_end };
         outbox.respond(self.origin, body);
         Next::Drop
     }

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use lockgate_catalog::access::quota::Quota;
 use lockgate_storage::segment::StoredBatch;
+use lockgate_wire::proto::Isolation;
 use lockgate_wire::search::Matcher;
 use lockgate_wire::{Error, Offset, PartitionId, proto};
 
@@ -58,7 +59,7 @@ impl Matching {
             origin,
             scan,
             matcher,
-            remaining: start..range.end.min(log.end()),
+            remaining: start..range.end.min(log.readable_end(Isolation::Records)),
             max_records,
             cost: 0,
             batches: Vec::new(),
@@ -83,7 +84,7 @@ impl Matching {
             && self.cost < REQUEST_BYTES
             && self.response.offsets.len() < self.max_records
         {
-            let result = match self.scan.poll(log) {
+            let result = match self.scan.poll_stable(log) {
                 Found::Reading => return Next::Keep,
                 Found::Read(op) => {
                     start_read(outbox, partition, id, &mut self.scan, op);
@@ -129,7 +130,7 @@ impl Matching {
 
     /// Examines the next batch.
     fn examine(&mut self, log: &Log, inspection: &mut Inspection) -> Result<(), Error> {
-        let Some(stored) = self.scan.take(log, 0).pop() else { return Ok(()) };
+        let Some(stored) = self.scan.take_or_gap(log) else { return Ok(()) };
         let (base, Range { start, end }) = (stored.base_offset.0, self.remaining.clone());
         self.remaining.start = stored.end_offset().min(end);
         if stored.is_gap() {
@@ -162,7 +163,7 @@ impl Matching {
         let payload = payload(outbox, partition.topic, &self.batches);
         let body = proto::SearchOk {
             next_offset: self.remaining.start.0,
-            high_watermark: log.end().0,
+            high_watermark: log.readable_end(Isolation::Records).0,
             append_time_ms: payload.append_times,
             ..std::mem::take(&mut self.response)
         };

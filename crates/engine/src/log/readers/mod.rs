@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use lockgate_storage::segment::{ScrubPosition, SegmentError, StoredBatch};
 use lockgate_wire::filter::Filter;
-use lockgate_wire::proto::{self, CloseReason};
+use lockgate_wire::proto::{self, CloseReason, Isolation};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, SubscriptionId};
 
 pub(crate) use self::deliver::out_of_range;
@@ -27,7 +27,7 @@ pub(crate) use self::inspection::Inspection;
 pub(crate) use self::lag::LagProbe;
 pub(crate) use self::matching::Matching;
 use self::search::Searched;
-pub(crate) use self::search::{Goal, Search};
+pub(crate) use self::search::{Goal, Search, offsets};
 use super::Log;
 use super::scan::{Fetched, ReadFailure, Scan};
 use crate::api::output::{About, EventKind, FileToken, Level};
@@ -75,6 +75,8 @@ struct Subscription {
 struct Fetch {
     scan: Scan,
     origin: Origin,
+    /// The requested offset.
+    offset: Offset,
     max_bytes: usize,
     deadline: MonoTime,
 }
@@ -161,7 +163,7 @@ impl Readers {
         let body = proto::SubscribeOk {
             next_offset: next.0,
             earliest_offset: log.start().0,
-            high_watermark: log.end().0,
+            high_watermark: log.readable_end(Isolation::Records).0,
             leader_epoch: epoch,
         };
         outbox.respond(origin, body);
@@ -188,11 +190,18 @@ impl Readers {
     }
 
     /// Starts a fetch, which responds when data is available or at the deadline.
-    pub(crate) fn fetch(&mut self, origin: Origin, offset: Offset, max_bytes: usize, deadline: MonoTime) {
+    pub(crate) fn fetch(
+        &mut self,
+        origin: Origin,
+        (offset, isolation): (Offset, Isolation),
+        max_bytes: usize,
+        deadline: MonoTime,
+    ) {
         let mut scan = Scan::new(offset);
+        scan.isolation = isolation;
         // The response keeps its whole read buffer in memory.
         scan.read_at_once((2 * max_bytes).clamp(CATCH_UP_BYTES_MIN, READ_AHEAD_BYTES));
-        self.once(Reader::Fetch(Fetch { scan, origin, max_bytes, deadline }));
+        self.once(Reader::Fetch(Fetch { scan, origin, offset, max_bytes, deadline }));
     }
 
     /// Starts a search for a time.
@@ -413,19 +422,11 @@ impl Readers {
     fn search_ended(&mut self, outbox: &mut Outbox, log: &Log, goal: Goal, found: Option<(Offset, i64)>, epoch: u32) {
         match goal {
             Goal::Subscribe(subscribe) => {
-                let next = found.map_or_else(|| log.end(), |(offset, _)| offset.max(log.start()));
+                let next =
+                    found.map_or_else(|| log.readable_end(Isolation::Records), |(offset, _)| offset.max(log.start()));
                 self.subscribe(outbox, log, subscribe, next, epoch);
             }
-            Goal::Offsets(origin) => {
-                let body = proto::ListOffsetsOk {
-                    earliest_offset: log.start().0,
-                    high_watermark: log.end().0,
-                    offset: found.map(|(offset, _)| offset.0),
-                    timestamp_ms: found.map(|(_, timestamp)| timestamp),
-                    leader_epoch: epoch,
-                };
-                outbox.respond(origin, body);
-            }
+            Goal::Offsets(origin) => outbox.respond(origin, offsets(log, found, epoch)),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::batch::{BatchHeader, RecordRef, find_record};
+use lockgate_wire::proto::{self, Isolation};
 use lockgate_wire::{Offset, WallMs};
 
 use super::Subscribe;
@@ -37,6 +38,19 @@ impl Goal {
     }
 }
 
+/// The response to ListOffsets, with the offset and the timestamp that a search has found.
+pub(crate) fn offsets(log: &Log, found: Option<(Offset, i64)>, leader_epoch: u32) -> proto::ListOffsetsOk {
+    proto::ListOffsetsOk {
+        earliest_offset: log.start().0,
+        high_watermark: log.end().0,
+        offset: found.map(|(offset, _)| offset.0),
+        timestamp_ms: found.map(|(_, timestamp)| timestamp),
+        leader_epoch,
+        stable_offset: log.stable_offset().map(|offset| offset.0),
+        records_end: log.records_end().map(|offset| offset.0),
+    }
+}
+
 /// A search in progress.
 pub(crate) struct Search {
     pub(crate) goal: Goal,
@@ -53,13 +67,14 @@ pub(super) enum Searched {
 }
 
 impl Search {
-    pub(crate) fn new(log: &Log, time: WallMs, goal: Goal) -> Self {
-        let scan = match log.segments.locate_time(time.0) {
+    pub(crate) fn new(log: &Log, time: WallMs, isolation: Isolation, goal: Goal) -> Self {
+        let mut scan = match log.segments.locate_time(time.0) {
             _ if log.start() < log.local_start() => Scan::new(log.start()),
             Some(position) if position.offset <= log.end() => Scan::at(log, position),
             // No segment has a late enough timestamp, so only memory remains. Data written ahead does not count yet.
             _ => Scan::new(log.tail_start()),
         };
+        scan.isolation = isolation;
         Self { goal, time, scan }
     }
 
@@ -76,7 +91,8 @@ impl Search {
                 Found::OutOfRange if is_moved => return Searched::Ended(None),
                 Found::OutOfRange => {
                     is_moved = true;
-                    self.scan = Scan::new(log.start());
+                    let isolation = std::mem::replace(&mut self.scan, Scan::new(log.start())).isolation;
+                    self.scan.isolation = isolation;
                 }
                 Found::Batches => {
                     let batches = self.scan.take_records(log, READ_AHEAD_BYTES);

@@ -164,6 +164,9 @@ impl Archiver {
                 io.wake_at(cx.now().plus_ms(IDLE_MS));
                 false
             }
+            (Step::PauseCommits(_) | Step::ResumeCommits(_), _) => {
+                return Err(rejection("the step is for a transaction coordinator".into()));
+            }
             (Step::Begin(()), _) => Loader::begin(cx, io)?,
             (Step::Records(step), Some(loader)) => loader.records(cx, io, step)?,
             (Step::Piece(step), Some(loader)) => loader.piece(cx, io, step)?,

@@ -223,7 +223,9 @@ fn due_in_stream(
 ) -> Option<(Offset, Keep)> {
     let (config, ago) = (&topic.config, |ms| WallMs(time.0.saturating_sub_unsigned(ms)));
     let newest = if config.min_compaction_lag_ms == 0 { WallMs(i64::MAX) } else { ago(config.min_compaction_lag_ms) };
-    let all = log.segments.compaction_candidates(state.next_offset, newest);
+    let stable_end = state.stream.transactions.first_open().unwrap_or(state.next_offset);
+    let is_aborted = log.visibility.as_ref().map(|visibility| visibility.is_aborted.clone());
+    let all = log.segments.compaction_candidates(stable_end, newest);
     let tombstones_from = Offset(state.stream.tombstones.released);
     // A segment is open for the other half of the lag.
     let is_overdue = config.max_compaction_lag_ms.zip(all.dirty_since).is_some_and(|(ms, since)| since <= ago(ms / 2));
@@ -234,5 +236,5 @@ fn due_in_stream(
         log.segments.compaction_progress().first_tombstone.is_some_and(|first| first < tombstones_from.min(all.end));
     let map_bytes = (env.node.limits.compaction_memory_bytes / u64::from(env.node.shards)).min(MAP_BYTES_MAX) as usize;
     (is_overdue || is_dirty || is_urgent || has_released)
-        .then_some((all.end, Keep::LastPerKey { tombstones_from, map_bytes }))
+        .then_some((all.end, Keep::LastPerKey { tombstones_from, map_bytes, is_aborted }))
 }

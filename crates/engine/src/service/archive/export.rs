@@ -12,7 +12,7 @@ use crate::service::stream::{Boot, Tombstones};
 use crate::service::{Change, Chunk, Snapshot, State};
 
 impl State {
-    /// What consumers have done, as encoded items. `None`: there is nothing.
+    /// What consumers have done, and which transactions have committed, as encoded items. `None`: there is nothing.
     pub(crate) fn export_progress(&self) -> Option<Items<Vec<u8>>> {
         let cursors = self.stream.cursor_items().map(|item| item.encode_to_vec());
         let ledgers = self.work.export().map(|item| Chunk { ledgers: vec![item], ..Chunk::default() }.encode_to_vec());
@@ -20,7 +20,8 @@ impl State {
             let saved = move |(_, offset)| SavedGroup { name: name.clone(), offsets: vec![offset] };
             group.offsets.frozen().map(saved).map(|group| SavedOffsets { groups: vec![group] }.encode_to_vec())
         });
-        let mut items = cursors.chain(ledgers).chain(offsets).peekable();
+        let transactions = self.stream.export_transactions(self.next_offset).map(|item| item.encode_to_vec());
+        let mut items = cursors.chain(ledgers).chain(offsets).chain(transactions).peekable();
         items.peek().is_some().then(|| Box::new(items) as Items<_>)
     }
 
@@ -41,6 +42,7 @@ impl State {
             }
             Action::Finish(start) if self.archive.is_restoring() => {
                 self.stream.purged = self.stream.purged.max(at.end.min((*start).into()));
+                self.stream.transactions.finish_restore(at.end);
             }
             _ => {}
         }
@@ -67,6 +69,8 @@ impl State {
             Change::Tombstones(Tombstones { compacted, .. }) => {
                 *compacted > self.stream.tombstones.compacted.max(manifest.end)
             }
+            // The objects still have the aborted batches that compaction has removed from the log.
+            Change::Participation(change) => change.forget_below > self.stream.purged.0,
             _ => false,
         };
         if is_outdated {

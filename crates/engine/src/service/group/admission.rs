@@ -3,7 +3,7 @@
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::{CONSUMER_PROTOCOL, KAFKA, NEGATIVE_OFFSETS};
+use lockgate_catalog::features::{CONSUMER_PROTOCOL, KAFKA, NEGATIVE_OFFSETS, TRANSACTIONS};
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::group::{
     DEFAULT_RELEASE_TIMEOUT_MS, DEFAULT_SESSION_TIMEOUT_MS, GROUPS_TOPIC, JOIN_EPOCH, MAX_CLASSIC_TOPICS,
@@ -152,8 +152,12 @@ pub(crate) fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets)
             _ => return Err(invalid("`negative` must be below 0, and replaces `offset`")),
         }
     }
-    let proto::CommitOffsets { member, instance, epoch, offsets, .. } = body.clone();
-    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::Commit { member, instance, epoch, offsets })
+    if body.producer.is_some() {
+        check_feature(admission, TRANSACTIONS)?;
+    }
+    let proto::CommitOffsets { member, instance, epoch, offsets, producer, .. } = body.clone();
+    let op = GroupOp::Commit { member, instance, epoch, offsets, producer };
+    admit_for(admission, (body.topic_id, body.partition), &group, op)
 }
 
 pub(crate) fn describe(admission: &Admission<'_>, body: &proto::DescribeGroup) -> Result {

@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 mod leader;
+mod pending;
 mod state;
 
 pub(crate) use self::leader::Coordinator;

@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 use lockgate_backup::format::SavedOffsets;
 use lockgate_wire::proto::{self, GroupOffset};
-use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
+use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, TopicId};
 use prost::Message;
 
+use super::pending::PendingOffsets;
 use crate::api::Response;
 use crate::service::machine::{Applying, Items, Machine, PER_ITEM, Verdict};
 use crate::service::map::PagedMap;
+use crate::service::stream::{Ended, Participation};
 
 /// Groups per coordinator. Replicas have to agree on it, so it is no setting.
 pub(crate) const MAX_GROUPS: usize = 25_000;
@@ -117,6 +119,26 @@ pub(crate) struct Commit {
     pub(crate) epoch: u64,
     #[prost(message, repeated, tag = "4")]
     pub(crate) offsets: Vec<GroupOffset>,
+    /// The offsets are pending until this producer's transaction ends. Needs the feature
+    /// [`TRANSACTIONS`](lockgate_catalog::features::TRANSACTIONS).
+    #[prost(message, optional, tag = "9")]
+    pub(crate) producer: Option<proto::TransactionalProducer>,
+}
+
+impl GroupChange {
+    /// Checks that a transaction's offsets lie between its marks.
+    pub(crate) fn check_transaction(&self, transactions: &Participation) -> Result<(), Error> {
+        match self.action {
+            Some(Action::Commit(Commit { producer: Some(producer), .. })) => {
+                // In a commit, `version_mismatch` already reports a rebalance.
+                transactions.check_open(ProducerId(producer.id), producer.epoch).map_err(|error| match error.kind {
+                    ErrorKind::VersionMismatch => Error::new(ErrorKind::ProducerUnknown, error.message),
+                    _ => error,
+                })
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -191,7 +213,8 @@ impl Group {
 
     fn check_commit(&self, name: &str, commit: &Commit) -> Result<(), Error> {
         if commit.member.is_empty() {
-            return self.check_empty(name);
+            // Producers from before KIP-447 do not know their consumer's membership.
+            return if commit.producer.is_some() { Ok(()) } else { self.check_empty(name) };
         }
         let member = self.members.get(&commit.member).map(Arc::as_ref);
         check_instance(name, &commit.member, member, commit.instance)?;
@@ -249,6 +272,7 @@ impl Group {
 pub(crate) struct Groups {
     pub(crate) by_name: PagedMap<String, Arc<Group>>,
     offset_bytes: usize,
+    pub(super) pending: PendingOffsets,
 }
 
 impl Groups {
@@ -274,16 +298,35 @@ impl Groups {
     }
 
     fn put_offsets(&mut self, name: &str, offsets: &[GroupOffset]) -> Result<(), Error> {
-        if self.get(name).is_none() && self.by_name.len() >= MAX_GROUPS {
-            return Err(too_many_groups());
-        }
         self.check_growth(name, offsets)?;
         offsets.iter().for_each(|offset| self.put_offset(name, offset.clone()));
         Ok(())
     }
 
+    /// The limits are checked now, since a commit cannot fail.
+    fn put_pending(&mut self, producer: ProducerId, name: &str, offsets: &[GroupOffset]) -> Result<(), Error> {
+        self.check_growth(name, offsets)?;
+        self.pending.check_capacity(name, offsets)?;
+        offsets.iter().for_each(|offset| self.pending.insert(producer, name, offset.clone()));
+        Ok(())
+    }
+
+    /// Applies or drops a transaction's offsets.
+    pub(crate) fn end_transaction(&mut self, Ended { producer, is_committed }: Ended) {
+        for (name, offset) in self.pending.take(producer).into_iter().filter(|_| is_committed) {
+            let current = self.get(&name).and_then(|group| group.offsets.get(&partition_of(&offset)));
+            // As in Kafka, an offset that was committed after this one was sent stays.
+            if current.is_none_or(|current| current.committed_ms <= offset.committed_ms) {
+                self.put_offset(&name, offset);
+            }
+        }
+    }
+
     /// At the limit, groups can still commit what they have committed before.
     fn check_growth(&self, name: &str, offsets: &[GroupOffset]) -> Result<(), Error> {
+        if self.get(name).is_none() && self.by_name.len() >= MAX_GROUPS {
+            return Err(too_many_groups());
+        }
         let previous = |offset| self.get(name)?.offsets.get(&partition_of(offset));
         let growth: usize = offsets.iter().map(|new| charge(new).saturating_sub(previous(new).map_or(0, charge))).sum();
         if self.offset_bytes + growth <= MAX_OFFSET_BYTES {
@@ -340,7 +383,10 @@ impl Machine for Groups {
             }
             Some(Action::Commit(commit)) => {
                 self.get(name).unwrap_or(&Group::default()).check_commit(name, commit)?;
-                self.put_offsets(name, &commit.offsets)?;
+                match commit.producer {
+                    Some(producer) => self.put_pending(ProducerId(producer.id), name, &commit.offsets)?,
+                    None => self.put_offsets(name, &commit.offsets)?,
+                }
                 Ok(Some(proto::CommitOffsetsOk {}.into()))
             }
             Some(Action::Delete(())) => {
@@ -356,10 +402,20 @@ impl Machine for Groups {
     }
 
     fn snapshot(&self) -> Items<GroupItem> {
-        Box::new(self.by_name.frozen().flat_map(|(name, group)| group_items(name, &group)))
+        let pending = self.pending.frozen().map(|((name, _, producer), offset)| GroupItem {
+            name,
+            offsets: vec![offset],
+            producer: Some(producer.0),
+            ..GroupItem::default()
+        });
+        Box::new(self.by_name.frozen().flat_map(|(name, group)| group_items(name, &group)).chain(pending))
     }
 
     fn restore(&mut self, item: GroupItem) -> Option<()> {
+        if let Some(producer) = item.producer {
+            item.offsets.into_iter().for_each(|offset| self.pending.insert(ProducerId(producer), &item.name, offset));
+            return Some(());
+        }
         let group = self.entry(&item.name);
         group.generation = item.generation;
         for (id, member) in item.members {
@@ -385,6 +441,9 @@ pub(crate) struct GroupItem {
     members: BTreeMap<String, Member>,
     #[prost(message, repeated, tag = "4")]
     offsets: Vec<GroupOffset>,
+    /// If set, the item has only the pending offsets of this producer's transaction.
+    #[prost(int64, optional, tag = "9")]
+    producer: Option<i64>,
 }
 
 fn group_items(name: String, group: &Group) -> impl Iterator<Item = GroupItem> + use<> {

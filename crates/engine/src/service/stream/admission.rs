@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::{DURABLE_LEASES, KAFKA, MONITORING};
+use lockgate_catalog::features::{DURABLE_LEASES, KAFKA, MONITORING, TRANSACTIONS};
 use lockgate_catalog::settings::MinAck;
 use lockgate_consensus::LARGE_ENTRY_BYTES;
 use lockgate_wire::filter::Filter;
@@ -18,6 +18,7 @@ use crate::admission::{
     Admission, Admitted, Source, at_most, check_feature, check_node_limit, find_partition, invalid, page, with_records,
 };
 use crate::api::{PartitionRequest, Start, StreamRequest};
+use crate::service::transaction::admission::check_kind;
 
 pub(crate) fn publish(
     admission: &mut Admission<'_>,
@@ -30,12 +31,18 @@ pub(crate) fn publish(
         .map_err(|_| invalid(format!("unknown acknowledgement level {}; expected 0, 1 or 2", body.ack)))?;
     // A dead letter is larger than its original, and has nowhere else to go.
     let max = if admission.source == Source::Broker { u64::MAX } else { topic.config.max_batch_bytes };
-    let (header, ids) = inspect(topic, batch, u32::try_from(max).unwrap_or(u32::MAX))?;
+    let (header, mut ids) = inspect(topic, batch, u32::try_from(max).unwrap_or(u32::MAX))?;
     check_node_limit(admission, "a batch", batch.len() as u64)?;
     // A field that was never filled in: every batch but the first would count as a duplicate.
     if header.producer_id == 0 {
         let message = "producer id 0 is invalid; use -1 for a non-idempotent batch, or the id from InitProducer";
         return Err(Error::new(ErrorKind::BadBatch, message));
+    }
+    if header.is_transactional() {
+        check_feature(admission, TRANSACTIONS)?;
+        check_kind(topic)?;
+        // The id of an aborted record would suppress its retry.
+        ids.clear();
     }
     if !ids.is_empty() {
         check_feature(admission, DURABLE_LEASES)?;
@@ -71,7 +78,8 @@ pub(crate) fn subscribe(admission: &mut Admission<'_>, body: &proto::Subscribe) 
 pub(crate) fn fetch(admission: &mut Admission<'_>, body: &proto::Fetch) -> Result<Admitted<'static>, Error> {
     let partition = admission.locate(body.topic_id, body.partition, Action::Subscribe)?;
     let (max_bytes, max_wait_ms) = (admission.long_poll(body.max_bytes, body.max_wait_ms)?, body.max_wait_ms);
-    Ok(stream(partition, StreamRequest::Fetch { offset: Offset(body.offset), max_bytes, max_wait_ms }))
+    let (offset, isolation) = (Offset(body.offset), isolation(body.isolation)?);
+    Ok(stream(partition, StreamRequest::Fetch { offset, max_bytes, max_wait_ms, isolation }))
 }
 
 pub(crate) fn search(admission: &mut Admission<'_>, body: &proto::Search) -> Result<Admitted<'static>, Error> {
@@ -104,8 +112,8 @@ pub(crate) fn list_offsets(
     admission: &mut Admission<'_>,
     body: &proto::ListOffsets,
 ) -> Result<Admitted<'static>, Error> {
-    let time = body.timestamp_ms.map(WallMs);
-    read(admission, body.topic_id, body.partition, StreamRequest::ListOffsets { time })
+    let (time, isolation) = (body.timestamp_ms.map(WallMs), isolation(body.isolation)?);
+    read(admission, body.topic_id, body.partition, StreamRequest::ListOffsets { time, isolation })
 }
 
 pub(crate) fn commit_cursor(
@@ -153,6 +161,10 @@ fn read(
 
 fn stream(partition: PartitionId, request: StreamRequest) -> Admitted<'static> {
     Admitted::Partition(partition, PartitionRequest::Stream(request))
+}
+
+fn isolation(level: i32) -> Result<proto::Isolation, Error> {
+    level.try_into().map_err(|_| invalid(format!("unknown isolation level {level}; expected 0, 1 or 2")))
 }
 
 fn cursor_name(name: &str) -> Result<String, Error> {

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use lockgate_catalog::TopicKind;
 use lockgate_consensus::ProposeError;
 use lockgate_storage::journal::Purpose;
+use lockgate_wire::batch::{BatchHeader, Producer};
 use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, proto};
 
 use super::clock_log::{has_unsettled_messages, log_clock_offset};
@@ -19,6 +20,7 @@ use super::producers::{Check, Remembered};
 use super::quota;
 use super::reads::{list_cursors, list_offsets, subscribe};
 use super::state::{CommitCursor, DeleteCursor};
+use super::transactions::{Participant, ParticipationChange, list_producers};
 use crate::api::{Origin, ReaderId, StreamRequest};
 use crate::assertions::impossible;
 use crate::config::limits::{LEAD_UNFLUSHED_MS, LEAD_WITHOUT_SPACE_MS, PROPOSE_EARLY_BYTES, SHARED_ENTRY_BYTES};
@@ -38,8 +40,9 @@ pub(crate) struct StreamService {
     changes: VecDeque<(LogIndex, Origin)>,
     deferred: Deferred,
     pub(crate) fencing: Fencing,
-    pub(crate) producer_expiry: ProducerExpiry,
+    producer_expiry: ProducerExpiry,
     pub(crate) loss: LossMarker,
+    participant: Participant,
 }
 
 impl StreamService {
@@ -68,6 +71,7 @@ impl StreamService {
         cx.state.stream.producers.forget_overlay();
         self.pipeline.lose_proposed(cx.outbox);
         self.pipeline.refuse_waiting(cx.outbox, refusal);
+        self.participant.step_down(cx.outbox, refusal);
         let unknown = Error::new(ErrorKind::OutcomeUnknown, "the leader stopped before the change was committed");
         for (_, origin) in self.changes.drain(..) {
             cx.outbox.reject(origin, &unknown);
@@ -99,8 +103,8 @@ impl StreamService {
                 cx.readers.unsubscribe(cx.outbox, origin.session(), subscription);
                 cx.outbox.respond(origin, proto::UnsubscribeOk {});
             }
-            StreamRequest::Fetch { offset, max_bytes, max_wait_ms } => {
-                cx.readers.fetch(origin, offset, max_bytes, cx.env.now.mono.plus_ms(max_wait_ms.into()));
+            StreamRequest::Fetch { offset, max_bytes, max_wait_ms, isolation } => {
+                cx.readers.fetch(origin, (offset, isolation), max_bytes, cx.env.now.mono.plus_ms(max_wait_ms.into()));
             }
             StreamRequest::Search { matcher, offsets, max_records } => {
                 cx.readers.find_matches(Matching::new(cx.log, origin, matcher, offsets, max_records));
@@ -108,7 +112,15 @@ impl StreamService {
             StreamRequest::MeasureLag { offset, may_read } => {
                 cx.readers.measure_lag(LagProbe::new(cx.log, origin, offset, may_read, cx.clock.stamp(cx.env.now)));
             }
-            StreamRequest::ListOffsets { time } => list_offsets(cx, origin, time),
+            StreamRequest::ListOffsets { time, isolation } => list_offsets(cx, origin, time, isolation),
+            StreamRequest::MarkTransaction(mark) => {
+                self.participant.take(cx, origin, *mark, self.pipeline.next_serial());
+                self.propose(cx);
+            }
+            StreamRequest::ListProducers { after, only_open } => {
+                cx.outbox
+                    .respond(origin, list_producers(&cx.state.stream, after, only_open, cx.clock.stamp(cx.env.now)));
+            }
             StreamRequest::CommitCursor { name, offset, force } => self.commit_cursor(cx, origin, name, offset, force),
             StreamRequest::DeleteCursor { name } => {
                 self.change(cx, origin, Change::DeleteCursor(DeleteCursor { name }));
@@ -140,6 +152,9 @@ impl StreamService {
         match (change, verdict, origin) {
             (Change::Dedup(change), ..) if cx.replica.is_serving() => {
                 self.pipeline.deduplicator.report_evictions(cx, change)
+            }
+            (Change::Participation(ParticipationChange { mark: Some(mark), .. }), verdict, _) => {
+                self.participant.applied(cx.outbox, index, mark, verdict)
             }
             (Change::Fence(_), ..) => {
                 self.deferred.once_durable(cx, &mut self.fencing, Effect::Fence(cx.state.stream.fence))
@@ -177,12 +192,21 @@ impl StreamService {
 
     /// Whether a write is waiting for its response.
     pub(crate) fn has_requests(&self) -> bool {
-        !self.pipeline.is_empty() || !self.changes.is_empty() || self.waits_for_sync()
+        !self.pipeline.is_empty()
+            || !self.changes.is_empty()
+            || self.waits_for_sync()
+            || self.participant.has_requests()
     }
 
-    /// Whether publishes wait that could be proposed now.
+    /// Bounds the state of producers and transactions.
+    pub(crate) fn clean_up(&mut self, cx: &mut StreamContext<'_>) {
+        self.producer_expiry.propose(cx);
+        self.participant.clean_up(cx);
+    }
+
+    /// Whether publishes or transaction marks wait that could be proposed now.
     pub(crate) fn may_propose(&self, raft: &Raft, replica: &Replica) -> bool {
-        self.pipeline.has_waiting() && !self.waits_for_journal(raft, replica)
+        (self.pipeline.has_waiting() || self.participant.has_waiting()) && !self.waits_for_journal(raft, replica)
     }
 
     /// Whether queued publishes are held until the in-flight journal write ends: they are few, and more may arrive to
@@ -208,7 +232,7 @@ impl StreamService {
         let origin = publish.origin;
         if let Some(producer) = publish.header.producer() {
             let max = cx.env.node.limits.producers_per_partition;
-            match cx.state.stream.producers.check(&producer, publish.header.last_sequence(), max) {
+            match self.check_producer(cx, &producer, &publish.header, max) {
                 Check::Append => {}
                 Check::InFlight(serial) => return self.pipeline.join(serial, origin),
                 Check::Duplicate(Remembered { base_offset, append_time, .. }) => {
@@ -263,13 +287,33 @@ impl StreamService {
         }
     }
 
+    /// A resend gets its original's response, even after its transaction has ended.
+    fn check_producer(&self, cx: &mut StreamContext<'_>, producer: &Producer, header: &BatchHeader, max: u32) -> Check {
+        let stream = &mut cx.state.stream;
+        let refusal = self.participant.refusal(&stream.transactions, header);
+        if header.is_transactional() && refusal.is_none() {
+            cx.replica.durability.require_sync(cx.raft, cx.replica.group, true);
+            // A producer is not evicted during its transaction, so an unknown one cannot be resending.
+            if producer.base_sequence == 0 {
+                stream.producers.adopt(producer.id, 0);
+            }
+        }
+        match (stream.producers.check(producer, header.last_sequence(), max), refusal) {
+            (Check::Append | Check::Refused(_), Some(error)) => Check::Refused(error),
+            (check, _) => check,
+        }
+    }
+
     /// Proposes queued publishes: at the end of a round if the journal is idle, or earlier if many are queued.
     pub(crate) fn propose(&mut self, cx: &mut StreamContext<'_>) {
-        if !self.pipeline.has_waiting() || !matches!(cx.replica.phase, Phase::Serving(_)) {
+        if !matches!(cx.replica.phase, Phase::Serving(_)) {
             return;
         }
-        if !self.waits_for_journal(cx.raft, cx.replica) {
+        // Marks go first if they can, so that a stream of publishes does not starve them.
+        self.participant.propose(cx, &mut self.pipeline);
+        if self.pipeline.has_waiting() && !self.waits_for_journal(cx.raft, cx.replica) {
             self.propose_now(cx);
+            self.participant.propose(cx, &mut self.pipeline);
         }
     }
 

@@ -18,6 +18,7 @@ mod quota;
 mod reads;
 mod state;
 mod tombstones;
+mod transactions;
 
 pub(crate) use self::clock_log::refresh_clock_offset;
 pub(crate) use self::clock_offsets::ClockChange;
@@ -33,3 +34,4 @@ pub(crate) use self::producers::Remembered;
 pub(crate) use self::reads::resubscribe;
 pub(crate) use self::state::{Boot, CommitCursor, DeleteCursor, EvictProducers, PossibleLoss, Stream};
 pub(crate) use self::tombstones::{TombstoneRelease, Tombstones};
+pub(crate) use self::transactions::{Ended, Participation, ParticipationChange};

@@ -11,13 +11,14 @@ use lockgate_consensus::{LARGE_ENTRY_BYTES, ProposeError};
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::batch::{BatchHeader, rewrite_append_time};
 use lockgate_wire::proto::{Ack, PublishOk};
-use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, Term, WallMs};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, ProducerId, Term, WallMs};
 
 use super::dedup::{DedupChange, Deduplicator, Filtered, Id, Repeats, Window};
 use super::producers::Serial;
 use crate::api::{Origin, Response};
 use crate::assertions::impossible;
 use crate::config::limits::{COPY_BELOW_BYTES, SHARED_ENTRY_BYTES};
+use crate::replica::Replica;
 use crate::runtime::{Env, Outbox, Raft, journal_slot};
 use crate::service::Change;
 use crate::service::clock::AppendClock;
@@ -73,6 +74,8 @@ pub(crate) struct Pipeline {
     persisted: usize,
     /// The offset of the next record to be proposed.
     next_offset: Offset,
+    /// The producer and the number of the last transaction whose marker this leader has proposed.
+    last_marker: Option<(ProducerId, u64)>,
     pub(super) deduplicator: Deduplicator,
 }
 
@@ -80,7 +83,7 @@ impl Pipeline {
     /// Starts a term as leader: offsets go on from the log's end.
     pub(crate) fn lead_from(&mut self, end: Offset) {
         assert!(self.proposed.is_empty(), "a new leader has proposed nothing");
-        self.next_offset = end;
+        (self.next_offset, self.last_marker) = (end, None);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -114,6 +117,31 @@ impl Pipeline {
     /// The serial that the next publish gets.
     pub(crate) fn next_serial(&self) -> Serial {
         self.next_serial
+    }
+
+    /// The serial of the first publish that has yet to be proposed.
+    pub(crate) fn first_waiting_serial(&self) -> Serial {
+        self.waiting.front().map_or(self.next_serial, |taken| taken.serial)
+    }
+
+    pub(super) fn ends_in_marker_of(&self, producer: ProducerId, number: u64) -> bool {
+        self.last_marker == Some((producer, number))
+    }
+
+    /// Proposes a transaction's marker, ahead of the waiting publishes.
+    pub(super) fn propose_marker(
+        &mut self,
+        raft: &mut Raft,
+        replica: &Replica,
+        transaction: (ProducerId, u64),
+        batch: Bytes,
+        append_time: WallMs,
+    ) -> Result<(), ProposeError> {
+        let stamp = Stamp { base_offset: self.next_offset, append_time, count: 1, bytes: batch.len() as u32 };
+        raft.host.propose(replica.group, entry::batches_context(&[stamp]), batch)?;
+        raft.proposed_bytes[journal_slot(replica.journal())] += u64::from(stamp.bytes);
+        (self.next_offset, self.last_marker) = (self.next_offset.plus(1), Some(transaction));
+        Ok(())
     }
 
     /// Takes a publish that was checked.
@@ -316,7 +344,7 @@ impl Pipeline {
 
     /// Rejects all queued publishes, none of which will be applied. Returns the first one's serial.
     pub(crate) fn refuse_waiting(&mut self, outbox: &mut Outbox, error: &Error) -> Serial {
-        let first = self.waiting.front().map_or(self.next_serial, |taken| taken.serial);
+        let first = self.first_waiting_serial();
         self.waiting_bytes = 0;
         for taken in self.waiting.drain(..) {
             for origin in std::iter::once(taken.publish.origin).chain(taken.resends) {

@@ -56,12 +56,7 @@ impl ProducerExpiry {
         }
         let (expired, not_needed) = (earlier(now, expiry_ms), earlier(now, needed_ms));
         let before = crowded_out(cx.env, cx.state).map_or(expired, |before| before.min(not_needed).max(expired));
-        cx.state
-            .stream
-            .producers
-            .oldest()
-            .is_some_and(|seen| seen < before)
-            .then_some(Change::ExpireProducers(before.0))
+        has_victim(cx.state, before, ProducerId(i64::MAX)).then_some(Change::ExpireProducers(before.0))
     }
 }
 
@@ -76,8 +71,13 @@ fn eviction(cx: &StreamContext<'_>, now: WallMs) -> Option<Change> {
     let before = crowded_out.min(earlier(now, cx.env.node.limits.evict_producers_after_ms));
     // Issued ids follow the clock. Evicting a far higher, invented one would lock out every new producer.
     let below_id = (now.0 / 1_000 + 1).saturating_mul(PRODUCER_IDS_PER_SECOND.cast_signed());
-    let has_victim = cx.state.stream.producers.evictable(before, ProducerId(below_id)).next().is_some();
-    has_victim.then_some(Change::EvictProducers(EvictProducers { before_ms: before.0, below_id }))
+    has_victim(cx.state, before, ProducerId(below_id))
+        .then_some(Change::EvictProducers(EvictProducers { before_ms: before.0, below_id }))
+}
+
+/// A producer with an open transaction stays.
+fn has_victim(state: &State, before: WallMs, below: ProducerId) -> bool {
+    state.stream.producers.evictable(before, below).any(|(_, id)| !state.stream.transactions.is_open(id))
 }
 
 pub(super) fn warn_of_first_eviction(cx: &mut StreamContext<'_>) {

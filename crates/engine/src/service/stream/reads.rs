@@ -1,13 +1,14 @@
 //! Requests that read records, offsets or cursors.
 
-use lockgate_wire::{Offset, proto};
+use lockgate_wire::proto::{self, Isolation};
+use lockgate_wire::{Offset, WallMs};
 
 use super::context::StreamContext;
 use crate::api::{Closed, Origin, ReaderId, Reply, Resubscribe, SessionRef, Start};
-use crate::log::readers::{Goal, Search, Subscribe, out_of_range};
+use crate::log::readers::{Goal, Search, Subscribe, offsets, out_of_range};
 
 pub(crate) fn subscribe(cx: &mut StreamContext<'_>, subscribe: Subscribe, start: Start) {
-    let (first, end) = (cx.log.start(), cx.log.end());
+    let (first, end) = (cx.log.start(), cx.log.readable_end(Isolation::Records));
     let next = match start {
         Start::Earliest => first,
         Start::Latest => end,
@@ -15,10 +16,10 @@ pub(crate) fn subscribe(cx: &mut StreamContext<'_>, subscribe: Subscribe, start:
         Start::Last(count) => Offset(end.0.saturating_sub(count)).max(first),
         Start::Cursor(name) => cx.state.stream.cursors.get(&name).map_or(first, |position| position.offset),
         Start::Time(time) => {
-            return cx.readers.search(Search::new(cx.log, time, Goal::Subscribe(subscribe)));
+            return cx.readers.search(Search::new(cx.log, time, Isolation::Records, Goal::Subscribe(subscribe)));
         }
     };
-    if next < first || next > end {
+    if next < first || next > cx.log.end() {
         return cx.outbox.reject(subscribe.origin, &out_of_range(cx.replica.partition, cx.log, next));
     }
     let epoch = cx.term().0 as u32;
@@ -39,18 +40,11 @@ pub(crate) fn resubscribe(cx: &mut StreamContext<'_>, session: SessionRef, reque
     cx.outbox.replies.push_back(Reply::Closed { session, closed: Closed::by(subscription, &error) });
 }
 
-pub(crate) fn list_offsets(cx: &mut StreamContext<'_>, origin: Origin, time: Option<lockgate_wire::WallMs>) {
-    if let Some(time) = time {
-        return cx.readers.search(Search::new(cx.log, time, Goal::Offsets(origin)));
+pub(crate) fn list_offsets(cx: &mut StreamContext<'_>, origin: Origin, time: Option<WallMs>, isolation: Isolation) {
+    match time {
+        Some(time) => cx.readers.search(Search::new(cx.log, time, isolation, Goal::Offsets(origin))),
+        None => cx.outbox.respond(origin, offsets(cx.log, None, cx.term().0 as u32)),
     }
-    let body = proto::ListOffsetsOk {
-        earliest_offset: cx.log.start().0,
-        high_watermark: cx.log.end().0,
-        offset: None,
-        timestamp_ms: None,
-        leader_epoch: cx.term().0 as u32,
-    };
-    cx.outbox.respond(origin, body);
 }
 
 pub(crate) fn list_cursors(cx: &mut StreamContext<'_>, origin: Origin, after: &str, limit: usize) {

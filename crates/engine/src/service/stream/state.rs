@@ -8,6 +8,7 @@ use super::cursors::{Cursors, Position};
 use super::dedup::{Window, WindowItem};
 use super::producers::{Applied, Producers, Remembered};
 use super::tombstones::Tombstones;
+use super::transactions::{Participation, ParticipationItem};
 use crate::api::Fence;
 use crate::assertions::impossible;
 use crate::service::Change;
@@ -30,6 +31,7 @@ pub(crate) struct Stream {
     pub(crate) clock_offsets: ClockOffsets,
     pub(crate) dedup: Window,
     pub(crate) tombstones: Tombstones,
+    pub(crate) transactions: Participation,
 }
 
 /// Acknowledged records may be missing, and later ones may have their offsets.
@@ -105,9 +107,12 @@ impl Machine for Stream {
             Change::DeleteCursor(delete) => {
                 return Ok(Some(proto::DeleteCursorOk { existed: self.cursors.delete(&delete.name) }.into()));
             }
-            Change::ExpireProducers(before_ms) => self.producers.expire(WallMs(*before_ms)),
+            Change::ExpireProducers(before_ms) => {
+                self.producers.expire(WallMs(*before_ms), |id| self.transactions.is_open(id))
+            }
             Change::EvictProducers(eviction) => {
-                self.producers.evict(WallMs(eviction.before_ms), ProducerId(eviction.below_id));
+                let (before, below) = (WallMs(eviction.before_ms), ProducerId(eviction.below_id));
+                self.producers.evict(before, below, |id| self.transactions.is_open(id));
             }
             Change::Fence(version) => self.fence = Fence { version: *version, offset: end },
             Change::Purge(before) => self.purged = self.purged.max(Offset(*before)),
@@ -140,6 +145,7 @@ impl Machine for Stream {
         self.clock_offsets.0.extend(chunk.clock_offsets);
         chunk.dedup.into_iter().for_each(|item| self.dedup.restore(item));
         self.tombstones = chunk.tombstones.unwrap_or(self.tombstones);
+        chunk.transactions.into_iter().for_each(|item| self.transactions.restore(item));
         for item in chunk.producers {
             let epoch = i16::try_from(item.epoch).ok()?;
             let batches = item.batches.into_iter().map(remembered).collect();
@@ -181,6 +187,8 @@ pub(crate) struct StreamItem {
     dedup: Vec<WindowItem>,
     #[prost(message, optional, tag = "15")]
     tombstones: Option<Tombstones>,
+    #[prost(message, repeated, tag = "17")]
+    transactions: Vec<ParticipationItem>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -242,6 +250,11 @@ impl Stream {
         self.clock_items().chain(dedup).chain([StreamItem { loss, ..self.position_item() }])
     }
 
+    /// Its transactions in a backup whose log now ends at `end`.
+    pub(crate) fn export_transactions(&self, end: Offset) -> impl Iterator<Item = StreamItem> + use<> {
+        self.transactions.export(end).map(transaction_item)
+    }
+
     fn clock_items(&self) -> impl Iterator<Item = StreamItem> + use<> {
         let parts = in_parts(self.clock_offsets.0.clone().into_iter());
         parts.map(|clock_offsets| StreamItem { clock_offsets, ..StreamItem::default() })
@@ -260,7 +273,8 @@ fn stream_items(stream: &Stream) -> impl Iterator<Item = StreamItem> + use<> {
         producers.map(|(id, one)| StreamItem { producers: vec![producer_item(id, &one)], ..StreamItem::default() });
     let (cursors, offsets) = (stream.cursor_items(), stream.clock_items());
     let dedup = stream.dedup.snapshot().map(|item| StreamItem { dedup: vec![item], ..StreamItem::default() });
-    producers.chain(cursors).chain(offsets).chain(dedup).chain([StreamItem {
+    let transactions = stream.transactions.snapshot().map(transaction_item);
+    producers.chain(cursors).chain(offsets).chain(dedup).chain(transactions).chain([StreamItem {
         tombstones: Some(stream.tombstones).filter(|tombstones| *tombstones != Tombstones::default()),
         purged: stream.purged.0,
         boot: stream.boot,
@@ -268,6 +282,10 @@ fn stream_items(stream: &Stream) -> impl Iterator<Item = StreamItem> + use<> {
         evicted_up_to: stream.producers.evicted_up_to.map(|id| id.0),
         ..stream.position_item()
     }])
+}
+
+fn transaction_item(item: ParticipationItem) -> StreamItem {
+    StreamItem { transactions: vec![item], ..StreamItem::default() }
 }
 
 fn loss_item(loss: PossibleLoss) -> LossItem {

@@ -1,13 +1,13 @@
 //! Admits the operator's backup requests, and the coordinator's requests to partitions.
 
-use lockgate_backup::step::StepRequest;
+use lockgate_backup::step::{Step, StepRequest};
 use lockgate_catalog::access::Action;
 use lockgate_catalog::features::BACKUPS;
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId, proto};
 use prost::Message;
 
 use crate::admission::{Admission, Admitted, Source, at_most, check_feature, invalid};
-use crate::api::{ControllerRequest, PartitionRequest};
+use crate::api::{ControllerRequest, PartitionRequest, ServiceRequest, TransactionRequest};
 
 /// Of a URL, a point's id or a name.
 const TEXT_BYTES_MAX: u64 = 2_048;
@@ -31,5 +31,11 @@ pub(super) fn step(admission: &Admission<'_>, body: &proto::ArchivePartition) ->
     let step = StepRequest::decode(&body.step[..]).ok().and_then(|request| request.step);
     let step = step.ok_or_else(|| invalid("this node does not know the backup step; upgrade it"))?;
     let partition = PartitionId { topic: TopicId(body.topic_id), partition: body.partition };
-    Ok(Admitted::Partition(partition, PartitionRequest::Archive(Box::new(step))))
+    let to_coordinator = |request| PartitionRequest::Service(ServiceRequest::Transaction(Box::new(request)));
+    let request = match step {
+        Step::PauseCommits(pause) => to_coordinator(TransactionRequest::Pause(pause)),
+        Step::ResumeCommits(round) => to_coordinator(TransactionRequest::Resume(round)),
+        step => PartitionRequest::Archive(Box::new(step)),
+    };
+    Ok(Admitted::Partition(partition, request))
 }

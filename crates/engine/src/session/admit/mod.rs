@@ -17,6 +17,7 @@ use crate::service::cache::admission as cache;
 use crate::service::group::admission as group;
 use crate::service::queue::admission as queue;
 use crate::service::stream::admission as stream;
+use crate::service::transaction::admission as transaction;
 
 pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> Result<Admitted<'r>, Error> {
     if admission.source == Source::Gateway && !Properties::of(request).is_forwarded {
@@ -154,6 +155,10 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::DeleteOffsets(body) => group::delete_offsets(admission, body)?,
         Request::ClassicGroup(body) => group::classic(admission, body)?,
         Request::ConsumerHeartbeat(body) => group::consumer_heartbeat(admission, body)?,
+        Request::ChangeTransaction(body) => transaction::change(admission, body)?,
+        Request::ListTransactions(body) => transaction::list(admission, body)?,
+        Request::MarkTransaction(body) => transaction::mark(admission, body)?,
+        Request::ListProducers(body) => transaction::list_producers(admission, body)?,
         Request::Cache(body) => cache::execute(admission, body)?,
         Request::CacheTransaction(body) => cache::transact(admission, body)?,
         Request::ScanCache(body) => cache::scan(admission, body)?,

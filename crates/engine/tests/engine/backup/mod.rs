@@ -190,14 +190,21 @@ impl Brokers {
     /// From the log start to the high watermark.
     fn bounds(&mut self, partition: (&str, u32)) -> Range<u64> {
         let topic_id = self.topology(partition.0).topic_id;
-        let request = proto::ListOffsets { topic_id, partition: partition.1, timestamp_ms: None };
+        let request = proto::ListOffsets { topic_id, partition: partition.1, timestamp_ms: None, ..Default::default() };
         let listed: proto::ListOffsetsOk = self.call(partition, &request).unwrap();
         listed.earliest_offset..listed.high_watermark
     }
 
     fn fetch_request(&mut self, partition: (&str, u32), offset: u64) -> proto::Fetch {
         let topic_id = self.topology(partition.0).topic_id;
-        proto::Fetch { topic_id, partition: partition.1, offset, max_bytes: 1 << 20, max_wait_ms: 0 }
+        proto::Fetch {
+            topic_id,
+            partition: partition.1,
+            offset,
+            max_bytes: 1 << 20,
+            max_wait_ms: 0,
+            ..Default::default()
+        }
     }
 
     /// The error of one attempt at a fetch.

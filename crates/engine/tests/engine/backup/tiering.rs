@@ -53,8 +53,12 @@ fn every_kind_of_read_reaches_evicted_records() {
             let by_time = subscribed_offsets(&mut brokers, topic_id, At::TimestampMs(TIMESTAMP_MS + 33));
             assert_eq!(by_time, Vec::from_iter(33..RECORDS));
             for (after_ms, offset) in [(-5, Some(0)), (17, Some(17)), (1_000, None)] {
-                let request =
-                    proto::ListOffsets { topic_id, partition: 0, timestamp_ms: Some(TIMESTAMP_MS + after_ms) };
+                let request = proto::ListOffsets {
+                    topic_id,
+                    partition: 0,
+                    timestamp_ms: Some(TIMESTAMP_MS + after_ms),
+                    ..Default::default()
+                };
                 assert_eq!(brokers.call::<_, proto::ListOffsetsOk>(ORDERS, &request).unwrap().offset, offset);
             }
             let by_content = proto::SearchQuery { contains: "<17>".into(), ..Default::default() };

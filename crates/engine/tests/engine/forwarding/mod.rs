@@ -126,7 +126,14 @@ impl Deployment {
     }
 
     fn fetch(&self, max_wait_ms: u32) -> proto::Fetch {
-        proto::Fetch { topic_id: self.topic, partition: self.partition, offset: 0, max_bytes: 1 << 20, max_wait_ms }
+        proto::Fetch {
+            topic_id: self.topic,
+            partition: self.partition,
+            offset: 0,
+            max_bytes: 1 << 20,
+            max_wait_ms,
+            ..Default::default()
+        }
     }
 
     /// The partition's records, read through the gateway.

@@ -31,7 +31,8 @@ fn every_partition_request_works_through_a_gateway_with_other_shard_counts() {
         assert_eq!((cursor.offset, cursors.cursors.len(), deleted.existed), (Some(1), 1, true));
 
         let _: proto::PurgeOk = d.ask(&proto::Purge { topic_id, partition, before: Some(1) });
-        let offsets: proto::ListOffsetsOk = d.ask(&proto::ListOffsets { topic_id, partition, timestamp_ms: None });
+        let offsets: proto::ListOffsetsOk =
+            d.ask(&proto::ListOffsets { topic_id, partition, timestamp_ms: None, ..Default::default() });
         assert_eq!((offsets.earliest_offset, offsets.high_watermark), (1, 2));
     }
     assert_eq!(d.cluster.forward.receivers_of::<proto::ForwardedSession>().len(), 2, "one per owner");

@@ -172,6 +172,7 @@ impl Group {
             instance: member.instance,
             epoch: member.epoch,
             offsets: offsets.iter().map(offset).collect(),
+            ..Default::default()
         }
     }
 

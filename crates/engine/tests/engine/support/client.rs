@@ -225,7 +225,8 @@ impl Node {
         let mut offset = from;
         let mut records = Vec::new();
         loop {
-            let fetch = proto::Fetch { topic_id, partition, offset, max_bytes: 1 << 20, max_wait_ms: 0 };
+            let fetch =
+                proto::Fetch { topic_id, partition, offset, max_bytes: 1 << 20, max_wait_ms: 0, ..Default::default() };
             let id = self.send(connection, &fetch, Bytes::new());
             self.run();
             let frame = self.answer(connection, id).expect("an answer").unwrap();

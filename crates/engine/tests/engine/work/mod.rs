@@ -393,7 +393,12 @@ impl Queue {
 
     /// The earliest retained offset.
     fn earliest(&mut self) -> u64 {
-        let request = proto::ListOffsets { topic_id: self.topic, partition: self.partition, timestamp_ms: None };
+        let request = proto::ListOffsets {
+            topic_id: self.topic,
+            partition: self.partition,
+            timestamp_ms: None,
+            ..Default::default()
+        };
         self.call::<_, proto::ListOffsetsOk>(&request).unwrap().earliest_offset
     }
 

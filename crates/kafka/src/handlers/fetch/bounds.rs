@@ -52,8 +52,12 @@ impl Lookups {
                 if let Ok(topic) = slots.source(key.0).topic
                     && !self.late.contains_key(&key)
                 {
-                    let request =
-                        proto::ListOffsets { topic_id: topic.id, partition: key.1 as u32, timestamp_ms: None };
+                    let request = proto::ListOffsets {
+                        topic_id: topic.id,
+                        partition: key.1 as u32,
+                        timestamp_ms: None,
+                        ..Default::default()
+                    };
                     calls.entry(key).or_insert_with(|| cx.call(request));
                 }
             }

@@ -259,7 +259,14 @@ impl Slots {
     /// Starts a partition's read, or with a wait its long poll. Fails if its topic was not found.
     pub(super) fn read(&mut self, cx: &Cx, key: Key, max_bytes: u32, max_wait_ms: u32) -> Result<(), Code> {
         let (topic_id, slot) = (self.source(key.0).topic?.id, self.slot(key));
-        let fetch = proto::Fetch { topic_id, partition: key.1 as u32, offset: slot.offset, max_bytes, max_wait_ms };
+        let fetch = proto::Fetch {
+            topic_id,
+            partition: key.1 as u32,
+            offset: slot.offset,
+            max_bytes,
+            max_wait_ms,
+            ..Default::default()
+        };
         assert!(slot.read.is_none(), "a partition has one read at a time");
         let id = slot.read.insert(cx.call(fetch)).id();
         self.by_call.insert(id, key);

@@ -95,6 +95,7 @@ impl ClassicMember {
             instance: 0,
             epoch: generation,
             offsets,
+            ..Default::default()
         });
         self.in_flight = Some((Request::Commit { generation }, io.now));
     }

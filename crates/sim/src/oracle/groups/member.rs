@@ -151,7 +151,8 @@ impl Member {
         let offsets = vec![proto::GroupOffset { topic_id: topic.id.0, partition, offset, ..Default::default() }];
         record_event(io, GroupEvent::CommitSent { instance, partition, offset, epoch_seen_at });
         let ((topic_id, partition), group, member) = (coordinator(io), GROUP.into(), self.name.clone());
-        let request = proto::CommitOffsets { topic_id, partition, group, member, instance, epoch, offsets };
+        let request =
+            proto::CommitOffsets { topic_id, partition, group, member, instance, epoch, offsets, ..Default::default() };
         self.in_flight.insert(io.request(&request), (Request::Commit { offset }, io.now));
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Offsets and order stay. A batch that loses records keeps its frame, and consecutive batches that lose all of them
 //! share one *gap* frame. So frames stay contiguous, and each ends where an original batch did, on every replica. The
-//! last record of a pass always stays, so a reader always reaches the end of the log by reading a record.
+//! last record of a pass stays unless it is a marker or aborted, so only a log with transactions can end in a gap.
 //!
 //! A pass runs on a file worker, in small steps. The shard takes part only to swap a result in.
 
@@ -19,7 +19,7 @@ use lockgate_wire::{Offset, WallMs};
 
 use self::job::{Pass, Phase};
 pub use self::progress::Progress;
-pub use self::rule::Keep;
+pub use self::rule::{IsAborted, Keep};
 pub(super) use self::swap::Interrupted;
 use super::summary::Segment;
 use super::{Maintenance, Position, SegmentError, Segments};

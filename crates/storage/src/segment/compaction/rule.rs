@@ -1,14 +1,18 @@
 //! Which records a pass keeps.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use lockgate_wire::Offset;
-use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, RecordRef, Retained, dense_runs, find_record, retain};
+use lockgate_wire::batch::{BatchHeader, MAX_DECOMPRESSED_BYTES, RecordRef, Retained, dense_runs, find_record, retain};
 
 use super::Progress;
 use super::key_map::KeyMap;
 use crate::disk::Disk;
 use crate::segment::StoredBatch;
+
+/// Whether the batch with this header, at this offset, belongs to an aborted transaction.
+pub type IsAborted = Arc<dyn Fn(&BatchHeader, Offset) -> bool + Send + Sync>;
 
 /// The records that are still needed.
 pub enum Keep {
@@ -18,6 +22,8 @@ pub enum Keep {
         tombstones_from: Offset,
         /// The key map's memory. A pass that fills it leaves the rest to the next.
         map_bytes: usize,
+        /// Aborted batches and markers supersede nothing, and are removed. The pass must cover no open transaction.
+        is_aborted: Option<IsAborted>,
     },
     /// The function says whether a range has a needed offset.
     Offsets(Box<dyn Fn(Range<u64>) -> bool + Send>),
@@ -60,10 +66,18 @@ impl Rule {
         matches!(self.keep, Keep::LastPerKey { .. }) && offsets.end > self.dirty && offsets.start < self.progress.clean
     }
 
+    /// Whether it is a marker or aborted.
+    fn is_void(&self, stored: &StoredBatch) -> bool {
+        let Keep::LastPerKey { is_aborted: Some(is_aborted), .. } = &self.keep else { return false };
+        BatchHeader::parse(&stored.batch)
+            .is_ok_and(|header| header.is_marker() || is_aborted(&header, stored.base_offset))
+    }
+
     /// Maps a batch's keys. The pass ends where the map is full.
     pub(super) fn map(&mut self, disk: &dyn Disk, stored: &StoredBatch) {
         // Readers cannot decode a batch with a malformed record, so it supersedes nothing.
         if !self.maps(stored.base_offset..stored.end_offset())
+            || self.is_void(stored)
             || find_record(&stored.batch, &mut { MAX_DECOMPRESSED_BYTES }, |_| None::<()>).is_err()
         {
             return;
@@ -81,6 +95,7 @@ impl Rule {
     pub(super) fn apply(&mut self, disk: &dyn Disk, stored: &StoredBatch) -> Retained {
         let offsets = stored.base_offset.0..stored.end_offset().0;
         if stored.is_gap()
+            || self.is_void(stored)
             || matches!(&self.keep, Keep::Offsets(has) if !offsets.contains(&self.last) && !has(offsets.clone()))
         {
             return Retained::None;

@@ -35,7 +35,7 @@ impl<D: Disk> Log<D> {
 
     /// Runs a pass up to its first error.
     fn compact(&mut self, tombstones_from: u64) -> Option<SegmentError> {
-        let keep = Keep::LastPerKey { tombstones_from: Offset(tombstones_from), map_bytes: 0 };
+        let keep = Keep::LastPerKey { tombstones_from: Offset(tombstones_from), map_bytes: 0, is_aborted: None };
         let pass = Compaction::start(&self.segments, self.segments.end_offset(), keep, u64::MAX);
         loop {
             pass.next_step(&mut self.segments).unwrap().execute(&self.disk).unwrap();

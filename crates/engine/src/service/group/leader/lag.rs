@@ -63,7 +63,7 @@ impl LagMeter {
     pub(super) fn responded(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {
         let Some((partition, offset)) = self.in_flight.remove(&ticket) else { return };
         if let Ok(Response::MeasureLag(found)) = outcome {
-            self.bounds.insert(partition, found.earliest_offset..found.high_watermark);
+            self.bounds.insert(partition, found.earliest_offset..found.records_end.unwrap_or(found.high_watermark));
             let position = (partition, offset.max(found.earliest_offset));
             self.ages.extend(found.age_ms.map(|age_ms| (position, (age_ms, cx.now()))));
         }

@@ -111,12 +111,12 @@ impl Coordinator {
                 return self.visit(cx, &name, Kind::Consumer).consumer_heartbeat(cx, &name, &access, origin, &beat);
             }
             GroupOp::DeleteOffsets(topics) => Action::DeleteOffsets(Partitions { topics }),
-            GroupOp::Commit { member, instance, epoch, mut offsets } => {
+            GroupOp::Commit { member, instance, epoch, mut offsets, producer } => {
                 if let Some(Protocol::Classic(roster)) = self.rosters.get(&name).map(|group| &group.protocol) {
                     roster.check_commit(cx, &member, epoch)?;
                 }
                 offsets.iter_mut().for_each(|offset| offset.committed_ms = cx.time);
-                Action::Commit(Commit { member, instance, epoch, offsets })
+                Action::Commit(Commit { member, instance, epoch, offsets, producer })
             }
             GroupOp::Delete => Action::Delete(()),
         };

@@ -9,6 +9,7 @@ use lockgate_wire::proto::{self, GroupState};
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
 
 use super::consumer::elect_assignor;
+use crate::api::topic_partitions;
 use crate::service::group::state::{Group, Groups, Member, not_found};
 
 /// The metadata strings in one description. Further offsets are listed without theirs, so that it fits a frame.
@@ -97,8 +98,11 @@ pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usi
 }
 
 pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Result<proto::DescribeGroupOk, Error> {
-    let group = groups.get(name).ok_or_else(|| not_found(name))?;
-    let topics = topics_of(group);
+    // A reader has to learn of a transaction's offsets even if they are the group's first.
+    let (unstable, unborn) = (Vec::from_iter(groups.pending.partitions_of(name)), Group::default());
+    let group = groups.get(name).or((!unstable.is_empty()).then_some(&unborn)).ok_or_else(|| not_found(name))?;
+    let mut topics = topics_of(group);
+    topics.extend(unstable.iter().map(|id| id.topic.0));
     access.check(Action::View, name, &topics)?;
     let named = topics.into_iter().filter_map(|id| Some((id, access.view.topic(TopicId(id))?.name.clone())));
     let topic_names: BTreeMap<u64, String> = named.collect();
@@ -126,6 +130,7 @@ pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Resu
         offsets,
         negative_offsets,
         topic_names,
+        unstable: topic_partitions(&unstable),
     })
 }
 

@@ -103,7 +103,7 @@ impl<'a, 'b> Round<'a, 'b> {
     fn index(&mut self) {
         let group = &mut *self.group;
         let limit = if group.is_ordered() { group.expansion.limit(self.cx) } else { u64::MAX };
-        let (end, cache) = (limit.min(self.cx.end()), Records::capacity(self.cx.env));
+        let (end, cache) = (limit.min(self.cx.stable_end()), Records::capacity(self.cx.env));
         let (mut ready, mut blocked) = (group.backlog.ready.len(), group.backlog.blocked.len());
         loop {
             let group = &mut *self.group;

@@ -94,7 +94,7 @@ impl Dispatcher {
             backlog,
             members,
             changes: Changes::default(),
-            horizon: Horizon::new(ledger.progress.horizon, cx.end(), cx.now()),
+            horizon: Horizon::new(ledger.progress.horizon, cx.stable_end(), cx.now()),
             expansion: Expansion::default(),
             dead_letters: DeadLetters::default(),
             head: None,
@@ -186,7 +186,7 @@ impl Dispatcher {
         } else {
             self.backlog.requeue(released);
         }
-        let (earliest_offset, high_watermark, leader_epoch) = (cx.log.start().0, cx.end(), cx.term.0 as u32);
+        let (earliest_offset, high_watermark, leader_epoch) = (cx.log.start().0, cx.stable_end(), cx.term.0 as u32);
         cx.outbox
             .respond(origin, proto::SubscribeOk { next_offset: tag, earliest_offset, high_watermark, leader_epoch });
         Ok(())
@@ -296,7 +296,7 @@ impl Dispatcher {
 
     fn discard(&mut self, cx: &mut Leader<'_>, origin: Origin, offsets: Option<BTreeSet<u64>>) -> Result<(), Error> {
         cx.check_space()?;
-        let (ledger, start, end) = (cx.state.work.of(self.id), self.backlog.start, cx.end());
+        let (ledger, start, end) = (cx.state.work.of(self.id), self.backlog.start, cx.stable_end());
         let discarded = if let Some(offsets) = offsets {
             self.drop_messages(cx, offsets)
         } else {
@@ -310,7 +310,7 @@ impl Dispatcher {
     /// Returns how many were unsettled.
     fn drop_messages(&mut self, cx: &Leader<'_>, mut offsets: BTreeSet<u64>) -> u64 {
         offsets.retain(|offset| {
-            (self.backlog.start..cx.end()).contains(offset) && cx.state.work.of(self.id).is_unsettled(*offset)
+            (self.backlog.start..cx.stable_end()).contains(offset) && cx.state.work.of(self.id).is_unsettled(*offset)
         });
         self.members.revoke(|offset| offsets.contains(&offset));
         for offset in &offsets {

@@ -62,7 +62,7 @@ impl Expansion {
 
     /// Sends the next poll. Returns when to call again.
     pub(super) fn run(&mut self, cx: &mut Leader<'_>, group: &str, backlog: &Backlog) -> Option<MonoTime> {
-        let is_stopped = (self.limit(cx)..cx.end()).contains(&backlog.indexed);
+        let is_stopped = (self.limit(cx)..cx.stable_end()).contains(&backlog.indexed);
         if let Some(growth) =
             cx.topic.growths.get(self.entered).filter(|growth| is_stopped && !growth.fences.is_empty())
         {

@@ -49,7 +49,7 @@ impl Grant {
                 let body = proto::Deliver {
                     subscription_id: subscription.0,
                     next_offset,
-                    high_watermark: cx.end(),
+                    high_watermark: cx.stable_end(),
                     append_time_ms: vec![append_time],
                     partitioning_version: cx.topic.partitioning_version,
                     leases: Some(leases),

@@ -56,7 +56,7 @@ impl Batch {
         self.records.get(self.records.partition_point(|(at, _)| at.0 < offset))
     }
 
-    /// For an offset without a record: the end of what compaction has removed, unless the batch is malformed.
+    /// For an offset without a record: the end of the gap, unless the batch is malformed.
     pub(super) fn gap_end(&self, offset: u64) -> Option<u64> {
         (!self.is_malformed).then(|| self.first_from(offset).map_or(self.end, |(at, _)| at.0))
     }
@@ -168,8 +168,8 @@ impl Records {
             cursor.read_bytes = CATCH_UP_BYTES_MIN;
         }
         cursor.scan.read_at_once(cursor.read_bytes);
-        match cursor.scan.poll(cx.log) {
-            Found::Batches => cursor.scan.take(cx.log, 0).pop(),
+        match cursor.scan.poll_stable(cx.log) {
+            Found::Batches => cursor.scan.take_or_gap(cx.log),
             Found::Read(op) => {
                 cx.outbox.metrics.cold_reads += 1;
                 cursor.read_bytes = (cursor.read_bytes * 2).min(max.max(CATCH_UP_BYTES_MIN));

@@ -137,7 +137,7 @@ impl Request {
         for _ in 0..batches.max_messages() {
             let Some(&offset) = self.offsets.first() else { break };
             let mut message = None;
-            if (backlog.start..cx.end()).contains(&offset)
+            if (backlog.start..cx.stable_end()).contains(&offset)
                 && cx.state.work.of(group).is_unsettled(offset)
                 && !backlog.taken.contains(offset)
             {

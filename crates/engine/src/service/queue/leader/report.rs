@@ -42,7 +42,8 @@ impl Arrivals {
 pub(super) fn gauges(group: &Dispatcher, state: &State) -> WorkGauges {
     let Backlog { start, delayed, blocked, taken, dead, .. } = &group.backlog;
     let (delayed, blocked, dead) = (delayed.len(), blocked.len(), dead.len());
-    let unsettled = state.work.of(group.id).unsettled(*start, state.next_offset.0);
+    let stable_end = state.stream.transactions.first_open().unwrap_or(state.next_offset);
+    let unsettled = state.work.of(group.id).unsettled(*start, stable_end.0.max(*start));
     let ready = unsettled.saturating_sub(delayed + blocked + dead + taken.len());
     WorkGauges { ready, delayed, leased: taken.len(), blocked, dead, members: group.members.len() as u64 }
 }
@@ -50,7 +51,7 @@ pub(super) fn gauges(group: &Dispatcher, state: &State) -> WorkGauges {
 pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::DescribeWorkOk {
     let WorkGauges { ready, delayed, leased, blocked, dead, members } = gauges(group, cx.state);
     let (ledger, backlog) = (cx.state.work.of(group.id), &group.backlog);
-    let first_unsettled = ledger.next_unsettled(0).min(cx.end());
+    let first_unsettled = ledger.next_unsettled(0).min(cx.stable_end());
     let between = |from: i64, to: i64| to.saturating_sub(from).max(0).cast_unsigned();
     let oldest =
         group.arrivals.times.range(..=first_unsettled).next_back().filter(|_| first_unsettled < backlog.indexed);
@@ -61,7 +62,7 @@ pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) ->
         blocked,
         dead,
         first_unsettled,
-        high_watermark: cx.end(),
+        high_watermark: cx.stable_end(),
         members: members as u32,
         acked: ledger.progress.acked,
         dead_lettered: ledger.progress.dead_lettered,
@@ -92,7 +93,7 @@ pub(super) fn sample(group: &mut Dispatcher, cx: &Leader<'_>) -> QueueDepth {
 /// The texts have no counts, so that those of all partitions can be merged.
 fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
     let Dispatcher { backlog, members, config, is_paused, .. } = group;
-    let (first, has_unindexed) = (backlog.ready.min(), backlog.indexed < cx.end());
+    let (first, has_unindexed) = (backlog.ready.min(), backlog.indexed < cx.stable_end());
     let has_workers = members.len() > 0;
     let is_isolated = first.is_some_and(|offset| backlog.isolation.messages.contains(offset));
     let is_unserved = first.is_some() && !is_paused && members.next(config.exclusive, is_isolated, None).is_none();
@@ -113,7 +114,7 @@ fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
 }
 
 pub(super) fn list(group: &Dispatcher, cx: &Leader<'_>, from: u64, limit: usize) -> proto::ListMessagesOk {
-    let (ledger, end) = (cx.state.work.of(group.id), cx.end());
+    let (ledger, end) = (cx.state.work.of(group.id), cx.stable_end());
     let first = ledger.next_unsettled(from.clamp(group.backlog.start.min(end), end));
     let offsets = std::iter::successors(Some(first), |offset| Some(ledger.next_unsettled(offset + 1)));
     let mut offsets = offsets.take_while(|offset| *offset < end);

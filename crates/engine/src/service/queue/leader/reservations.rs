@@ -53,7 +53,7 @@ pub(super) struct Reservations {
 impl Reservations {
     pub(super) fn inherit(cx: &Leader<'_>, ledger: &Ledger) -> Self {
         let expires = cx.now().plus_ms(cx.env.node.limits.silence_grace_ms());
-        let inherit = |end: u64| Inherited { end: end.min(cx.end()), expires, next_tag: None };
+        let inherit = |end: u64| Inherited { end: end.min(cx.stable_end()), expires, next_tag: None };
         let inherited = ledger.reservations.iter().map(|(member, end)| (*member, inherit(*end))).collect();
         Self { inherited, ..Self::default() }
     }

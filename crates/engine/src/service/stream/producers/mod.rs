@@ -247,12 +247,9 @@ impl Producers {
         self.by_age.iter().nth(last_to_go).map(|(seen, _)| WallMs(seen.0.saturating_add(1)))
     }
 
-    /// Applies an expiry: removes the producers last seen before this partition time.
-    pub(crate) fn expire(&mut self, before: WallMs) {
-        while let Some(&(seen, id)) = self.by_age.first()
-            && seen < before
-        {
-            self.by_age.remove(&(seen, id));
+    /// Applies an expiry: removes the producers last seen before this partition time, unless they have to stay.
+    pub(crate) fn expire(&mut self, before: WallMs, stays: impl Fn(ProducerId) -> bool) {
+        for (_, id) in self.by_age.extract_if(..(before, ProducerId(i64::MIN)), |(_, id)| !stays(*id)) {
             self.applied.remove(&id);
         }
     }
@@ -263,12 +260,20 @@ impl Producers {
     }
 
     /// Applies an eviction.
-    pub(crate) fn evict(&mut self, before: WallMs, below: ProducerId) {
-        for (seen, id) in self.evictable(before, below).collect::<Vec<_>>() {
+    pub(crate) fn evict(&mut self, before: WallMs, below: ProducerId, stays: impl Fn(ProducerId) -> bool) {
+        for (seen, id) in self.evictable(before, below).filter(|(_, id)| !stays(*id)).collect::<Vec<_>>() {
             self.by_age.remove(&(seen, id));
             self.applied.remove(&id);
             self.evicted_up_to = self.evicted_up_to.max(Some(id));
         }
+    }
+
+    pub(super) fn get(&self, id: ProducerId) -> Option<&Applied> {
+        self.applied.get(&id)
+    }
+
+    pub(super) fn ids_after(&self, id: ProducerId) -> impl Iterator<Item = ProducerId> {
+        self.applied.after(&id).map(|(id, _)| *id)
     }
 
     /// Restores one from a checkpoint.

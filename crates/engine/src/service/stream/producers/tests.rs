@@ -71,7 +71,7 @@ fn a_producer_that_expired_while_its_next_batch_waited_is_unknown_when_that_is_r
     let mut producers = Producers::default();
     producers.apply(&producer(0), remembered(0, 0, 0, 0));
     producers.take(&producer(1), 1, Serial(0));
-    producers.expire(WallMs(1));
+    producers.expire(WallMs(1), |_| false);
     producers.untake_from(Serial(0));
     assert_eq!(kind(producers.check(&producer(1), 1, 10)).0, ErrorKind::ProducerUnknown);
 }
@@ -106,7 +106,7 @@ fn the_silent_are_forgotten_by_the_time_of_the_log() {
         producers.apply(&at, remembered(0, 0, 0, time));
     }
     assert_eq!(producers.oldest(), Some(WallMs(20)));
-    producers.expire(WallMs(30));
+    producers.expire(WallMs(30), |_| false);
     assert_eq!(producers.frozen().map(|(id, _)| id.0).collect::<Vec<_>>(), [1, 3]);
 }
 

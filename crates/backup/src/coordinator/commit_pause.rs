@@ -1,0 +1,63 @@
+//! Keeps a point from splitting a Kafka transaction.
+//!
+//! No transaction may commit while the partitions freeze. Each then knows which of its transactions belong to the point,
+//! and a restore aborts all others. The pause is brief and ends by itself, so the coordinators' counts of commits are
+//! compared afterwards.
+
+use std::cell::Cell;
+
+use lockgate_catalog::features::TRANSACTIONS;
+use lockgate_wire::group::{GROUPS_PARTITIONS, GROUPS_TOPIC};
+use lockgate_wire::{Error, ErrorKind, PartitionId};
+
+use super::port::{Port, concurrently};
+use crate::step::{PauseCommits, Step};
+
+/// The longest pause. It doubles after a round for which it was too short.
+const PAUSE_MS: u64 = 1_000;
+const PAUSE_MS_MAX: u64 = 4_000;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct CommitPause {
+    missed_ms: u64,
+}
+
+impl CommitPause {
+    /// Runs `freeze`, and fails if a transaction may have committed meanwhile.
+    pub(super) async fn around(
+        &mut self,
+        port: &Port,
+        round: u64,
+        freeze: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Error> {
+        let max_ms = (2 * self.missed_ms).clamp(PAUSE_MS, PAUSE_MS_MAX);
+        let before = count_commits(port, Step::PauseCommits(PauseCommits { round, max_ms })).await?;
+        if before.is_some() {
+            freeze.await?;
+        }
+        let after = count_commits(port, Step::ResumeCommits(round)).await?;
+        if before.is_some() && before == after {
+            self.missed_ms = 0;
+            return Ok(());
+        }
+        self.missed_ms = max_ms;
+        let message = format!("the partitions did not respond within a pause of {max_ms} ms in transaction commits");
+        Err(Error::new(ErrorKind::Recovering, message))
+    }
+}
+
+/// Sends the step to every coordinator, and sums their counts, none of which can fall.
+async fn count_commits(port: &Port, step: Step) -> Result<Option<u64>, Error> {
+    let (view, sum) = (port.view(), Cell::new(Some(0_u64)));
+    let is_enabled = view.has_features(TRANSACTIONS) || view.nodes.len() <= 1;
+    if let Some(topic) = view.topic_by_name(GROUPS_TOPIC).filter(|_| is_enabled) {
+        let count = async |partition| {
+            let report = port.step(PartitionId { topic: topic.id, partition }, step.clone()).await?;
+            sum.set(sum.get().zip(report.and_then(|report| report.commits)).map(|(sum, commits)| sum + commits));
+            Ok(())
+        };
+        concurrently(GROUPS_PARTITIONS as usize, (0..GROUPS_PARTITIONS).map(&count)).await?;
+    }
+    Ok(sum.get())
+}

@@ -1,0 +1,116 @@
+//! Delivers one mark to a transaction's partitions, and repeats it until each has committed it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_wire::proto::{MarkTransaction, TransactionMark, TransactionState};
+use lockgate_wire::{Error, MonoTime, PartitionId};
+
+use super::state::Record;
+use crate::api::Outcome;
+use crate::runtime::Ticket;
+use crate::service::leader::Leader;
+
+/// Per transaction.
+const MAX_IN_FLIGHT: usize = 256;
+/// The pause after a failure doubles from this.
+const RETRY_MS: u64 = 10;
+const RETRY_MS_MAX: u64 = 500;
+
+/// The mark that an unfinished transaction's partitions need.
+pub(super) fn mark_of(id: &str, record: &Record) -> TransactionMark {
+    let commits = record.is_ending().then(|| record.state() == TransactionState::Committing);
+    TransactionMark {
+        id: id.to_owned(),
+        producer_id: record.writer.id,
+        epoch: record.writer.epoch + i32::from(record.writer != record.producer),
+        number: record.number,
+        commits,
+        timeout_ms: record.timeout_ms,
+    }
+}
+
+pub(super) fn send(cx: &mut Leader<'_>, to: PartitionId, mark: TransactionMark) -> Ticket {
+    let request = MarkTransaction { topic_id: to.topic.0, partition: to.partition, mark: Some(mark) };
+    cx.outbox.leader_rpc.send(cx.env.now.mono, (cx.id, to), request.into())
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Marks {
+    pub(super) mark: TransactionMark,
+    confirmed: BTreeSet<PartitionId>,
+    /// Those that are wanted and not confirmed. Each is also unsent, in flight or failed.
+    pending: BTreeSet<PartitionId>,
+    unsent: Vec<PartitionId>,
+    in_flight: BTreeMap<Ticket, PartitionId>,
+    failed: Vec<PartitionId>,
+    retry_at: MonoTime,
+    retry_ms: u64,
+    /// The last failure of a pending partition.
+    pub(super) error: Option<(PartitionId, Error)>,
+}
+
+impl Marks {
+    pub(super) fn new(mark: TransactionMark) -> Self {
+        Self { mark, ..Self::default() }
+    }
+
+    pub(super) fn want(&mut self, partitions: &BTreeSet<PartitionId>) {
+        let is_new = |id: &PartitionId| !self.confirmed.contains(id) && self.pending.insert(*id);
+        self.unsent.extend(partitions.iter().copied().filter(is_new));
+    }
+
+    pub(super) fn has_reached(&self, partition: &PartitionId) -> bool {
+        self.confirmed.contains(partition)
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Stops repeating the mark, until it is wanted again.
+    pub(super) fn give_up(&mut self) {
+        self.failed.drain(..).for_each(|id| _ = self.pending.remove(&id));
+        self.error = None;
+    }
+
+    /// Sends what is due, and reports each request's ticket.
+    pub(super) fn run(&mut self, cx: &mut Leader<'_>, mut sent: impl FnMut(Ticket)) {
+        if self.retry_at <= cx.now() {
+            self.unsent.append(&mut self.failed);
+        }
+        while self.in_flight.len() < MAX_IN_FLIGHT
+            && let Some(to) = self.unsent.pop()
+        {
+            if cx.env.view.deleted_topics().contains(to.topic.0) {
+                self.confirm(to);
+            } else {
+                let ticket = send(cx, to, self.mark.clone());
+                self.in_flight.insert(ticket, to);
+                sent(ticket);
+            }
+        }
+    }
+
+    /// The ticket may be of an earlier mark.
+    pub(super) fn responded(&mut self, now: MonoTime, ticket: Ticket, outcome: &Outcome) {
+        let Some(partition) = self.in_flight.remove(&ticket) else { return };
+        let Err(error) = outcome else { return self.confirm(partition) };
+        if self.failed.is_empty() {
+            self.retry_ms = (2 * self.retry_ms).clamp(RETRY_MS, RETRY_MS_MAX);
+            self.retry_at = now.plus_ms(self.retry_ms);
+        }
+        self.failed.push(partition);
+        self.error = Some((partition, error.clone()));
+    }
+
+    fn confirm(&mut self, partition: PartitionId) {
+        self.pending.remove(&partition);
+        self.confirmed.insert(partition);
+        self.error.take_if(|(failed, _)| *failed == partition);
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        (!self.failed.is_empty()).then_some(self.retry_at)
+    }
+}

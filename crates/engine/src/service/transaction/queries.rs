@@ -1,0 +1,78 @@
+//! What a coordinator reports about its transactional ids, and to whom.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::access::{Action, Principal};
+use lockgate_wire::{PartitionId, proto};
+
+use super::state::Transaction;
+use super::task::Task;
+use crate::api::{TransactionListing, topic_partitions};
+use crate::service::leader::Leader;
+
+/// The ids that one page examines.
+const MAX_EXAMINED: usize = 20_000;
+
+pub(super) fn may_view(principal: Option<&Principal>, id: &str) -> bool {
+    principal.is_none_or(|own| own.may_on_transaction(Action::View, id) || own.may_on_cluster(Action::View))
+}
+
+pub(super) fn list(
+    cx: &Leader<'_>,
+    tasks: &BTreeMap<String, Task>,
+    TransactionListing { after, limit, only_unfinished, principal }: &TransactionListing,
+) -> proto::ListTransactionsOk {
+    let (mut page, mut ids) = (proto::ListTransactionsOk::default(), cx.state.transactions.by_id.after(after.as_str()));
+    // The cursor reveals its id, so it can only be a visible one.
+    let mut examined = 0;
+    while let Some((id, stored)) = ids.next() {
+        examined += 1;
+        if !may_view(principal.as_deref(), id) {
+            continue;
+        }
+        if !only_unfinished || tasks.get(id).is_some_and(|task| task.current(stored.record).is_unfinished()) {
+            page.transactions.push(describe(cx, id, stored, tasks.get(id)).0);
+        }
+        if page.transactions.len() >= *limit || examined >= MAX_EXAMINED {
+            page.next = ids.next().map_or(String::new(), |_| id.clone());
+            break;
+        }
+    }
+    page
+}
+
+/// The id with its partitions, if it exists.
+pub(super) fn look_up(cx: &Leader<'_>, id: &str, task: Option<&Task>) -> proto::ListTransactionsOk {
+    let found = cx.state.transactions.get(id).map(|stored| {
+        let (info, partitions) = describe(cx, id, stored, task);
+        proto::TransactionInfo { partitions: topic_partitions(&partitions), ..info }
+    });
+    proto::ListTransactionsOk { transactions: found.into_iter().collect(), next: String::new() }
+}
+
+fn describe(
+    cx: &Leader<'_>,
+    id: &str,
+    stored: &Transaction,
+    task: Option<&Task>,
+) -> (proto::TransactionInfo, Vec<PartitionId>) {
+    let record = task.map_or(stored.record, |task| task.current(stored.record));
+    let marks = task.and_then(|task| task.marks.as_ref()).filter(|marks| marks.mark.commits.is_some());
+    let is_unfinished = |id: &PartitionId| marks.is_none_or(|marks| !marks.has_reached(id));
+    let partitions: Vec<PartitionId> = stored.partitions.iter().copied().filter(is_unfinished).collect();
+    let error = marks.and_then(|marks| marks.error.as_ref());
+    let age_ms = if record.is_unfinished() { cx.time.saturating_sub(record.started_ms).max(0) } else { 0 };
+    let info = proto::TransactionInfo {
+        id: id.to_owned(),
+        producer: Some(record.producer),
+        state: record.state,
+        timeout_ms: record.timeout_ms,
+        number: record.number,
+        started_ms: record.started_ms,
+        age_ms: age_ms.cast_unsigned(),
+        partition_count: partitions.len() as u32,
+        partitions: Vec::new(),
+        error: error.map_or(String::new(), |(id, error)| format!("partition {id}: {}", error.message)),
+    };
+    (info, partitions)
+}

@@ -1,0 +1,102 @@
+//! Routes the requests between partitions' leaders. If two nodes have no link, a third one relays.
+
+use lockgate_catalog::features::TRANSACTIONS;
+use lockgate_catalog::view::CATALOG;
+use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, FrameKind, NodeId, Op, OutFrame, PartitionId, proto};
+
+use super::Shard;
+use crate::admission::{Admission, Admitted, Identity, Source};
+use crate::api::mesh::Message;
+use crate::api::{Origin, Outcome, Reply, ReplyTo, Request, native};
+use crate::config::placement::shard_of;
+use crate::runtime::{Requester, Ticket};
+use crate::session::admit;
+
+impl Shard {
+    pub(super) fn route_leader_rpcs(&mut self) {
+        while let Some(ticket) = self.outbox.leader_rpc.overdue(self.env.now.mono) {
+            self.rpc_done(ticket, Err(Error::new(ErrorKind::OutcomeUnknown, "its leader did not respond in time")));
+        }
+        for (ticket, partition, request) in self.outbox.leader_rpc.take_unrouted() {
+            match self.view.assignment(partition).and_then(|assignment| self.router.leader(assignment)) {
+                Some(leader) if leader != self.env.node.node && self.peers.is_some() => {
+                    self.send_rpc(ticket, leader, &request);
+                }
+                Some(_) => self.serve_rpc(ReplyTo::LeaderRpc, ticket.0, Ok(request), false),
+                None => {
+                    let message = format!("partition {partition} has no leader");
+                    self.rpc_done(ticket, Err(Error::new(ErrorKind::LeaderUnknown, message)));
+                }
+            }
+        }
+    }
+
+    fn send_rpc(&mut self, ticket: Ticket, leader: NodeId, request: &Request) {
+        let via = self.relay_for(ticket, leader);
+        let (body, to) = (proto::AskLeader { relay: via.is_some() }, via.unwrap_or(leader));
+        let frame = OutFrame::new(FrameKind::Request, ticket.0, &body, request.encode(ticket.0).into_pieces());
+        if self.peers.as_mut().is_some_and(|peers| peers.send(&mut self.outbox, to, frame)) {
+            self.outbox.leader_rpc.sent_to(ticket, to);
+        } else {
+            self.rpc_done(ticket, Err(unreachable(leader)));
+        }
+    }
+
+    /// Successive requests take turns among the nodes, since some of those may lack the link too.
+    fn relay_for(&self, ticket: Ticket, leader: NodeId) -> Option<NodeId> {
+        let peers = self.peers.as_ref().filter(|peers| peers.shards_of(leader).is_none())?;
+        if !self.env.has_features(TRANSACTIONS) || self.outbox.leader_rpc.is_relayed(ticket) {
+            return None;
+        }
+        let others: Vec<NodeId> = self.view.nodes.keys().copied().filter(|node| peers.is_serving(*node)).collect();
+        others.get(ticket.0 as usize % others.len().max(1)).copied()
+    }
+
+    pub(super) fn rpc_from_peer(&mut self, link: ConnectionId, request_id: u64, frame: Frame, relay: bool) {
+        self.serve_rpc(ReplyTo::Peer(link), request_id, native::decode_request(frame).request, relay);
+    }
+
+    /// A broker acts with all permissions. They were checked when the dead-letter topic was set, or when the partition
+    /// was added to its transaction.
+    fn serve_rpc(&mut self, reply_to: ReplyTo, request_id: u64, request: Result<Request, Error>, relay: bool) {
+        let origin = Origin::new(self.env.shard, reply_to, request_id, Op::AskLeader.number());
+        let (view, node, time, identity) =
+            (&*self.view, &*self.env.node, self.env.now.wall, &mut Identity::anonymous());
+        let mut admission = Admission { view, node, identity, source: Source::Broker, time };
+        let admitted = request.and_then(|request| -> Result<(PartitionId, _, _), Error> {
+            let Admitted::Partition(partition, admitted) = admit(&mut admission, &request)? else {
+                return Err(Error::new(ErrorKind::Forbidden, "AskLeader carries only partition requests"));
+            };
+            Ok((partition, admitted, request))
+        });
+        match admitted {
+            Ok((to, _, request)) if relay => self.outbox.leader_rpc.relay(self.env.now.mono, origin, to, request),
+            Ok((partition, request, _)) => {
+                let shard = shard_of(partition, self.env.node.shards);
+                self.notify(shard, Message::Partition { origin, partition, request });
+            }
+            Err(error) => self.outbox.reject(origin, &error),
+        }
+    }
+
+    pub(super) fn rpc_done(&mut self, ticket: Ticket, outcome: Outcome) {
+        match (self.outbox.leader_rpc.complete(ticket), &mut self.metadata) {
+            (Some(Requester::Partition(CATALOG)), Some(metadata)) => metadata.backups.rpc_done(ticket, outcome),
+            (Some(Requester::Partition(from)), _) => self.replicas.with(from, |partition| {
+                partition.rpc_done(&self.env, &mut self.outbox, &mut self.raft, ticket, &outcome)
+            }),
+            (Some(Requester::Peer(origin)), _) => self.reply(Reply::Response { origin, outcome: Some(outcome) }),
+            (None, _) => {}
+        }
+    }
+
+    pub(super) fn fail_rpcs_to(&mut self, node: NodeId) {
+        for ticket in self.outbox.leader_rpc.in_flight_to(node) {
+            self.rpc_done(ticket, Err(unreachable(node)));
+        }
+    }
+}
+
+fn unreachable(node: NodeId) -> Error {
+    Error::new(ErrorKind::OutcomeUnknown, format!("its leader, node {node}, is unreachable"))
+}
