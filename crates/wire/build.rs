@@ -12,7 +12,13 @@ const SECRET: [&str; 7] = [
 ];
 
 /// Enums and oneofs that may gain variants.
-const OPEN_ENUMS: [&str; 5] = [".lockgate.Assignor", ".lockgate.ConsumerOutcome", ".lockgate.Isolation", ".lockgate.TransactionState", ".lockgate.ChangeTransaction.step"];
+const OPEN_ENUMS: [&str; 5] = [
+    ".lockgate.Assignor",
+    ".lockgate.ConsumerOutcome",
+    ".lockgate.Isolation",
+    ".lockgate.TransactionState",
+    ".lockgate.ChangeTransaction.step",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto/lockgate.proto");

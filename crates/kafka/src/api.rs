@@ -1,7 +1,7 @@
 //! The supported APIs and versions, request headers, and dispatch.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::name::MAX_CLIENT_ID_BYTES;
@@ -11,10 +11,10 @@ use crate::context::Cx;
 use crate::errors::{Code, Fatal, Result};
 use crate::handlers::{
     acls, configs, consumer_protocol, fetch, group_admin, group_offsets, membership, metadata, offsets, produce,
-    replicas, sasl, scram_users, topic_admin, unsupported,
+    replicas, sasl, scram_users, topic_admin, transactions, unsupported,
 };
 use crate::reader::{MAX_ANONYMOUS_ITEMS, Reader};
-use crate::response::{Body, encode};
+use crate::response::{Body, encode, text};
 use crate::topics;
 
 /// An API, and its lowest and highest version.
@@ -38,6 +38,14 @@ pub(crate) const APIS: &[(ApiKey, i16, i16)] = &[
     (ApiKey::DeleteTopics, 0, 6),
     (ApiKey::DeleteRecords, 0, 2),
     (ApiKey::InitProducerId, 0, 5),
+    (ApiKey::AddPartitionsToTxn, 0, 3),
+    (ApiKey::AddOffsetsToTxn, 0, 4),
+    (ApiKey::EndTxn, 0, 5),
+    (ApiKey::WriteTxnMarkers, 1, 1),
+    (ApiKey::TxnOffsetCommit, 0, 5),
+    (ApiKey::DescribeProducers, 0, 0),
+    (ApiKey::DescribeTransactions, 0, 0),
+    (ApiKey::ListTransactions, 0, 1),
     (ApiKey::DescribeConfigs, 0, 4),
     (ApiKey::AlterConfigs, 0, 2),
     (ApiKey::SaslAuthenticate, 0, 2),
@@ -78,7 +86,7 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
     let is_supported = APIS.iter().any(|&(one, min, max)| one == api && (min..=max).contains(&version));
     if !is_supported && api == ApiKey::ApiVersions {
         // In the layout of version 0, which every client can read.
-        return Ok(frame(header, api_versions(0, Code::UnsupportedVersion.code())?));
+        return Ok(frame(header, api_versions(&cx, 0, Code::UnsupportedVersion.code())?));
     }
     if !(0..=api.valid_versions().max).contains(&version) {
         return Err(Fatal(format!("Kafka's {api:?} version {version} is not supported")));
@@ -129,13 +137,21 @@ async fn open_session(cx: &Cx, client_id: &str) -> Result<()> {
 
 async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -> Result<Body> {
     match api {
-        ApiKey::ApiVersions => api_versions(request.version, 0),
+        ApiKey::ApiVersions => api_versions(cx, request.version, 0),
         ApiKey::SaslHandshake => sasl::handshake(cx, request),
         ApiKey::SaslAuthenticate => sasl::authenticate(cx, request).await,
         ApiKey::Metadata => metadata::metadata(cx, request).await,
         ApiKey::DescribeCluster => metadata::describe_cluster(cx, request).await,
         ApiKey::FindCoordinator => metadata::find_coordinator(cx, request).await,
-        ApiKey::InitProducerId => produce::init_producer_id(cx, request).await,
+        ApiKey::InitProducerId => transactions::producer::init_producer_id(cx, request).await,
+        ApiKey::AddPartitionsToTxn => transactions::producer::add_partitions(cx, request).await,
+        ApiKey::AddOffsetsToTxn => transactions::producer::add_offsets(cx, request).await,
+        ApiKey::TxnOffsetCommit => transactions::producer::commit_offsets_in_transaction(cx, request).await,
+        ApiKey::EndTxn => transactions::producer::end(cx, request).await,
+        ApiKey::ListTransactions => transactions::admin::list(cx, request).await,
+        ApiKey::DescribeTransactions => transactions::admin::describe(cx, request).await,
+        ApiKey::DescribeProducers => transactions::admin::describe_producers(cx, request).await,
+        ApiKey::WriteTxnMarkers => transactions::admin::write_markers(cx, request).await,
         ApiKey::ListOffsets => offsets::list_offsets(cx, request).await,
         ApiKey::DeleteRecords => offsets::delete_records(cx, request).await,
         ApiKey::JoinGroup => membership::join(cx, request, client_id).await,
@@ -167,13 +183,22 @@ async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -
     }
 }
 
-fn api_versions(version: i16, error_code: i16) -> Result<Body> {
+fn api_versions(cx: &Cx, version: i16, error_code: i16) -> Result<Body> {
     let apis = APIS.iter().map(|&(api, min, max)| {
         // Some librdkafka versions silently send uncompressed batches unless Produce is advertised from version 0.
         let min = if api == ApiKey::Produce { 0 } else { min };
         ApiVersion::default().with_api_key(api as i16).with_min_version(min).with_max_version(max)
     });
-    encode(&ApiVersionsResponse::default().with_error_code(error_code).with_api_keys(apis.collect()), version)
+    let mut response = ApiVersionsResponse::default().with_error_code(error_code).with_api_keys(apis.collect());
+    // This selects the protocol of KIP-890 in the clients that have it.
+    if version >= 3 && transactions::is_enabled(cx) {
+        let name = text("transaction.version");
+        let supported = SupportedFeatureKey::default().with_name(name.clone()).with_min_version(1).with_max_version(2);
+        let level = FinalizedFeatureKey::default().with_name(name).with_min_version_level(2).with_max_version_level(2);
+        (response.supported_features, response.finalized_features) = (vec![supported], vec![level]);
+        response.finalized_features_epoch = 1;
+    }
+    encode(&response, version)
 }
 
 fn frame(header: BytesMut, body: Body) -> Option<OutFrame> {

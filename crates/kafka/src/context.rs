@@ -18,7 +18,7 @@ use lockgate_wire::{MonoTime, WallMs, proto};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::errors::NativeResult;
-use crate::handlers::{Fetcher, Login, Pipelines};
+use crate::handlers::{Enlistment, Fetcher, Login, Pipelines};
 use crate::pacing::Pacing;
 use crate::throttle::Backlog;
 use crate::topics::Topics;
@@ -65,6 +65,7 @@ pub(crate) struct Context {
     pub(crate) login: RefCell<Login>,
     pub(crate) topics: RefCell<Topics>,
     pub(crate) pipelines: RefCell<Pipelines>,
+    pub(crate) enlistment: RefCell<Enlistment>,
     pub(crate) pacing: RefCell<Pacing>,
     pub(crate) backlog: RefCell<Backlog>,
     pub(crate) fetcher: RefCell<Fetcher>,
@@ -97,6 +98,7 @@ impl Context {
             login: RefCell::default(),
             topics: RefCell::default(),
             pipelines: RefCell::default(),
+            enlistment: RefCell::default(),
             pacing: RefCell::default(),
             backlog: RefCell::default(),
             fetcher: RefCell::default(),

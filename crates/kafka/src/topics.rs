@@ -108,15 +108,18 @@ pub(crate) struct Group {
 
 pub(crate) async fn group(cx: &Cx, name: &str) -> NativeResult<Group> {
     let name = group_ids::to_native(&cx.view(), &namespace(cx).await?, name)?;
-    let cached = cx.topics.borrow().get(GROUPS_TOPIC).map(|topic| topic.id);
-    let topic_id = match cached {
-        Some(id) => id,
-        None => coordinators(cx).await?.topic_id,
-    };
-    Ok(Group { partition: coordinator_of(&name), name: name.to_string(), topic_id })
+    Ok(Group { partition: coordinator_of(&name), name: name.to_string(), topic_id: system_topic_id(cx).await? })
 }
 
-/// The system topic of groups, which is created when it is first needed.
+pub(crate) async fn system_topic_id(cx: &Cx) -> NativeResult<u64> {
+    let cached = cx.topics.borrow().get(GROUPS_TOPIC).map(|topic| topic.id);
+    match cached {
+        Some(id) => Ok(id),
+        None => Ok(coordinators(cx).await?.topic_id),
+    }
+}
+
+/// The system topic of groups and transactions, which is created when it is first needed.
 pub(crate) async fn coordinators(cx: &Cx) -> NativeResult<proto::TopicTopology> {
     match look_up(cx, GROUPS_TOPIC).await {
         Err(error) if error.kind == ErrorKind::TopicNotFound => {

@@ -130,6 +130,7 @@ async fn send(cx: &Cx, mut beat: ConsumerHeartbeat, assignor: Option<String>) ->
         ConsumerOutcome::InvalidPattern => Code::InvalidRegularExpression,
         ConsumerOutcome::TopicForbidden => Code::TopicAuthorizationFailed,
         ConsumerOutcome::InconsistentProtocol => Code::InconsistentGroupProtocol,
+        _ => Code::UnknownServerError,
     };
     Err(Failure::new(code, response.reason))
 }

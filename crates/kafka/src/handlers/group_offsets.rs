@@ -18,12 +18,12 @@ use super::group_admin::description;
 use super::membership::check_instance;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, NativeResult, Outcome, Result, code};
-use crate::reader::Reader;
+use crate::reader::{ByTopic, Reader};
 use crate::response::{Body, encode, text, topic_name};
 use crate::topics::{self, Group, Topic};
 
 /// A topic that has at least this partition, which may be newer than the cache.
-async fn topic_with(cx: &Cx, name: &str, last_partition: Option<i32>) -> Outcome<Topic> {
+pub(super) async fn topic_with(cx: &Cx, name: &str, last_partition: Option<i32>) -> Outcome<Topic> {
     let topic = match topics::find(cx, name).await {
         Ok(topic) if last_partition.is_some_and(|last| last as u32 >= topic.partitions) => {
             topics::look_up(cx, name).await.map(|topic| Topic::from(&topic))
@@ -35,7 +35,7 @@ async fn topic_with(cx: &Cx, name: &str, last_partition: Option<i32>) -> Outcome
     })
 }
 
-fn check_partition(topic: &Outcome<Topic>, index: i32) -> Outcome<u64> {
+pub(super) fn check_partition(topic: &Outcome<Topic>, index: i32) -> Outcome<u64> {
     match topic.clone()? {
         topic if topic.has_records && (index as u32) < topic.partitions => Ok(topic.id),
         _ => Err(Failure::new(Code::UnknownTopicOrPartition, "")),
@@ -68,6 +68,34 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
         }
         Ok((offset, one.string()?))
     })?;
+    let knows_epochs = request.version >= 9;
+    let committer = Committer { group, generation, member, instance_id, producer: None, knows_epochs };
+    let partition =
+        |(index, code)| OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code);
+    let topics = commit_offsets(cx, committer, requested).await.into_iter().map(|(name, partitions)| {
+        OffsetCommitResponseTopic::default()
+            .with_name(topic_name(name))
+            .with_partitions(partitions.into_iter().map(partition).collect())
+    });
+    encode(&OffsetCommitResponse::default().with_topics(topics.collect()), request.version.max(2))
+}
+
+/// Who commits offsets.
+pub(super) struct Committer {
+    pub(super) group: String,
+    /// Negative: it is no member.
+    pub(super) generation: i32,
+    pub(super) member: String,
+    pub(super) instance_id: String,
+    /// The offsets belong to this producer's transaction.
+    pub(super) producer: Option<proto::TransactionalProducer>,
+    /// Its request may get the error for a stale member epoch.
+    pub(super) knows_epochs: bool,
+}
+
+/// Commits offsets with their metadata, and returns each partition's error code.
+pub(super) async fn commit_offsets(cx: &Cx, committer: Committer, requested: ByTopic<(i64, String)>) -> ByTopic<i16> {
+    let Committer { group, generation, member, instance_id, producer, knows_epochs } = committer;
     let (mut offsets, mut checked) = (Vec::new(), Vec::new());
     for (name, partitions) in requested {
         let topic = topic_with(cx, &name, partitions.iter().map(|(index, _)| *index).max()).await;
@@ -88,28 +116,18 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
         let Group { name: group, topic_id, partition } = topics::group(cx, &group).await?;
         let member = if generation < 0 { String::new() } else { member.clone() };
         let epoch = generation as u64;
-        store(
-            cx,
-            proto::CommitOffsets {
-                topic_id,
-                partition,
-                group,
-                member,
-                instance: 0,
-                epoch,
-                offsets,
-                ..Default::default()
-            },
-        )
-        .await
+        store(cx, proto::CommitOffsets { topic_id, partition, group, member, instance: 0, epoch, offsets, producer })
+            .await
     };
     let committed = committed.await.map_err(|error: lockgate_wire::Error| match error.kind {
         // A commit from outside a group that has members.
         ErrorKind::GroupNotEmpty | ErrorKind::MemberFenced => Failure::new(Code::UnknownMemberId, error.message),
         // Only for a member of the consumer protocol does the error have a limit, which is its epoch.
-        ErrorKind::PartitionNotOwned if error.details.limit.is_some() && request.version >= 9 => {
+        ErrorKind::PartitionNotOwned if error.details.limit.is_some() && knows_epochs => {
             Failure::new(Code::StaleMemberEpoch, error.message)
         }
+        ErrorKind::ProducerFenced => Failure::new(Code::InvalidProducerEpoch, error.message),
+        ErrorKind::ProducerUnknown => Failure::new(Code::InvalidTxnState, error.message),
         ErrorKind::RequestTooLarge => Failure::new(Code::InvalidCommitOffsetSize, error.message),
         _ => {
             cx.topics.borrow_mut().clear();
@@ -127,36 +145,37 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
         other => other,
     };
     let partition = |(index, outcome): (i32, Outcome<()>)| {
-        let error_code = if outcome.is_err() { code(&outcome) } else { code(&committed) };
-        OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error_code)
+        (index, if outcome.is_err() { code(&outcome) } else { code(&committed) })
     };
-    let topics = checked.into_iter().map(|(name, partitions)| {
-        OffsetCommitResponseTopic::default()
-            .with_name(topic_name(name))
-            .with_partitions(partitions.into_iter().map(partition).collect())
-    });
-    encode(&OffsetCommitResponse::default().with_topics(topics.collect()), request.version.max(2))
+    checked.into_iter().map(|(name, partitions)| (name, partitions.into_iter().map(partition).collect())).collect()
 }
 
 /// The id and epoch of the member that sends an OffsetFetch, from version 9 on.
 type Requester = Option<(String, i32)>;
 
-/// A group's offsets by Kafka's topic name and partition.
+/// A group's offsets by Kafka's topic name and partition. With `requires_stable`, one that a transaction may change is
+/// `None`.
 async fn committed(
     cx: &Cx,
     group: &str,
     member: Requester,
-) -> Outcome<BTreeMap<String, BTreeMap<i32, proto::GroupOffset>>> {
+    requires_stable: bool,
+) -> Outcome<BTreeMap<String, BTreeMap<i32, Option<proto::GroupOffset>>>> {
     let namespace = topics::namespace(cx).await.map_err(Failure::of_group)?;
     let group = description(cx, group).await.map_err(Failure::of_group)?.unwrap_or_default();
     member.map_or(Ok(()), |(id, epoch)| check_member(&group, &id, epoch))?;
     let mut by_topic = BTreeMap::<String, BTreeMap<_, _>>::new();
-    for offset in group.offsets.into_iter().chain(group.negative_offsets) {
-        if let Some(full) = group.topic_names.get(&offset.topic_id) {
+    let offsets =
+        group.offsets.into_iter().chain(group.negative_offsets).map(|one| (one.topic_id, one.partition, Some(one)));
+    let unstable = group.unstable.iter().filter(|_| requires_stable);
+    let unstable =
+        unstable.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition, None)));
+    for (topic_id, partition, offset) in offsets.chain(unstable) {
+        if let Some(full) = group.topic_names.get(&topic_id) {
             by_topic
                 .entry(namespace.own(full).unwrap_or(full).to_owned())
                 .or_default()
-                .insert(offset.partition as i32, offset);
+                .insert(partition as i32, offset);
         }
     }
     Ok(by_topic)
@@ -170,7 +189,8 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let mut response = OffsetFetchResponse::default();
     if request.version < 8 {
         let (group, (member, requested)) = read(request)?;
-        let (error_code, topics) = fetch_group(cx, &group, member, requested).await;
+        let requires_stable = request.since(7, Reader::bool)?;
+        let (error_code, topics) = fetch_group(cx, &group, member, requested, requires_stable).await;
         response.error_code = if request.version >= 2 { error_code } else { 0 };
         return encode(&response.with_topics(topics), request.version.max(1));
     }
@@ -181,8 +201,9 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
             .with_committed_offset(one.committed_offset)
             .with_metadata(one.metadata)
     };
-    for (group, (member, requested)) in BTreeMap::from_iter(request.structs(read)?) {
-        let (error_code, topics) = fetch_group(cx, &group, member, requested).await;
+    let (groups, requires_stable) = (BTreeMap::from_iter(request.structs(read)?), request.bool()?);
+    for (group, (member, requested)) in groups {
+        let (error_code, topics) = fetch_group(cx, &group, member, requested, requires_stable).await;
         let topics = topics.into_iter().map(|topic| {
             OffsetFetchResponseTopics::default()
                 .with_name(topic.name)
@@ -200,8 +221,9 @@ async fn fetch_group(
     group: &str,
     member: Requester,
     requested: Option<Vec<(String, Vec<i32>)>>,
+    requires_stable: bool,
 ) -> (i16, Vec<OffsetFetchResponseTopic>) {
-    let outcome = committed(cx, group, member).await;
+    let outcome = committed(cx, group, member, requires_stable).await;
     let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     match requested {
         Some(topics) => {
@@ -220,7 +242,10 @@ async fn fetch_group(
             && topics::find(cx, &name).await.is_err_and(|error| error.kind == ErrorKind::Forbidden);
         let error_code = if is_forbidden { Code::TopicAuthorizationFailed.code() } else { code(&outcome) };
         let partitions = partitions.into_iter().map(|index| {
-            let offset = offsets.and_then(|offsets| offsets.get(&index));
+            let (offset, error_code) = match offsets.and_then(|offsets| offsets.get(&index)) {
+                Some(None) => (None, Code::UnstableOffsetCommit.code()),
+                found => (found.and_then(Option::as_ref), error_code),
+            };
             OffsetFetchResponsePartition::default()
                 .with_partition_index(index)
                 .with_error_code(error_code)

@@ -13,14 +13,15 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterResponse, FindCoordinato
 use kafka_protocol::protocol::StrBytes;
 use lockgate_wire::error::Advice;
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+use lockgate_wire::transactional_id;
 use lockgate_wire::{ErrorKind, MonoTime, proto};
 use uuid::Uuid;
 
 use super::brokers::{Broker, Brokers};
 use super::operations::Authorized;
-use super::produce::no_transactions;
 use super::replicas::{self, Replicas};
 use super::topic_ids::{cluster_id, topic_uuid};
+use super::transactions;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
 use crate::group_ids;
@@ -245,6 +246,10 @@ pub(crate) async fn describe_cluster(cx: &Cx, request: &mut Reader) -> Result<Bo
     encode(&response, request.version)
 }
 
+/// The kinds of key in FindCoordinator.
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
+
 pub(crate) async fn find_coordinator(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let (key_type, keys) = match request.version {
         4.. => (request.i8()?, request.array(Reader::string)?),
@@ -256,19 +261,27 @@ pub(crate) async fn find_coordinator(cx: &Cx, request: &mut Reader) -> Result<Bo
     let context =
         async { Ok((topics::namespace(cx).await?, Brokers::load(cx).await?, topics::coordinators(cx).await?)) };
     let context = match key_type {
-        0 => context.await.map_err(|error| match Failure::of_group(error) {
+        TRANSACTION_KEY if !transactions::is_enabled(cx) => Err(transactions::not_enabled()),
+        GROUP_KEY | TRANSACTION_KEY => context.await.map_err(|error| match Failure::of_group(error) {
             Failure { code: Code::NotCoordinator | Code::CoordinatorLoadInProgress, message } => {
                 Failure::new(Code::CoordinatorNotAvailable, message)
             }
             failure => failure,
         }),
-        1 => Err(no_transactions()),
-        _ => Err(Failure::new(Code::InvalidRequest, "Lockgate has coordinators only for consumer groups")),
+        _ => Err(Failure::new(
+            Code::InvalidRequest,
+            "Lockgate has coordinators only for consumer groups and transactions",
+        )),
     };
     let locate = |key: &str| -> Outcome<Broker> {
         let (namespace, brokers, coordinators) = context.as_ref().map_err(Failure::clone)?;
-        let group = group_ids::to_native(&cx.view(), namespace, key).map_err(Failure::of_group)?;
-        let partition = coordinators.partitions.get(coordinator_of(&group) as usize);
+        let partition = match key_type {
+            GROUP_KEY => coordinator_of(&group_ids::to_native(&cx.view(), namespace, key).map_err(Failure::of_group)?),
+            _ => {
+                transactional_id::coordinator_of(&transactions::full_id(namespace, key).map_err(transactions::failure)?)
+            }
+        };
+        let partition = coordinators.partitions.get(partition as usize);
         let coordinator = partition.and_then(|partition| brokers.leader_of(partition)).cloned();
         coordinator.ok_or_else(|| Failure::new(Code::CoordinatorNotAvailable, "the coordinator is being elected"))
     };

@@ -20,8 +20,10 @@ mod scram;
 pub(crate) mod scram_users;
 pub(crate) mod topic_admin;
 mod topic_ids;
+pub(crate) mod transactions;
 pub(crate) mod unsupported;
 
 pub(crate) use self::fetch::Fetcher;
 pub(crate) use self::produce::Pipelines;
 pub(crate) use self::sasl::Login;
+pub(crate) use self::transactions::Enlistment;

@@ -6,6 +6,7 @@ use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionRespon
 use kafka_protocol::messages::{DeleteRecordsResponse, ListOffsetsResponse};
 use lockgate_catalog::settings::Cleanup;
 use lockgate_wire::op::Body as Native;
+use lockgate_wire::proto::Isolation;
 use lockgate_wire::typed::Request;
 use lockgate_wire::{TopicId, proto};
 
@@ -49,7 +50,12 @@ async fn for_partitions<B: Into<Request>, A: Native>(
 
 /// Advances each result for [`MAX_TIMESTAMP`] from the first record to the one with the largest timestamp. It bisects
 /// the time range with lookups by time, for all partitions at once and in at most 63 rounds.
-async fn find_max_timestamps(cx: &Cx, name: &str, partitions: &mut [(i32, (i64, Outcome<proto::ListOffsetsOk>))]) {
+async fn find_max_timestamps(
+    cx: &Cx,
+    name: &str,
+    isolation: Isolation,
+    partitions: &mut [(i32, (i64, Outcome<proto::ListOffsetsOk>))],
+) {
     let mut searches: Vec<_> = partitions
         .iter_mut()
         .filter(|(_, (time, _))| *time == MAX_TIMESTAMP)
@@ -65,7 +71,7 @@ async fn find_max_timestamps(cx: &Cx, name: &str, partitions: &mut [(i32, (i64, 
         if probes.is_empty() {
             return;
         }
-        let results = for_partitions::<_, proto::ListOffsetsOk>(cx, vec![(name.to_owned(), probes)], list)
+        let results = for_partitions::<_, proto::ListOffsetsOk>(cx, vec![(name.to_owned(), probes)], list(isolation))
             .await
             .into_iter()
             .flat_map(|(_, all)| all);
@@ -78,17 +84,22 @@ async fn find_max_timestamps(cx: &Cx, name: &str, partitions: &mut [(i32, (i64, 
     }
 }
 
-fn list(topic_id: u64, partition: u32, time: i64) -> proto::ListOffsets {
-    proto::ListOffsets {
+fn list(isolation: Isolation) -> impl Fn(u64, u32, i64) -> proto::ListOffsets {
+    move |topic_id, partition, time| proto::ListOffsets {
         topic_id,
         partition,
         timestamp_ms: (time >= 0 || time == MAX_TIMESTAMP).then_some(time.max(0)),
-        ..Default::default()
+        isolation: isolation as i32,
     }
 }
 
+/// The native form of a request's isolation level.
+pub(super) fn isolation(level: i8) -> Isolation {
+    if level == 0 { Isolation::Uncommitted } else { Isolation::Committed }
+}
+
 pub(crate) async fn list_offsets(cx: &Cx, request: &mut Reader) -> Result<Body> {
-    let (_replica, _isolation_level) = (request.i32()?, request.since(2, Reader::i8)?);
+    let (_replica, isolation) = (request.i32()?, isolation(request.since(2, Reader::i8)?));
     let requested = request.topics(|one| {
         let (_leader_epoch, time) = (one.since(4, Reader::i32)?, one.i64()?);
         if one.version == 0 {
@@ -96,12 +107,13 @@ pub(crate) async fn list_offsets(cx: &Cx, request: &mut Reader) -> Result<Body> 
         }
         Ok(time)
     })?;
-    let mut found = for_partitions(cx, requested, list).await;
+    let mut found = for_partitions(cx, requested, list(isolation)).await;
     for (name, partitions) in &mut found {
-        find_max_timestamps(cx, name, partitions).await;
+        find_max_timestamps(cx, name, isolation, partitions).await;
     }
     let partition = |(index, (time, outcome)): (i32, (i64, Outcome<proto::ListOffsetsOk>))| {
         let (offset, timestamp) = outcome.as_ref().map_or((None, None), |ok| match time {
+            LATEST if isolation == Isolation::Committed => (ok.stable_offset.or(Some(ok.high_watermark)), None),
             LATEST => (Some(ok.high_watermark), None),
             EARLIEST | EARLIEST_LOCAL => (Some(ok.earliest_offset), None),
             _ if request.version == 0 => (ok.offset.or(Some(ok.high_watermark)), None),

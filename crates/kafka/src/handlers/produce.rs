@@ -1,15 +1,15 @@
-//! Produce and InitProducerId.
+//! Produce.
 //!
 //! Kafka accepts an unknown producer at any sequence, and its clients rely on that. Doing so blindly would let a
 //! pipelined batch overtake a rejected one. So the partition is told to adopt the producer only at the sequence of a
 //! batch that is first in line on this connection, and the client's retry then succeeds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse, ProducerId};
 use lockgate_catalog::settings::{Timestamps, TopicConfig};
 use lockgate_wire::batch::{
     BatchError, BatchHeader, MAX_DECOMPRESSED_BYTES, Producer, find_record, repair_max_timestamp,
@@ -21,7 +21,8 @@ use lockgate_wire::typed::Request;
 use lockgate_wire::{Error, ErrorKind, TopicId};
 
 use super::config_table::recorded;
-use super::topic_ids::{Address, read_topics};
+use super::topic_ids::{Address, ByAddress, read_topics};
+use super::transactions::{Caller, enlist};
 use crate::context::{Call, Cx, has_compaction};
 use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
 use crate::reader::Reader;
@@ -105,22 +106,18 @@ struct Submitted {
     call: Call<proto::PublishOk>,
     producer: Option<Producer>,
     is_first: bool,
+    is_transactional: bool,
 }
 
-pub(super) fn no_transactions() -> Failure {
-    Failure::new(
-        Code::TransactionalIdAuthorizationFailed,
-        "Lockgate does not support transactions; unset transactional.id",
-    )
-}
+/// From this version on, a write adds its partition to its transaction.
+const ENLISTING_VERSION: i16 = 12;
 
 pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     // The engine would keep all of a large request, and its reservation, for as long as it caches one slice of it.
     let copies = request.remaining() > cx.ordinary_request_bytes() / 2;
-    let (transactional_id, acks, timeout_ms) = (request.nullable_string()?, request.i16()?, request.i32()?);
-    let batches = read_topics(request, Reader::bytes)?;
+    let (transactional_id, acks, timeout_ms) = (request.string()?, request.i16()?, request.i32()?);
+    let mut batches = read_topics(request, Reader::bytes)?;
     let ack = match acks {
-        _ if transactional_id.is_some_and(|id| !id.is_empty()) => Err(no_transactions()),
         -1 => Ok(Ack::Quorum),
         0 | 1 => Ok(Ack::Leader),
         _ => Err(Failure::new(Code::InvalidRequiredAcks, format!("acks is {acks}; allowed: -1, 0 and 1"))),
@@ -129,7 +126,11 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let charge = cx.pacing.borrow_mut().started(batches.iter().map(|(_, batches)| batches.len()).sum(), bytes);
     let max_decompressed = (bytes * MAX_COMPRESSION_RATIO).clamp(MIN_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES);
     let (mut submitted, mut checked_bytes, start) = (Vec::new(), 0, cx.now.get());
-    let mut has_unresolved = false;
+    let ack = join_transaction(cx, transactional_id, request.version, &mut batches).await.and(ack);
+    let mut has_unresolved = ack.is_err();
+    if has_unresolved {
+        cx.pipelines.borrow_mut().skip_unresolved();
+    }
     let sizes =
         batches.iter().map(|(address, batches)| (address.tenant(cx), batches.iter().map(|one| one.1.len()).sum()));
     let mut clearance = Clearance::new(cx, sizes, (acks != 0).then_some(timeout_ms));
@@ -175,7 +176,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     for (Address { name, id }, has_append_time, batches) in submitted {
         let mut partitions = Vec::new();
         for (index, batch) in batches {
-            let outcome = async { acknowledged(cx, (&name, index as u32), batch?).await }.await;
+            let outcome = async { acknowledged(cx, (&name, index as u32), batch?, version).await }.await;
             // Without responses, only a closed connection makes the client refresh its metadata.
             if let (0, Err(failure)) = (acks, &outcome) {
                 return Err(Fatal(format!("a Produce request with acks=0 failed: {}", failure.message)));
@@ -201,6 +202,34 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     cx.pacing.borrow_mut().finished(charge);
     response.throttle_time_ms = cx.backlog.borrow().pause_ms(cx.now.get(), cx.throttle_ms.take() as u64) as i32;
     if acks == 0 { Ok(Body::new()) } else { encode(&response, version) }
+}
+
+/// Adds the partitions of transactional batches to their transaction, if the request's version asks for that.
+async fn join_transaction(cx: &Cx, id: String, version: i16, topics: &mut ByAddress<Bytes>) -> Outcome<()> {
+    let producer_of = |batch: &Bytes| BatchHeader::parse(batch).ok().filter(BatchHeader::is_transactional)?.producer();
+    let Some(producer) = topics.iter().flat_map(|(_, batches)| batches).find_map(|(_, batch)| producer_of(batch))
+    else {
+        return Ok(());
+    };
+    if id.is_empty() {
+        return Err(Failure::new(
+            Code::TransactionalIdAuthorizationFailed,
+            "a transactional batch needs a transactional id",
+        ));
+    }
+    if version < ENLISTING_VERSION {
+        return Ok(());
+    }
+    let (mut partitions, start) = (BTreeSet::new(), cx.now.get());
+    for (address, batches) in topics {
+        // An unknown topic fails by itself.
+        if let Ok(topic) = address.resolve(cx, start).await {
+            let transactional = batches.iter().filter(|(_, batch)| producer_of(batch).is_some());
+            partitions.extend(transactional.map(|(index, _)| (topic.id, *index as u32)));
+        }
+    }
+    let producer = proto::TransactionalProducer { id: producer.id.0, epoch: producer.epoch.into() };
+    enlist(cx, &Caller { id, producer }, partitions).await
 }
 
 /// The record timestamps that a topic accepts now, if it restricts them.
@@ -243,7 +272,8 @@ fn check(cx: &Cx, batch: Bytes, times: Option<&RangeInclusive<i64>>, budget: &mu
 }
 
 fn submit(cx: &Cx, (topic, index): (Topic, i32), ack: Ack, batch: Bytes) -> Outcome<Submitted> {
-    let producer = BatchHeader::parse(&batch).map_err(invalid)?.producer();
+    let header = BatchHeader::parse(&batch).map_err(invalid)?;
+    let (producer, is_transactional) = (header.producer(), header.is_transactional());
     let publish = proto::Publish {
         topic_id: topic.id,
         partition: index as u32,
@@ -251,11 +281,16 @@ fn submit(cx: &Cx, (topic, index): (Topic, i32), ack: Ack, batch: Bytes) -> Outc
         partitioning_version: topic.partitioning_version,
     };
     let is_first = producer.is_none_or(|batch| cx.pipelines.borrow_mut().start((topic.id, publish.partition), batch));
-    Ok(Submitted { topic, call: cx.call(Request::Publish(publish, batch)), producer, is_first })
+    Ok(Submitted { topic, call: cx.call(Request::Publish(publish, batch)), producer, is_first, is_transactional })
 }
 
-async fn acknowledged(cx: &Cx, (name, partition): (&str, u32), batch: Submitted) -> Outcome<proto::PublishOk> {
-    let Submitted { topic, call, producer, is_first } = batch;
+async fn acknowledged(
+    cx: &Cx,
+    (name, partition): (&str, u32),
+    batch: Submitted,
+    version: i16,
+) -> Outcome<proto::PublishOk> {
+    let Submitted { topic, call, producer, is_first, is_transactional } = batch;
     let result = match call.await {
         Ok(ok) => Ok(ok),
         Err(error) => Err(match producer {
@@ -263,6 +298,11 @@ async fn acknowledged(cx: &Cx, (name, partition): (&str, u32), batch: Submitted)
                 true => adopt(cx, (topic.id, partition), batch, error).await,
                 false => Error::new(ErrorKind::Overloaded, "an earlier batch of this partition has to be resent first"),
             },
+            // The coordinator decides whether the retry starts another transaction, or is fenced.
+            Some(_) if error.kind == ErrorKind::VersionMismatch && is_transactional && version >= ENLISTING_VERSION => {
+                cx.enlistment.borrow_mut().forget();
+                Error::new(ErrorKind::Overloaded, error.message)
+            }
             _ => topics::revise(cx, name, topic, error).await,
         }),
     };
@@ -270,7 +310,10 @@ async fn acknowledged(cx: &Cx, (name, partition): (&str, u32), batch: Submitted)
         let will_be_resent = result.as_ref().is_err_and(|error| error.advice() != Advice::Terminal);
         cx.pipelines.borrow_mut().finish((topic.id, partition), batch, will_be_resent);
     }
-    result.map_err(Failure::of_partition)
+    result.map_err(|error| match error.kind {
+        ErrorKind::VersionMismatch => Failure::new(Code::InvalidTxnState, error.message),
+        _ => Failure::of_partition(error),
+    })
 }
 
 fn is_out_of_sequence(error: &Error) -> bool {
@@ -291,19 +334,6 @@ async fn adopt(cx: &Cx, (topic_id, partition): (u64, u32), batch: Producer, erro
             Error::new(ErrorKind::Overloaded, "the producer was unknown; resend the batch")
         }
     }
-}
-
-pub(crate) async fn init_producer_id(cx: &Cx, request: &mut Reader) -> Result<Body> {
-    let outcome: Outcome<proto::InitProducerOk> = match request.nullable_string()? {
-        Some(id) if !id.is_empty() => Err(no_transactions()),
-        _ => cx.call(proto::InitProducer {}).await.map_err(|error| match error.advice() {
-            Advice::Terminal => Failure::new(Code::ClusterAuthorizationFailed, error.message),
-            _ => Failure::new(Code::CoordinatorLoadInProgress, error.message),
-        }),
-    };
-    let (id, epoch) = outcome.as_ref().map_or((-1, -1), |ok| (ok.producer_id, ok.producer_epoch as i16));
-    let response = InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch);
-    encode(&response.with_error_code(code(&outcome)), request.version)
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ pub(super) struct Address {
 }
 
 /// Topics, each with partition numbers and their values.
-type ByAddress<T> = Vec<(Address, Vec<(i32, T)>)>;
+pub(super) type ByAddress<T> = Vec<(Address, Vec<(i32, T)>)>;
 
 pub(super) fn read_topics<T>(
     request: &mut Reader,

@@ -42,9 +42,7 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
         ApiKey::RemoveRaftVoter => failed!(RemoveRaftVoterResponse, why),
         ApiKey::DescribeQuorum => failed!(DescribeQuorumResponse),
         ApiKey::ElectLeaders if version > 0 => failed!(ElectLeadersResponse),
-        ApiKey::AddPartitionsToTxn if version > 3 => failed!(AddPartitionsToTxnResponse),
-        ApiKey::AddOffsetsToTxn => failed!(AddOffsetsToTxnResponse),
-        ApiKey::EndTxn => failed!(EndTxnResponse),
+        ApiKey::AddPartitionsToTxn => failed!(AddPartitionsToTxnResponse),
         ApiKey::ListTransactions => failed!(ListTransactionsResponse),
         ApiKey::CreateDelegationToken => failed!(CreateDelegationTokenResponse),
         ApiKey::RenewDelegationToken => failed!(RenewDelegationTokenResponse),
@@ -64,12 +62,6 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
             request.structs(|group| Ok((group.string()?, numbers(group)?).0))?,
             kafka::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup,
             with_group_id
-        ),
-        ApiKey::DescribeTransactions => each_failed!(
-            DescribeTransactionsResponse.with_transaction_states,
-            request.array(Reader::string)?,
-            kafka::describe_transactions_response::TransactionState,
-            with_transactional_id
         ),
         ApiKey::DescribeTopicPartitions => {
             let topic = kafka::describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic::default()
@@ -126,22 +118,8 @@ fn reject_partitions(api: ApiKey, request: &mut Reader) -> Result<Body> {
             (topics, 2, if version < 1 { &[0xff; 8] } else { &[0xff; 12] })
         }
         ApiKey::ElectLeaders => (numbers(request)?, 0, &[0xff; 2]),
-        ApiKey::DescribeProducers => (numbers(request)?, 0, &[0, 1]),
         ApiKey::AlterReplicaLogDirs => {
             (request.structs(|one| one.string().and_then(|_path| numbers(one)))?.concat(), 0, &[])
-        }
-        ApiKey::AddPartitionsToTxn => {
-            let _producer = (request.string()?, request.fixed(10)?);
-            (numbers(request)?, 0, &[])
-        }
-        ApiKey::TxnOffsetCommit => {
-            let _producer = (request.string()?, request.string()?, request.fixed(10)?);
-            let _member = request.since(3, |one| Ok((one.i32()?, one.string()?, one.string()?)))?;
-            let topics = request.topics(|one| {
-                let _position = (one.i64()?, one.since(2, Reader::i32)?, one.string()?);
-                Ok(())
-            })?;
-            (topics, 0, &[])
         }
         _ => return Err(Fatal("it is not supported".into())),
     };

@@ -22,7 +22,7 @@ impl Lookups {
     /// as in the client's own prefetch.
     pub(super) async fn discard_deleted(&mut self, cx: &Cx, slots: &mut Slots) {
         let held = slots.holding_records(cx);
-        for (key, (earliest, _)) in self.look_up(cx, slots, &held, SLOW_PARTITION_MS).await {
+        for (key, Bounds { earliest, .. }) in self.look_up(cx, slots, &held, SLOW_PARTITION_MS).await {
             if slots.slot(key).offset < earliest {
                 slots.read_again(key);
             }
@@ -67,7 +67,8 @@ impl Lookups {
             cx.until(deadline, || calls.values().any(Call::is_done)).await;
             for (key, call) in calls.extract_if(.., |_, call| call.is_done()) {
                 if let Some(Ok((offsets, _))) = call.take() {
-                    found.insert(key, (offsets.earliest_offset, offsets.high_watermark));
+                    let proto::ListOffsetsOk { earliest_offset, stable_offset, high_watermark, .. } = offsets;
+                    found.insert(key, Bounds { earliest: earliest_offset, stable: stable_offset, high_watermark });
                 }
             }
         }

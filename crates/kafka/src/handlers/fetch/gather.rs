@@ -6,7 +6,7 @@ use bytes::Bytes;
 use lockgate_catalog::features::LONG_POLLS;
 use lockgate_wire::Error;
 
-use super::slots::{Completed, Key, Slots};
+use super::slots::{Bounds, Completed, Key, Slots};
 use crate::context::Cx;
 use crate::errors::{Code, Failure};
 use crate::topics;
@@ -142,6 +142,7 @@ impl<'a> Gather<'a> {
 
     /// Takes a partition's response, and parks it or queues its next read.
     fn collect(&mut self, Completed { key, was_long_poll, response }: Completed) {
+        let isolation = self.slots.isolation;
         let (slot, part) = (self.slots.slot(key), self.parts.entry(key).or_default());
         let (response, records) = match response {
             Ok(response) => response,
@@ -156,7 +157,9 @@ impl<'a> Gather<'a> {
                 return self.errors.push((key, error));
             }
         };
-        slot.bounds = Some((response.earliest_offset, response.high_watermark));
+        let (earliest, stable, high_watermark) =
+            (response.earliest_offset, response.stable_offset, response.high_watermark);
+        let end = slot.bounds.insert(Bounds { earliest, stable, high_watermark }).end(isolation);
         let bytes: usize = records.iter().map(Bytes::len).sum();
         // The first batch of a response may exceed every limit, so that the client makes progress.
         let overflows = self.bytes > 0 && bytes > 0 && self.bytes + bytes > self.max_bytes;
@@ -166,13 +169,13 @@ impl<'a> Gather<'a> {
             part.records.extend(records);
             (slot.offset, part.bytes, self.bytes) = (response.next_offset, part.bytes + bytes, self.bytes + bytes);
             part.is_finished |= part.bytes >= slot.max_bytes || (!was_long_poll && self.bytes >= self.min_bytes);
-        } else if !was_long_poll && slot.offset < response.high_watermark {
+        } else if !was_long_poll && slot.offset < end {
             // The connection held too much to keep the records.
             part.is_finished = true;
         }
         if overflows && part.bytes == 0 {
             self.slots.overflowed.get_or_insert(key);
-        } else if slot.offset >= response.high_watermark {
+        } else if slot.offset >= end {
             self.park(key);
         } else if !part.is_finished {
             self.slots.mark_due(key);

@@ -15,6 +15,7 @@ use self::gather::Gather;
 use self::read_ahead::ReadAhead;
 use self::session::{Scope, Session};
 use self::slots::{Key, Slots};
+use super::offsets::isolation;
 use super::topic_ids::{Address, read_topics};
 use crate::context::Cx;
 use crate::errors::{Code, Result};
@@ -52,13 +53,18 @@ impl Fetcher {
     async fn serve(&mut self, cx: &Cx, request: &mut Reader) -> Result<Body> {
         let _replica = if request.version < 15 { request.i32()? } else { -1 };
         let (max_wait_ms, min_bytes, max_bytes) = (request.i32()?, request.i32()?, request.i32()?);
-        // Without transactions the isolation levels are the same.
-        let (_isolation, session) = (request.i8()?, request.since(7, |one| Ok(Some((one.i32()?, one.i32()?))))?);
+        let (isolation, session) =
+            (isolation(request.i8()?), request.since(7, |one| Ok(Some((one.i32()?, one.i32()?))))?);
         let requested = read_topics(request, |partition| {
             let (_leader_epoch, offset) = (partition.since(9, Reader::i32)?, partition.i64()?);
             let _ = (partition.since(12, Reader::i32)?, partition.since(5, Reader::i64)?);
             Ok((offset as u64, size(partition.i32()?).max(1)))
         })?;
+        // What was read at the other level is useless. The client starts a new session.
+        if self.slots.isolation != isolation {
+            (self.session, self.slots) = Default::default();
+            self.slots.isolation = isolation;
+        }
         let scope = match self.session.advance(cx, request.version, session) {
             Ok(scope) => scope,
             Err(code) => return Ok(response::reject(request, code)),

@@ -64,10 +64,11 @@ pub(super) fn finish(
 }
 
 fn write_partition(out: &mut Writer, version: i16, bounds: Option<Bounds>, part: Part) {
-    let (earliest, end) = bounds.map_or((-1, -1), |(earliest, end)| (earliest as i64, end as i64));
-    // The high watermark is also the last stable offset.
-    [end, end].into_iter().chain((version >= 5).then_some(earliest)).for_each(|offset| out.bytes.put_i64(offset));
-    // No aborted transactions, and no preferred replica.
+    let offsets = bounds.map_or([-1; 3], |Bounds { earliest, stable, high_watermark }| {
+        [high_watermark, stable.unwrap_or(high_watermark), earliest].map(|offset| offset as i64)
+    });
+    offsets.into_iter().take(if version >= 5 { 3 } else { 2 }).for_each(|offset| out.bytes.put_i64(offset));
+    // The engine has removed the aborted batches, so the client needs no list of them. There is no preferred replica.
     out.length(0);
     if version >= 11 {
         out.bytes.put_i32(-1);

@@ -7,7 +7,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use lockgate_wire::proto;
+use lockgate_wire::proto::{self, Isolation};
 
 use crate::context::{Call, Cx};
 use crate::errors::{Code, NativeResult};
@@ -21,8 +21,21 @@ const MAX_NAME_BYTES: usize = 4 << 20;
 
 /// A topic's number on this connection, and a partition.
 pub(super) type Key = (u64, i32);
-/// The earliest offset and the high watermark.
-pub(super) type Bounds = (u64, u64);
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Bounds {
+    pub(super) earliest: u64,
+    /// The last stable offset, if it is below the high watermark.
+    pub(super) stable: Option<u64>,
+    pub(super) high_watermark: u64,
+}
+
+impl Bounds {
+    /// The offset at which a reader has to wait.
+    pub(super) fn end(self, isolation: Isolation) -> u64 {
+        self.stable.filter(|_| isolation != Isolation::Uncommitted).unwrap_or(self.high_watermark)
+    }
+}
 
 pub(super) struct Source {
     /// As the client sends it.
@@ -56,6 +69,7 @@ pub(super) struct Completed {
 
 #[derive(Default)]
 pub(super) struct Slots {
+    pub(super) isolation: Isolation,
     sources: Sources,
     slots: BTreeMap<Key, Slot>,
     by_call: BTreeMap<u64, Key>,
@@ -188,7 +202,8 @@ impl Slots {
                 Some(slot) if slot.is_listed && (slot.offset != slot.requested || slot.read.is_none()) => {
                     slot.offset = slot.requested;
                     // Old bounds must not tell the client that it has caught up.
-                    slot.bounds = slot.bounds.filter(|(earliest, end)| (*earliest..*end).contains(&slot.requested));
+                    slot.bounds =
+                        slot.bounds.filter(|old| (old.earliest..old.end(self.isolation)).contains(&slot.requested));
                     self.cancel(key);
                     self.due.insert(key);
                 }
@@ -258,15 +273,9 @@ impl Slots {
 
     /// Starts a partition's read, or with a wait its long poll. Fails if its topic was not found.
     pub(super) fn read(&mut self, cx: &Cx, key: Key, max_bytes: u32, max_wait_ms: u32) -> Result<(), Code> {
-        let (topic_id, slot) = (self.source(key.0).topic?.id, self.slot(key));
-        let fetch = proto::Fetch {
-            topic_id,
-            partition: key.1 as u32,
-            offset: slot.offset,
-            max_bytes,
-            max_wait_ms,
-            ..Default::default()
-        };
+        let (topic_id, isolation, slot) = (self.source(key.0).topic?.id, self.isolation as i32, self.slot(key));
+        let (partition, offset) = (key.1 as u32, slot.offset);
+        let fetch = proto::Fetch { topic_id, partition, offset, max_bytes, max_wait_ms, isolation };
         assert!(slot.read.is_none(), "a partition has one read at a time");
         let id = slot.read.insert(cx.call(fetch)).id();
         self.by_call.insert(id, key);
@@ -280,7 +289,9 @@ impl Slots {
     pub(super) fn read_ahead(&mut self, cx: &Cx, max_reads: usize, mut free: usize) {
         let has_backlog = |key: &&Key| {
             let slot = &self.slots[*key];
-            slot.is_listed && slot.read.is_none() && slot.bounds.is_some_and(|(_, end)| slot.offset < end)
+            slot.is_listed
+                && slot.read.is_none()
+                && slot.bounds.is_some_and(|bounds| slot.offset < bounds.end(self.isolation))
         };
         self.due.extend(self.restarts.iter().filter(has_backlog));
         while self.reserved.len() < max_reads

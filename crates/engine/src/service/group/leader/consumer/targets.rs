@@ -15,7 +15,7 @@ pub(in crate::service::group::leader) fn elect_assignor<'a>(members: impl Iterat
     let vote = |member: &Member| match member.consumer.as_ref().map(|profile| profile.assignor()) {
         Some(Assignor::Range) => 1,
         Some(Assignor::Uniform) => -1,
-        Some(Assignor::Unspecified) | None => 0,
+        _ => 0,
     };
     if members.map(vote).sum::<i32>() > 0 { Assignor::Range } else { Assignor::Uniform }
 }
@@ -28,7 +28,7 @@ pub(super) fn compute(
     let count = |topic: u64| partition_count(view, topic);
     let targets = match elect_assignor(members.values()) {
         Assignor::Range => range_targets(count, members),
-        Assignor::Uniform | Assignor::Unspecified => balanced_targets(count, members),
+        _ => balanced_targets(count, members),
     };
     members.keys().cloned().zip(targets).collect()
 }
