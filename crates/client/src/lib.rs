@@ -29,7 +29,7 @@ pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 pub use crate::shell::LocalConnection;
 pub use crate::shell::SearchPage;
 pub use crate::shell::{
-    Access, Admin, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
+    Access, Admin, Bounds, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
     TopicSpec,
 };
 pub use crate::shell::{

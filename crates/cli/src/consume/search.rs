@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use lockgate_client::{Client, ClientError, Offsets, Topic};
+use lockgate_client::{Bounds, Client, ClientError, Topic};
 use lockgate_wire::Offset;
 use lockgate_wire::proto::SearchQuery;
 use lockgate_wire::search::{MAX_MATCHES, Matcher};
@@ -116,11 +116,12 @@ impl Search<'_> {
     }
 
     async fn start(&self, topic: &Topic, partition: u32) -> Result<Offset, ClientError> {
-        let Offsets { earliest, high_watermark, .. } = self.client.list_offsets(topic, partition, None).await?;
+        let bounds = self.client.bounds(topic, partition, None).await?;
+        let Bounds { earliest, high_watermark, .. } = bounds;
         match self.args.from {
             Position::Earliest | Position::Time(_) | Position::Cursor(_) => Ok(earliest),
-            Position::Latest => Ok(high_watermark),
-            Position::Last(count) => Ok(Offset(high_watermark.0.saturating_sub(count))),
+            Position::Latest => Ok(bounds.stable_offset),
+            Position::Last(count) => Ok(bounds.last(count)),
             Position::Offset(offset) if (earliest.0..=high_watermark.0).contains(&offset) => Ok(Offset(offset)),
             Position::Offset(_) => Err(ClientError::OffsetOutOfRange { partition, earliest, high_watermark }),
         }

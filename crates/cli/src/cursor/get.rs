@@ -1,6 +1,6 @@
 //! `lockgate cursor get`.
 
-use lockgate_client::{Client, Offsets};
+use lockgate_client::Client;
 
 use super::view::Progress;
 use super::{CursorArgs, partitions, view};
@@ -13,10 +13,9 @@ pub(crate) async fn run(args: &CursorArgs, client: &Client, global: &Global) -> 
     let mut positions = Vec::new();
     for partition in partitions(cursors.topic(), args.partition) {
         let offset = cursors.get(&args.name, partition).await?;
-        let Offsets { earliest, high_watermark, .. } = client.list_offsets(cursors.topic(), partition, None).await?;
-        // Deleted records cannot be read, so they are not lag.
-        let lag = offset.map(|offset| high_watermark.0.saturating_sub(offset.max(earliest).0));
-        positions.push(Progress { partition, offset, high_watermark, lag });
+        let bounds = client.bounds(cursors.topic(), partition, None).await?;
+        let lag = offset.map(|offset| bounds.lag(offset));
+        positions.push(Progress { partition, offset, high_watermark: bounds.high_watermark, lag });
     }
     output::print(global, || view::progress_text(&positions), || view::progress_json(&args.name, &positions))
 }

@@ -1,7 +1,7 @@
 //! `lockgate cursor set`.
 
 use clap::Args;
-use lockgate_client::{Client, Offsets, Topic};
+use lockgate_client::{Client, Topic};
 use lockgate_wire::Offset;
 
 use super::{CursorArgs, partitions, view};
@@ -48,11 +48,11 @@ pub(crate) async fn run(args: &Set, client: &Client, global: &Global) -> Result<
 /// The offset that a position means in a partition now.
 async fn resolve(client: &Client, topic: &Topic, partition: u32, to: &Position) -> Result<Offset, Failure> {
     let time = if let Position::Time(ms) = to { Some(*ms) } else { None };
-    let Offsets { earliest, high_watermark, at } = client.list_offsets(topic, partition, time).await?;
+    let bounds = client.bounds(topic, partition, time).await?;
     Ok(match to {
-        Position::Earliest => earliest,
-        Position::Time(_) => at.map_or(high_watermark, |(offset, _)| offset),
-        Position::Last(records) => Offset(high_watermark.0.saturating_sub(*records)).max(earliest),
-        Position::Latest | Position::Offset(_) | Position::Cursor(_) => high_watermark,
+        Position::Earliest => bounds.earliest,
+        Position::Time(_) => bounds.at.map_or(bounds.stable_offset, |(offset, _)| offset),
+        Position::Last(records) => bounds.last(*records),
+        Position::Latest | Position::Offset(_) | Position::Cursor(_) => bounds.stable_offset,
     })
 }

@@ -66,11 +66,11 @@ pub struct Fetched {
     /// Concatenated record batches, for [`lockgate_wire::batch::split`]. The first may start below the requested
     /// offset.
     pub batches: Bytes,
-    /// The offset after the last record of `batches`.
+    /// Where to continue. It also passes offsets without a record, so it can advance although `batches` is empty.
     pub next_offset: Offset,
     /// The earliest retained offset.
     pub earliest: Offset,
-    /// The offset after the last readable record.
+    /// The end of the log. Readers may have to wait before it; see [`Client::bounds`].
     pub high_watermark: Offset,
     /// When the leader appended each batch, as Unix time in milliseconds.
     pub append_time_ms: Vec<i64>,
@@ -81,7 +81,7 @@ pub struct Fetched {
 pub struct Offsets {
     /// The earliest retained offset.
     pub earliest: Offset,
-    /// The offset after the last readable record.
+    /// The end of the log. Readers may have to wait before it; see [`Client::bounds`].
     pub high_watermark: Offset,
     /// If a time was requested: the offset and timestamp of the first record at or after it.
     pub at: Option<(Offset, i64)>,
@@ -286,10 +286,8 @@ impl Client {
         partition: u32,
         timestamp_ms: Option<i64>,
     ) -> Result<Offsets, ClientError> {
-        let asked = proto::ListOffsets { topic_id: self.id_of(topic)?, partition, timestamp_ms, ..Default::default() };
-        let ok: proto::ListOffsetsOk = self.call(&asked, Resend::Safe).await?;
-        let at = ok.offset.zip(ok.timestamp_ms).map(|(offset, timestamp)| (Offset(offset), timestamp));
-        Ok(Offsets { earliest: Offset(ok.earliest_offset), high_watermark: Offset(ok.high_watermark), at })
+        let bounds = self.bounds(topic, partition, timestamp_ms).await?;
+        Ok(Offsets { earliest: bounds.earliest, high_watermark: bounds.high_watermark, at: bounds.at })
     }
 
     /// Reads a partition once, starting at `offset`. Returns up to `max_bytes` of batches (0 means 1 MiB; at least one

@@ -2,6 +2,7 @@
 
 mod access;
 mod admin;
+mod bounds;
 mod cache;
 mod cache_watcher;
 mod client;
@@ -31,6 +32,7 @@ mod worker;
 
 pub use self::access::Access;
 pub use self::admin::{Admin, TopicSpec};
+pub use self::bounds::Bounds;
 pub use self::cache::{Cache, CacheEntry, CacheStats, Condition, KeyCursor, KeyPage, PutOptions};
 pub use self::cache_watcher::{CacheChange, CacheWatcher};
 pub use self::client::{Client, Fetched, Offsets};

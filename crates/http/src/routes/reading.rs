@@ -184,7 +184,7 @@ struct Scan {
     keeps_newest: bool,
     max_bytes: usize,
     partitions: Vec<u32>,
-    /// Each partition's position, and its high watermark when the request began.
+    /// Each partition's position, and its readable end when the request began.
     ranges: BTreeMap<u32, (Offset, Offset)>,
     unavailable: Vec<u32>,
     /// Each with a time that never decreases within its partition.
@@ -364,21 +364,21 @@ impl Scan {
     }
 }
 
-/// The offset that a start position denotes in a partition, and the high watermark.
+/// The offset that a start position denotes in a partition, and its readable end.
 async fn range(session: &Session, topic: &Topic, partition: u32, from: Start) -> Result<(Offset, Offset)> {
     let time = if let Start::Time(ms) = from { Some(ms) } else { None };
-    let lockgate_client::Offsets { earliest, high_watermark, at } =
-        session.list_offsets(topic, partition, time).await?;
+    let bounds = session.bounds(topic, partition, time).await?;
+    let lockgate_client::Bounds { earliest, high_watermark, stable_offset, at, .. } = bounds;
     let offset = match from {
         Start::Earliest | Start::Positions(_) => earliest,
-        Start::Latest => high_watermark,
+        Start::Latest => stable_offset,
         Start::Offset(offset) => offset,
-        Start::Time(_) => at.map_or(high_watermark, |(offset, _)| offset),
-        Start::Last(count) => Offset(high_watermark.0.saturating_sub(count)).max(earliest),
+        Start::Time(_) => at.map_or(stable_offset, |(offset, _)| offset),
+        Start::Last(count) => bounds.last(count),
         Start::Cursor(name) => session.cursors(&topic.name).await?.get(&name, partition).await?.unwrap_or(earliest),
     };
     if !(earliest..=high_watermark).contains(&offset) {
         return Err(ClientError::OffsetOutOfRange { partition, earliest, high_watermark }.into());
     }
-    Ok((offset, high_watermark))
+    Ok((offset, stable_offset))
 }

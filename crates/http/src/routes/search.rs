@@ -164,14 +164,12 @@ async fn locate(session: &Session, topic: &Topic, only: Option<u32>, unavailable
     let bounds = stream::iter(partitions).map(|partition| async move {
         (
             partition,
-            if_available_within(LOCATE_TIMEOUT, count, async {
-                Ok(session.list_offsets(topic, partition, None).await?)
-            })
-            .await,
+            if_available_within(LOCATE_TIMEOUT, count, async { Ok(session.bounds(topic, partition, None).await?) })
+                .await,
         )
     });
     for (partition, bounds) in bounds.buffered(CONCURRENCY).collect::<Vec<_>>().await {
-        match bounds?.map(|bounds| bounds.earliest..bounds.high_watermark) {
+        match bounds?.map(|bounds| bounds.earliest..bounds.stable_offset) {
             Some(offsets) => remaining.extend((!offsets.is_empty()).then_some((partition, offsets))),
             None => unavailable.push(partition),
         }

@@ -13,7 +13,7 @@ use crate::config::{Start, require};
 use crate::core::{Resend, Topic};
 use crate::error::ClientError;
 use crate::group::{TopicPartition, check_namespace, parse_name};
-use crate::shell::{Client, Cursors, Offsets};
+use crate::shell::{Bounds, Client, Cursors};
 
 /// Groups per page of a listing.
 const PAGE: u32 = 1_000;
@@ -144,13 +144,12 @@ impl Groups {
         let committed: BTreeMap<(u64, u32), Offset> =
             described.offsets.iter().map(|at| ((at.topic_id, at.partition), Offset(at.offset))).collect();
         let bounds = self.look_up(&topics, None, |client, topic, partition| async move {
-            tokio::time::timeout(LOOKUP_TIMEOUT, client.list_offsets(&topic, partition, None)).await.ok()?.ok()
+            tokio::time::timeout(LOOKUP_TIMEOUT, client.bounds(&topic, partition, None)).await.ok()?.ok()
         });
         let is_kafka = described.members.iter().any(|member| member.classic.is_some() || member.consumer.is_some());
-        let progress = |(partition, id, bounds): (TopicPartition, PartitionId, Option<Offsets>)| {
+        let progress = |(partition, id, bounds): (TopicPartition, PartitionId, Option<Bounds>)| {
             let committed = committed.get(&(id.topic.0, id.partition)).copied();
-            let lag =
-                |at: Offsets| at.high_watermark.0.saturating_sub(committed.unwrap_or_default().max(at.earliest).0);
+            let lag = |at: Bounds| at.lag(committed.unwrap_or_default());
             PartitionProgress {
                 owner: owners.get(&partition).map(|id| (*id).clone()),
                 partition,
@@ -304,13 +303,14 @@ fn name_member(member: &proto::GroupMember, names: &BTreeMap<u64, Arc<str>>) -> 
 /// The offset that a position currently denotes in a partition.
 async fn resolve(client: &Client, topic: &Topic, partition: u32, to: &Start) -> Result<Option<Offset>, ClientError> {
     let time = if let Start::Time(ms) = to { Some(*ms) } else { None };
-    let Offsets { earliest, high_watermark, at } = client.list_offsets(topic, partition, time).await?;
+    let bounds = client.bounds(topic, partition, time).await?;
+    let Bounds { earliest, high_watermark, stable_offset, at, .. } = bounds;
     let offset = match to {
         Start::Earliest => Some(earliest),
-        Start::Latest => Some(high_watermark),
+        Start::Latest => Some(stable_offset),
         Start::Offset(offset) => Some(*offset),
-        Start::Time(_) => Some(at.map_or(high_watermark, |(offset, _)| offset)),
-        Start::Last(records) => Some(Offset(high_watermark.0.saturating_sub(*records)).max(earliest)),
+        Start::Time(_) => Some(at.map_or(stable_offset, |(offset, _)| offset)),
+        Start::Last(records) => Some(bounds.last(*records)),
         Start::Cursor(name) => Cursors::new(client.clone(), topic.clone()).get(name, partition).await?,
         Start::Positions(positions) => positions.get(&partition).copied(),
     };

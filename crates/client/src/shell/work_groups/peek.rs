@@ -113,6 +113,8 @@ impl Peek {
                 self.fetched.push_back(PeekedMessage { record, state: summary.state(), failures: summary.failures });
             }
         }
+        // These are transaction markers or aborted records.
+        self.listed.retain(|listed| listed.offset >= fetched.next_offset.0);
         if self.listed.front().is_some_and(|first| first.offset == from.0) {
             let problem = format!("offset {from} of partition {partition} was listed, but a fetch did not return it");
             return Err(ClientError::Protocol(problem));
