@@ -26,6 +26,7 @@ use crate::server::ServerArgs;
 use crate::settings::SettingsCommand;
 use crate::storage::StorageCommand;
 use crate::topic::TopicCommand;
+use crate::transaction::TransactionCommand;
 
 /// A message broker: durable streams, work queues and caches, in one binary.
 #[derive(Parser)]
@@ -57,6 +58,9 @@ pub(crate) enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Group(GroupCommand),
+    /// List and abort Kafka transactions
+    #[command(subcommand)]
+    Transaction(TransactionCommand),
     /// Publish, process and manage the messages of work queues
     #[command(subcommand)]
     Queue(QueueCommand),

@@ -66,7 +66,8 @@ pub(crate) fn usage_error(mut error: clap::Error) -> clap::Error {
     error
 }
 
-fn line(text: &str) -> String {
+/// Like [`message`], but also escapes line breaks.
+pub(crate) fn line(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {

@@ -35,6 +35,7 @@ mod settings;
 mod storage;
 mod time;
 mod topic;
+mod transaction;
 mod units;
 mod version;
 mod watchdog;
@@ -104,6 +105,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Produce(args) => connect::run(global, produce::run(&args, global)),
         Command::Consume(args) => connect::run(global, consume::run(&args, global)),
         Command::Group(command) => connect::run(global, group::run(command, global)),
+        Command::Transaction(command) => connect::run(global, transaction::run(command, global)),
         Command::Queue(command) => connect::run(global, queue::run(command, global)),
         Command::Cache(command) => connect::run(global, cache::run(command, global)),
         Command::Cursor(command) => connect::run(global, cursor::run(command, global)),

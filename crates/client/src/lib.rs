@@ -29,6 +29,9 @@ pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 pub use crate::shell::LocalConnection;
 pub use crate::shell::SearchPage;
 pub use crate::shell::{
+    AbortReport, Transaction, TransactionList, TransactionStatus, Transactions, UncheckedPartition,
+};
+pub use crate::shell::{
     Access, Admin, Bounds, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
     TopicSpec,
 };

@@ -26,6 +26,7 @@ mod shared;
 mod spans;
 mod tenants;
 mod tls;
+mod transactions;
 mod turn;
 mod work_groups;
 mod worker;
@@ -49,5 +50,8 @@ pub use self::producer::Producer;
 pub use self::reader::{Item, Reader};
 pub use self::search::SearchPage;
 pub use self::tenants::Tenants;
+pub use self::transactions::{
+    AbortReport, Transaction, TransactionList, TransactionStatus, Transactions, UncheckedPartition,
+};
 pub use self::work_groups::{Peek, PeekedMessage, Redrive, RedriveReport, WorkGroups};
 pub use self::worker::Worker;
