@@ -218,6 +218,20 @@ declare namespace Api {
     partitions: Progress[];
   };
 
+  type Transaction = {
+    namespace: string;
+    id: string;
+    state: string;
+    number: number;
+    age_ms: number | null;
+    timeout_ms: number;
+    partition_count: number;
+    partitions: { topic: string; partition: number }[];
+    error: string | null;
+  };
+  type UncheckedPartition = { topic: string; partition: number; is_coordinator: boolean; error: string };
+  type Transactions = { items: Transaction[]; unchecked: UncheckedPartition[] };
+
   type Principal = { name: string; created_ms: number; grants: string[] };
   type Namespace = { name: string; topics: number };
   type Tenant = { name: string; is_registered: boolean; namespaces: Namespace[]; description: string };

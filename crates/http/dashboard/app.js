@@ -72,6 +72,12 @@ const SECTIONS = [
     icon: "M2 10h16M6 10l5-6h7M6 10l5 6h7",
   },
   {
+    id: "transactions",
+    label: "Transactions",
+    page: new LazyPage(async () => (await import("./pages/transactions.js")).transactionsPage),
+    icon: "M6 3H3v14h3M14 3h3v14h-3M7 10l2 2 4-4",
+  },
+  {
     id: "connections",
     label: "Connections",
     page: new LazyPage(async () => (await import("./pages/connections.js")).connectionsPage),

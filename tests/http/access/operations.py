@@ -56,6 +56,10 @@ def subscriber_or_manager(who, scope):
     return subscriber(who, scope) or topic_manager(who, scope)
 
 
+def transaction_operator(who, scope):
+    return cluster_manager(who, scope) or topic_manager(who, scope)
+
+
 @dataclass(frozen=True)
 class Operation:
     allows: Callable
@@ -236,4 +240,7 @@ OPERATIONS = {
     "get_consumer_group": of_group(any_grant),
     "reset_consumer_group": of_group(subscriber, body={"to": "earliest", "topics": ["orders"]}),
     "delete_consumer_group": of_group(subscriber),
+    # Kafka transactions. A consumer group makes their coordinators exist.
+    "list_transactions": of_cluster(authenticated),
+    "abort_transaction": of_group(transaction_operator, body={"id": "idle"}, statuses=(412,)),
 }

@@ -48,6 +48,11 @@ export const may = {
   /** @param {string} [name] Default: any tenant. */
   manageTenant: (name) =>
     may.manageCluster() || hasGrant((_, kind, pattern) => kind === "tenant" && (!name || covers(pattern, name))),
+  /** Whether it may abort some transaction of a namespace. @param {string} namespace */
+  abortTransaction: (namespace) =>
+    may.manageCluster() ||
+    may.topic("manage", `${namespace}/*`) ||
+    hasGrant((action, kind) => kind === "transaction" && action !== "view"),
   /** @param {"publish" | "subscribe" | "manage"} wanted @param {string} [name] Default: any topic. */
   topic: (wanted, name) =>
     hasGrant((action, kind, pattern) => {

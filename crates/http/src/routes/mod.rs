@@ -49,6 +49,7 @@ mod sign_in;
 mod tenants;
 mod tokens;
 mod topics;
+mod transactions;
 mod work_groups;
 
 use utoipa::OpenApi;
@@ -111,6 +112,7 @@ pub(crate) fn all() -> Routes {
         tenants::routes,
         tokens::routes,
         topics::routes,
+        transactions::routes,
         work_groups::routes,
     ];
     modules.into_iter().fold(Routes::with_openapi(crate::openapi::Base::openapi()), |all, routes| all.merge(routes()))
