@@ -187,6 +187,13 @@ groups:
         annotations:
           summary: Group {{ $labels.group }} is more than 5 minutes behind in {{ $labels.topic }}
           description: See `lockgate group describe`; start or add consumers, or delete a group that is no longer used.
+      - alert: LockgateTransactionsOverdue
+        expr: max by (job, topic) (last_over_time(lockgate_transactions_overdue[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A Kafka transaction in {{ $labels.topic }} is past its timeout, and holds up readers
+          description: See `lockgate transaction list`; restore its coordinator, or abort it if it is orphaned.
       - alert: LockgateQueueFallingBehind
         expr: max by (job, group, topic) (last_over_time(lockgate_queue_ready_age_seconds[2m])) > 300
         for: 10m

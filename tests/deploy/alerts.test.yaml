@@ -62,6 +62,7 @@ tests:
       - { series: 'lockgate_backup_overdue{job="BackupOverdue",instance="b"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_internal_errors_total{job="InternalErrors"}', values: 0x9 1x70 }
       - { series: 'lockgate_group_lag_seconds{job="GroupFallingBehind"}', values: 1x9 400x29 1x40 }
+      - { series: 'lockgate_transactions_overdue{job="TransactionsOverdue"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_queue_ready_age_seconds{job="QueueFallingBehind"}', values: 1x9 400x29 1x40 }
       - { series: 'lockgate_queue_dead_letters_total{job="DeadLetters"}', values: 0x9 1x70 }
       - { series: 'lockgate_queue_failed_total{job="JobsFailed"}', values: 0x9 1x70 }
@@ -121,6 +122,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="LockgateNodesNotLive",job="NodesNotLive"}', value: 1 }
           - { labels: '{alertname="LockgatePartitionsUnplaceable",job="PartitionsUnplaceable"}', value: 1 }
+          - { labels: '{alertname="LockgateTransactionsOverdue",job="TransactionsOverdue"}', value: 1 }
           - { labels: '{alertname="LockgateReplicationMessagesLost",job="ReplicationMessagesLost"}', value: 1 }
       - expr: *new
         eval_time: 20m

@@ -8,6 +8,7 @@ mod cluster;
 mod groups;
 mod quotas;
 mod table;
+mod transactions;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use self::cluster::CLUSTER_METRICS;
 use self::groups::GROUP_METRICS;
 use self::quotas::QUOTA_METRICS;
 use self::table::BROKER_METRICS;
+use self::transactions::TRANSACTION_METRICS;
 use super::process::Process;
 use crate::driver::handshake::Refusal;
 use crate::status::{NodeStatus, Published, ShardStatus};
@@ -38,6 +40,7 @@ pub const METRICS: &[Metric] = &{
     const PARTS: &[&[Metric]] = &[
         BROKER_METRICS,
         GROUP_METRICS,
+        TRANSACTION_METRICS,
         CACHE_METRICS,
         QUOTA_METRICS,
         CLUSTER_METRICS,

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lockgate_engine::{ClusterView, GroupTopic, Lag, OwnerMetrics, QueueDepth, Resources};
+use lockgate_engine::{ClusterView, GroupTopic, Lag, OpenTransactions, OwnerMetrics, QueueDepth, Resources};
 
 use super::MetricKind::{self, Counter, Gauge};
 use super::Reading::{self, Number, Seconds};
@@ -18,20 +18,32 @@ pub(super) type Series = Vec<(String, Reading)>;
 pub(super) struct Backlogs {
     lags: Vec<(String, Lag)>,
     queues: Vec<(String, QueueDepth)>,
+    transactions: Vec<(String, OpenTransactions)>,
     omitted: u64,
 }
 
 impl Backlogs {
     pub(super) fn of(shards: &[Arc<Published>], view: &ClusterView) -> Self {
         let (mut lags, mut queues) = (BTreeMap::new(), BTreeMap::<_, QueueDepth>::new());
+        let mut transactions = BTreeMap::<_, OpenTransactions>::new();
         let (mut max, mut unmeasured) = (0, 0);
         for sample in shards.iter().map(|shard| &shard.engine.sample) {
             lags.extend(sample.lags.iter().map(|(key, lag)| (key, *lag)));
             sample.queues.iter().for_each(|(key, depth)| queues.entry(key).or_default().add(depth));
+            sample.transactions.iter().for_each(|(topic, open)| transactions.entry(*topic).or_default().add(open));
             (max, unmeasured) = (max.max(sample.max_series), unmeasured + sample.unmeasured);
         }
+        let omitted: usize =
+            [lags.len(), queues.len(), transactions.len()].iter().map(|len| len.saturating_sub(max)).sum();
+        let mut transactions: Vec<(String, OpenTransactions)> = transactions
+            .into_iter()
+            .filter_map(|(topic, open)| Some((view.topic(topic)?.name.to_string(), open)))
+            .collect();
+        transactions.sort_by_key(|(_, open)| Reverse((open.overdue, open.oldest_age_ms)));
+        transactions.truncate(max);
         Self {
-            omitted: unmeasured + (lags.len().saturating_sub(max) + queues.len().saturating_sub(max)) as u64,
+            omitted: unmeasured + omitted as u64,
+            transactions,
             lags: largest(view, lags, max, |lag| lag.records),
             queues: largest(view, queues, max, |depth| depth.unsettled),
         }
@@ -131,9 +143,26 @@ pub(super) const BREAKDOWN_METRICS: &[Metric] = &[
         "Its messages that failed permanently, with or without a dead-letter topic.",
         |s| each(&s.backlogs.queues, |depth| Number(depth.failed)),
     ),
+    by(
+        "topic",
+        Gauge,
+        "lockgate_transactions_open",
+        "Open Kafka transactions in the partitions led here, once per partition; absent without any.",
+        |s| each(&s.backlogs.transactions, |open| Number(open.open)),
+    ),
+    by("topic", Gauge, "lockgate_transactions_overdue", "Those that are more than a minute past their timeout.", |s| {
+        each(&s.backlogs.transactions, |open| Number(open.overdue))
+    }),
+    by(
+        "topic",
+        Gauge,
+        "lockgate_transaction_oldest_age_seconds",
+        "Time since the oldest open transaction reached its partition.",
+        |s| each(&s.backlogs.transactions, |open| seconds(open.oldest_age_ms)),
+    ),
     gauge(
         "lockgate_metrics_omitted_series",
-        "Pairs of a group and a topic that are not exported; see metrics.max_series.",
+        "Pairs of a group and a topic, and topics with open transactions, that are not exported; see metrics.max_series.",
         |s| Some(s.backlogs.omitted),
     ),
     super::table::counter("lockgate_search_bytes_total", "Bytes of batches that record searches examined.", |p| {
