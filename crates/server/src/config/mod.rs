@@ -408,6 +408,7 @@ impl Config {
                 topics_per_request: values.number("limits.topics_per_request") as u32,
                 cursors_per_partition: values.number("limits.cursors_per_partition") as u32,
                 producers_per_partition: values.number("limits.producers_per_partition") as u32,
+                transaction_timeout_ms: values.number("limits.transaction_timeout"),
                 tail_bytes_per_shard: values.number("limits.tail_bytes_per_shard"),
                 hello_timeout_ms: values.number("sessions.hello_timeout"),
                 heartbeat_ms: values.number("sessions.heartbeat") as u32,

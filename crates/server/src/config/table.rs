@@ -525,6 +525,7 @@ pub const SETTINGS: &[Setting] = &[
     runtime("limits.topics_per_request"),
     runtime("limits.cursors_per_partition"),
     runtime("limits.producers_per_partition"),
+    runtime("limits.transaction_timeout"),
     setting(
         "limits.tail_bytes_per_shard",
         bytes(MIB, 64 * GIB),

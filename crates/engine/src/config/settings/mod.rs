@@ -148,6 +148,13 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         limits.topics_per_request: u32,
         "Maximum topics in one request; larger requests are rejected."
     ),
+    number!(
+        "limits.transaction_timeout",
+        duration(1_000, i32::MAX as u64),
+        "3600s",
+        limits.transaction_timeout_ms: u64,
+        "Maximum transaction.timeout.ms of a Kafka producer; a longer one is rejected when the producer starts."
+    ),
     RuntimeSetting {
         name: "log.level",
         kind: Plain::Choice(&["error", "warn", "info", "debug"]),
