@@ -9,7 +9,7 @@ use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
 use lockgate_wire::op::Body;
 use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::{self as p, start_position::At};
-use lockgate_wire::{Op, TopicName};
+use lockgate_wire::{Op, TopicName, transactional_id};
 
 use crate::support::members::Members;
 use crate::support::{bound, identity_provider};
@@ -24,6 +24,9 @@ enum Need {
     Subscribe,
     ReadAndWrite,
     ManageTopic,
+    /// Managing its namespace, or the matching permission on the cluster.
+    ViewTransaction,
+    AbortTransaction,
     ViewTenant,
     ManageTenant,
     ViewCluster,
@@ -37,8 +40,18 @@ enum Need {
 }
 use Need::*;
 
-const TENANT_ADMIN: &[Need] = &[See, Publish, Subscribe, ReadAndWrite, ManageTopic, ViewTenant, ManageTenant];
-const OPERATOR: &[Need] = &[ViewTenant, ManageTenant, ViewCluster, ManageCluster, ManageNode, OverseeSomething];
+const TENANT_ADMIN: &[Need] =
+    &[See, Publish, Subscribe, ReadAndWrite, ManageTopic, ViewTenant, ManageTenant, ViewTransaction, AbortTransaction];
+const OPERATOR: &[Need] = &[
+    ViewTenant,
+    ManageTenant,
+    ViewCluster,
+    ManageCluster,
+    ManageNode,
+    OverseeSomething,
+    ViewTransaction,
+    AbortTransaction,
+];
 
 /// A key's name, its grant, what it has in `acme`, and what it has everywhere.
 const KEYS: &[(&str, &str, &[Need], &[Need])] = &[
@@ -46,16 +59,16 @@ const KEYS: &[(&str, &str, &[Need], &[Need])] = &[
     (
         "acme/shop",
         "manage:namespace:acme/shop",
-        &[See, Publish, Subscribe, ReadAndWrite, ManageTopic],
+        &[See, Publish, Subscribe, ReadAndWrite, ManageTopic, ViewTransaction, AbortTransaction],
         &[PublishSomewhere],
     ),
     ("acme/elsewhere", "manage:namespace:acme/other", &[], &[PublishSomewhere]),
     ("acme/writer", "publish:topic:acme/*/*", &[See, Publish], &[PublishSomewhere]),
     ("acme/reader", "subscribe:topic:acme/*/*", &[See, Subscribe], &[]),
-    ("keeper", "manage:topic:acme/*/*", &[See, ManageTopic], &[]),
+    ("keeper", "manage:topic:acme/*/*", &[See, ManageTopic, ViewTransaction, AbortTransaction], &[]),
     ("acme/by-role", "assume:role:acme/admins", TENANT_ADMIN, &[PublishSomewhere, OverseeSomething]),
     ("operator", "manage:cluster:*", &[], OPERATOR),
-    ("viewer", "view:cluster:*", &[], &[ViewTenant, ViewCluster, OverseeSomething]),
+    ("viewer", "view:cluster:*", &[], &[ViewTenant, ViewCluster, OverseeSomething, ViewTransaction]),
     ("agent", "manage:node:2", &[], &[ManageNode]),
 ];
 
@@ -106,6 +119,9 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
     let key = (0..=u8::MAX).map(|byte| vec![byte]).find(|key| partition_of_key(key, 2) == partition).unwrap();
     let ops = |action, return_value| vec![p::CacheOp { return_value, ..p::CacheOp::new(action, key.clone().into()) }];
     let writer = Some(p::CacheWriter::default());
+    let id = || format!("{tenant}/shop/transaction");
+    let coordinator = transactional_id::coordinator_of(&id());
+    let abort = Some(p::change_transaction::Step::Abort(p::TransactionAbort::default()));
     let mut outcomes = Vec::new();
     macro_rules! send {
         ($($need:ident: $request:ident -> $response:ident { $($fields:tt)* };)+) => {$(
@@ -163,6 +179,15 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
             topic_id: groups_id, partition: at, group: group(), offsets: offsets.clone(),
         };
         Subscribe: DeleteGroup -> DeleteGroupOk { topic_id: groups_id, partition: at, group: group(), };
+        ManageTopic: ChangeTransaction -> ChangeTransactionOk { topic_id: groups_id, partition: coordinator, id: id(), };
+        AbortTransaction: ChangeTransaction -> ChangeTransactionOk {
+            topic_id: groups_id, partition: coordinator, id: id(), step: abort,
+        };
+        Nothing: ListTransactions -> ListTransactionsOk { topic_id: groups_id, };
+        ViewTransaction: ListTransactions -> ListTransactionsOk { topic_id: groups_id, partition: coordinator, id: id(), };
+        See: ListProducers -> ListProducersOk { topic_id: stream_id, partition, };
+        ViewCluster: ListProducers -> ListProducersOk { topic_id: groups_id, };
+        Internal: MarkTransaction -> MarkTransactionOk { topic_id: stream_id, partition, };
         See: ScanCache -> ScanCacheOk { topic_id: cache_id, partition, };
         Subscribe: ScanCache -> ScanCacheOk { topic_id: cache_id, partition, limit: 1, };
         Subscribe: WatchCache -> WatchCacheOk { topic_id: cache_id, partition, };

@@ -40,6 +40,7 @@ mod starting;
 mod stopped;
 mod tenants;
 mod tokens;
+mod transactions;
 mod turned_bit;
 mod under_load;
 mod unread_log;
