@@ -117,7 +117,9 @@ def test_every_metric_and_label_value_in_a_rule_or_panel_exists(monitored):
     queries = [one["expr"] for one in RULES + TARGETS] + [query.rsplit(",", 1)[0] for query in variables]
     found = [selectors(interpolate(query)) for query in queries]
     assert all(found)
-    assert [selector for selector in set(itertools.chain(*found)) if not prometheus.query(selector)] == []
+    # This one exists only while a transaction is open, as in crates/cli/tests/process/transactions.rs.
+    expected = set(itertools.chain(*found)) - {"lockgate_transactions_overdue"}
+    assert [selector for selector in expected if not prometheus.query(selector)] == []
 
 
 def test_every_panel_has_data_with_the_labels_of_its_legend(monitored):
