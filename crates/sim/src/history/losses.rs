@@ -72,6 +72,7 @@ impl Losses {
             | Observation::Cache(_)
             | Observation::Transfer(_)
             | Observation::Kafka(..)
+            | Observation::KafkaTransaction(_)
             | Observation::Counter(..)
             | Observation::Table(_) => false,
             _ => true,

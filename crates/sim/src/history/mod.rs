@@ -7,6 +7,7 @@ mod cache;
 mod facts;
 mod frontends;
 mod groups;
+mod kafka_transactions;
 mod losses;
 mod table;
 
@@ -22,6 +23,7 @@ pub use frontends::{CounterEvent, KafkaEvent, KafkaRecord};
 pub use groups::{
     Action, ClassicEvent, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup,
 };
+pub use kafka_transactions::{KafkaTransaction, KafkaTransactionEvent, TransactionalRecord};
 pub use losses::Losses;
 pub use table::{TableEvent, TableWrite};
 
@@ -295,6 +297,8 @@ pub enum Observation {
     Table(TableEvent),
     /// An event of a Kafka client, in this partition of its topic.
     Kafka(i32, KafkaEvent),
+    /// An event of the Kafka transaction workload.
+    KafkaTransaction(KafkaTransactionEvent),
     /// An event of a Redis client, on the counter with this number.
     Counter(u64, CounterEvent),
     /// An event of the queue and its work groups.

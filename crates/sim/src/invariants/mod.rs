@@ -1,5 +1,6 @@
 //! The invariants, one per file and named after it. Most of them observe the history event by event.
 
+mod aborted_records_stay_hidden;
 mod acknowledged_is_read_once_at_its_offset;
 pub mod all_replicas_recover;
 mod append_times_never_fall;
@@ -25,6 +26,7 @@ pub mod forwarding_is_faithful;
 mod generations_fence_commits;
 mod high_watermark_never_falls;
 pub mod journals_stay_bounded;
+mod kafka_commits_are_atomic;
 mod kafka_groups_resume_at_their_commit;
 mod kafka_records_are_stored_once_in_order;
 mod keys_keep_their_order;
@@ -59,6 +61,7 @@ mod revoked_keys_never_return;
 pub mod scrubs_find_damage_only;
 mod settings_change_one_at_a_time;
 mod settles_are_final;
+mod stable_offsets_catch_up;
 mod tenants_give_no_cluster_roles;
 #[cfg(test)]
 mod testing;
@@ -66,6 +69,8 @@ mod testing;
 mod testing_catalog;
 #[cfg(test)]
 mod testing_groups;
+#[cfg(test)]
+mod testing_transactions;
 pub mod the_cluster_converges;
 mod topic_operations_persist;
 mod transactions_are_atomic;
@@ -193,6 +198,9 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<commits_are_durable::CommitsAreDurable>::default(),
         Box::<kafka_records_are_stored_once_in_order::KafkaRecordsAreStoredOnceInOrder>::default(),
         Box::<kafka_groups_resume_at_their_commit::KafkaGroupsResumeAtTheirCommit>::default(),
+        Box::<aborted_records_stay_hidden::AbortedRecordsStayHidden>::default(),
+        Box::<kafka_commits_are_atomic::KafkaCommitsAreAtomic>::default(),
+        Box::<stable_offsets_catch_up::StableOffsetsCatchUp>::default(),
         Box::<redis_increments_apply_once::RedisIncrementsApplyOnce>::default(),
         Box::<points_hold_the_committed_log::PointsHoldTheCommittedLog>::default(),
         Box::<restores_equal_their_point::RestoresEqualTheirPoint>::default(),
