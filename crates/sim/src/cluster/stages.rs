@@ -20,9 +20,9 @@ use crate::disk::SimDisk;
 use crate::history::{ClientNo, Observation, StoredBatch};
 use crate::invariants::{Verdict, all_replicas_recover, backups_resume, bounds_hold, the_cluster_converges};
 use crate::oracle::{
-    CACHE_WORKLOAD, GROUPS_WORKLOAD, KAFKA_WORKLOAD, REDIS_WORKLOAD, TABLE_WORKLOAD, audit_of, cache_oracles, canary,
-    changed_in, cluster_oracles, group_oracles, kafka_oracles, library_worker, quota_lifter, redis_oracles,
-    table_oracle, user,
+    CACHE_WORKLOAD, GROUPS_WORKLOAD, KAFKA_WORKLOAD, REDIS_WORKLOAD, TABLE_WORKLOAD, TRANSACTIONS_WORKLOAD, audit_of,
+    cache_oracles, canary, changed_in, cluster_oracles, group_oracles, kafka_oracles, library_worker, quota_lifter,
+    redis_oracles, table_oracle, transaction_oracles, user,
 };
 use crate::reduction::Source;
 use crate::rng::Rng;
@@ -242,6 +242,7 @@ impl Cluster {
                     self.add_workers(&mut rng);
                 }
                 self.start_store_workload();
+                self.add_transaction_oracles();
                 self.workload_clients = first as usize..self.clients.len();
                 for client in self.workload_clients.clone() {
                     // A client that the reduction omits entirely never connects.
@@ -356,6 +357,14 @@ impl Cluster {
             self.faults.count(KAFKA_WORKLOAD);
         }
         oracles.extend(kafka);
+        oracles.into_iter().for_each(|actor| self.add_client(actor));
+    }
+
+    fn add_transaction_oracles(&mut self) {
+        let oracles = transaction_oracles(self.seed, self.clients.len() as ClientNo, self.now);
+        if !oracles.is_empty() {
+            self.faults.count(TRANSACTIONS_WORKLOAD);
+        }
         oracles.into_iter().for_each(|actor| self.add_client(actor));
     }
 

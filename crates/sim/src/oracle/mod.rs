@@ -41,7 +41,7 @@ pub use board::{Board, TopicInfo};
 pub use cache::{CACHE_WORKLOAD, cache_oracles};
 pub use client::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase, node_at};
 pub use groups::{GROUPS_WORKLOAD, group_oracles};
-pub use kafka::{KAFKA_WORKLOAD, kafka_oracles};
+pub use kafka::{KAFKA_WORKLOAD, TRANSACTIONS_WORKLOAD, kafka_oracles, transaction_oracles};
 pub use library_worker::{JOB_PARTITIONS, Jobs, library_worker};
 pub use payload::read_batches;
 pub use providers::provider_oracles;

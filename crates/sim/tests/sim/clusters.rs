@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 38] = [
+const REQUIRED_FAULTS: [&str; 39] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -35,6 +35,7 @@ const REQUIRED_FAULTS: [&str; 38] = [
     "group workloads",
     "Kafka workloads",
     "Redis workloads",
+    "transaction commits",
     "clusters from a sole founder",
     "clusters from a standalone node",
     "joins",
@@ -78,6 +79,21 @@ fn seeds_with_an_object_store_pass() {
     }
     let summary = faults.to_string();
     for name in ["backup points", "garbage deletions", "evicted logs", "restore workloads", "unconfirmed puts"] {
+        assert!(summary.contains(name), "no {name}: {summary}");
+    }
+}
+
+#[test]
+fn seeds_with_kafka_transactions_pass() {
+    // The topic is compacted in the second seed.
+    let mut faults = Counts::default();
+    for seed in [31, 34] {
+        let outcome = run(seed, false);
+        assert_eq!(outcome.violation, None, "replay: cargo sim --cluster --seed {seed} --trace");
+        faults += &outcome.faults;
+    }
+    let summary = faults.to_string();
+    for name in ["2 transaction workloads", "transaction commits", "transaction scans"] {
         assert!(summary.contains(name), "no {name}: {summary}");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, MetadataResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
+    ApiKey, ApiVersionsRequest, FindCoordinatorRequest, MetadataResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::Request;
 use lockgate_wire::NodeId;
@@ -33,6 +33,16 @@ pub(super) enum Target {
 
 pub(super) const BOOTSTRAP: Target = Target::Broker(None);
 
+/// What a coordinator coordinates, with the protocol's numbers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum KeyType {
+    Group = 0,
+    Transaction = 1,
+}
+
+/// The highest version of each API that a client does not use in its newest one.
+pub(super) type VersionLimits = &'static [(ApiKey, i16)];
+
 pub(super) fn node_of(host: &str) -> Option<NodeId> {
     node_at(&format!("{host}:"))
 }
@@ -46,7 +56,10 @@ pub(super) struct Leaders {
 pub(super) struct Connections {
     pub(super) host: Host,
     pub(super) rng: Rng,
+    topic: &'static str,
+    version_limits: VersionLimits,
     sockets: BTreeMap<Target, Socket>,
+    coordinators: BTreeMap<(KeyType, String), Target>,
     metadata: Option<MetadataResponse>,
     next_correlation_id: i32,
     backoff: Time,
@@ -54,7 +67,22 @@ pub(super) struct Connections {
 
 impl Connections {
     pub(super) fn new(host: Host, rng: Rng) -> Self {
-        Self { host, rng, sockets: BTreeMap::new(), metadata: None, next_correlation_id: 0, backoff: BACKOFF_MIN }
+        Self {
+            host,
+            rng,
+            topic: TOPIC,
+            version_limits: &[],
+            sockets: BTreeMap::new(),
+            coordinators: BTreeMap::new(),
+            metadata: None,
+            next_correlation_id: 0,
+            backoff: BACKOFF_MIN,
+        }
+    }
+
+    /// For a client of another workload.
+    pub(super) fn with_topic(self, topic: &'static str, version_limits: VersionLimits) -> Self {
+        Self { topic, version_limits, ..self }
     }
 
     /// After a failure, waits for the next attempt and forgets the metadata.
@@ -65,6 +93,7 @@ impl Connections {
         }
         self.host.sleep(self.rng.within(self.backoff * 4 / 5..=self.backoff * 6 / 5)).await;
         (self.metadata, self.backoff) = (None, BACKOFF_MAX.min(2 * self.backoff));
+        self.coordinators.clear();
     }
 
     /// Checks an error code. One that Kafka does not define as retriable fails the run.
@@ -81,7 +110,10 @@ impl Connections {
     pub(super) async fn leaders(&mut self) -> Option<Leaders> {
         let response = match self.metadata.take() {
             Some(response) => response,
-            None => self.call(BOOTSTRAP, kafka::metadata(TOPIC)).await?,
+            None => {
+                let request = kafka::metadata(self.topic);
+                self.call(BOOTSTRAP, request).await?
+            }
         };
         let mut leaders = Leaders { topic: response.topics[0].clone(), partitions: BTreeMap::new() };
         self.check(ApiKey::Metadata, leaders.topic.error_code)?;
@@ -98,6 +130,35 @@ impl Connections {
 
     pub(super) async fn call<R: Request>(&mut self, target: Target, request: R) -> Option<R::Response> {
         self.pipeline(target, &[request]).await.pop()
+    }
+
+    /// Sends a request to the coordinator of a group or of a transactional id.
+    pub(super) async fn call_coordinator<R: Request>(
+        &mut self,
+        key_type: KeyType,
+        key: &str,
+        request: R,
+    ) -> Option<R::Response> {
+        let known = self.coordinators.get(&(key_type, key.to_owned())).copied();
+        let target = match known {
+            Some(target) => target,
+            None => self.find_coordinator(key_type, key).await?,
+        };
+        self.call(target, request).await
+    }
+
+    async fn find_coordinator(&mut self, key_type: KeyType, key: &str) -> Option<Target> {
+        let request =
+            FindCoordinatorRequest::default().with_key_type(key_type as i8).with_coordinator_keys(vec![text(key)]);
+        let found = self.call(BOOTSTRAP, request).await?.coordinators.remove(0);
+        // The node does not know of the cluster feature for transactions yet.
+        if found.error_code == ResponseError::TransactionalIdAuthorizationFailed.code() {
+            return None;
+        }
+        self.check(ApiKey::FindCoordinator, found.error_code)?;
+        let target = Target::Coordinator(node_of(&found.host));
+        self.coordinators.insert((key_type, key.to_owned()), target);
+        Some(target)
     }
 
     /// Sends the requests at once. Returns the responses that arrived before a timeout or a disconnect.
@@ -130,7 +191,9 @@ impl Connections {
     async fn exchange<R: Request>(&mut self, socket: &Socket, requests: &[R]) -> Vec<R::Response> {
         let is_join = R::KEY == ApiKey::JoinGroup as i16;
         let timeout_ms = if is_join { REBALANCE_TIMEOUT_MS + 5_000 } else { REQUEST_TIMEOUT_MS };
-        let (version, deadline) = (*kafka::versions::<R>().end(), self.host.now() + timeout_ms as Time * MS);
+        let limit = self.version_limits.iter().find(|(api, _)| *api as i16 == R::KEY);
+        let version = limit.map_or(*kafka::versions::<R>().end(), |(_, version)| *version);
+        let deadline = self.host.now() + timeout_ms as Time * MS;
         let ids = self.next_correlation_id..self.next_correlation_id + requests.len() as i32;
         self.next_correlation_id = ids.end;
         ids.clone().zip(requests).for_each(|(id, request)| socket.send(kafka::encode(request, version, id)));

@@ -6,6 +6,7 @@
 mod connections;
 mod consumer;
 mod producer;
+mod transactions;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,6 +16,7 @@ use bytes::{Buf, BufMut, Bytes};
 use self::connections::Connections;
 use self::consumer::Consumer;
 use self::producer::Producer;
+pub use self::transactions::{TRANSACTIONS_WORKLOAD, transaction_oracles};
 use super::program::Program;
 use super::{Actor, Board};
 use crate::frontends::Protocol;
