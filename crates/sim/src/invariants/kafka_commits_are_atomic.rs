@@ -1,6 +1,6 @@
-//! A Kafka transaction with an acknowledged commit is wholly visible: each record once, in order and at its acknowledged
-//! offset. One with an unknown outcome is wholly visible or wholly absent, and the same for all readers. A group's
-//! offset is that of the last visible transaction that had one.
+//! A Kafka transaction with an acknowledged commit is wholly visible: each record once, in order and at its
+//! acknowledged offset. One with an unknown outcome is wholly visible or wholly absent, and the same for all readers. A
+//! group's offset is that of the last visible transaction that had one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! A transactional producer. It commits, aborts, abandons transactions and is fenced, and it repeats requests at once
 //! and late.
 //!
-//! Before KIP-890, a delayed request may join or end the next transaction of the same epoch. The producer therefore takes
-//! a new epoch after any failed attempt, and resends late only the requests of earlier epochs.
+//! Before KIP-890, a delayed request may join or end the next transaction of the same epoch. The producer therefore
+//! takes a new epoch after any failed attempt, and resends late only the requests of earlier epochs.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,5 +1,5 @@
-//! A `read_committed` consumer without a group. It follows the topic during the faults, and then audits it: it waits for
-//! the stable offsets, reads the groups' offsets, finishes its pass, and reads everything again.
+//! A `read_committed` consumer without a group. It follows the topic during the faults, and then audits it: it waits
+//! for the stable offsets, reads the groups' offsets, finishes its pass, and reads everything again.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

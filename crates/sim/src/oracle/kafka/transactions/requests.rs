@@ -45,7 +45,7 @@ pub(super) enum Reply {
     Written(i64),
     /// The next transaction uses this identity.
     Continue(Identity),
-    /// The producer is fenced, or its transaction has ended. A timeout or a delayed InitProducerId can always cause that.
+    /// The producer is fenced, or its transaction has ended. A timeout or a delayed InitProducerId may cause that.
     Rejected,
 }
 
