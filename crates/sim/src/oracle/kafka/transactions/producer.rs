@@ -198,8 +198,6 @@ impl Producer {
 
     async fn end(&mut self, identity: Identity, commits: bool) -> Option<Identity> {
         let transaction = self.transaction;
-        // Otherwise a delayed request may start another transaction after the commit, and the rejection concerns that.
-        let rejection_is_abort = self.requester.bumps_epoch || !self.has_failed;
         if commits {
             self.record(KafkaTransactionEvent::CommitRequested(transaction));
         }
@@ -210,7 +208,8 @@ impl Producer {
                 Some(next)
             }
             _ => {
-                if rejection_is_abort {
+                // Before KIP-890, it may concern a transaction that a delayed request has started after the commit.
+                if self.requester.bumps_epoch {
                     self.record(KafkaTransactionEvent::Aborted(transaction));
                 }
                 None
