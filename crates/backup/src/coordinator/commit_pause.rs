@@ -32,11 +32,10 @@ impl CommitPause {
         freeze: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
         let max_ms = (2 * self.missed_ms).clamp(PAUSE_MS, PAUSE_MS_MAX);
-        let before = count_commits(port, Step::PauseCommits(PauseCommits { round, max_ms })).await?;
-        if before.is_some() {
-            freeze.await?;
-        }
-        let after = count_commits(port, Step::ResumeCommits(round)).await?;
+        let before = count_commits(port, Step::PauseCommits(PauseCommits { round, max_ms })).await;
+        let frozen = if matches!(before, Ok(Some(_))) { freeze.await } else { Ok(()) };
+        let after = count_commits(port, Step::ResumeCommits(round)).await;
+        let (before, (), after) = (before?, frozen?, after?);
         if before.is_some() && before == after {
             self.missed_ms = 0;
             return Ok(());

@@ -140,12 +140,10 @@ impl Properties {
             Request::ChangeTransaction(body) => {
                 use proto::change_transaction::Step;
                 let properties = match body.step {
-                    // A repeated start would fence the producer that the first has created.
-                    Some(Step::Init(_)) => PARTITION_WRITE,
                     Some(Step::Abort(_)) => audited_if(true, PARTITION_WRITE),
-                    // Without an epoch bump, a copy that is still on its way could end the next transaction.
-                    Some(Step::End(end)) if !end.bumps_epoch => PARTITION_WRITE,
-                    _ => PARTITION_READ,
+                    // A late copy of any other step could fence the producer, or affect its next transaction.
+                    Some(Step::End(end)) if end.bumps_epoch => PARTITION_READ,
+                    _ => PARTITION_WRITE,
                 };
                 Properties { is_never_redirected: true, ..poll(TRANSACTION_HOLD_MS, properties) }
             }

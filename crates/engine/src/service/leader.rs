@@ -191,8 +191,13 @@ impl Leader<'_> {
     pub(crate) fn propose(&mut self, change: Change) -> Result<LogIndex, Error> {
         // A purge frees space, and so does the upload of a tiered stream, so they may use the last reserve.
         let allows_eviction = matches!(change, Change::Archive(_)) && self.topic.config.is_tiered();
-        let purpose =
-            if allows_eviction || matches!(change, Change::Purge(_)) { Purpose::Deletion } else { Purpose::Change };
+        // The end of a transaction releases readers on other nodes.
+        let is_decision = matches!(&change, Change::Transaction(change) if change.is_decision());
+        let purpose = if allows_eviction || is_decision || matches!(change, Change::Purge(_)) {
+            Purpose::Deletion
+        } else {
+            Purpose::Change
+        };
         self.raft.0.space_error(self.env, self.replica.journal(), purpose).map_or(Ok(()), Err)?;
         // Admission has bounded a cache's write.
         let may_be_large = matches!(change, Change::Cache(_)) && self.env.has_large_values();

@@ -63,6 +63,7 @@ mod support;
 mod suspects;
 mod tenants;
 mod topics;
+mod transactions;
 mod typed;
 mod withdrawn;
 mod work;

@@ -18,10 +18,18 @@ fn charge(group: &str, offset: &GroupOffset) -> usize {
     200 + 2 * group.len() + offset.metadata.len()
 }
 
+/// A pending offset.
+#[derive(Clone)]
+pub(super) struct Pending {
+    pub(super) offset: GroupOffset,
+    /// Orders the pending offsets of one group and partition as the log does.
+    pub(super) rank: u64,
+}
+
 /// See the module.
 #[derive(Default)]
 pub(super) struct PendingOffsets {
-    offsets: PagedMap<Key, GroupOffset>,
+    offsets: PagedMap<Key, Pending>,
     by_producer: BTreeMap<ProducerId, BTreeSet<Key>>,
     bytes: usize,
 }
@@ -36,28 +44,53 @@ impl PendingOffsets {
         Err(Error::new(ErrorKind::Overloaded, message).with_limit(MAX_BYTES as u64))
     }
 
-    pub(super) fn insert(&mut self, producer: ProducerId, group: &str, offset: GroupOffset) {
-        let key = (group.to_owned(), partition_of(&offset), producer);
-        self.bytes += charge(group, &offset);
-        self.bytes -= self.offsets.get(&key).map_or(0, |replaced| charge(group, replaced));
+    pub(super) fn add(&mut self, producer: ProducerId, group: &str, offset: GroupOffset) {
+        let rank = self.of(group, partition_of(&offset)).map(|(_, pending)| pending.rank + 1).max().unwrap_or(0);
+        self.insert(producer, group, Pending { offset, rank });
+    }
+
+    pub(super) fn insert(&mut self, producer: ProducerId, group: &str, pending: Pending) {
+        let key = (group.to_owned(), partition_of(&pending.offset), producer);
+        self.remove(&key);
+        self.bytes += charge(group, &pending.offset);
         self.by_producer.entry(producer).or_default().insert(key.clone());
-        self.offsets.insert(key, offset);
+        self.offsets.insert(key, pending);
+    }
+
+    fn remove(&mut self, key: &Key) -> Option<Pending> {
+        let pending = self.offsets.remove(key)?;
+        self.bytes -= charge(&key.0, &pending.offset);
+        Some(pending)
     }
 
     /// Removes a transaction's offsets, and returns them with their groups.
-    pub(super) fn take(&mut self, producer: ProducerId) -> Vec<(String, GroupOffset)> {
+    pub(super) fn take(&mut self, producer: ProducerId) -> Vec<(String, Pending)> {
         let keys = self.by_producer.remove(&producer).unwrap_or_default().into_iter();
-        let taken: Vec<_> = keys.filter_map(|key| self.offsets.remove(&key).map(|offset| (key.0, offset))).collect();
-        self.bytes -= taken.iter().map(|(group, offset)| charge(group, offset)).sum::<usize>();
-        taken
+        keys.filter_map(|key| self.remove(&key).map(|pending| (key.0, pending))).collect()
+    }
+
+    /// An offset of this rank has taken effect. As in Kafka, those that were sent before it can no longer replace it.
+    pub(super) fn supersede(&mut self, group: &str, partition: PartitionId, rank: u64) {
+        if !self.offsets.is_empty() {
+            let earlier = self.of(group, partition).filter(|(_, pending)| pending.rank < rank);
+            earlier.map(|(key, _)| key.clone()).collect::<Vec<_>>().iter().for_each(|key| drop(self.remove(key)));
+        }
+    }
+
+    fn from<'a>(&'a self, group: &'a str, partition: PartitionId) -> impl Iterator<Item = (&'a Key, &'a Pending)> {
+        let before = (group.to_owned(), partition, ProducerId(i64::MIN));
+        self.offsets.after(&before).take_while(move |((name, ..), _)| name == group)
+    }
+
+    fn of<'a>(&'a self, group: &'a str, partition: PartitionId) -> impl Iterator<Item = (&'a Key, &'a Pending)> {
+        self.from(group, partition).take_while(move |((_, id, _), _)| *id == partition)
     }
 
     pub(super) fn partitions_of(&self, group: &str) -> BTreeSet<PartitionId> {
-        let before = (group.to_owned(), PartitionId { topic: TopicId(0), partition: 0 }, ProducerId(0));
-        self.offsets.after(&before).take_while(|((name, ..), _)| name == group).map(|((_, id, _), _)| *id).collect()
+        self.from(group, PartitionId { topic: TopicId(0), partition: 0 }).map(|((_, id, _), _)| *id).collect()
     }
 
-    pub(super) fn frozen(&self) -> impl Iterator<Item = (Key, GroupOffset)> + use<> {
+    pub(super) fn frozen(&self) -> impl Iterator<Item = (Key, Pending)> + use<> {
         self.offsets.frozen()
     }
 }

@@ -11,7 +11,7 @@ use lockgate_wire::proto::{self, GroupOffset};
 use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, TopicId};
 use prost::Message;
 
-use super::pending::PendingOffsets;
+use super::pending::{Pending, PendingOffsets};
 use crate::api::Response;
 use crate::service::machine::{Applying, Items, Machine, PER_ITEM, Verdict};
 use crate::service::map::PagedMap;
@@ -299,7 +299,10 @@ impl Groups {
 
     fn put_offsets(&mut self, name: &str, offsets: &[GroupOffset]) -> Result<(), Error> {
         self.check_growth(name, offsets)?;
-        offsets.iter().for_each(|offset| self.put_offset(name, offset.clone()));
+        for offset in offsets {
+            self.pending.supersede(name, partition_of(offset), u64::MAX);
+            self.put_offset(name, offset.clone());
+        }
         Ok(())
     }
 
@@ -307,18 +310,15 @@ impl Groups {
     fn put_pending(&mut self, producer: ProducerId, name: &str, offsets: &[GroupOffset]) -> Result<(), Error> {
         self.check_growth(name, offsets)?;
         self.pending.check_capacity(name, offsets)?;
-        offsets.iter().for_each(|offset| self.pending.insert(producer, name, offset.clone()));
+        offsets.iter().for_each(|offset| self.pending.add(producer, name, offset.clone()));
         Ok(())
     }
 
     /// Applies or drops a transaction's offsets.
     pub(crate) fn end_transaction(&mut self, Ended { producer, is_committed }: Ended) {
-        for (name, offset) in self.pending.take(producer).into_iter().filter(|_| is_committed) {
-            let current = self.get(&name).and_then(|group| group.offsets.get(&partition_of(&offset)));
-            // As in Kafka, an offset that was committed after this one was sent stays.
-            if current.is_none_or(|current| current.committed_ms <= offset.committed_ms) {
-                self.put_offset(&name, offset);
-            }
+        for (name, Pending { offset, rank }) in self.pending.take(producer).into_iter().filter(|_| is_committed) {
+            self.pending.supersede(&name, partition_of(&offset), rank);
+            self.put_offset(&name, offset);
         }
     }
 
@@ -402,8 +402,9 @@ impl Machine for Groups {
     }
 
     fn snapshot(&self) -> Items<GroupItem> {
-        let pending = self.pending.frozen().map(|((name, _, producer), offset)| GroupItem {
+        let pending = self.pending.frozen().map(|((name, _, producer), Pending { offset, rank })| GroupItem {
             name,
+            generation: rank,
             offsets: vec![offset],
             producer: Some(producer.0),
             ..GroupItem::default()
@@ -413,7 +414,8 @@ impl Machine for Groups {
 
     fn restore(&mut self, item: GroupItem) -> Option<()> {
         if let Some(producer) = item.producer {
-            item.offsets.into_iter().for_each(|offset| self.pending.insert(ProducerId(producer), &item.name, offset));
+            let pending = item.offsets.into_iter().map(|offset| Pending { offset, rank: item.generation });
+            pending.for_each(|pending| self.pending.insert(ProducerId(producer), &item.name, pending));
             return Some(());
         }
         let group = self.entry(&item.name);
@@ -441,7 +443,7 @@ pub(crate) struct GroupItem {
     members: BTreeMap<String, Member>,
     #[prost(message, repeated, tag = "4")]
     offsets: Vec<GroupOffset>,
-    /// If set, the item has only the pending offsets of this producer's transaction.
+    /// If set, the item has only a pending offset of this producer's transaction, whose rank is in `generation`.
     #[prost(int64, optional, tag = "9")]
     producer: Option<i64>,
 }

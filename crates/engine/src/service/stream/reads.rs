@@ -13,7 +13,7 @@ pub(crate) fn subscribe(cx: &mut StreamContext<'_>, subscribe: Subscribe, start:
         Start::Earliest => first,
         Start::Latest => end,
         Start::Offset(offset) => offset,
-        Start::Last(count) => Offset(end.0.saturating_sub(count)).max(first),
+        Start::Last(count) => Offset(cx.log.records_end().unwrap_or(end).0.saturating_sub(count)).max(first),
         Start::Cursor(name) => cx.state.stream.cursors.get(&name).map_or(first, |position| position.offset),
         Start::Time(time) => {
             return cx.readers.search(Search::new(cx.log, time, Isolation::Records, Goal::Subscribe(subscribe)));

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{MarkTransaction, TransactionMark, TransactionState};
 use lockgate_wire::{Error, MonoTime, PartitionId};
 
@@ -32,6 +33,12 @@ pub(super) fn mark_of(id: &str, record: &Record) -> TransactionMark {
 pub(super) fn send(cx: &mut Leader<'_>, to: PartitionId, mark: TransactionMark) -> Ticket {
     let request = MarkTransaction { topic_id: to.topic.0, partition: to.partition, mark: Some(mark) };
     cx.outbox.leader_rpc.send(cx.env.now.mono, (cx.id, to), request.into())
+}
+
+/// A partition's failure, for operators.
+pub(super) fn describe(view: &ClusterView, (id, error): &(PartitionId, Error)) -> String {
+    let topic = view.topic(id.topic).map_or_else(|| id.topic.to_string(), |topic| topic.name.clone());
+    format!("partition {} of topic {topic}: {}", id.partition, error.message)
 }
 
 /// See the module.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use lockgate_catalog::access::{Action, Principal};
 use lockgate_wire::{PartitionId, proto};
 
+use super::marks;
 use super::state::Transaction;
 use super::task::Task;
 use crate::api::{TransactionListing, topic_partitions};
@@ -24,9 +25,7 @@ pub(super) fn list(
 ) -> proto::ListTransactionsOk {
     let (mut page, mut ids) = (proto::ListTransactionsOk::default(), cx.state.transactions.by_id.after(after.as_str()));
     // The cursor reveals its id, so it can only be a visible one.
-    let mut examined = 0;
-    while let Some((id, stored)) = ids.next() {
-        examined += 1;
+    for (examined, (id, stored)) in (1..).zip(ids.by_ref()) {
         if !may_view(principal.as_deref(), id) {
             continue;
         }
@@ -34,9 +33,12 @@ pub(super) fn list(
             page.transactions.push(describe(cx, id, stored, tasks.get(id)).0);
         }
         if page.transactions.len() >= *limit || examined >= MAX_EXAMINED {
-            page.next = ids.next().map_or(String::new(), |_| id.clone());
+            page.next.clone_from(id);
             break;
         }
+    }
+    if ids.next().is_none() {
+        page.next.clear();
     }
     page
 }
@@ -72,7 +74,7 @@ fn describe(
         age_ms: age_ms.cast_unsigned(),
         partition_count: partitions.len() as u32,
         partitions: Vec::new(),
-        error: error.map_or(String::new(), |(id, error)| format!("partition {id}: {}", error.message)),
+        error: error.map_or(String::new(), |failure| marks::describe(&cx.env.view, failure)),
     };
     (info, partitions)
 }

@@ -88,6 +88,12 @@ pub(crate) struct TransactionChange {
     pub(super) added: Vec<StoredPartition>,
 }
 
+impl TransactionChange {
+    pub(crate) fn is_decision(&self) -> bool {
+        self.record.is_some_and(|record| record.is_ending())
+    }
+}
+
 /// A part of a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct TransactionItem {
