@@ -149,11 +149,6 @@ impl Session {
     }
 
     /// The listener for which its partition requests are routed.
-    pub(crate) fn routing_listener(&self) -> &str {
-        self.listener_for(false)
-    }
-
-    /// The same for one request.
     pub(crate) fn listener_for(&self, must_forward: bool) -> &str {
         if self.always_forwards || must_forward { crate::config::HTTP_LISTENER } else { &self.listener.name }
     }

@@ -81,7 +81,7 @@ fn a_search_finds_only_committed_records() {
 fn a_work_group_gets_only_committed_records() {
     let (mut o, mut producer) = mixed(Layout::Standalone);
     let create =
-        proto::ChangeWorkGroup { topic: "orders".into(), name: "ship".into(), create: true, ..Default::default() };
+        proto::ChangeWorkGroup { topic: "orders".into(), group: "ship".into(), create: true, ..Default::default() };
     let _: proto::ChangeWorkGroupOk = o.brokers.manage(&create).unwrap();
     let (topic_id, group) = (o.topic, String::from("ship"));
     let lease = proto::Lease { topic_id, group, member: 1, max_messages: 10, max_wait_ms: 500, ..Default::default() };

@@ -24,7 +24,7 @@ fn compaction_keeps_the_last_committed_value() {
 
 #[test]
 fn a_power_loss_keeps_transactional_writes_despite_the_fsync_interval() {
-    let mut o = Orders::new(Layout::Standalone, 1, &[("fsync", "interval:60s")]);
+    let mut o = Orders::new(Layout::Standalone, 1, &[("fsync", "interval(60s)")]);
     let mut producer = o.start("pay");
     o.write(&mut producer, 0, &["a"]);
     o.brokers.crash_all(1_000);

@@ -112,7 +112,8 @@ pub(crate) async fn commit_offsets_in_transaction(cx: &Cx, request: &mut Reader)
         let Group { topic_id, partition, .. } = topics::group(cx, &group).await.map_err(Failure::of_group)?;
         enlist(cx, &Caller { id, producer }, [(topic_id, partition)].into()).await
     };
-    let mut codes = match if adds_group { added.await } else { Ok(()) } {
+    let added = async { if adds_group { added.await } else { Ok(()) } }.await;
+    let mut codes = match added {
         Ok(()) => {
             let committer =
                 Committer { group, generation, member, instance_id, producer: Some(producer), knows_epochs: false };
@@ -125,11 +126,11 @@ pub(crate) async fn commit_offsets_in_transaction(cx: &Cx, request: &mut Reader)
         }
     };
     for (_, code) in codes.iter_mut().flat_map(|(_, partitions)| partitions) {
-        if adds_group && [Code::InvalidTxnState.code(), Code::NotEnoughReplicas.code()].contains(code) {
+        // The retry asks the coordinator again.
+        let is_unlisted = adds_group && [Code::InvalidTxnState.code(), Code::NotEnoughReplicas.code()].contains(code);
+        // Producers know no error for a rebalance, after which the generation is either stored or replaced.
+        if is_unlisted || *code == Code::RebalanceInProgress.code() {
             cx.enlistment.borrow_mut().forget();
-            *code = Code::CoordinatorLoadInProgress.code();
-        } else if *code == Code::RebalanceInProgress.code() {
-            // Producers know no such error, and the generation is about to be stored or replaced.
             *code = Code::CoordinatorLoadInProgress.code();
         }
     }
