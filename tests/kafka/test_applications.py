@@ -184,11 +184,7 @@ def test_timestamp_bounds_are_enforced(wire):
         ("AlterReplicaLogDirs", {"dirs": [{"path": "/", "topics": [{"name": "t", "partitions": [0]}]}]}),
         ("ElectLeaders", {"topic_partitions": [{"topic": "t", "partitions": [0]}]}),
         ("OffsetForLeaderEpoch", {"topics": [{"topic": "t", "partitions": [{"partition": 0}]}]}),
-        ("DescribeProducers", {"topics": [{"name": "t", "partition_indexes": [0]}]}),
-        ("TxnOffsetCommit", {"topics": [{"name": "t", "partitions": [{"partition_index": 0}]}]}),
-        ("DescribeTransactions", {"transactional_ids": ["t"]}),
         ("ListPartitionReassignments", {}),
-        ("EndTxn", {}),
     ],
 )
 def test_an_unsupported_api_gets_an_error_response(wire, api, fields):

@@ -115,10 +115,10 @@ def test_an_unknown_producer_is_accepted_in_order_after_a_retriable_error(cluste
     assert [wire.produce(topic, one).base_offset for one in sent] == [0, 1, 2]
 
 
-def test_a_transactional_batch_is_rejected(cluster, wire):
+def test_a_transactional_batch_needs_a_transactional_id(cluster, wire):
     topic = create(cluster, wire)
     records = batch([b"v"], producer=wire.producer_id(), sequence=0, transactional=True)
-    assert wire.produce(topic, records, transactional_id="payments").error_code == 53
+    assert wire.produce(topic, records).error_code == 53
     assert cluster.read(topic) == []
 
 

@@ -181,14 +181,3 @@ def test_an_idempotent_producer_continues_after_its_topic_is_recreated(cluster, 
 
     # kcat buffers its input, so the test cannot tell which records precede the deletion.
     concurrently(check, CLIENTS[1:])
-
-
-def test_a_transactional_producer_fails_at_once(single, clients):
-    topic = single.topic()
-
-    def check(client):
-        with pytest.raises(ClientError, match=r"(?i)transactional.?id.?authorization"):
-            clients.write(client, single, topic, numbered(0, 1), transactional_id="payments", idempotent=True)
-
-    concurrently(check, CLIENTS)
-    assert single.read(topic) == []

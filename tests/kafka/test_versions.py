@@ -1,12 +1,14 @@
 """Every advertised version of every API. This stands in for clients that the tests do not run, such as Java's."""
 
+import contextlib
 import struct
 import time
 
 import pytest
 from kafka.protocol.api_key import ApiKey
 
-from support.waiting import unique
+from support.transactions import NEW, OLD, READ_COMMITTED, Brokers, error_of, start, succeed
+from support.waiting import unique, until
 from support.wire import SCHEMAS, Wire, batch, values_in
 
 CHECKS = {}
@@ -22,6 +24,7 @@ JAVA_4_MINIMUM = {"Produce": 3, "Fetch": 4, "ListOffsets": 1, "OffsetCommit": 2,
 JAVA_4_MINIMUM |= {"DeleteTopics": 1, "DescribeConfigs": 1}
 TOPIC = 2
 UNKNOWN_TOPIC_ID = 100
+INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE, PRODUCER_FENCED = 47, 48, 90
 
 
 def check(api):
@@ -50,10 +53,25 @@ def address(wire):
     return wire.socket.getpeername()
 
 
+@contextlib.contextmanager
+def transactional(wire, protocol, **versions):
+    """Yields a producer with a new transactional id, and a new topic."""
+    with Brokers("{}:{}".format(*address(wire))) as brokers:
+        yield start(brokers, protocol | versions), new_topic(wire)
+
+
+def fence(producer, is_old_version):
+    """Starts a successor, and returns the error that the producer must get from now on."""
+    start(producer.brokers, OLD, producer.name)
+    return INVALID_PRODUCER_EPOCH if is_old_version else PRODUCER_FENCED
+
+
 @check("ApiVersions")
 def api_versions(wire, version):
     response = wire.call("ApiVersions", version, client_software_name="wire", client_software_version="1")
     assert (response.error_code, response.api_keys) == (0, list(wire.advertised.values()))
+    if version >= 3:
+        assert {one.name: one.max_version_level for one in response.finalized_features}["transaction.version"] == 2
 
 
 @check("Metadata")
@@ -88,6 +106,10 @@ def produce(wire, version):
     assert version < 5 or result.log_start_offset == 0
     assert values_in(wire.fetch(topic)) == [b"first", b"second"]
     assert wire.produce(topic, batch([b"v"]), version, partition=1).error_code == 3
+    with transactional(wire, OLD if version < 12 else NEW, Produce=version) as (producer, topic):
+        producer.write(topic, [b"v"])
+        succeed(producer.end(commits=True))
+        producer.brokers.wait_stable(topic, 2)
 
 
 @check("Fetch")
@@ -101,6 +123,11 @@ def fetch(wire, version):
     assert wire.fetch(topic, 2, version, max_wait_ms=0).records == b""
     assert wire.fetch(topic, 3, version).error_code == 1
     assert wire.fetch("missing", 0, version).error_code == (3 if version < 13 else UNKNOWN_TOPIC_ID)
+    with transactional(wire, NEW) as (producer, topic):
+        producer.write(topic, [b"open"])
+        results = [wire.fetch(topic, 0, version), wire.fetch(topic, 0, version, isolation_level=1, max_wait_ms=0)]
+        assert [(one.high_watermark, one.last_stable_offset) for one in results] == [(1, 0), (1, 0)]
+        assert list(map(values_in, results)) == [[b"open"], []]
 
 
 @check("ListOffsets")
@@ -125,7 +152,110 @@ def init_producer_id(wire, version):
     first, second = wire.producer_id(version), wire.producer_id(version)
     assert min(*first, *second) >= 0
     assert first[0] != second[0]
-    assert wire.call("InitProducerId", version, transactional_id="t", transaction_timeout_ms=1000).error_code == 53
+    with transactional(wire, OLD, InitProducerId=version) as (producer, _):
+        successor = start(producer.brokers, producer.versions, producer.name)
+        assert (producer.epoch, successor.id, successor.epoch) == (0, producer.id, 1)
+        if version >= 3:
+            assert succeed(successor.init(**successor.identity)).producer_epoch == 2
+            fenced = INVALID_PRODUCER_EPOCH if version < 4 else PRODUCER_FENCED
+            assert producer.init(**producer.identity).error_code == fenced
+
+
+@check("AddPartitionsToTxn")
+def add_partitions_to_txn(wire, version):
+    with transactional(wire, OLD, AddPartitionsToTxn=version) as (producer, topic):
+        [result] = producer.add(topic, 0, 1).results_by_topic_v3_and_below
+        # One unknown partition makes the others OPERATION_NOT_ATTEMPTED.
+        assert {one.partition_index: one.partition_error_code for one in result.results_by_partition} == {0: 55, 1: 3}
+        producer.write(topic, [b"v"])
+        assert fence(producer, version < 2) == error_of(producer.add(topic, 0))
+
+
+@check("AddOffsetsToTxn")
+def add_offsets_to_txn(wire, version):
+    with transactional(wire, OLD, AddOffsetsToTxn=version) as (producer, topic):
+        producer.send_offset(wire.group(), topic, 0)
+        assert fence(producer, version < 2) == error_of(producer.add_group(wire.group()))
+
+
+@check("TxnOffsetCommit")
+def txn_offset_commit(wire, version):
+    group = wire.group()
+    with transactional(wire, OLD if version < 5 else NEW, TxnOffsetCommit=version) as (producer, topic):
+        producer.send_offset(group, topic, 1)
+        assert error_of(producer.commit_offset(group, "missing", 1)) == 3
+        assert producer.brokers.group_offset(group, topic, require_stable=False) == (0, -1)
+        succeed(producer.end(commits=True))
+        until(lambda: producer.brokers.group_offset(group, topic) == (0, 1))
+
+
+@check("EndTxn")
+def end_txn(wire, version):
+    with transactional(wire, OLD if version < 5 else NEW, EndTxn=version) as (producer, topic):
+        assert producer.end(commits=True).error_code == INVALID_TXN_STATE
+        for value, commits in [(b"committed", True), (b"aborted", False)]:
+            producer.write(topic, [value])
+            succeed(producer.end(commits))
+        assert producer.epoch == (0 if version < 5 else 2)
+        producer.brokers.wait_stable(topic, 4)
+        assert producer.brokers.read(topic, READ_COMMITTED) == [b"committed"]
+        assert fence(producer, version < 2) == producer.end(commits=True).error_code
+
+
+@check("WriteTxnMarkers")
+def write_txn_markers(wire, version):
+    with transactional(wire, OLD) as (producer, topic):
+        producer.write(topic, [b"v"])
+        topics = [{"name": topic, "partition_indexes": [0]}]
+        marker = {**producer.identity, "transaction_result": False, "topics": topics, "coordinator_epoch": 0}
+        [result] = succeed(wire.call("WriteTxnMarkers", version, markers=[marker])).markers
+        assert (result.producer_id, result.topics[0].name) == (producer.id, topic)
+        producer.brokers.wait_stable(topic, 2)
+        assert producer.brokers.read(topic, READ_COMMITTED) == []
+
+
+@check("DescribeProducers")
+def describe_producers(wire, version):
+    with transactional(wire, OLD) as (producer, topic):
+        wire.produce(topic, batch([b"plain"]))
+        producer.write(topic, [b"a", b"b"])
+        response = wire.call("DescribeProducers", version, topics=[{"name": topic, "partition_indexes": [0, 1]}])
+        partitions = {one.partition_index: one for one in response.topics[0].partitions}
+        assert (partitions[0].error_code, partitions[1].error_code) == (0, 3)
+        [one] = partitions[0].active_producers
+        assert (one.producer_id, one.producer_epoch) == (producer.id, producer.epoch)
+        assert (one.last_sequence, one.current_txn_start_offset) == (1, 1)
+
+
+@check("DescribeTransactions")
+def describe_transactions(wire, version):
+    with transactional(wire, OLD, DescribeTransactions=version) as (producer, topic):
+        producer.write(topic, [b"v"])
+        [found] = succeed(producer.describe()).transaction_states
+        assert (found.transaction_state, found.transaction_timeout_ms) == ("Ongoing", 60_000)
+        assert (found.producer_id, found.producer_epoch) == (producer.id, producer.epoch)
+        assert [(one.topic, one.partitions) for one in found.topics] == [(topic, [0])]
+        succeed(producer.end(commits=True))
+        producer.wait_state("CompleteCommit")
+    assert error_of(wire.call("DescribeTransactions", version, transactional_ids=["missing"])) == 105
+
+
+@check("ListTransactions")
+def list_transactions(wire, version):
+    with transactional(wire, OLD, ListTransactions=version) as (producer, topic):
+
+        def listed(**filters):
+            response = succeed(producer.call("ListTransactions", producer_id_filters=[producer.id], **filters))
+            return [(one.transactional_id, one.transaction_state) for one in response.transaction_states]
+
+        assert listed() == [(producer.name, "Empty")]
+        producer.write(topic, [b"v"])
+        assert (listed(state_filters=["Ongoing"]), listed(state_filters=["Empty"])) == (
+            [(producer.name, "Ongoing")],
+            [],
+        )
+        assert version < 1 or listed(duration_filter=3_600_000) == []
+    assert wire.call("ListTransactions", version, state_filters=["Odd"]).unknown_state_filters == ["Odd"]
 
 
 @check("FindCoordinator")
@@ -135,6 +265,13 @@ def find_coordinator(wire, version):
     [found] = response.coordinators or [response]
     assert (found.error_code, (found.host, found.port)) == (0, address(wire))
     assert version < 4 or found.key == group
+    if version >= 1:
+        with transactional(wire, OLD) as (producer, _):
+            response = wire.call(
+                "FindCoordinator", version, key_type=1, key=producer.name, coordinator_keys=[producer.name]
+            )
+        [found] = response.coordinators or [response]
+        assert (found.error_code, (found.host, found.port)) == (0, address(wire))
 
 
 @check("JoinGroup")
@@ -239,10 +376,10 @@ def create_partitions(wire, version):
 @check("DeleteRecords")
 def delete_records(wire, version):
     topic = new_topic(wire, [b"a", b"b", b"c"])
-    for offset, start in [(1, 1), (-1, 3)]:
+    for offset, first in [(1, 1), (-1, 3)]:
         topics = [{"name": topic, "partitions": [{"partition_index": 0, "offset": offset}]}]
         [result] = wire.call("DeleteRecords", version, topics=topics, timeout_ms=30_000).topics[0].partitions
-        assert (result.error_code, result.low_watermark, wire.list_offset(topic, -2).offset) == (0, start, start)
+        assert (result.error_code, result.low_watermark, wire.list_offset(topic, -2).offset) == (0, first, first)
     assert wire.fetch(topic, 0).error_code == 1
     assert wire.produce(topic, batch([b"d"])).log_start_offset == 3
 

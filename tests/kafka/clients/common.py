@@ -41,12 +41,15 @@ def emit_rebalance(kind, partitions):
 
 
 def parse_record(line, timestamp_name):
+    return send_arguments(json.loads(line), timestamp_name)
+
+
+def send_arguments(fields, timestamp_name):
     """Returns the keyword arguments of a library's send function."""
 
     def decoded(fields, name):
         return base64.b64decode(fields[name]) if name in fields else None
 
-    fields = json.loads(line)
     arguments = {"key": decoded(fields, "key_base64"), "value": decoded(fields, "value_base64")}
     arguments["headers"] = [(header["name"], decoded(header, "value_base64")) for header in fields["headers"]]
     optional = {"timestamp": timestamp_name, "partition": "partition"}
@@ -60,6 +63,8 @@ def keywords(token_provider):
         "codec": "compression_type",
         "idempotent": "enable_idempotence",
         "transactional_id": "transactional_id",
+        "transaction_timeout_ms": "transaction_timeout_ms",
+        "isolation": "isolation_level",
         "group": "group_id",
         "instance": "group_instance_id",
         "mechanism": "sasl_mechanism",
@@ -72,7 +77,7 @@ def keywords(token_provider):
         result["ssl_context"] = ssl.create_default_context(cafile=options["ca"])
     if options.get("mechanism") == "OAUTHBEARER":
         result["sasl_oauth_token_provider"] = token_provider
-    if options["role"] == "consume":
+    if options["role"] in ("consume", "drain"):
         result["auto_offset_reset"] = "earliest"
     if options.get("quick"):
         result |= {"heartbeat_interval_ms": 200, "fetch_max_wait_ms": 200}

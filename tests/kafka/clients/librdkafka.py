@@ -9,6 +9,8 @@ def properties(options):
     names = {
         "codec": "compression.codec",
         "transactional_id": "transactional.id",
+        "transaction_timeout_ms": "transaction.timeout.ms",
+        "isolation": "isolation.level",
         "instance": "group.instance.id",
         "protocol": "group.protocol",
         "assignor": "group.remote.assignor",

@@ -1,6 +1,7 @@
 """Drives aiokafka."""
 
 import asyncio
+import json
 import sys
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition
@@ -15,6 +16,7 @@ from .common import (
     keywords,
     options,
     parse_record,
+    send_arguments,
     stopping,
     topic,
 )
@@ -52,6 +54,36 @@ async def produce():
         await producer.flush()
 
 
+async def transact():
+    producer = AIOKafkaProducer(**config)
+
+    async def send(records):
+        await asyncio.gather(*[await producer.send(topic, **send_arguments(one, "timestamp_ms")) for one in records])
+
+    commands = {
+        "init": producer.start,
+        "begin": producer.begin_transaction,
+        "send": send,
+        "offset": lambda group, offset: producer.send_offsets_to_transaction({TopicPartition(topic, 0): offset}, group),
+        "commit": producer.commit_transaction,
+        "abort": producer.abort_transaction,
+    }
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        name, *arguments = json.loads(line)
+        await commands[name](*arguments)
+        emit(done=name)
+
+
+async def drain():
+    partition, offsets = TopicPartition(topic, 0), []
+    async with AIOKafkaConsumer(**config) as consumer:
+        consumer.assign([partition])
+        end = (await consumer.end_offsets([partition]))[partition]
+        while (position := await consumer.position(partition)) < end:
+            offsets += [one.offset for one in (await consumer.getmany(timeout_ms=200)).get(partition, [])]
+        emit(result={"end": end, "position": position, "offsets": offsets})
+
+
 async def consume():
     consumer = AIOKafkaConsumer(**config)
     consumer.subscribe([topic], listener=Listener())
@@ -68,4 +100,5 @@ async def offset():
         emit(result=found.offset if found else -1)
 
 
-asyncio.run({"produce": produce, "consume": consume, "offset": offset}[options["role"]]())
+roles = {"produce": produce, "transact": transact, "consume": consume, "drain": drain, "offset": offset}
+asyncio.run(roles[options["role"]]())

@@ -1,11 +1,23 @@
 """Drives confluent-kafka."""
 
+import json
 import sys
 import time
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from .common import emit, emit_rebalance, emit_record, extensions, fail, options, parse_record, stopping, topic
+from .common import (
+    emit,
+    emit_rebalance,
+    emit_record,
+    extensions,
+    fail,
+    options,
+    parse_record,
+    send_arguments,
+    stopping,
+    topic,
+)
 from .librdkafka import properties
 
 
@@ -26,12 +38,48 @@ def produce():
         emit(acked=[message.partition(), message.offset()])
 
     producer = Producer(config)
-    if "transactional_id" in options:
-        producer.init_transactions()
     for line in sys.stdin:
         producer.produce(topic, on_delivery=delivered, **parse_record(line, "timestamp"))
         producer.poll(0)
     producer.flush()
+
+
+def transact():
+    producer = Producer(config)
+
+    def send(records):
+        for record in records:
+            producer.produce(topic, on_delivery=lambda e, _: e and fail(e), **send_arguments(record, "timestamp"))
+        producer.flush()
+
+    def send_offset(group, offset):
+        consumer = Consumer({"group.id": group})
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], consumer.consumer_group_metadata())
+        consumer.close()
+
+    commands = {
+        "init": producer.init_transactions,
+        "begin": producer.begin_transaction,
+        "send": send,
+        "offset": send_offset,
+        "commit": producer.commit_transaction,
+        "abort": producer.abort_transaction,
+    }
+    for name, *arguments in map(json.loads, sys.stdin):
+        commands[name](*arguments)
+        emit(done=name)
+
+
+def drain():
+    consumer, offsets = Consumer(config | {"group.id": "unused", "enable.partition.eof": True}), []
+    partition = TopicPartition(topic, 0, 0)
+    consumer.assign([partition])
+    while not (one := consumer.poll()).error():
+        offsets.append(one.offset())
+    if one.error().code() != KafkaError._PARTITION_EOF:
+        fail(one.error())
+    [position], (_, end) = consumer.position([partition]), consumer.get_watermark_offsets(partition)
+    emit(result={"end": end, "position": position.offset, "offsets": offsets})
 
 
 def consume():
@@ -56,4 +104,5 @@ def offset():
     consumer.close()
 
 
-{"produce": produce, "consume": consume, "offset": offset}[options["role"]]()
+roles = {"produce": produce, "transact": transact, "consume": consume, "drain": drain, "offset": offset}
+roles[options["role"]]()

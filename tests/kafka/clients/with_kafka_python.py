@@ -43,8 +43,6 @@ if options.get("cooperative"):
 
 def produce():
     producer = KafkaProducer(**config)
-    if "transactional_id" in options:
-        producer.init_transactions()
     for line in sys.stdin:
         future = producer.send(topic, **parse_record(line, "timestamp_ms"))
         future.add_callback(lambda sent: emit(acked=[sent.partition, sent.offset])).add_errback(fail)

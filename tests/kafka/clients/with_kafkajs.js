@@ -1,6 +1,7 @@
 // Drives KafkaJS.
 
 import { readFileSync, writeSync } from "node:fs";
+import { createInterface } from "node:readline";
 import { format } from "node:util";
 import kafkajs from "kafkajs";
 
@@ -31,18 +32,18 @@ const kafka = new Kafka({
   logCreator: () => (entry) => writeSync(2, `${JSON.stringify(entry.log)}\n`),
 });
 
-function parseRecord(line) {
-  const { key_base64, value_base64, timestamp, partition, ...fields } = JSON.parse(line);
+const parseRecord = (line) => toMessage(JSON.parse(line));
+
+function toMessage({ key_base64, value_base64, timestamp, partition, ...fields }) {
   const headers = {};
   for (const header of fields.headers) (headers[header.name] ??= []).push(decoded(header.value_base64));
   return { key: decoded(key_base64), value: decoded(value_base64), headers, timestamp, partition };
 }
 
 async function produce() {
-  const producer = kafka.producer({ idempotent: options.idempotent, transactionalId: options.transactional_id });
+  const producer = kafka.producer({ idempotent: options.idempotent });
   const compression = options.codec === "gzip" ? CompressionTypes.GZIP : CompressionTypes.None;
   await producer.connect();
-  if (options.transactional_id) await producer.transaction();
   let rest = "";
   const held = [];
   // KafkaJS does no batching of its own, so each chunk of input is one request.
@@ -60,9 +61,33 @@ async function produce() {
   await producer.disconnect();
 }
 
+async function transact() {
+  const producer = kafka.producer({
+    transactionalId: options.transactional_id,
+    transactionTimeout: options.transaction_timeout_ms,
+  });
+  let transaction;
+  const commands = {
+    // KafkaJS gets its producer id with the first transaction.
+    init: () => producer.connect().then(commands.begin),
+    begin: async () => transaction?.isActive() || (transaction = await producer.transaction()),
+    send: (records) => transaction.send({ topic, messages: records.map(toMessage) }),
+    offset: (consumerGroupId, offset) =>
+      transaction.sendOffsets({ consumerGroupId, topics: [{ topic, partitions: [{ partition: 0, offset }] }] }),
+    commit: () => transaction.commit(),
+    abort: () => transaction.abort(),
+  };
+  for await (const line of createInterface(process.stdin)) {
+    const [name, ...parameters] = JSON.parse(line);
+    await commands[name](...parameters);
+    emit({ done: name });
+  }
+}
+
 async function consume() {
   const timers = options.quick ? { heartbeatInterval: 200, maxWaitTimeInMs: 200 } : {};
-  const consumer = kafka.consumer({ groupId: options.group, ...timers });
+  const readUncommitted = options.isolation === "read_uncommitted";
+  const consumer = kafka.consumer({ groupId: options.group, readUncommitted, ...timers });
   let owned = [];
   consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {
     emit({ rebalance: ["revoked", owned] });
@@ -104,5 +129,5 @@ const admin = () =>
     for (const [method, argument] of options.calls) emit({ result: (await client[method](argument)) ?? null });
   });
 
-await { produce, consume, offset, admin }[options.role]().catch(fail);
+await { produce, transact, consume, offset, admin }[options.role]().catch(fail);
 process.exit(0);

@@ -84,6 +84,13 @@ class Process:
     def until(self, condition):
         return until(lambda: condition() or self.check(), self.report)
 
+    def request(self, *command):
+        """Runs one command of the role `transact`. The program exits if the command fails."""
+        done = len(self.events("done"))
+        self.process.stdin.write(json.dumps(command).encode() + b"\n")
+        self.process.stdin.flush()
+        self.until(lambda: len(self.events("done")) > done)
+
     def send(self, records):
         try:
             self.process.stdin.write(b"".join(map(self.encode, records)))
