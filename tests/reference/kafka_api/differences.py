@@ -14,7 +14,6 @@ DIFFERENCES = {
         "ApiVersions.*.api_keys.*",
         "ApiVersions.*_features*",
         "SaslHandshake.*.mechanisms.*",
-        "InitProducerId.transactional.*",
         "CreateTopics.assigned.*",
         "*.config-unsupported.*",
     ],

@@ -22,6 +22,7 @@ KEYS = (
 )
 # Each server chooses these. Only whether they have a value is compared.
 ARBITRARY = {"cluster_id", "session_id", "producer_id", "log_append_time_ms", "log_dir", "partition_size"}
+ARBITRARY |= {"last_timestamp", "transaction_start_time_ms"}
 BROKER_IDS = {"node_id", "broker_id", "controller_id", "leader_id", "replica_nodes", "isr_nodes", "resource_name"}
 
 
@@ -93,7 +94,8 @@ class Probe:
     def _value(self, name: str, value: Any) -> Any:
         if isinstance(value, list):
             return [self._value(name, item) for item in value]
-        if value in (None, "", -1, 0):
+        # Kafka's first producer id is 0.
+        if value in (None, "", -1, 0) and (name, value) != ("producer_id", 0):
             return value
         if name == "records":
             return [describe_batch(one) for one in batches(value)]

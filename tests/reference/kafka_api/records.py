@@ -177,7 +177,6 @@ def idempotence(p: Probe) -> None:
     topic = p.topic("idempotent")
     producer = p.call("InitProducerId", "plain", transactional_id=None).producer_id
     p.call("InitProducerId", "again", transactional_id=None, producer_id=producer, producer_epoch=0)
-    p.call("InitProducerId", "transactional", transactional_id="t", transaction_timeout_ms=1000)
     steps = {"first": (0, 0), "second": (0, 1), "resent": (0, 0), "invalid-gap": (0, 5), "epoch": (1, 0)}
     for label, (epoch, sequence) in (steps | {"invalid-fenced": (0, 2)}).items():
         produce(p, label, topic, {0: plain(producer=(producer, epoch), sequence=sequence)})

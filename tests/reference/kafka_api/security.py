@@ -42,6 +42,20 @@ def logins(p: Probe) -> None:
             p.call("SaslAuthenticate", label, wire, auth_bytes=message.encode())
 
 
+def denied_transactions(p: Probe, topic: str) -> None:
+    caller, group = {"transactional_id": "denied", "producer_id": 1, "producer_epoch": 0}, p.prefix + "readers"
+    added = caller | {"topics": [{"name": topic, "partitions": [0]}]}
+    offsets = [{"name": topic, "partitions": [{"partition_index": 0, "committed_offset": 0}]}]
+    p.call("InitProducerId", "denied", transactional_id="denied", transaction_timeout_ms=1000)
+    p.call("AddPartitionsToTxn", "denied", **{f"v3_and_below_{name}": value for name, value in added.items()})
+    p.call("AddOffsetsToTxn", "denied", group_id=group, **caller)
+    p.call("TxnOffsetCommit", "denied", group_id=group, topics=offsets, **caller)
+    p.call("EndTxn", "denied", committed=True, **caller)
+    p.call("DescribeTransactions", "denied", transactional_ids=["denied"])
+    p.call("ListTransactions", "denied")
+    p.call("DescribeProducers", "denied", topics=[{"name": "hidden", "partition_indexes": [0]}])
+
+
 def permissions(p: Probe) -> None:
     topic = p.topic("readable")
     own = {"principal_filter": "User:ann", "resource_type_filter": TOPIC, "operation": READ}
@@ -51,6 +65,7 @@ def permissions(p: Probe) -> None:
     with Wire(p.address) as p.wire:
         assert p.wire.login("ann", PASSWORD).error_code == 0
         topics.describe_acls(p, "denied")
+        denied_transactions(p, topic)
         topics.metadata(p, "denied", [topic, "hidden"], include_topic_authorized_operations=True)
         topics.metadata(p, "denied-creation", [p.prefix + "absent"], create=True)
         for label, name in [("read-only", topic), ("hidden", "hidden")]:

@@ -11,7 +11,7 @@ from support import brokers
 from support.waiting import until
 from support.wire import Wire
 
-from . import groups, provisioning, records, security, topics
+from . import groups, provisioning, records, security, topics, transactions
 from .probe import TOPIC, Probe, Versions, advertised, new_topic
 
 Transcript = list[tuple[str, object]]
@@ -20,10 +20,15 @@ OPEN = [
     *(records.history, records.backlog, records.read_ahead, records.sessions),
     *(records.rejections, records.idempotence),
     *(groups.names, groups.offsets, groups.rebalance, groups.static_members, groups.consumer_protocol),
+    *(transactions.initialization, transactions.partitions, transactions.writes, transactions.offsets),
+    *(transactions.endings, transactions.isolation, transactions.inspection),
 ]
 SECURED = [security.logins, provisioning.acls, provisioning.scram_users, security.permissions]
 # These only save time.
 KAFKA_SETTINGS = {"group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1}
+KAFKA_SETTINGS |= {"transaction.state.log.num.partitions": 1}
+# Lockgate's default.
+KAFKA_SETTINGS |= {"transaction.max.timeout.ms": transactions.HOUR_MS}
 _marks = itertools.count(1)
 
 
