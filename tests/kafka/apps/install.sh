@@ -17,15 +17,29 @@ build_java_client() {
         tests/kafka/apps/programs/Client.java
 }
 
-build_sarama_client() (
+# Links the jars of a framework into a directory, and compiles its program. Usage: build_java_job DIRECTORY NAME
+build_java_job() {
+    local jars sources=tests/kafka/apps/programs/$2
+    require_jars "$2" "$sources/pom.xml" "$KAFKA_VERSION"
+    ln -sfn "$jars" "$1/$2-jars"
+    # Flink's classes refer to annotations that its jars do not ship.
+    javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$jars/*" -d "$1/$2-classes" "$sources"/*.java
+}
+
+# Usage: build_go_program OUTPUT PACKAGE
+build_go_program() (
     # From 1.21 on, Go downloads the toolchain that go.mod requires. Debian 12 has 1.19.
     [[ -n $(go env GOTOOLCHAIN 2>/dev/null) ]] || require_conda go 'go>=1.21'
     require_programs go:golang-go
     cd tests/kafka/apps/programs || exit
     export CGO_ENABLED=0
-    go vet .
-    go build -buildvcs=false -o "$1/sarama" .
+    go vet "$2"
+    go build -buildvcs=false -o "$1" "$2"
 )
+
+build_sarama_client() {
+    build_go_program "$1/sarama" .
+}
 
 # Fills a directory with what launch.py expects. The subshell preserves the caller's `venv`.
 require_applications() (
@@ -37,4 +51,7 @@ require_applications() (
     ln -sfn "${venv:?}" "$directory/venv"
     build_java_client "$directory"
     build_sarama_client "$directory"
+    build_go_program "$directory/franz" ./franz
+    build_java_job "$directory" streams
+    build_java_job "$directory" flink
 )

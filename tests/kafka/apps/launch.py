@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 from reference.kafka import java
@@ -19,7 +20,12 @@ COMMANDS = {
     **{name: [*java(jars, INSTALLED / "classes"), "Client"] for name, jars in JARS.items()},
     **{f"connect-{name}": [*java(jars), CONNECT] for name, jars in JARS.items()},
     **{name: [INSTALLED / "venv/bin/python", PROGRAMS / f"with_{name}.py"] for name in ("faust", "quix")},
-    "sarama": [INSTALLED / "sarama"],
+    **{
+        name: [*java(INSTALLED / f"{name}-jars", INSTALLED / f"{name}-classes"), "Count"]
+        for name in ("streams", "flink")
+    },
+    **{name: [INSTALLED / name] for name in ("sarama", "franz")},
+    "librdkafka": [sys.executable, PROGRAMS / "with_librdkafka.py"],
 }
 
 

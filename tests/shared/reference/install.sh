@@ -4,29 +4,34 @@
 KAFKA_VERSION=4.3.0
 RABBITMQ_VERSION=4.2.5
 
-# Exports LOCKGATE_KAFKA_JARS, a directory with the broker, the clients, the tools and Connect. KAFKA_HOME overrides the
-# version. Usage: require_kafka VERSION
-require_kafka() {
-    local pom=tests/shared/reference/pom.xml jars
-    require_programs javac:default-jdk-headless
-    if [[ -n ${KAFKA_HOME:-} ]]; then
-        export LOCKGATE_KAFKA_JARS=$KAFKA_HOME/libs
-        return
-    fi
+# Copies a POM's dependencies into a cached directory, and sets `jars` to it. Usage: require_jars NAME POM KAFKA_VERSION
+require_jars() {
     require_programs mvn:maven flock:util-linux
-    jars=${cache:?}/kafka-$1-$(sha256sum <$pom | cut -c1-16)
-    export LOCKGATE_KAFKA_JARS=$jars
+    jars=${cache:?}/$1-$3-$(sha256sum <"$2" | cut -c1-16)
     mkdir -p "$cache"
     (
         flock --wait "$(bound 600)" 9
         [[ -e $jars/complete ]] && exit
         rm -rf "$jars"
         # Kafka 3 brings a second SLF4J binding.
-        MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --strict-checksums --file $pom \
+        MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --strict-checksums --file "$2" \
             org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
-            -Dkafka.version="$1" -DoutputDirectory="$jars" -DexcludeArtifactIds=slf4j-reload4j >&2
+            -Dkafka.version="$3" -DoutputDirectory="$jars" -DexcludeArtifactIds=slf4j-reload4j >&2
         touch "$jars/complete"
     ) 9>"$jars.lock"
+}
+
+# Exports LOCKGATE_KAFKA_JARS, a directory with the broker, the clients, the tools and Connect. KAFKA_HOME overrides the
+# version. Usage: require_kafka VERSION
+require_kafka() {
+    local jars
+    require_programs javac:default-jdk-headless
+    if [[ -n ${KAFKA_HOME:-} ]]; then
+        export LOCKGATE_KAFKA_JARS=$KAFKA_HOME/libs
+        return
+    fi
+    require_jars kafka tests/shared/reference/pom.xml "$1"
+    export LOCKGATE_KAFKA_JARS=$jars
 }
 
 # Debian 12 has only RabbitMQ 3, and its package starts a service.
