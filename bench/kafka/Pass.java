@@ -1,7 +1,9 @@
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
+import java.util.UUID;
 import java.util.concurrent.locks.LockSupport;
 
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -16,15 +18,23 @@ final class Pass implements AutoCloseable {
     private final KafkaProducer<Long, byte[]> producer;
     private final Latencies latencies = new Latencies();
     private final byte[] value = new byte[1024];
+    private long transactionStartNanos;
+    private boolean isInTransaction;
 
     Pass(Workload workload) {
         this.workload = workload;
-        Map<String, Object> settings = Map.of("bootstrap.servers", workload.address());
+        var settings = new HashMap<String, Object>(Map.of("bootstrap.servers", workload.address()));
+        if (workload.commitMillis() != null) {
+            settings.put("transactional.id", "bench-" + UUID.randomUUID());
+        }
         producer = new KafkaProducer<>(settings, new LongSerializer(), new ByteArraySerializer());
         new Random(1).nextBytes(value);
     }
 
     Map<String, Number> run() throws Exception {
+        if (workload.commitMillis() != null) {
+            producer.initTransactions();
+        }
         var partitions = workload.topics().stream()
                 .flatMap(topic -> producer.partitionsFor(topic).stream())
                 .map(info -> new TopicPartition(info.topic(), info.partition()))
@@ -33,6 +43,7 @@ final class Pass implements AutoCloseable {
         try (receiver) {
             // Connections, producer state and fetch sessions are set up before the measurement.
             partitions.forEach(partition -> send(partition.topic(), partition.partition(), System.nanoTime()));
+            commit();
             latencies.await(partitions.size(), workload.timeoutSeconds());
             long leadIn = workload.maxRecords() / 4;
             measure(workload.seconds() / 3, leadIn);
@@ -49,6 +60,7 @@ final class Pass implements AutoCloseable {
         for (; sent < maxRecords && System.nanoTime() - start < seconds * 1e9; sent++) {
             send(workload.topics().get(sent % workload.topics().size()), null, awaitDue(start, sent));
         }
+        commit();
         var histogram = latencies.await(sent, workload.timeoutSeconds());
         return Map.of(
                 "records_per_second", sent * 1e9 / (System.nanoTime() - start),
@@ -71,6 +83,11 @@ final class Pass implements AutoCloseable {
     }
 
     private void send(String topic, Integer partition, long due) {
+        if (workload.commitMillis() != null && !isInTransaction) {
+            producer.beginTransaction();
+            isInTransaction = true;
+            transactionStartNanos = System.nanoTime();
+        }
         producer.send(new ProducerRecord<>(topic, partition, due, value), (metadata, error) -> {
             if (error != null) {
                 latencies.fail(error);
@@ -78,6 +95,16 @@ final class Pass implements AutoCloseable {
                 latencies.complete(due);
             }
         });
+        if (isInTransaction && System.nanoTime() - transactionStartNanos >= workload.commitMillis() * 1_000_000L) {
+            commit();
+        }
+    }
+
+    private void commit() {
+        if (isInTransaction) {
+            producer.commitTransaction();
+            isInTransaction = false;
+        }
     }
 
     private static double cpuMicros(List<Long> processes) {

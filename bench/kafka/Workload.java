@@ -4,6 +4,7 @@ import java.util.List;
  * A command to the generator.
  *
  * @param rate records per second, which a consumer receives; 0 for an unlimited rate without a consumer
+ * @param commitMillis the duration of a transaction; 0 for one record each; null for no transactions
  * @param seconds the duration of the measurement
  * @param maxRecords ends the pass early, which bounds disk use
  * @param brokers the ids of the processes whose CPU time is reported
@@ -13,6 +14,7 @@ record Workload(
         String address,
         List<String> topics,
         int rate,
+        Integer commitMillis,
         double seconds,
         long maxRecords,
         List<Long> brokers,

@@ -26,6 +26,10 @@ def produce(context: Context, topics: Topics, rate: int = 0) -> Result:
     return context.kafka.generator.run(topics, context.seconds, rate)
 
 
+def transact(context: Context, topics: Topics, commit_ms: int) -> Result:
+    return context.kafka.generator.run(topics, context.seconds, commit_ms=commit_ms)
+
+
 def quiet_librdkafka(context: Context, topics: Topics) -> Result:
     return librdkafka.quiet_latency(topics, context.seconds, QUIET_RATE)
 
@@ -44,6 +48,8 @@ class Case:
     load: Callable[[Context, Topics], Result]
     partitions: int = FEW_PARTITIONS
     systems: tuple[str, ...] = (KAFKA, DIRECT, GATEWAY)
+    # Kafka's warm-up does not reach this load's code, so an unmeasured pass comes first.
+    needs_warmup: bool = False
 
 
 def describe(result: Result) -> str:
@@ -58,6 +64,8 @@ def group(name: str, replicas: int, cases: list[Case], *rows: Row) -> Group:
         report: Report = {"warmth": context.kafka.warmth}
         for case in cases:
             load, partitions = partial(case.load, context), max(FEW_PARTITIONS, case.partitions // context.shrink)
+            if case.needs_warmup:
+                context.kafka.kafka_pass(load, partitions)
             for system in case.systems:
                 if system == KAFKA:
                     result = context.kafka.kafka_pass(load, partitions)
@@ -117,6 +125,10 @@ FEW = Case("12 partitions", produce)
 MANY = Case("1,000 partitions", produce, 1000, (KAFKA, DIRECT))
 PACED_FEW = Case("12 partitions", partial(produce, rate=2000))
 PACED_MANY = Case("1,000 partitions", partial(produce, rate=2000), 1000)
+# With one record per transaction, the rate of records is that of commits.
+COMMITS = Case("one record per commit", partial(transact, commit_ms=0), systems=(KAFKA, DIRECT), needs_warmup=True)
+BATCHED_COMMITS = Case("100 ms commits", partial(transact, commit_ms=100), systems=(KAFKA, DIRECT))
+IDEMPOTENT = Case("idempotent", produce, systems=(KAFKA, DIRECT))
 
 GROUPS = (
     group(
@@ -146,6 +158,21 @@ GROUPS = (
         3,
         [MANY],
         throughput("Java producer, three replicas, 1,000 partitions", MANY, 1.5),
+    ),
+    group(
+        "kafka-transactions",
+        3,
+        [COMMITS, IDEMPOTENT, BATCHED_COMMITS],
+        ratio("Commits per second against Kafka: Java producer, three replicas", COMMITS, RATE, at_least(1.5)),
+        ratio(
+            "… 100 ms commits, against the idempotent rate",
+            BATCHED_COMMITS,
+            RATE,
+            at_least(0.85),
+            DIRECT,
+            (IDEMPOTENT, DIRECT),
+        ),
+        internal(ratio("… the same ratio on Kafka", BATCHED_COMMITS, RATE, None, KAFKA, (IDEMPOTENT, KAFKA))),
     ),
     group(
         "kafka-latency",

@@ -20,12 +20,15 @@ MAX_STORED_RECORDS = 6_000_000
 class Generator:
     process: "subprocess.Popen[str]"
 
-    def run(self, topics: Topics, seconds: float, rate: int = 0, records: int | None = None) -> Result:
+    def run(
+        self, topics: Topics, seconds: float, rate: int = 0, records: int | None = None, commit_ms: int | None = None
+    ) -> Result:
         """Workload.java describes the parameters."""
         command = {
             "address": topics.address,
             "topics": list(topics.sizes),
             "rate": rate,
+            "commitMillis": commit_ms,
             "seconds": seconds,
             "maxRecords": records or MAX_STORED_RECORDS // topics.replicas,
             "brokers": topics.broker_pids,
