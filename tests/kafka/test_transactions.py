@@ -282,3 +282,9 @@ def test_a_transaction_needs_grants_on_its_id_and_topics(tmp_path, clients):
             assert error_of(new.produce(own, [b"denied"])) == TRANSACTIONAL_ID_AUTHORIZATION_FAILED
             brokers.wait_stable(own, 2)
             assert [brokers.read(topic, READ_UNCOMMITTED) for topic in (own, read_only)] == [[b"granted"], []]
+            # Before KIP-890, these requests do not reach the transaction's coordinator.
+            old.write(own, [b"granted"])
+            old.send_offset("group", own, 1)
+            old.name = "other"
+            responses = [old.produce(own, [b"denied"]), old.commit_offset("group", own, 2)]
+            assert list(map(error_of, responses)) == [TRANSACTIONAL_ID_AUTHORIZATION_FAILED] * 2

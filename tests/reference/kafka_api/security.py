@@ -50,6 +50,9 @@ def denied_transactions(p: Probe, topic: str) -> None:
     p.call("AddPartitionsToTxn", "denied", **{f"v3_and_below_{name}": value for name, value in added.items()})
     p.call("AddOffsetsToTxn", "denied", group_id=group, **caller)
     p.call("TxnOffsetCommit", "denied", group_id=group, topics=offsets, **caller)
+    data = [{"index": 0, "records": records.plain(producer=(1, 0), sequence=0, transactional=True)}]
+    written = [{"name": topic, "topic_id": p.ids[topic], "partition_data": data}]
+    p.call("Produce", "denied", transactional_id="denied", acks=-1, timeout_ms=30_000, topic_data=written)
     p.call("EndTxn", "denied", committed=True, **caller)
     p.call("DescribeTransactions", "denied", transactional_ids=["denied"])
     p.call("ListTransactions", "denied")
