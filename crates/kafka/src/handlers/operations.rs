@@ -35,7 +35,7 @@ fn bits(operations: impl Iterator<Item = i8>) -> i32 {
     operations.chain([DESCRIBE, DESCRIBE_CONFIGS]).fold(0, |bits, operation| bits | 1 << operation)
 }
 
-/// A login's grants. They only inform the client: the engine authorizes.
+/// A login's grants. The engine authorizes every request that it gets, so they mostly just inform the client.
 pub(super) struct Authorized(Vec<Grant>);
 
 impl Authorized {
@@ -56,6 +56,10 @@ impl Authorized {
     pub(super) fn group(&self, group: &proto::DescribeGroupOk) -> i32 {
         let may_read = group.topic_names.values().all(|topic| self.rights(topic).allow(Action::Subscribe));
         bits([READ, DELETE, ALTER_CONFIGS].into_iter().filter(|_| may_read))
+    }
+
+    pub(super) fn may_use_transaction(&self, full_id: &str) -> bool {
+        self.0.iter().any(|grant| grant.allows_transaction(Action::Publish, full_id))
     }
 
     pub(super) fn cluster(&self) -> i32 {

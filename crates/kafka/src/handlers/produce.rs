@@ -22,7 +22,7 @@ use lockgate_wire::{Error, ErrorKind, TopicId};
 
 use super::config_table::recorded;
 use super::topic_ids::{Address, ByAddress, read_topics};
-use super::transactions::{Caller, enlist};
+use super::transactions::{Caller, authorize, enlist};
 use crate::context::{Call, Cx, has_compaction};
 use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
 use crate::reader::Reader;
@@ -217,6 +217,7 @@ async fn join_transaction(cx: &Cx, id: String, version: i16, topics: &mut ByAddr
             "a transactional batch needs a transactional id",
         ));
     }
+    authorize(cx, &id).await?;
     if version < ENLISTING_VERSION {
         return Ok(());
     }
@@ -311,6 +312,9 @@ async fn acknowledged(
         cx.pipelines.borrow_mut().finish((topic.id, partition), batch, will_be_resent);
     }
     result.map_err(|error| match error.kind {
+        ErrorKind::VersionMismatch if is_transactional && version == ENLISTING_VERSION - 1 => {
+            Failure::new(Code::TransactionAbortable, error.message)
+        }
         ErrorKind::VersionMismatch => Failure::new(Code::InvalidTxnState, error.message),
         _ => Failure::of_partition(error),
     })

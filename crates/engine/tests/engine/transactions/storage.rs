@@ -12,7 +12,7 @@ fn compaction_keeps_the_last_committed_value() {
     o.transact(&mut producer, &["a1", "b1"], true);
     o.transact(&mut producer, &["b2"], true);
     o.transact(&mut producer, &["a2"], false);
-    o.until(|o| o.read_at(0, Isolation::Uncommitted) == ["0:a1", "3:b2", "6:#"]);
+    o.until(|o| o.read_at(0, Isolation::Uncommitted) == ["0:a1", "3:b2"]);
 
     // An open transaction supersedes nothing, however long it lasts.
     o.write(&mut producer, 0, &["a3"]);

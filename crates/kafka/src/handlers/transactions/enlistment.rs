@@ -1,24 +1,49 @@
-//! Adds partitions to a transaction at their first write, as clients expect since KIP-890.
+//! What precedes a transaction's writes: the grant on its id, and since KIP-890 adding their partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_wire::MonoTime;
 use lockgate_wire::proto::TopicPartitions;
 
-use super::Caller;
+use super::{Caller, failure, full_id};
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome};
+use crate::handlers::operations::Authorized;
+use crate::topics;
 
 /// The partitions that this connection has added to a transaction. Each transaction has its own epoch.
 #[derive(Default)]
 pub(crate) struct Enlistment {
     caller: Option<Caller>,
     partitions: BTreeSet<(u64, u32)>,
+    /// The id that the login may use, and until when that is taken for granted.
+    authorized: Option<(String, MonoTime)>,
 }
 
 impl Enlistment {
     /// A partition has rejected a write as outside its transaction. The client's retry then asks the coordinator.
     pub(crate) fn forget(&mut self) {
-        *self = Self::default();
+        (self.caller, self.partitions) = Default::default();
+    }
+}
+
+/// A native write does not name its transactional id, so the grant on that is checked here.
+pub(crate) async fn authorize(cx: &Cx, id: &str) -> Outcome<()> {
+    const VALID_MS: u64 = 1_000;
+    if cx.enlistment.borrow().authorized.as_ref().is_some_and(|(known, until)| known == id && cx.now.get() < *until) {
+        return Ok(());
+    }
+    let full = full_id(&topics::namespace(cx).await.map_err(failure)?, id).map_err(failure)?;
+    match Authorized::load_if(cx, true).await {
+        Some(grants) if grants.may_use_transaction(&full) => {
+            cx.enlistment.borrow_mut().authorized = Some((id.to_owned(), cx.now.get().plus_ms(VALID_MS)));
+            Ok(())
+        }
+        Some(_) => Err(Failure::new(
+            Code::TransactionalIdAuthorizationFailed,
+            "the login has no grant on the transactional id",
+        )),
+        None => Err(Failure::new(Code::NotEnoughReplicas, "the login's grants are unavailable; retry")),
     }
 }
 
@@ -26,7 +51,7 @@ impl Enlistment {
 pub(crate) async fn enlist(cx: &Cx, caller: &Caller, mut partitions: BTreeSet<(u64, u32)>) -> Outcome<()> {
     let mut known = cx.enlistment.take();
     if known.caller.as_ref() != Some(caller) {
-        known = Enlistment { caller: Some(caller.clone()), partitions: BTreeSet::new() };
+        (known.caller, known.partitions) = (Some(caller.clone()), BTreeSet::new());
     }
     partitions.retain(|partition| !known.partitions.contains(partition));
     let mut topics = BTreeMap::<u64, Vec<u32>>::new();

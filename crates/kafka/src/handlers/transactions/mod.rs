@@ -11,7 +11,7 @@ use lockgate_wire::proto::{self, TransactionalProducer};
 use lockgate_wire::transactional_id::{check, coordinator_of};
 use lockgate_wire::{Error, ErrorKind};
 
-pub(crate) use self::enlistment::{Enlistment, enlist};
+pub(crate) use self::enlistment::{Enlistment, authorize, enlist};
 use crate::context::Cx;
 use crate::errors::{Code, Failure, NativeResult, Outcome};
 use crate::topics::{self, Namespace};
@@ -84,7 +84,9 @@ impl Caller {
             cx.topics.borrow_mut().clear();
         }
         Err(match error.kind {
-            ErrorKind::Forbidden => denied_topic(cx, &topics).await.unwrap_or_else(|| failure(error)),
+            ErrorKind::Forbidden if authorize(cx, &self.id).await.is_ok() => {
+                denied_topic(cx, &topics).await.unwrap_or_else(|| failure(error))
+            }
             ErrorKind::TopicNotFound | ErrorKind::PartitionNotFound => Failure::of_partition(error),
             ErrorKind::InvalidRequest => Failure::new(Code::InvalidTopicException, error.message),
             _ => failure(error),
@@ -92,7 +94,7 @@ impl Caller {
     }
 }
 
-/// The failure if the principal lacks a grant on one of these topics, rather than on the transactional id.
+/// The failure if the principal lacks a grant on one of these topics.
 async fn denied_topic(cx: &Cx, topics: &[proto::TopicPartitions]) -> Option<Failure> {
     for &proto::TopicPartitions { topic_id, .. } in topics {
         match cx.view().topic(lockgate_wire::TopicId(topic_id)) {

@@ -6,7 +6,7 @@ use lockgate_wire::error::Advice;
 use lockgate_wire::proto::change_transaction::Step;
 use lockgate_wire::proto::{self, TransactionalProducer};
 
-use super::{Caller, enlist, failure, fenced_as_stale, is_enabled, locate, not_enabled};
+use super::{Caller, authorize, enlist, failure, fenced_as_stale, is_enabled, locate, not_enabled};
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result, code};
 use crate::handlers::group_offsets::{Committer, check_partition, commit_offsets, topic_with};
@@ -109,10 +109,14 @@ pub(crate) async fn commit_offsets_in_transaction(cx: &Cx, request: &mut Reader)
     })?;
     let adds_group = request.version >= 5;
     let added = async {
+        authorize(cx, &id).await?;
+        if !adds_group {
+            return Ok(());
+        }
         let Group { topic_id, partition, .. } = topics::group(cx, &group).await.map_err(Failure::of_group)?;
         enlist(cx, &Caller { id, producer }, [(topic_id, partition)].into()).await
     };
-    let added = async { if adds_group { added.await } else { Ok(()) } }.await;
+    let added = added.await;
     let mut codes = match added {
         Ok(()) => {
             let committer =
@@ -126,13 +130,18 @@ pub(crate) async fn commit_offsets_in_transaction(cx: &Cx, request: &mut Reader)
         }
     };
     for (_, code) in codes.iter_mut().flat_map(|(_, partitions)| partitions) {
-        // The retry asks the coordinator again.
-        let is_unlisted = adds_group && [Code::InvalidTxnState.code(), Code::NotEnoughReplicas.code()].contains(code);
-        // Producers know no error for a rebalance, after which the generation is either stored or replaced.
-        if is_unlisted || *code == Code::RebalanceInProgress.code() {
-            cx.enlistment.borrow_mut().forget();
-            *code = Code::CoordinatorLoadInProgress.code();
-        }
+        let retry = Code::CoordinatorLoadInProgress.code();
+        *code = match Code::try_from_code(*code) {
+            // The retry asks the coordinator again.
+            Some(Code::InvalidTxnState) if adds_group => {
+                cx.enlistment.borrow_mut().forget();
+                retry
+            }
+            Some(Code::InvalidTxnState) if request.version == 4 => Code::TransactionAbortable.code(),
+            // Producers know no error for a rebalance, after which the generation is either stored or replaced.
+            Some(Code::NotEnoughReplicas | Code::RebalanceInProgress) => retry,
+            _ => *code,
+        };
     }
     Ok(by_partition(request, codes))
 }

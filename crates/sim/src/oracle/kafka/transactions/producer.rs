@@ -93,7 +93,7 @@ impl Producer {
                 let outcome = read_offset(&mut self.requester.connections, self.transaction.producer).await;
                 self.requester.connections.back_off_unless(outcome.is_some()).await;
             }
-            self.host.sleep(self.rng.magnitude(100 * MS..=2 * SECOND)).await;
+            self.host.sleep(self.rng.magnitude(10 * MS..=SECOND / 2)).await;
         }
         self.progress.running_producers.set(self.progress.running_producers.get() - 1);
     }
