@@ -91,8 +91,9 @@ impl Cluster {
         }
         self.enforce(pins_stop_balancing::NAME, view.assignments().try_for_each(|one| pins_stop_balancing::check(one)));
         // Retention changes the sizes even of an idle cluster, which only has to become quiet within the stage.
-        // Points never stop, and do not count.
-        let is_backup = view.backups != before.backups && the_cluster_converges::check_unchanged(&before, view).is_ok();
+        // Points never stop, and do not count. One of their entries changes only the version.
+        let is_backup = (view.backups != before.backups || view.archive().is_some())
+            && the_cluster_converges::check_unchanged(&before, view).is_ok();
         if self.is_uneven() && !is_backup {
             self.views.settled = None;
         }
