@@ -67,6 +67,9 @@ DIFFERENCES = {
         "ListGroups.memberless-long-id.*",
     ],
     "Log directories do not report the volume's size.": ["DescribeLogDirs.*_bytes"],
+    "The broker removes aborted batches for `read_committed`, and may return a marker in their place. "
+    "A commit after the same epoch's abort is `PRODUCER_FENCED`. A producer has a coordinator epoch only in a "
+    "transaction.": ["EndTxn.abort-reversed.error_code", "DescribeProducers.*.coordinator_epoch"],
 }
 # A path starts with its round and version.
 PATTERNS = [f"r??-v* {pattern}" for patterns in DIFFERENCES.values() for pattern in patterns]
