@@ -104,7 +104,8 @@ fn an_unknown_codec_is_refused() {
 
 #[test]
 fn attributes_that_are_not_the_producers_to_set_are_refused() {
-    for bit in 3..16 {
+    // Bit 4 marks a transactional batch.
+    for bit in (3..16).filter(|bit| *bit != 4) {
         let bits = 1i16 << bit;
         let batch = altered(Codec::None, |b| b[21..23].copy_from_slice(&bits.to_be_bytes()));
         assert_eq!(refusal(&batch), BatchError::Attributes(bits), "bit {bit}");
