@@ -16,6 +16,8 @@ pub(super) fn withdraws(command: &Command) -> bool {
 pub(super) fn gives(command: &Command) -> bool {
     match command {
         Command::CreatePrincipal { .. } => true,
+        // Users set their own verifiers, and must not be able to defer the revocation of their grants that way.
+        Command::ChangeTenancy { change: TenancyChange::Principal(change), .. } => !change.grant.is_empty(),
         Command::ChangeTenancy { change, .. } => change.gives(),
         Command::ChangeGrants { grant, .. } => !grant.is_empty(),
         _ => false,
@@ -32,7 +34,11 @@ pub(super) fn shuts_out(command: &Command) -> bool {
 
 /// Whether a change adds a credential or a permission.
 pub(super) fn lets_in(command: &Command) -> bool {
-    gives(command) || matches!(command, Command::SetPassword { .. })
+    match command {
+        Command::SetPassword { .. } => true,
+        Command::ChangeTenancy { change, .. } => change.gives(),
+        _ => gives(command),
+    }
 }
 
 /// Whether a change may create a user or an API key, other than the founding key.
@@ -42,4 +48,23 @@ pub(super) fn may_create_principal(command: &Command) -> bool {
         Command::CreatePrincipal { is_founding: false, .. }
             | Command::ChangeTenancy { change: TenancyChange::Principal(_), .. }
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_wire::{WallMs, proto};
+
+    use super::*;
+
+    #[test]
+    fn a_verifier_defers_no_revocation() {
+        let command = |grant| {
+            let scram_mechanism = "SCRAM-SHA-256".to_owned();
+            let change = proto::ProvisionPrincipal { grant, scram_mechanism, ..Default::default() };
+            Command::ChangeTenancy { change: TenancyChange::Principal(change), time: WallMs::default() }
+        };
+        assert!(!gives(&command(Vec::new())));
+        assert!(lets_in(&command(Vec::new())));
+        assert!(gives(&command(vec!["read:topic:a".to_owned()])));
+    }
 }
