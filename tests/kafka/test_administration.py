@@ -318,7 +318,7 @@ def test_local_retention_is_only_recorded_without_a_store(single, policy):
     assert configs(admin, topic).items() >= (written | defaults).items()
 
 
-def test_local_retention_tiers_a_topic_until_it_is_compacted(tmp_path):
+def test_local_retention_tiers_a_topic_that_then_cannot_be_compacted(tmp_path):
     store, key = tmp_path / "objects", tmp_path / "backup.key"
     store.mkdir()
     subprocess.run([brokers.BINARY, "backup", "key", "--file", key], check=True, capture_output=True, timeout=PATIENCE)
@@ -326,9 +326,9 @@ def test_local_retention_tiers_a_topic_until_it_is_compacted(tmp_path):
         admin, written = admin_of(cluster), {"local.retention.ms": "3600000"}
         result(admin.create_topics([NewTopic("events", 1, config=written)]))
         assert cluster.topic_settings("events")["local_retention_ms"] == "1h"
-        result(change(admin, "events", "cleanup.policy", "compact"))
-        assert cluster.topic_settings("events")["local_retention_ms"] == "none"
-        assert configs(admin, "events").items() >= (written | {"cleanup.policy": "compact"}).items()
+        with pytest.raises(KafkaException, match="INVALID_CONFIG.*cannot be tiered"):
+            result(change(admin, "events", "cleanup.policy", "compact"))
+        assert configs(admin, "events").items() >= (written | {"cleanup.policy": "delete"}).items()
 
 
 @pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])

@@ -16,11 +16,15 @@ use crate::step::{PauseCommits, Step};
 /// The longest pause. It doubles after a round for which it was too short.
 const PAUSE_MS: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 4_000;
+/// Enough rounds to outlast a leader change.
+const MISSES_MAX: u32 = 8;
 
 /// See the module.
 #[derive(Default)]
 pub(super) struct CommitPause {
     missed_ms: u64,
+    /// Consecutive rounds for which the pause was too short.
+    misses: u32,
 }
 
 impl CommitPause {
@@ -35,14 +39,23 @@ impl CommitPause {
         let before = count_commits(port, Step::PauseCommits(PauseCommits { round, max_ms })).await;
         let frozen = if matches!(before, Ok(Some(_))) { freeze.await } else { Ok(()) };
         let after = count_commits(port, Step::ResumeCommits(round)).await;
+        let misses = std::mem::take(&mut self.misses);
         let (before, (), after) = (before?, frozen?, after?);
         if before.is_some() && before == after {
             self.missed_ms = 0;
             return Ok(());
         }
-        self.missed_ms = max_ms;
-        let message = format!("the partitions did not respond within a pause of {max_ms} ms in transaction commits");
-        Err(Error::new(ErrorKind::Recovering, message))
+        Err(self.missed(max_ms, misses + 1))
+    }
+
+    /// The error is one that a waiting operator hears of once more rounds are unlikely to help.
+    fn missed(&mut self, max_ms: u64, misses: u32) -> Error {
+        (self.missed_ms, self.misses) = (max_ms, misses);
+        let message = format!(
+            "the partitions did not respond within a pause of {max_ms} ms in transaction commits; look for a slow node \
+             with `lockgate status`"
+        );
+        Error::new(if misses < MISSES_MAX { ErrorKind::Recovering } else { ErrorKind::StorageFailed }, message)
     }
 }
 
@@ -59,4 +72,15 @@ async fn count_commits(port: &Port, step: Step) -> Result<Option<u64>, Error> {
         concurrently(GROUPS_PARTITIONS as usize, (0..GROUPS_PARTITIONS).map(&count)).await?;
     }
     Ok(sum.get())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_misses_fail_a_manual_backup() {
+        let kind = |misses| CommitPause::default().missed(PAUSE_MS_MAX, misses).kind;
+        assert_eq!((kind(1), kind(MISSES_MAX)), (ErrorKind::Recovering, ErrorKind::StorageFailed));
+    }
 }

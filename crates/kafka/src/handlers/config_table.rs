@@ -191,30 +191,34 @@ fn given_limit(of: Type, given: &str) -> Option<String> {
     of.to_native(given).ok().filter(|native| native != "none")
 }
 
-/// Takes Kafka's local retention out of the native settings of a compacted topic. One that was set natively stays, and
-/// makes the change fail. `record` is the topic's before these changes.
-fn untier_compacted(changes: &mut BTreeMap<String, String>, current: &[proto::Setting], record: &BTreeMap<&str, &str>) {
-    if !changes.get("cleanup").map_or(value_of(current, "cleanup"), String::as_str).contains("compact") {
-        return;
-    }
-    for &(name, setting, of) in LOCAL_RETENTION {
-        let is_changed = changes.remove(setting).is_some();
-        if let Some(actual) = local_limit(current, setting)
-            && (is_changed || record.get(name).and_then(|given| given_limit(of, given)) == Some(actual))
-        {
-            changes.insert(setting.to_owned(), String::new());
-        }
+/// Keeps Kafka's local retention from tiering a compacted topic. A topic that is tiered already cannot be compacted, so
+/// its limit stays, and makes the change fail.
+fn untier_compacted(changes: &mut BTreeMap<String, String>, current: &[proto::Setting]) {
+    if changes.get("cleanup").map_or(value_of(current, "cleanup"), String::as_str).contains("compact") {
+        untier(changes);
     }
 }
 
 /// Takes a native local retention out of rejected changes, and returns whether to submit them again. Only the catalog
 /// leader knows whether it has an object store and the cluster feature.
-pub(super) fn untier_rejected(changes: &mut BTreeMap<String, String>, error: &Error) -> bool {
+pub(super) fn untier_rejected(
+    changes: &mut BTreeMap<String, String>,
+    current: &[proto::Setting],
+    error: &Error,
+) -> bool {
+    // A tiered topic would keep its old limit, and report the new one.
+    let is_tiered = LOCAL_RETENTION.iter().any(|(_, native, _)| local_limit(current, native).is_some());
     let count = changes.len();
-    if matches!(error.kind, ErrorKind::InvalidRequest | ErrorKind::InvalidSetting | ErrorKind::NotSupported) {
-        changes.retain(|name, value| value.is_empty() || LOCAL_RETENTION.iter().all(|(_, native, _)| native != name));
+    if !is_tiered
+        && matches!(error.kind, ErrorKind::InvalidRequest | ErrorKind::InvalidSetting | ErrorKind::NotSupported)
+    {
+        untier(changes);
     }
     changes.len() < count
+}
+
+fn untier(changes: &mut BTreeMap<String, String>) {
+    changes.retain(|name, value| value.is_empty() || LOCAL_RETENTION.iter().all(|(_, native, _)| native != name));
 }
 
 /// The changes to a topic with the `current` settings. An empty value restores the default.
@@ -254,7 +258,7 @@ pub(super) fn to_settings(configs: &[Config], current: &[proto::Setting]) -> Out
             None => record.remove(name.as_str()),
         };
     }
-    untier_compacted(&mut settings, current, &before);
+    untier_compacted(&mut settings, current);
     // Spellings alone must not make a change fail.
     if record.values().map(|pair| pair.len() + 1).sum::<usize>() > MAX_SETTING_VALUE_BYTES {
         record.retain(|name, _| MAPPED.iter().all(|(kafka, ..)| kafka != name));
@@ -370,9 +374,16 @@ mod tests {
         let (compact, local) = (config(CLEANUP_POLICY, "compact"), config(KAFKA, "5000"));
         let created = to_settings(&[local, compact.clone()], &[]).unwrap();
         assert_eq!((created.get(NATIVE), created[RECORD].as_str()), (None, "local.retention.ms=5000"));
-        for (record, sent) in [("local.retention.ms=5000", Some("")), ("", None)] {
-            let changes = to_settings(std::slice::from_ref(&compact), &topic("5s", record)).unwrap();
-            assert_eq!((changes.get(NATIVE).map(String::as_str), changes.get(RECORD)), (sent, None), "{record}");
+        let changes = to_settings(&[compact], &topic("5s", "local.retention.ms=5000")).unwrap();
+        assert_eq!(changes.get(NATIVE), None, "the catalog has to see that the topic is tiered");
+    }
+
+    #[test]
+    fn rejected_limit_of_a_tiered_topic_is_an_error() {
+        let rejection = Error::new(ErrorKind::InvalidSetting, "no store");
+        for (current, is_retried) in [("none", true), ("1h", false)] {
+            let mut changes = BTreeMap::from([(NATIVE.to_owned(), "5000".to_owned())]);
+            assert_eq!(untier_rejected(&mut changes, &topic(current, ""), &rejection), is_retried, "{current}");
         }
     }
 

@@ -230,7 +230,7 @@ async fn change(
         let set = changes(cx, &configs, &topic.settings)?;
         let mut alter = proto::AlterTopic { name: topic.name, set, if_version: Some(topic.version) };
         let mut result = submit(cx, alter.clone(), validate_only).await;
-        if result.as_ref().is_err_and(|error| untier_rejected(&mut alter.set, error)) {
+        if result.as_ref().is_err_and(|error| untier_rejected(&mut alter.set, &topic.settings, error)) {
             result = submit(cx, alter, validate_only).await;
         }
         match result {

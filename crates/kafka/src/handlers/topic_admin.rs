@@ -110,7 +110,7 @@ async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<C
     let mut request =
         proto::CreateTopic { name, kind: proto::TopicKind::Stream as i32, partitions, replication_factor, settings };
     let mut result = submit_raised(cx, request.clone(), validate_only).await;
-    if result.as_ref().is_err_and(|error| untier_rejected(&mut request.settings, error)) {
+    if result.as_ref().is_err_and(|error| untier_rejected(&mut request.settings, &[], error)) {
         all = configs::preview(proto::TopicKind::Stream, &request.settings)?;
         result = submit_raised(cx, request, validate_only).await;
     }
