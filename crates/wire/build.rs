@@ -1,4 +1,4 @@
-//! Compiles `proto/lockgate.proto` without a `protoc` on the machine.
+//! Compiles the files in `proto/` without a `protoc` on the machine.
 
 /// Messages that carry a secret: `src/secret.rs` prints them without it.
 const SECRET: [&str; 7] = [
@@ -12,7 +12,8 @@ const SECRET: [&str; 7] = [
 ];
 
 /// Enums and oneofs that may gain variants.
-const OPEN_ENUMS: [&str; 5] = [
+const OPEN_ENUMS: &[&str] = &[
+    ".lockgate.AmqpListing",
     ".lockgate.Assignor",
     ".lockgate.ConsumerOutcome",
     ".lockgate.Isolation",
@@ -21,8 +22,8 @@ const OPEN_ENUMS: [&str; 5] = [
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo:rerun-if-changed=proto/lockgate.proto");
-    let descriptors = protox::compile(["proto/lockgate.proto"], ["proto"])?;
+    println!("cargo:rerun-if-changed=proto");
+    let descriptors = protox::compile(["proto/lockgate.proto", "proto/amqp.proto"], ["proto"])?;
     let mut config = prost_build::Config::new();
     // Inline, it would enlarge every request.
     config.boxed(".lockgate.IdentityProvider.sign_in");

@@ -69,6 +69,10 @@ pub const TRANSACTIONS: u64 = 1 << 29;
 pub const PROVISIONING: u64 = 1 << 31;
 /// Groups of Kafka's consumer protocol: their heartbeats and their stored members.
 pub const CONSUMER_PROTOCOL: u64 = 1 << 30;
+/// AMQP's exchanges, bindings and queue declarations, and direct replies between nodes.
+pub const AMQP: u64 = 1 << 32;
+/// Queues' priorities, length limits and dead-letter routing.
+pub const QUEUE_POLICIES: u64 = 1 << 33;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -97,6 +101,8 @@ pub const SUPPORTED: u64 = FORWARDING
     | LEASE_RESERVATIONS
     | BACKUPS
     | PROVISIONING
+    | AMQP
+    | QUEUE_POLICIES
     | CONSUMER_PROTOCOL
     | SIGN_IN
     | CACHE_LIMITS
@@ -138,6 +144,8 @@ pub fn names(features: u64) -> String {
         (LEASE_RESERVATIONS, "lease reservations"),
         (BACKUPS, "backups"),
         (PROVISIONING, "provisioning"),
+        (AMQP, "amqp"),
+        (QUEUE_POLICIES, "queue policies"),
         (CONSUMER_PROTOCOL, "consumer protocol"),
     ]
     .into_iter()

@@ -56,6 +56,7 @@ bodies! {
     Auth, AuthOk, CreateUser, CreateUserOk, SetPassword, SetPasswordOk, CreateApiKey, CreateApiKeyOk, DeletePrincipal,
     DeletePrincipalOk, ListPrincipals, ListPrincipalsOk, ChangeGrants, ChangeGrantsOk,
     ProvisionPrincipal, ProvisionPrincipalOk,
+    ChangeAmqp, ChangeAmqpOk, ListAmqp, ListAmqpOk, AmqpReply, AmqpReplyOk,
     PeerHello, PeerHelloOk, PeerProof, PeerProofOk, Replicate, AskController, AskControllerOk, Led, DescribePartition,
     DescribePartitionOk, Fenced, Lagging, CopyLog, CopyLogOk, Forward, ForwardedSession, ForwardedSessionOk,
     Lease, LeaseOk, Settle, SettleOk, Extend, ExtendOk, DescribeWork, DescribeWorkOk, ListMessages, ListMessagesOk,

@@ -5,6 +5,7 @@
 
 mod activity;
 pub mod address;
+pub mod amqp;
 pub mod batch;
 pub mod cache;
 pub mod dedup;
@@ -33,7 +34,7 @@ pub use ids::*;
 pub use name::TopicName;
 pub use op::Op;
 
-/// The messages of `proto/lockgate.proto`, generated.
+/// The messages of the files in `proto/`, generated.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/lockgate.rs"));

@@ -162,6 +162,12 @@ ops! {
     Purge = 134,
     /// Validates a change of a topic without applying it.
     CheckTopic = 135,
+    /// Declares or deletes an AMQP exchange, queue or binding.
+    ChangeAmqp = 136,
+    /// Lists AMQP exchanges, queues or bindings.
+    ListAmqp = 137,
+    /// Relays a direct reply to an AMQP connection on any node.
+    AmqpReply = 138,
     /// Creates a user.
     CreateUser = 160,
     /// Changes a user's password.

@@ -99,6 +99,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         Auth AuthOk, CreateUser CreateUserOk, SetPassword SetPasswordOk, CreateApiKey CreateApiKeyOk,
         DeletePrincipal DeletePrincipalOk, ListPrincipals ListPrincipalsOk, ChangeGrants ChangeGrantsOk,
         ProvisionPrincipal ProvisionPrincipalOk,
+        ChangeAmqp ChangeAmqpOk, ListAmqp ListAmqpOk, AmqpReply AmqpReplyOk,
         ListSettings ListSettingsOk, ChangeSettings ChangeSettingsOk,
         ChangeIdentityProvider ChangeIdentityProviderOk, ListIdentityProviders ListIdentityProvidersOk,
         RotateSigningKey RotateSigningKeyOk, InspectNode InspectNodeOk,

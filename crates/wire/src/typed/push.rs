@@ -17,6 +17,8 @@ pub enum Push {
     PartitionsAdded(proto::PartitionsAdded),
     /// The broker is shutting down.
     GoingAway(proto::GoingAway),
+    /// A direct reply and its payload. Only frontends get it.
+    AmqpReply(proto::AmqpReply, Bytes),
     /// A tenant's rate is exhausted. A native client sees a ping.
     Throttled {
         /// How long the next request would wait.

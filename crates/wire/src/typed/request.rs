@@ -86,7 +86,7 @@ requests! {
     DescribeTopic, ListTopics, AlterTopic, AddPartitions, CreateUser, SetPassword, CreateApiKey, DeletePrincipal,
     ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode, ChangeWorkGroup,
     ListWorkGroups, OpenGroups, DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition,
-    MoveReplica, ProvisionPrincipal,
+    MoveReplica, ProvisionPrincipal, ChangeAmqp, ListAmqp,
     RecoverCatalog, ExportCatalog, WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles,
     ChangeCertificateRule, ListCertificateRules, ChangeIdentityProvider, ListIdentityProviders, RotateSigningKey,
     InspectNode, ReadActivity, CloseConnection, ChangeQuota, DescribeQuota, CheckQuota, CheckTopic, Backup,
@@ -101,5 +101,5 @@ requests! {
     CacheTransaction @ leader, ArchivePartition @ leader, ChangeTransaction @ leader, ListTransactions @ leader,
     MarkTransaction @ leader, ListProducers @ leader;
 
-    Publish @ leader, ImportCatalog
+    Publish @ leader, ImportCatalog, AmqpReply
 }

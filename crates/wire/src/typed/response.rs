@@ -92,6 +92,7 @@ responses! {
     DeleteGroup(DeleteGroupOk), DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk),
     ChangeReplication(ChangeReplicationOk), CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk),
     MoveReplica(MoveReplicaOk), ProvisionPrincipal(ProvisionPrincipalOk),
+    ChangeAmqp(ChangeAmqpOk), ListAmqp(ListAmqpOk), AmqpReply(AmqpReplyOk),
     RecoverCatalog(RecoverCatalogOk), ImportCatalog(ImportCatalogOk), WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk),
     ChangeNamespace(ChangeNamespaceOk), ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
     ChangeCertificateRule(ChangeCertificateRuleOk), ListCertificateRules(ListCertificateRulesOk),
