@@ -10,6 +10,7 @@ use lockgate_wire::proto::SettingOrigin;
 use lockgate_wire::{Error, ErrorKind};
 
 use crate::TopicKind;
+use crate::features::QUEUE_POLICIES;
 use crate::limits::{BATCH_HEADROOM_BYTES, MAX_SETTING_VALUE_BYTES, MAX_SETTINGS_PER_REQUEST};
 
 mod config;
@@ -20,8 +21,11 @@ mod table;
 mod tests;
 mod value;
 
-pub use config::{Cleanup, Eviction, Fsync, MinAck, MultiPartition, Ordering, Overflow, Timestamps, TopicConfig};
+pub use config::{
+    Cleanup, Eviction, Fsync, MinAck, MultiPartition, Ordering, Overflow, ReadyOverflow, Timestamps, TopicConfig,
+};
 pub use durability::durability_words;
+pub use field::text_value;
 pub use table::{SEGMENT_BYTES_DEFAULT, SETTINGS, Setting};
 use value::Unit;
 
@@ -95,11 +99,26 @@ pub fn parse(kind: TopicKind, set: &BTreeMap<String, String>, limits: &TopicLimi
     for setting in SETTINGS {
         setting.field.read(setting.default, &mut defaults).expect("a test reads every default");
     }
-    alter(kind, &defaults, set, limits)
+    apply(kind, &defaults, set, limits)
 }
 
 /// The settings of a topic with `set` over what it has; an empty value is the default again.
 pub fn alter(
+    kind: TopicKind,
+    config: &TopicConfig,
+    set: &BTreeMap<String, String>,
+    limits: &TopicLimits,
+) -> Result<TopicConfig, Error> {
+    let altered = apply(kind, config, set, limits)?;
+    // A leader tracks per priority what may have been delivered.
+    if altered.max_priority != config.max_priority {
+        let message = format!("max_priority is fixed at creation, here at {}; create a new queue", config.max_priority);
+        return Err(Error::new(ErrorKind::InvalidSetting, message));
+    }
+    Ok(altered)
+}
+
+fn apply(
     kind: TopicKind,
     config: &TopicConfig,
     set: &BTreeMap<String, String>,
@@ -118,6 +137,9 @@ pub fn alter(
     }
     if config.is_tiered() && config.compacts() {
         problems.push("a compacted stream cannot be tiered; set cleanup = delete, or no local retention".into());
+    }
+    if config.max_priority > 0 && config.ordering == Ordering::Key {
+        problems.push("priorities would break key order; set ordering = none, or max_priority = 0".into());
     }
     if problems.is_empty() {
         return Ok(config);
@@ -189,7 +211,10 @@ pub fn describe(kind: TopicKind, config: &TopicConfig) -> Vec<SettingView> {
 
 /// The cluster features that a command with these settings needs.
 pub fn needed_features(set: &BTreeMap<String, String>) -> u64 {
-    SETTINGS.iter().filter(|setting| set.contains_key(setting.name)).fold(0, |all, setting| all | setting.feature)
+    let ttl_ms = set.get("message_ttl_ms").and_then(|text| Unit::Duration.parse(text));
+    let by_value = if ttl_ms.is_some_and(|ms| !table::BASIC_MESSAGE_TTL_MS.contains(&ms)) { QUEUE_POLICIES } else { 0 };
+    let named = SETTINGS.iter().filter(|setting| set.contains_key(setting.name));
+    named.fold(by_value, |all, setting| all | setting.feature)
 }
 
 fn settings_of(kind: TopicKind) -> impl Iterator<Item = &'static Setting> {

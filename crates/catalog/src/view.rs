@@ -174,7 +174,7 @@ impl TopicView {
 
     /// The advised number of records per batch, so that a bounded queue can be filled to its limit. 0: any.
     pub fn max_batch_records(&self) -> u32 {
-        self.config.max_messages.map_or(0, |max| u32::try_from(max / 16).unwrap_or(u32::MAX).max(1))
+        self.config.max_messages_per_batch()
     }
 
     /// The partitions that take publishes.

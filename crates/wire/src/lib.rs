@@ -8,6 +8,7 @@ pub mod address;
 pub mod amqp;
 pub mod batch;
 pub mod cache;
+pub mod death;
 pub mod dedup;
 pub mod error;
 pub mod filter;

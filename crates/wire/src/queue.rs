@@ -8,6 +8,8 @@ use crate::name::shown;
 pub const DEFAULT_GROUP: &str = "default";
 /// The most unsettled messages of one member in one partition.
 pub const MAX_PREFETCH: u32 = 65_535;
+/// The prefetch of a member that only the group's limit on leases restricts.
+pub const UNLIMITED_PREFETCH: u32 = u32::MAX;
 /// The unsettled bytes at which a member gets no further message, unless it names a limit.
 pub const DEFAULT_PREFETCH_BYTES: u64 = 16 << 20;
 /// The most tags or offsets in one request.
@@ -16,6 +18,8 @@ pub const MAX_TAGS: usize = 10_000;
 pub const MAX_LEASE_MS: u32 = 12 * 3_600_000;
 /// The longest relative delay or time to live.
 pub const MAX_DELAY_MS: u64 = 365 * 24 * 3_600_000;
+/// The longest [`header::EXPIRATION`]: ten years, as in RabbitMQ.
+pub const MAX_EXPIRATION_MS: u64 = 10 * MAX_DELAY_MS;
 
 /// The longest error text of a dead letter.
 pub const MAX_ERROR_BYTES: usize = 1024;
@@ -34,13 +38,28 @@ pub mod header {
     pub const TTL: &str = "lockgate-ttl-ms";
     /// The Unix time in milliseconds at which the message expires. Queue topics only.
     pub const EXPIRES: &str = "lockgate-expires";
+    /// Like [`TTL`], for AMQP's `expiration` property, which may be longer.
+    pub const EXPIRATION: &str = "lockgate-expiration-ms";
+    /// From 0 to 255. A queue with `max_priority` delivers higher priorities first.
+    pub const PRIORITY: &str = "lockgate-priority";
+    /// The AMQP exchange that the message was published to.
+    pub const EXCHANGE: &str = "lockgate-exchange";
+    /// Its AMQP routing key. Further headers of this name hold its `CC` keys.
+    pub const ROUTING_KEY: &str = "lockgate-routing-key";
+    /// Its encoded AMQP properties.
+    pub const PROPERTIES: &str = "lockgate-amqp-properties";
+    /// Its [`History`](crate::death::History) of passes through dead-letter exchanges.
+    pub const DEATHS: &str = "lockgate-deaths";
+    /// Marks a message that a full queue has rejected. With `ready_overflow = reject_dead_letter`, the queue accepts
+    /// it beyond its limits and dead-letters it at once.
+    pub const OVERFLOW: &str = "lockgate-overflow";
     /// The only work group that receives the message. A redrive sets it.
     pub const GROUP: &str = "lockgate-group";
     /// Of the records with the same id, a partition stores only the first within `dedup_window_ms`.
     pub const DEDUP_ID: &str = "lockgate-dedup-id";
     /// The prefix of the headers that a dead letter gets.
     pub const DEAD_PREFIX: &str = "lockgate-dead-";
-    /// A dead letter's reason: `rejected`, `max_attempts`, `expired` or `malformed`.
+    /// A dead letter's reason: `rejected`, `max_attempts`, `expired`, `malformed` or `overflow`.
     pub const DEAD_REASON: &str = "lockgate-dead-reason";
     /// The full name of the topic in which the message died.
     pub const DEAD_TOPIC: &str = "lockgate-dead-topic";
@@ -58,7 +77,9 @@ pub mod header {
     /// Whether a header directs the delivery or describes a dead letter. Dead-lettering removes these.
     pub fn is_reserved(name: &[u8]) -> bool {
         name.starts_with(DEAD_PREFIX.as_bytes())
-            || [DELAY, NOT_BEFORE, TTL, EXPIRES, GROUP, DEDUP_ID].iter().any(|reserved| reserved.as_bytes() == name)
+            || [DELAY, NOT_BEFORE, TTL, EXPIRES, EXPIRATION, OVERFLOW, GROUP, DEDUP_ID]
+                .iter()
+                .any(|reserved| reserved.as_bytes() == name)
     }
 }
 
@@ -96,10 +117,13 @@ impl Schedule {
 
     /// Narrows the schedule by one header of a record that was appended at `append_time`. Other headers are ignored.
     pub fn read(&mut self, name: &[u8], value: Option<&[u8]>, append_time: i64) -> Result<(), Error> {
-        let known = [header::DELAY, header::NOT_BEFORE, header::TTL, header::EXPIRES];
+        let known = [header::DELAY, header::NOT_BEFORE, header::TTL, header::EXPIRES, header::EXPIRATION];
         let Some(name) = known.into_iter().find(|known| known.as_bytes() == name) else { return Ok(()) };
-        let is_relative = matches!(name, header::DELAY | header::TTL);
-        let (base, max) = if is_relative { (append_time, MAX_DELAY_MS.cast_signed()) } else { (0, i64::MAX) };
+        let (base, max) = match name {
+            header::DELAY | header::TTL => (append_time, MAX_DELAY_MS.cast_signed()),
+            header::EXPIRATION => (append_time, MAX_EXPIRATION_MS.cast_signed()),
+            _ => (0, i64::MAX),
+        };
         let text = String::from_utf8_lossy(value.unwrap_or_default());
         let Some(ms) = text.parse::<i64>().ok().filter(|ms| (0..=max).contains(ms)) else {
             let message = format!("header {name} is `{}`; expected milliseconds from 0 to {max}", shown(&text));
@@ -111,6 +135,20 @@ impl Schedule {
         }
         Ok(())
     }
+}
+
+/// Parses the value of a [`header::PRIORITY`].
+pub fn parse_priority(value: Option<&[u8]>) -> Result<u8, Error> {
+    let text = String::from_utf8_lossy(value.unwrap_or_default());
+    text.parse().map_err(|_| {
+        let message = format!("header {} is `{}`; expected a number from 0 to 255", header::PRIORITY, shown(&text));
+        Error::new(ErrorKind::BadBatch, message).with_limit(u8::MAX.into())
+    })
+}
+
+/// Whether a publish failed because the queue is at `max_ready_messages` or `max_ready_bytes`.
+pub fn is_overflow(error: &Error) -> bool {
+    error.kind == ErrorKind::LimitReached && error.message.contains(" is full, max_ready_")
 }
 
 /// The part of an error text that a dead letter keeps.

@@ -67,6 +67,26 @@ pub struct TopicConfig {
     pub max_messages: Option<u64>,
     /// What a full queue does.
     pub overflow: Overflow,
+    /// The highest priority that a queue distinguishes, at most 255; 0: it ignores priorities.
+    pub max_priority: u64,
+    /// How many ready messages a work group may have in a partition; `None`: no bound.
+    pub max_ready_messages: Option<u64>,
+    /// The same for the size of their values.
+    pub max_ready_bytes: Option<u64>,
+    /// What happens at those two limits.
+    pub ready_overflow: ReadyOverflow,
+    /// The AMQP exchange that routes dead messages, unless there is a `dead_letter` topic.
+    pub dead_letter_exchange: Option<String>,
+    /// The routing key for that exchange; `None`: each message's own.
+    pub dead_letter_routing_key: Option<String>,
+    /// Whether a requeue counts as a failure.
+    pub count_requeues: bool,
+    /// Whether messages that may crash workers are delivered alone.
+    pub isolate_suspects: bool,
+    /// Whether the queue is deleted when its last consumer leaves.
+    pub auto_delete: bool,
+    /// How long the queue may be unused before it is deleted; `None`: for ever.
+    pub idle_expiry_ms: Option<u64>,
     /// How long a cache keeps a key that says nothing itself; `None`: for ever.
     pub ttl_ms: Option<u64>,
     /// What a full cache does.
@@ -92,6 +112,27 @@ impl TopicConfig {
     /// Whether only the last record of each key has to be kept.
     pub fn compacts(&self) -> bool {
         self.cleanup != Cleanup::Delete
+    }
+
+    /// Whether a queue limits its ready messages.
+    pub fn limits_ready(&self) -> bool {
+        self.max_ready_messages.or(self.max_ready_bytes).is_some()
+    }
+
+    /// Whether it rejects publishes at that limit.
+    pub fn rejects_excess(&self) -> bool {
+        self.limits_ready() && self.ready_overflow != ReadyOverflow::DropHead
+    }
+
+    /// The records that a producer should put into one batch, since a full queue rejects a batch whole; 0: any number.
+    pub fn max_messages_per_batch(&self) -> u32 {
+        let limits = [self.max_messages, self.max_ready_messages.filter(|_| self.rejects_excess())];
+        limits.into_iter().flatten().min().map_or(0, |max| u32::try_from(max / 16).unwrap_or(u32::MAX).max(1))
+    }
+
+    /// Whether the queue's leader may delete it.
+    pub fn is_temporary(&self) -> bool {
+        self.auto_delete || self.idle_expiry_ms.is_some()
     }
 
     /// Whether older records are kept only in the object store.
@@ -137,6 +178,16 @@ impl TopicConfig {
         max_bytes: None,
         max_messages: None,
         overflow: Overflow::Reject,
+        max_priority: 0,
+        max_ready_messages: None,
+        max_ready_bytes: None,
+        ready_overflow: ReadyOverflow::DropHead,
+        dead_letter_exchange: None,
+        dead_letter_routing_key: None,
+        count_requeues: false,
+        isolate_suspects: false,
+        auto_delete: false,
+        idle_expiry_ms: None,
         ttl_ms: None,
         eviction: Eviction::Reject,
         hash_tags: false,
@@ -206,6 +257,17 @@ choice! {
         Reject = "reject",
         /// It drops what is oldest.
         DropOldest = "drop_oldest",
+    }
+}
+choice! {
+    /// What a queue does at its limit of ready messages.
+    ReadyOverflow {
+        /// The messages at the head die.
+        DropHead = "drop_head",
+        /// It rejects publishes.
+        Reject = "reject",
+        /// It rejects publishes, and dead-letters those that the publisher then marks as rejected.
+        RejectDeadLetter = "reject_dead_letter",
     }
 }
 choice! {

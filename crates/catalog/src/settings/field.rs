@@ -10,6 +10,9 @@ use crate::Selector;
 /// Shortest and longest interval of `fsync = interval(…)`, in milliseconds.
 pub(super) const FSYNC_INTERVAL_MS: (u64, u64) = (1, 60_000);
 
+/// The longest text setting, which is that of an AMQP name.
+const MAX_TEXT_BYTES: usize = 255;
+
 /// A field of the config.
 pub(super) struct At<T: 'static> {
     pub(super) get: fn(&TopicConfig) -> T,
@@ -38,6 +41,8 @@ pub(super) enum Field {
     Topic(At<Option<String>>),
     /// `NAME=VALUE` pairs between semicolons, or `none`.
     Pairs(At<Option<String>>),
+    /// Any short text, or `none`. Enclosing double quotes are removed.
+    Text(At<Option<String>>),
     /// A node selector, or `none`.
     Nodes(At<Option<Selector>>),
 }
@@ -60,7 +65,14 @@ impl Field {
                 (at.set)(config, (ratio.ok_or("not a ratio such as 0.5")? * 1e6).round() as u64);
             }
             Self::Flag(at) => (at.set)(config, value::boolean(text).ok_or("not a boolean")?),
-            Self::Topic(at) | Self::Pairs(at) if is_none(text) => (at.set)(config, None),
+            Self::Topic(at) | Self::Pairs(at) | Self::Text(at) if is_none(text) => (at.set)(config, None),
+            Self::Text(at) => {
+                let text = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
+                if text.len() > MAX_TEXT_BYTES || text.contains(char::is_control) {
+                    return Err("too long, or has a control character".into());
+                }
+                (at.set)(config, Some(text.into()));
+            }
             Self::Nodes(at) if is_none(text) => (at.set)(config, None),
             Self::Nodes(at) => (at.set)(config, Some(Selector::parse(text)?)),
             Self::Pairs(at) => {
@@ -91,6 +103,7 @@ impl Field {
             Self::Ratio(at) => ((at.get)(config) as f64 / 1e6).to_string(),
             Self::Flag(at) => (at.get)(config).to_string(),
             Self::Nodes(at) => or_none((at.get)(config).map(|selector| selector.to_string())),
+            Self::Text(at) => or_none((at.get)(config).as_deref().map(text_value)),
             Self::Topic(at) | Self::Pairs(at) => or_none((at.get)(config)),
         }
     }
@@ -110,9 +123,15 @@ impl Field {
             Self::Flag(_) => "true, false".into(),
             Self::Nodes(_) => "conditions such as region=eu,tier=hot, or none".into(),
             Self::Pairs(_) => "NAME=VALUE pairs between semicolons, or none".into(),
+            Self::Text(_) => format!("up to {MAX_TEXT_BYTES} bytes of text, \"\" for the empty text, or none"),
             Self::Topic(_) => "a topic of the same tenant, or none".into(),
         }
     }
+}
+
+/// The value that gives a text setting exactly this text, even an empty one or `none`.
+pub fn text_value(text: &str) -> String {
+    if text.is_empty() || is_none(text) || text.starts_with('"') { format!("\"{text}\"") } else { text.into() }
 }
 
 fn is_none(text: &str) -> bool {

@@ -1,10 +1,12 @@
 //! The one table of topic settings. Reading, checking, defaults, `topic describe` and the documentation come from it.
 
-use super::config::{Cleanup, Eviction, MinAck, MultiPartition, Ordering, Overflow, Timestamps, TopicConfig};
+use super::config::{
+    Cleanup, Eviction, MinAck, MultiPartition, Ordering, Overflow, ReadyOverflow, Timestamps, TopicConfig,
+};
 use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
-use crate::features::{BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUOTAS};
+use crate::features::{BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUEUE_POLICIES, QUOTAS};
 use crate::limits::BATCH_HEADROOM_BYTES;
 
 /// A setting of a topic.
@@ -45,6 +47,9 @@ const DAY: u64 = 24 * HOUR;
 pub(super) const MIN_MAX_BATCH_BYTES: u64 = KIB;
 /// Largest `max_batch_bytes` of any broker; a broker's own frame and journal limits may allow less.
 pub(super) const MAX_MAX_BATCH_BYTES: u64 = lockgate_wire::frame::HARD_MAX_FRAME_BYTES as u64 - BATCH_HEADROOM_BYTES;
+
+/// The values of `message_ttl_ms` that need no cluster feature.
+pub(super) const BASIC_MESSAGE_TTL_MS: std::ops::RangeInclusive<u64> = SECOND..=365 * DAY;
 
 /// The default of `segment_bytes`, for who opens a partition before its topic is known. A test holds it to the table.
 pub const SEGMENT_BYTES_DEFAULT: u64 = 64 * MIB;
@@ -257,8 +262,8 @@ pub static SETTINGS: &[Setting] = &[
         "message_ttl_ms",
         QUEUES,
         "none",
-        optional!(Duration, SECOND, 365 * DAY, message_ttl_ms),
-        "time after which a waiting message expires",
+        optional!(Duration, 0, 36_500 * DAY, message_ttl_ms),
+        "time after which a waiting message expires; with 0, it expires unless a worker can take it at once",
     ),
     setting(
         "retry_backoff_ms",
@@ -316,6 +321,16 @@ pub static SETTINGS: &[Setting] = &[
         choice!(Overflow, overflow),
         "policy for a full partition: reject new messages or drop the oldest",
     ),
+    setting("max_ready_messages", QUEUES, "none", optional!(Count, 0, 1_000_000_000_000, max_ready_messages), "maximum number of ready messages per partition and work group; leased and delayed ones do not count").since(QUEUE_POLICIES),
+    setting("max_ready_bytes", QUEUES, "none", optional!(Size, 0, PIB, max_ready_bytes), "maximum size of the values of those messages").since(QUEUE_POLICIES),
+    setting("ready_overflow", QUEUES, "drop_head", choice!(ReadyOverflow, ready_overflow), "policy at those limits: the first messages die, publishes are rejected, or AMQP publishes are also dead-lettered").since(QUEUE_POLICIES),
+    setting("max_priority", QUEUES, "0", number!(Count, 0, 255, max_priority), "highest message priority; 0 ignores priorities; fixed at creation").since(QUEUE_POLICIES),
+    setting("dead_letter_exchange", QUEUES, "none", Field::Text(at!(dead_letter_exchange)), "AMQP exchange that routes dead messages if there is no dead_letter topic").since(QUEUE_POLICIES),
+    setting("dead_letter_routing_key", QUEUES, "none", Field::Text(at!(dead_letter_routing_key)), "routing key for that exchange; if unset, each message keeps its own").since(QUEUE_POLICIES),
+    setting("count_requeues", QUEUES, "false", Field::Flag(at!(count_requeues)), "count a requeue, also by a worker that leaves, as a failure without a backoff").since(QUEUE_POLICIES),
+    setting("isolate_suspects", QUEUES, "true", Field::Flag(at!(isolate_suspects)), "deliver messages one at a time after they were lost twice with a worker").since(QUEUE_POLICIES),
+    setting("auto_delete", QUEUES, "false", Field::Flag(at!(auto_delete)), "delete the queue and its messages when its last consumer leaves; only with one partition").since(QUEUE_POLICIES),
+    setting("idle_expiry_ms", QUEUES, "none", optional!(Duration, 1, 36_500 * DAY, idle_expiry_ms), "time without consumers, lease requests or declarations after which the queue is deleted; only with one partition").since(QUEUE_POLICIES),
     setting(
         "ttl_ms",
         CACHES,

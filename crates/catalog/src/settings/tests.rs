@@ -52,7 +52,11 @@ fn every_limit_is_taken_and_one_beyond_it_is_refused() {
         (TopicKind::Queue, "dedup_max_ids", 1, 10_000_000),
         (TopicKind::Queue, "lease_ms", 1000, 12 * 3_600_000),
         (TopicKind::Queue, "max_attempts", 0, 65_535),
-        (TopicKind::Queue, "message_ttl_ms", 1000, 365 * 86_400_000),
+        (TopicKind::Queue, "message_ttl_ms", 0, 36_500 * 86_400_000),
+        (TopicKind::Queue, "max_priority", 0, 255),
+        (TopicKind::Queue, "max_ready_messages", 0, 1_000_000_000_000),
+        (TopicKind::Queue, "max_ready_bytes", 0, 1 << 50),
+        (TopicKind::Queue, "idle_expiry_ms", 1, 36_500 * 86_400_000),
         (TopicKind::Queue, "retry_backoff_ms", 0, 86_400_000),
         (TopicKind::Queue, "retry_backoff_max_ms", 0, 7 * 86_400_000),
         (TopicKind::Queue, "lookahead", 1, 1_000_000),
@@ -174,6 +178,32 @@ fn own_settings_make_the_same_config_again() {
     ];
     assert_eq!(config.own_settings(), map(&expected));
     assert_eq!(read(TopicKind::Queue, &expected).unwrap(), config);
+}
+
+#[test]
+fn a_text_setting_holds_any_short_text() {
+    for text in ["", "none", "\"", "\"a\"", "orders.#"] {
+        let config = read(TopicKind::Queue, &[("dead_letter_exchange", &text_value(text))]).unwrap();
+        assert_eq!(config.dead_letter_exchange.as_deref(), Some(text));
+    }
+    for bad in ["x".repeat(256), "a\nb".into()] {
+        assert!(read(TopicKind::Queue, &[("dead_letter_exchange", &bad)]).is_err(), "{bad}");
+    }
+}
+
+#[test]
+fn priorities_are_fixed_and_exclude_key_order() {
+    let config = read(TopicKind::Queue, &[("max_priority", "5")]).unwrap();
+    for (change, words) in [(("max_priority", "6"), "fixed at creation"), (("ordering", "key"), "key order")] {
+        let error = alter(TopicKind::Queue, &config, &map(&[change]), &TopicLimits::WIDEST).unwrap_err();
+        assert!(error.message.contains(words), "{error}");
+    }
+}
+
+#[test]
+fn only_a_very_short_or_long_message_ttl_needs_a_feature() {
+    let needed = ["0", "1s", "365d", "366d", "none"].map(|ttl| needed_features(&map(&[("message_ttl_ms", ttl)])));
+    assert_eq!(needed, [QUEUE_POLICIES, 0, 0, QUEUE_POLICIES, 0]);
 }
 
 #[test]

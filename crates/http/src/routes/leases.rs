@@ -305,7 +305,7 @@ impl Leasing<'_> {
 async fn lease_from(session: &Session, request: proto::Lease) -> Result<Vec<LeasedMessage>> {
     let timeout = TIMEOUT + Duration::from_millis(request.max_wait_ms.into());
     // A lease whose response was lost expires, so a retry loses nothing.
-    let (proto::LeaseOk { leases }, batch) = session.request(&request, timeout, Resend::Safe).await?;
+    let (proto::LeaseOk { leases, .. }, batch) = session.request(&request, timeout, Resend::Safe).await?;
     let Some(leases) = leases.filter(|leases| !leases.offsets.is_empty()) else { return Ok(Vec::new()) };
     let proto::Lease { topic_id, partition, member, .. } = request;
     let corrupt = |error| ClientError::Corrupt { partition, offset: Offset(leases.offsets[0]), error };

@@ -89,6 +89,7 @@ impl Terms {
             announces_starts: true,
             sequence,
             state: Some(state),
+            ..proto::WorkSubscription::default()
         }
     }
 }

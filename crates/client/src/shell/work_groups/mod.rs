@@ -119,7 +119,8 @@ impl WorkGroups {
         let (topic_id, group, all) = (self.client.id_of(&self.topic)?, checked(group)?, offsets.is_none());
         // A repeated purge would remove the messages that were published in between.
         let resend = if all { Resend::Never } else { Resend::Repeatable };
-        let discard = proto::Discard { topic_id, partition, group, offsets: offsets.unwrap_or_default(), all };
+        let discard =
+            proto::Discard { topic_id, partition, group, offsets: offsets.unwrap_or_default(), all, ready: false };
         let ok: proto::DiscardOk = self.client.call(&discard, resend).await?;
         Ok(ok.discarded)
     }

@@ -384,7 +384,7 @@ impl Queue {
 
     fn discard_request(&self, offsets: &[u64], all: bool) -> proto::Discard {
         let (group, offsets) = (self.group.into(), offsets.to_vec());
-        proto::Discard { topic_id: self.topic, partition: self.partition, group, offsets, all }
+        proto::Discard { topic_id: self.topic, partition: self.partition, group, offsets, all, ready: false }
     }
 
     fn discard(&mut self, offsets: &[u64], all: bool) -> u64 {

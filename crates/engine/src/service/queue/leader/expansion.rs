@@ -86,8 +86,14 @@ impl Expansion {
         };
         (self.cursor.0, self.polled_at) = ((index, partition), None);
         let (keys_from, keys_below) = (self.cursor.2, fence_of(cx, (index, partition)));
-        let request =
-            proto::DescribeWork { topic_id: cx.id.topic.0, partition, group: group.to_owned(), keys_from, keys_below };
+        let request = proto::DescribeWork {
+            topic_id: cx.id.topic.0,
+            partition,
+            group: group.to_owned(),
+            keys_from,
+            keys_below,
+            is_use: false,
+        };
         let route = (cx.id, PartitionId { topic: cx.id.topic, partition });
         self.poll = Some(cx.outbox.leader_rpc.send(cx.env.now.mono, route, Request::DescribeWork(request)));
         None
