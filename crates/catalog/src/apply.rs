@@ -1,6 +1,7 @@
 //! What each command does, by concept. Every file checks first and changes afterwards: a refusal leaves no trace.
 
 mod access;
+mod amqp;
 mod archive;
 mod backend;
 mod cluster;

@@ -175,6 +175,9 @@ pub struct RestoredTopic {
     /// For the restore's notes.
     #[prost(string, repeated, tag = "5")]
     pub notes: Vec<String>,
+    /// Its AMQP declaration. Requires [`AMQP`](crate::features::AMQP).
+    #[prost(message, optional, tag = "6")]
+    pub amqp: Option<crate::amqp::QueueDeclaration>,
 }
 
 /// See [`Growth::fences`](crate::Growth).

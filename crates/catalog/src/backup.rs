@@ -1,9 +1,14 @@
-//! Restoring an exported catalog into a new cluster: its access rules, runtime settings, topics and work groups.
+//! Restoring an exported catalog into a new cluster: its access rules, runtime settings, topics, work groups and
+//! AMQP definitions.
 
+use lockgate_wire::proto::ChangeAmqp;
+use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::{Error, ErrorKind, LogIndex, WallMs};
 use sha2::{Digest, Sha256};
 
+use crate::amqp::{self, AmqpChange};
 use crate::change::ClusterChange;
+use crate::features::AMQP;
 use crate::plan::{self, NewTopic};
 use crate::work_group::{self, WorkGroupChange};
 use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
@@ -29,13 +34,27 @@ pub fn plan(into: &Catalog, backup: &Catalog, limits: &TopicLimits, time: WallMs
     }
     let mut draft = Draft { catalog: into.clone(), commands: Vec::new() };
     draft.push(restore_access(backup, time))?;
-    for topic in backup.view.topics().filter(|topic| !topic.is_system()) {
+    check_features(&into.view, &backup.view)?;
+    // An exclusive queue ends with its connection.
+    for topic in backup.view.topics().filter(|topic| !topic.is_system() && topic.owner().is_none()) {
         draft.restore_topic(topic, limits, time).map_err(|error| {
             Error::new(error.kind, format!("topic {} cannot be restored: {}", topic.name, error.message))
         })?;
     }
+    for command in amqp::restore_commands(&backup.view, |topic| topic.owner().is_none(), true, time) {
+        draft.push(command)?;
+    }
     draft.push(Command::ChangeSettings { set: backup.view.settings.values.clone(), if_version: None, time })?;
     Ok(draft.commands)
+}
+
+/// Refuses a backup with AMQP definitions while another node may be unable to read their commands.
+pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Error> {
+    if backup.amqp.version == 0 || into.nodes.len() <= 1 || into.has_features(AMQP) {
+        return Ok(());
+    }
+    let message = "the source has AMQP definitions, which need the cluster feature \"amqp\"; upgrade every node";
+    Err(Error::new(ErrorKind::NotSupported, message))
 }
 
 /// The topic or tenant that shows a cluster to be in use, so that the backup cannot be added to it.
@@ -79,7 +98,16 @@ impl Draft {
             replication_factor: topic.replication_factor,
             settings: topic.config.own_settings(),
         };
-        self.push(plan::create_topic(&self.catalog.view, limits, new, time)?)?;
+        let creation = plan::create_topic(&self.catalog.view, limits, new, time)?;
+        self.push(match &topic.amqp {
+            Some(declaration) => {
+                let change = Change::DeclareQueue(declaration.queue.clone());
+                let request = ChangeAmqp { is_server_named: true, ..change.into() };
+                let change = AmqpChange { request, creation: creation.encode().into(), ..AmqpChange::default() };
+                Command::ChangeAmqp { change: Box::new(change), time }
+            }
+            None => creation,
+        })?;
         let existing = work_group::initial();
         let change =
             |group: &String| WorkGroupChange { topic: topic.name.clone(), group: group.clone(), ..Default::default() };

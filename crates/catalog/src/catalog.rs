@@ -3,6 +3,8 @@
 //! A command that is refused changes nothing but the position up to which the log is applied. A refusal depends on the
 //! state and the command alone, so every replica refuses alike. Lives on shard 0 of a node with role controller.
 
+use std::sync::Arc;
+
 use lockgate_wire::{Error, ErrorKind, LogIndex, ProducerId, ReplicaId, TopicId};
 
 use crate::ids::Ids;
@@ -42,6 +44,8 @@ pub enum Outcome {
     },
     /// The work group was created, changed or deleted.
     WorkGroupChanged,
+    /// An AMQP definition is as requested.
+    AmqpChanged,
     /// The topic is gone for good.
     TopicDeleted {
         /// The id that it had.
@@ -85,7 +89,11 @@ impl Catalog {
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Result<Outcome, Error> {
         assert!(index > self.applied, "log index {index} is applied after {}", self.applied);
         self.applied = index;
+        let nodes = self.view.nodes.clone();
         let outcome = self.dispatch(command)?;
+        if !Arc::ptr_eq(&nodes, &self.view.nodes) {
+            self.release_lost_connections(&nodes);
+        }
         (self.view.version, self.view.last_replica) = (index.0, self.last_replica());
         Ok(outcome)
     }
@@ -124,6 +132,8 @@ impl Catalog {
             Command::CreateTopic { .. } => self.create_topic(command),
             Command::AlterTopic { name, set, if_version, .. } => self.alter_topic(name, set, *if_version),
             Command::ChangeWorkGroup { change, .. } => self.change_work_group(change),
+            Command::ChangeAmqp { change, .. } => self.change_amqp(change),
+            Command::RestoreAmqp { definitions, .. } => Ok(self.restore_amqp(definitions)),
             Command::DeleteTopic { name, .. } => self.delete_topic(name),
             Command::AddPartitions { name, partitions, placement, .. } => {
                 self.add_partitions(name, *partitions, placement)

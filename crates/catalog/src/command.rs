@@ -13,6 +13,7 @@ pub(crate) use self::stored::{Endpoints, restore_listeners, store_listeners, top
 use crate::TopicKind;
 use crate::access::tenant::TenancyChange;
 use crate::access::{Credential, Grant, PrincipalKind, Verifiers};
+use crate::amqp::{AmqpChange, StoredDefinitions};
 use crate::change::ClusterChange;
 use crate::work_group::WorkGroupChange;
 
@@ -97,6 +98,20 @@ pub enum Command {
     ChangeWorkGroup {
         /// The change.
         change: WorkGroupChange,
+        /// When it was decided.
+        time: WallMs,
+    },
+    /// Declares or deletes an exchange, a queue or a binding. Requires [`AMQP`](crate::features::AMQP).
+    ChangeAmqp {
+        /// The change.
+        change: Box<AmqpChange>,
+        /// When it was decided.
+        time: WallMs,
+    },
+    /// Adds exchanges and bindings from a backup. Requires [`AMQP`](crate::features::AMQP).
+    RestoreAmqp {
+        /// The exchanges and bindings.
+        definitions: StoredDefinitions,
         /// When it was decided.
         time: WallMs,
     },
@@ -237,6 +252,8 @@ impl Command {
             | Self::CreateTopic { time, .. }
             | Self::AlterTopic { time, .. }
             | Self::ChangeWorkGroup { time, .. }
+            | Self::ChangeAmqp { time, .. }
+            | Self::RestoreAmqp { time, .. }
             | Self::DeleteTopic { time, .. }
             | Self::AddPartitions { time, .. }
             | Self::OpenPartitions { time, .. }

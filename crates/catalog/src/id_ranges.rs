@@ -4,24 +4,24 @@
 //! dense, so between two ranges of deleted ids there is at least one that lives: the set needs no more ranges than there
 //! are living things, and one.
 
-use std::collections::BTreeMap;
+use crate::paged_map::PagedMap;
 
 /// Ids as disjoint ranges that do not touch.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct IdRanges {
-    /// First id → last id.
-    ranges: BTreeMap<u64, u64>,
+    /// First id → last id. Paged, so that a deletion does not copy all ranges for the next view.
+    ranges: PagedMap<u64, u64>,
 }
 
 impl IdRanges {
     /// Whether the id is in the set.
     pub fn contains(&self, id: u64) -> bool {
-        self.ranges.range(..=id).next_back().is_some_and(|(_, &last)| id <= last)
+        self.ranges.at_or_before(&id).is_some_and(|&(_, last)| id <= last)
     }
 
     /// The ranges in order, first and last id of each.
     pub fn ranges(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
-        self.ranges.iter().map(|(&first, &last)| (first, last))
+        self.ranges.entries_from(&0_u64).copied()
     }
 
     /// How many ids are in the set.
@@ -33,23 +33,21 @@ impl IdRanges {
     pub(crate) fn insert(&mut self, id: u64) {
         assert!(!self.contains(id), "id {id} is deleted twice");
         let last = self.ranges.remove(&(id + 1)).unwrap_or(id);
-        match self.ranges.range_mut(..id).next_back() {
-            Some((_, before)) if *before + 1 == id => *before = last,
-            _ => {
-                self.ranges.insert(id, last);
-            }
-        }
+        let adjacent = self.ranges.at_or_before(&id).filter(|(_, before)| before + 1 == id);
+        let first = adjacent.map_or(id, |(first, _)| *first);
+        self.ranges.insert(first, last);
     }
 
     /// Adds ids that are above all in the set.
     pub(crate) fn append(&mut self, first: u64, last: u64) {
         self.insert(first);
-        self.ranges.values_mut().next_back().into_iter().for_each(|end| *end = last);
+        let (start, _) = *self.ranges.at_or_before(&first).expect("it was just inserted");
+        self.ranges.insert(start, last);
     }
 
     /// Takes stored ranges; `None` unless they ascend, do not touch, and stay within 1 to `max`.
     pub(crate) fn from_ranges(stored: impl IntoIterator<Item = (u64, u64)>, max: u64) -> Option<Self> {
-        let mut ranges = BTreeMap::new();
+        let mut ranges = PagedMap::default();
         let mut free_from = 1;
         for (first, last) in stored {
             if first < free_from || last < first || last > max {

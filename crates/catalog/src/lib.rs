@@ -7,6 +7,7 @@
 //! Pure: no I/O. It may call `wire` and nothing else of ours.
 
 pub mod access;
+pub mod amqp;
 mod apply;
 pub mod archive;
 pub mod backup;

@@ -81,6 +81,14 @@ pub const MAX_NAMESPACES: usize = 1_000;
 pub const MAX_ROLES: usize = 100_000;
 /// Rules that map client certificates to principals.
 pub const MAX_CERTIFICATE_RULES: usize = 10_000;
+/// Declared AMQP exchanges of a cluster.
+pub const MAX_EXCHANGES: usize = 100_000;
+/// AMQP bindings of a cluster.
+pub const MAX_BINDINGS: usize = 500_000;
+/// The arguments of one exchange, queue or binding.
+pub const MAX_ARGUMENT_BYTES: usize = 16 << 10;
+/// The stored size of all exchanges, bindings and queue declarations: half of what a snapshot may have.
+pub const MAX_AMQP_BYTES: usize = 32 << 20;
 /// No counter of ids goes above this, so that adding to one never overflows, signed or not.
 pub const MAX_ID: u64 = 1 << 62;
 /// Room that a batch's frame and journal record need beside the batch itself.

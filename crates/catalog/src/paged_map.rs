@@ -30,6 +30,8 @@ impl<K: Ord + Clone, V: PartialEq + Clone> PartialEq for PagedMap<K, V> {
     }
 }
 
+impl<K: Ord + Clone, V: Eq + Clone> Eq for PagedMap<K, V> {}
+
 impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
     /// The page that a key belongs to, and its position there: `Ok` if it is present.
     fn locate<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
@@ -104,6 +106,24 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
         entries.skip(at.map_or_else(|at| at, |at| at + 1)).map(|(_, value)| value)
     }
 
+    /// The entries of this key and all greater ones, in key order.
+    pub(crate) fn entries_from<'a, Q: Ord + ?Sized>(
+        &'a self,
+        key: &Q,
+    ) -> impl Iterator<Item = &'a (K, V)> + use<'a, K, V, Q>
+    where
+        K: Borrow<Q>,
+    {
+        let (page, Ok(at) | Err(at)) = self.locate(key);
+        self.pages[page..].iter().flat_map(|page| page.iter()).skip(at)
+    }
+
+    /// The entry with the greatest key that is not above this one.
+    pub(crate) fn at_or_before(&self, key: &K) -> Option<&(K, V)> {
+        let (page, at) = self.locate(key);
+        at.map_or_else(|at| at.checked_sub(1), Some).map(|at| &self.pages[page][at])
+    }
+
     /// The entries of the pages that `other` does not share, in key order. They include every entry that differs.
     pub(crate) fn unshared<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a (K, V)> {
         let pages = if Arc::ptr_eq(&self.pages, &other.pages) { &[] } else { &self.pages[..] };
@@ -143,6 +163,10 @@ mod tests {
                 }
                 prop_assert!(map.values().eq(model.values()) && copy.values().eq(model_before.values()));
                 prop_assert!(map.values_after(&count).eq(model.range(count + 1..).map(|(_, value)| value)));
+                let entry = |(key, value): &(u32, (u32, usize))| (*key, *value);
+                prop_assert!(map.entries_from(&count).map(entry).eq(model.range(count..).map(|(k, v)| (*k, *v))));
+                let before = model.range(..=count).next_back().map(|(k, v)| (*k, *v));
+                prop_assert_eq!(map.at_or_before(&count).map(entry), before);
                 prop_assert_eq!(map == copy, model == model_before);
                 let changed = map.unshared(&copy).filter(|(key, value)| copy.get(key) != Some(value));
                 let expected = model.values().filter(|(_, written)| *written == run);

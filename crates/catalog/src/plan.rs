@@ -11,11 +11,12 @@ use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
 
 use crate::access::{Grant, in_words};
+use crate::amqp::{QueueDeclaration, topic_name};
 pub use crate::apply::check_planned;
 use crate::apply::{check_growth, find};
 use crate::change::ClusterChange;
-use crate::limits::DEFAULT_REPLICATION_FACTOR;
-use crate::placement::{check_required, extend, place};
+use crate::limits::{DEFAULT_REPLICATION_FACTOR, MAX_REPLICATION_FACTOR};
+use crate::placement::{check_required, exceeds_cap, extend, place};
 use crate::settings::{self, TopicLimits};
 use crate::view::{CATALOG, catalog_replica_parts};
 use crate::work_group::{WorkGroupChange, with_overrides};
@@ -54,6 +55,36 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
     let settings = config.map_err(exists)?.canonical(settings);
     let name = name.to_string();
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
+}
+
+/// The command that creates a declared queue's topic, with these settings. An exclusive queue ends with its owner's node,
+/// so it has one replica, on that node if possible, and needs no election.
+pub fn create_queue(
+    view: &ClusterView,
+    limits: &TopicLimits,
+    declaration: &QueueDeclaration,
+    settings: BTreeMap<String, String>,
+    time: WallMs,
+) -> Result<Command, Error> {
+    let QueueDeclaration { queue, owner } = declaration;
+    let group_size = queue.arguments.get("x-quorum-initial-group-size").and_then(|size| size.as_integer());
+    let most = view.lasting_brokers().count().clamp(1, MAX_REPLICATION_FACTOR as usize) as i64;
+    let replication_factor = if owner.is_some() { 1 } else { group_size.map_or(0, |size| size.clamp(1, most) as u32) };
+    let is_constrained = settings.contains_key("require");
+    let name = topic_name(&queue.namespace, &queue.name);
+    let topic = NewTopic { name, kind: TopicKind::Queue, partitions: 1, replication_factor, settings };
+    let mut command = create_topic(view, limits, topic, time)?;
+    let is_fit = |node: &NodeId| {
+        view.nodes.get(node).is_some_and(|known| known.is_lasting_broker() && !known.is_drained())
+            && !(is_constrained || view.away.contains(node) || view.filling.contains(node))
+            && !exceeds_cap(view, *node, 1)
+    };
+    if let Command::CreateTopic { placement, .. } = &mut command
+        && let Some(node) = owner.map(|owner| NodeId(owner.node_id)).filter(is_fit)
+    {
+        *placement = vec![vec![node]];
+    }
+    Ok(command)
 }
 
 /// The command that creates the system topic of consumer groups.

@@ -14,6 +14,7 @@ use prost::Message;
 
 use crate::access::stored::{StoredPrincipal, StoredRole};
 use crate::access::tenant::Tenant;
+use crate::amqp::{QueueDeclaration, StoredDefinitions};
 use crate::archive::Backups;
 use crate::command::{Endpoints, restore_listeners, store_listeners, topic_kind, uid};
 use crate::ids::Ids;
@@ -69,6 +70,7 @@ impl Catalog {
             roles: view.access.roles.iter().map(|(name, role)| (name.clone(), StoredRole::from(&**role))).collect(),
             certificate_rules: view.access.certificate_rules.clone(),
             backups: Some(Backups::clone(&view.backups)).filter(|backups| *backups != Backups::default()),
+            amqp: StoredDefinitions::of(view),
         };
         stored.encode_to_vec().into()
     }
@@ -114,6 +116,7 @@ impl Catalog {
             view.put_topic(topic);
         }
         check_ids(&view, &ids)?;
+        stored.amqp.map_or(Ok(()), |definitions| definitions.restore(&mut view))?;
         let mut access = Access::new(stored.access_version, stored.access_is_required);
         access.tenants = stored.tenants.into_iter().map(|(name, tenant)| (name, Arc::new(tenant))).collect();
         for (name, role) in stored.roles {
@@ -241,6 +244,8 @@ struct StoredCatalog {
     defaults_version: u32,
     #[prost(message, optional, tag = "51")]
     backups: Option<Backups>,
+    #[prost(message, optional, tag = "52")]
+    amqp: Option<StoredDefinitions>,
 }
 
 impl StoredCatalog {
@@ -362,6 +367,8 @@ struct StoredTopic {
     /// Absent while the topic has only its initial group, unchanged.
     #[prost(message, optional, tag = "11")]
     work_groups: Option<StoredWorkGroups>,
+    #[prost(message, optional, tag = "12")]
+    amqp: Option<QueueDeclaration>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -395,6 +402,7 @@ impl From<&TopicView> for StoredTopic {
             growths: topic.growths.iter().map(StoredGrowth::from).collect(),
             work_groups: (topic.work_groups != work_group::initial())
                 .then(|| StoredWorkGroups { by_name: BTreeMap::clone(&topic.work_groups) }),
+            amqp: topic.amqp.as_deref().cloned(),
         }
     }
 }
@@ -448,6 +456,7 @@ impl StoredTopic {
             partitions: partitions.collect::<Result<_, _>>()?,
             growths: self.growths.into_iter().map(StoredGrowth::restore).collect(),
             work_groups: self.work_groups.map_or_else(work_group::initial, |stored| Arc::new(stored.by_name)),
+            amqp: self.amqp.map(Arc::new),
         };
         for group in topic.work_groups.values().filter(|group| !group.overrides.is_empty()) {
             work_group::with_overrides(&topic, &group.overrides)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs};
 
+use crate::amqp::{Definitions, QueueDeclaration};
 use crate::archive::Backups;
 use crate::load::{Load, Loads};
 use crate::movement::{Move, Recovery};
@@ -63,6 +64,8 @@ pub struct ClusterView {
     pub settings: Arc<ClusterSettings>,
     /// The archive, the latest restore and the retention holds.
     pub backups: Arc<Backups>,
+    /// AMQP's exchanges and bindings.
+    pub amqp: Definitions,
     topics: PagedMap<TopicId, Arc<TopicView>>,
     names: PagedMap<Arc<str>, TopicId>,
     pub(crate) loads: Arc<Loads>,
@@ -147,6 +150,8 @@ pub struct TopicView {
     pub growths: Vec<Growth>,
     /// Its work groups.
     pub work_groups: WorkGroups,
+    /// Its declaration, if an AMQP client created it.
+    pub amqp: Option<Arc<QueueDeclaration>>,
 }
 
 /// Partitions that a topic was given after its creation.
@@ -304,6 +309,11 @@ impl ClusterView {
     pub(crate) fn put_topic(&mut self, topic: TopicView) {
         let (id, name, added) = (topic.id, Arc::from(topic.name.as_str()), topic.partitions.len());
         Loads::update(&mut self.loads, self.topics.get(&id).map(Arc::as_ref), Some(&topic));
+        if let Some(declaration) = &topic.amqp
+            && self.topics.get(&id).is_none_or(|former| former.amqp.is_none())
+        {
+            self.amqp.add_queue(id, declaration);
+        }
         match self.topics.insert(id, Arc::new(topic)) {
             Some(former) => self.partitions -= former.partitions.len(),
             None => {
@@ -318,6 +328,7 @@ impl ClusterView {
     pub(crate) fn delete_topic(&mut self, id: TopicId) {
         let topic = self.topics.remove(&id).expect("only a topic that was looked up is deleted");
         self.names.remove(topic.name.as_str());
+        self.amqp.remove_queue(id, topic.amqp.as_deref());
         Loads::update(&mut self.loads, Some(&topic), None);
         Arc::make_mut(&mut self.deleted_topics).insert(id.0);
         let groups = Arc::make_mut(&mut self.deleted_groups);

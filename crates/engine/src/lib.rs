@@ -51,6 +51,8 @@ pub use lockgate_backup::BackupSettings;
 pub use lockgate_backup::store as object_store;
 /// Users, API keys and grants.
 pub use lockgate_catalog::access;
+/// AMQP's definitions and routing.
+pub use lockgate_catalog::amqp;
 /// The bounds of the catalog.
 pub use lockgate_catalog::limits as catalog_limits;
 /// The longest name of a node's zone.

@@ -208,6 +208,7 @@ async fn start_restore(
 
 /// Rejects a restore that would overwrite something, or cannot create its topic.
 fn check_restore(port: &Port, wanted: &Restore, root: &Root, source: &Catalog) -> Result<(), Error> {
+    backup::check_features(&port.view(), &source.view())?;
     if wanted.topic.is_empty() {
         return backup::obstacle(&port.catalog(), source).map_or(Ok(()), |what| {
             Err(invalid(format!("this cluster is in use: it has the {what}; restore into a new one, or use --topic")))

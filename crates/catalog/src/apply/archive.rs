@@ -107,6 +107,7 @@ impl Catalog {
             super::check_dead_letter(&name, &work_group::with_overrides(&topic, &group.overrides)?)?;
         }
         topic.work_groups = Arc::new(restored.work_groups.clone());
+        topic.amqp = restored.amqp.clone().map(Arc::new);
         self.view.put_topic(topic);
         Ok(id)
     }

@@ -32,7 +32,15 @@ impl Catalog {
             TenancyChange::Principal(change) => provision(&mut access, change, time)?,
             TenancyChange::Key(rotation) => rotate_key(&mut access, rotation, time)?,
         }
-        self.put_access(access)
+        let outcome = self.put_access(access)?;
+        match change {
+            TenancyChange::Tenant(change) if change.delete => self.view.amqp.remove_scope(&change.name),
+            TenancyChange::Namespace(change) if change.delete => {
+                self.view.amqp.remove_scope(&format!("{}/{}", change.tenant, change.name));
+            }
+            _ => {}
+        }
+        Ok(outcome)
     }
 }
 

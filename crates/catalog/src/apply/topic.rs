@@ -49,6 +49,7 @@ impl Catalog {
             partitions,
             growths: Vec::new(),
             work_groups: work_group::initial(),
+            amqp: None,
         });
         Ok(Outcome::TopicCreated { topic: id })
     }

@@ -10,6 +10,7 @@ use prost::Message;
 use super::Command;
 use crate::access::Verifiers;
 use crate::access::stored::{StoredCredential, StoredTenancyChange, principal_kind, restore_grants, store_grants};
+use crate::amqp::{AmqpChange, StoredDefinitions};
 use crate::change::{ClusterChange, StoredChange};
 use crate::work_group::WorkGroupChange;
 use crate::{CatalogError, TopicKind};
@@ -36,6 +37,8 @@ impl Command {
             }
             Self::AlterTopic { name, set, if_version, .. } => Change::AlterTopic(AlterTopic { name, set, if_version }),
             Self::ChangeWorkGroup { change, .. } => Change::WorkGroup(change),
+            Self::ChangeAmqp { change, .. } => Change::Amqp(*change),
+            Self::RestoreAmqp { definitions, .. } => Change::RestoreAmqp(definitions),
             Self::ChangeCluster { change, .. } => Change::Cluster(StoredChange { change: Some(change) }),
             Self::ChangeTenancy { change, .. } => Change::Tenancy(StoredTenancyChange { change: Some(change) }),
             Self::DeleteTopic { name, .. } => Change::DeleteTopic(DeleteTopic { name }),
@@ -97,6 +100,9 @@ impl Command {
                 Self::AlterTopic { name, set, if_version, time }
             }
             Change::WorkGroup(change) => Self::ChangeWorkGroup { change, time },
+            Change::Amqp(change) if change.request.change.is_none() => return Err(CatalogError::UnknownCommand),
+            Change::Amqp(change) => Self::ChangeAmqp { change: Box::new(change), time },
+            Change::RestoreAmqp(definitions) => Self::RestoreAmqp { definitions, time },
             Change::Cluster(StoredChange { change }) => Self::ChangeCluster {
                 change: change.filter(ClusterChange::is_known).ok_or(CatalogError::UnknownCommand)?,
                 time,
@@ -160,7 +166,7 @@ pub(crate) fn topic_kind(number: i32) -> Result<TopicKind, CatalogError> {
 struct StoredCommand {
     #[prost(int64, tag = "1")]
     time: i64,
-    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 25, 26, 27, 30")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 25, 26, 27, 28, 29, 30")]
     change: Option<Change>,
 }
 
@@ -204,6 +210,10 @@ enum Change {
     OpenPartitions(OpenPartitions),
     #[prost(message, tag = "27")]
     WorkGroup(WorkGroupChange),
+    #[prost(message, tag = "28")]
+    Amqp(AmqpChange),
+    #[prost(message, tag = "29")]
+    RestoreAmqp(StoredDefinitions),
     #[prost(message, tag = "30")]
     ChangeSettings(ChangeSettings),
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::tenant::Tenant;
 use lockgate_catalog::access::{Action, PrincipalKind};
+use lockgate_catalog::amqp::AmqpChange;
 use lockgate_catalog::features::{self, GROUPS};
 use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::batch::MAX_DECOMPRESSED_BYTES;
@@ -55,6 +56,9 @@ pub(crate) enum Admitted<'a> {
     CheckTopic,
     Inspect(NodeRequest),
     Controller(ControllerRequest),
+    /// It goes to the controller unless the view shows that it changes nothing.
+    Amqp(Box<AmqpChange>),
+    AmqpReply,
     Secret(SecretRequest),
     Partition(PartitionId, PartitionRequest),
     /// The session knows the subscription's partition.
@@ -77,6 +81,7 @@ pub(crate) enum Query<'a> {
     OwnIdentity,
     Providers(Arc<Tenant>),
     WorkGroups(Arc<TopicView>),
+    Amqp(proto::ListAmqp),
     Settings,
     Nodes,
     Replicas { node: NodeId, after: PartitionId, limit: usize },
@@ -86,7 +91,7 @@ impl Admitted<'_> {
     /// Whether a draining broker rejects it.
     pub(crate) fn is_new_work(&self) -> bool {
         match self {
-            Self::Hello(_) | Self::Reconcile(_) | Self::Controller(_) | Self::Secret(_) => true,
+            Self::Hello(_) | Self::Reconcile(_) | Self::Controller(_) | Self::Amqp(_) | Self::Secret(_) => true,
             Self::Partition(_, request) => request.needs().is_new_work,
             Self::Ping
             | Self::Close
@@ -96,6 +101,7 @@ impl Admitted<'_> {
             | Self::Quotas { .. }
             | Self::CheckQuota(_)
             | Self::CheckTopic
+            | Self::AmqpReply
             | Self::Inspect(_)
             | Self::Credit { .. }
             | Self::Unsubscribe { .. } => false,

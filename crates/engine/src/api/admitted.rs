@@ -8,6 +8,7 @@ use lockgate_backup::step::Step;
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_catalog::access::{ApiKey, Grant};
+use lockgate_catalog::amqp::AmqpChange;
 use lockgate_catalog::features::{CACHES, GROUPS};
 use lockgate_catalog::settings::needed_features;
 use lockgate_catalog::work_group::WorkGroupChange;
@@ -301,6 +302,7 @@ pub(crate) enum ControllerRequest {
         if_version: Option<u64>,
     },
     ChangeWorkGroup(WorkGroupChange),
+    Amqp(Box<AmqpChange>),
     OpenGroups,
     InitProducer,
     /// A metadata refresh: completes when the requesting node has the leader's catalog version.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use lockgate_catalog::Command;
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{MonoTime, NodeId, PartitionId, ReplicaId, ShardId, SubscriptionId, Term, proto};
@@ -90,6 +91,16 @@ pub(crate) enum Message {
     Health(ShardHealth),
     /// The views that precede this message are current enough to delete data until then.
     ViewLease(MonoTime),
+    /// Every broker honors AMQP's definitions up to this catalog version.
+    Routed {
+        version: u64,
+    },
+    /// A direct reply for a connection of the target. Completed by one [`Reply::Response`].
+    AmqpReply {
+        origin: Origin,
+        body: proto::AmqpReply,
+        payload: Bytes,
+    },
     /// This peer has reported a lasting fault.
     Handicap(NodeId, proto::Handicap),
     /// The sender's measurements of its replicas and the disk.
@@ -199,6 +210,10 @@ impl fmt::Debug for MeshFrame {
             Message::Handicap(node, handicap) => write!(f, "node {node} has {handicap:?}"),
             Message::Subscription { partition, key, subscription, event } => {
                 write!(f, "{key} {subscription} of {partition}: {event:?}")
+            }
+            Message::Routed { version } => write!(f, "every broker routes by view {version}"),
+            Message::AmqpReply { origin, payload, .. } => {
+                write!(f, "{origin}: a direct reply of {} bytes", payload.len())
             }
             Message::ViewLease(until) => write!(f, "view lease until {until:?}"),
             Message::Health(health) => {

@@ -50,6 +50,7 @@ pub(crate) fn encode_push(push: Push) -> OutFrame {
         Push::TopologyUpdate(body) => OutFrame::push(&body),
         Push::PartitionsAdded(body) => OutFrame::push(&body),
         Push::GoingAway(body) => OutFrame::push(&body),
+        Push::AmqpReply(body, payload) => OutFrame::new(FrameKind::Push, 0, &body, pieces(payload)),
         Push::Throttled { .. } => {
             OutFrame::new(FrameKind::Push, 0, &proto::Ping {}, vec![lockgate_wire::op::THROTTLED_PING.into()])
         }

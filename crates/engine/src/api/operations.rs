@@ -59,6 +59,8 @@ impl Properties {
             | Request::ListNodes(_)
             | Request::ListReplicas(_)
             | Request::ListWorkGroups(_)
+            | Request::ListAmqp(_)
+            | Request::AmqpReply(..)
             | Request::DescribeCluster(_)
             | Request::ListTenants(_)
             | Request::DescribeQuota(_)
@@ -102,6 +104,7 @@ impl Properties {
                 use proto::BackupAction::{List, Status};
                 audited_if(!body.is_poll && !matches!(body.action(), Status | List), LOCAL)
             }
+            Request::ChangeAmqp(body) => audited_if(!body.passive, LOCAL),
             Request::RecoverCatalog(body) => audited_if(!body.dry_run, LOCAL),
             Request::ImportCatalog(body, _) => audited_if(!body.dry_run, LOCAL),
 

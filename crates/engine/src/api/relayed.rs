@@ -26,6 +26,7 @@ impl ControllerRequest {
                 (Op::AlterTopic, body.encode_to_vec())
             }
             Self::ChangeWorkGroup(change) => (Op::ChangeWorkGroup, change.encode_to_vec()),
+            Self::Amqp(change) => (Op::ChangeAmqp, change.encode_to_vec()),
             Self::OpenGroups => (Op::OpenGroups, Vec::new()),
             Self::InitProducer => (Op::InitProducer, Vec::new()),
             Self::Newest => (Op::AskController, Vec::new()),
@@ -89,6 +90,7 @@ impl ControllerRequest {
                 Self::AlterTopic { name, set, if_version }
             }
             Some(Op::ChangeWorkGroup) => Self::ChangeWorkGroup(read(body)?),
+            Some(Op::ChangeAmqp) => Self::Amqp(Box::new(read(body)?)),
             Some(Op::OpenGroups) => Self::OpenGroups,
             Some(Op::InitProducer) => Self::InitProducer,
             Some(Op::AskController) => Self::Newest,

@@ -213,7 +213,11 @@ impl Upstream {
                     self.relay_closed(outbox, Closed { subscription, ..closed });
                 }
             }
-            Push::TopologyUpdate(_) | Push::PartitionsAdded(_) | Push::GoingAway(_) | Push::Throttled { .. } => {}
+            Push::TopologyUpdate(_)
+            | Push::PartitionsAdded(_)
+            | Push::GoingAway(_)
+            | Push::AmqpReply(..)
+            | Push::Throttled { .. } => {}
         }
     }
 

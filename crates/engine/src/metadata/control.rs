@@ -138,6 +138,7 @@ impl Metadata {
         };
         let registration = std::mem::take(&mut heartbeat.registration);
         response.leader_node = cx.env.node.node.0;
+        response.routed_version = self.controller.routed_version();
         response.lacks_lease = self.controller.may_be_behind(cx.env, cx.raft);
         self.controller.applied_by_node(from, heartbeat.applied_version.unwrap_or(heartbeat.catalog_version));
         response.is_outside_quorum = planner.is_outside_quorum(cx.raft, &self.controller.catalog().view(), from);

@@ -16,6 +16,8 @@ use crate::config::limits::{REPEAT_WARNING_MS, SURVEY_MS, WATCH_RETRY_MS};
 
 /// The shortest interval between heartbeats that report new catalog versions.
 const REPORT_PAUSE_MS: u64 = 20;
+/// The same after a change of AMQP's definitions. Clients make those one after another, and each waits for the report.
+const AMQP_REPORT_PAUSE_MS: u64 = 1;
 
 /// See the module.
 #[derive(Default)]
@@ -26,6 +28,8 @@ pub(super) struct Heartbeats {
     /// The applied catalog version in the last heartbeat, and when a newer one may be reported.
     reported: (u64, MonoTime),
     pub(super) view_lease: ViewLease,
+    /// The highest catalog version that a leader has confirmed to be on every broker.
+    pub(super) routed_version: u64,
     health: BTreeMap<ShardId, ShardHealth>,
     pub(super) usage: OwnUsage,
     /// The last response of each peer.
@@ -69,7 +73,8 @@ impl Heartbeats {
         let is_surveying = now < self.survey_until;
         self.next = now.plus_ms(if is_joining || is_surveying { WATCH_RETRY_MS } else { interval_ms });
         self.last = (announced, cx.is_stopping);
-        self.reported = (applied, now.plus_ms(REPORT_PAUSE_MS));
+        let pause_ms = if cx.view.amqp.version > self.reported.0 { AMQP_REPORT_PAUSE_MS } else { REPORT_PAUSE_MS };
+        self.reported = (applied, now.plus_ms(pause_ms));
         self.unconfirmed_since.get_or_insert(now);
         self.responses.retain(|node, _| cx.is_reachable(*node));
         cx.peers.as_mut()?.seek(cx.env, cx.outbox, confirmed.or(announced).is_none() && !cx.is_stopping);
@@ -113,6 +118,7 @@ impl Heartbeats {
         let position = ok.position.unwrap_or(proto::CatalogPosition { version: catalog_version, ..Default::default() });
         let response = Response { at: now, leader, catalog_version, position, lineage, has_database };
         self.responses.insert(from, response);
+        self.routed_version = self.routed_version.max(ok.routed_version);
         // After a recovery, a fenced leader may still respond. The recovered catalog has the higher version.
         let is_newest = self.leader(cx).is_none()
             || self.confirmed.is_none_or(|(_, known)| known.catalog_version <= response.catalog_version);

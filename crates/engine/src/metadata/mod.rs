@@ -209,7 +209,7 @@ impl Metadata {
         let places = matches!(
             request,
             ControllerRequest::OpenGroups | ControllerRequest::CreateTopic(_) | ControllerRequest::AddPartitions { .. }
-        );
+        ) || matches!(&request, ControllerRequest::Amqp(change) if change.declares_queue());
         // A client that has seen all nodes ready must get a topic with the default replication factor for all of them.
         let is_small = cx.view.nodes.len() < DEFAULT_REPLICATION_FACTOR as usize;
         if places && (is_small || !cx.view.has_features(MEMBERSHIP)) && self.controller.has_pending_registration() {
@@ -352,6 +352,11 @@ impl Metadata {
     /// Returns the new end of the node's [view lease](view_lease), if it was extended.
     pub(crate) fn renew_view_lease(&mut self, env: &Env) -> Option<MonoTime> {
         self.heartbeats.view_lease.renew(env.node.node, &env.view)
+    }
+
+    /// Every broker honors AMQP's definitions up to this catalog version.
+    pub(crate) fn routed_version(&self) -> u64 {
+        self.controller.routed_version().max(self.heartbeats.routed_version)
     }
 
     pub(crate) fn set_health(&mut self, shard: ShardId, health: ShardHealth) {

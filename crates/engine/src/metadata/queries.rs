@@ -8,7 +8,7 @@ use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Action, PrincipalKind};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView, TopicView};
 use lockgate_catalog::work_group::{GROUP_SETTINGS, WorkGroup};
-use lockgate_catalog::{TopicKind, settings};
+use lockgate_catalog::{TopicKind, amqp, settings};
 use lockgate_wire::{NodeId, PartitionId, proto};
 
 use super::tenancy::providers;
@@ -49,6 +49,9 @@ impl Queries<'_> {
             Query::OwnIdentity => self.own_identity().into(),
             Query::Settings => crate::settings::list(&self.env.own, &self.view.settings).into(),
             Query::WorkGroups(ref topic) => work_groups(topic).into(),
+            Query::Amqp(ref request) => {
+                amqp::list(self.view, request, |name| self.identity.rights_by_name(name).allow(Action::View)).into()
+            }
             Query::Nodes => self.nodes().into(),
             Query::Replicas { node, after, limit } => self.replicas(node, after, limit).into(),
         }

@@ -9,7 +9,8 @@ use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::features::{LASTING_FAULTS, MEMBERSHIP};
 use lockgate_catalog::view::{Assignment, ClusterView};
 use lockgate_wire::WallMs;
-use lockgate_wire::{Error, MonoTime, NodeId, Now, ShardId, TopicId};
+use lockgate_wire::proto::AmqpConnection;
+use lockgate_wire::{ConnectionId, Error, MonoTime, NodeId, Now, ShardId, TopicId};
 
 use super::executor::Executor;
 use super::handicaps::Handicaps;
@@ -29,6 +30,8 @@ pub(crate) struct Env {
     pub(crate) is_behind: bool,
     /// Until then, the controller confirms no change that the view lacks and that may protect data.
     pub(crate) view_lease_end: MonoTime,
+    /// Every broker honors AMQP's definitions up to this catalog version.
+    pub(crate) routed_version: u64,
     /// The finalized cluster features.
     pub(crate) features: u64,
     /// The shard's current view.
@@ -65,6 +68,7 @@ impl Env {
             node,
             is_behind: false,
             view_lease_end: MonoTime(0),
+            routed_version: 0,
             features: 0,
             view: Arc::default(),
             shard,
@@ -93,6 +97,24 @@ impl Env {
     /// Whether the view is current enough to delete data by its rules.
     pub(crate) fn may_delete(&self) -> bool {
         !self.is_behind && (self.now.mono < self.view_lease_end || !self.needs_view_lease())
+    }
+
+    /// Until then, the view has every confirmed change of AMQP's definitions. The controller does not wait for a node
+    /// that it has given up, so that one must register again first.
+    pub(crate) fn routing_lease_end(&self) -> MonoTime {
+        if self.node.peers.is_none() {
+            return MonoTime(u64::MAX);
+        }
+        match self.view.nodes.get(&self.node.node).filter(|own| own.is_running() && !self.is_behind) {
+            None => MonoTime(0),
+            Some(own) if self.needs_view_lease() || own.profile.lacks_broker_role => self.view_lease_end,
+            Some(_) => MonoTime(u64::MAX),
+        }
+    }
+
+    pub(crate) fn connection_address(&self, connection: ConnectionId) -> AmqpConnection {
+        let (node_id, incarnation) = (self.node.node.0, self.node.incarnation);
+        AmqpConnection { node_id, incarnation, shard: self.shard.0.into(), connection_id: connection.0 }
     }
 
     pub(crate) fn uptime_ms(&self) -> u64 {

@@ -18,7 +18,7 @@ pub(crate) struct Ticket(pub(crate) u64);
 #[derive(Clone, Copy)]
 pub(crate) enum Requester {
     Partition(PartitionId),
-    /// Another node, which has no link to the recipient.
+    /// Another node, which has no link to the recipient, or a session that sends a direct reply.
     Peer(Origin),
 }
 
@@ -49,14 +49,16 @@ impl LeaderRpc {
         self.start(now, Requester::Partition(from))
     }
 
-    /// Passes another node's request on.
+    /// Passes on the request of another node or of a session.
     pub(crate) fn relay(&mut self, now: MonoTime, from: Origin, to: PartitionId, request: Request) {
         let ticket = self.start(now, Requester::Peer(from));
         self.unrouted.push((ticket, to, request));
     }
 
     pub(crate) fn is_relayed(&self, ticket: Ticket) -> bool {
-        self.in_flight.get(&ticket).is_some_and(|request| matches!(request.from, Requester::Peer(_)))
+        self.in_flight
+            .get(&ticket)
+            .is_some_and(|request| matches!(request.from, Requester::Peer(from) if from.is_peer()))
     }
 
     fn start(&mut self, now: MonoTime, from: Requester) -> Ticket {

@@ -33,6 +33,8 @@ pub(crate) struct Outbox {
     pub(crate) chunk_requests: Vec<(NodeId, PartitionId)>,
     /// The partitions' reports for the controller, until the end of the round.
     pub(crate) reports: Vec<Command>,
+    /// The queues that their leaders want deleted. A request may be lost, so a leader repeats it.
+    pub(crate) unused_queues: Vec<TopicId>,
     pub(crate) leader_rpc: LeaderRpc,
     pub(crate) metrics: ShardMetrics,
     /// Since the last sample.

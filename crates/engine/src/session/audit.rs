@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::name::shown;
+use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::proto::{Advice, NodeIntent, PrincipalKind};
 use lockgate_wire::{MonoTime, Op, TopicId, proto};
 
@@ -102,6 +103,7 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
                 settings(&body.set)
             )
         }
+        Request::ChangeAmqp(body) => describe_amqp(body.change.as_ref()?),
         Request::Discard(body) => {
             let topic = &view.topic(TopicId(body.topic_id))?.name;
             format!("purge work group {} in partition {} of topic {topic}", shown(&body.group), body.partition)
@@ -200,4 +202,23 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         },
         _ => return None,
     })
+}
+
+fn describe_amqp(change: &Change) -> String {
+    let named = |namespace: &str, name: &str| {
+        format!("{} in namespace {}", shown(name), shown(if namespace.is_empty() { "default" } else { namespace }))
+    };
+    let binding = |one: &proto::AmqpBinding| {
+        let (destination, source) = (shown(&one.destination), named(&one.namespace, &one.source));
+        format!("{destination} and exchange {source}, with routing key '{}'", shown(&one.routing_key))
+    };
+    match change {
+        Change::DeclareExchange(one) => format!("declare exchange {}", named(&one.namespace, &one.name)),
+        Change::DeleteExchange(one) => format!("delete exchange {}", named(&one.namespace, &one.name)),
+        Change::DeclareQueue(one) => format!("declare queue {}", named(&one.namespace, &one.name)),
+        Change::DeleteQueue(one) => format!("delete queue {}", named(&one.namespace, &one.name)),
+        Change::Bind(one) => format!("bind {}", binding(one)),
+        Change::Unbind(one) => format!("unbind {}", binding(one)),
+        Change::ReleaseConnection(_) => "delete a connection's exclusive queues".to_owned(),
+    }
 }

@@ -9,6 +9,7 @@ mod authentication;
 mod cache_values;
 mod credit;
 mod dense;
+mod exclusive;
 mod expiry;
 mod handshake;
 mod interests;
@@ -21,6 +22,7 @@ mod token;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Op, proto};
 
@@ -30,6 +32,7 @@ pub(crate) use self::authentication::Authenticator;
 use self::authentication::is_authentication_required;
 pub(crate) use self::credit::Bound;
 use self::credit::Totals;
+use self::exclusive::{ExclusiveQueues, dispossessed, local_session};
 use self::expiry::Expiry;
 pub(crate) use self::interests::{BROKER_LIST, TopologyQueue};
 use self::rationed::Rationed;
@@ -70,6 +73,7 @@ pub(crate) struct Sessions {
     audit: Audit,
     pub(crate) rationed: Rationed,
     pub(crate) expiry: Expiry,
+    pub(crate) exclusive: ExclusiveQueues,
     /// During a graceful shutdown, new work is rejected and accepted work is completed.
     pub(crate) is_draining: bool,
 }
@@ -117,6 +121,7 @@ impl Sessions {
     /// Removes a session whose transport is gone. Unless it was closed, it stays resumable for the reconnect grace.
     pub(crate) fn detach(&mut self, env: &Env, outbox: &mut Outbox, key: SessionKey) -> Option<Session> {
         let mut session = self.attached.remove(&key)?;
+        self.exclusive.detached(env, key);
         if let Some((serial, subscriptions)) = session.release() {
             // Unauthenticated clients must not take dormant memory from others.
             let kept = Some(subscriptions).filter(|known| session.was_authenticated || !known.is_empty());
@@ -138,6 +143,29 @@ impl Sessions {
 
     pub(crate) fn push(&mut self, key: SessionKey, push: Push) {
         self.send(key, Outgoing::Push(push));
+    }
+
+    /// Hands a direct reply to its connection's frontend. Returns whether that connection is open.
+    pub(crate) fn push_amqp_reply(&mut self, env: &Env, body: proto::AmqpReply, payload: Bytes) -> bool {
+        let is_open = |key: &SessionKey| {
+            self.get(*key).is_some_and(|one| one.is_typed && one.protocol == "amqp" && one.phase == Phase::Open)
+        };
+        let Some(key) = body.to.and_then(|to| local_session(env, to)).filter(is_open) else { return false };
+        self.push(key, Push::AmqpReply(body, payload));
+        true
+    }
+
+    /// Finds the exclusive queues that a new view has without their connections, and closes the connections that have
+    /// lost theirs.
+    pub(crate) fn follow_exclusive_queues(&mut self, env: &Env, outbox: &mut Outbox, before: &ClusterView) {
+        self.exclusive.follow_view(env, before, |key| self.attached.contains_key(&key));
+        for key in dispossessed(env, before) {
+            if self.attached.contains_key(&key) {
+                let message =
+                    "this broker lost contact with the cluster, which deleted the connection's exclusive queues";
+                self.abort(outbox, key, &Error::new(ErrorKind::ConnectionLost, message));
+            }
+        }
     }
 
     /// Rejects a request that carries no charge.
@@ -389,7 +417,7 @@ impl Sessions {
     }
 
     pub(crate) fn deadline(&self) -> Option<lockgate_wire::MonoTime> {
-        self.registry.deadline().into_iter().chain(self.rationed.deadline()).min()
+        self.registry.deadline().into_iter().chain(self.rationed.deadline()).chain(self.exclusive.deadline()).min()
     }
 
     pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {

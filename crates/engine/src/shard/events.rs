@@ -178,6 +178,7 @@ impl Shard {
             });
             events.into_iter().flatten().for_each(|event| self.peer_event(event));
         }
+        self.sessions.follow_exclusive_queues(&self.env, &mut self.outbox, &before);
         self.router.push_expansions(&self.view, &before, &mut self.sessions);
     }
 

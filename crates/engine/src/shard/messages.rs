@@ -72,6 +72,11 @@ impl Shard {
                 });
             }
             Message::ViewLease(until) => self.extend_view_lease(until),
+            Message::Routed { version } => self.env.routed_version = version,
+            Message::AmqpReply { origin, body, payload } => {
+                let is_delivered = self.sessions.push_amqp_reply(env, body, payload);
+                outbox.respond(origin, proto::AmqpReplyOk { is_delivered });
+            }
             Message::Health(health) => self.with_metadata(|metadata, _| metadata.set_health(from, health)),
             Message::Fenced { partition, fence } => {
                 self.with_metadata(|metadata, cx| metadata.report_fence(cx, partition, fence));

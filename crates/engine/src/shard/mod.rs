@@ -3,6 +3,7 @@
 //! Inputs are handled one by one. What they have in common is done once per round: publishes become proposals, all Raft
 //! groups share one journal write, and readers are served.
 
+mod amqp;
 mod deliveries;
 mod events;
 mod fitness;
@@ -248,6 +249,7 @@ impl Shard {
         self.store.journals.update_eligibility(&self.env, &mut self.outbox, &mut self.raft, self.shutdown.has_begun());
         self.raft.host.tick(now.mono);
         self.tick_cluster();
+        self.tick_amqp();
         self.tick_quotas();
         self.frontend.tunnels.fill_links(&mut self.outbox);
         self.drain_tunnels();
@@ -311,7 +313,7 @@ impl Shard {
         let has_work =
             self.router.updates.has_next(&self.sessions) || self.replicas.has_publishes() || !outbox.reports.is_empty();
         [
-            has_work.then_some(now),
+            (has_work || !outbox.unused_queues.is_empty()).then_some(now),
             raft.host.next_tick(),
             self.replicas.inspection.deadline(),
             outbox.leader_rpc.deadline(now),

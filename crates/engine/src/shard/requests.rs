@@ -1,6 +1,7 @@
 //! The path of a request: frontend, admission, routing, then a replica, the gateway or the controller. And the path of
 //! its reply back to the session.
 
+use lockgate_catalog::view::CATALOG;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, PartitionId, SubscriptionId, TopicId};
@@ -117,8 +118,12 @@ impl Shard {
         }
         let (env, outbox, raft, view, sessions, key) =
             (&self.env, &mut self.outbox, &self.raft, &*self.view, &mut self.sessions, origin.key());
-        sessions.audit(view, origin, request);
+        if !matches!(admitted, Admitted::Amqp(_)) {
+            sessions.audit(view, origin, request);
+        }
         match admitted {
+            Admitted::Amqp(change) => self.change_amqp(origin, request, change),
+            Admitted::AmqpReply => outbox.leader_rpc.relay(env.now.mono, origin, CATALOG, request.clone()),
             Admitted::Partition(partition, admitted) => {
                 return self.partition_request(origin, partition, request, admitted);
             }

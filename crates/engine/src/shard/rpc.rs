@@ -1,4 +1,6 @@
 //! Routes the requests between partitions' leaders. If two nodes have no link, a third one relays.
+//!
+//! AMQP's direct replies take the same path, to the node of their connection.
 
 use lockgate_catalog::features::TRANSACTIONS;
 use lockgate_catalog::view::CATALOG;
@@ -18,7 +20,11 @@ impl Shard {
             self.rpc_done(ticket, Err(Error::new(ErrorKind::OutcomeUnknown, "its leader did not respond in time")));
         }
         for (ticket, partition, request) in self.outbox.leader_rpc.take_unrouted() {
-            match self.view.assignment(partition).and_then(|assignment| self.router.leader(assignment)) {
+            let recipient = match &request {
+                Request::AmqpReply(body, _) => body.to.map(|to| NodeId(to.node_id)),
+                _ => self.view.assignment(partition).and_then(|assignment| self.router.leader(assignment)),
+            };
+            match recipient {
                 Some(leader) if leader != self.env.node.node && self.peers.is_some() => {
                     self.send_rpc(ticket, leader, &request);
                 }
@@ -60,6 +66,13 @@ impl Shard {
     /// was added to its transaction.
     fn serve_rpc(&mut self, reply_to: ReplyTo, request_id: u64, request: Result<Request, Error>, relay: bool) {
         let origin = Origin::new(self.env.shard, reply_to, request_id, Op::AskLeader.number());
+        let request = match request {
+            Ok(request @ Request::AmqpReply(..)) if relay => {
+                return self.outbox.leader_rpc.relay(self.env.now.mono, origin, CATALOG, request);
+            }
+            Ok(Request::AmqpReply(body, payload)) => return self.pass_amqp_reply(origin, body, payload),
+            request => request,
+        };
         let (view, node, time, identity) =
             (&*self.view, &*self.env.node, self.env.now.wall, &mut Identity::anonymous());
         let mut admission = Admission { view, node, identity, source: Source::Broker, time };
@@ -85,7 +98,9 @@ impl Shard {
             (Some(Requester::Partition(from)), _) => self.replicas.with(from, |partition| {
                 partition.rpc_done(&self.env, &mut self.outbox, &mut self.raft, ticket, &outcome)
             }),
-            (Some(Requester::Peer(origin)), _) => self.reply(Reply::Response { origin, outcome: Some(outcome) }),
+            (Some(Requester::Peer(origin)), _) => {
+                self.reply(Reply::Response { origin, outcome: (origin.request_id != 0).then_some(outcome) });
+            }
             (None, _) => {}
         }
     }

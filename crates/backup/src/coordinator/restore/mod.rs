@@ -8,7 +8,7 @@ mod partitions;
 mod topics;
 
 use lockgate_catalog::archive::{BackupAction, Restore};
-use lockgate_catalog::{Command, backup};
+use lockgate_catalog::{Command, TopicView, amqp, backup};
 use lockgate_wire::{Error, ErrorKind};
 
 use self::partitions::Loader;
@@ -51,6 +51,15 @@ async fn attempt(port: &Port, restore: &Restore) -> Result<(), Error> {
         Loader { reader, archive: point.archive, root: &root, source: &source, ids: created().unwrap_or_default() };
     offsets::restore(&loader).await?;
     loader.run().await?;
+    // Last, or publishes to an existing exchange would wait for the queues that are being restored.
+    let ids = created().unwrap_or_default();
+    let is_restored = |topic: &TopicView| {
+        ids.get(&topic.id.0).is_some_and(|id| *id != 0) && (restore.name.is_empty() || restore.name == topic.name)
+    };
+    let commands = amqp::restore_commands(&source, is_restored, restore.topic.is_empty(), port.now().wall);
+    for command in commands {
+        port.propose(command).await?;
+    }
     port.log(format!(
         "the restore of point {} has ended; retention is on hold until `lockgate backup release`",
         point.id()

@@ -18,7 +18,10 @@ pub(in crate::coordinator) fn topics<'a>(
     source: &'a ClusterView,
 ) -> impl Iterator<Item = &'a Arc<TopicView>> {
     let wanted = source.topics().filter(|topic| restore.topic.is_empty() || topic.name == restore.topic);
-    wanted.filter(|topic| !topic.is_system() && root.parts_of(topic.id).len() == topic.partitions.len())
+    // An exclusive queue ends with its connection.
+    wanted.filter(|topic| {
+        !topic.is_system() && topic.owner().is_none() && root.parts_of(topic.id).len() == topic.partitions.len()
+    })
 }
 
 /// The command that creates a topic's copy, and notes on what differs.
@@ -75,6 +78,8 @@ pub(super) async fn create(
                 creation,
                 expansions,
                 work_groups: topic.restored_groups(),
+                // Under another name it is an ordinary queue.
+                amqp: topic.amqp.as_deref().filter(|_| name == topic.name).cloned(),
                 notes,
             })
             .await

@@ -108,6 +108,9 @@ impl Controller {
 
     fn respond_when_applied(&mut self, env: &Env, origin: Origin, outcome: Outcome, command: &Command) {
         let response = match (outcome, command) {
+            (_, Command::ChangeAmqp { change, .. }) => {
+                return self.confirm_amqp(env, origin, change, self.catalog.version());
+            }
             (Outcome::TopicCreated { topic }, _) => Ok(self.created(topic).into()),
             (Outcome::TopicAltered { version }, _) => Ok(proto::AlterTopicOk { version }.into()),
             (Outcome::WorkGroupChanged, _) => Ok(proto::ChangeWorkGroupOk {}.into()),
@@ -135,6 +138,7 @@ impl Controller {
             (Outcome::AccessChanged, _) => Ok(proto::ChangeGrantsOk {}.into()),
             (
                 Outcome::ClusterInitialised
+                | Outcome::AmqpChanged
                 | Outcome::ProducerIds { .. }
                 | Outcome::PartitionsAdded { .. }
                 | Outcome::PartitionsOpened { .. },

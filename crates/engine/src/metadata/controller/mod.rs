@@ -4,6 +4,7 @@
 //! opened the new replicas, so a client can use a topic at once. Errors that reveal topic state wait likewise.
 
 mod access;
+mod amqp;
 mod apply;
 mod checkpoints;
 mod expansion;
@@ -294,6 +295,11 @@ impl Controller {
     /// The same for another node, from its heartbeat.
     pub(crate) fn applied_by_node(&mut self, node: NodeId, version: u64) {
         self.propagation.reported(&self.catalog.view(), node, version);
+    }
+
+    /// The highest catalog version that this node has confirmed to be on every broker that may route.
+    pub(crate) fn routed_version(&self) -> u64 {
+        self.propagation.routed_version.min(self.applied_by_shards())
     }
 
     pub(crate) fn catalog(&self) -> &Catalog {

@@ -3,6 +3,8 @@
 //! Once the brokers that lack the change are no majority, they cannot renew their
 //! [view leases](crate::metadata::view_lease). The change is confirmed when every affected node has it, or when those
 //! leases have expired.
+//!
+//! A change of AMQP's definitions is held likewise, because a node routes only under its view lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,6 +38,8 @@ pub(super) struct Audience {
     affected: BTreeSet<NodeId>,
     brokers: Vec<NodeId>,
     concerns_writes: bool,
+    /// For a change of AMQP's definitions: the nodes that are not running, each with the time at which it stopped.
+    stopped: Option<Vec<(NodeId, i64)>>,
 }
 
 /// Sessions' limits on requests in flight bound the number of these.
@@ -58,6 +62,11 @@ pub(super) struct Propagation {
     confirmed: BTreeMap<TopicId, Arc<TopicView>>,
     /// The term of those confirmations. Another controller may have changed the rules between two terms.
     term: Option<Term>,
+    /// The version of the last confirmed change of AMQP's definitions.
+    pub(super) routed_version: u64,
+    /// The stopped nodes that such a change has waited for. Any view that they can get a lease for shows them as stopped
+    /// or is newer than every change so far, so they need not be waited for again.
+    fenced: BTreeMap<NodeId, i64>,
     held: Vec<Held>,
 }
 
@@ -104,7 +113,23 @@ impl Propagation {
             affected,
             brokers: brokers(view).collect(),
             concerns_writes,
+            stopped: None,
         })
+    }
+
+    /// The nodes that have to know this view before a change of AMQP's definitions is confirmed.
+    pub(super) fn routing_audience(&mut self, view: &ClusterView) -> Audience {
+        let stopped = view.nodes.iter().filter(|(_, known)| !known.is_running());
+        let stopped: Vec<_> = stopped.map(|(node, known)| (*node, known.membership.since_ms)).collect();
+        self.fenced.retain(|node, since_ms| stopped.contains(&(*node, *since_ms)));
+        Audience {
+            version: view.version,
+            topic: None,
+            affected: view.nodes.keys().copied().filter(|node| !self.fenced.contains_key(node)).collect(),
+            brokers: brokers(view).collect(),
+            concerns_writes: false,
+            stopped: Some(stopped),
+        }
     }
 
     pub(super) fn hold(&mut self, now: MonoTime, audience: Audience, origin: Origin, outcome: Outcome) {
@@ -115,7 +140,7 @@ impl Propagation {
     pub(super) fn release(&mut self, env: &Env, outbox: &mut Outbox, barrier: &mut ViewBarrier, gives_up: bool) {
         let now = env.now.mono;
         for mut held in std::mem::take(&mut self.held) {
-            let Audience { version, topic, affected, brokers, concerns_writes } = &held.audience;
+            let Audience { version, topic, affected, brokers, concerns_writes, stopped } = &held.audience;
             // The barrier waits for this node's own shards.
             let lacks = |node: &&NodeId| **node != env.node.node && self.applied.get(node) < Some(version);
             let can_renew = |node: &NodeId| {
@@ -134,9 +159,13 @@ impl Propagation {
                     env.view.topic(topic.id).is_some_and(|newest| has_same_rules(newest, topic))
                 };
                 self.confirmed.extend(topic.clone().filter(is_newest).map(|topic| (topic.id, topic)));
+                if let Some(stopped) = stopped {
+                    self.routed_version = self.routed_version.max(*version);
+                    self.fenced.extend(stopped.iter().copied());
+                }
                 barrier.wait(env, *version, held.origin, held.outcome, true);
             } else if gives_up || held.deadline <= now {
-                outbox.reject(held.origin, &unconfirmed(affected.iter().filter(lacks)));
+                outbox.reject(held.origin, &unconfirmed(affected.iter().filter(lacks), stopped.is_some()));
             } else {
                 self.held.push(held);
             }
@@ -160,9 +189,10 @@ fn has_same_rules(one: &TopicView, other: &TopicView) -> bool {
     one.config == other.config && own.eq(others)
 }
 
-fn unconfirmed<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Error {
+fn unconfirmed<'a>(nodes: impl Iterator<Item = &'a NodeId>, concerns_routing: bool) -> Error {
+    let risk = if concerns_routing { "route by the earlier bindings" } else { "delete data by the earlier settings" };
     let message = format!(
-        "the change is committed, but these nodes have not applied it and may delete data by the earlier settings: {}; \
+        "the change is committed, but these nodes have not applied it and may {risk}: {}; \
          reconnect them to the controller, and repeat the change, without a version condition, until it succeeds",
         nodes.map(ToString::to_string).collect::<Vec<_>>().join(", ")
     );

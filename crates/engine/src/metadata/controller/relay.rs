@@ -24,7 +24,7 @@ pub(super) struct Relayed {
     origin: Origin,
     /// The API key that the request creates. Only the requesting client receives it.
     made: Option<ApiKey>,
-    /// The request revokes access, or is a metadata refresh.
+    /// The request revokes access, changes AMQP definitions, or is a metadata refresh.
     withdraws: bool,
     deadline: MonoTime,
 }
@@ -82,6 +82,7 @@ impl Relay {
         }
         let (made, withdraws) = match request {
             ControllerRequest::ChangeAccess { made, command } => (made, withdraws(&command)),
+            ControllerRequest::Amqp(_) => (None, true),
             _ => (None, origin.is_refresh),
         };
         let deadline = env.now.mono.plus_ms(patience_ms(origin, CONTROLLER_TIMEOUT_MS));

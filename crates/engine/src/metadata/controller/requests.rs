@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::Command;
+use lockgate_catalog::amqp::AmqpChange;
 use lockgate_catalog::change::ClusterChange;
 use lockgate_catalog::features::{BACKUPS, CACHE_TRANSACTIONS, MEMBERSHIP};
 use lockgate_catalog::plan::{self, NewTopic};
@@ -12,6 +13,7 @@ use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, proto};
 
 use super::access::{gives, lets_in, may_create_principal, shuts_out};
+use super::amqp::{Planned, plan_change};
 use super::relay::{self, OF_NODE};
 use super::{Controller, Wanted};
 use crate::admission::find_topic;
@@ -23,7 +25,7 @@ use crate::runtime::{Env, Outbox, Raft};
 const MAX_BATCH_BYTES: &str = "max_batch_bytes";
 
 /// Gives a queue or cache its default size limit. The table's default stays low for the topics that predate this one.
-fn default_batch_limit(env: &Env, kind: proto::TopicKind, settings: &mut BTreeMap<String, String>) {
+pub(super) fn default_batch_limit(env: &Env, kind: proto::TopicKind, settings: &mut BTreeMap<String, String>) {
     if kind != proto::TopicKind::Stream
         && env.has_large_values()
         && settings.get(MAX_BATCH_BYTES).is_none_or(String::is_empty)
@@ -106,6 +108,12 @@ impl Controller {
                 plan::add_partitions(&view, &name, partitions, time)
             }
             ControllerRequest::ChangeWorkGroup(change) => plan::change_work_group(&view, change, time),
+            ControllerRequest::Amqp(change) => match plan_change(env, &view, change) {
+                Ok(Planned::Command(command)) => Ok(command),
+                Ok(Planned::Unchanged { .. }) if self.may_be_behind(env, raft) => Err(relay::no_controller()),
+                Ok(Planned::Unchanged { since, change }) => return self.confirm_amqp(env, origin, &change, since),
+                Err(error) => Err(error),
+            },
             ControllerRequest::OpenGroups if view.topic_by_name(GROUPS_TOPIC).is_some() => {
                 return self.wait(env, origin, Ok(proto::OpenGroupsOk {}.into()), false);
             }
@@ -162,6 +170,8 @@ impl Controller {
             // These consume disk space, as publishes do.
             Command::CreateTopic { .. } | Command::AddPartitions { .. } => Purpose::Publish,
             Command::DeleteTopic { .. } | Command::DeletePrincipal { .. } => Purpose::Deletion,
+            Command::ChangeAmqp { change, .. } if change.declares_queue() => Purpose::Publish,
+            Command::ChangeAmqp { change, .. } if change.is_deletion() => Purpose::Deletion,
             _ => Purpose::Change,
         };
         let index = self.log.append(env, raft, command.encode(), capacity)?;
@@ -315,6 +325,18 @@ impl Controller {
             has_proposed |= is_proposed;
         }
         has_proposed
+    }
+
+    /// Responds once every broker has the catalog version `since`, or can no longer route without it.
+    pub(super) fn confirm_amqp(&mut self, env: &Env, origin: Origin, change: &AmqpChange, since: u64) {
+        let view = self.catalog.view();
+        let response = Ok(change.response(&view).into());
+        if change.needs_propagation() && since > self.propagation.routed_version {
+            let audience = self.propagation.routing_audience(&view);
+            self.propagation.hold(env.now.mono, audience, origin, response);
+        } else {
+            self.wait(env, origin, response, true);
+        }
     }
 
     /// Responds once every shard has applied the current catalog.

@@ -1,6 +1,7 @@
 //! Dispatches every request to the function that validates and authorizes it.
 
 mod access;
+mod amqp;
 mod backup;
 mod dry_run;
 mod tenancy;
@@ -145,6 +146,9 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::ListWorkGroups(body) => Admitted::Query(Query::WorkGroups(
             find_topic(admission.view, &admission.named(&body.topic, Action::View)?)?.clone(),
         )),
+        Request::ChangeAmqp(body) => amqp::change(admission, body)?,
+        Request::ListAmqp(body) => amqp::list(body)?,
+        Request::AmqpReply(body, _) => amqp::reply(admission, body)?,
         Request::OpenGroups(_) => Admitted::Controller(ControllerRequest::OpenGroups),
         Request::GroupHeartbeat(body) => group::heartbeat(admission, body)?,
         Request::LeaveGroup(body) => group::leave(admission, body)?,

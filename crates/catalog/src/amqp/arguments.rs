@@ -1,0 +1,223 @@
+//! The arguments of declarations: their checks, the topic settings that they stand for, and their equivalence.
+//!
+//! Unknown arguments are stored and ignored, as in RabbitMQ. Those that promise something there which this broker does
+//! not provide are refused.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::Error;
+use lockgate_wire::amqp::{Arguments, MAX_NAME_BYTES};
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::{AmqpExchange, AmqpQueue, AmqpValue};
+use prost::Message;
+
+use super::change::{described, invalid};
+use crate::limits::MAX_ARGUMENT_BYTES;
+use crate::settings::{self, TopicLimits, text_value};
+use crate::{TopicKind, TopicView};
+
+pub(super) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
+pub(super) const MATCH: &str = "x-match";
+const QUEUE_TYPE: &str = "x-queue-type";
+const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
+const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
+
+/// Starts an argument that sets one of [`NATIVE_SETTINGS`], spelled with hyphens or underscores.
+const NATIVE_PREFIX: &str = "x-lockgate-";
+const NATIVE_SETTINGS: [&str; 13] = [
+    "ordering",
+    "lookahead",
+    "dedup_window_ms",
+    "dedup_max_ids",
+    "max_attempts",
+    "retry_backoff_ms",
+    "retry_backoff_max_ms",
+    "max_bytes",
+    "max_messages",
+    "overflow",
+    "max_batch_bytes",
+    "fsync",
+    "require",
+];
+
+/// RabbitMQ redelivers at once and without limit.
+const DEFAULTS: [(&str, &str); 3] = [("max_attempts", "0"), ("retry_backoff_ms", "0"), ("isolate_suspects", "false")];
+
+/// The arguments that a redeclaration has to repeat, besides the native ones and the queue type.
+const COMPARED: [&str; 10] = [
+    "x-expires",
+    "x-message-ttl",
+    DEAD_LETTER_EXCHANGE,
+    DEAD_LETTER_ROUTING_KEY,
+    "x-max-length",
+    "x-max-length-bytes",
+    "x-max-priority",
+    "x-overflow",
+    "x-single-active-consumer",
+    "x-delivery-limit",
+];
+
+/// The longest time to live that RabbitMQ accepts: ten years.
+const MAX_TTL_MS: i64 = 315_360_000_000;
+/// Higher length limits cannot be reached, and mean the same.
+const MAX_LENGTH: i64 = 1_000_000_000_000;
+const MAX_ATTEMPTS: i64 = 65_535;
+
+/// The first respect in which a redeclaration differs. The values are quoted, or `none`.
+pub(super) struct Difference {
+    pub(super) name: String,
+    pub(super) received: String,
+    pub(super) current: String,
+}
+
+/// The settings of a declared queue's topic.
+pub fn queue_settings(queue: &AmqpQueue) -> Result<BTreeMap<String, String>, Error> {
+    let defaults = DEFAULTS.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+    Ok(defaults.chain(requested_settings(queue)?).collect())
+}
+
+/// The settings that the declaration itself asks for.
+fn requested_settings(queue: &AmqpQueue) -> Result<BTreeMap<String, String>, Error> {
+    check_size(&queue.arguments)?;
+    let mut set = BTreeMap::new();
+    for (name, value) in &queue.arguments {
+        let refuse = |problem: String| {
+            let (name, queue) = (shown(name), described("queue", &queue.namespace, &queue.name));
+            invalid(format!("invalid arg '{name}' for {queue}: {} {problem}", quoted(Some(value))))
+        };
+        let settings = settings_of(name, value, &queue.arguments).map_err(refuse)?;
+        set.extend(settings.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    }
+    if queue.auto_delete {
+        set.insert("auto_delete".to_owned(), "true".to_owned());
+    }
+    Ok(set)
+}
+
+/// The settings for one argument, or what is wrong with its value.
+fn settings_of(name: &str, value: &AmqpValue, all: &Arguments) -> Result<Vec<(&'static str, String)>, String> {
+    let number = |min: i64, max: i64| {
+        let number = value.as_integer().filter(|number| (min..=max).contains(number));
+        number.ok_or_else(|| format!("is not an integer from {min} to {max}"))
+    };
+    let length = || number(0, i64::MAX).map(|length| length.min(MAX_LENGTH).to_string());
+    let short_text = || {
+        let text = value.as_text().filter(|text| text.len() <= MAX_NAME_BYTES);
+        text.map(text_value).ok_or_else(|| format!("is not a string of at most {MAX_NAME_BYTES} bytes"))
+    };
+    let setting = match name {
+        "x-message-ttl" => ("message_ttl_ms", number(0, MAX_TTL_MS)?.to_string()),
+        "x-expires" => ("idle_expiry_ms", number(1, MAX_TTL_MS)?.to_string()),
+        "x-max-length" => ("max_ready_messages", length()?),
+        "x-max-length-bytes" => ("max_ready_bytes", length()?),
+        "x-max-priority" => ("max_priority", number(0, 255)?.to_string()),
+        "x-single-active-consumer" => ("exclusive", value.as_flag().ok_or("is not a boolean")?.to_string()),
+        "x-overflow" => match value.as_text() {
+            Some("drop-head") => ("ready_overflow", "drop_head".to_owned()),
+            Some("reject-publish") => ("ready_overflow", "reject".to_owned()),
+            Some("reject-publish-dlx") => ("ready_overflow", "reject_dead_letter".to_owned()),
+            _ => return Err("is not drop-head, reject-publish or reject-publish-dlx".into()),
+        },
+        "x-delivery-limit" => {
+            let limit = value.as_integer().ok_or("is not an integer")?;
+            let attempts = if limit < 0 { 0 } else { limit.min(MAX_ATTEMPTS - 1) + 1 };
+            return Ok(vec![("max_attempts", attempts.to_string()), ("count_requeues", (limit >= 0).to_string())]);
+        }
+        DEAD_LETTER_EXCHANGE => ("dead_letter_exchange", short_text()?),
+        DEAD_LETTER_ROUTING_KEY if all.contains_key(DEAD_LETTER_EXCHANGE) => ("dead_letter_routing_key", short_text()?),
+        DEAD_LETTER_ROUTING_KEY => return Err(format!("needs {DEAD_LETTER_EXCHANGE}")),
+        QUEUE_TYPE if !matches!(value.as_text(), Some("classic" | "quorum")) => {
+            return Err("is not supported; use classic or quorum".into());
+        }
+        "x-max-age" | "x-stream-max-segment-size-bytes" | "x-stream-filter-size-bytes" => {
+            return Err("is for stream queues, which are not supported; use a stream topic".into());
+        }
+        "x-message-deduplication" if value.as_flag() != Some(false) => {
+            return Err("needs a RabbitMQ plugin; set the header lockgate-dedup-id instead".into());
+        }
+        _ => {
+            let Some(wanted) = name.strip_prefix(NATIVE_PREFIX).map(|rest| rest.replace('-', "_")) else {
+                return Ok(Vec::new());
+            };
+            let known = NATIVE_SETTINGS.into_iter().find(|known| *known == wanted);
+            (known.ok_or_else(|| format!("is for none of {}", NATIVE_SETTINGS.join(", ")))?, value.to_string())
+        }
+    };
+    Ok(vec![setting])
+}
+
+pub(super) fn check_size(arguments: &Arguments) -> Result<(), Error> {
+    let bytes: usize = arguments.iter().map(|(name, value)| name.len() + value.encoded_len()).sum();
+    if bytes <= MAX_ARGUMENT_BYTES {
+        return Ok(());
+    }
+    let error = invalid(format!("the arguments have {bytes} bytes; at most {MAX_ARGUMENT_BYTES} are allowed"));
+    Err(error.with_limit(MAX_ARGUMENT_BYTES as u64))
+}
+
+pub(super) fn check_exchange(exchange: &AmqpExchange) -> Result<(), Error> {
+    match exchange.arguments.get(ALTERNATE_EXCHANGE) {
+        Some(value) if value.as_text().is_none() => {
+            let (exchange, value) = (described("exchange", &exchange.namespace, &exchange.name), quoted(Some(value)));
+            Err(invalid(format!("invalid arg '{ALTERNATE_EXCHANGE}' for {exchange}: {value} is not a string")))
+        }
+        _ => check_size(&exchange.arguments),
+    }
+}
+
+/// Checks the arguments of a binding to a headers exchange.
+pub(super) fn check_match(arguments: &Arguments) -> Result<(), Error> {
+    match arguments.get(MATCH) {
+        Some(mode) if !matches!(mode.as_text(), Some("all" | "any" | "all-with-x" | "any-with-x")) => Err(invalid(
+            format!("invalid {MATCH} field value {}; expected all, any, all-with-x or any-with-x", quoted(Some(mode))),
+        )),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn exchange_difference(received: &AmqpExchange, current: &AmqpExchange) -> Option<Difference> {
+    let alternate = |exchange: &AmqpExchange| exchange.arguments.get(ALTERNATE_EXCHANGE).cloned();
+    differs("type", received.kind.as_str(), current.kind.as_str())
+        .or_else(|| differs("durable", received.durable, current.durable))
+        .or_else(|| differs("internal", received.internal, current.internal))
+        .or_else(|| differs("auto_delete", received.auto_delete, current.auto_delete))
+        .or_else(|| argument_differs(ALTERNATE_EXCHANGE, alternate(received).as_ref(), alternate(current).as_ref()))
+}
+
+pub(super) fn queue_difference(received: &AmqpQueue, topic: &TopicView) -> Result<Option<Difference>, Error> {
+    let Some(declaration) = &topic.amqp else { return native_difference(received, topic) };
+    let current = &declaration.queue;
+    let kind = |queue: &AmqpQueue| queue.arguments.get(QUEUE_TYPE).cloned().unwrap_or_else(|| "classic".into());
+    let names = received.arguments.keys().chain(current.arguments.keys());
+    let mut compared = names.filter(|name| COMPARED.contains(&name.as_str()) || name.starts_with(NATIVE_PREFIX));
+    Ok(differs("durable", received.durable, current.durable)
+        .or_else(|| differs("auto_delete", received.auto_delete, current.auto_delete))
+        .or_else(|| {
+            compared.find_map(|name| argument_differs(name, received.arguments.get(name), current.arguments.get(name)))
+        })
+        .or_else(|| differs(QUEUE_TYPE, kind(received), kind(current))))
+}
+
+/// A queue that another protocol created is equivalent if it has every setting that the declaration asks for.
+fn native_difference(received: &AmqpQueue, topic: &TopicView) -> Result<Option<Difference>, Error> {
+    let wanted =
+        settings::alter(TopicKind::Queue, &topic.config, &requested_settings(received)?, &TopicLimits::WIDEST)?;
+    let [wanted, current] = [&wanted, &topic.config].map(|config| settings::describe(TopicKind::Queue, config));
+    Ok(wanted.iter().zip(&current).find_map(|(one, other)| differs(one.name, one.value.as_str(), other.value.as_str())))
+}
+
+fn differs<T: Into<AmqpValue>>(name: &str, received: T, current: T) -> Option<Difference> {
+    argument_differs(name, Some(&received.into()), Some(&current.into()))
+}
+
+fn argument_differs(name: &str, received: Option<&AmqpValue>, current: Option<&AmqpValue>) -> Option<Difference> {
+    (received != current).then(|| Difference {
+        name: shown(name),
+        received: quoted(received),
+        current: quoted(current),
+    })
+}
+
+fn quoted(value: Option<&AmqpValue>) -> String {
+    value.map_or_else(|| "none".to_owned(), |value| format!("'{}'", shown(&value.to_string())))
+}

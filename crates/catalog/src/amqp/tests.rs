@@ -1,0 +1,1 @@
+//! Declarations, deletions and routing.

@@ -1,0 +1,65 @@
+//! AMQP's exchanges, bindings and queue declarations.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_wire::{Error, NodeId, TopicId};
+
+use super::membership::invalid;
+use crate::amqp::{AmqpChange, Effect, QueueDeclaration, StoredDefinitions, topic_name};
+use crate::{Catalog, Command, NodeView, Outcome, TopicKind, TopicView};
+
+impl Catalog {
+    pub(crate) fn change_amqp(&mut self, change: &AmqpChange) -> Result<Outcome, Error> {
+        let version = self.applied.0;
+        match change.effect(&self.view)? {
+            Effect::Unchanged { .. } => {}
+            Effect::CreateExchange(exchange) => self.view.amqp.add_exchange(exchange.clone(), version),
+            Effect::DeleteExchange(exchange) => self.view.amqp.delete_exchange(&exchange.namespace, &exchange.name),
+            Effect::CreateQueue(queue) => {
+                let owner = change.connection.filter(|_| queue.exclusive);
+                self.create_declared(&change.creation, QueueDeclaration { queue: queue.clone(), owner })?;
+            }
+            Effect::DeleteQueues(queues) => queues.into_iter().for_each(|id| self.view.delete_topic(id)),
+            Effect::Bind(binding, queue) => self.view.amqp.add_binding(binding.clone(), queue, version),
+            Effect::Unbind(binding, queue) => self.view.amqp.unbind(binding, queue),
+        }
+        self.view.amqp.version = version;
+        Ok(Outcome::AmqpChanged)
+    }
+
+    /// Skips what this catalog refuses, such as an exchange that it has with another type.
+    pub(crate) fn restore_amqp(&mut self, definitions: &StoredDefinitions) -> Outcome {
+        definitions.changes().for_each(|change| drop(self.change_amqp(&change)));
+        Outcome::AmqpChanged
+    }
+
+    fn create_declared(&mut self, creation: &[u8], declaration: QueueDeclaration) -> Result<(), Error> {
+        let wanted = topic_name(&declaration.queue.namespace, &declaration.queue.name);
+        let is_planned = |command: &Command| matches!(command, Command::CreateTopic { name, kind: TopicKind::Queue, .. } if *name == wanted);
+        let Some(creation) = Command::decode(creation).ok().filter(is_planned) else {
+            return Err(invalid(format!("the declaration lacks the command that creates topic {wanted}")));
+        };
+        let Outcome::TopicCreated { topic: id } = self.create_topic(&creation)? else {
+            unreachable!("that is its only outcome")
+        };
+        let topic = TopicView::clone(self.view.topic(id).expect("it was just created"));
+        self.view.put_topic(TopicView { amqp: Some(Arc::new(declaration)), ..topic });
+        Ok(())
+    }
+
+    /// Deletes the exclusive queues whose nodes have stopped or restarted since these were the nodes.
+    pub(crate) fn release_lost_connections(&mut self, before: &BTreeMap<NodeId, NodeView>) {
+        let mut lost: Vec<TopicId> = Vec::new();
+        for (node, earlier) in before {
+            let running = self.view.nodes.get(node).filter(|known| known.is_running());
+            // A node may serve before it has registered, and its connections are then newer than its entry.
+            if running.is_none_or(|known| known.incarnation != earlier.incarnation) {
+                let incarnation = running.map(|known| known.incarnation);
+                let queues = self.view.amqp.queues_on(*node);
+                lost.extend(queues.filter(|(owner, _)| Some(owner.incarnation) != incarnation).map(|(_, id)| id));
+            }
+        }
+        lost.into_iter().for_each(|id| self.view.delete_topic(id));
+    }
+}

@@ -1,0 +1,37 @@
+//! Plans AMQP's declarations, bindings and deletions.
+
+use lockgate_catalog::amqp::{AmqpChange, Effect, QueueDeclaration, queue_settings};
+use lockgate_catalog::view::ClusterView;
+use lockgate_catalog::{Command, TopicKind, plan};
+use lockgate_wire::Error;
+
+use super::requests::default_batch_limit;
+use crate::runtime::Env;
+
+/// What the controller does for a change.
+pub(super) enum Planned {
+    Command(Command),
+    /// Nothing is written. The response waits until every broker has the catalog version `since`.
+    Unchanged {
+        since: u64,
+        change: Box<AmqpChange>,
+    },
+}
+
+pub(super) fn plan_change(env: &Env, view: &ClusterView, mut change: Box<AmqpChange>) -> Result<Planned, Error> {
+    let time = env.now.wall;
+    let creation = match change.effect(view)? {
+        Effect::Unchanged { since } => return Ok(Planned::Unchanged { since, change }),
+        Effect::CreateQueue(queue) => {
+            let mut settings = queue_settings(queue)?;
+            default_batch_limit(env, TopicKind::Queue, &mut settings);
+            let owner = change.connection.filter(|_| queue.exclusive);
+            let (declaration, limits) =
+                (QueueDeclaration { queue: queue.clone(), owner }, env.node.topic_limits(env.has_large_values()));
+            plan::create_queue(view, &limits, &declaration, settings, time)?.encode().into()
+        }
+        _ => Vec::new(),
+    };
+    change.creation = creation;
+    Ok(Planned::Command(Command::ChangeAmqp { change, time }))
+}

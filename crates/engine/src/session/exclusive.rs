@@ -1,0 +1,84 @@
+//! Ends exclusive queues with their connections.
+//!
+//! The catalog records each queue's connection, so this keeps only the connections whose queues are still to be deleted.
+//! That also covers a declaration which is committed after its connection has closed, and an earlier incarnation.
+
+use std::collections::VecDeque;
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::proto::AmqpConnection;
+use lockgate_wire::{ConnectionId, MonoTime};
+
+use crate::api::SessionKey;
+use crate::config::placement::METADATA_SHARD;
+use crate::runtime::Env;
+
+/// The pause before a release is sent again.
+const RETRY_MS: u64 = 2_000;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct ExclusiveQueues {
+    /// Closed connections that own queues, each with the time of its next release. The earliest is first.
+    orphans: VecDeque<(MonoTime, AmqpConnection)>,
+}
+
+impl ExclusiveQueues {
+    pub(super) fn detached(&mut self, env: &Env, key: SessionKey) {
+        let owner = env.connection_address(key.connection());
+        if env.view.amqp.queues_of(owner).next().is_some() {
+            self.orphans.push_front((env.now.mono, owner));
+        }
+    }
+
+    /// Notes the new queues whose connections are gone.
+    pub(super) fn follow_view(&mut self, env: &Env, before: &ClusterView, is_attached: impl Fn(SessionKey) -> bool) {
+        let is_gone = |owner: &AmqpConnection| match local_session(env, *owner) {
+            Some(key) => !is_attached(key),
+            None => {
+                let is_earlier = owner.node_id == env.node.node.0 && owner.incarnation < env.node.incarnation;
+                is_earlier && env.shard == METADATA_SHARD
+            }
+        };
+        for owner in env.view.amqp.new_owners(&before.amqp).filter(is_gone) {
+            if self.orphans.front() != Some(&(env.now.mono, owner)) {
+                self.orphans.push_front((env.now.mono, owner));
+            }
+        }
+    }
+
+    /// A connection whose queues the controller has to be asked to delete.
+    pub(crate) fn next_release(&mut self, env: &Env) -> Option<AmqpConnection> {
+        while let Some(&(_, owner)) = self.orphans.front().filter(|(at, _)| *at <= env.now.mono) {
+            self.orphans.pop_front();
+            if env.view.amqp.queues_of(owner).next().is_some() {
+                self.orphans.push_back((env.now.mono.plus_ms(RETRY_MS), owner));
+                return Some(owner);
+            }
+        }
+        None
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.orphans.front().map(|(at, _)| *at)
+    }
+}
+
+/// The sessions of this shard whose queues the controller has deleted because it gave this node up.
+pub(super) fn dispossessed(env: &Env, before: &ClusterView) -> Vec<SessionKey> {
+    let own = env.node.node;
+    let state = |view: &ClusterView| view.nodes.get(&own).map(|known| (known.is_running(), known.membership.since_ms));
+    if state(before) == state(&env.view) {
+        return Vec::new();
+    }
+    let lost = before.amqp.queues_on(own).filter(|(_, queue)| env.view.topic(*queue).is_none());
+    let mut sessions: Vec<_> = lost.filter_map(|(owner, _)| local_session(env, owner)).collect();
+    sessions.dedup();
+    sessions
+}
+
+/// The session of a connection, if that is or was on this shard.
+pub(super) fn local_session(env: &Env, address: AmqpConnection) -> Option<SessionKey> {
+    let connection = ConnectionId(address.connection_id);
+    (env.connection_address(connection) == address).then(|| SessionKey::direct(connection))
+}

@@ -1,0 +1,80 @@
+//! Wires AMQP's definitions and direct replies to the sessions, the controller and the other shards.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_catalog::amqp::{AmqpChange, Effect};
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::{ConnectionId, MonoTime, Op, ShardId, proto};
+
+use super::Shard;
+use crate::api::mesh::Message;
+use crate::api::{ControllerRequest, Origin, ReplyTo, Request};
+use crate::config::placement::METADATA_SHARD;
+use crate::metadata::Metadata;
+
+impl Shard {
+    /// The view that this shard's responses describe.
+    pub fn view(&self) -> &Arc<ClusterView> {
+        &self.view
+    }
+
+    /// Until then, [`Shard::view`] has every confirmed change of AMQP's definitions. Afterwards it must not route.
+    pub fn routing_lease_end(&self) -> MonoTime {
+        self.env.routing_lease_end()
+    }
+
+    /// Identifies a connection of this shard in the cluster.
+    pub fn connection_address(&self, connection: ConnectionId) -> proto::AmqpConnection {
+        self.env.connection_address(connection)
+    }
+
+    /// Responds from the view if the request changes nothing that any broker lacks. Everything else goes to the
+    /// controller, including refusals, because the view may be a moment behind.
+    pub(super) fn change_amqp(&mut self, origin: Origin, request: &Request, mut change: Box<AmqpChange>) {
+        change.connection = Some(self.env.connection_address(origin.key().connection()));
+        let is_current = self.env.now.mono < self.env.routing_lease_end();
+        let is_audited = match change.effect(&self.view) {
+            Ok(Effect::Unchanged { since }) if is_current && since <= self.env.routed_version => {
+                return self.sessions.respond(&self.env, &mut self.outbox, origin, change.response(&self.view));
+            }
+            Ok(effect) => effect.is_durable(&self.view),
+            Err(_) => true,
+        };
+        if is_audited {
+            self.sessions.audit(&self.view, origin, request);
+        }
+        self.controller_request(origin, ControllerRequest::Amqp(change));
+    }
+
+    /// Shares the routed version, and asks the controller to delete unused and orphaned queues.
+    pub(super) fn tick_amqp(&mut self) {
+        let routed = self.metadata.as_ref().map_or(0, Metadata::routed_version);
+        if routed > self.env.routed_version {
+            self.env.routed_version = routed;
+            self.outbox.broadcast(|| Message::Routed { version: routed });
+        }
+        let unused = self.outbox.unused_queues.drain(..).filter_map(|id| self.view.topic(id));
+        let mut changes: Vec<_> = unused.map(|topic| AmqpChange::deletion(topic)).collect();
+        while let Some(owner) = self.sessions.exclusive.next_release(&self.env) {
+            changes.push(AmqpChange::release(owner));
+        }
+        if self.shutdown.has_begun() {
+            return;
+        }
+        // The result shows in the view, so no response is needed.
+        let origin = Origin::new(self.env.shard, ReplyTo::LeaderRpc, 0, Op::ChangeAmqp.number());
+        for change in changes {
+            let request = ControllerRequest::Amqp(Box::new(change));
+            self.notify(METADATA_SHARD, Message::Controller { origin, request });
+        }
+    }
+
+    /// Passes a direct reply for this node to the shard of its connection.
+    pub(super) fn pass_amqp_reply(&mut self, origin: Origin, body: proto::AmqpReply, payload: Bytes) {
+        match body.to.and_then(|to| u16::try_from(to.shard).ok()).filter(|shard| *shard < self.env.node.shards) {
+            Some(shard) => self.notify(ShardId(shard), Message::AmqpReply { origin, body, payload }),
+            None => self.outbox.respond(origin, proto::AmqpReplyOk { is_delivered: false }),
+        }
+    }
+}
