@@ -78,7 +78,7 @@ pub struct History {
 }
 
 impl History {
-    /// The largest header that is decoded. A publisher can forge one, and an entry takes 60 times its least encoding.
+    /// The largest encoding. It bounds the memory that a forged header takes when it is decoded.
     const MAX_BYTES: usize = 256 << 10;
 
     /// The history of a record. It is empty if the header is missing or invalid.
@@ -104,6 +104,9 @@ impl History {
         entry.count = entry.count.saturating_add(1);
         self.deaths.insert(0, entry);
         self.deaths.truncate(MAX_DEATHS);
+        while self.deaths.len() > 1 && self.encoded_len() > Self::MAX_BYTES {
+            self.deaths.pop();
+        }
     }
 
     /// Whether the message has died in this queue, and no consumer has rejected it there or since. Routing it there

@@ -6,6 +6,7 @@
 mod activity;
 pub mod address;
 pub mod amqp;
+pub mod amqp_headers;
 pub mod batch;
 pub mod cache;
 pub mod death;

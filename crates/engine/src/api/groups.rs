@@ -23,32 +23,43 @@ pub(crate) fn topic_partitions(sorted: &[PartitionId]) -> Vec<TopicPartitions> {
 #[derive(Debug)]
 pub(crate) enum WorkRequest {
     Subscribe(WorkSubscription),
-    Lease {
-        member: u64,
-        max_messages: u32,
-        max_bytes: usize,
-        max_wait_ms: u32,
-        pull: Pull,
-    },
+    Lease { member: u64, max_messages: u32, max_bytes: usize, max_wait_ms: u32, pull: Pull },
     Settle(Settle),
-    Extend {
-        member: u64,
-        tags: Vec<u64>,
-        lease_ms: u32,
-        state: Option<WorkerState>,
-    },
-    /// With the keys of the unsettled messages in this range, unless it is empty.
-    Describe(Range<u64>),
-    Redrive {
-        source: TopicId,
-        offsets: BTreeSet<u64>,
-    },
-    List {
-        from: u64,
-        limit: usize,
-    },
-    /// `None`: all messages.
-    Discard(Option<BTreeSet<u64>>),
+    Extend { member: u64, tags: Vec<u64>, lease_ms: u32, state: Option<WorkerState> },
+    Describe(DescribeWork),
+    Redrive { source: TopicId, offsets: BTreeSet<u64> },
+    List { from: u64, limit: usize },
+    Discard(Discard),
+}
+
+impl WorkRequest {
+    /// Whether it keeps a queue with `idle_expiry_ms` alive.
+    pub(crate) fn is_use(&self) -> bool {
+        match self {
+            Self::Subscribe(request) => !request.is_cancelled,
+            Self::Describe(request) => request.is_use,
+            Self::Lease { .. } => true,
+            Self::Settle(_) | Self::Extend { .. } | Self::Redrive { .. } | Self::List { .. } | Self::Discard(_) => {
+                false
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct DescribeWork {
+    /// Requests the keys of the unsettled messages in this range, unless it is empty.
+    pub(crate) keys: Range<u64>,
+    pub(crate) is_use: bool,
+}
+
+/// The messages to drop.
+#[derive(Debug)]
+pub(crate) enum Discard {
+    Offsets(BTreeSet<u64>),
+    /// All that are neither leased nor dead.
+    Ready,
+    All,
 }
 
 #[derive(Debug)]
@@ -77,6 +88,10 @@ pub(crate) struct WorkSubscription {
     pub(crate) prefetch_bytes: u64,
     pub(crate) announces_starts: bool,
     pub(crate) is_throttled: bool,
+    /// 0: the group's.
+    pub(crate) lease_ms: u32,
+    pub(crate) is_sole: bool,
+    pub(crate) is_cancelled: bool,
     /// The member keeps its leases with lower tags.
     pub(crate) keep_below: u64,
     /// Its position among the member's subscriptions; 0 if unknown.

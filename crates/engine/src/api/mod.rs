@@ -25,7 +25,8 @@ pub(crate) use lockgate_wire::typed::{Closed, Delivery, Outcome, Push, Request, 
 
 pub(crate) use self::admitted::*;
 pub(crate) use self::groups::{
-    GroupOp, GroupRequest, Heartbeat, Pull, Settle, WorkRequest, WorkSubscription, topic_partitions,
+    DescribeWork, Discard, GroupOp, GroupRequest, Heartbeat, Pull, Settle, WorkRequest, WorkSubscription,
+    topic_partitions,
 };
 pub(crate) use self::operations::{Cost, Metered, Priority, Properties, TRANSACTION_HOLD_MS};
 pub(crate) use self::origin::{

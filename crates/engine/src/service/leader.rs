@@ -9,6 +9,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, PartitionId, S
 
 use super::clock::offset_ms;
 use super::entry::Stamp;
+use super::queue::intake::Waiting;
 use super::stream::storage_refusal;
 use super::{Change, Effects, State, entry};
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
@@ -78,6 +79,11 @@ pub(crate) trait Service: Send {
 
     /// An upper bound on the bytes that any one work group has not settled, if it tracks them.
     fn unsettled_bytes(&self, _log: &Log) -> Option<u64> {
+        None
+    }
+
+    /// What waits for its work groups in a log that ends here, once it has started them.
+    fn waiting(&self, _state: &State, _end: u64) -> Option<Waiting> {
         None
     }
 

@@ -253,8 +253,8 @@ pub struct WorkMetrics {
     pub stale_settles: u64,
     /// Leases that reached their deadline.
     pub expired_leases: u64,
-    /// Messages that died: rejected, at `max_attempts`, expired, malformed.
-    pub deaths: [u64; 4],
+    /// Messages that died: rejected, at `max_attempts`, expired, malformed, over a limit on ready messages.
+    pub deaths: [u64; 5],
     /// Dead messages that their dead-letter topic has committed.
     pub dead_lettered: u64,
 }

@@ -201,8 +201,10 @@ impl Compactor {
 }
 
 /// Older clients' readers stop at a gap, so a queue gets gaps only on request or instead of rejected publishes.
+/// Priorities are such a request, since starved messages would pin the log.
 fn allows_gaps(env: &Env, queue: &TopicView, log: &Log) -> bool {
     queue.config.segment_ms.is_some()
+        || queue.config.max_priority > 0
         || queue.config.max_bytes.is_some_and(|max| log.bytes_from(log.start()) > max)
         || Pressure::on(env, queue).is_some_and(|pressure| pressure.forces_gaps(&env.view))
 }

@@ -3,21 +3,26 @@
 use std::collections::BTreeMap;
 
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::DURABLE_LEASES;
+use lockgate_catalog::features::{DURABLE_LEASES, QUEUE_POLICIES};
+use lockgate_catalog::settings::needed_features;
 use lockgate_catalog::view::TopicView;
 use lockgate_catalog::work_group::WorkGroupChange;
 use lockgate_wire::name::{TopicName, check_work_group_name};
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, SettleAction};
 use lockgate_wire::queue::{
-    DEFAULT_GROUP, DEFAULT_PREFETCH_BYTES, MAX_DELAY_MS, MAX_LEASE_MS, MAX_PREFETCH, MAX_TAGS, error_text,
+    DEFAULT_GROUP, DEFAULT_PREFETCH_BYTES, MAX_DELAY_MS, MAX_LEASE_MS, MAX_PREFETCH, MAX_TAGS, UNLIMITED_PREFETCH,
+    error_text,
 };
 use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId};
 
 use crate::admission::{
     Admission, Admitted, Source, at_most, check_feature, find_partition, find_topic, invalid, page, with_records,
 };
-use crate::api::{ControllerRequest, PartitionRequest, Pull, ServiceRequest, Settle, WorkRequest, WorkSubscription};
+use crate::api::{
+    ControllerRequest, DescribeWork, Discard, PartitionRequest, Pull, ServiceRequest, Settle, WorkRequest,
+    WorkSubscription,
+};
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
@@ -63,9 +68,15 @@ pub(crate) fn subscription(
     keep_below: u64,
 ) -> Result<(PartitionId, PartitionRequest)> {
     let (partition, group) = locate(admission, (topic_id, partition, &work.group), Action::Subscribe)?;
-    at_most("messages of prefetch", work.prefetch.into(), MAX_PREFETCH.into())?;
+    if work.prefetch != UNLIMITED_PREFETCH {
+        at_most("messages of prefetch", work.prefetch.into(), MAX_PREFETCH.into())?;
+    }
+    at_most("milliseconds of lease", work.lease_ms.into(), MAX_LEASE_MS.into())?;
+    if work.prefetch == UNLIMITED_PREFETCH || work.lease_ms > 0 || work.is_sole || work.is_cancelled {
+        check_feature(admission, QUEUE_POLICIES)?;
+    }
     let prefetch_bytes = if work.prefetch_bytes == 0 { DEFAULT_PREFETCH_BYTES } else { work.prefetch_bytes };
-    let (member, prefetch) = (member(work.member)?, work.prefetch);
+    let (member, prefetch) = (member(work.member)?, if work.is_cancelled { 0 } else { work.prefetch });
     let request = WorkSubscription {
         subscription,
         member,
@@ -73,6 +84,9 @@ pub(crate) fn subscription(
         prefetch_bytes,
         announces_starts: work.announces_starts,
         is_throttled: work.is_throttled,
+        lease_ms: work.lease_ms,
+        is_sole: work.is_sole,
+        is_cancelled: work.is_cancelled,
         keep_below,
         sequence: work.sequence,
         state: work.state,
@@ -148,7 +162,8 @@ pub(crate) fn extend(admission: &mut Admission<'_>, body: &proto::Extend) -> Res
 
 pub(crate) fn describe(admission: &mut Admission<'_>, body: &proto::DescribeWork) -> Result {
     let keys = if admission.source == Source::Broker { body.keys_from..body.keys_below } else { 0..0 };
-    admit(admission, (body.topic_id, body.partition, &body.group), Action::View, WorkRequest::Describe(keys))
+    let request = WorkRequest::Describe(DescribeWork { keys, is_use: body.is_use });
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::View, request)
 }
 
 pub(crate) fn list(admission: &mut Admission<'_>, body: &proto::ListMessages) -> Result {
@@ -158,12 +173,15 @@ pub(crate) fn list(admission: &mut Admission<'_>, body: &proto::ListMessages) ->
 
 /// A subscriber could acknowledge any single message as well.
 pub(crate) fn discard(admission: &mut Admission<'_>, body: &proto::Discard) -> Result {
-    let (action, offsets) = match body.all {
-        true if !body.offsets.is_empty() => return Err(invalid("a discard names either offsets or all messages")),
-        true => (Action::Manage, None),
-        false => (Action::Subscribe, Some(tags(&body.offsets)?.into_iter().collect())),
+    let (action, messages) = match (body.all, body.ready, body.offsets.is_empty()) {
+        (false, false, _) => (Action::Subscribe, Discard::Offsets(tags(&body.offsets)?.into_iter().collect())),
+        (true, false, true) => (Action::Manage, Discard::All),
+        (false, true, true) => {
+            check_feature(admission, QUEUE_POLICIES).map(|()| (Action::Subscribe, Discard::Ready))?
+        }
+        _ => return Err(invalid("a discard names either offsets or all messages, or only the ready ones")),
     };
-    admit(admission, (body.topic_id, body.partition, &body.group), action, WorkRequest::Discard(offsets))
+    admit(admission, (body.topic_id, body.partition, &body.group), action, WorkRequest::Discard(messages))
 }
 
 pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGroup) -> Result {
@@ -174,6 +192,7 @@ pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGr
         false => Err(error),
     })?;
     check_dead_letter(admission, &set)?;
+    check_feature(admission, needed_features(&set) & QUEUE_POLICIES)?;
     if let Ok(known) = find_topic(admission.view, &topic)
         && create
     {
@@ -198,6 +217,25 @@ pub(crate) fn check_dead_letter(admission: &Admission<'_>, set: &BTreeMap<String
         }
         None => Ok(()),
     }
+}
+
+/// Likewise for a dead-letter exchange, which may route to any queue of the topic's namespace.
+pub(crate) fn check_dead_letter_exchange(
+    admission: &Admission<'_>,
+    topic: &str,
+    set: &BTreeMap<String, String>,
+) -> Result<()> {
+    let sets_exchange = set.get("dead_letter_exchange").is_some_and(|name| !matches!(name.as_str(), "" | "none"));
+    if !sets_exchange && !set.contains_key("dead_letter_routing_key") {
+        return Ok(());
+    }
+    let name = TopicName::parse(topic)?;
+    let all = format!("{}/{}/*", name.tenant(), name.namespace());
+    if admission.identity.rights_by_name(&all).allow(Action::Publish) {
+        return Ok(());
+    }
+    let message = format!("a dead-letter exchange can reach any queue of its namespace; it needs publish:topic:{all}");
+    Err(Error::new(ErrorKind::Forbidden, message))
 }
 
 /// The broker publishes on the principal's behalf, so that needs the permission on the source.

@@ -1,5 +1,7 @@
 //! What a queue's partition keeps: its limits, and the deletion of messages that every work group has settled.
 
+use std::ops::Range;
+
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::settings::Overflow;
 use lockgate_catalog::view::TopicView;
@@ -49,6 +51,13 @@ impl Usage {
         while let Some((_, bytes)) = self.sizes.pop_first_if(|offset| *offset < end) {
             self.bytes -= u64::from(bytes);
         }
+    }
+
+    pub(super) fn remove_range(&mut self, offsets: &Range<u64>) {
+        self.remove(offsets.start);
+        let later = self.sizes.after(&offsets.start).take_while(|(offset, _)| **offset < offsets.end);
+        self.bytes -= later.map(|(_, bytes)| u64::from(*bytes)).sum::<u64>();
+        self.sizes.remove_range(offsets);
     }
 
     /// Includes everything that is not indexed yet.

@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod capacity;
+pub(crate) mod intake;
 mod leader;
 mod state;
 

@@ -23,6 +23,8 @@ pub(crate) enum Death {
     Expired = 3,
     /// Its batch cannot be decoded.
     Malformed = 4,
+    /// It exceeded a limit on ready messages.
+    Overflow = 5,
 }
 
 /// The failures of one unsettled message.
@@ -69,6 +71,19 @@ pub(crate) struct LoggedLease {
     /// Of its member's subscription, so that the next leader also rejects an earlier one.
     #[prost(uint64, tag = "6")]
     pub(crate) sequence: u64,
+}
+
+/// What the next leader has to know about a group's consumers.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Presence {
+    #[prost(bool, tag = "1")]
+    pub(crate) has_consumers: bool,
+    /// The member that has the group to itself, or 0.
+    #[prost(fixed64, tag = "2")]
+    pub(crate) sole: u64,
+    /// The queue has had a consumer while `auto_delete` was set.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_armed: bool,
 }
 
 impl Failure {
@@ -125,6 +140,14 @@ pub(crate) struct WorkChange {
     /// The new ends of members' reservations; 0 removes one. Needs the feature "lease reservations".
     #[prost(btree_map = "fixed64, uint64", tag = "17")]
     pub(crate) reservations: BTreeMap<u64, u64>,
+    /// The horizons of priorities above 0. From here on, the fields need the feature "queue policies".
+    #[prost(btree_map = "uint32, uint64", tag = "18")]
+    pub(crate) priority_horizons: BTreeMap<u32, u64>,
+    /// The ends of purged offset ranges, by their starts.
+    #[prost(btree_map = "uint64, uint64", tag = "19")]
+    pub(crate) dropped_ranges: BTreeMap<u64, u64>,
+    #[prost(message, optional, tag = "20")]
+    pub(crate) presence: Option<Presence>,
 }
 
 impl WorkChange {
@@ -168,9 +191,16 @@ pub(crate) struct Ledger {
     pub(crate) errors: PagedMap<u64, Arc<str>>,
     /// By member, the offset below which it may hold leases that are not in `leases`.
     pub(crate) reservations: PagedMap<u64, u64>,
+    /// Like `progress.horizon`, for the priorities above 0.
+    priority_horizons: BTreeMap<u32, u64>,
+    pub(crate) presence: Presence,
 }
 
 impl Ledger {
+    pub(crate) fn horizon(&self, priority: u32) -> u64 {
+        if priority == 0 { self.progress.horizon } else { self.priority_horizons.get(&priority).copied().unwrap_or(0) }
+    }
+
     pub(crate) fn is_unsettled(&self, offset: u64) -> bool {
         offset >= self.progress.next || self.open.contains(offset)
     }
@@ -258,12 +288,12 @@ impl Ledgers {
         self.by_id.keys().copied()
     }
 
-    /// Its items in a backup, which has no leases.
+    /// Its items in a backup, which has no leases and no consumers.
     pub(crate) fn export(&self) -> impl Iterator<Item = LedgerItem> + use<> {
         self.by_id.clone().into_iter().flat_map(|(group, ledger)| {
             let progress = Progress { fencing: ledger.progress.fencing + RESTORED_FENCING_STEP, ..ledger.progress };
-            let (leases, reservations) = Default::default();
-            ledger_items(group, Ledger { progress, leases, reservations, ..ledger })
+            let (leases, reservations, presence) = Default::default();
+            ledger_items(group, Ledger { progress, leases, reservations, presence, ..ledger })
         })
     }
 }
@@ -312,7 +342,12 @@ impl Machine for Ledgers {
         ledger.progress.dead_lettered += ledger.settle(&change.dead_lettered);
         ledger.settle(&change.skipped);
         ledger.progress.dropped += ledger.settle(&change.dropped) + ledger.settle_range(0..change.drop_below);
+        for (start, end) in &change.dropped_ranges {
+            ledger.progress.dropped += ledger.settle_range(*start..*end);
+        }
         ledger.progress.horizon = change.horizon.unwrap_or(ledger.progress.horizon);
+        ledger.priority_horizons.extend(&change.priority_horizons);
+        ledger.presence = change.presence.unwrap_or(ledger.presence);
     }
 
     fn snapshot(&self) -> Items<LedgerItem> {
@@ -342,6 +377,10 @@ pub(crate) struct LedgerItem {
     errors: BTreeMap<u64, String>,
     #[prost(btree_map = "fixed64, uint64", tag = "7")]
     reservations: BTreeMap<u64, u64>,
+    #[prost(btree_map = "uint32, uint64", tag = "8")]
+    priority_horizons: BTreeMap<u32, u64>,
+    #[prost(message, optional, tag = "9")]
+    presence: Option<Presence>,
 }
 
 fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> {
@@ -369,16 +408,24 @@ fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> 
         .map(move |(offset, text)| LedgerItem { errors: [(offset, text.to_string())].into(), ..item() });
     let reservations = in_parts(ledger.reservations.frozen())
         .map(move |part| LedgerItem { reservations: part.into_iter().collect(), ..item() });
-    once(LedgerItem { progress: Some(ledger.progress), ..item() })
-        .chain(open)
-        .chain(failures)
-        .chain(leases)
-        .chain(errors)
-        .chain(reservations)
+    let presence = Some(ledger.presence).filter(|presence| *presence != Presence::default());
+    once(LedgerItem {
+        progress: Some(ledger.progress),
+        priority_horizons: ledger.priority_horizons,
+        presence,
+        ..item()
+    })
+    .chain(open)
+    .chain(failures)
+    .chain(leases)
+    .chain(errors)
+    .chain(reservations)
 }
 
 fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
     ledger.progress = item.progress.unwrap_or(ledger.progress);
+    ledger.presence = item.presence.unwrap_or(ledger.presence);
+    ledger.priority_horizons.extend(item.priority_horizons);
     let mut end = 0_u64;
     for [distance, length] in item.open.as_chunks().0 {
         let start = end.checked_add(*distance)?;

@@ -8,7 +8,7 @@ use lockgate_wire::batch::{
     BatchError, BatchHeader, Codec, MAX_DECOMPRESSED_BYTES, RecordRef, find_record, validate_with,
 };
 use lockgate_wire::partitioner::fingerprint;
-use lockgate_wire::queue::{MAX_DEDUP_ID_BYTES, Schedule, header};
+use lockgate_wire::queue::{MAX_DEDUP_ID_BYTES, Schedule, header, parse_priority};
 use lockgate_wire::{Error, ErrorKind};
 
 use super::dedup::Id;
@@ -61,6 +61,11 @@ fn check(topic: &TopicView, record: &RecordRef<'_>, ids: &mut Vec<Id>) -> Result
             return Err(Error::new(ErrorKind::BadBatch, message).with_limit(MAX_DEDUP_ID_BYTES as u64));
         }
         ids.push((index, fingerprint(id)));
+    }
+    if topic.config.max_priority > 0
+        && let Some((_, priority)) = record.headers().find(|(name, _)| *name == header::PRIORITY.as_bytes())
+    {
+        parse_priority(priority)?;
     }
     if topic.kind == TopicKind::Queue { Schedule::check(record.headers()) } else { Ok(()) }
 }

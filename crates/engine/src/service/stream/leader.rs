@@ -30,6 +30,7 @@ use crate::runtime::Raft;
 use crate::service::entry::Stamp;
 use crate::service::machine::Verdict;
 use crate::service::queue::capacity;
+use crate::service::queue::intake::{Intake, Waiting};
 use crate::service::{Change, State, entry};
 
 /// Every partition has one, since purges, fences and boot markers concern every kind.
@@ -43,6 +44,7 @@ pub(crate) struct StreamService {
     producer_expiry: ProducerExpiry,
     pub(crate) loss: LossMarker,
     participant: Participant,
+    intake: Intake,
 }
 
 impl StreamService {
@@ -272,6 +274,10 @@ impl StreamService {
             )
             && let size @ (1.., _) = (publish.header.count as u64 - repeats as u64, publish.batch.len() as u64)
             && let Err(error) = capacity::check((topic, cx.state, cx.log), cx.service, size, || self.pipeline.pending())
+                .and_then(|()| {
+                    let waiting = || Waiting::of(topic, cx.state, cx.log, cx.service, self.pipeline.pending().0);
+                    self.intake.admit(topic, &publish.batch, size.0, waiting)
+                })
         {
             publish.header.producer().into_iter().for_each(|producer| cx.state.stream.producers.rejected(&producer));
             return cx.refuse_by_log(origin, &error);

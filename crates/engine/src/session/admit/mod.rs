@@ -42,6 +42,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
                 )));
             }
             queue::check_dead_letter(admission, &body.settings)?;
+            queue::check_dead_letter_exchange(admission, &body.name, &body.settings)?;
             admission.change_topic(&body.name, Action::Create, ControllerRequest::CreateTopic(body.clone()))?
         }
         Request::DeleteTopic(proto::DeleteTopic { name }) => {
@@ -49,6 +50,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         }
         Request::AlterTopic(body) => {
             queue::check_dead_letter(admission, &body.set)?;
+            queue::check_dead_letter_exchange(admission, &body.name, &body.set)?;
             let proto::AlterTopic { name, set, if_version } = body.clone();
             admission.change_topic(
                 &body.name,

@@ -52,6 +52,7 @@ pub(super) const GROUP_METRICS: &[Metric] = &[
             ("max_attempts", |p| p.engine.work.deaths[1]),
             ("expired", |p| p.engine.work.deaths[2]),
             ("malformed", |p| p.engine.work.deaths[3]),
+            ("overflow", |p| p.engine.work.deaths[4]),
         ]),
     },
     counter("lockgate_work_dead_lettered_total", "Dead messages committed to a dead-letter topic.", |p| {

@@ -1,7 +1,7 @@
 //! Where each unsettled message of a work group stands on the leader.
 //!
-//! Messages are indexed once, in log order, and only a little ahead of their delivery. An indexed message is in exactly
-//! one of five sets. The sets are compressed bitmaps, so only a delay or a key costs memory per message.
+//! Messages are indexed once, in log order, and usually only a little ahead of their delivery. An indexed message is in
+//! exactly one of five sets. The sets are compressed bitmaps, so only a delay, a key or a size costs memory per message.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -10,6 +10,7 @@ use lockgate_wire::proto::MessageState;
 use roaring::RoaringTreemap;
 
 use super::isolation::Isolation;
+use super::ready::Ready;
 use crate::service::map::PagedMap;
 
 #[derive(Default)]
@@ -18,7 +19,7 @@ pub(super) struct Backlog {
     pub(super) start: u64,
     /// Messages from here on have not been indexed.
     pub(super) indexed: u64,
-    pub(super) ready: RoaringTreemap,
+    pub(super) ready: Ready,
     pub(super) delayed: RoaringTreemap,
     /// Waiting for an earlier message with the same key.
     pub(super) blocked: RoaringTreemap,
@@ -36,6 +37,8 @@ pub(super) struct Backlog {
     pub(super) fenced: RoaringTreemap,
     /// Delivered before, by this leader.
     pub(super) returned: RoaringTreemap,
+    /// Expired on arrival, and ready only while a worker can take them.
+    pub(super) offered: RoaringTreemap,
     pub(super) isolation: Isolation,
 }
 
@@ -143,7 +146,7 @@ impl Backlog {
         released.remove_range(..offsets.start);
         released.remove_range(offsets.end..);
         self.delayed -= &released;
-        self.ready |= released;
+        released.into_iter().for_each(|offset| self.ready.insert(offset));
     }
 
     /// Takes a message out of circulation, for a lease or a settle.
@@ -180,34 +183,34 @@ impl Backlog {
         }
     }
 
-    /// Requeues the messages of a lost member. Any of them may have crashed it, so none counts a failure.
-    pub(super) fn requeue_lost(&mut self, offsets: Vec<u64>) {
-        offsets.iter().for_each(|offset| self.isolation.lost_with_others(*offset));
-        self.requeue(offsets);
-    }
-
     /// A message is settled or dead.
     pub(super) fn remove(&mut self, offset: u64) {
         for set in self.sets().into_iter().filter(|set| !set.is_empty()) {
             set.remove(offset);
         }
+        self.ready.forget(offset);
         self.isolation.remove(offset);
         self.release_key(offset);
     }
 
     pub(super) fn remove_below(&mut self, end: u64) {
-        self.isolation.remove_below(end);
         (self.start, self.indexed) = (self.start.max(end), self.indexed.max(end));
+        self.remove_range(&(0..end));
+    }
+
+    pub(super) fn remove_range(&mut self, offsets: &Range<u64>) {
+        self.isolation.remove_range(offsets);
+        self.ready.forget_range(offsets);
         for set in self.sets() {
-            set.remove_range(..end);
+            set.remove_range(offsets.clone());
         }
-        while let Some((&offset, _)) = self.owners.range(..end).next() {
+        while let Some((&offset, _)) = self.owners.range(offsets.clone()).next() {
             self.release_key(offset);
         }
     }
 
     fn sets(&mut self) -> [&mut RoaringTreemap; 7] {
-        let Self { ready, delayed, blocked, taken, dead, fenced, returned, .. } = self;
-        [ready, delayed, blocked, taken, dead, fenced, returned]
+        let Self { delayed, blocked, taken, dead, fenced, returned, offered, .. } = self;
+        [delayed, blocked, taken, dead, fenced, returned, offered]
     }
 }

@@ -9,7 +9,7 @@ use crate::api::{Origin, Response};
 use crate::runtime::Outbox;
 use crate::service::Change;
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS};
-use crate::service::queue::state::{Failure, LoggedLease, WorkChange};
+use crate::service::queue::state::{Failure, LoggedLease, Presence, WorkChange};
 
 /// An upper bound on the encoded size of one decision.
 const DECISION_BYTES: usize = 64;
@@ -27,7 +27,11 @@ pub(super) enum Decision {
     Failed(Failure),
     StartAt,
     DropBelow,
-    Horizon,
+    /// The offsets up to this one are purged.
+    DroppedRange(u64),
+    /// Of this priority.
+    Horizon(u8),
+    Presence(Presence),
     Fencing,
     Lease(LoggedLease),
     /// The end of this member's reservation.
@@ -123,7 +127,10 @@ impl Changes {
                     Decision::Tick => {}
                     Decision::StartAt => change.start_at = offset,
                     Decision::DropBelow => change.drop_below = offset,
-                    Decision::Horizon => change.horizon = Some(offset),
+                    Decision::DroppedRange(end) => drop(change.dropped_ranges.insert(offset, end)),
+                    Decision::Horizon(0) => change.horizon = Some(offset),
+                    Decision::Horizon(priority) => drop(change.priority_horizons.insert(priority.into(), offset)),
+                    Decision::Presence(presence) => change.presence = Some(presence),
                 }
             }
             let Ok(index) = cx.propose(Change::Work(change)) else {

@@ -1,4 +1,4 @@
-//! Publishing dead messages to a group's dead-letter topic, at least once.
+//! Publishing dead messages to a group's dead-letter topic, at least once, or to its [exchange](super::exchange).
 //!
 //! A message stays dead, and retained, until the target has committed it. A lost response causes a duplicate.
 
@@ -9,11 +9,12 @@ use lockgate_catalog::TopicConfig;
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::MonoTime;
 use lockgate_wire::batch::{Record, RecordHeader};
-use lockgate_wire::queue::header;
+use lockgate_wire::queue::{header, parse_priority};
 
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::delivery::STEP_MESSAGES;
+use super::exchange::{Exchange, Unsent};
 use super::records::{Records, Stage};
 use super::republish::Batches;
 use crate::api::Outcome;
@@ -30,6 +31,7 @@ const RETRY_MS: u64 = 500;
 pub(super) struct DeadLetters {
     /// One publish per target partition, with its messages.
     in_flight: BTreeMap<Ticket, Vec<u64>>,
+    exchange: Exchange,
     retry_at: MonoTime,
     /// Why the last attempt failed.
     pub(super) error: Option<String>,
@@ -45,17 +47,26 @@ impl DeadLetters {
     /// Drops a dead message for lack of a dead-letter topic.
     pub(super) fn drop_message(&mut self, changes: &mut Changes, offset: u64, death: Death) {
         changes.push(Decision::Dropped, offset);
-        self.dropped.get_or_insert((0, offset, death)).0 += 1;
+        // The operator has asked for an overflow to be dropped.
+        if death != Death::Overflow {
+            self.dropped.get_or_insert((0, offset, death)).0 += 1;
+        }
     }
 
     /// Returns when the next log line is due.
     pub(super) fn log_dropped(&mut self, cx: &mut Leader<'_>, group: &str) -> Option<MonoTime> {
+        // Temporary queues are many, and routinely lose their messages.
+        self.dropped.take_if(|_| cx.topic.config.is_temporary());
         if let Some((count, offset, death)) = self.dropped.take_if(|_| self.next_drop_warning <= cx.now()) {
             self.next_drop_warning = cx.now().plus_ms(REPEAT_WARNING_MS);
             let (topic, partition, reason) = (&cx.topic.name, cx.id.partition, reason(death));
+            let remedy = match cx.topic.config.dead_letter_exchange {
+                Some(_) => "the dead-letter exchange routes them to no queue, or in a cycle",
+                None => "set dead_letter to keep them",
+            };
             let message = format!(
                 "work group {group} of topic {topic} dropped dead messages: {count}, the first at partition {partition} \
-                 offset {offset} ({reason}); set dead_letter to keep them"
+                 offset {offset} ({reason}); {remedy}"
             );
             cx.outbox.log_about(Level::Warn, About::default().of(cx.id), message);
         }
@@ -70,24 +81,30 @@ impl DeadLetters {
         (backlog, changes): (&mut Backlog, &mut Changes),
         records: &mut Records,
     ) -> Option<MonoTime> {
-        if backlog.dead.is_empty() || !self.in_flight.is_empty() || changes.is_congested() {
+        if backlog.dead.is_empty() || !self.in_flight.is_empty() || self.exchange.is_busy() || changes.is_congested() {
             return None;
         }
         if self.retry_at > cx.now() {
             return Some(self.retry_at);
         }
-        let view = cx.env.view.clone();
+        let (view, mut dropped) = (cx.env.view.clone(), Vec::new());
         match config.dead_letter.as_ref().map(|name| (name, view.topic_by_name(name))) {
             Some((_, Some(target))) => self.publish(cx, group, target, backlog, records),
             Some((name, None)) => self.failed(cx, group.1, format!("topic {name} does not exist; create it")),
             // The setting may be newer than this node's view.
             None if !cx.env.may_delete() => self.retry_at = cx.now().plus_ms(RETRY_MS),
+            None if config.dead_letter_exchange.is_none() => dropped.extend(backlog.dead.iter().take(STEP_MESSAGES)),
+            // So may a binding.
+            None if cx.env.routing_lease_end() <= cx.now() => self.retry_at = cx.now().plus_ms(RETRY_MS),
             None => {
-                for offset in backlog.dead.iter().take(STEP_MESSAGES).collect::<Vec<_>>() {
-                    backlog.withdraw(offset);
-                    self.drop_message(changes, offset, cx.state.work.of(group.0).failure(offset).death());
-                }
+                let Unsent { unroutable, error } = self.exchange.publish(cx, group, &backlog.dead, records);
+                error.into_iter().for_each(|why| self.failed(cx, group.1, why));
+                dropped = unroutable;
             }
+        }
+        for offset in dropped {
+            backlog.withdraw(offset);
+            self.drop_message(changes, offset, cx.state.work.of(group.0).failure(offset).death());
         }
         Some(self.retry_at).filter(|at| *at > cx.now())
     }
@@ -113,9 +130,10 @@ impl DeadLetters {
         self.in_flight = batches.send(cx);
     }
 
-    /// Returns the messages that the target has committed.
+    /// Returns the messages that all their targets have committed.
     pub(super) fn rpc_done(&mut self, cx: &mut Leader<'_>, group: &str, ticket: Ticket, outcome: &Outcome) -> Vec<u64> {
-        let Some(offsets) = self.in_flight.remove(&ticket) else { return Vec::new() };
+        let own = self.in_flight.remove(&ticket).or_else(|| self.exchange.rpc_done(ticket, outcome.is_ok()));
+        let Some(offsets) = own else { return Vec::new() };
         if let Err(error) = outcome {
             self.failed(cx, group, error.message.clone());
             return Vec::new();
@@ -146,10 +164,11 @@ fn reason(death: Death) -> &'static str {
         Death::MaxAttempts => "max_attempts",
         Death::Expired => "expired",
         Death::Malformed => "malformed",
+        Death::Overflow => "overflow",
     }
 }
 
-fn dead_letter(mut record: Record, cx: &Leader<'_>, (id, group): (u64, &str), offset: u64) -> Record {
+pub(super) fn dead_letter(mut record: Record, cx: &Leader<'_>, (id, group): (u64, &str), offset: u64) -> Record {
     let ledger = cx.state.work.of(id);
     let failure = ledger.failure(offset);
     let error = ledger.errors.get(&offset).map(|text| (header::DEAD_ERROR, text.to_string()));
@@ -162,6 +181,10 @@ fn dead_letter(mut record: Record, cx: &Leader<'_>, (id, group): (u64, &str), of
         (header::DEAD_ATTEMPTS, failure.count.to_string()),
     ];
     record.headers.retain(|one| !header::is_reserved(&one.name));
+    // A target with priorities would reject the letter for ever.
+    record
+        .headers
+        .retain(|one| one.name != header::PRIORITY.as_bytes() || parse_priority(one.value.as_deref()).is_ok());
     let header = |(name, value): (&'static str, String)| RecordHeader {
         name: Bytes::from_static(name.as_bytes()),
         value: Some(value.into()),

@@ -1,4 +1,4 @@
-//! One round of a work group: messages are indexed in log order, and ready ones are leased, lowest offset first.
+//! One round of a work group: messages are indexed in log order, and ready ones are leased by priority and offset.
 
 use std::sync::Arc;
 
@@ -13,8 +13,11 @@ use super::dispatcher::{Dispatcher, Head};
 use super::expansion::expansions_before;
 use super::grant::Grant;
 use super::member::Link;
-use super::message::{builder_for, held_until, is_for_another, key_hash, record_bytes, schedule};
+use super::message::{
+    builder_for, held_until, is_for_another, is_rejected, key_hash, limited_bytes, priority, record_bytes, schedule,
+};
 use super::records::{Batch, Records, Stage};
+use super::report::gauges;
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Death, Ledger};
 
@@ -27,8 +30,23 @@ const STEP_BYTES: usize = 4 << 20;
 const FRAMING_BYTES: u32 = 4 << 10;
 /// Ready messages at which indexing pauses. Up to this backlog, the count of delayed messages is exact.
 const READY_AHEAD: usize = 10_000;
+/// The same for a group that [indexes its whole backlog](Dispatcher::indexes_all). Each message costs up to 4 bytes, or
+/// about 20 with `max_ready_bytes`.
+pub(super) const MAX_INDEXED: u64 = 20_000_000;
+/// Up to this age, a message that has expired on its way into the log still goes to a worker that can take it at once.
+const ARRIVAL_MS: i64 = 1_000;
 /// Delayed messages at which indexing pauses, at about 20 bytes each.
 const MAX_DELAYED: usize = 50_000_000;
+
+/// The member that gets a delivery, and its limits.
+struct Recipient {
+    member: u64,
+    link: Link,
+    attachment: u64,
+    max_messages: usize,
+    prefetch_bytes: u64,
+    lease_ms: u64,
+}
 
 pub(super) struct Round<'a, 'b> {
     group: &'a mut Dispatcher,
@@ -72,13 +90,20 @@ impl<'a, 'b> Round<'a, 'b> {
 
     /// Returns whether it stopped at the bound of a round.
     pub(super) fn run(mut self) -> bool {
+        // New messages may be the most urgent, so they are indexed first, and deliveries cannot use up their budget.
+        let mut is_behind = false;
+        if self.group.indexes_all() {
+            self.index();
+            is_behind = self.is_spent();
+            (self.examined, self.decoded_before) = (0, self.records.decoded_bytes);
+        }
         loop {
             let before = self.examined;
             // Deliveries come first, so that a long run of delayed messages does not hold up a redelivery.
             while self.deliver().is_some() {}
             self.index();
             if self.is_spent() || self.examined == before {
-                return self.is_spent();
+                return is_behind || self.is_spent();
             }
         }
     }
@@ -110,7 +135,8 @@ impl<'a, 'b> Round<'a, 'b> {
             let offset = self.ledger.next_unsettled(group.backlog.indexed);
             group.backlog.indexed = offset;
             // What is indexed should still be in the cache when it is delivered.
-            let ahead = (cache / 4 / group.message_bytes.max(1)).clamp(1, READY_AHEAD) as u64;
+            let cached = (cache / 4 / group.message_bytes.max(1)).clamp(1, READY_AHEAD) as u64;
+            let ahead = if group.indexes_all() { MAX_INDEXED } else { cached };
             let is_full = ready >= ahead || blocked >= group.config.lookahead || group.backlog.timers() >= MAX_DELAYED;
             if offset >= end || is_full {
                 return;
@@ -138,6 +164,9 @@ impl<'a, 'b> Round<'a, 'b> {
         if group.backlog.dead.contains(offset) || (is_taken && self.ledger.failure(offset).is_dead()) {
             return Placed::Elsewhere;
         }
+        if let Some(record) = record.filter(|_| group.indexes_all()) {
+            group.backlog.ready.describe(offset, priority(record, &group.config), limited_bytes(record, &group.config));
+        }
         let key = record.filter(|_| group.config.ordering == Ordering::Key).and_then(key_hash);
         // Its lease is inherited, or it was indexed before the settings changed.
         if is_taken {
@@ -159,6 +188,10 @@ impl<'a, 'b> Round<'a, 'b> {
         if is_for_another(record, &group.name) {
             group.backlog.take(offset);
             group.changes.push(Decision::Skipped, offset);
+            return Placed::Elsewhere;
+        }
+        if is_rejected(record, &group.config) {
+            group.kill(self.cx, offset, Death::Overflow);
             return Placed::Elsewhere;
         }
         group.message_bytes = (group.message_bytes * 7 + record_bytes(record) + size_of::<Record>()) / 8;
@@ -185,15 +218,17 @@ impl<'a, 'b> Round<'a, 'b> {
         let schedule = schedule(record, arrival, (&self.group.config, is_queue), held_until(self.cx));
         let failure = self.ledger.failure(offset);
         let (due, is_exhausted) = (schedule.not_before.max(failure.retry_at), self.group.is_exhausted(failure));
+        let is_expired = schedule.expires <= self.cx.time
+            && !(schedule.expires >= append_time && due <= self.cx.time && self.offer(offset, append_time));
         if offset < self.group.reservations.withheld_below() {
             let grace_ms = self.cx.env.node.limits.silence_grace_ms();
             self.group.backlog.delay(offset, self.cx.time.saturating_add_unsigned(grace_ms));
-        } else if (is_exhausted || schedule.expires <= self.cx.time) && !self.cx.env.may_delete() {
+        } else if (is_exhausted || is_expired) && !self.cx.env.may_delete() {
             // A stale view may have fewer attempts or a shorter time to live.
             self.group.backlog.delay(offset, self.cx.time.saturating_add(EXPIRY_RECHECK_MS));
         } else if is_exhausted {
             self.group.kill(self.cx, offset, Death::MaxAttempts);
-        } else if schedule.expires <= self.cx.time {
+        } else if is_expired {
             self.group.kill(self.cx, offset, Death::Expired);
         } else if due > self.cx.time {
             self.group.backlog.delay(offset, due.min(schedule.expires));
@@ -203,12 +238,28 @@ impl<'a, 'b> Round<'a, 'b> {
         None
     }
 
+    /// Whether an expired message stays ready, because it has just arrived and a worker can take it. Otherwise a time
+    /// to live below the commit latency would lose every message.
+    fn offer(&mut self, offset: u64, append_time: i64) -> bool {
+        let backlog = &self.group.backlog;
+        // A message is not ready yet while it is being indexed.
+        let has_waited = backlog.ready.contains(offset) && !backlog.offered.contains(offset);
+        let is_offered = self.cx.time.saturating_sub(append_time) < ARRIVAL_MS
+            && !has_waited
+            && !backlog.returned.contains(offset)
+            && self.group.has_taker();
+        if is_offered {
+            self.group.backlog.offered.insert(offset);
+        }
+        is_offered
+    }
+
     fn plan_isolation(&mut self) {
         let Dispatcher { backlog, members, config, is_paused, .. } = &mut *self.group;
         self.draining = None;
         if !backlog.isolation.messages.is_empty()
             && !*is_paused
-            && backlog.ready.min().is_some_and(|first| backlog.isolation.messages.contains(first))
+            && backlog.ready.first().is_some_and(|first| backlog.isolation.messages.contains(first))
             && let Some(member) = members.least_busy()
         {
             backlog.isolation.start(self.cx.now());
@@ -220,8 +271,8 @@ impl<'a, 'b> Round<'a, 'b> {
     fn first_ready(&self) -> Option<u64> {
         let backlog = &self.group.backlog;
         match self.draining {
-            Some(_) => backlog.ready.iter().find(|offset| !backlog.isolation.messages.contains(*offset)),
-            None => backlog.ready.min(),
+            Some(_) => backlog.ready.first_except(&backlog.isolation.messages),
+            None => backlog.ready.first(),
         }
     }
 
@@ -247,13 +298,16 @@ impl<'a, 'b> Round<'a, 'b> {
         }
     }
 
-    /// The member that may have this message, with the messages and bytes that it gets at most.
-    fn recipient(&self, offset: u64) -> Option<(u64, (Link, u64), usize, u64)> {
+    /// The member that may have this message.
+    fn recipient(&self, offset: u64) -> Option<Recipient> {
         let group = &*self.group;
         let numbers = if self.is_durable { group.fencing.available() } else { usize::MAX };
-        let keeps_order =
-            group.reservations.is_pausing() || (group.config.exclusive && group.reservations.withheld_below() > 0);
-        if group.is_paused || self.is_suspended || keeps_order || numbers == 0 || offset >= group.horizon.limit {
+        let keeps_order = group.reservations.is_pausing()
+            || (group.config.exclusive && group.reservations.withheld_below() > 0)
+            || group.returns.is_pending(&group.changes)
+            || group.is_ranking(self.cx);
+        let is_beyond = !group.horizon.allows(group.backlog.ready.priority(offset), offset);
+        if group.is_paused || self.is_suspended || keeps_order || numbers == 0 || is_beyond {
             return None;
         }
         let alone = group.backlog.isolation.messages.contains(offset);
@@ -264,7 +318,14 @@ impl<'a, 'b> Round<'a, 'b> {
         }
         let (messages, bytes) = member.capacity();
         let share = if alone { 1 } else { (group.backlog.ready.len() as usize).div_ceil(candidates) };
-        Some((id, (member.link, member.attachment), messages.min(share).min(numbers), bytes))
+        Some(Recipient {
+            member: id,
+            link: member.link,
+            attachment: member.attachment,
+            max_messages: messages.min(share).min(numbers),
+            prefetch_bytes: bytes,
+            lease_ms: member.lease_ms().unwrap_or(group.config.lease_ms),
+        })
     }
 
     /// The size above which this message is delivered compressed. One that fits every client's frame only as it was
@@ -286,7 +347,7 @@ impl<'a, 'b> Round<'a, 'b> {
             return None;
         }
         let (first, batch) = self.head()?;
-        let (member, (link, attachment), max_messages, prefetch_bytes) = self.recipient(first)?;
+        let Recipient { member, link, attachment, max_messages, prefetch_bytes, lease_ms } = self.recipient(first)?;
         let (expansions, fence) = expansions_before(self.cx, first);
         let max_bytes = match link {
             Link::Waiting { max_bytes, .. } => max_bytes,
@@ -294,7 +355,7 @@ impl<'a, 'b> Round<'a, 'b> {
         };
         let (append_time, alone) = (batch.append_time, self.group.backlog.isolation.messages.contains(first));
         let mut builder = builder_for(batch.record(first)?, self.max_uncompressed_bytes(&batch, first)?);
-        let (first_tag, lease_ms) = (*self.next_tag, self.group.config.lease_ms);
+        let first_tag = *self.next_tag;
         let mut leases =
             proto::Leases { first_tag, lease_ms: lease_ms as u32, is_isolated: alone, ..proto::Leases::default() };
         let (mut granted, mut bytes, mut next) = (Vec::new(), 0, Some((first, batch)));
@@ -302,7 +363,11 @@ impl<'a, 'b> Round<'a, 'b> {
             && let Some(record) = batch.record(offset)
         {
             let (size, group) = (record_bytes(record), &mut *self.group);
-            let fits = offset < group.horizon.limit.min(fence)
+            let priority = group.backlog.ready.priority(offset);
+            // The fencing numbers of a delivery share their count of expansions. A lower priority may be older.
+            let fits = group.horizon.allows(priority, offset)
+                && offset < fence
+                && (offset >= first || expansions_before(self.cx, offset).0 == expansions)
                 && bytes + size <= max_bytes
                 && !group.backlog.isolation.messages.contains(offset);
             if !(granted.is_empty() || fits) || builder.push(record).is_err() {
@@ -311,11 +376,9 @@ impl<'a, 'b> Round<'a, 'b> {
             let failures = self.ledger.failure(offset).count;
             leases.offsets.push(offset);
             leases.attempts.push(failures.saturating_add(1));
-            leases
-                .redelivered
-                .push(offset < group.horizon.inherited || failures > 0 || group.backlog.returned.contains(offset));
+            let is_inherited = group.horizon.delivering(priority, offset);
+            leases.redelivered.push(is_inherited || failures > 0 || group.backlog.returned.contains(offset));
             group.backlog.take(offset);
-            group.horizon.delivering(offset);
             granted.push((offset, size as u32));
             (bytes, self.examined) = (bytes + size, self.examined + 1);
             next = if granted.len() < max_messages && (bytes as u64) < prefetch_bytes { self.head() } else { None };
@@ -340,7 +403,8 @@ impl<'a, 'b> Round<'a, 'b> {
                 leases.announce = leases.offsets.iter().map(|offset| self.ledger.failure(*offset).was_lost).collect();
             }
         }
-        self.dispatch(Grant { member, link, attachment, leases, batch: builder.build(None), append_time });
+        let ready = if matches!(link, Link::Waiting { .. }) { gauges(self.group, self.cx.state).ready } else { 0 };
+        self.dispatch(Grant { member, link, attachment, leases, batch: builder.build(None), append_time, ready });
         Some(())
     }
 

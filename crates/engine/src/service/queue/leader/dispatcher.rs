@@ -15,8 +15,10 @@ use lockgate_wire::{Error, LogIndex, MonoTime};
 use super::TAG_COUNTER_BITS;
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
+use super::consumers::Consumers;
 use super::dead_letters::DeadLetters;
 use super::delivery::{Round, STEP_MESSAGES};
+use super::drop_head::drop_head;
 use super::expansion::Expansion;
 use super::fencing::Fencing;
 use super::horizon::Horizon;
@@ -24,11 +26,13 @@ use super::lease_log::{LeaseLog, TRANSFER_POLL_MS, log_ended};
 use super::member::{Kind, Link};
 use super::members::{Members, Overdue};
 use super::message::backoff_ms;
+use super::purge::purge;
 use super::records::Records;
 use super::redrive::Redrives;
 use super::report::{self, Arrivals};
 use super::reservations::Reservations;
-use crate::api::{Origin, Outcome, Settle, WorkRequest, WorkSubscription};
+use super::returns::Returns;
+use crate::api::{Discard, Origin, Outcome, Settle, WorkRequest, WorkSubscription};
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::Leader;
 use crate::service::queue::capacity::{self, Usage};
@@ -36,6 +40,8 @@ use crate::service::queue::state::{Death, Failure, RESTORED_FENCING_STEP, WorkCh
 
 /// How much longer a Lease request waits while messages are being read from disk.
 const READ_GRACE_MS: u64 = 2_000;
+/// How long a new leader's deliveries wait for the index of a queue with priorities. It is within [`READ_GRACE_MS`].
+const RANKING_MS: u64 = 1_500;
 
 /// A ready message, with the partition times at which it became due and expires.
 #[derive(Clone, Copy)]
@@ -50,12 +56,14 @@ pub(super) struct Dispatcher {
     pub(super) name: String,
     /// The ledger's count of dead letters at the last sample.
     pub(super) sampled_dead_letters: u64,
-    /// The messages that have failed permanently since the last sample. An expiry is no failure.
+    /// The messages that have failed permanently since the last sample. An expiry or an overflow is no failure.
     pub(super) failed: u64,
     pub(super) config: TopicConfig,
     pub(super) is_paused: bool,
     pub(super) backlog: Backlog,
     pub(super) members: Members,
+    pub(super) consumers: Consumers,
+    pub(super) returns: Returns,
     pub(super) changes: Changes,
     pub(super) horizon: Horizon,
     pub(super) expansion: Expansion,
@@ -70,6 +78,9 @@ pub(super) struct Dispatcher {
     pub(super) head: Option<Head>,
     /// A moving average of the indexed messages' sizes.
     pub(super) message_bytes: usize,
+    /// Since when its ready messages have exceeded their limits.
+    pub(super) over_limit_since: Option<MonoTime>,
+    started: MonoTime,
 }
 
 impl Dispatcher {
@@ -93,12 +104,16 @@ impl Dispatcher {
             is_paused: group.is_paused,
             backlog,
             members,
+            consumers: Consumers::inherit(cx.env, ledger.presence),
+            returns: Returns::default(),
             changes: Changes::default(),
-            horizon: Horizon::new(ledger.progress.horizon, cx.stable_end(), cx.now()),
+            horizon: Horizon::new(cx, ledger),
             expansion: Expansion::default(),
             dead_letters: DeadLetters::default(),
             head: None,
             message_bytes: 0,
+            over_limit_since: None,
+            started: cx.now(),
         };
         this.backlog.dead.extend(ledger.failures.iter().filter(|(_, one)| one.is_dead()).map(|(offset, _)| *offset));
         let start = cx.log.start().0;
@@ -113,7 +128,9 @@ impl Dispatcher {
 
     pub(super) fn configure(&mut self, topic: &TopicView, group: &WorkGroup) {
         let config = group.config(topic);
-        let indexed = |config: &TopicConfig| (config.ordering, config.message_ttl_ms, config.max_bytes.is_some());
+        let indexed = |config: &TopicConfig| {
+            (config.ordering, config.message_ttl_ms, config.max_bytes.is_some(), config.max_ready_bytes.is_some())
+        };
         if indexed(&config) != indexed(&self.config) {
             self.backlog.reindex();
             (self.usage, self.expansion) = Default::default();
@@ -123,6 +140,50 @@ impl Dispatcher {
 
     pub(super) fn is_ordered(&self) -> bool {
         self.config.ordering == Ordering::Key || self.config.exclusive
+    }
+
+    /// Priorities and limits on ready messages concern the whole backlog, not only its head.
+    pub(super) fn indexes_all(&self) -> bool {
+        self.config.max_priority > 0 || self.config.limits_ready()
+    }
+
+    /// Whether deliveries wait because a new leader has not seen every message's priority.
+    pub(super) fn is_ranking(&self, cx: &Leader<'_>) -> bool {
+        self.config.max_priority > 0
+            && cx.now() < self.started.plus_ms(RANKING_MS)
+            && cx.state.work.of(self.id).next_unsettled(self.backlog.indexed) < cx.stable_end()
+    }
+
+    /// Whether some member's prefetch allows a delivery.
+    pub(super) fn has_taker(&self) -> bool {
+        !self.is_paused && self.members.spare(self.config.exclusive).any(|messages| messages > 0)
+    }
+
+    pub(super) fn review_consumers(&mut self, now: MonoTime) -> Option<MonoTime> {
+        self.consumers.review(now, &self.config, &self.members, &mut self.changes)
+    }
+
+    /// Takes back messages that a member has returned or left behind.
+    pub(super) fn requeue(&mut self, offsets: impl IntoIterator<Item = u64>) {
+        if self.config.count_requeues { self.returns.add(offsets) } else { self.backlog.requeue(offsets) }
+    }
+
+    /// Takes back the messages of a lost member.
+    fn requeue_lost(&mut self, offsets: Vec<u64>) {
+        if self.config.isolate_suspects {
+            offsets.iter().for_each(|offset| self.backlog.isolation.lost_with_others(*offset));
+        }
+        self.requeue(offsets);
+    }
+
+    fn count_returns(&mut self, cx: &mut Leader<'_>) {
+        for offset in self.returns.take() {
+            // Otherwise it was discarded meanwhile.
+            if self.backlog.taken.contains(offset) {
+                self.fail(cx, offset, Some(0), false);
+                self.returns.counted(&self.changes);
+            }
+        }
     }
 
     /// An error has changed nothing.
@@ -152,13 +213,13 @@ impl Dispatcher {
                 self.heard_from(cx, member, state);
                 self.extend(cx, origin, (member, tags), lease_ms);
             }
-            WorkRequest::Describe(keys) => cx.outbox.respond(origin, report::describe(self, cx, keys)),
+            WorkRequest::Describe(request) => cx.outbox.respond(origin, report::describe(self, cx, request.keys)),
             WorkRequest::List { from, limit } => cx.outbox.respond(origin, report::list(self, cx, from, limit)),
             WorkRequest::Redrive { source, offsets } => {
                 cx.check_space()?;
                 self.redrives.start(cx.outbox, origin, source, offsets)?;
             }
-            WorkRequest::Discard(offsets) => self.discard(cx, origin, offsets)?,
+            WorkRequest::Discard(messages) => self.discard(cx, origin, messages)?,
         }
         Ok(())
     }
@@ -173,8 +234,12 @@ impl Dispatcher {
         let link = Link::Subscribed { subscription: (origin.session(), requested.subscription), slot_is_free: true };
         let WorkSubscription { member, prefetch, prefetch_bytes, announces_starts, is_throttled, .. } = requested;
         self.members.check_sequence(member, requested.sequence)?;
-        let kind = Kind::Subscriber { announces_starts, is_throttled };
+        self.consumers.check(&self.members, &requested)?;
+        let WorkSubscription { is_cancelled, lease_ms, .. } = requested;
+        let kind = Kind::Subscriber { announces_starts, is_throttled, is_cancelled, lease_ms };
         self.members.attach(cx.outbox, member, (link, kind), (prefetch as usize, prefetch_bytes))?;
+        self.consumers.subscribed(&requested);
+        self.review_consumers(cx.now());
         if cx.env.has_features(LASTING_FAULTS) {
             self.members.raise_sequence(member, requested.sequence);
         }
@@ -199,7 +264,7 @@ impl Dispatcher {
 
     fn settle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: Settle) -> Result<(), Error> {
         let Settle { member, action, tags, delay_ms, error, is_unstarted } = request;
-        if action != SettleAction::Requeue {
+        if action != SettleAction::Requeue || self.config.count_requeues {
             cx.check_space()?;
         }
         log_ended(&mut self.members, &mut self.changes);
@@ -223,11 +288,12 @@ impl Dispatcher {
             match action {
                 SettleAction::Ack => self.changes.push(Decision::Acked, offset),
                 SettleAction::Requeue if is_unstarted => self.backlog.put_back([offset]),
-                SettleAction::Requeue => self.backlog.requeue([offset]),
+                SettleAction::Requeue => self.requeue([offset]),
                 SettleAction::Retry => self.fail(cx, offset, delay_ms, false),
                 SettleAction::Fail => self.kill(cx, offset, Death::Rejected),
             }
         }
+        self.count_returns(cx);
         self.changes.respond_when_committed(cx.outbox, origin, proto::SettleOk { stale_tags });
         Ok(())
     }
@@ -282,10 +348,10 @@ impl Dispatcher {
 
     pub(super) fn kill(&mut self, cx: &mut Leader<'_>, offset: u64, death: Death) {
         cx.outbox.metrics.work.deaths[death as usize - 1] += 1;
-        self.failed += u64::from(death != Death::Expired);
+        self.failed += u64::from(!matches!(death, Death::Expired | Death::Overflow));
         self.backlog.take(offset);
         // A stale view may lack the dead-letter topic.
-        if self.config.dead_letter.is_none() && cx.env.may_delete() {
+        if self.config.dead_letter.is_none() && self.config.dead_letter_exchange.is_none() && cx.env.may_delete() {
             return self.dead_letters.drop_message(&mut self.changes, offset, death);
         }
         let failure = cx.state.work.of(self.id).failure(offset);
@@ -294,14 +360,16 @@ impl Dispatcher {
         self.changes.push(Decision::Failed(Failure { count, death: death as i32, ..Failure::default() }), offset);
     }
 
-    fn discard(&mut self, cx: &mut Leader<'_>, origin: Origin, offsets: Option<BTreeSet<u64>>) -> Result<(), Error> {
+    fn discard(&mut self, cx: &mut Leader<'_>, origin: Origin, messages: Discard) -> Result<(), Error> {
         cx.check_space()?;
         let (ledger, start, end) = (cx.state.work.of(self.id), self.backlog.start, cx.stable_end());
-        let discarded = if let Some(offsets) = offsets {
-            self.drop_messages(cx, offsets)
-        } else {
-            self.drop_below(end);
-            ledger.unsettled(start, end)
+        let discarded = match messages {
+            Discard::Offsets(offsets) => self.drop_messages(cx, offsets),
+            Discard::Ready => purge(ledger, end, &mut self.backlog, &mut self.changes),
+            Discard::All => {
+                self.drop_below(end);
+                ledger.unsettled(start, end)
+            }
         };
         self.changes.respond_when_committed(cx.outbox, origin, proto::DiscardOk { discarded });
         Ok(())
@@ -360,8 +428,12 @@ impl Dispatcher {
             self.backlog.remove(offset);
             self.usage.remove(offset);
         }
+        for offsets in change.dropped_ranges.iter().map(|(start, end)| *start..*end) {
+            self.backlog.remove_range(&offsets);
+            self.usage.remove_range(&offsets);
+        }
         self.fencing.applied(change.fencing);
-        change.horizon.into_iter().for_each(|horizon| self.horizon.applied(horizon));
+        self.horizon.applied(change);
         cx.outbox.metrics.work.dead_lettered += change.dead_lettered.len() as u64;
         self.changes.applied(cx.outbox, index);
         self.lease_log.release(cx, &self.changes, &mut self.members, &mut self.backlog);
@@ -388,10 +460,10 @@ impl Dispatcher {
                     self.backlog.isolation.lost_alone(offset);
                     self.fail(cx, offset, Some(0), was_lost);
                 }
-                Some(Overdue::Suspects(offsets)) => self.backlog.requeue_lost(offsets),
+                Some(Overdue::Suspects(offsets)) => self.requeue_lost(offsets),
                 Some(Overdue::Batch(offsets)) => {
                     cx.outbox.metrics.work.expired_leases += offsets.len() as u64;
-                    self.backlog.requeue_lost(offsets);
+                    self.requeue_lost(offsets);
                 }
                 Some(Overdue::Unclaimed(offsets)) => self.backlog.requeue(offsets),
             }
@@ -406,6 +478,7 @@ impl Dispatcher {
             self.members.end_reservations();
         }
         self.expire(cx);
+        self.count_returns(cx);
         if self.config.exclusive {
             self.members.replace_stopped();
             self.members.review_active(cx.env);
@@ -414,23 +487,31 @@ impl Dispatcher {
         self.members.departed.drain(..).for_each(|member| self.reservations.close(&mut self.changes, member));
         let reservations = self.reservations.run(cx.now(), &mut self.changes, &mut self.backlog);
         let has_more = Round::new(self, cx, records, next_tag).run();
-        let indexed = (self.members.len() > 0).then_some(self.backlog.indexed);
-        let horizon = self.horizon.run(&mut self.changes, indexed, cx.now());
-        if indexed.is_some() && cx.env.has_features(DURABLE_LEASES) {
+        let overflow = drop_head(self, cx);
+        let (has_members, is_ranking) = (self.members.len() > 0, self.is_ranking(cx));
+        let next = self.next_position().filter(|_| !is_ranking);
+        let horizon = self.horizon.run(&mut self.changes, has_members, next, cx.now());
+        if has_members && cx.env.has_features(DURABLE_LEASES) {
             self.fencing.reserve(&mut self.changes);
         }
         let is_suspended = !self.backlog.ready.is_empty() && (cx.is_transferring() || cx.check_space().is_err());
         let is_loading = has_more
             || is_suspended
-            || self.horizon.is_moving
+            || is_ranking
+            || self.returns.is_pending(&self.changes)
+            || self.horizon.is_moving()
             || self.reservations.is_pausing()
             || self.fencing.is_reserving()
             || records.is_reading(self.id);
         let expiry = self.head().map(|head| head.expires).filter(|expires| *expires > cx.time && *expires < i64::MAX);
+        let consumers = self.review_consumers(cx.now());
         let group = (self.id, self.name.as_str());
         let deadlines = [
-            (is_suspended && indexed.is_some()).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
+            (is_suspended && has_members).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
             has_more.then(|| cx.now()),
+            is_ranking.then(|| self.started.plus_ms(RANKING_MS)),
+            overflow,
+            consumers,
             horizon,
             reservations,
             self.members.deadline(),
@@ -488,6 +569,16 @@ impl Dispatcher {
     }
 
     pub(super) fn head(&self) -> Option<Head> {
-        self.head.filter(|head| self.backlog.ready.min() == Some(head.offset))
+        self.head.filter(|head| self.backlog.ready.first() == Some(head.offset))
+    }
+
+    /// The priority and the offset that the horizon has to stay ahead of.
+    fn next_position(&self) -> Option<(u8, u64)> {
+        let Backlog { ready, indexed, .. } = &self.backlog;
+        if self.indexes_all() {
+            ready.first().map(|offset| (ready.priority(offset), offset))
+        } else {
+            Some((0, *indexed))
+        }
     }
 }

@@ -136,7 +136,7 @@ pub(super) fn unsettled_keys(
     offsets: Range<u64>,
     is_exclusive: bool,
 ) -> Option<proto::UnsettledKeys> {
-    let is_busy = [&backlog.ready, &backlog.taken].iter().any(|set| set.min().is_some_and(|first| first < offsets.end));
+    let is_busy = [backlog.ready.oldest(), backlog.taken.min()].into_iter().flatten().any(|first| first < offsets.end);
     if offsets.is_empty() || backlog.indexed < offsets.end || (is_exclusive && is_busy) {
         return None;
     }

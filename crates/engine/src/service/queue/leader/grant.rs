@@ -19,6 +19,8 @@ pub(super) struct Grant {
     pub(super) leases: proto::Leases,
     pub(super) batch: Bytes,
     pub(super) append_time: i64,
+    /// For a Lease request, the ready messages that remain.
+    pub(super) ready: u64,
 }
 
 impl Grant {
@@ -28,7 +30,7 @@ impl Grant {
 
     pub(super) fn send(self, cx: &mut Leader<'_>, members: &Members) {
         let contact = members.contact(self.member);
-        let (next_offset, Self { link, mut leases, batch, append_time, .. }) = (self.tags().end, self);
+        let (next_offset, Self { link, mut leases, batch, append_time, ready, .. }) = (self.tags().end, self);
         let metrics = &mut cx.outbox.metrics;
         metrics.work.deliveries += leases.offsets.len() as u64;
         metrics.work.redeliveries += leases.redelivered.iter().filter(|is| **is).count() as u64;
@@ -60,7 +62,7 @@ impl Grant {
                     .push_back(Reply::Deliver { session, delivery: Delivery { body, payload: vec![batch] } });
             }
             Link::Waiting { origin, .. } => {
-                cx.outbox.respond(origin, Response::Lease(proto::LeaseOk { leases: Some(leases) }, vec![batch]))
+                cx.outbox.respond(origin, Response::Lease(proto::LeaseOk { leases: Some(leases), ready }, vec![batch]))
             }
             Link::None | Link::Dormant(_) => cx.outbox.bug("a member without a link was given a delivery"),
         }

@@ -6,6 +6,7 @@
 //! for a message that crashes its worker late.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use lockgate_wire::MonoTime;
 use roaring::RoaringTreemap;
@@ -63,8 +64,8 @@ impl Isolation {
         }
     }
 
-    pub(super) fn remove_below(&mut self, end: u64) {
-        self.losses = self.losses.split_off(&end);
-        self.messages.remove_range(..end);
+    pub(super) fn remove_range(&mut self, offsets: &Range<u64>) {
+        self.losses.extract_if(offsets.clone(), |_, _| true).for_each(drop);
+        self.messages.remove_range(offsets.clone());
     }
 }

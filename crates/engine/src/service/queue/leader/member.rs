@@ -31,6 +31,10 @@ pub(super) enum Kind {
         /// It extends a suspect message's lease before it starts on the message.
         announces_starts: bool,
         is_throttled: bool,
+        /// It only holds its leases until it has settled them.
+        is_cancelled: bool,
+        /// 0: the group's.
+        lease_ms: u32,
     },
     Puller(Pull),
 }
@@ -48,6 +52,8 @@ pub(super) struct Member {
     pub(super) is_reserved: bool,
     /// The broker has closed its subscription with an error, so its absence does not indicate a crash.
     pub(super) is_closed_by_error: bool,
+    /// It is included in the count of consumers.
+    pub(super) is_counted: bool,
     pub(super) kind: Kind,
     /// Identifies its last subscription or request.
     pub(super) attachment: u64,
@@ -75,6 +81,28 @@ impl Member {
     /// The messages and bytes that its prefetch still allows.
     pub(super) fn capacity(&self) -> (usize, u64) {
         (self.prefetch.saturating_sub(self.leases.len()), self.prefetch_bytes.saturating_sub(self.leased_bytes))
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        matches!(self.kind, Kind::Subscriber { is_cancelled: true, .. })
+    }
+
+    /// Whether it is subscribed, or may return after a broken connection.
+    pub(super) fn is_consumer(&self) -> bool {
+        matches!(self.link, Link::Subscribed { .. } | Link::Dormant(_)) && !self.is_cancelled()
+    }
+
+    /// The messages that it can take now, or once its session has taken the last delivery.
+    pub(super) fn spare(&self) -> usize {
+        match (self.link, self.capacity()) {
+            (Link::Subscribed { .. } | Link::Waiting { .. }, (messages, 1..)) if !self.is_reserved => messages,
+            _ => 0,
+        }
+    }
+
+    /// The length of its leases, if it has chosen one.
+    pub(super) fn lease_ms(&self) -> Option<u64> {
+        if let Kind::Subscriber { lease_ms: ms @ 1.., .. } = self.kind { Some(ms.into()) } else { None }
     }
 
     pub(super) fn can_receive(&self) -> bool {

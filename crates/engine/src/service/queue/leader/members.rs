@@ -44,6 +44,7 @@ pub(super) struct Members {
     /// The members that can take a delivery, longest wait first.
     turns: BTreeMap<u64, u64>,
     counter: u64,
+    consumers: usize,
     /// Deadline, tag and member of every lease.
     expiries: BTreeSet<(MonoTime, u64, u64)>,
     dormant: BTreeSet<(MonoTime, u64)>,
@@ -65,6 +66,23 @@ impl Members {
 
     pub(super) fn leases(&self) -> usize {
         self.expiries.len()
+    }
+
+    pub(super) fn consumers(&self) -> usize {
+        self.consumers
+    }
+
+    pub(super) fn is_consumer(&self, id: u64) -> bool {
+        self.by_id.get(&id).is_some_and(Member::is_consumer)
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// The messages that each member can take. An exclusive group's standbys take none.
+    pub(super) fn spare(&self, is_exclusive: bool) -> impl Iterator<Item = usize> {
+        self.by_age.values().take(if is_exclusive { 1 } else { MAX_MEMBERS }).map(|id| self.by_id[id].spare())
     }
 
     /// The messages and bytes that a member holds.
@@ -228,6 +246,9 @@ impl Members {
         let Some(member) = self.by_id.get_mut(&id) else { return };
         member.is_isolated &= !member.leases.is_empty();
         member.is_reserved &= member.is_isolated;
+        let is_consumer = member.is_consumer();
+        self.consumers += usize::from(is_consumer);
+        self.consumers -= usize::from(std::mem::replace(&mut member.is_counted, is_consumer));
         match (member.can_receive(), member.turn) {
             (true, None) => {
                 self.counter += 1;
@@ -247,9 +268,9 @@ impl Members {
         }
     }
 
-    /// Moves a member that holds nothing behind all others, so that a standby of an exclusive group takes over.
+    /// Moves an idle or cancelled member behind all others, so that a standby of an exclusive group takes over.
     fn demote(&mut self, id: u64) {
-        if let Some(member) = self.by_id.get_mut(&id).filter(|member| member.leases.is_empty()) {
+        if let Some(member) = self.by_id.get_mut(&id).filter(|one| one.leases.is_empty() || one.is_cancelled()) {
             self.counter += 1;
             self.by_age.remove(&std::mem::replace(&mut member.joined, self.counter));
             self.by_age.insert(self.counter, id);
@@ -259,8 +280,9 @@ impl Members {
     /// An exclusive group's active member is replaced if it wants no messages.
     pub(super) fn replace_stopped(&mut self) {
         let wants_none = |id: &&u64| {
-            let Member { prefetch, leases, kind, .. } = &self.by_id[*id];
-            *prefetch == 0 && leases.is_empty() && !matches!(kind, Kind::Subscriber { is_throttled: true, .. })
+            let member = &self.by_id[*id];
+            let is_throttled = matches!(member.kind, Kind::Subscriber { is_throttled: true, .. });
+            member.is_cancelled() || (member.prefetch == 0 && member.leases.is_empty() && !is_throttled)
         };
         for id in self.by_age.values().take_while(wants_none).copied().collect::<Vec<_>>() {
             self.demote(id);

@@ -3,9 +3,10 @@
 use std::hash::{DefaultHasher, Hasher};
 
 use lockgate_catalog::TopicConfig;
+use lockgate_catalog::settings::ReadyOverflow;
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::partitioner::fingerprint;
-use lockgate_wire::queue::{Schedule, header};
+use lockgate_wire::queue::{Schedule, header, parse_priority};
 
 use crate::service::Leader;
 use crate::service::queue::state::Failure;
@@ -29,6 +30,26 @@ pub(super) fn builder_for(first: &Record, max_batch_bytes: u64) -> BatchBuilder 
 
 pub(super) fn key_hash(record: &Record) -> Option<u64> {
     record.key.as_ref().map(|key| fingerprint(key) as u64)
+}
+
+/// A missing or invalid priority is 0, and one above the queue's highest is that.
+pub(super) fn priority(record: &Record, config: &TopicConfig) -> u8 {
+    if config.max_priority == 0 {
+        return 0;
+    }
+    let stated = record.header(header::PRIORITY).and_then(|value| parse_priority(Some(&value[..])).ok());
+    stated.unwrap_or(0).min(config.max_priority as u8)
+}
+
+/// The size that counts towards `max_ready_bytes`, or 0 without that limit.
+pub(super) fn limited_bytes(record: &Record, config: &TopicConfig) -> u32 {
+    record.value.as_ref().filter(|_| config.max_ready_bytes.is_some()).map_or(0, |value| value.len() as u32)
+}
+
+/// Whether the full queue has rejected the record, and stores it only for its dead letter.
+pub(super) fn is_rejected(record: &Record, config: &TopicConfig) -> bool {
+    config.ready_overflow == ReadyOverflow::RejectDeadLetter
+        && record.headers.iter().any(|one| one.name == header::OVERFLOW.as_bytes())
 }
 
 /// Whether the record is addressed to another group.

@@ -5,23 +5,30 @@
 
 mod backlog;
 mod changes;
+mod consumers;
 mod dead_letters;
 mod delivery;
 mod dispatcher;
+mod drop_head;
+mod exchange;
 mod expansion;
 mod fencing;
 mod grant;
 mod horizon;
 mod isolation;
 mod lease_log;
+mod lifetime;
 mod member;
 mod members;
 mod message;
+mod purge;
+mod ready;
 mod records;
 mod redrive;
 mod report;
 mod republish;
 mod reservations;
+mod returns;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,8 +37,10 @@ use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, SubscriptionId};
 
 use self::dispatcher::Dispatcher;
+use self::lifetime::Lifetime;
 use self::records::Records;
 use super::capacity::Retention;
+use super::intake::Waiting;
 use super::state::WorkChange;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
@@ -56,6 +65,7 @@ pub(crate) struct WorkGroups {
     deleted: BTreeSet<u64>,
     records: Records,
     retention: Retention,
+    lifetime: Lifetime,
     /// 0 before the first request.
     next_tag: u64,
     /// Whether the next round has something to do.
@@ -75,6 +85,7 @@ impl WorkGroups {
             return;
         }
         self.next_tag = self.next_tag.max(cx.term.0 << TAG_COUNTER_BITS | 1);
+        self.lifetime = Lifetime::default();
         let topic = cx.topic;
         // A higher id belongs to a group that this node's view does not have yet.
         let is_deleted =
@@ -101,10 +112,20 @@ impl WorkGroups {
         self.follow_topic(cx);
         let dispatchers = self.dispatchers.values_mut();
         let deadline = dispatchers.filter_map(|one| one.run(cx, &mut self.records, &mut self.next_tag)).min();
-        self.deadline =
-            [deadline, self.records.expire(cx.now()), self.retention.deadline(cx)].into_iter().flatten().min();
+        let lifetime = self.lifetime.review(cx, &self.dispatchers);
+        self.deadline = [deadline, lifetime, self.records.expire(cx.now()), self.retention.deadline(cx)]
+            .into_iter()
+            .flatten()
+            .min();
         self.is_runnable = self.deadline.is_some_and(|at| at <= cx.now());
         self.defer_transfer(cx);
+    }
+
+    /// Fails if the queue is being deleted. Its last consumer may have left earlier in this round.
+    fn renew(&mut self, cx: &mut Leader<'_>) -> Result<(), Error> {
+        self.dispatchers.values_mut().for_each(|dispatcher| _ = dispatcher.review_consumers(cx.now()));
+        self.lifetime.review(cx, &self.dispatchers);
+        self.lifetime.renew(cx)
     }
 
     /// A leader without disk space cannot log its leases, and has to give way all the same.
@@ -130,6 +151,11 @@ impl Service for WorkGroups {
         let ServiceRequest::Work(group, request) = request else { return cx.misrouted(origin) };
         self.follow_topic(cx);
         self.is_runnable = true;
+        if request.is_use()
+            && let Err(error) = self.renew(cx)
+        {
+            return cx.outbox.reject(origin, &error);
+        }
         // Admission has found the group, so this shard's view differs from that one.
         let Ok(definition) = cx.topic.work_group(&group) else {
             let message = format!("work group {group} is being created or deleted; retry shortly");
@@ -184,6 +210,10 @@ impl Service for WorkGroups {
         self.dispatchers.values().map(tracked).max()
     }
 
+    fn waiting(&self, state: &State, end: u64) -> Option<Waiting> {
+        self.dispatchers.values().map(|group| report::waiting(group, state, end)).reduce(Waiting::worst)
+    }
+
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
         self.dispatchers.values_mut().for_each(|dispatcher| dispatcher.members.stop_waiting(outbox, matches));
     }
@@ -208,7 +238,7 @@ impl Service for WorkGroups {
     fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
         for dispatcher in self.dispatchers.values_mut() {
             if let Some(released) = dispatcher.members.sessions_detached(env, outbox, departures) {
-                dispatcher.backlog.requeue(released);
+                dispatcher.requeue(released);
                 self.is_runnable = true;
             }
         }
@@ -249,7 +279,7 @@ impl Deliveries for WorkGroups {
     fn unsubscribe(&mut self, session: SessionRef, subscription: SubscriptionId) {
         for dispatcher in self.dispatchers.values_mut() {
             let released = dispatcher.members.unsubscribe((session, subscription));
-            dispatcher.backlog.requeue(released);
+            dispatcher.requeue(released);
         }
         self.wake();
     }
@@ -267,6 +297,7 @@ impl Deliveries for WorkGroups {
 
     fn fail_reader(&mut self, env: &Env, outbox: &mut Outbox, group: u64, error: &Error) {
         if let Some(dispatcher) = self.dispatchers.get_mut(&group) {
+            dispatcher.consumers.await_return(env, &dispatcher.members);
             dispatcher.members.interrupt_all(env, outbox, error);
         }
     }

@@ -11,6 +11,7 @@ use super::expansion::unsettled_keys;
 use crate::api::metrics::{QueueDepth, WorkGauges};
 use crate::service::State;
 use crate::service::leader::Leader;
+use crate::service::queue::intake::Waiting;
 use crate::service::queue::state::Ledger;
 
 const RESOLUTION_MS: i64 = 1_000;
@@ -48,6 +49,12 @@ pub(super) fn gauges(group: &Dispatcher, state: &State) -> WorkGauges {
     WorkGauges { ready, delayed, leased: taken.len(), blocked, dead, members: group.members.len() as u64 }
 }
 
+pub(super) fn waiting(group: &Dispatcher, state: &State, end: u64) -> Waiting {
+    let spare = if group.is_paused { 0 } else { group.members.spare(group.config.exclusive).sum::<usize>() as u64 };
+    let unindexed = state.work.of(group.id).unsettled(group.backlog.indexed, end);
+    Waiting { ready: group.backlog.ready.load(), unindexed, spare }
+}
+
 pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::DescribeWorkOk {
     let WorkGauges { ready, delayed, leased, blocked, dead, members } = gauges(group, cx.state);
     let (ledger, backlog) = (cx.state.work.of(group.id), &group.backlog);
@@ -64,6 +71,7 @@ pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) ->
         first_unsettled,
         high_watermark: cx.stable_end(),
         members: members as u32,
+        consumers: group.consumers.count(&group.members) as u32,
         acked: ledger.progress.acked,
         dead_lettered: ledger.progress.dead_lettered,
         dropped: ledger.progress.dropped,
@@ -93,7 +101,7 @@ pub(super) fn sample(group: &mut Dispatcher, cx: &Leader<'_>) -> QueueDepth {
 /// The texts have no counts, so that those of all partitions can be merged.
 fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
     let Dispatcher { backlog, members, config, is_paused, .. } = group;
-    let (first, has_unindexed) = (backlog.ready.min(), backlog.indexed < cx.stable_end());
+    let (first, has_unindexed) = (backlog.ready.first(), backlog.indexed < cx.stable_end());
     let has_workers = members.len() > 0;
     let is_isolated = first.is_some_and(|offset| backlog.isolation.messages.contains(offset));
     let is_unserved = first.is_some() && !is_paused && members.next(config.exclusive, is_isolated, None).is_none();

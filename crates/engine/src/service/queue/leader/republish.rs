@@ -13,19 +13,20 @@ use crate::runtime::Ticket;
 use crate::service::leader::Leader;
 
 /// The most messages and bytes in flight per group and partition.
-const IN_FLIGHT_MESSAGES: usize = 1_000;
+pub(super) const IN_FLIGHT_MESSAGES: usize = 1_000;
 const IN_FLIGHT_BYTES: u64 = 1 << 20;
 
 /// One batch per partition of the target, each with the offsets that its messages have here.
 pub(super) struct Batches<'a> {
     target: &'a TopicView,
     by_partition: BTreeMap<u32, (BatchBuilder, Vec<u64>)>,
+    messages: usize,
     bytes: usize,
 }
 
 impl<'a> Batches<'a> {
     pub(super) fn new(target: &'a TopicView) -> Self {
-        Self { target, by_partition: BTreeMap::new(), bytes: 0 }
+        Self { target, by_partition: BTreeMap::new(), messages: 0, bytes: 0 }
     }
 
     pub(super) fn max_messages(&self) -> usize {
@@ -37,12 +38,14 @@ impl<'a> Batches<'a> {
 
     /// Returns false if the record has to wait for the next batches.
     pub(super) fn push(&mut self, cx: &Leader<'_>, offset: u64, record: &Record) -> Result<bool, BatchError> {
-        let (max_bytes, partitions) =
-            (self.target.config.max_batch_bytes.min(IN_FLIGHT_BYTES), self.target.open_partitions().len() as u32);
-        if self.bytes > 0 && self.bytes + record_bytes(record) > max_bytes as usize {
+        let (config, partitions) = (&self.target.config, self.target.open_partitions().len() as u32);
+        // A full queue rejects a batch whole, so that must be a small part of its limit.
+        let share = config.max_ready_bytes.filter(|_| config.rejects_excess()).map_or(u64::MAX, |max| max / 16);
+        let max_bytes = config.max_batch_bytes.min(IN_FLIGHT_BYTES).min(share) as usize;
+        if self.messages >= self.max_messages() || (self.bytes > 0 && self.bytes + record_bytes(record) > max_bytes) {
             return Ok(false);
         }
-        self.bytes += record_bytes(record);
+        (self.messages, self.bytes) = (self.messages + 1, self.bytes + record_bytes(record));
         let partition =
             record.routing_key().map_or(cx.id.partition % partitions, |key| partition_of_key(key, partitions));
         let limit = self.target.config.max_batch_bytes;

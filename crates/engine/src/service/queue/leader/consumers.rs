@@ -1,0 +1,97 @@
+//! Whether a work group has consumers, and whether one of them has it to itself.
+//!
+//! A consumer is a subscribed member that is not cancelled. Subscriptions end with the leadership, so the leader logs
+//! their [`Presence`], and its successor acts as if they were there until they have had the time to return.
+
+use lockgate_catalog::TopicConfig;
+use lockgate_wire::{Error, ErrorKind, MonoTime};
+
+use super::changes::{Changes, Decision};
+use super::members::Members;
+use crate::api::WorkSubscription;
+use crate::runtime::Env;
+use crate::service::queue::state::Presence;
+
+pub(super) struct Consumers {
+    /// What the log has, or is about to have.
+    logged: Presence,
+    /// The sole consumer's member id, or 0.
+    sole: u64,
+    /// Until then, consumers may return that the broker itself has disconnected.
+    awaited_until: Option<MonoTime>,
+    /// Some consumer uses the options of queue policies. Other workers of a permanent queue cost no log entry.
+    is_tracked: bool,
+    /// The queue has had a consumer while `auto_delete` was set.
+    pub(super) is_armed: bool,
+}
+
+impl Consumers {
+    pub(super) fn inherit(env: &Env, logged: Presence) -> Self {
+        let Presence { has_consumers, sole, is_armed } = logged;
+        Self { logged, sole, awaited_until: has_consumers.then(|| grace_end(env)), is_tracked: has_consumers, is_armed }
+    }
+
+    /// The broker is about to end every subscription with an error, after which the consumers subscribe again.
+    pub(super) fn await_return(&mut self, env: &Env, members: &Members) {
+        if members.consumers() > 0 {
+            self.awaited_until = Some(grace_end(env));
+        }
+    }
+
+    pub(super) fn count(&self, members: &Members) -> usize {
+        members.consumers().max(usize::from(self.awaited_until.is_some()))
+    }
+
+    /// Rejects a subscription that conflicts with a sole consumer, or that wants to be one beside others.
+    pub(super) fn check(&self, members: &Members, request: &WorkSubscription) -> Result<(), Error> {
+        let has_others =
+            self.awaited_until.is_some() || members.consumers() > usize::from(members.is_consumer(request.member));
+        let conflict = if request.is_cancelled || request.member == self.sole {
+            return Ok(());
+        } else if self.sole != 0 {
+            "the work group is in exclusive use by another consumer; subscribe once that has left"
+        } else if request.is_sole && has_others {
+            "the work group has other consumers, so it is not available for exclusive use; subscribe once they have left"
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(ErrorKind::GroupNotEmpty, conflict))
+    }
+
+    pub(super) fn subscribed(&mut self, request: &WorkSubscription) {
+        if request.member == self.sole {
+            (self.sole, self.awaited_until) = (0, None);
+        }
+        if request.is_sole && !request.is_cancelled {
+            self.sole = request.member;
+        }
+        self.is_tracked |= request.is_sole || request.lease_ms > 0;
+    }
+
+    /// Follows the members, and logs a change. Returns when to call again.
+    pub(super) fn review(
+        &mut self,
+        now: MonoTime,
+        config: &TopicConfig,
+        members: &Members,
+        changes: &mut Changes,
+    ) -> Option<MonoTime> {
+        self.awaited_until.take_if(|until| *until <= now);
+        if self.awaited_until.is_none() && !members.is_consumer(self.sole) {
+            self.sole = 0;
+        }
+        let is_consumed = self.count(members) > 0;
+        self.is_tracked &= is_consumed;
+        self.is_armed = config.auto_delete && (self.is_armed || is_consumed);
+        let has_consumers = self.is_tracked || (is_consumed && config.is_temporary());
+        let presence = Presence { has_consumers, sole: self.sole, is_armed: self.is_armed };
+        if std::mem::replace(&mut self.logged, presence) != presence {
+            changes.push(Decision::Presence(presence), 0);
+        }
+        self.awaited_until
+    }
+}
+
+fn grace_end(env: &Env) -> MonoTime {
+    env.now.mono.plus_ms(env.node.limits.silence_grace_ms())
+}
