@@ -34,6 +34,17 @@ def application(cluster, queue, /, **options):
     return Celery(broker=f"lockgate://{cluster.address}", task_default_queue=queue, broker_transport_options=options)
 
 
+@pytest.mark.parametrize("declared", [{"max_priority": 9}, {"queue_arguments": {"x-max-priority": 9}}])
+def test_tasks_with_a_higher_priority_start_first(single, start, declared):
+    queue = unique("celery")
+    with application(single, queue) as app:
+        app.conf.task_queues = [Queue(queue, **declared)]
+        for number, priority in enumerate([None, 1, 9]):
+            app.send_task("order", [number], priority=priority)
+    worker = start(single, *WORKER, "--pool=solo", f"--queues={queue}")
+    assert [worker.expect("done") for _ in range(3)] == [["2"], ["1"], ["0"]]
+
+
 @pytest.mark.parametrize("pool", ["prefork", "threads", "solo"])
 def test_retries_etas_rejections_and_a_warm_shutdown(single, client, create, start, tmp_path, pool):
     queue, failed = unique("celery"), create("stream")

@@ -105,6 +105,12 @@ def test_a_dead_letter_has_its_reason_and_the_last_error(api, create):
     assert dead_letters(api, queue, 3, "offset", "reason", "error") == expected
 
 
+def test_higher_priorities_are_delivered_first(create):
+    _, worker = create(max_priority="5")
+    worker.publish({}, {"priority": 1}, {"priority": 5}, {"priority": 200})
+    assert [take(worker)["offset"] for _ in range(4)] == [2, 3, 1, 0]
+
+
 def test_only_its_own_key_waits_for_a_message_until_that_is_cancelled(create):
     _, worker = create(ordering="key")
     worker.publish({"key": "a", "delay_ms": DAY_MS}, {"key": "a"}, {"key": "b"}, {"key": "b"}, {"key": "b"})
@@ -233,6 +239,7 @@ def test_a_full_queue_confirms_a_repeat(create):
         ({"kind": "stream"}, {"ttl_ms": 1000}, "--ttl 1s"),
         ({"kind": "queue"}, {"delay_ms": 2000, "ttl_ms": 1000}, "--delay 2s --ttl 1s"),
         ({"kind": "queue"}, {"ttl_ms": 0}, "--ttl 0"),
+        ({"kind": "queue"}, {"priority": 1}, "--priority 1"),
         ({"kind": "queue", "settings": {"dedup_window_ms": "0"}}, {"dedup_id": "a"}, "--dedup-id a"),
     ],
 )

@@ -53,6 +53,8 @@ export interface PublishOptions extends ProducerOptions, Abortable {
   delayMs?: number;
   /** Queues only. */
   ttlMs?: number;
+  /** From 0 to 255. A queue with `max_priority` delivers higher ones first. */
+  priority?: number;
 }
 
 /** The position of a published record. For a duplicate, it is that of the first copy. */

@@ -40,6 +40,8 @@ class PublishOptions(TypedDict, total=False):
     dedup_id: Data | None
     delay: Duration | None
     ttl: Duration | None
+    # From 0 to 255. A queue with `max_priority` delivers higher ones first.
+    priority: int | None
     # Each combination of the following has its own producer, and order is kept within a producer.
     ack: Literal["quorum", "leader"]
     compression: Literal["none", "gzip", "snappy", "lz4", "zstd"]

@@ -36,6 +36,7 @@ if _HAS_CELERY := find_spec("celery") is not None:
 
 DEFAULT_PORT = 7400
 MAX_DELAY = timedelta(days=365)
+MAX_PRIORITY = 255
 # The prefetch of a consumer that sets no limit.
 DEFAULT_PREFETCH = 256
 # How often a consumer checks for outages and lost leases.
@@ -65,6 +66,14 @@ def _delay(message: dict[str, Any]) -> timedelta | None:
     except (KeyError, TypeError, ValueError):
         return None
     return min(delay, MAX_DELAY) if delay > timedelta() else None
+
+
+def _priority(message: dict[str, Any]) -> int | None:
+    """Kombu sets 0 by default, which needs no header."""
+    try:
+        return min(max(int(message["properties"]["priority"]), 0), MAX_PRIORITY) or None
+    except (KeyError, TypeError, ValueError):
+        return None
 
 
 @contextlib.contextmanager
@@ -103,15 +112,31 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             return False
         return True
 
-    def _new_queue(self, queue: str, auto_delete: bool = False, exclusive: bool = False, **_: Any) -> None:
+    def prepare_queue_arguments(self, arguments: dict[str, Any], max_priority: int | None = None, **_: Any) -> Any:
+        return arguments if max_priority is None else {**arguments, "x-max-priority": max_priority}
+
+    def _new_queue(self, queue: str, auto_delete: bool = False, exclusive: bool = False, **declared: Any) -> None:
         if auto_delete or exclusive:
             raise NotImplementedError(
                 f"queue {queue} is temporary, which Lockgate does not support; "
                 "remote control, events and the rpc:// result backend need another broker"
             )
         if not self._has_queue(queue):
-            options = self.transport.client.transport_options.get("queue", {})
-            self.lockgate.create_topic(self._topic(queue), kind="queue", exist_ok=True, **options)
+            self._create(self._topic(queue), (declared.get("arguments") or {}).get("x-max-priority"))
+
+    def _create(self, topic: str, max_priority: int | None) -> None:
+        options = self.transport.client.transport_options.get("queue", {})
+        if max_priority:
+            settings = {"max_priority": max_priority, **(options.get("settings") or {})}
+            try:
+                self.lockgate.create_topic(topic, kind="queue", exist_ok=True, **options | {"settings": settings})
+                return
+            except RefusedError as error:
+                # Brokers before 0.4.0 have no priorities, and neither have queues with key order.
+                if error.kind not in ("invalid_setting", "not_supported"):
+                    raise
+                log.warning("queue %s is created without priorities: %s", topic, error)
+        self.lockgate.create_topic(topic, kind="queue", exist_ok=True, **options)
 
     def _size(self, queue: str) -> int:
         with _unless_forbidden():
@@ -140,7 +165,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return super().encode_body(body, encoding)
 
     def _put(self, queue: str, message: dict[str, Any], **_: Any) -> None:
-        self.lockgate.publish(self._topic(queue), json.dumps(message), delay=_delay(message))
+        delay, priority = _delay(message), _priority(message)
+        self.lockgate.publish(self._topic(queue), json.dumps(message), delay=delay, priority=priority)
 
     def exchange_declare(self, exchange: str | None = None, type: str = "direct", *args: Any, **options: Any) -> None:
         if type in ("fanout", "headers"):

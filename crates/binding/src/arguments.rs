@@ -121,7 +121,7 @@ macro_rules! integers {
         })*
     };
 }
-integers!(u32, u64, i64, usize);
+integers!(u8, u32, u64, i64, usize);
 
 impl<T: Argument> Argument for Option<T> {
     fn parse(value: Value) -> Result<Self, String> {

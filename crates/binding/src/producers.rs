@@ -144,6 +144,9 @@ fn record(arguments: &mut Arguments) -> Result<Record, Failure> {
     if let Some(ttl) = arguments.take("ttl")? {
         record = record.with_ttl(ttl);
     }
+    if let Some(priority) = arguments.optional::<u8>("priority")? {
+        record = record.with_priority(priority);
+    }
     if let Some(id) = arguments.optional::<Bytes>("dedup_id")? {
         record = record.with_dedup_id(id);
     }

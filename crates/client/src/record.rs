@@ -53,6 +53,12 @@ impl Record {
         self.with_duration(header::TTL, ttl)
     }
 
+    /// Sets the priority. A queue with `max_priority` delivers higher ones first, and other topics ignore it.
+    pub fn with_priority(mut self, priority: u8) -> Self {
+        self.headers.retain(|known| known.name != header::PRIORITY);
+        self.with_header(header::PRIORITY, priority.to_string())
+    }
+
     /// Makes the publish safe to repeat: within the topic's `dedup_window_ms`, a partition stores only the first record
     /// with this id, of 1 to 1 024 bytes. For a record without a key, the id selects the partition.
     pub fn with_dedup_id(mut self, id: impl Into<Bytes>) -> Self {

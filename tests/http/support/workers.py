@@ -9,7 +9,12 @@ from .api import failure, receipts, topic_name, unique
 from .native import Fields, RefusedError
 
 ACTIONS = ["ack", "requeue", "retry", "fail"]
-OPTION_HEADERS = {"delay_ms": "lockgate-delay-ms", "ttl_ms": "lockgate-ttl-ms", "dedup_id": "lockgate-dedup-id"}
+OPTION_HEADERS = {
+    "delay_ms": "lockgate-delay-ms",
+    "ttl_ms": "lockgate-ttl-ms",
+    "priority": "lockgate-priority",
+    "dedup_id": "lockgate-dedup-id",
+}
 
 
 class HttpWorker:

@@ -93,6 +93,9 @@ pub(crate) struct Produce {
     /// A header was added that only queues honour.
     #[arg(skip)]
     needs_queue: bool,
+    /// A priority was added.
+    #[arg(skip)]
+    needs_priorities: bool,
 }
 
 fn codec_parser() -> impl TypedValueParser<Value = Codec> {
@@ -181,6 +184,12 @@ impl Produce {
         self.needs_queue = true;
     }
 
+    /// Gives every record this priority, and requires the topic to have priorities.
+    pub(crate) fn set_priority(&mut self, priority: u8) {
+        self.headers.push((lockgate_wire::queue::header::PRIORITY.to_owned(), priority.to_string()));
+        self.needs_priorities = true;
+    }
+
     /// Warns about options that have no effect or probably not the intended one. Scripts may pass them, so they are not
     /// errors.
     fn warn(&self, global: &Global) {
@@ -208,7 +217,7 @@ impl Produce {
             let topic = &self.topic;
             return Err(Failure::Usage(format!("--partition is {partition}, but {topic} has partitions 0 to {last}")));
         }
-        if self.needs_queue || self.dedup_id.is_some() {
+        if self.needs_queue || self.needs_priorities || self.dedup_id.is_some() {
             self.check_topic(&client).await?;
         }
         Ok((client, producer))
@@ -221,6 +230,13 @@ impl Produce {
         let Ok(topic) = client.admin().describe_topic(name).await else { return Ok(()) };
         if self.needs_queue && topic.kind() != TopicKind::Queue {
             return Err(Failure::Usage(format!("--delay and --ttl require a queue, and {name} is not one")));
+        }
+        let has_priorities =
+            topic.settings.iter().any(|setting| setting.name == "max_priority" && setting.value != "0");
+        if self.needs_priorities && !has_priorities {
+            return Err(Failure::Usage(format!(
+                "--priority requires a queue that was created with --set max_priority=N, and {name} is not one"
+            )));
         }
         // A broker without deduplication lacks the setting.
         let window = topic.settings.iter().find(|setting| setting.name == "dedup_window_ms");

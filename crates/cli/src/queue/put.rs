@@ -1,4 +1,4 @@
-//! `lockgate queue put`: `produce` with a delay and a time to live.
+//! `lockgate queue put`: `produce` with a delay, a time to live and a priority.
 
 use std::time::Duration;
 
@@ -20,9 +20,12 @@ pub(crate) struct Put {
     /// Expire each message this long after it is published, unless it is leased or settled by then
     #[arg(long, value_name = "D", value_parser = units::duration(1..=MAX_DELAY_MS))]
     ttl: Option<Duration>,
+    /// Deliver each message before those of a lower priority, from 0 to 255; the queue needs max_priority
+    #[arg(long, value_name = "N")]
+    priority: Option<u8>,
 }
 
-pub(super) async fn run(Put { mut produce, delay, ttl }: Put, global: &Global) -> Result<(), Failure> {
+pub(super) async fn run(Put { mut produce, delay, ttl, priority }: Put, global: &Global) -> Result<(), Failure> {
     if let Some((delay, ttl)) = delay.zip(ttl).filter(|(delay, ttl)| ttl <= delay) {
         return Err(Failure::Usage(format!(
             "--ttl is {ttl:?} and --delay is {delay:?}, so every message would expire undelivered; both count from the \
@@ -33,6 +36,9 @@ pub(super) async fn run(Put { mut produce, delay, ttl }: Put, global: &Global) -
         if let Some(duration) = duration {
             produce.add_queue_header(name, duration.as_millis().to_string());
         }
+    }
+    if let Some(priority) = priority {
+        produce.set_priority(priority);
     }
     produce::run(&produce, global).await
 }

@@ -9,7 +9,7 @@ use lockgate_catalog::{TopicKind, TopicView};
 use lockgate_client::{ClientError, Record, Topic};
 use lockgate_wire::ErrorKind;
 use lockgate_wire::batch::{self, BatchBuilder, Codec};
-use lockgate_wire::queue::{MAX_DEDUP_ID_BYTES, MAX_TAGS, Schedule, header};
+use lockgate_wire::queue::{MAX_DEDUP_ID_BYTES, MAX_TAGS, Schedule, header, parse_priority};
 use utoipa_axum::routes;
 
 use super::quotas::check_rate_for;
@@ -47,6 +47,9 @@ body! {
         delay_ms: Option<u64>,
         /// In a queue: how long until it expires.
         ttl_ms: Option<u64>,
+        /// In a queue with `max_priority`: higher ones are delivered first.
+        #[schema(maximum = 255)]
+        priority: Option<u8>,
         /// Makes the request safe to repeat: within `dedup_window_ms`, only the first record with this id is stored.
         #[schema(min_length = 1, max_length = 1024)]
         dedup_id: Option<String>,
@@ -143,12 +146,20 @@ fn to_item(topic: &Topic, known: Option<&TopicView>, new: NewRecord) -> Result<I
     if let Some(ms) = new.ttl_ms {
         record = record.with_ttl(Duration::from_millis(ms));
     }
+    if let Some(priority) = new.priority {
+        record = record.with_priority(priority);
+    }
     if let Some(id) = new.dedup_id {
         record = record.with_dedup_id(id);
     }
     let Record { key, value, headers, timestamp_ms } = record;
     if known.is_some_and(|known| known.kind == TopicKind::Queue) {
         Schedule::check(headers.iter().map(|header| (&header.name[..], header.value.as_deref())))?;
+    }
+    if known.is_some_and(|known| known.config.max_priority > 0)
+        && let Some(priority) = headers.iter().find(|one| one.name == header::PRIORITY)
+    {
+        parse_priority(priority.value.as_deref())?;
     }
     if known.is_some_and(|known| known.config.dedup_window_ms > 0)
         && let Some(id) = headers.iter().find(|one| one.name == header::DEDUP_ID)
@@ -175,6 +186,9 @@ fn check_options(topic: Option<&TopicView>, new: &NewRecord) -> Result<()> {
         (_, Some(ttl), _) if ttl <= new.delay_ms.unwrap_or(0) => format!(
             "ttl_ms is {ttl}, so the message would expire before it is due; it counts from the publish, so raise it"
         ),
+        (Some(topic), ..) if new.priority.is_some() && topic.config.max_priority == 0 => {
+            format!("priority requires a queue that was created with max_priority, and {} is not one", topic.name)
+        }
         (Some(topic), _, Some(_)) if topic.config.dedup_window_ms == 0 => {
             format!("dedup_id requires a dedup_window_ms above 0 on {}", topic.name)
         }

@@ -447,6 +447,21 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_snapshot_keeps_horizons_and_consumers_and_a_backup_only_the_horizons() {
+        let (mut ledgers, presence) = (Ledgers::default(), Presence { has_consumers: true, sole: 7, is_armed: true });
+        let change =
+            WorkChange { priority_horizons: [(3, 9)].into(), presence: Some(presence), ..WorkChange::default() };
+        ledgers.apply(&change, Applying::default());
+        let restore = |items: Vec<LedgerItem>| {
+            let mut restored = Ledgers::default();
+            items.into_iter().for_each(|item| restored.restore(item).unwrap());
+            (restored.of(0).horizon(3), restored.of(0).presence)
+        };
+        assert_eq!(restore(ledgers.snapshot().collect()), (9, presence));
+        assert_eq!(restore(ledgers.export().collect()), (9, Presence::default()));
+    }
+
     proptest! {
         #[test]
         fn a_ledger_matches_a_set_of_unsettled_offsets(

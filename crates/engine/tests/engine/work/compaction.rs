@@ -70,6 +70,22 @@ fn without_segment_ms_a_queue_gets_gaps_only_beyond_max_bytes() {
 }
 
 #[test]
+fn a_starved_priority_does_not_pin_the_log() {
+    let mut q = Queue::standalone(&[("max_priority", "1"), ("segment_bytes", "1MiB")]);
+    q.publish(&["starved"]);
+    let (puller, urgent) = (q.member(0), vec![with_header(record(&"x".repeat(10_000)), "lockgate-priority", 1); 10]);
+    for _ in 0..80 {
+        q.publish_records(&urgent).unwrap();
+        let held = q.lease(&puller, 10);
+        q.ack(&puller, &held);
+    }
+    q.advance(90_000);
+    let kept = stored(&mut q);
+    assert!(kept[0] == 0 && kept.len() < 250, "{kept:?}");
+    assert_eq!(values(&q.lease(&puller, 10)), ["starved"]);
+}
+
+#[test]
 fn a_compacted_stream_keeps_the_last_values_and_rejects_keyless_records_and_workers() {
     let mut q = Queue::on(Brokers::new(Layout::Standalone), TopicKind::Stream, &COMPACT);
     q.alter(&[("retention_ms", "1s"), ("min_compaction_lag_ms", "60s")]).unwrap();

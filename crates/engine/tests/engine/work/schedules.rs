@@ -197,3 +197,29 @@ fn an_expired_message_is_never_delivered_and_a_leased_one_does_not_expire() {
     q.until(|work| work.dropped == 3);
     q.assert_drained(2);
 }
+
+#[test]
+fn a_time_to_live_of_zero_delivers_only_to_a_waiting_worker() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[("message_ttl_ms", "0")]);
+        q.publish(&["unseen"]);
+        q.until(|work| work.dropped == 1);
+        let mut worker = q.worker(1);
+        q.publish(&["taken", "surplus"]);
+        let held = q.receive(&mut worker);
+        assert_eq!(values(&held), ["taken"]);
+        q.until(|work| work.dropped == 2);
+        q.settle(&worker, SettleAction::Requeue, &held);
+        q.until(|work| work.dropped == 3);
+    }
+}
+
+#[test]
+fn the_shorter_of_a_long_time_to_live_and_an_expiration_applies() {
+    let mut q = Queue::standalone(&[("message_ttl_ms", "134217728s")]);
+    let expiring = |value, ms: u64| with_header(record(value), header::EXPIRATION, ms);
+    q.publish_records(&[expiring("short", 1_000), expiring("long", 1 << 37)]).unwrap();
+    q.advance(2_000);
+    let mut worker = q.worker(10);
+    assert_eq!(values(&q.drain(&mut worker)), ["long"]);
+}
