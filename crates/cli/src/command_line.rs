@@ -8,6 +8,7 @@ use crate::access::role::RoleCommand;
 use crate::access::tenant::{NamespaceCommand, TenantCommand};
 use crate::access::token::TokenCommand;
 use crate::access::{KeyCommand, UserCommand};
+use crate::amqp::AmqpCommand;
 use crate::args::Global;
 use crate::backup::BackupCommand;
 use crate::bench::BenchCommand;
@@ -61,6 +62,9 @@ pub(crate) enum Command {
     /// List and abort Kafka transactions
     #[command(subcommand)]
     Transaction(TransactionCommand),
+    /// Manage AMQP exchanges, bindings and queues, and import RabbitMQ's definitions
+    #[command(subcommand)]
+    Amqp(AmqpCommand),
     /// Publish, process and manage the messages of work queues
     #[command(subcommand)]
     Queue(QueueCommand),

@@ -4,6 +4,7 @@
 //! beside them. Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 outcome unknown.
 
 mod access;
+mod amqp;
 mod args;
 mod backup;
 mod bench;
@@ -106,6 +107,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Consume(args) => connect::run(global, consume::run(&args, global)),
         Command::Group(command) => connect::run(global, group::run(command, global)),
         Command::Transaction(command) => connect::run(global, transaction::run(command, global)),
+        Command::Amqp(command) => connect::run(global, amqp::run(command, global)),
         Command::Queue(command) => connect::run(global, queue::run(command, global)),
         Command::Cache(command) => connect::run(global, cache::run(command, global)),
         Command::Cursor(command) => connect::run(global, cursor::run(command, global)),

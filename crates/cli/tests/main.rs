@@ -6,6 +6,7 @@
 
 mod support;
 
+mod amqp_definitions;
 mod backup;
 mod bad_input;
 mod bench;

@@ -25,6 +25,7 @@ pub use crate::error::{ClientError, ConnectAttempt};
 pub use crate::group::{GroupConfig, GroupItem, TopicPartition};
 pub use crate::health::{Health, Problem, Severity};
 pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
+pub use crate::shell::Amqp;
 #[doc(hidden)]
 pub use crate::shell::LocalConnection;
 pub use crate::shell::SearchPage;

@@ -101,6 +101,8 @@ pub(crate) struct Group {
     is_retired: bool,
     /// Other replicas have the lost data, so this one must not participate after a restart either.
     is_lost: bool,
+    /// The remaining ticks at each of which it campaigns unless an election is running or over.
+    pub(crate) eager_ticks: u8,
     /// Whether the group is quiesced, which suspends its ticks.
     pub(crate) is_quiesced: bool,
     /// Whether the group needs ticks while it is awake.
@@ -166,6 +168,7 @@ impl Group {
             transfer_requested_in: Term(0),
             is_retired: false,
             is_lost: false,
+            eager_ticks: 0,
             is_quiesced: false,
             ticks: false,
             scheduled: false,

@@ -144,6 +144,7 @@ impl Api {
         router
             .merge(openapi::router(description))
             .merge(dashboard::router())
+            .merge(routes::management_router())
             .method_not_allowed_fallback(async || ApiError::http(405, "this route does not support the method"))
             .fallback(async || ApiError::http(404, "no such route; /v1/openapi.json lists all"))
             .with_state(self.clone())

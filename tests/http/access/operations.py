@@ -240,6 +240,9 @@ OPERATIONS = {
     "get_consumer_group": of_group(any_grant),
     "reset_consumer_group": of_group(subscriber, body={"to": "earliest", "topics": ["orders"]}),
     "delete_consumer_group": of_group(subscriber),
+    "list_amqp_exchanges": of_cluster(authenticated),
+    "list_amqp_bindings": of_cluster(authenticated),
+    "list_amqp_queues": of_cluster(authenticated),
     # Kafka transactions. A consumer group makes their coordinators exist.
     "list_transactions": of_cluster(authenticated),
     "abort_transaction": of_group(transaction_operator, body={"id": "idle"}, statuses=(412,)),

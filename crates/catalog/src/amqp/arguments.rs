@@ -187,7 +187,8 @@ pub(super) fn exchange_difference(received: &AmqpExchange, current: &AmqpExchang
 pub(super) fn queue_difference(received: &AmqpQueue, topic: &TopicView) -> Result<Option<Difference>, Error> {
     let Some(declaration) = &topic.amqp else { return native_difference(received, topic) };
     let current = &declaration.queue;
-    let kind = |queue: &AmqpQueue| queue.arguments.get(QUEUE_TYPE).cloned().unwrap_or_else(|| "classic".into());
+    // A declaration without a type matches any: an imported queue may have had it from its virtual host's default.
+    let kind = current.arguments.get(QUEUE_TYPE).cloned().unwrap_or_else(|| "classic".into());
     let names = received.arguments.keys().chain(current.arguments.keys());
     let mut compared = names.filter(|name| COMPARED.contains(&name.as_str()) || name.starts_with(NATIVE_PREFIX));
     Ok(differs("durable", received.durable, current.durable)
@@ -195,7 +196,7 @@ pub(super) fn queue_difference(received: &AmqpQueue, topic: &TopicView) -> Resul
         .or_else(|| {
             compared.find_map(|name| argument_differs(name, received.arguments.get(name), current.arguments.get(name)))
         })
-        .or_else(|| differs(QUEUE_TYPE, kind(received), kind(current))))
+        .or_else(|| differs(QUEUE_TYPE, received.arguments.get(QUEUE_TYPE)?.clone(), kind)))
 }
 
 /// A queue that another protocol created is equivalent if it has every setting that the declaration asks for.

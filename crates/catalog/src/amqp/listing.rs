@@ -73,5 +73,11 @@ fn listed(topic: &TopicView) -> ListedAmqpQueue {
         }
     };
     let owner_node = topic.owner().map_or(0, |owner| owner.node_id);
-    ListedAmqpQueue { queue: Some(queue), topic: topic.name.clone(), topic_id: topic.id.0, owner_node }
+    ListedAmqpQueue {
+        queue: Some(queue),
+        topic: topic.name.clone(),
+        topic_id: topic.id.0,
+        owner_node,
+        partitions: topic.partitions.len() as u32,
+    }
 }

@@ -122,6 +122,14 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
     let id = || format!("{tenant}/shop/transaction");
     let coordinator = transactional_id::coordinator_of(&id());
     let abort = Some(p::change_transaction::Step::Abort(p::TransactionAbort::default()));
+    // Only a declaration that creates something needs more than a grant on its name, so each has a new one.
+    static EXCHANGES: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
+    let exchange = || p::AmqpExchange {
+        namespace: format!("{tenant}/shop"),
+        name: format!("exchange-{}", EXCHANGES.fetch_add(1, std::sync::atomic::Ordering::Relaxed)),
+        kind: "direct".into(),
+        ..Default::default()
+    };
     let mut outcomes = Vec::new();
     macro_rules! send {
         ($($need:ident: $request:ident -> $response:ident { $($fields:tt)* };)+) => {$(
@@ -135,6 +143,10 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         Nothing: ListTopics -> ListTopicsOk {};
         Nothing: ListTenants -> ListTenantsOk {};
         Nothing: OpenGroups -> OpenGroupsOk {};
+        Nothing: ListAmqp -> ListAmqpOk {};
+        Nothing: AmqpReply -> AmqpReplyOk {};
+        See: ChangeAmqp -> ChangeAmqpOk { change: Some(p::change_amqp::Change::DeclareExchange(exchange())), passive: true, };
+        ManageTopic: ChangeAmqp -> ChangeAmqpOk { change: Some(p::change_amqp::Change::DeclareExchange(exchange())), };
         Nothing: ListGroups -> ListGroupsOk { topic_id: groups_id, };
         PublishSomewhere: InitProducer -> InitProducerOk {};
         See: DescribeTopic -> DescribeTopicOk { name: topic(), };

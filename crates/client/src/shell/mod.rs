@@ -2,6 +2,7 @@
 
 mod access;
 mod admin;
+mod amqp;
 mod bounds;
 mod cache;
 mod cache_watcher;
@@ -33,6 +34,7 @@ mod worker;
 
 pub use self::access::Access;
 pub use self::admin::{Admin, TopicSpec};
+pub use self::amqp::Amqp;
 pub use self::bounds::Bounds;
 pub use self::cache::{Cache, CacheEntry, CacheStats, Condition, KeyCursor, KeyPage, PutOptions};
 pub use self::cache_watcher::{CacheChange, CacheWatcher};

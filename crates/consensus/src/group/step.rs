@@ -231,6 +231,14 @@ impl Group {
         if self.node.raft.state == StateRole::Candidate && !self.is_settled() {
             self.node.raft.election_elapsed = 0;
         }
+        if self.eager_ticks > 0 {
+            self.eager_ticks -= 1;
+            let is_free = self.peers.as_ref().is_some_and(|peers| !peers.withholds_vote());
+            let raft = &mut self.node.raft;
+            if is_free && raft.leader_id == raft::INVALID_ID && raft.state != StateRole::Candidate {
+                raft.election_elapsed = raft.election_elapsed.max(raft.randomized_election_timeout());
+            }
+        }
         let raft = &self.node.raft;
         let is_leader = raft.state == StateRole::Leader;
         let is_due = raft.election_elapsed + 1 >= raft.randomized_election_timeout();

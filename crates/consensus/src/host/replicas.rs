@@ -285,6 +285,15 @@ impl Host {
         self.with(group, |state| state.prefer(preferred));
     }
 
+    /// Makes a new group's preferred leader campaign at its next tick instead of after an election timeout. It tries
+    /// again at the following ticks, because the other replicas may not exist yet.
+    pub fn hasten_election(&mut self, group: GroupId) {
+        const ATTEMPTS: u8 = 5;
+        if let Some(state) = self.groups.get_mut(&group) {
+            state.eager_ticks = ATTEMPTS;
+        }
+    }
+
     /// Makes this replica send the commit index only with the next append or heartbeat, instead of in messages of its
     /// own. For groups in which no request waits for a follower to apply an entry.
     pub fn skip_commit_broadcast(&mut self, group: GroupId) {

@@ -230,6 +230,9 @@ pub(super) fn gauge(
         metrics.nodes.entry(known.profile.region.clone()).or_default()[known.membership.state() as usize] += 1;
     }
     metrics.voters = view.voters().count() as u64;
+    metrics.amqp_exchanges = view.amqp.exchange_count() as u64;
+    metrics.amqp_bindings = view.amqp.binding_count() as u64;
+    metrics.amqp_bytes = view.amqp.bytes() as u64;
     metrics.view_age_ms = if view.has_features(features::MEMBERSHIP) { heartbeats.unconfirmed_ms(now) } else { 0 };
     let running = view.nodes.iter().filter(|(_, known)| known.is_running());
     let ages = running.filter_map(|(node, known)| Some(planner?.liveness.silence_ms(now, *node, known)));

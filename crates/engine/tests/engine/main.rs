@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod access;
+mod amqp;
 mod assignments;
 mod audit;
 mod backup;

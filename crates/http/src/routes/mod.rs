@@ -29,6 +29,7 @@ macro_rules! topic_path {
 
 mod access;
 mod activity;
+mod amqp;
 mod caches;
 mod changes;
 mod cluster;
@@ -55,6 +56,7 @@ mod work_groups;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 
+pub(crate) use self::amqp::management_router;
 use crate::Api;
 
 /// Items per request of a native listing, and the most that a route returns.
@@ -94,6 +96,7 @@ pub(crate) fn all() -> Routes {
     let modules = [
         access::routes,
         activity::routes,
+        amqp::routes,
         caches::routes,
         changes::routes,
         cluster::routes,

@@ -10,6 +10,12 @@ pub struct ClusterMetrics {
     pub nodes: BTreeMap<String, [u64; 4]>,
     /// Gauge: voters of the catalog in this node's view.
     pub voters: u64,
+    /// Gauge: declared AMQP exchanges in this node's view.
+    pub amqp_exchanges: u64,
+    /// Gauge: AMQP bindings in this node's view.
+    pub amqp_bindings: u64,
+    /// Gauge: the stored size of AMQP's definitions in this node's view.
+    pub amqp_bytes: u64,
     /// State changes that this node committed as the catalog leader, by old and new state.
     pub transitions: [[u64; 4]; 4],
     /// Gauge, on the catalog leader: the age of the oldest heartbeat of a running node.

@@ -265,6 +265,11 @@ impl Replicas {
         if let Err(error) = started {
             partition.fail(env, outbox, raft, error.to_string());
         }
+        // An AMQP client waits for the leader in every declaration.
+        let is_new = assignment.generation.0 == 1 && assignment.replicas.len() > 1;
+        if topic.amqp.is_some() && is_new && assignment.preferred_leader == env.node.node {
+            raft.host.hasten_election(group);
+        }
         partition.place(env, outbox, raft, assignment.clone(), topic.clone());
         self.add(partition);
     }

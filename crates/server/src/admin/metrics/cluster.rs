@@ -20,6 +20,15 @@ pub(super) const CLUSTER_METRICS: &[Metric] = &[
         source: Source::Series(nodes),
     },
     gauge("lockgate_catalog_voters", "Voters of the catalog in this node's view.", |p| p.engine.cluster.voters),
+    gauge("lockgate_amqp_exchanges", "Declared AMQP exchanges in this node's view.", |p| {
+        p.engine.cluster.amqp_exchanges
+    }),
+    gauge("lockgate_amqp_bindings", "AMQP bindings in this node's view.", |p| p.engine.cluster.amqp_bindings),
+    gauge(
+        "lockgate_amqp_definition_bytes",
+        "Size of the AMQP exchanges, bindings and queue declarations; at most 32 MiB.",
+        |p| p.engine.cluster.amqp_bytes,
+    ),
     Metric {
         name: "lockgate_node_transitions_total",
         kind: MetricKind::Counter,

@@ -1,0 +1,106 @@
+//! `lockgate amqp`, and the HTTP routes that list the same definitions.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::support::{Scratch, shown};
+
+fn parse(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+#[test]
+fn an_import_is_repeatable_and_lists_what_it_left_out() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker();
+    let export = json!({
+        "rabbit_version": "4.2.0",
+        "users": [{ "name": "guest" }],
+        "policies": [{ "vhost": "/", "name": "ttl" }],
+        "vhosts": [{ "name": "/" }, { "name": "shop" }],
+        "exchanges": [
+            { "vhost": "shop", "name": "events", "type": "topic", "durable": true, "arguments": [] },
+            { "vhost": "shop", "name": "amq.rabbitmq.log", "type": "topic" },
+            { "vhost": "shop", "name": "later", "type": "x-delayed-message" },
+        ],
+        "queues": [
+            { "vhost": "shop", "name": "mail@eu", "type": "quorum", "arguments": { "x-message-ttl": 60000.0 } },
+            { "name": "jobs" },
+            { "vhost": "shop", "name": "log", "type": "stream" },
+            { "vhost": "no spaces", "name": "jobs" },
+            { "name": 7 },
+            null,
+        ],
+        "bindings": [
+            { "vhost": "shop", "source": "events", "destination": "mail@eu", "destination_type": "queue", "routing_key": "order.#" },
+            { "vhost": "shop", "source": "events", "destination": "log" },
+        ],
+    });
+    fs::write(scratch.file("export.json"), format!("\u{feff}{export:#}").replace('\n', "\r\n")).unwrap();
+    for _ in 0..2 {
+        let output = scratch.lockgate(&broker, &["amqp", "import", "export.json", "--json"]).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
+        let report = parse(std::str::from_utf8(&output.stdout).unwrap());
+        assert_eq!(json!([report["exchanges"], report["queues"], report["bindings"]]), json!([1, 2, 1]), "{report}");
+        assert_eq!(["failed", "unsupported"].map(|list| report[list].as_array().unwrap().len()), [6, 2], "{report}");
+        assert_eq!(report["failed"][0]["what"], "exchange `later` in vhost `shop`");
+    }
+    let queues = parse(&scratch.run(&broker, &["amqp", "queues", "--vhost", "shop", "--json"]));
+    assert_eq!(queues["queues"][0]["arguments"], json!({ "x-message-ttl": 60000, "x-queue-type": "quorum" }));
+    let bindings = parse(&scratch.run(&broker, &["amqp", "bindings", "--json"]));
+    assert_eq!(bindings["bindings"][0]["routing_key"], "order.#");
+    assert_eq!(parse(&broker.get("/v1/amqp/bindings").1)["items"], bindings["bindings"]);
+}
+
+#[test]
+fn an_import_names_the_problem_of_a_wrong_file() {
+    let scratch = Scratch::new();
+    let deep = "[".repeat(100_000);
+    let cases = [
+        ("", "empty"),
+        ("{\"queues\": [", "line 1"),
+        ("[]", "no queues"),
+        ("{\"queues\": 3}", "not an array"),
+        (deep.as_str(), "recursion"),
+    ];
+    for (content, problem) in cases {
+        fs::write(scratch.file("export.json"), content).unwrap();
+        let output = scratch.command(&["amqp", "import", "export.json"]).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(problem), "{}", shown(&output));
+    }
+}
+
+#[test]
+fn commands_and_routes_show_the_same_definitions() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker();
+    let run = |line: &str| scratch.run(&broker, &line.split(' ').collect::<Vec<_>>());
+    run("amqp create-exchange events --type headers --arg alternate-exchange=amq.fanout");
+    run("amqp create-queue jobs --arg x-max-priority=5");
+    run("amqp create-queue mail");
+    run("amqp bind events jobs --arg x-match=any --arg size=\"1\"");
+    assert!(run("amqp exchanges").contains("alternate-exchange=amq.fanout"));
+    assert_eq!(
+        parse(&run("amqp bindings --json"))["bindings"][0]["arguments"],
+        json!({ "size": "1", "x-match": "any" })
+    );
+    assert_eq!(parse(&broker.get("/v1/amqp/exchanges").1)["items"], parse(&run("amqp exchanges --json"))["exchanges"]);
+
+    let first = parse(&broker.get("/v1/amqp/queues?limit=1").1);
+    let second = parse(&broker.get(&format!("/v1/amqp/queues?after={}", first["next"].as_str().unwrap())).1);
+    assert_eq!(
+        json!([first["items"][0]["name"], second["items"][0]["name"], second["next"]]),
+        json!(["jobs", "mail", null])
+    );
+    let flower = parse(&broker.get("/api/queues/%2F").1);
+    assert_eq!(json!([flower[0]["name"], flower[0]["messages"], flower[0]["vhost"]]), json!(["jobs", 0, "/"]));
+
+    run("amqp unbind events jobs --arg size=\"1\" --arg x-match=any");
+    assert_eq!(parse(&run("amqp bindings --json"))["bindings"], json!([]));
+    run("amqp delete-exchange events");
+    run("amqp delete-queue jobs");
+    assert_eq!(parse(&run("amqp exchanges --json"))["exchanges"], json!([]));
+    assert!(!run("topic list").contains("jobs"));
+}
