@@ -15,6 +15,11 @@ const SECRET: [&str; 7] = [
 const OPEN_ENUMS: &[&str] = &[
     ".lockgate.AmqpListing",
     ".lockgate.Assignor",
+    ".lockgate.CacheFault",
+    ".lockgate.ChannelKind",
+    ".lockgate.ElementAction",
+    ".lockgate.RangeKind",
+    ".lockgate.ValueType",
     ".lockgate.ConsumerOutcome",
     ".lockgate.Isolation",
     ".lockgate.TransactionState",
@@ -27,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut config = prost_build::Config::new();
     // Inline, it would enlarge every request.
     config.boxed(".lockgate.IdentityProvider.sign_in");
+    config.boxed(".lockgate.CacheOp.element_op");
     for open in OPEN_ENUMS {
         config.enum_attribute(open, "#[non_exhaustive]");
     }

@@ -73,6 +73,8 @@ pub const CONSUMER_PROTOCOL: u64 = 1 << 30;
 pub const AMQP: u64 = 1 << 32;
 /// Queues' priorities, length limits and dead-letter routing.
 pub const QUEUE_POLICIES: u64 = 1 << 33;
+/// Hashes, sets, sorted sets and lists in caches, and the requests of blocking pops and Pub/Sub.
+pub const COLLECTIONS: u64 = 1 << 34;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -106,6 +108,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | CONSUMER_PROTOCOL
     | SIGN_IN
     | CACHE_LIMITS
+    | COLLECTIONS
     | LASTING_FAULTS
     | PLACEMENT
     | QUOTAS;
@@ -132,6 +135,7 @@ pub fn names(features: u64) -> String {
         (RECOVERY_OFFSETS, "recovery offsets"),
         (CACHE_TRANSACTIONS, "cache transactions"),
         (CACHE_LIMITS, "cache limits"),
+        (COLLECTIONS, "collections"),
         (PLACEMENT, "placement"),
         (LASTING_FAULTS, "lasting faults"),
         (QUOTAS, "quotas"),

@@ -43,6 +43,7 @@ bodies! {
     AdoptProducer, AdoptProducerOk, ClassicGroup, ClassicGroupOk, DeleteOffsets, DeleteOffsetsOk,
     ConsumerHeartbeat, ConsumerHeartbeatOk,
     Cache, CacheOk, ScanCache, ScanCacheOk, WatchCache, WatchCacheOk, CacheTransaction, CacheTransactionOk,
+    AwaitKeys, AwaitKeysOk, Broadcast, BroadcastOk, Listen, ListenOk, ListChannels, ListChannelsOk,
     ListNodes, ListNodesOk, ListReplicas, ListReplicasOk, ReplaceNode, ReplaceNodeOk,
     WhoAmI, WhoAmIOk, ChangeTenant, ChangeTenantOk, ChangeNamespace, ChangeNamespaceOk,
     ListTenants, ListTenantsOk, ChangeRole, ChangeRoleOk, ListRoles, ListRolesOk,

@@ -8,7 +8,7 @@ use lockgate_resp::{Connection, Environment, Interpreter};
 use lockgate_wire::proto::{self, CacheOp, CacheResult};
 use lockgate_wire::transaction::{self, Keyspace};
 use lockgate_wire::typed::{Request, Response};
-use lockgate_wire::{Error, MonoTime, Now, WallMs};
+use lockgate_wire::{Error, ErrorKind, MonoTime, Now, WallMs};
 
 use crate::stand_in::empty_response;
 
@@ -29,7 +29,7 @@ fn serve(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<CacheOp>) {
         connection.poll(now, MAX_COMMAND_BYTES);
         let mut is_idle = connection.end().is_none();
         while let Some((id, request)) = connection.next_request() {
-            connection.responded(id, Ok(succeed(request, &mut ops)));
+            connection.responded(id, succeed(request, &mut ops));
             is_idle = false;
         }
         while let Some(response) = connection.next_response() {
@@ -56,12 +56,26 @@ fn serve(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<CacheOp>) {
 struct Ones;
 
 impl Keyspace for Ones {
-    fn execute(&mut self, _: CacheOp) -> Result<CacheResult, Error> {
-        Ok(CacheResult { existed: true, value: "1".into(), ..Default::default() })
+    fn execute(&mut self, op: CacheOp) -> Result<CacheResult, Error> {
+        assert!(op.element_op.as_ref().is_none_or(|element_op| element_op.is_valid(&op.value)), "{op:?}");
+        Ok(CacheResult { existed: true, value: "1".into(), number: Some(1), ..Default::default() })
     }
 
     fn keys(&mut self, _: &[u8]) -> Result<Vec<Bytes>, Error> {
         Ok(vec!["user:[1]".into()])
+    }
+
+    fn scan(&mut self, _: &proto::ScanCache) -> Result<proto::ScanCacheOk, Error> {
+        let keys = self.keys(b"")?.into_iter().map(|key| proto::CacheKey { key, ..Default::default() }).collect();
+        Ok(proto::ScanCacheOk { keys, ..Default::default() })
+    }
+
+    fn count(&mut self, _: u32) -> Result<u64, Error> {
+        Ok(1)
+    }
+
+    fn publish(&mut self, _: proto::ChannelMessage) -> Result<u32, Error> {
+        Ok(0)
     }
 
     fn wall_ms(&self) -> i64 {
@@ -69,8 +83,8 @@ impl Keyspace for Ones {
     }
 }
 
-fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Response {
-    match request {
+fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Result<Response, Error> {
+    Ok(match request {
         Request::Topology(_) => {
             let (kind, partitions) = (proto::TopicKind::Cache as i32, vec![proto::PartitionTopology::default()]);
             let topics = vec![proto::TopicTopology { topic_id: 1, kind, partitions, ..Default::default() }];
@@ -79,8 +93,8 @@ fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Response {
         Request::Cache(body) => {
             // Only a prefix is executed, as when values fill a response.
             let executed: Vec<CacheOp> = body.ops.into_iter().take(3).collect();
-            let result = CacheResult { existed: true, value: "1".into(), ttl_ms: Some(1), ..Default::default() };
-            let results = vec![result; executed.len()];
+            let result = |op: &CacheOp| Ok(CacheResult { ttl_ms: Some(1), ..Ones.execute(op.clone())? });
+            let results = executed.iter().map(result).collect::<Result<_, Error>>()?;
             ops.extend(executed);
             Response::from(proto::CacheOk { results })
         }
@@ -92,7 +106,7 @@ fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Response {
                 // A script's reply can contain addresses, which differ between runs.
                 proto::BlockResult {
                     replies: vec!["+OK\r\n".into(); outcome.map_or(0, |replies| replies.len())],
-                    error: None,
+                    ..Default::default()
                 }
             };
             Response::from(proto::CacheTransactionOk {
@@ -100,12 +114,15 @@ fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Response {
                 watches: body.watches.clone(),
             })
         }
+        // The input may end during a wait, so no reply can follow one.
+        Request::AwaitKeys(_) | Request::Listen(_) => return Err(Error::new(ErrorKind::NotSupported, "no waiting")),
+        Request::Broadcast(body) => Response::from(proto::BroadcastOk { receivers: vec![0; body.messages.len()] }),
         Request::ScanCache(_) => {
             let keys = vec![proto::CacheKey { key: "user:[1]".into(), ..Default::default() }];
             Response::from(proto::ScanCacheOk { keys, ..Default::default() })
         }
         _ => empty_response(&request),
-    }
+    })
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
@@ -115,6 +132,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         "INCRBY n -5\nDECRBY n 9\nINCRBYFLOAT n 1e3\nPEXPIREAT n 7 XX GT\nPERSIST n\nSETEX k 1 \"a\\x41\"\n",
         "SCAN 0 MATCH u*[^a-c]\\[?] COUNT 5 TYPE string\nDBSIZE\nMULTI\nGET k\nEXEC\nAUTH lg_k_s\n",
         "SELECT 1\nWATCH a\nMULTI\nRENAME a b\nMSETNX a 1\nKEYS u*\nEXEC\nFLUSHDB\nSCRIPT LOAD return\n",
+        "HSET h a 1\nHSCAN h 0 MATCH a* COUNT 3\nLPOS l a RANK -1 COUNT 0\nLMPOP 2 a b LEFT COUNT 2\nSPOP s 2\n",
+        "ZADD z GT CH 1e3 a\nZRANGE z (1 +inf BYSCORE LIMIT 0 1\nZUNIONSTORE d 2 a b WEIGHTS 1 2 AGGREGATE MAX\n",
+        "SETBIT b 9 1\nBITPOS b 0 1 -1 BIT\nBITFIELD b OVERFLOW SAT INCRBY i5 #2 9\nCOPY a b DB 1\nPUBLISH c m\n",
         "EVAL return{redis.call(unpack(ARGV))} 0 GET k\nEVAL return{string.gsub(unpack(ARGV))} 0 a(b) (%a-)%b() %1\n",
         "EVAL return(cjson.encode(cjson.decode(ARGV[1]))) 0 [1e3,{\"a\\u00e9\":null}]\n",
     ];

@@ -1,12 +1,15 @@
 //! The supported commands, and the translation of those on keys to cache operations.
 
 use bytes::Bytes;
-use lockgate_wire::cache::{parse_integer, stored_key};
+use lockgate_wire::cache::{DATABASES, parse_integer, stored_key};
 use lockgate_wire::proto::cache_op::Expiry;
-use lockgate_wire::proto::{CacheAction, CacheOp};
+use lockgate_wire::proto::{CacheAction, CacheOp, ChannelKind};
 
 use self::Handler::{Atomic, Keys, Session};
+use crate::collections::{hash, list, set as sets, sorted_set};
+use crate::composite::Composite;
 use crate::reply::{Failure, NOT_AN_INTEGER, Shape};
+use crate::{bytewise, moves};
 
 pub(crate) const SYNTAX_ERROR: &str = "syntax error";
 const SECONDS: u64 = 1000;
@@ -14,15 +17,15 @@ const MILLISECONDS: u64 = 1;
 
 /// A command and its arguments, without the name.
 pub(crate) struct Call<'a> {
-    name: &'static str,
-    arguments: &'a [Bytes],
+    pub(crate) name: &'static str,
+    pub(crate) arguments: &'a [Bytes],
     /// Only to reject a time to live that would overflow.
     wall_ms: i64,
     /// Where its operations go.
     ops: &'a mut Vec<CacheOp>,
 }
 
-type Translated = Result<Shape, Failure>;
+pub(crate) type Translated = Result<Shape, Failure>;
 
 /// A command that runs alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,11 +43,14 @@ pub(crate) enum SessionCommand {
     Keys,
     Multi,
     Ping,
+    PubSub,
     Quit,
     Scan,
     Script,
     Select,
+    Subscribe(ChannelKind),
     Time,
+    Unsubscribe(ChannelKind),
     Unwatch,
     Watch,
 }
@@ -54,13 +60,14 @@ pub(crate) enum SessionCommand {
 pub(crate) enum AtomicCommand {
     Eval { by_digest: bool, is_read_only: bool },
     MsetNx,
-    Rename { overwrites: bool },
 }
 
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
     Keys(fn(&mut Call<'_>) -> Translated),
     Atomic(AtomicCommand),
+    Composite(Composite),
+    Publish { is_sharded: bool },
     Session(SessionCommand),
 }
 
@@ -72,11 +79,11 @@ pub(crate) struct Command {
     pub(crate) handler: Handler,
 }
 
-const fn read(name: &'static str, arity: i8, translate: fn(&mut Call<'_>) -> Translated) -> Command {
+pub(crate) const fn read(name: &'static str, arity: i8, translate: fn(&mut Call<'_>) -> Translated) -> Command {
     Command { name, arity, flag: "readonly", handler: Keys(translate) }
 }
 
-const fn write(name: &'static str, arity: i8, translate: fn(&mut Call<'_>) -> Translated) -> Command {
+pub(crate) const fn write(name: &'static str, arity: i8, translate: fn(&mut Call<'_>) -> Translated) -> Command {
     Command { name, arity, flag: "write", handler: Keys(translate) }
 }
 
@@ -92,8 +99,13 @@ const fn eval(name: &'static str, by_digest: bool, is_read_only: bool) -> Comman
     Command { name, arity: -3, flag: "noscript", handler: Atomic(AtomicCommand::Eval { by_digest, is_read_only }) }
 }
 
-/// The most frequent ones come first.
-pub(crate) static COMMANDS: &[Command] = &[
+/// Every command. The most frequent ones come first.
+pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
+    let collections = [hash::COMMANDS, list::COMMANDS, sorted_set::COMMANDS, sets::COMMANDS];
+    [GENERAL].into_iter().chain(collections).chain([bytewise::COMMANDS, moves::COMMANDS]).flatten()
+}
+
+static GENERAL: &[Command] = &[
     read("get", 2, |call| call.each(CacheAction::Get, true, Shape::Value)),
     write("set", -3, set),
     read("mget", -2, |call| call.each(CacheAction::Get, true, Shape::Values)),
@@ -127,12 +139,13 @@ pub(crate) static COMMANDS: &[Command] = &[
     read("pexpiretime", 2, |call| call.each(CacheAction::Get, false, Shape::ExpireTime { unit_ms: MILLISECONDS })),
     read("strlen", 2, |call| call.each(CacheAction::Get, false, Shape::Length)),
     read("type", 2, |call| call.each(CacheAction::Get, false, Shape::Type)),
+    read("touch", -2, |call| call.each(CacheAction::Get, false, Shape::Count)),
+    Command { name: "publish", arity: 3, flag: "pubsub", handler: Handler::Publish { is_sharded: false } },
+    Command { name: "spublish", arity: 3, flag: "pubsub", handler: Handler::Publish { is_sharded: true } },
     eval("evalsha", true, false),
     eval("eval", false, false),
     eval("evalsha_ro", true, true),
     eval("eval_ro", false, true),
-    atomic("rename", 3, AtomicCommand::Rename { overwrites: true }),
-    atomic("renamenx", 3, AtomicCommand::Rename { overwrites: false }),
     atomic("msetnx", -3, AtomicCommand::MsetNx),
     session("ping", -1, SessionCommand::Ping),
     session("echo", 2, SessionCommand::Echo),
@@ -155,6 +168,13 @@ pub(crate) static COMMANDS: &[Command] = &[
     session("multi", 1, SessionCommand::Multi),
     session("exec", 1, SessionCommand::Exec),
     session("discard", 1, SessionCommand::Discard),
+    session("subscribe", -2, SessionCommand::Subscribe(ChannelKind::Plain)),
+    session("psubscribe", -2, SessionCommand::Subscribe(ChannelKind::Pattern)),
+    session("ssubscribe", -2, SessionCommand::Subscribe(ChannelKind::Sharded)),
+    session("unsubscribe", -1, SessionCommand::Unsubscribe(ChannelKind::Plain)),
+    session("punsubscribe", -1, SessionCommand::Unsubscribe(ChannelKind::Pattern)),
+    session("sunsubscribe", -1, SessionCommand::Unsubscribe(ChannelKind::Sharded)),
+    session("pubsub", -2, SessionCommand::PubSub),
 ];
 
 impl Command {
@@ -176,14 +196,21 @@ impl Command {
 
     /// Whether a partition's leader can run it, as part of a transaction.
     pub(crate) fn runs_in_block(&self, words: &[Bytes]) -> bool {
-        use SessionCommand::{DbSize, Echo, Flush, Ping, Scan, Script, Time, Unwatch};
+        use SessionCommand::{DbSize, Echo, Flush, Ping, Scan, Script, Select, Time, Unwatch};
         match self.handler {
-            Keys(_) | Atomic(_) => true,
+            Keys(_) | Atomic(_) | Handler::Composite(_) | Handler::Publish { .. } => true,
             Session(Script) => is(&words[1], "load") && words.len() == 3,
             Session(command) => {
-                matches!(command, DbSize | Echo | Flush | SessionCommand::Keys | Ping | Scan | Time | Unwatch)
+                matches!(command, DbSize | Echo | Flush | SessionCommand::Keys | Ping | Scan | Select | Time | Unwatch)
             }
         }
+    }
+
+    /// Whether it can follow MULTI. If no leader can run it, the connection does, after the rest of the transaction.
+    /// A login or a subscription would have to affect the commands after it.
+    pub(crate) fn may_be_queued(&self) -> bool {
+        use SessionCommand::{Auth, Hello, Subscribe, Unsubscribe};
+        !matches!(self.handler, Session(Auth | Hello | Subscribe(_) | Unsubscribe(_)))
     }
 }
 
@@ -202,11 +229,16 @@ pub(crate) fn quoted(word: &[u8]) -> String {
     word[..word.len().min(128)].escape_ascii().to_string()
 }
 
+pub(crate) fn named(name: &[u8]) -> Option<&'static Command> {
+    all().find(|command| is(name, command.name))
+}
+
 /// Looks up a command and checks the number of its arguments.
 pub(crate) fn find(words: &[Bytes]) -> Result<&'static Command, Failure> {
-    let Some(command) = COMMANDS.iter().find(|command| is(&words[0], command.name)) else {
+    let Some(command) = named(&words[0]) else {
         let name = quoted(&words[0]);
-        return Err(format!("unknown command '{name}': Lockgate supports strings with expiry; see COMMAND LIST").into());
+        let missing = "streams, functions, geo commands, HyperLogLogs or modules";
+        return Err(format!("unknown command '{name}': Lockgate has no {missing}; see COMMAND LIST").into());
     };
     let count = usize::from(command.arity.unsigned_abs());
     let fits = if command.arity < 0 { words.len() >= count } else { words.len() == count };
@@ -215,6 +247,14 @@ pub(crate) fn find(words: &[Bytes]) -> Result<&'static Command, Failure> {
 
 pub(crate) fn wrong_arity(name: &str) -> Failure {
     format!("wrong number of arguments for '{name}' command").into()
+}
+
+pub(crate) fn unknown_subcommand(arguments: &[Bytes], supported: &str) -> Failure {
+    format!("unknown subcommand '{}'; supported: {supported}", quoted(&arguments[0])).into()
+}
+
+pub(crate) fn database(word: &[u8]) -> Result<u32, Failure> {
+    Ok(u32::try_from(integer(word)?).ok().filter(|index| *index < DATABASES).ok_or("DB index is out of range")?)
 }
 
 pub(crate) fn integer(word: &[u8]) -> Result<i64, Failure> {
@@ -229,7 +269,7 @@ enum Time {
 }
 
 impl Call<'_> {
-    fn one(&mut self, op: CacheOp, shape: Shape) -> Translated {
+    pub(crate) fn one(&mut self, op: CacheOp, shape: Shape) -> Translated {
         self.ops.push(op);
         Ok(shape)
     }

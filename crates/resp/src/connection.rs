@@ -11,6 +11,7 @@ use lockgate_wire::{MonoTime, Now, OutFrame};
 
 use crate::Environment;
 use crate::io::{Io, Shared};
+use crate::pubsub::subscriber;
 use crate::session::Session;
 
 /// How far reading runs ahead of the commands that are executing.
@@ -55,6 +56,12 @@ impl Connection {
         }
     }
 
+    /// Sets the client's address and the broker's, for CLIENT INFO.
+    pub fn with_addresses(self, peer: String, local: String) -> Self {
+        self.io.with(|io| io.addresses = [peer, local]);
+        self
+    }
+
     /// Whether it takes more bytes. While replies are unread or throttled it takes many, so that the client can finish
     /// its pipeline.
     pub fn may_read(&self) -> bool {
@@ -90,7 +97,13 @@ impl Connection {
 
     /// The engine has completed a request.
     pub fn responded(&mut self, request_id: u64, outcome: Outcome) {
-        self.io.with(|io| io.responses.push((request_id, outcome)));
+        self.io.with(|io| {
+            let unclaimed = match &mut io.subscriber {
+                Some(subscriber) => subscriber.take(request_id, outcome),
+                None => Some(outcome),
+            };
+            io.responses.extend(unclaimed.map(|outcome| (request_id, outcome)));
+        });
     }
 
     /// The engine has sent an unsolicited message.
@@ -129,7 +142,10 @@ impl Connection {
         self.io.with(|io| io.throttle.tick(now.mono));
         if let Poll::Ready(end) = self.session.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             self.end = Some(end);
+        } else {
+            self.io.with(subscriber::advance);
         }
+        self.end = self.io.with(|io| io.failure.take()).map(End::Failed).or(self.end.take());
     }
 
     /// Its unread replies, and the commands that have piled up behind them or a rate.

@@ -13,6 +13,7 @@ use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 
 use crate::parser::Parser;
+use crate::pubsub::subscriber::Subscriber;
 use crate::reply::{Replies, is_connection_limit};
 use crate::throttle::Throttle;
 
@@ -50,6 +51,13 @@ pub(crate) struct Io {
     pub(crate) requests: VecDeque<(u64, Request)>,
     pub(crate) responses: Vec<(u64, Outcome)>,
     pub(crate) throttle: Throttle,
+    pub(crate) subscriber: Option<Box<Subscriber>>,
+    /// A reply is written in part, so no message may follow.
+    pub(crate) is_within_reply: bool,
+    /// Why the connection has to be closed, whatever the session is doing.
+    pub(crate) failure: Option<String>,
+    /// The client's address and the broker's.
+    pub(crate) addresses: [String; 2],
     last_request_id: u64,
 }
 
@@ -69,6 +77,10 @@ impl Io {
             requests: VecDeque::new(),
             responses: Vec::new(),
             throttle: Throttle::default(),
+            subscriber: None,
+            is_within_reply: false,
+            failure: None,
+            addresses: Default::default(),
             last_request_id: 0,
         }
     }
@@ -88,7 +100,7 @@ impl Io {
 
     /// During a shutdown no further command starts, so a client can send it again elsewhere.
     pub(crate) fn next_input(&mut self) -> Option<Input> {
-        if self.is_going_away {
+        if self.is_going_away || self.failure.is_some() {
             return Some(Input::End);
         }
         if self.is_starved || !self.may_reply() {
@@ -177,7 +189,8 @@ impl Shared {
                 missing -= 1;
                 bodies.extend(body::<A>(outcome).ok());
             }
-            (missing == 0 || io.has_reached(deadline)).then(|| io.requests.clear())
+            (missing == 0 || io.has_reached(deadline))
+                .then(|| io.requests.retain(|(_, request)| matches!(request, Request::Listen(_))))
         };
         self.until(collect).await;
         bodies

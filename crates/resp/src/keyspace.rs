@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use lockgate_wire::cache::{MAX_OPS, MAX_SCAN_KEYS, RESPONSE_BYTES, partition_of, split_database, stored_key};
+use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{self, CacheAction, CacheOk, CacheOp, CacheWriter, ScanCache, ScanCacheOk, TopicKind};
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::{Error, ErrorKind, glob};
 
 use crate::commands::{SYNTAX_ERROR, integer, is};
-use crate::glob;
 use crate::io::Shared;
 use crate::reply::Failure;
 
@@ -27,6 +27,13 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
+    /// A cache that does not exist, which reads find empty.
+    pub(crate) const MISSING: Self = Self { id: 0, partitions: 0, hash_tags: false, splits_transactions: false };
+
+    pub(crate) fn exists(&self) -> bool {
+        self.partitions > 0
+    }
+
     pub(crate) fn partition_of(&self, stored_key: &[u8]) -> u32 {
         partition_of(stored_key, self.partitions, self.hash_tags)
     }
@@ -77,6 +84,24 @@ pub(crate) fn names(stored_keys: &[Bytes]) -> Vec<&[u8]> {
     stored_keys.iter().map(|stored| split_database(stored).1).collect()
 }
 
+/// Looks up a cache, and creates a missing one if the principal may.
+pub(crate) async fn find_or_create(io: &Shared, name: &str) -> Result<Topic, Error> {
+    let missing = match find(io, name).await {
+        Err(error) if error.kind == ErrorKind::TopicNotFound => error,
+        found => return found,
+    };
+    let request = proto::CreateTopic { name: name.into(), kind: TopicKind::Cache as i32, ..Default::default() };
+    match io.call::<proto::CreateTopicOk>(request).await {
+        Err(error) if error.kind == ErrorKind::Forbidden => Err(missing),
+        // Another connection may have been faster.
+        Err(error) => find(io, name).await.map_err(|_| {
+            let kind = if error.advice() == Advice::Unknown { ErrorKind::Overloaded } else { error.kind };
+            Error::new(kind, format!("cannot create the cache {name}: {}", error.message))
+        }),
+        Ok(_) => find(io, name).await,
+    }
+}
+
 /// Looks up a cache by its full name.
 pub(crate) async fn find(io: &Shared, name: &str) -> Result<Topic, Error> {
     let response: proto::TopologyOk = io.call(proto::Topology { topics: vec![name.into()] }).await?;
@@ -114,7 +139,8 @@ pub(crate) async fn dbsize(io: &Shared, topic: Topic, database: u32) -> Result<(
 /// A listing in progress.
 pub(crate) struct Scan {
     pub(crate) selection: Selection,
-    pub(crate) wants_strings: bool,
+    /// The name of the only type that is listed.
+    value_type: Option<Bytes>,
     partition: u32,
     position: u32,
     limit: u32,
@@ -122,36 +148,46 @@ pub(crate) struct Scan {
 
 impl Scan {
     fn whole(selection: Selection) -> Self {
-        Self { selection, wants_strings: true, partition: 0, position: 0, limit: MAX_SCAN_KEYS }
+        Self { selection, value_type: None, partition: 0, position: 0, limit: MAX_SCAN_KEYS }
     }
 
     /// A cursor is a partition and a position in it, and stays below 2^53 for JavaScript clients.
     pub(crate) fn parse(database: u32, arguments: &[Bytes]) -> Result<Self, Failure> {
         let cursor: u64 =
             std::str::from_utf8(&arguments[0]).ok().and_then(|text| text.parse().ok()).ok_or("invalid cursor")?;
-        let (mut pattern, mut limit, mut wants_strings) = (Bytes::from_static(b"*"), 10, true);
+        let (mut pattern, mut limit, mut value_type) = (Bytes::from_static(b"*"), 10, None);
         for option in arguments[1..].chunks(2) {
             match option {
                 [name, value] if is(name, "match") => pattern = value.clone(),
-                [name, value] if is(name, "type") => wants_strings = is(value, "string"),
+                [name, value] if is(name, "type") => value_type = Some(value.clone()),
                 [name, value] if is(name, "count") && integer(value)? > 0 => limit = integer(value)?,
                 _ => return Err(SYNTAX_ERROR.into()),
             }
         }
         let (selection, limit) = (Selection::matching(database, pattern), limit.min(MAX_SCAN_KEYS.into()) as u32);
-        Ok(Self { selection, wants_strings, partition: (cursor >> 32) as u32, position: cursor as u32, limit })
+        Ok(Self { selection, value_type, partition: (cursor >> 32) as u32, position: cursor as u32, limit })
     }
 
     fn has_more(&self, topic: Topic) -> bool {
-        self.wants_strings && self.partition < topic.partitions
+        self.partition < topic.partitions
     }
 
-    /// The next keys of the current partition that have the selection's prefix.
-    async fn page(&mut self, io: &Shared, topic: Topic) -> Result<Vec<Bytes>, Failure> {
+    /// The request for the next keys of the current partition that have the selection's prefix.
+    pub(crate) fn request(&self, topic_id: u64) -> ScanCache {
         let (partition, cursor, limit, prefix) = (self.partition, self.position, self.limit, self.selection.prefix());
-        let page: ScanCacheOk = io.call(ScanCache { topic_id: topic.id, partition, cursor, limit, prefix }).await?;
-        (self.partition, self.position) = page.next.map_or((partition + 1, 0), |next| (partition, next));
-        Ok(page.keys.into_iter().map(|listed| listed.key).collect())
+        ScanCache { topic_id, partition, cursor, limit, prefix }
+    }
+
+    /// Moves past a page, and returns its keys of the wanted type.
+    pub(crate) fn advance(&mut self, page: ScanCacheOk) -> Vec<Bytes> {
+        (self.partition, self.position) = page.next.map_or((self.partition + 1, 0), |next| (self.partition, next));
+        let is_wanted =
+            |listed: &proto::CacheKey| self.value_type.as_ref().is_none_or(|name| is(name, listed.value_type().name()));
+        page.keys.into_iter().filter(is_wanted).map(|listed| listed.key).collect()
+    }
+
+    async fn page(&mut self, io: &Shared, topic: Topic) -> Result<Vec<Bytes>, Failure> {
+        Ok(self.advance(io.call(self.request(topic.id)).await?))
     }
 
     async fn selected_page(&mut self, io: &Shared, topic: Topic) -> Result<Vec<Bytes>, Failure> {
@@ -216,6 +252,7 @@ pub(crate) async fn flush(
                 let ops = keys.iter().map(|key| CacheOp::new(CacheAction::Delete, key.clone())).collect();
                 proto::Cache {
                     waited_ms: 0,
+                    accepts_faults: true,
                     topic_id: topic.id,
                     partition,
                     ops,

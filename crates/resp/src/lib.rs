@@ -6,14 +6,21 @@
 //!
 //! Transactions and scripts are sent to their partition's leader, whose shard runs them with an [`Interpreter`].
 
+mod blocking;
+mod bytewise;
+mod client;
+mod collections;
 mod commands;
+mod composite;
 mod connection;
-mod glob;
+mod describe;
 mod info;
 mod interpreter;
 mod io;
 mod keyspace;
+mod moves;
 mod parser;
+mod pubsub;
 mod reply;
 mod scripts;
 mod session;

@@ -1,11 +1,13 @@
 //! Replies, in RESP 2 or 3.
 
-use std::fmt::Write;
-
 use bytes::{BufMut, BytesMut};
+use lockgate_wire::elements::MAX_RESULT_BYTES;
 use lockgate_wire::error::Advice;
-use lockgate_wire::proto::{CacheResult, CacheStatus};
+use lockgate_wire::proto::{CacheFault, CacheResult, CacheStatus, ValueType};
 use lockgate_wire::{Error, ErrorKind};
+
+use crate::collections::Form;
+use crate::interpreter::format_number;
 
 /// The text of an error reply, starting with its code.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,6 +51,10 @@ impl From<Error> for Failure {
 
 pub(crate) const NOT_AN_INTEGER: &str = "value is not an integer or out of range";
 
+pub(crate) fn wrong_type() -> Failure {
+    Failure("WRONGTYPE Operation against a key holding the wrong kind of value".into())
+}
+
 /// How the results of a command's operations become its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Shape {
@@ -63,6 +69,7 @@ pub(crate) enum Shape {
     Decimal,
     Length,
     Type,
+    Elements(Form),
     /// In this unit.
     Ttl {
         unit_ms: u64,
@@ -81,7 +88,18 @@ pub(crate) struct Replies {
 
 impl Replies {
     fn header(&mut self, kind: char, number: i64) {
-        write!(self.bytes, "{kind}{number}\r\n").expect("the buffer grows");
+        // Formatting would take most of the time of a short reply.
+        let (mut line, mut start, mut rest) = (*b"0000000000000000000000\r\n", 22, number.unsigned_abs());
+        while rest > 0 || start == 22 {
+            start -= 1;
+            (line[start], rest) = (b'0' + (rest % 10) as u8, rest / 10);
+        }
+        if number < 0 {
+            start -= 1;
+            line[start] = b'-';
+        }
+        line[start - 1] = kind as u8;
+        self.bytes.put_slice(&line[start - 1..]);
     }
 
     pub(crate) fn line(&mut self, kind: u8, text: &[u8]) {
@@ -109,6 +127,31 @@ impl Replies {
         self.header('$', value.len() as i64);
         self.bytes.put_slice(value);
         self.bytes.put_slice(b"\r\n");
+    }
+
+    /// Text for people, which RESP 3 marks as such.
+    pub(crate) fn text(&mut self, text: &str) {
+        if self.is_resp3 {
+            self.header('=', text.len() as i64 + 4);
+            self.bytes.put_slice(b"txt:");
+            self.bytes.put_slice(text.as_bytes());
+            self.bytes.put_slice(b"\r\n");
+        } else {
+            self.bulk(text);
+        }
+    }
+
+    pub(crate) fn double(&mut self, number: f64) {
+        if self.is_resp3 { self.line(b',', format_double(number).as_bytes()) } else { self.double_as_bulk(number) }
+    }
+
+    pub(crate) fn double_as_bulk(&mut self, number: f64) {
+        self.bulk(format_double(number));
+    }
+
+    /// The start of a message that is not a reply.
+    pub(crate) fn push(&mut self, length: usize) {
+        self.header(if self.is_resp3 { '>' } else { '*' }, length as i64);
     }
 
     pub(crate) fn null(&mut self) {
@@ -142,12 +185,12 @@ impl Replies {
     }
 
     fn value(&mut self, result: &CacheResult) {
-        if result.existed { self.bulk(&result.value) } else { self.null() }
+        if result.existed && result.fault() == CacheFault::None { self.bulk(&result.value) } else { self.null() }
     }
 
     /// The reply of a command with at least one operation.
     pub(crate) fn results(&mut self, shape: Shape, results: &[CacheResult]) {
-        if let Some(failure) = results.iter().find_map(|result| failure_of(shape, result.status())) {
+        if let Some(failure) = results.iter().find_map(|result| failure_of(shape, result)) {
             return self.error(&failure);
         }
         let first = &results[0];
@@ -168,15 +211,35 @@ impl Replies {
             Shape::Integer => self.line(b':', &first.value),
             Shape::Decimal => self.bulk(&first.value),
             Shape::Length => self.integer(first.value_bytes.into()),
-            Shape::Type => self.status(if first.existed { "string" } else { "none" }),
+            Shape::Type => self.status(if first.existed { first.value_type().name() } else { "none" }),
+            Shape::Elements(form) => form.write(first, self),
             Shape::Ttl { unit_ms } => self.integer(time(first.ttl_ms, unit_ms)),
             Shape::ExpireTime { unit_ms } => self.integer(time(first.expires_ms.map(i64::unsigned_abs), unit_ms)),
         }
     }
 }
 
-fn failure_of(shape: Shape, status: CacheStatus) -> Option<Failure> {
+/// As Redis 7.0 prints it.
+fn format_double(number: f64) -> String {
+    if number.fract() == 0.0 && number.abs() < 1e15 { (number as i64).to_string() } else { format_number(number, 17) }
+}
+
+pub(crate) fn failure_of(shape: Shape, result: &CacheResult) -> Option<Failure> {
+    let status = result.status();
     Some(match (status, shape) {
+        (_, Shape::Values) => return None,
+        _ if result.fault() == CacheFault::WrongType => wrong_type(),
+        (_, Shape::Length) if result.value_type() != ValueType::String => wrong_type(),
+        _ if result.fault() != CacheFault::None => format!(
+            "the reply exceeds {MAX_RESULT_BYTES} bytes, or the pattern is too costly to match; use a range, or a scan \
+             with a lower COUNT"
+        )
+        .into(),
+        // An older leader has taken the operation for a read.
+        (_, Shape::Elements(_)) if result.number.is_none() => {
+            "collections need the cluster feature \"collections\"; upgrade every node".into()
+        }
+        (_, Shape::Elements(form)) if let Some(failure) = form.failure(status) => failure,
         (CacheStatus::Ok | CacheStatus::NotFound | CacheStatus::ConditionFailed, _) => return None,
         (CacheStatus::NotANumber, Shape::Decimal) => "value is not a valid float".into(),
         (CacheStatus::NotANumber, _) => NOT_AN_INTEGER.into(),

@@ -1,27 +1,28 @@
 //! A connection's command loop, its login, and the commands about the connection itself.
 
 use bytes::Bytes;
-use lockgate_wire::cache::DATABASES;
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::name::{DEFAULT_PART, check_tenant_name};
 use lockgate_wire::op::{ALWAYS_FORWARD, SWITCHES_PRINCIPAL};
 use lockgate_wire::proto::auth::Credential;
-use lockgate_wire::proto::{self, CacheWriter};
+use lockgate_wire::proto::{self, CacheOp, CacheWriter};
 use lockgate_wire::transaction::MAX_BLOCKS;
 use lockgate_wire::{Error, ErrorKind};
 
+use crate::client::{self, Client};
 use crate::commands::{
-    self, COMMANDS, Command, Handler, SYNTAX_ERROR, SessionCommand, integer, is, quoted, wrong_arity,
+    self, Command, Handler, SYNTAX_ERROR, SessionCommand, integer, is, quoted, unknown_subcommand, wrong_arity,
 };
+use crate::composite::Composite;
+use crate::describe::describe_commands;
 use crate::info::{REDIS_VERSION, info};
 use crate::io::{Input, Io, Shared};
 use crate::keyspace::{self, Scan, Selection, Topic};
-use crate::reply::{Failure, Replies};
-use crate::transaction::{Queue, Runner, Target, Watches};
+use crate::reply::Failure;
+use crate::transaction::{Executed, Queue, Runner, Step, Target, Watches};
 use crate::wave::{Progress, Wave, is_divided};
-use crate::{End, Environment};
+use crate::{End, Environment, blocking, pubsub};
 
-const MAX_NAME_BYTES: usize = 1024;
 /// Pipelined scripts are taken together until their arguments have this size.
 const PIPELINED_BYTES: usize = 256 << 10;
 
@@ -31,7 +32,7 @@ pub(crate) struct Session {
     io: Shared,
     environment: Environment,
     hello: proto::HelloOk,
-    name: Bytes,
+    client: Client,
     namespace: String,
     /// The cache's full name. Known once the engine has accepted the session's principal.
     topic_name: Option<String>,
@@ -50,7 +51,7 @@ impl Session {
             writer: CacheWriter { id: environment.writer_id, ..CacheWriter::default() },
             environment,
             hello: proto::HelloOk::default(),
-            name: Bytes::new(),
+            client: Client::default(),
             namespace: DEFAULT_PART.into(),
             topic_name: None,
             topic: None,
@@ -72,6 +73,7 @@ impl Session {
             Ok(response) => self.hello = response,
             Err(error) => return End::Failed(error.message),
         }
+        (self.client.id, self.client.connected_at) = (self.hello.session_id, self.io.with(|io| io.now.mono));
         let mut lookahead = None;
         loop {
             let words = match self.io.until(|io| lookahead.take().or_else(|| io.next_input())).await {
@@ -88,6 +90,7 @@ impl Session {
                 Err(failure) => self.io.reply(|replies| replies.error(&failure)),
             }
         }
+        self.io.with(|io| io.subscriber = None);
         self.io.until(|io| (io.unsent_bytes == 0 && io.replies.bytes.is_empty()).then_some(End::Graceful)).await
     }
 
@@ -97,7 +100,7 @@ impl Session {
         let is_immediate =
             |command: &&Command| matches!(command.handler, Handler::Session(Discard | Exec | Multi | Quit | Watch));
         if let Some(queue) = self.queue.as_mut().filter(|_| !found.as_ref().is_ok_and(is_immediate)) {
-            let queued = found.and_then(|command| match command.runs_in_block(words) {
+            let queued = found.and_then(|command| match command.may_be_queued() {
                 true => queue.push(words),
                 false => {
                     Err(format!("'{}' is not allowed in a transaction; send it before MULTI", command.name).into())
@@ -110,9 +113,23 @@ impl Session {
         if self.topic_name.is_none() && !matches!(command.handler, Handler::Session(Auth | Hello | Quit)) {
             self.identify().await?;
         }
+        if self.is_listening() {
+            pubsub::check_allowed(command)?;
+        }
         let is_complete = match command.handler {
-            Handler::Session(command) => return self.session_command(command, words).await,
-            Handler::Atomic(_) => {
+            Handler::Session(kind) => return self.session_command(kind, command.name, words).await,
+            Handler::Publish { is_sharded } => {
+                let mut messages = vec![pubsub::message(words, is_sharded)];
+                messages[0].check()?;
+                let mut runner = self.runner().await?;
+                *lookahead = runner.io.with(|io| pubsub::take_messages(&mut messages, io));
+                pubsub::publish(&mut runner, &messages).await;
+                true
+            }
+            Handler::Composite(composite @ Composite { wait: Some(wait), .. }) => {
+                blocking::pop(&mut self.runner().await?, composite, wait, words).await?
+            }
+            Handler::Atomic(_) | Handler::Composite(_) => {
                 let (mut runner, mut commands) = (self.runner().await?, vec![words.to_vec()]);
                 *lookahead = runner.io.with(|io| take_atomic(&mut commands, io));
                 runner.run_each(commands).await
@@ -136,9 +153,14 @@ impl Session {
         Ok(())
     }
 
+    /// Whether it has subscriptions in RESP 2.
+    fn is_listening(&self) -> bool {
+        self.io.with(|io| io.subscriber.is_some() && !io.replies.is_resp3)
+    }
+
     /// Looks the topic up again, since its settings matter.
     async fn runner(&mut self) -> Result<Runner<'_>, Failure> {
-        let topic = self.find_topic().await?;
+        let topic = self.open_topic().await?;
         let target = Target { topic, database: self.database, scripts: &self.environment.scripts };
         Ok(Runner { io: &self.io, target, writer: &mut self.writer })
     }
@@ -148,6 +170,7 @@ impl Session {
         loop {
             let topic = match self.topic {
                 Some(topic) => Ok(topic),
+                None if wave.ops.iter().any(CacheOp::is_write) => self.open_topic().await,
                 None => self.find_topic().await,
             };
             let topic_id = topic.as_ref().map_or(0, |topic| topic.id);
@@ -166,6 +189,16 @@ impl Session {
     async fn find_topic(&mut self) -> Result<Topic, Failure> {
         let topic = keyspace::find(&self.io, self.topic_name.as_deref().unwrap_or_default()).await;
         self.topic = topic.as_ref().ok().copied();
+        match topic {
+            Err(error) if error.kind == ErrorKind::TopicNotFound => Ok(Topic::MISSING),
+            topic => Ok(topic?),
+        }
+    }
+
+    /// Creates the cache if it is missing.
+    async fn open_topic(&mut self) -> Result<Topic, Failure> {
+        let topic = keyspace::find_or_create(&self.io, self.topic_name.as_deref().unwrap_or_default()).await;
+        self.topic = topic.as_ref().ok().copied();
         Ok(topic?)
     }
 
@@ -178,9 +211,12 @@ impl Session {
         Ok(())
     }
 
-    async fn session_command(&mut self, command: SessionCommand, words: &[Bytes]) -> Outcome {
+    async fn session_command(&mut self, command: SessionCommand, name: &str, words: &[Bytes]) -> Outcome {
         let (io, database, arguments) = (self.io.clone(), self.database, &words[1..]);
         match (command, arguments) {
+            (SessionCommand::Ping, [] | [_]) if self.is_listening() => {
+                io.reply(|replies| replies.strings(&[&b"pong"[..], arguments.first().map_or(&[], |text| text)]));
+            }
             (SessionCommand::Ping, []) => io.reply(|replies| replies.status("PONG")),
             (SessionCommand::Ping | SessionCommand::Echo, [text]) => io.reply(|replies| replies.bulk(text)),
             (SessionCommand::Ping | SessionCommand::Echo, _) => return Err(wrong_arity("ping")),
@@ -198,7 +234,12 @@ impl Session {
             }
             (SessionCommand::DbSize, _) => keyspace::dbsize(&io, self.find_topic().await?, database).await?,
             (SessionCommand::Hello, _) => self.hello(arguments).await?,
-            (SessionCommand::Client, _) => self.client(arguments)?,
+            (SessionCommand::Client, _) => io.with(|io| self.client.command(io, database, arguments))?,
+            (SessionCommand::Subscribe(kind), _) => {
+                pubsub::subscribe(&io, self.open_topic().await?, name, kind, arguments).await?
+            }
+            (SessionCommand::Unsubscribe(kind), _) => pubsub::unsubscribe(&io, name, kind, arguments).await?,
+            (SessionCommand::PubSub, _) => pubsub::inspect(&io, self.find_topic().await?, arguments).await?,
             (SessionCommand::Script, _) => self.script(words).await?,
             (SessionCommand::Info, _) => {
                 let text = info(&io, &self.hello, self.topic_name.as_deref().unwrap_or_default(), arguments).await;
@@ -211,7 +252,9 @@ impl Session {
                 if queue.has_failed {
                     return Err(Failure("EXECABORT Transaction discarded because of previous errors.".into()));
                 }
-                self.runner().await?.exec(queue, watches).await?;
+                if let Some(executed) = self.runner().await?.exec(queue, watches).await? {
+                    Box::pin(self.finish(executed)).await;
+                }
             }
             (SessionCommand::Multi, _) if self.queue.is_some() => return Err("MULTI calls can not be nested".into()),
             (SessionCommand::Multi, _) => self.confirm().queue = Some(Queue::default()),
@@ -222,8 +265,7 @@ impl Session {
             (SessionCommand::Discard, _) if self.queue.take().is_none() => return Err("DISCARD without MULTI".into()),
             (SessionCommand::Discard | SessionCommand::Unwatch, _) => self.confirm().watches = Watches::default(),
             (SessionCommand::Select, _) => {
-                let index = u32::try_from(integer(&arguments[0])?).ok().filter(|index| *index < DATABASES);
-                let index = index.ok_or("DB index is out of range")?;
+                let index = commands::database(&arguments[0])?;
                 self.confirm().database = index;
             }
             (SessionCommand::Auth, [secret] | [_, secret]) => {
@@ -234,6 +276,24 @@ impl Session {
             (SessionCommand::Quit, _) => _ = self.confirm(),
         }
         Ok(())
+    }
+
+    /// Writes the reply to EXEC, and runs the commands that no leader could.
+    async fn finish(&mut self, Executed { steps, database }: Executed) {
+        self.database = database;
+        self.io.reply(|replies| replies.array(steps.len()));
+        self.io.with(|io| io.is_within_reply = true);
+        for step in steps {
+            match step {
+                Step::Done(reply) => self.io.reply(|replies| replies.bytes.extend_from_slice(&reply)),
+                Step::Pending(words) => {
+                    if let Err(failure) = self.execute(&words, &mut None).await {
+                        self.io.reply(|replies| replies.error(&failure));
+                    }
+                }
+            }
+        }
+        self.io.with(|io| io.is_within_reply = false);
     }
 
     /// Replies with OK.
@@ -310,7 +370,7 @@ impl Session {
             match options {
                 [] => break,
                 [word, user, secret, rest @ ..] if is(word, "auth") => (login, options) = (Some((user, secret)), rest),
-                [word, text, rest @ ..] if is(word, "setname") => (name, options) = (Some(client_name(text)?), rest),
+                [word, text, rest @ ..] if is(word, "setname") => (name, options) = (Some(client::name(text)?), rest),
                 [word, ..] => return Err(format!("Syntax error in HELLO option '{}'", quoted(word)).into()),
             }
         }
@@ -318,7 +378,7 @@ impl Session {
             Some((user, secret)) => self.authenticate(user, secret).await?,
             None => self.identify().await?,
         }
-        self.name = name.unwrap_or_else(|| self.name.clone());
+        name.into_iter().for_each(|name| self.client.name = name);
         self.io.reply(|replies| {
             replies.is_resp3 = version.map_or(replies.is_resp3, |version| version == 3);
             replies.map(7);
@@ -329,27 +389,6 @@ impl Session {
             ["mode", "standalone", "role", "master", "modules"].iter().for_each(|text| replies.bulk(text));
             replies.array(0);
         });
-        Ok(())
-    }
-
-    fn client(&mut self, arguments: &[Bytes]) -> Outcome {
-        let mut io = self.io.0.borrow_mut();
-        match arguments {
-            [word] if is(word, "id") => io.replies.integer(self.hello.session_id.cast_signed()),
-            [word] if is(word, "getname") && self.name.is_empty() => io.replies.null(),
-            [word] if is(word, "getname") => io.replies.bulk(&self.name),
-            [word, name] if is(word, "setname") => {
-                self.name = client_name(name)?;
-                io.replies.status("OK");
-            }
-            [word, _, _] if is(word, "setinfo") => io.replies.status("OK"),
-            [word, ..]
-                if let Some(name) = ["id", "getname", "setname", "setinfo"].iter().find(|name| is(word, name)) =>
-            {
-                return Err(wrong_arity(&format!("client|{name}")));
-            }
-            _ => return Err(unknown_subcommand(arguments, "CLIENT ID, GETNAME, SETNAME name and SETINFO name value")),
-        }
         Ok(())
     }
 }
@@ -375,7 +414,10 @@ fn fill(wave: &mut Wave, io: &mut Io, database: u32) -> Option<Input> {
 
 /// Like [`fill`], for commands that are each a transaction.
 fn take_atomic(taken: &mut Vec<Vec<Bytes>>, io: &mut Io) -> Option<Input> {
-    let (is_atomic, mut bytes) = (|command: &Command| matches!(command.handler, Handler::Atomic(_)), 0);
+    let is_atomic = |command: &Command| {
+        matches!(command.handler, Handler::Atomic(_) | Handler::Composite(Composite { wait: None, .. }))
+    };
+    let mut bytes = 0;
     io.throttle.start_group();
     while taken.len() < MAX_BLOCKS && bytes < PIPELINED_BYTES && io.throttle.admit() {
         match io.next_input()? {
@@ -387,64 +429,4 @@ fn take_atomic(taken: &mut Vec<Vec<Bytes>>, io: &mut Io) -> Option<Input> {
         }
     }
     None
-}
-
-fn client_name(name: &[u8]) -> Result<Bytes, Failure> {
-    if name.len() > MAX_NAME_BYTES {
-        return Err(format!("a client name of {} bytes exceeds the limit of {MAX_NAME_BYTES}", name.len()).into());
-    }
-    if !name.iter().all(u8::is_ascii_graphic) {
-        return Err("Client names cannot contain spaces, newlines or special characters.".into());
-    }
-    Ok(Bytes::copy_from_slice(name))
-}
-
-fn unknown_subcommand(arguments: &[Bytes], supported: &str) -> Failure {
-    format!("unknown subcommand '{}'; supported: {supported}", quoted(&arguments[0])).into()
-}
-
-fn describe_commands(replies: &mut Replies, arguments: &[Bytes]) -> Outcome {
-    match arguments {
-        [word] if is(word, "count") => replies.integer(COMMANDS.len() as i64),
-        [word] if is(word, "list") => {
-            replies.array(COMMANDS.len());
-            COMMANDS.iter().for_each(|command| replies.bulk(command.name));
-        }
-        [word, ..] if is(word, "docs") => replies.map(0),
-        [word, names @ ..] if is(word, "info") && !names.is_empty() => {
-            replies.array(names.len());
-            for name in names {
-                match COMMANDS.iter().find(|command| is(name, command.name)) {
-                    Some(command) => describe(replies, command),
-                    None => replies.null(),
-                }
-            }
-        }
-        [word, ..] if !is(word, "info") => {
-            return Err(unknown_subcommand(arguments, "COMMAND COUNT, LIST, INFO and DOCS"));
-        }
-        _ => {
-            replies.array(COMMANDS.len());
-            COMMANDS.iter().for_each(|command| describe(replies, command));
-        }
-    }
-    Ok(())
-}
-
-/// The name, arity, flags and key positions, then empty lists of categories, tips, key specifications and subcommands.
-fn describe(replies: &mut Replies, command: &Command) {
-    replies.array(10);
-    replies.bulk(command.name);
-    replies.integer(command.arity.into());
-    replies.array(1);
-    replies.status(command.flag);
-    let keys = match (command.handler, command.name) {
-        (_, "mget" | "del" | "unlink" | "exists" | "watch") => [1, -1, 1],
-        (_, "mset" | "msetnx") => [1, -1, 2],
-        (_, "rename" | "renamenx") => [1, 2, 1],
-        (Handler::Session(_) | Handler::Atomic(_), _) => [0, 0, 0],
-        _ => [1, 1, 1],
-    };
-    keys.into_iter().for_each(|number| replies.integer(number));
-    (0..4).for_each(|_| replies.array(0));
 }

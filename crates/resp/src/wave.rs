@@ -11,6 +11,7 @@ use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{self, CacheAction, CacheOk, CacheOp, CacheResult, CacheWriter};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
+use crate::collections::missing_result;
 use crate::io::{Io, Retries, body};
 use crate::keyspace::Topic;
 use crate::reply::{Failure, Shape};
@@ -112,6 +113,7 @@ impl Wave {
         unrouted.sort_unstable();
         for at in unrouted {
             match &topic {
+                Ok(topic) if !topic.exists() => self.complete(at, Ok(missing_result(&self.ops[at]))),
                 Ok(topic) => {
                     let partition = topic.partition_of(&self.ops[at].key);
                     self.lanes.entry(partition).or_default().queue.push_back(at);
@@ -154,7 +156,8 @@ impl Wave {
                 let resent_after_ms = attempt.may_be_applied.then(|| io.now.mono.ms_since(attempt.first_sent) as u32);
                 let writer = CacheWriter { id: writer.id, sequence: attempt.sequence, resent_after_ms };
                 let writer = ops.iter().any(CacheOp::is_write).then_some(writer);
-                attempt.state = State::Sent(io.send(proto::Cache { topic_id, partition, ops, writer, waited_ms: 0 }));
+                let request = proto::Cache { topic_id, partition, ops, writer, waited_ms: 0, accepts_faults: true };
+                attempt.state = State::Sent(io.send(request));
             }
         }
         self.lanes = lanes;

@@ -22,6 +22,8 @@ pub const MAX_REQUEST_BYTES: usize = MAX_ITEM_BYTES + (64 << 10);
 pub const RESPONSE_BYTES: usize = 1 << 20;
 /// The largest limit of a scan.
 pub const MAX_SCAN_KEYS: u32 = 1000;
+/// The longest wait of one request for keys or messages.
+pub const MAX_WAIT_MS: u32 = 5_000;
 /// The number of Redis databases in a cache.
 pub const DATABASES: u32 = 16;
 
@@ -58,17 +60,29 @@ impl CacheOp {
 
     /// Whether it can change its key.
     pub fn is_write(&self) -> bool {
-        self.action != CacheAction::Get as i32
+        self.element_op.as_ref().map_or(self.action != CacheAction::Get as i32, |op| op.is_write())
     }
 
     /// Whether its result says anything about the stored value.
     pub fn is_read(&self) -> bool {
-        self.return_value || matches!(self.action(), CacheAction::Get | CacheAction::Incr | CacheAction::IncrDecimal)
+        match &self.element_op {
+            Some(op) => op.is_read(),
+            None => {
+                self.return_value
+                    || matches!(self.action(), CacheAction::Get | CacheAction::Incr | CacheAction::IncrDecimal)
+            }
+        }
+    }
+
+    /// Whether its result can be large.
+    pub fn returns_data(&self) -> bool {
+        self.element_op.as_ref().map_or(self.return_value, |op| op.is_read())
     }
 
     /// Whether it is more than a read or a deletion, and so needs disk space.
     pub fn stores_data(&self) -> bool {
-        !matches!(self.action(), CacheAction::Get | CacheAction::Delete)
+        let stores = !matches!(self.action(), CacheAction::Get | CacheAction::Delete);
+        self.element_op.as_ref().map_or(stores, |op| op.stores_data())
     }
 
     /// The size of its key and value.

@@ -33,7 +33,9 @@ macro_rules! ops {
             pub fn max_request_body_bytes(self) -> usize {
                 match self {
                     Op::Cache => crate::cache::MAX_REQUEST_BYTES,
-                    Op::CacheTransaction => crate::cache::MAX_TRANSACTION_REQUEST_BYTES,
+                    Op::CacheTransaction | Op::Broadcast | Op::Listen | Op::AwaitKeys | Op::ListChannels => {
+                        crate::cache::MAX_TRANSACTION_REQUEST_BYTES
+                    }
                     _ => crate::frame::MAX_REQUEST_BODY_BYTES,
                 }
             }
@@ -146,6 +148,14 @@ ops! {
     WatchCache = 98,
     /// Runs Redis transactions and scripts in a cache partition.
     CacheTransaction = 99,
+    /// Waits until a collection of a cache partition has elements.
+    AwaitKeys = 100,
+    /// Publishes messages to the channels of a cache.
+    Broadcast = 101,
+    /// Changes a session's channels, and waits for their messages.
+    Listen = 102,
+    /// Lists a cache's channels, or counts their subscribers.
+    ListChannels = 103,
     /// Creates a topic.
     CreateTopic = 128,
     /// Deletes a topic and its data.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::Error;
-use crate::proto::{CacheOp, CacheResult, CacheTransaction};
+use crate::proto::{CacheOp, CacheResult, CacheTransaction, ChannelMessage, ScanCache, ScanCacheOk};
 
 /// The most blocks in a request.
 pub const MAX_BLOCKS: usize = 64;
@@ -19,6 +19,15 @@ pub trait Keyspace {
 
     /// All keys of the cache that have this prefix.
     fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>, Error>;
+
+    /// One page of the cache's keys.
+    fn scan(&mut self, request: &ScanCache) -> Result<ScanCacheOk, Error>;
+
+    /// The number of keys in a database.
+    fn count(&mut self, database: u32) -> Result<u64, Error>;
+
+    /// Sends a message if the block succeeds. Returns the number of receivers that this partition knows.
+    fn publish(&mut self, message: ChannelMessage) -> Result<u32, Error>;
 
     /// The Unix time, which does not advance during a block.
     fn wall_ms(&self) -> i64;

@@ -39,7 +39,10 @@ pub(super) fn entry(global: &Global, key: &[u8], entry: &CacheEntry) -> Result<(
     })
 }
 
-pub(super) fn key(global: &Global, CacheKey { key, version, value_bytes, ttl_ms }: &CacheKey) -> Result<(), Failure> {
+pub(super) fn key(
+    global: &Global,
+    CacheKey { key, version, value_bytes, ttl_ms, .. }: &CacheKey,
+) -> Result<(), Failure> {
     print(global, key, || with(json!({ "version": version, "value_bytes": value_bytes, "ttl_ms": ttl_ms }), "key", key))
 }
 

@@ -203,6 +203,10 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         See: ScanCache -> ScanCacheOk { topic_id: cache_id, partition, };
         Subscribe: ScanCache -> ScanCacheOk { topic_id: cache_id, partition, limit: 1, };
         Subscribe: WatchCache -> WatchCacheOk { topic_id: cache_id, partition, };
+        Subscribe: AwaitKeys -> AwaitKeysOk { topic_id: cache_id, partition, };
+        Publish: Broadcast -> BroadcastOk { topic_id: cache_id, partition, };
+        Subscribe: Listen -> ListenOk { topic_id: cache_id, partition, };
+        Subscribe: ListChannels -> ListChannelsOk { topic_id: cache_id, partition, };
         Subscribe: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Get, false), };
         Publish: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Put, false), };
         ReadAndWrite: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Delete, true), };

@@ -204,11 +204,15 @@ pub(crate) fn check_feature(admission: &Admission<'_>, feature: u64) -> Result<(
     if admission.node.uses_all_features() || admission.view.has_features(feature) {
         return Ok(());
     }
+    Err(missing_feature(feature))
+}
+
+pub(crate) fn missing_feature(feature: u64) -> Error {
     let message = format!(
         "this needs the cluster feature \"{}\"; upgrade every node, and leave cluster.finalize_features set to auto",
         features::names(feature)
     );
-    Err(Error::new(ErrorKind::NotSupported, message))
+    Error::new(ErrorKind::NotSupported, message)
 }
 
 /// Whether every node stores entries of any size.

@@ -159,6 +159,8 @@ pub(crate) struct Needs {
 const KEYS_RESPONSE_BYTES: usize = 256 << 10;
 /// A watcher of a large topic has a poll waiting in every partition.
 const WATCH_RESPONSE_BYTES: usize = 32 << 10;
+/// Thousands of subscribers are idle, and their messages share memory.
+const LISTEN_RESPONSE_BYTES: usize = 1 << 10;
 /// Reserved for what a search has read from disk.
 const SEARCH_BYTES: usize = 2 << 20;
 
@@ -204,10 +206,10 @@ impl PartitionRequest {
             },
             Self::Service(ServiceRequest::Group(_) | ServiceRequest::Transaction(_)) => needs(ServingAndReadable),
             Self::Service(ServiceRequest::Cache(request)) => match request {
-                CacheRequest::Execute(ops, _) => {
+                CacheRequest::Execute { ops, .. } => {
                     // Reads and deletes may use the journal's reserve.
                     let stores_data = ops.iter().any(proto::CacheOp::stores_data);
-                    let bytes = if ops.iter().any(|op| op.return_value) { KEYS_RESPONSE_BYTES } else { 0 };
+                    let bytes = if ops.iter().any(proto::CacheOp::returns_data) { KEYS_RESPONSE_BYTES } else { 0 };
                     Needs { stores_data, ..new_work(ServingAndReadable, bytes) }
                 }
                 CacheRequest::Transact(request) => Needs {
@@ -217,6 +219,9 @@ impl PartitionRequest {
                 CacheRequest::Scan(scan) if scan.limit > 0 => new_work(ServingAndReadable, KEYS_RESPONSE_BYTES),
                 CacheRequest::Scan(_) => new_work(ServingAndReadable, 0),
                 CacheRequest::Watch(_) => new_work(ServingAndReadable, WATCH_RESPONSE_BYTES),
+                CacheRequest::Listen(_) => new_work(ServingAndReadable, LISTEN_RESPONSE_BYTES),
+                CacheRequest::Await(_) | CacheRequest::Broadcast(_) => new_work(ServingAndReadable, 0),
+                CacheRequest::ListChannels(_) => new_work(ServingAndReadable, KEYS_RESPONSE_BYTES),
             },
         }
     }
@@ -234,7 +239,11 @@ impl PartitionRequest {
 /// A request for a cache partition.
 #[derive(Debug)]
 pub(crate) enum CacheRequest {
-    Execute(Vec<proto::CacheOp>, Option<proto::CacheWriter>),
+    Execute { ops: Vec<proto::CacheOp>, writer: Option<proto::CacheWriter>, accepts_faults: bool },
+    Await(proto::AwaitKeys),
+    Broadcast(proto::Broadcast),
+    Listen(proto::Listen),
+    ListChannels(proto::ListChannels),
     Transact(Box<proto::CacheTransaction>),
     Scan(proto::ScanCache),
     Watch(proto::WatchCache),
@@ -244,7 +253,7 @@ impl ServiceRequest {
     /// An estimate of its traffic, unless the partition's log accounts for that.
     pub(crate) fn unlogged_traffic_bytes(&self) -> usize {
         match self {
-            Self::Cache(CacheRequest::Execute(ops, _)) => {
+            Self::Cache(CacheRequest::Execute { ops, .. }) => {
                 ops.iter().map(|op| op.key.len() + op.value.len() + CACHE_OPERATION_BYTES).sum()
             }
             Self::Cache(CacheRequest::Transact(request)) => {

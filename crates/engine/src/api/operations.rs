@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use lockgate_wire::group::MAX_HEARTBEAT_WAIT_MS;
-use lockgate_wire::{TopicId, proto};
+use lockgate_wire::{TopicId, cache, proto};
 use prost::Message;
 
 use super::{Request, Response};
@@ -156,6 +156,11 @@ impl Properties {
             Request::CacheTransaction(body) if body.writer.is_some() => PARTITION_WRITE,
             Request::Cache(_) | Request::CacheTransaction(_) | Request::ScanCache(_) => PARTITION_READ,
             Request::WatchCache(body) => poll(body.max_wait_ms, PARTITION_READ),
+            Request::AwaitKeys(body) => poll(body.max_wait_ms.min(cache::MAX_WAIT_MS), PARTITION_READ),
+            Request::Broadcast(_) => PARTITION_WRITE,
+            // A late copy would undo the changes of its successor.
+            Request::Listen(_) => poll(cache::MAX_WAIT_MS, PARTITION_WRITE),
+            Request::ListChannels(_) => PARTITION_READ,
         }
     }
 }
@@ -203,14 +208,17 @@ impl Metered {
         let (topic, stores, reads, is_ordered) = match request {
             Request::Publish(body, _) => (body.topic_id, true, false, true),
             Request::Cache(proto::Cache { topic_id, ops, .. }) => {
-                (*topic_id, ops.iter().any(proto::CacheOp::stores_data), ops.iter().any(|op| op.return_value), true)
+                let reads = ops.iter().any(proto::CacheOp::returns_data);
+                (*topic_id, ops.iter().any(proto::CacheOp::stores_data), reads, true)
             }
+            Request::Broadcast(body) => (body.topic_id, true, false, true),
             Request::CacheTransaction(body) => {
                 (body.topic_id, body.writer.is_some() && !body.stores_nothing, !body.write_only, true)
             }
             Request::Fetch(proto::Fetch { topic_id, .. })
             | Request::Lease(proto::Lease { topic_id, .. })
             | Request::Search(proto::Search { topic_id, .. })
+            | Request::Listen(proto::Listen { topic_id, .. })
             | Request::WatchCache(proto::WatchCache { topic_id, .. }) => (*topic_id, false, true, false),
             _ => return None,
         };
@@ -226,6 +234,7 @@ impl Metered {
             Response::Cache(body) => body.encoded_len(),
             Response::CacheTransaction(body) => body.encoded_len(),
             Response::WatchCache(body) => body.encoded_len(),
+            Response::Listen(body) => body.encoded_len(),
             _ => 0,
         } as u64)
     }

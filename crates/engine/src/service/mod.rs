@@ -262,9 +262,9 @@ impl State {
         self.cache.version > 0
     }
 
-    /// That data as keys and values.
-    pub(crate) fn data(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.cache.table.items_from(0).map(|item| (item.key(), item.value()))
+    /// Passes that data as keys and values.
+    pub(crate) fn export_data(&self, pass: &mut dyn FnMut(&[u8], &[u8])) {
+        self.cache.export(pass);
     }
 
     /// Whether it holds deadlines in partition time, which must then advance steadily on every replica.

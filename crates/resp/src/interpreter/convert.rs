@@ -17,7 +17,7 @@ pub(super) fn as_number(value: &Value) -> Option<f64> {
 }
 
 /// Formats a number like C's `%g` with this many significant digits.
-pub(super) fn format_number(number: f64, digits: usize) -> String {
+pub(crate) fn format_number(number: f64, digits: usize) -> String {
     let scientific = format!("{number:.*e}", digits - 1);
     let Some((mantissa, Ok(exponent))) = scientific.split_once('e').map(|(left, right)| (left, right.parse::<i32>()))
     else {

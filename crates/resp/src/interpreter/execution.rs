@@ -2,18 +2,20 @@
 
 use bytes::Bytes;
 use lockgate_wire::cache::{MAX_TRANSACTION_BYTES, stored_key};
-use lockgate_wire::proto::cache_op::Expiry;
-use lockgate_wire::proto::{CacheAction, CacheOp};
+use lockgate_wire::elements::pack;
+use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, ElementAction, ElementOp, ValueType};
 use lockgate_wire::transaction::Keyspace;
 use lockgate_wire::{Error, ErrorKind};
 
-use crate::commands::{AtomicCommand, Command, Handler, SessionCommand, wrong_arity};
+use crate::collections::Form;
+use crate::commands::{self, AtomicCommand, Command, Handler, SessionCommand, wrong_arity};
 use crate::keyspace::{Scan, Selection, names};
-use crate::reply::{Failure, Replies};
+use crate::pubsub::message;
+use crate::reply::{Failure, Replies, Shape, failure_of};
 
 const MAX_REPLY_BYTES: usize = MAX_TRANSACTION_BYTES;
 
-pub(super) enum Stop {
+pub(crate) enum Stop {
     /// The command's reply is an error, and the block continues.
     Fail(Failure),
     /// The whole block has no effect.
@@ -41,9 +43,9 @@ pub(super) fn check_reply_size(bytes: usize) -> Result<(), Error> {
     Err(Error::new(ErrorKind::RequestTooLarge, message))
 }
 
-pub(super) struct Execution<'a> {
+pub(crate) struct Execution<'a> {
     pub(super) keys: &'a mut dyn Keyspace,
-    pub(super) database: u32,
+    pub(crate) database: u32,
 }
 
 impl Execution<'_> {
@@ -62,11 +64,17 @@ impl Execution<'_> {
         }
         use Handler::{Atomic, Session};
         match (command.handler, &words[1..]) {
-            (Atomic(AtomicCommand::Rename { overwrites: true }), [from, to]) => {
-                self.rename(from, to, true)?;
+            (Handler::Composite(composite), arguments) => {
+                composite.wait.map(|wait| wait.timeout_ms(arguments)).transpose()?;
+                (composite.run)(self, arguments, replies)?;
+            }
+            (Handler::Publish { is_sharded }, _) => {
+                replies.integer(self.keys.publish(message(words, is_sharded))?.into())
+            }
+            (Session(SessionCommand::Select), [index]) => {
+                self.database = commands::database(index)?;
                 replies.status("OK");
             }
-            (Atomic(AtomicCommand::Rename { .. }), [from, to]) => replies.integer(self.rename(from, to, false)?.into()),
             (Atomic(AtomicCommand::MsetNx), arguments) => replies.integer(self.msetnx(arguments)?.into()),
             (Session(SessionCommand::Ping), []) => replies.status("PONG"),
             (Session(SessionCommand::Ping | SessionCommand::Echo), [text]) => replies.bulk(text),
@@ -76,15 +84,14 @@ impl Execution<'_> {
             (Session(SessionCommand::Keys), [pattern]) => {
                 replies.strings(&names(&self.list(&Selection::matching(self.database, pattern.clone()))?));
             }
-            (Session(SessionCommand::DbSize), _) => {
-                replies.integer(self.list(&Selection::matching(self.database, "*".into()))?.len() as i64);
-            }
-            // COUNT is only a hint, so the first page is the last.
+            (Session(SessionCommand::DbSize), _) => replies.integer(self.keys.count(self.database)?.cast_signed()),
             (Session(SessionCommand::Scan), arguments) => {
-                let scan = Scan::parse(self.database, arguments)?;
-                let keys = if scan.wants_strings { self.list(&scan.selection)? } else { Vec::new() };
+                let mut scan = Scan::parse(self.database, arguments)?;
+                let page = self.keys.scan(&scan.request(0))?;
+                let (cursor, keys) = (page.next.unwrap_or(0), scan.advance(page));
+                let keys = scan.selection.filter(keys)?;
                 replies.array(2);
-                replies.bulk("0");
+                replies.bulk(cursor.to_string());
                 replies.strings(&names(&keys));
             }
             (Session(SessionCommand::Flush), _) => {
@@ -106,29 +113,57 @@ impl Execution<'_> {
         CacheOp::new(action, stored_key(self.database, key.clone()))
     }
 
-    fn exists(&mut self, key: &Bytes) -> Result<bool, Error> {
-        Ok(self.keys.execute(self.op(CacheAction::Get, key))?.existed)
+    /// Executes an operation on a stored key. A fault fails the command.
+    pub(crate) fn execute(&mut self, op: CacheOp) -> Result<CacheResult, Stop> {
+        let shape = if op.element_op.is_some() { Shape::Elements(Form::Number) } else { Shape::Value };
+        let result = self.keys.execute(op)?;
+        failure_of(shape, &result).map_or(Ok(result), |failure| Err(failure.into()))
     }
 
-    /// Returns whether the key has moved.
-    fn rename(&mut self, from: &Bytes, to: &Bytes, overwrites: bool) -> Result<bool, Stop> {
-        let source = self.keys.execute(CacheOp { return_value: true, ..self.op(CacheAction::Get, from) })?;
-        if !source.existed {
-            return Err(Stop::Fail("no such key".into()));
+    pub(crate) fn elements(&mut self, op: ElementOp, key: &Bytes, arguments: Bytes) -> Result<CacheResult, Stop> {
+        self.execute(op.on(stored_key(self.database, key.clone()), arguments))
+    }
+
+    /// `None`: the key does not exist.
+    pub(crate) fn type_of(&mut self, key: &Bytes) -> Result<Option<ValueType>, Stop> {
+        let result = self.execute(self.op(CacheAction::Get, key))?;
+        Ok(result.existed.then(|| result.value_type()))
+    }
+
+    pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Stop> {
+        let result = self.execute(CacheOp { return_value: true, ..self.op(CacheAction::Get, key) })?;
+        Ok(result.existed.then_some(result.value))
+    }
+
+    /// Returns the string's new length.
+    pub(crate) fn write_bytes(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<i64, Stop> {
+        let write = ElementOp { offset: offset as u64, ..ElementOp::new(ElementAction::WriteBytes, ValueType::String) };
+        Ok(self.elements(write, key, pack([bytes]))?.number.unwrap_or(0))
+    }
+
+    pub(crate) fn delete(&mut self, key: &Bytes) -> Result<(), Stop> {
+        self.execute(self.op(CacheAction::Delete, key)).map(drop)
+    }
+
+    /// Pops from the first key that exists.
+    pub(crate) fn pop_first<'k>(
+        &mut self,
+        keys: &'k [Bytes],
+        pop: ElementOp,
+    ) -> Result<Option<(&'k Bytes, CacheResult)>, Stop> {
+        for key in keys {
+            let popped = self.elements(pop, key, Bytes::new())?;
+            if popped.existed {
+                return Ok(Some((key, popped)));
+            }
         }
-        if from == to || (!overwrites && self.exists(to)?) {
-            return Ok(false);
-        }
-        let expiry = Some(source.expires_ms.map_or(Expiry::Persist(true), Expiry::ExpiresMs));
-        self.keys.execute(self.op(CacheAction::Delete, from))?;
-        self.keys.execute(CacheOp { value: source.value, expiry, ..self.op(CacheAction::Put, to) })?;
-        Ok(true)
+        Ok(None)
     }
 
     fn msetnx(&mut self, arguments: &[Bytes]) -> Result<bool, Stop> {
         let (pairs, []) = arguments.as_chunks() else { return Err(wrong_arity("msetnx").into()) };
         for [key, _] in pairs {
-            if self.exists(key)? {
+            if self.type_of(key)?.is_some() {
                 return Ok(false);
             }
         }

@@ -21,7 +21,9 @@ use lockgate_wire::proto::CacheTransaction;
 use lockgate_wire::transaction::{self, Keyspace};
 use lockgate_wire::{Error, ErrorKind};
 
-use self::execution::{Execution, Stop, check_reply_size};
+pub(crate) use self::convert::format_number;
+use self::execution::check_reply_size;
+pub(crate) use self::execution::{Execution, Stop};
 use self::meter::Meter;
 pub(crate) use self::sandbox::COMPILE_ERROR;
 use self::sandbox::Sandbox;
@@ -108,8 +110,10 @@ impl Interpreter {
                 if by_digest {
                     return Err(Failure("NOSCRIPT No matching script. Please use EVAL.".into()).into());
                 }
+                // A script's SELECT ends with it.
+                let mut execution = Execution { keys: &mut *execution.keys, database: execution.database };
                 self.with_sandbox(request.topic_id, |sandbox| {
-                    sandbox.eval(&words[1], arguments, is_read_only, execution, replies)
+                    sandbox.eval(&words[1], arguments, is_read_only, &mut execution, replies)
                 })
             }
             Handler::Session(SessionCommand::Script) => self.script(request, &words[1..], replies),

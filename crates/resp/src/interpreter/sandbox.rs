@@ -12,7 +12,7 @@ use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState}
 use super::execution::{Execution, Stop};
 use super::meter::{MAX_MEMORY_BYTES, Meter, cause, message, out_of_memory};
 use super::{convert, json, library, strings};
-use crate::commands::{self, COMMANDS, is, quoted};
+use crate::commands::{self, quoted};
 use crate::reply::{Failure, Replies};
 use crate::scripts::{MAX_SOURCE_BYTES, digest};
 
@@ -137,11 +137,11 @@ fn call(
     let words = convert::to_words(meter, arguments)?;
     let name =
         words.first().ok_or_else(|| Failure::from("Please specify at least one argument for this redis lib call"))?;
-    let command = commands::find(&words).map_err(|_| match COMMANDS.iter().any(|command| is(name, command.name)) {
+    let command = commands::find(&words).map_err(|_| match commands::named(name).is_some() {
         true => Failure::from("Wrong number of args calling Redis command from script"),
         false => format!("Unknown Redis command called from script: '{}'; see COMMAND LIST", quoted(name)).into(),
     })?;
-    if is_read_only && command.flag == "write" {
+    if is_read_only && matches!(command.flag, "write" | "pubsub") {
         return Err(Stop::Fail("Write commands are not allowed from read-only scripts.".into()));
     }
     execution.run(command, &words, reply)

@@ -1,6 +1,6 @@
 use std::cell::Cell;
 
-use lockgate_wire::proto::{CacheOp, CacheResult};
+use lockgate_wire::proto::{self, CacheOp, CacheResult};
 use lockgate_wire::transaction::Interpreter as _;
 
 use super::*;
@@ -18,6 +18,19 @@ impl Keyspace for Mirror {
 
     fn keys(&mut self, _: &[u8]) -> Result<Vec<Bytes>, Error> {
         Ok(vec!["a".into(), "__db1__:b".into()])
+    }
+
+    fn scan(&mut self, _: &proto::ScanCache) -> Result<proto::ScanCacheOk, Error> {
+        let keys = self.keys(b"")?.into_iter().map(|key| proto::CacheKey { key, ..Default::default() }).collect();
+        Ok(proto::ScanCacheOk { keys, ..Default::default() })
+    }
+
+    fn count(&mut self, _: u32) -> Result<u64, Error> {
+        Ok(1)
+    }
+
+    fn publish(&mut self, _: proto::ChannelMessage) -> Result<u32, Error> {
+        Ok(0)
     }
 
     fn wall_ms(&self) -> i64 {

@@ -13,10 +13,11 @@ use lockgate_wire::{Error, ErrorKind};
 
 pub(crate) use self::plan::Target;
 use self::plan::{MAX_BLOCK_BYTES, Needs, Plan, Statement, spans_partitions, too_large};
-use crate::commands::is;
+use crate::commands::{self, is};
 use crate::interpreter::COMPILE_ERROR;
 use crate::io::Shared;
 use crate::parser::commands_of;
+use crate::pubsub::broadcast;
 use crate::reply::{Failure, Replies};
 use crate::scripts::DIGEST_BYTES;
 
@@ -62,6 +63,20 @@ pub(crate) struct Watches {
     pub(crate) has_failed: bool,
 }
 
+/// A transaction that has been applied.
+pub(crate) struct Executed {
+    /// One per command.
+    pub(crate) steps: Vec<Step>,
+    /// The one that it has left selected.
+    pub(crate) database: u32,
+}
+
+pub(crate) enum Step {
+    Done(Bytes),
+    /// A command that the connection still has to run.
+    Pending(Vec<Bytes>),
+}
+
 pub(crate) struct Runner<'a> {
     pub(crate) io: &'a Shared,
     pub(crate) target: Target<'a>,
@@ -82,7 +97,7 @@ fn malformed() -> Error {
     Error::new(ErrorKind::Internal, "the response has the wrong number of results")
 }
 
-fn replies_of(BlockResult { replies, error }: BlockResult, count: usize) -> Result<Vec<Bytes>, Error> {
+fn replies_of(BlockResult { replies, error, .. }: BlockResult, count: usize) -> Result<Vec<Bytes>, Error> {
     match error {
         Some(error) => Err(Error::from_proto(error)),
         None if replies.len() == count => Ok(replies),
@@ -119,7 +134,15 @@ impl Runner<'_> {
         } else {
             self.io.call(request).await?
         };
-        Some(response.results).filter(|results| (1..=count).contains(&results.len())).ok_or_else(malformed)
+        let mut results =
+            Some(response.results).filter(|results| (1..=count).contains(&results.len())).ok_or_else(malformed)?;
+        for result in &mut results {
+            if let Err(error) = broadcast(self, &result.messages, drop).await {
+                let message = format!("the transaction was applied, but its messages may be lost: {}", error.message);
+                result.error = Some(Error::new(ErrorKind::OutcomeUnknown, message).to_proto());
+            }
+        }
+        Ok(results)
     }
 
     /// Whether a shutdown kept a request from running. The connection then closes without a reply, and the client can
@@ -177,16 +200,27 @@ impl Runner<'_> {
         Ok(())
     }
 
-    pub(crate) async fn exec(&mut self, queue: Queue, watches: Watches) -> Result<(), Failure> {
+    /// `None`: it has not run, and needs no further reply.
+    pub(crate) async fn exec(&mut self, queue: Queue, watches: Watches) -> Result<Option<Executed>, Failure> {
         let target = self.target;
         if watches.has_failed || watches.keys.values().any(|(topic_id, _)| *topic_id != target.topic.id) {
             self.io.reply(Replies::null_array);
-            return Ok(());
+            return Ok(None);
         }
         let commands = commands_of(queue.commands.bytes.freeze()).collect::<Result<Vec<_>, _>>()?;
         self.fetch_scripts(digests(&commands)).await;
-        let statements = commands.into_iter().map(|words| Statement::new(words, target));
-        let statements = statements.collect::<Result<Vec<_>, _>>()?;
+        let (mut statements, mut executed) = (Vec::new(), Executed { steps: Vec::new(), database: target.database });
+        for words in commands {
+            if !commands::find(&words)?.runs_in_block(&words) {
+                executed.steps.push(Step::Pending(words));
+                continue;
+            }
+            if is(&words[0], "select") {
+                executed.database = commands::database(&words[1]).unwrap_or(executed.database);
+            }
+            statements.push(Statement::new(words, Target { database: executed.database, ..target })?);
+            executed.steps.push(Step::Done(Bytes::new()));
+        }
         let plan =
             Plan::new(&statements, watches.keys.keys().map(|key| target.topic.partition_of(key)).collect(), target)?;
         let mut watches: Vec<_> = watches.keys.into_values().map(|(_, watch)| watch).collect();
@@ -205,22 +239,41 @@ impl Runner<'_> {
                 Err(error) if number > 0 => vec![encoded(|replies| replies.error(&error.into())); part.pieces.len()],
                 Err(error) if error.kind == ErrorKind::VersionMismatch => {
                     self.io.reply(Replies::null_array);
-                    return Ok(());
+                    return Ok(None);
                 }
-                Err(error) if self.is_abandoned(&error) => return Ok(()),
+                Err(error) if self.is_abandoned(&error) => return Ok(None),
                 Err(error) => return Err(error.into()),
             };
             bytes += replies.iter().map(Bytes::len).sum::<usize>();
             part.pieces.into_iter().zip(replies).for_each(|(at, reply)| pieces[at] = reply);
         }
-        self.io.reply(|replies| replies.array(statements.len()));
+        let slots = executed.steps.iter_mut().filter(|step| matches!(step, Step::Done(_)));
         let mut rest = &pieces[..];
-        for (statement, (merge, count)) in statements.iter().zip(plan.merges) {
+        for ((statement, (merge, count)), slot) in statements.iter().zip(plan.merges).zip(slots) {
             self.forget_if_invalid(statement, &rest[0]);
-            self.io.reply(|replies| merge.write(&rest[..count], replies));
+            *slot = Step::Done(if count == 1 {
+                rest[0].clone()
+            } else {
+                encoded(|reply| merge.write(&rest[..count], reply))
+            });
             rest = &rest[count..];
         }
-        Ok(())
+        Ok(Some(executed))
+    }
+
+    /// Checks that a command could be a transaction by itself.
+    pub(crate) fn check_one(&self, words: Vec<Bytes>) -> Result<(), Failure> {
+        self.single(words).map(drop)
+    }
+
+    /// Runs a command as a transaction, and returns its reply. `None`: a shutdown kept it from running.
+    pub(crate) async fn run_one(&mut self, words: Vec<Bytes>) -> Result<Option<Bytes>, Failure> {
+        let Single { partition, statement, block } = self.single(words)?;
+        match self.send(partition, statement.needs, vec![block], Vec::new()).await {
+            Ok(mut results) => Ok(replies_of(results.swap_remove(0), 1)?.pop()),
+            Err(error) if self.is_abandoned(&error) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Runs commands that are each a transaction, in order. Neighbors in one partition share a request. Returns whether

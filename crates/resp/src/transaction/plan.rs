@@ -62,10 +62,14 @@ impl Statement {
                 }
                 (needs(true, !is_read_only, !is_read_only), keys.unwrap_or_default().iter().map(partition).collect())
             }
-            Handler::Atomic(command) => {
-                let step = if command == AtomicCommand::MsetNx { 2 } else { 1 };
-                (needs(true, true, true), words[1..].iter().step_by(step).map(partition).collect())
+            Handler::Atomic(AtomicCommand::MsetNx) => {
+                (needs(true, true, true), words[1..].iter().step_by(2).map(partition).collect())
             }
+            Handler::Composite(composite) => {
+                let partitions = composite.keys.all(&words[1..]).map(partition).collect();
+                (needs(true, command.flag == "write", composite.stores), partitions)
+            }
+            Handler::Publish { .. } => (needs(false, true, false), BTreeSet::new()),
             Handler::Session(command) => {
                 use SessionCommand::{DbSize, Flush, Keys, Scan, Script};
                 if let (Script, [_, _, source]) = (command, &words[..]) {
@@ -86,10 +90,10 @@ impl Statement {
     /// One command per key, if their replies can be merged.
     fn per_key(&self) -> Option<(Merge, Vec<Vec<Bytes>>)> {
         let (name, merge, width) = match &self.words[0].to_ascii_lowercase()[..] {
-            b"mget" => ("get", Merge::Array, 1),
+            b"mget" => ("mget", Merge::Array, 1),
             b"mset" => ("set", Merge::First, 2),
             b"del" | b"unlink" => ("del", Merge::Sum, 1),
-            b"exists" => ("exists", Merge::Sum, 1),
+            b"exists" | b"touch" => ("exists", Merge::Sum, 1),
             _ => return None,
         };
         Some((merge, self.words[1..].chunks(width).map(|arguments| [&[name.into()], arguments].concat()).collect()))
@@ -127,7 +131,8 @@ impl Merge {
             (Self::Sum, _) => replies.integer(pieces.iter().filter_map(number).sum()),
             (Self::Array, _) => {
                 replies.array(pieces.len());
-                pieces.iter().for_each(|piece| replies.bytes.extend_from_slice(piece));
+                let values = pieces.iter().map(|piece| piece.strip_prefix(b"*1\r\n").unwrap_or(piece));
+                values.for_each(|value| replies.bytes.extend_from_slice(value));
             }
         }
     }
@@ -158,7 +163,9 @@ impl Plan {
         mut partitions: BTreeSet<u32>,
         target: Target<'_>,
     ) -> Result<Self, Failure> {
-        let is_divisible = |statement: &Statement| statement.partitions.len() < 2 || statement.per_key().is_some();
+        let is_divisible = |statement: &Statement| {
+            !is(&statement.words[0], "select") && (statement.partitions.len() < 2 || statement.per_key().is_some())
+        };
         let may_split = partitions.is_empty() && statements.iter().all(is_divisible);
         partitions.extend(statements.iter().flat_map(|statement| &statement.partitions));
         if partitions.len() > 1 && !(may_split && target.topic.splits_transactions) {

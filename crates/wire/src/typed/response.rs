@@ -100,7 +100,8 @@ responses! {
     RotateSigningKey(RotateSigningKeyOk), InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk),
     ConsumerHeartbeat(ConsumerHeartbeatOk),
     ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk),
-    CacheTransaction(CacheTransactionOk),
+    CacheTransaction(CacheTransactionOk), AwaitKeys(AwaitKeysOk), Broadcast(BroadcastOk), Listen(ListenOk),
+    ListChannels(ListChannelsOk),
     ChangeTransaction(ChangeTransactionOk), ListTransactions(ListTransactionsOk), MarkTransaction(MarkTransactionOk),
     ListProducers(ListProducersOk),
     WatchCache(WatchCacheOk);

@@ -173,7 +173,7 @@ impl Report {
         let loaded = checkpoint::load_newest(disk, &self.directory()).map_err(|error| error.to_string())?;
         let state = loaded.checkpoint.and_then(|(header, chunks)| State::from_chunks(&header, &chunks));
         let state = state.ok_or("its checkpoint is missing or damaged")?;
-        state.data().for_each(|(key, value)| item(key, value));
+        state.export_data(item);
         Ok(())
     }
 

@@ -2,11 +2,13 @@
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::CACHE_TRANSACTIONS;
+use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS};
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::cache::{DATABASES, MAX_ITEM_BYTES, MAX_KEY_BYTES, MAX_OPS, MAX_SCAN_KEYS, partition_of};
+use lockgate_wire::channel::{self, HUB_PARTITION, MAX_PER_REQUEST};
+use lockgate_wire::elements::Unpack;
 use lockgate_wire::partitioner::partition_of_key;
-use lockgate_wire::proto::{self, CacheAction, CacheOp};
+use lockgate_wire::proto::{self, CacheAction, CacheOp, ChannelKind, ElementAction};
 use lockgate_wire::transaction::{MAX_BLOCKS, MAX_WATCHES};
 use lockgate_wire::{Error, ErrorKind, PartitionId};
 
@@ -17,6 +19,9 @@ use crate::api::{CacheRequest, PartitionRequest, ServiceRequest};
 
 /// The largest item that a node without the feature "large values" reads from a snapshot.
 const EARLIER_ITEM_BYTES: usize = 4 << 20;
+
+/// The leader keeps a blocked client's keys.
+const MAX_AWAITED_BYTES: u64 = 64 << 10;
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
@@ -44,6 +49,9 @@ pub(crate) fn execute(admission: &mut Admission<'_>, body: &proto::Cache) -> Res
         return Err(invalid("a cache request needs at least one operation"));
     }
     at_most("operations in one request", body.ops.len() as u64, MAX_OPS as u64)?;
+    if body.ops.iter().any(|op| op.element_op.is_some()) {
+        check_feature(admission, COLLECTIONS)?;
+    }
     let takes_large = has_large_values(admission);
     body.ops.iter().try_for_each(|op| check(op, topic, takes_large))?;
     let bytes = body.ops.iter().map(CacheOp::item_bytes).sum::<usize>() as u64;
@@ -51,9 +59,13 @@ pub(crate) fn execute(admission: &mut Admission<'_>, body: &proto::Cache) -> Res
         check_node_limit(admission, "a cache write", bytes)?;
     }
     let (number, ops) = route(body, topic)?;
-    let request = CacheRequest::Execute(ops.to_vec(), body.writer.filter(|_| is_write));
+    let request = CacheRequest::Execute {
+        ops: ops.to_vec(),
+        writer: body.writer.filter(|_| is_write),
+        accepts_faults: body.accepts_faults,
+    };
     let partition = PartitionId { partition: number, ..partition };
-    Ok(Admitted::Partition(partition, PartitionRequest::Service(ServiceRequest::Cache(request))))
+    admitted(partition, request)
 }
 
 pub(super) fn owner(key: &[u8], topic: &TopicView) -> u32 {
@@ -96,7 +108,7 @@ pub(crate) fn transact(admission: &mut Admission<'_>, body: &proto::CacheTransac
         return Err(misplaced(own, body.partition));
     }
     let request = CacheRequest::Transact(Box::new(body.clone()));
-    Ok(Admitted::Partition(partition, PartitionRequest::Service(ServiceRequest::Cache(request))))
+    admitted(partition, request)
 }
 
 pub(super) fn check(op: &CacheOp, topic: &TopicView, has_large_values: bool) -> Result<()> {
@@ -106,7 +118,18 @@ pub(super) fn check(op: &CacheOp, topic: &TopicView, has_large_values: bool) -> 
     at_most("bytes in a key", op.key.len() as u64, MAX_KEY_BYTES as u64)?;
     let (hard, until) =
         if has_large_values { (MAX_ITEM_BYTES, "") } else { (EARLIER_ITEM_BYTES, " until the upgrade is finalized") };
-    let (bytes, max) = (op.item_bytes() as u64, topic.config.max_batch_bytes.min(hard as u64));
+    let (mut bytes, max) = (op.item_bytes() as u64, topic.config.max_batch_bytes.min(hard as u64));
+    if let Some(element_op) = &op.element_op {
+        if op.action() != CacheAction::Get || !element_op.is_valid(&op.value) {
+            return Err(invalid(
+                "an element_op needs the action GET, and a type and arguments that fit its own action",
+            ));
+        }
+        if element_op.action() == ElementAction::WriteBytes {
+            let written = Unpack(&op.value).next().map_or(0, <[u8]>::len);
+            bytes = element_op.offset.saturating_add((op.key.len() + written) as u64);
+        }
+    }
     if bytes > max && !op.value.is_empty() {
         let message = format!(
             "the key and value have {bytes} bytes, at most {max} are allowed; store less, or raise the topic's \
@@ -121,17 +144,54 @@ pub(crate) fn scan(admission: &mut Admission<'_>, body: &proto::ScanCache) -> Re
     let action = if body.limit == 0 { Action::View } else { Action::Subscribe };
     let (_, partition) = locate(admission, (body.topic_id, body.partition), action)?;
     at_most("keys in one scan", body.limit.into(), MAX_SCAN_KEYS.into())?;
-    Ok(Admitted::Partition(
-        partition,
-        PartitionRequest::Service(ServiceRequest::Cache(CacheRequest::Scan(body.clone()))),
-    ))
+    admitted(partition, CacheRequest::Scan(body.clone()))
 }
 
 pub(crate) fn watch(admission: &mut Admission<'_>, body: &proto::WatchCache) -> Result {
     let (_, partition) = locate(admission, (body.topic_id, body.partition), Action::Subscribe)?;
     admission.long_poll(0, body.max_wait_ms)?;
-    Ok(Admitted::Partition(
-        partition,
-        PartitionRequest::Service(ServiceRequest::Cache(CacheRequest::Watch(body.clone()))),
-    ))
+    admitted(partition, CacheRequest::Watch(body.clone()))
+}
+
+fn admitted(partition: PartitionId, request: CacheRequest) -> Result {
+    Ok(Admitted::Partition(partition, PartitionRequest::Service(ServiceRequest::Cache(request))))
+}
+
+pub(crate) fn await_keys(admission: &mut Admission<'_>, body: &proto::AwaitKeys) -> Result {
+    let (_, partition) = locate(admission, (body.topic_id, body.partition), Action::Subscribe)?;
+    check_feature(admission, COLLECTIONS)?;
+    at_most("keys to wait for", body.keys.len() as u64, MAX_OPS as u64)?;
+    at_most("bytes of keys to wait for", body.keys.iter().map(|key| key.len() as u64).sum(), MAX_AWAITED_BYTES)?;
+    admitted(partition, CacheRequest::Await(body.clone()))
+}
+
+fn locate_hub(admission: &mut Admission<'_>, target: (u64, u32), action: Action, count: usize) -> Result<PartitionId> {
+    let (_, partition) = locate(admission, target, action)?;
+    check_feature(admission, COLLECTIONS)?;
+    if partition.partition != HUB_PARTITION {
+        return Err(invalid(format!("channels are in partition {HUB_PARTITION}, not in {}", partition.partition)));
+    }
+    at_most("messages or channels in one request", count as u64, MAX_PER_REQUEST as u64)?;
+    Ok(partition)
+}
+
+pub(crate) fn broadcast(admission: &mut Admission<'_>, body: &proto::Broadcast) -> Result {
+    let partition = locate_hub(admission, (body.topic_id, body.partition), Action::Publish, body.messages.len())?;
+    body.messages.iter().try_for_each(proto::ChannelMessage::check)?;
+    admitted(partition, CacheRequest::Broadcast(body.clone()))
+}
+
+pub(crate) fn listen(admission: &mut Admission<'_>, body: &proto::Listen) -> Result {
+    let changes = body.add.len() + body.remove.len();
+    let partition = locate_hub(admission, (body.topic_id, body.partition), Action::Subscribe, changes)?;
+    for channel in &body.add {
+        ChannelKind::try_from(channel.kind).map_err(|_| invalid(format!("unknown channel kind {}", channel.kind)))?;
+        channel::check_name(&channel.name)?;
+    }
+    admitted(partition, CacheRequest::Listen(body.clone()))
+}
+
+pub(crate) fn list_channels(admission: &mut Admission<'_>, body: &proto::ListChannels) -> Result {
+    let partition = locate_hub(admission, (body.topic_id, body.partition), Action::Subscribe, body.names.len())?;
+    admitted(partition, CacheRequest::ListChannels(body.clone()))
 }

@@ -169,6 +169,10 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::CacheTransaction(body) => cache::transact(admission, body)?,
         Request::ScanCache(body) => cache::scan(admission, body)?,
         Request::WatchCache(body) => cache::watch(admission, body)?,
+        Request::AwaitKeys(body) => cache::await_keys(admission, body)?,
+        Request::Broadcast(body) => cache::broadcast(admission, body)?,
+        Request::Listen(body) => cache::listen(admission, body)?,
+        Request::ListChannels(body) => cache::list_channels(admission, body)?,
         Request::WhoAmI(_) => Admitted::Query(Query::OwnIdentity),
         Request::ListTenants(body) => Admitted::Query(Query::Tenants { after: &body.after, limit: page(body.limit) }),
         Request::ListRoles(body) => {

@@ -1,10 +1,14 @@
 //! What a cache partition's leader adds to the [replicated state](super::state): it serves reads under its
-//! lease, groups a round's writes into one entry, proposes expiry and eviction, and notifies watchers.
+//! lease, groups a round's writes into one entry, proposes expiry and eviction, and notifies watchers, blocked
+//! clients and the subscribers of channels.
 
 mod block;
+mod channels;
+mod faults;
 mod removals;
 mod scan;
 mod transactions;
+mod waiters;
 mod wall_time;
 mod watch;
 
@@ -14,20 +18,23 @@ use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::features::CACHE_TRANSACTIONS;
 use lockgate_catalog::settings::Eviction;
 use lockgate_consensus::LARGE_ENTRY_BYTES;
-use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ScanCacheOk};
+use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ElementAction, ScanCacheOk, ValueType};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use prost::Message;
 
+use self::channels::Channels;
+use self::faults::Requester;
 use self::removals::Sweeper;
 use self::transactions::Transactions;
-use self::wall_time::{to_partition_time, to_wall_time};
+use self::waiters::Waiters;
+use self::wall_time::to_partition_time;
 use self::watch::Watchers;
 use super::state::{Batch, CacheChange};
 use crate::api::metrics::{CacheMetrics, ShardMetrics, TopicMetrics};
-use crate::api::{CacheRequest, Origin, ServiceRequest};
+use crate::api::{CacheRequest, Departures, Origin, ServiceRequest};
 use crate::assertions::impossible;
 use crate::config::limits::SHARED_ENTRY_BYTES;
-use crate::runtime::Outbox;
+use crate::runtime::{Env, Outbox};
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS, Round, Service};
 use crate::service::{Change, Effects, State};
 
@@ -44,10 +51,10 @@ const GATHERED_REQUESTS: usize = 64;
 /// …unless the newest is larger than this. Encoding more would keep the device waiting.
 const GATHERED_REQUEST_BYTES: usize = 512;
 
-/// An entry in flight, with the origins of its batches.
+/// An entry in flight, with the requesters of its batches.
 struct Proposed {
     index: LogIndex,
-    origins: Vec<Origin>,
+    requesters: Vec<Requester>,
     is_large: bool,
 }
 
@@ -55,7 +62,7 @@ struct Proposed {
 #[derive(Default)]
 pub(crate) struct CacheLeader {
     /// Bounded by the sessions' credit.
-    waiting: VecDeque<(Origin, Batch)>,
+    waiting: VecDeque<(Requester, Batch)>,
     proposed: VecDeque<Proposed>,
     /// The entry in flight that has removals. There is at most one, so that no key is chosen twice.
     removing: Option<LogIndex>,
@@ -65,6 +72,8 @@ pub(crate) struct CacheLeader {
     due: Option<MonoTime>,
     is_stopping: bool,
     watchers: Watchers,
+    waiters: Waiters,
+    channels: Channels,
     transactions: Transactions,
     /// When waiting transactions next ask for the shard's time.
     next_turn: MonoTime,
@@ -104,7 +113,7 @@ impl CacheLeader {
     fn propose_transactions(&mut self, cx: &mut Leader<'_>, shared_bytes: usize) {
         let is_held = cx.holds_proposals() || (is_far_over(cx) && !self.is_stopping);
         if !is_held && cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
-            let counts = self.transactions.propose(cx, entry(cx), shared_bytes);
+            let counts = self.transactions.propose(cx, entry(cx), shared_bytes, &self.channels);
             self.count(cx, &counts);
         }
         self.next_turn = if self.transactions.are_waiting() { cx.now().plus_ms(TURN_AGAIN_MS) } else { cx.now() };
@@ -183,6 +192,18 @@ fn entry(cx: &Leader<'_>) -> CacheChange {
     }
 }
 
+/// Gives operations that choose elements at random different seeds.
+fn seed(ops: &mut [CacheOp], now: MonoTime, salt: u64) {
+    let element_ops = ops.iter_mut().filter_map(|op| op.element_op.as_mut());
+    for (number, op) in (0_u64..).zip(element_ops) {
+        if op.action() == ElementAction::Sample
+            || (op.action(), op.value_type()) == (ElementAction::Pop, ValueType::Set)
+        {
+            op.seed = now.0 ^ salt.wrapping_add(number).rotate_right(24);
+        }
+    }
+}
+
 /// What a cache partition without `max_bytes` holds.
 const DEFAULT_CACHE_BYTES: u64 = 4 << 30;
 
@@ -190,9 +211,10 @@ impl Service for CacheLeader {
     fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: ServiceRequest) {
         let ServiceRequest::Cache(request) = request else { return cx.misrouted(origin) };
         match request {
-            CacheRequest::Execute(mut ops, writer) => {
-                let offset_ms = cx.clock_offset_ms();
-                to_partition_time(&mut ops, offset_ms);
+            CacheRequest::Execute { mut ops, writer, accepts_faults } => {
+                let requester = Requester { origin, accepts_faults };
+                to_partition_time(&mut ops, cx.clock_offset_ms());
+                seed(&mut ops, cx.now(), self.counts.read_bytes + self.waiting.len() as u64);
                 if !cx.env.has_features(CACHE_TRANSACTIONS) {
                     ops.iter_mut().for_each(|op| op.with_next = false);
                 }
@@ -202,16 +224,23 @@ impl Service for CacheLeader {
                     let mut counts = CacheMetrics::default();
                     counts.count(&batch.ops, &response);
                     self.count(cx, &counts);
-                    return cx.outbox.respond(origin, to_wall_time(response, offset_ms));
+                    return requester.respond(cx, &batch.ops, response);
                 }
-                self.waiting.push_back((origin, batch));
+                self.waiting.push_back((requester, batch));
             }
             CacheRequest::Transact(request) => self.transactions.add(cx, origin, request),
             CacheRequest::Scan(request) => {
                 let usage = (request.limit == 0).then(|| self.usage(cx));
-                cx.outbox.respond(origin, ScanCacheOk { usage, ..scan::scan(&cx.state.cache.table, &request, cx.time) })
+                let table = &cx.state.cache.table;
+                let page = scan::scan(table.items_from(request.cursor), &request, cx.time);
+                cx.outbox
+                    .respond(origin, ScanCacheOk { usage, total_keys: table.len(), total_bytes: table.bytes(), ..page })
             }
             CacheRequest::Watch(request) => self.watchers.add(cx, origin, request),
+            CacheRequest::Await(request) => self.waiters.add(cx, origin, request),
+            CacheRequest::Broadcast(request) => self.channels.broadcast(cx, origin, request),
+            CacheRequest::Listen(request) => self.channels.listen(cx, origin, request),
+            CacheRequest::ListChannels(request) => self.channels.list(cx.outbox, origin, &request),
         }
     }
 
@@ -230,33 +259,36 @@ impl Service for CacheLeader {
         }
         while !self.waiting.is_empty() && !self.is_held(cx) {
             let is_large = self.is_next_large();
-            let (mut change, mut origins, mut bytes) = (entry(cx), Vec::new(), 0);
-            while let Some((origin, batch)) = self.waiting.pop_front_if(|(_, batch)| {
+            let (mut change, mut requesters, mut bytes) = (entry(cx), Vec::new(), 0);
+            while let Some((requester, batch)) = self.waiting.pop_front_if(|(_, batch)| {
                 bytes += batch.encoded_len() + 8;
-                origins.is_empty() || bytes <= shared_bytes
+                requesters.is_empty() || bytes <= shared_bytes
             }) {
-                origins.push(origin);
+                requesters.push(requester);
                 change.batches.push(batch);
             }
             match cx.propose(Change::Cache(change)) {
-                Ok(index) => self.proposed.push_back(Proposed { index, origins, is_large }),
-                Err(error) => origins.into_iter().for_each(|origin| cx.outbox.reject(origin, &error)),
+                Ok(index) => self.proposed.push_back(Proposed { index, requesters, is_large }),
+                Err(error) => requesters.into_iter().for_each(|one| cx.outbox.reject(one.origin, &error)),
             }
         }
     }
 
-    fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, _: &Change, effects: Effects) {
-        let Effects::Cache(effects) = effects else {
+    fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, effects: Effects) {
+        let (Change::Cache(change), Effects::Cache(effects)) = (change, effects) else {
             return impossible("a cache's leader got another machine's effects");
         };
-        let origins = self.proposed.pop_front_if(|proposed| proposed.index == index).map(|proposed| proposed.origins);
-        for (origin, outcome) in origins.into_iter().flatten().zip(effects.outcomes) {
+        let requesters = self.proposed.pop_front_if(|proposed| proposed.index == index).map(|one| one.requesters);
+        for ((requester, batch), outcome) in requesters.into_iter().flatten().zip(&change.batches).zip(effects.outcomes)
+        {
             match outcome {
-                Ok(response) => cx.outbox.respond(origin, to_wall_time(response, cx.clock_offset_ms())),
-                Err(error) => cx.outbox.reject(origin, &error),
+                Ok(response) => requester.respond(cx, &batch.ops, response),
+                Err(error) => cx.outbox.reject(requester.origin, &error),
             }
         }
-        self.transactions.applied(cx.outbox, index, effects.is_stale);
+        let messages = self.transactions.applied(cx.outbox, index, effects.is_stale);
+        messages.into_iter().for_each(|message| _ = self.channels.send(cx.outbox, message));
+        self.waiters.applied(cx, change);
         self.count(cx, &effects.counts);
         self.watchers.record(cx, effects.events.unwrap_or_default());
         self.removing.take_if(|removing| *removing <= index);
@@ -270,9 +302,11 @@ impl Service for CacheLeader {
     fn run(&mut self, cx: &mut Leader<'_>, Round { is_stopping, .. }: Round) {
         self.is_stopping = is_stopping;
         if is_stopping {
-            self.watchers.stop_waiting(cx.outbox, |_| true);
+            self.stop_waiting(cx.outbox, &|_| true);
         }
         self.watchers.run(cx);
+        self.waiters.run(cx);
+        self.channels.run(cx);
         // Requests can arrive after the round's proposals.
         if !self.waiting.is_empty() && !self.is_held(cx) && !self.is_draining() {
             self.due = Some(cx.now());
@@ -280,13 +314,15 @@ impl Service for CacheLeader {
     }
 
     fn deadline(&self, _now: MonoTime) -> Option<MonoTime> {
+        let polls = [self.watchers.deadline(), self.waiters.deadline(), self.channels.deadline()];
+        let polls = polls.into_iter().flatten().min();
         if self.is_draining() {
-            return self.watchers.deadline();
+            return polls;
         }
         let turn = self.transactions.are_waiting().then_some(self.next_turn);
         let may_sweep = self.removing.is_none() && !self.is_stopping;
         let sweep = self.sweeper.next_expiry.map(|at| at.max(self.next_sweep)).filter(|_| may_sweep);
-        [self.due, sweep, turn, self.watchers.deadline()].into_iter().flatten().min()
+        [self.due, sweep, turn, polls].into_iter().flatten().min()
     }
 
     fn has_requests(&self) -> bool {
@@ -296,6 +332,16 @@ impl Service for CacheLeader {
 
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
         self.watchers.stop_waiting(outbox, matches);
+        self.waiters.stop_waiting(outbox, matches);
+        self.channels.stop_waiting(outbox, matches);
+    }
+
+    fn sessions_detached(&mut self, _: &Env, outbox: &mut Outbox, departures: &Departures) {
+        self.watchers.stop_waiting(outbox, |origin| departures.contains_key(&origin.session()));
+        for session in departures.keys() {
+            self.waiters.complete(outbox, *session, None);
+            self.channels.remove(outbox, *session, "the session has ended");
+        }
     }
 
     fn step_down(self: Box<Self>, outbox: &mut Outbox, _: CloseReason, error: &Error) {
@@ -304,10 +350,11 @@ impl Service for CacheLeader {
         self.transactions.step_down(outbox, &unknown, error);
         self.proposed
             .into_iter()
-            .flat_map(|proposed| proposed.origins)
-            .for_each(|origin| outbox.reject(origin, &unknown));
-        let waiting = self.waiting.into_iter().map(|(origin, _)| origin);
-        waiting.chain(self.watchers.into_origins()).for_each(|origin| outbox.reject(origin, error));
+            .flat_map(|proposed| proposed.requesters)
+            .for_each(|requester| outbox.reject(requester.origin, &unknown));
+        let waiting = self.waiting.into_iter().map(|(requester, _)| requester.origin);
+        let polls = self.watchers.into_origins().chain(self.waiters.into_origins()).chain(self.channels.into_origins());
+        waiting.chain(polls).for_each(|origin| outbox.reject(origin, error));
     }
 
     fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {

@@ -4,19 +4,20 @@ use bytes::Bytes;
 use lockgate_wire::cache::RESPONSE_BYTES;
 use lockgate_wire::proto::{CacheKey, ScanCache, ScanCacheOk};
 
-use crate::service::cache::state::Table;
+use crate::service::cache::state::Item;
 
 /// Bounds the work of a request whose prefix matches few keys.
 const MAX_EXAMINED: usize = 8_192;
 
 /// The cursor is a hash, so a page ends only between hashes. Crafted collisions beyond twice the bounds are skipped.
-pub(super) fn scan(table: &Table, request: &ScanCache, time: i64) -> ScanCacheOk {
-    let mut response = ScanCacheOk { total_keys: table.len(), total_bytes: table.bytes(), ..ScanCacheOk::default() };
+/// `items` start at the cursor.
+pub(super) fn scan<'a>(items: impl Iterator<Item = &'a Item>, request: &ScanCache, time: i64) -> ScanCacheOk {
+    let mut response = ScanCacheOk::default();
     if request.limit == 0 {
         return response;
     }
     let (mut bytes, mut previous) = (0, None);
-    for (examined, item) in table.items_from(request.cursor).enumerate() {
+    for (examined, item) in items.enumerate() {
         let is_beyond = |factor| bytes >= factor * RESPONSE_BYTES || examined >= factor * MAX_EXAMINED;
         if previous != Some(item.hash) && (response.keys.len() >= request.limit as usize || is_beyond(1)) {
             response.next = Some(item.hash);
@@ -28,9 +29,15 @@ pub(super) fn scan(table: &Table, request: &ScanCache, time: i64) -> ScanCacheOk
         }
         previous = Some(item.hash);
         if item.expires > time && item.key().starts_with(&request.prefix) {
-            let (key, value_bytes) = (Bytes::copy_from_slice(item.key()), item.value().len() as u32);
-            bytes += key.len();
-            response.keys.push(CacheKey { key, version: item.version(), value_bytes, ttl_ms: item.ttl_ms(time) });
+            bytes += item.key().len();
+            response.keys.push(CacheKey {
+                key: Bytes::copy_from_slice(item.key()),
+                version: item.version(),
+                value_bytes: item.value_bytes(),
+                ttl_ms: item.ttl_ms(time),
+                value_type: item.value_type() as i32,
+                elements: item.collection().map_or(0, |collection| collection.len() as u64),
+            });
         }
     }
     response

@@ -6,11 +6,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use lockgate_wire::proto::{BlockResult, CacheTransaction, CacheTransactionOk, WatchedKey};
+use lockgate_wire::channel::HUB_PARTITION;
+use lockgate_wire::proto::{BlockResult, CacheTransaction, CacheTransactionOk, ChannelMessage, WatchedKey};
 use lockgate_wire::{Error, ErrorKind, LogIndex};
 use prost::Message;
 
-use super::block::Block;
+use super::block::{Block, Published};
+use super::channels::Channels;
 use crate::api::Origin;
 use crate::api::metrics::CacheMetrics;
 use crate::runtime::Outbox;
@@ -31,6 +33,8 @@ pub(super) struct Transactions {
     waiting: VecDeque<(Origin, Box<CacheTransaction>)>,
     /// The entry in flight, and the responses that wait for it.
     proposed: Option<(LogIndex, Vec<(Origin, CacheTransactionOk)>)>,
+    /// What the entry in flight publishes to this partition's channels.
+    messages: Vec<ChannelMessage>,
 }
 
 impl Transactions {
@@ -56,10 +60,12 @@ impl Transactions {
         cx: &mut Leader<'_>,
         mut change: CacheChange,
         shared_bytes: usize,
+        channels: &Channels,
     ) -> CacheMetrics {
+        self.messages.clear();
         let cache = &cx.state.cache;
         let draft = Draft::new(&cache.table, change.rules(cx.time));
-        let mut run = Run { draft, counts: CacheMetrics::default(), bytes: 0, shared_bytes };
+        let mut run = Run { draft, counts: CacheMetrics::default(), bytes: 0, shared_bytes, channels };
         let (mut responses, mut writers) = (Vec::new(), BTreeSet::new());
         // A resend waits until its first attempt is applied.
         while let Some((origin, request)) =
@@ -72,10 +78,13 @@ impl Transactions {
                 Some(Ok(response)) => cx.outbox.respond(origin, response),
                 Some(Err(error)) => cx.outbox.reject(origin, &error),
                 None => {
-                    let Some((response, writes)) = run.request(cx, &request) else {
+                    let Some((mut response, writes)) = run.request(cx, &request) else {
                         self.waiting.push_front((origin, request));
                         break;
                     };
+                    if cx.id.partition == HUB_PARTITION {
+                        response.results.iter_mut().for_each(|result| self.messages.append(&mut result.messages));
+                    }
                     let commit = |writer| Commit { writes, writer, response: remembered(&response) };
                     change.commits.extend(request.writer.map(commit));
                     responses.push((origin, response));
@@ -93,8 +102,9 @@ impl Transactions {
         run.counts
     }
 
-    pub(super) fn applied(&mut self, outbox: &mut Outbox, index: LogIndex, is_stale: bool) {
-        let Some((_, responses)) = self.proposed.take_if(|(proposed, _)| *proposed == index) else { return };
+    /// Returns the messages to send.
+    pub(super) fn applied(&mut self, outbox: &mut Outbox, index: LogIndex, is_stale: bool) -> Vec<ChannelMessage> {
+        let Some((_, responses)) = self.proposed.take_if(|(proposed, _)| *proposed == index) else { return Vec::new() };
         for (origin, response) in responses {
             if is_stale {
                 outbox.reject(origin, &Error::new(ErrorKind::Overloaded, "another write came first; retry"));
@@ -102,6 +112,7 @@ impl Transactions {
                 outbox.respond(origin, response);
             }
         }
+        Some(std::mem::take(&mut self.messages)).filter(|_| !is_stale).unwrap_or_default()
     }
 
     pub(super) fn step_down(self, outbox: &mut Outbox, unknown: &Error, error: &Error) {
@@ -112,8 +123,9 @@ impl Transactions {
 }
 
 /// The transactions of one entry.
-struct Run<'a> {
+struct Run<'a, 'b> {
     draft: Draft<'a>,
+    channels: &'b Channels,
     counts: CacheMetrics,
     /// The size of the writes and responses so far. Only the first block may exceed `shared_bytes`.
     bytes: usize,
@@ -131,7 +143,7 @@ fn max_write_bytes(cx: &Leader<'_>) -> usize {
     if cx.env.has_large_values() { ordinary.max(large as usize) } else { ordinary }
 }
 
-impl<'a> Run<'a> {
+impl<'a> Run<'a, '_> {
     /// Runs the first blocks of a request. `None`: it has to wait for the next entry.
     fn request(&mut self, cx: &Leader<'a>, request: &CacheTransaction) -> Option<(CacheTransactionOk, Vec<Write>)> {
         /// The writer and the field headers.
@@ -144,7 +156,7 @@ impl<'a> Run<'a> {
             }
             let (result, writes) = self.block(cx, request, block).unwrap_or_else(|error| {
                 self.draft.discard_block();
-                (BlockResult { replies: Vec::new(), error: Some(error.to_proto()) }, Vec::new())
+                (BlockResult { error: Some(error.to_proto()), ..BlockResult::default() }, Vec::new())
             });
             let bytes = encoded_bytes(&writes) + result.encoded_len() + FRAMING_BYTES;
             if self.bytes > 0 && self.bytes + bytes > self.shared_bytes {
@@ -170,8 +182,11 @@ impl<'a> Run<'a> {
         if request.watches.iter().any(has_changed) {
             return Err(Error::new(ErrorKind::VersionMismatch, "a watched key has changed; read it again"));
         }
-        let mut keys = Block { cx, request, draft: &mut self.draft, counts: &mut self.counts, ops: 0, bytes: 0 };
+        let published = Published { channels: self.channels, messages: Vec::new(), bytes: 0 };
+        let mut keys =
+            Block { cx, request, draft: &mut self.draft, counts: &mut self.counts, ops: 0, bytes: 0, published };
         let replies = cx.env.executor.borrow_mut().run(cx.now(), (request, block), &mut keys)?;
+        let messages = keys.published.messages;
         if !cx.env.has_large_values() && replies.iter().map(Bytes::len).sum::<usize>() > EARLIER_REPLY_BYTES {
             let message = format!(
                 "the reply exceeds {EARLIER_REPLY_BYTES} bytes, so the transaction had no effect; read less in it, or \
@@ -188,6 +203,6 @@ impl<'a> Run<'a> {
             );
             return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64));
         }
-        Ok((BlockResult { replies, error: None }, writes))
+        Ok((BlockResult { replies, error: None, messages }, writes))
     }
 }

@@ -99,7 +99,7 @@ impl Poll {
             cx.outbox.respond(self.origin, WatchCacheOk { events, position: current, resync: true });
             return true;
         };
-        for Event { kind, item } in history.range(history.len() - unseen as usize..) {
+        for Event { kind, item, value_type } in history.range(history.len() - unseen as usize..) {
             if *bytes >= RESPONSE_BYTES as u64 {
                 break;
             }
@@ -107,7 +107,8 @@ impl Poll {
             if item.key().starts_with(&self.prefix) {
                 let value = if *kind == CacheEventKind::Put { item.shared_value() } else { Bytes::new() };
                 let key = Bytes::copy_from_slice(item.key());
-                events.push(CacheEvent { kind: *kind as i32, key, value, version: item.version() });
+                let (kind, value_type) = (*kind as i32, *value_type as i32);
+                events.push(CacheEvent { kind, key, value, version: item.version(), value_type });
                 *bytes += item.size();
             }
         }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult};
+use lockgate_wire::cache::split_database;
+use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, ElementOp};
 
+use super::elements::{self, Edited};
 use super::rules::{self, Rules, Verdict};
 use super::table::{Item, NEVER, Table};
 
@@ -22,6 +24,9 @@ pub(crate) struct Write {
     pub(super) has_default_ttl: bool,
     #[prost(bool, tag = "5")]
     pub(super) removes: bool,
+    /// Replaces the other fields. It needs the feature "collections".
+    #[prost(message, optional, tag = "6")]
+    pub(super) op: Option<CacheOp>,
 }
 
 #[derive(Default)]
@@ -35,6 +40,8 @@ pub(crate) struct Draft<'a> {
     rules: Rules,
     kept: BTreeMap<Bytes, Changed>,
     block: BTreeMap<Bytes, Changed>,
+    /// The current block's operations that have changed a key.
+    ops: Vec<CacheOp>,
     /// The size of the partition without the current block, and with it.
     kept_bytes: u64,
     bytes: u64,
@@ -45,7 +52,7 @@ pub(crate) struct Draft<'a> {
 impl<'a> Draft<'a> {
     pub(crate) fn new(table: &'a Table, rules: Rules) -> Self {
         let (kept, block, bytes) = (BTreeMap::new(), BTreeMap::new(), table.bytes());
-        Self { table, rules, kept, block, kept_bytes: bytes, bytes, has_seen_expiry: false }
+        Self { table, rules, kept, block, ops: Vec::new(), kept_bytes: bytes, bytes, has_seen_expiry: false }
     }
 
     fn changed(&self, key: &[u8]) -> Option<&Changed> {
@@ -66,6 +73,10 @@ impl<'a> Draft<'a> {
             return rules::read(self.table, op, live, self.rules.time);
         }
         let others = self.bytes - stored.map_or(0, Item::size);
+        if let Some(element_op) = &op.element_op {
+            let live = live.cloned();
+            return self.edit(op, element_op, live, others);
+        }
         let (result, verdict) = self.rules.write(op, live, 0, others + live.map_or(0, Item::size));
         let item = match verdict {
             Verdict::Keep => return result,
@@ -75,37 +86,101 @@ impl<'a> Draft<'a> {
         self.bytes = others + item.as_ref().map_or(0, Item::size);
         let changed = self.block.entry(op.key.clone()).or_default();
         *changed = Changed { item, has_new_value: changed.has_new_value || op.action() != CacheAction::Touch };
+        self.ops.push(op.clone());
         result
     }
 
-    /// The keys that exist, in no particular order.
-    pub(crate) fn keys(&mut self) -> impl Iterator<Item = &[u8]> {
-        self.has_seen_expiry |= self.table.pages().iter().any(|page| page.earliest <= self.rules.time);
-        let kept = self.kept.iter().filter(|(key, _)| !self.block.contains_key(*key));
-        let changed = kept.chain(&self.block).filter_map(|(_, changed)| changed.item.as_ref());
-        let unchanged = self.table.items_from(0).filter(|item| !self.has_changed(item.key()));
-        unchanged.chain(changed).filter(|item| item.expires > self.rules.time).map(Item::key)
+    fn stored(&self, key: &[u8]) -> Option<&Item> {
+        self.changed(key).map_or_else(|| self.table.get(key), |changed| changed.item.as_ref())
     }
 
-    /// The effects of the current block.
+    /// `others` is the size of the partition without the key.
+    fn edit(&mut self, op: &CacheOp, element_op: &ElementOp, mut live: Option<Item>, others: u64) -> CacheResult {
+        // Without a second reference, the collection changes in place.
+        let taken = live.as_ref().and_then(|_| self.block.remove(&op.key)).map(|changed| changed.has_new_value);
+        let source = elements::source_key(op).and_then(|key| self.stored(key)).cloned();
+        let edit = self.rules.edit(op, element_op, source.as_ref(), others + live.as_ref().map_or(0, Item::size));
+        let Edited { result, is_changed, created } = match &mut live {
+            Some(item) => edit.existing(item, 1),
+            None => edit.missing(1),
+        };
+        if is_changed || taken.is_some() {
+            let item = created.or(live.filter(|_| result.version > 0 || !is_changed));
+            self.bytes = others + item.as_ref().map_or(0, Item::size);
+            self.block.insert(op.key.clone(), Changed { item, has_new_value: taken == Some(true) });
+        }
+        if is_changed {
+            if let Some((key, source)) = elements::moved_key(op).zip(source) {
+                self.bytes -= source.size();
+                self.block.insert(Bytes::copy_from_slice(key), Changed::default());
+            }
+            self.ops.push(op.clone());
+        }
+        result
+    }
+
+    /// The items from this hash on, in the table's order. Some may have expired.
+    pub(crate) fn items_from(&self, hash: u32) -> impl Iterator<Item = &Item> {
+        let order = |item: &Item| item.hash;
+        let mut changed = Vec::from_iter(self.changed_items().filter(|item| item.hash >= hash));
+        changed.sort_by_key(|item| order(item));
+        let mut changed = changed.into_iter().peekable();
+        let mut unchanged = self.table.items_from(hash).peekable();
+        std::iter::from_fn(move || {
+            while unchanged.next_if(|item| self.has_changed(item.key())).is_some() {}
+            changed
+                .next_if(|item| unchanged.peek().is_none_or(|other| order(item) <= order(other)))
+                .or_else(|| unchanged.next())
+        })
+    }
+
+    fn changes(&self) -> impl Iterator<Item = (&Bytes, &Changed)> {
+        self.kept.iter().filter(|(key, _)| !self.block.contains_key(*key)).chain(&self.block)
+    }
+
+    fn changed_items(&self) -> impl Iterator<Item = &Item> {
+        self.changes().filter_map(|(_, changed)| changed.item.as_ref())
+    }
+
+    /// The number of keys in a database, with expired ones that are not removed yet.
+    pub(crate) fn count(&self, database: u32) -> u64 {
+        let stored = self.table.databases().get(database as usize).map_or(0, |one| one.keys);
+        self.changes().filter(|(key, _)| split_database(key).0 == database).fold(stored, |count, (key, changed)| {
+            count + u64::from(changed.item.is_some()) - u64::from(self.table.get(key).is_some())
+        })
+    }
+
+    /// Call it before a listing, which leaves expired keys out.
+    pub(crate) fn note_expiries(&mut self) {
+        self.has_seen_expiry |= self.table.pages().iter().any(|page| page.earliest <= self.rules.time);
+    }
+
+    /// The effects of the current block. If it has changed elements, they are its operations: a whole collection would
+    /// not fit an entry.
     pub(crate) fn writes(&self) -> Vec<Write> {
+        if self.ops.iter().any(|op| op.element_op.is_some()) {
+            return self.ops.iter().map(|op| Write { op: Some(op.clone()), ..Write::default() }).collect();
+        }
         let write = |(key, Changed { item, has_new_value }): (&Bytes, &Changed)| Write {
             key: key.clone(),
             value: item.as_ref().filter(|_| *has_new_value).map(Item::shared_value),
             expires: item.as_ref().map(|item| item.expires).filter(|expires| *expires != NEVER),
             has_default_ttl: item.as_ref().is_some_and(Item::has_default_ttl),
             removes: item.is_none(),
+            op: None,
         };
         self.block.iter().map(write).collect()
     }
 
     pub(crate) fn keep_block(&mut self) {
         self.kept.extend(std::mem::take(&mut self.block));
+        self.ops.clear();
         self.kept_bytes = self.bytes;
     }
 
     pub(crate) fn discard_block(&mut self) {
         self.block.clear();
+        self.ops.clear();
         self.bytes = self.kept_bytes;
     }
 }

@@ -1,4 +1,4 @@
-//! The shared bytes of one item.
+//! The shared key and value of one item.
 //!
 //! The process's allocator rounds sizes up by as much as a quarter, which no budget accounts for. Larger items therefore
 //! come from the system allocator, at the cost of a second, small allocation.
@@ -7,8 +7,9 @@ use std::alloc::System;
 use std::ops::Range;
 use std::sync::Arc;
 
-use allocator_api2::boxed::Box;
 use allocator_api2::vec::Vec;
+
+use super::collection::Collection;
 
 /// Below these sizes, the second allocation costs more than the rounding. Above them, the system allocator would map each
 /// item separately.
@@ -17,7 +18,15 @@ const EXACT_BYTES: Range<usize> = 512..120 << 10;
 #[derive(Clone)]
 pub(super) enum ItemBytes {
     Rounded(Arc<[u8]>),
-    Exact(Arc<Box<[u8], System>>),
+    Indirect(Arc<Indirect>),
+}
+
+/// A third variant of [`ItemBytes`] would enlarge every item.
+#[derive(Clone)]
+pub(super) enum Indirect {
+    Exact(allocator_api2::boxed::Box<[u8], System>),
+    /// With its key.
+    Collection(Box<(Box<[u8]>, Collection)>),
 }
 
 const _: () = assert!(size_of::<ItemBytes>() == size_of::<Arc<[u8]>>());
@@ -34,11 +43,26 @@ impl ItemBytes {
             let mut bytes = Vec::with_capacity_in(len, System);
             bytes.resize(len, 0);
             fill(&mut bytes);
-            return Self::Exact(Arc::new(bytes.into_boxed_slice()));
+            return Self::Indirect(Arc::new(Indirect::Exact(bytes.into_boxed_slice())));
         }
         let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, len).collect();
         fill(Arc::get_mut(&mut bytes).expect("it is not shared yet"));
         Self::Rounded(bytes)
+    }
+
+    pub(super) fn of_collection(key: &[u8], collection: Collection) -> Self {
+        Self::Indirect(Arc::new(Indirect::Collection(Box::new((key.into(), collection)))))
+    }
+
+    pub(super) fn collection(&self) -> Option<&Collection> {
+        let Self::Indirect(indirect) = self else { return None };
+        if let Indirect::Collection(keyed) = &**indirect { Some(&keyed.1) } else { None }
+    }
+
+    pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
+        self.collection()?;
+        let Self::Indirect(indirect) = self else { return None };
+        if let Indirect::Collection(keyed) = Arc::make_mut(indirect) { Some(&mut keyed.1) } else { None }
     }
 }
 
@@ -46,7 +70,10 @@ impl AsRef<[u8]> for ItemBytes {
     fn as_ref(&self) -> &[u8] {
         match self {
             Self::Rounded(bytes) => bytes,
-            Self::Exact(bytes) => bytes,
+            Self::Indirect(indirect) => match &**indirect {
+                Indirect::Exact(bytes) => bytes,
+                Indirect::Collection(keyed) => &keyed.0,
+            },
         }
     }
 }

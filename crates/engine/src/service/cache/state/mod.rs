@@ -1,8 +1,10 @@
 //! The replicated state of a cache partition. Conditions, increments, expiry and capacity are all evaluated when an
 //! entry is applied, against the time and the settings that the entry carries.
 
+mod collection;
 mod decimal;
 mod draft;
+mod elements;
 mod item_bytes;
 mod rules;
 mod stored;
@@ -14,13 +16,16 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use lockgate_wire::Error;
 use lockgate_wire::cache::RESPONSE_BYTES;
+use lockgate_wire::elements::pack;
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::{
-    CacheAction, CacheEventKind, CacheOk, CacheOp, CacheResult, CacheStatus, CacheWriter, WatchedKey,
+    CacheAction, CacheEventKind, CacheOk, CacheOp, CacheResult, CacheStatus, CacheWriter, ElementOp, ValueType,
+    WatchedKey,
 };
 
 pub(crate) use self::draft::{Draft, Write};
-use self::rules::{Rules, Verdict};
+use self::elements::Edited;
+use self::rules::{MAX_NUMBER_BYTES, Rules, Verdict};
 pub(crate) use self::stored::CacheItem;
 use self::table::ITEM_OVERHEAD_BYTES;
 pub(crate) use self::table::{Item, NEVER, Table};
@@ -31,8 +36,6 @@ use crate::service::machine::{Applying, Items, Machine};
 
 /// How many removals are remembered for WATCH.
 const RECENT_REMOVALS: usize = 512;
-/// More than the length of any sum.
-const MAX_NUMBER_BYTES: u64 = 64;
 
 /// A log entry: the leader's removals, the requests of one round, or the effects of its transactions.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -61,6 +64,13 @@ pub(crate) struct CacheChange {
 }
 
 impl CacheChange {
+    /// The operations on elements that it has.
+    pub(crate) fn element_ops(&self) -> impl Iterator<Item = (&Bytes, &ElementOp)> {
+        let replayed = self.commits.iter().flat_map(|commit| &commit.writes).filter_map(|write| write.op.as_ref());
+        let ops = self.batches.iter().flat_map(|batch| &batch.ops).chain(replayed);
+        ops.filter_map(|op| Some((&op.key, op.element_op.as_deref()?)))
+    }
+
     pub(crate) fn rules(&self, time: i64) -> Rules {
         let Self { max_bytes, evicts, default_ttl_ms, marks_default_ttl, .. } = *self;
         Rules { time, max_bytes, evicts, default_ttl_ms, marks_default_ttl }
@@ -101,6 +111,20 @@ pub(crate) struct Batch {
 pub(crate) struct Event {
     pub(crate) kind: CacheEventKind,
     pub(crate) item: Item,
+    pub(crate) value_type: ValueType,
+}
+
+impl Event {
+    /// Watchers get no elements, so to them every change of a collection is a touch.
+    fn stored(kind: CacheEventKind, item: &Item) -> Self {
+        match item.value_type() {
+            ValueType::String => Self { kind, item: item.clone(), value_type: ValueType::String },
+            value_type => {
+                let item = Item::new(item.key(), &[], item.version(), item.expires);
+                Self { kind: CacheEventKind::Touch, item, value_type }
+            }
+        }
+    }
 }
 
 /// What applying an entry produces for the leader.
@@ -137,6 +161,21 @@ impl Cache {
             rules::read(&self.table, op, item, time)
         });
         (!has_expired).then_some(response)
+    }
+
+    /// Passes every key with its value. A collection's is passed once per entry, packed after the name of its type.
+    pub(crate) fn export(&self, pass: &mut dyn FnMut(&[u8], &[u8])) {
+        for item in self.table.items_from(0) {
+            let Some(collection) = item.collection() else {
+                pass(item.key(), item.value());
+                continue;
+            };
+            for pair in collection.pairs(0..collection.len()) {
+                let mut packed = pack([collection.value_type().name()]).to_vec();
+                collection.pack(pair, true, &mut packed);
+                pass(item.key(), &packed);
+            }
+        }
     }
 
     pub(crate) fn start_watch(&self, key: Bytes, time: i64) -> WatchedKey {
@@ -222,6 +261,9 @@ impl Step<'_> {
         if !op.is_write() {
             return rules::read(&self.cache.table, op, item, self.rules.time);
         }
+        if let Some(element_op) = &op.element_op {
+            return self.edit(op, element_op);
+        }
         let (result, verdict) = self.rules.write(op, item, self.cache.version + 1, self.cache.table.bytes());
         match verdict {
             Verdict::Keep => {}
@@ -232,10 +274,33 @@ impl Step<'_> {
         result
     }
 
-    fn commit(&mut self, Commit { writes, writer, response }: &Commit) {
-        for Write { key, value, expires, has_default_ttl, removes } in writes {
+    /// Changes a collection in place, since a copy would cost a path of its tree.
+    fn edit(&mut self, op: &CacheOp, element_op: &ElementOp) -> CacheResult {
+        let (rules, version, table) = (self.rules, self.cache.version + 1, &mut self.cache.table);
+        let (used, source) = (table.bytes(), elements::source_key(op).and_then(|key| table.get(key)).cloned());
+        let edit = rules.edit(op, element_op, source.as_ref(), used);
+        let in_place = table.modify(&op.key, |item| edit.existing(item, version));
+        let Edited { result, is_changed, created } = in_place.unwrap_or_else(|| edit.missing(version));
+        if let Some(item) = created {
+            self.store(item, CacheEventKind::Put);
+            elements::moved_key(op).into_iter().for_each(|key| self.remove(key, CacheEventKind::Delete));
+        } else if is_changed && result.version == 0 {
+            self.remove(&op.key, CacheEventKind::Delete);
+        } else if is_changed {
+            self.cache.version = version;
+            if let Some(events) = &mut self.effects.events {
+                events.extend(self.cache.table.get(&op.key).map(|item| Event::stored(CacheEventKind::Put, item)));
+            }
+        }
+        result
+    }
+
+    fn commit(&mut self, Commit { writes, writer, response }: &Commit, time: i64) {
+        for Write { key, value, expires, has_default_ttl, removes, op } in writes {
             let (version, expires) = (self.cache.version + 1, expires.unwrap_or(NEVER));
-            if *removes {
+            if let Some(op) = op {
+                self.op(op);
+            } else if *removes {
                 self.remove(key, CacheEventKind::Delete);
             } else if let Some(value) = value {
                 self.store(Item::new(key, value, version, expires).marked(*has_default_ttl), CacheEventKind::Put);
@@ -244,12 +309,12 @@ impl Step<'_> {
             }
         }
         self.effects.counts.writes += writes.len() as u64;
-        self.cache.writers.remember(writer, self.rules.time, response.clone());
+        self.cache.writers.remember(writer, time, response.clone());
     }
 
     fn store(&mut self, item: Item, kind: CacheEventKind) {
         self.cache.version = item.version();
-        self.effects.events.iter_mut().for_each(|events| events.push(Event { kind, item: item.clone() }));
+        self.effects.events.iter_mut().for_each(|events| events.push(Event::stored(kind, &item)));
         self.cache.table.put(item);
     }
 
@@ -263,7 +328,11 @@ impl Step<'_> {
         self.effects.counts.expired += u64::from(kind == CacheEventKind::Expire);
         self.effects.counts.evicted += u64::from(kind == CacheEventKind::Evict);
         if let Some(events) = &mut self.effects.events {
-            events.push(Event { kind, item: Item::new(key, &[], self.cache.version, NEVER) });
+            events.push(Event {
+                kind,
+                item: Item::new(key, &[], self.cache.version, NEVER),
+                value_type: item.value_type(),
+            });
         }
     }
 }
@@ -278,8 +347,11 @@ impl Machine for Cache {
         if change.base_version.is_some_and(|version| version != self.version) {
             return Effects { is_stale: true, ..effects };
         }
-        let mut step = Step { cache: self, rules: change.rules(at.time.0.max(0)), effects: &mut effects };
-        change.commits.iter().for_each(|commit| step.commit(commit));
+        // A transaction's operations are repeated at the time at which they ran, and they did fit.
+        let replay = Rules { max_bytes: u64::MAX, ..change.rules(change.time_ms) };
+        let mut step = Step { cache: self, rules: replay, effects: &mut effects };
+        change.commits.iter().for_each(|commit| step.commit(commit, at.time.0.max(0)));
+        step.rules = change.rules(at.time.0.max(0));
         change.removals.iter().for_each(|removal| step.removal(removal));
         for batch in &change.batches {
             let outcome = step.batch(batch);

@@ -2,10 +2,13 @@
 
 use lockgate_wire::cache::parse_integer;
 use lockgate_wire::proto::cache_op::Expiry;
-use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, CacheStatus};
+use lockgate_wire::proto::{CacheAction, CacheFault, CacheOp, CacheResult, CacheStatus};
 
-use super::decimal;
 use super::table::{ITEM_OVERHEAD_BYTES, Item, NEVER, Table};
+use super::{decimal, elements};
+
+/// More than the length of any sum.
+pub(super) const MAX_NUMBER_BYTES: u64 = 64;
 
 /// The time and the settings of an entry.
 #[derive(Clone, Copy)]
@@ -25,27 +28,48 @@ pub(super) enum Verdict {
 }
 
 pub(super) fn read(table: &Table, op: &CacheOp, item: Option<&Item>, time: i64) -> CacheResult {
+    if let Some(element_op) = &op.element_op {
+        item.into_iter().for_each(|item| table.mark_used(item));
+        return elements::read(op, element_op, item);
+    }
     let Some(item) = item else {
         return CacheResult { status: CacheStatus::NotFound as i32, ..Default::default() };
     };
+    if needs_string(op, item) {
+        return with_fault(item, CacheFault::WrongType);
+    }
     if op.return_value {
         table.mark_used(item);
     }
     CacheResult {
-        value_bytes: item.value().len() as u32,
+        value_bytes: item.value_bytes(),
         ttl_ms: item.ttl_ms(time),
         expires_ms: (item.expires != NEVER).then_some(item.expires),
         ..unchanged(op, Some(item))
     }
 }
 
-fn unchanged(op: &CacheOp, item: Option<&Item>) -> CacheResult {
+/// What every result says about its key.
+pub(super) fn about(item: Option<&Item>) -> CacheResult {
     CacheResult {
         existed: item.is_some(),
         version: item.map_or(0, |item| item.version()),
-        value: item.filter(|_| op.return_value).map(Item::shared_value).unwrap_or_default(),
+        value_type: item.map_or(0, |item| item.value_type() as i32),
         ..CacheResult::default()
     }
+}
+
+pub(super) fn with_fault(item: &Item, fault: CacheFault) -> CacheResult {
+    CacheResult { status: CacheStatus::ConditionFailed as i32, fault: fault as i32, ..about(Some(item)) }
+}
+
+fn unchanged(op: &CacheOp, item: Option<&Item>) -> CacheResult {
+    CacheResult { value: item.filter(|_| op.return_value).map(Item::shared_value).unwrap_or_default(), ..about(item) }
+}
+
+/// Whether an operation uses the value of a collection as a string.
+fn needs_string(op: &CacheOp, item: &Item) -> bool {
+    item.collection().is_some() && (op.return_value || is_increment(op))
 }
 
 fn is_increment(op: &CacheOp) -> bool {
@@ -55,6 +79,9 @@ fn is_increment(op: &CacheOp) -> bool {
 impl Rules {
     /// `version` is that of the change, and `used` the size of the partition with `item`.
     pub(super) fn write(&self, op: &CacheOp, item: Option<&Item>, version: u64, used: u64) -> (CacheResult, Verdict) {
+        if let Some(item) = item.filter(|item| needs_string(op, item)) {
+            return (with_fault(item, CacheFault::WrongType), Verdict::Keep);
+        }
         let result = unchanged(op, item);
         match self.replacement(op, item, version, used) {
             Err(status) => (CacheResult { status: status as i32, ..result }, Verdict::Keep),
@@ -110,7 +137,7 @@ impl Rules {
     }
 
     /// The key's expiry after a write, and whether it comes from the topic's `ttl_ms`.
-    fn expiry(&self, op: &CacheOp, item: Option<&Item>) -> (i64, bool) {
+    pub(super) fn expiry(&self, op: &CacheOp, item: Option<&Item>) -> (i64, bool) {
         let after = |ttl_ms| self.time.saturating_add_unsigned(ttl_ms).min(NEVER - 1);
         match (op.expiry, item) {
             (_, Some(item)) if is_increment(op) => (item.expires, item.has_default_ttl()),
@@ -125,7 +152,7 @@ impl Rules {
     }
 }
 
-fn add<T>(numbers: [Option<T>; 2], checked_add: fn(T, T) -> Option<T>) -> Result<T, CacheStatus> {
+pub(super) fn add<T>(numbers: [Option<T>; 2], checked_add: fn(T, T) -> Option<T>) -> Result<T, CacheStatus> {
     let [Some(one), Some(other)] = numbers else { return Err(CacheStatus::NotANumber) };
     checked_add(one, other).ok_or(CacheStatus::Overflow)
 }

@@ -1,15 +1,19 @@
 //! A cache's part of a snapshot.
 //!
 //! Items can be larger than a chunk, so they form one byte stream that is cut into pieces. Each item is four varints
-//! (key length, value length, version, expiry or 0), its key and its value.
+//! (key length, value length, version, expiry or 0), its key and its value. A collection has its type in the version's
+//! upper bits, and is a series of such items with the same key, whose values are packed entries.
 
 use std::iter::{from_fn, once};
 
 use bytes::{Buf, Bytes, BytesMut};
 use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_KEY_BYTES};
+use lockgate_wire::elements::Unpack;
+use lockgate_wire::proto::{ElementAction, ElementOp, ValueType};
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::Cache;
+use super::collection::{self, Collection};
 use super::table::{Item, NEVER};
 use super::writers::LastWrite;
 
@@ -17,6 +21,12 @@ use super::writers::LastWrite;
 const PIECE_BYTES: usize = 63 << 10;
 /// Four varints at their longest.
 const MAX_HEADER_BYTES: usize = 40;
+/// The entries in one part of a collection, unless a single one is larger.
+const PART_BYTES: usize = 32 << 10;
+/// Where a stored version has the value's type.
+const TYPE_SHIFT: u32 = 56;
+/// A collection may have moved to a longer key, and an increment may have added a number.
+const MAX_STORED_BYTES: usize = MAX_ITEM_BYTES + 2 * MAX_KEY_BYTES;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct CacheItem {
@@ -39,7 +49,7 @@ impl Cache {
         })
     }
 
-    /// Items of the same sizes, for which no key or value is read.
+    /// Items of the same sizes, for which no string is read.
     pub(crate) fn blank_items(&self) -> impl Iterator<Item = CacheItem> + use<> {
         self.items_with(|item, stream| stream.resize(stream.len() + item.key().len() + item.value().len(), 0))
     }
@@ -50,12 +60,21 @@ impl Cache {
         let (mut pages, mut at, mut stream) = (self.table.pages().to_vec().into_iter().peekable(), 0, BytesMut::new());
         // A restore from a backup applies a snapshot entry by entry, so a checkpoint may fall within an item.
         let mut unrestored = Some(self.unrestored.clone());
+        let mut rank = 0;
         let pieces = from_fn(move || {
             while stream.len() < PIECE_BYTES
                 && let Some(page) = pages.peek()
             {
-                encode_header(&page.items[at], &mut stream);
-                encode_data(&page.items[at], &mut stream);
+                let item = &page.items[at];
+                if let Some(collection) = item.collection() {
+                    rank = encode_part(item, collection, rank, &mut stream) % collection.len();
+                    if rank > 0 {
+                        continue;
+                    }
+                } else {
+                    encode_header(item, item.value().len(), &mut stream);
+                    encode_data(item, &mut stream);
+                }
                 at = (at + 1) % page.items.len();
                 pages.next_if(|_| at == 0);
             }
@@ -82,21 +101,57 @@ impl Cache {
                 return (self.unrestored.len() < MAX_HEADER_BYTES).then_some(());
             };
             let bytes = key_bytes.saturating_add(value_bytes);
-            if key_bytes > MAX_KEY_BYTES as u64 || bytes > MAX_ITEM_BYTES as u64 {
+            if key_bytes > MAX_KEY_BYTES as u64 || bytes > MAX_STORED_BYTES as u64 {
                 return None;
             }
             let Some((data, rest)) = rest.split_at_checked(bytes as usize) else { return Some(()) };
             let (key, value) = data.split_at(key_bytes as usize);
             let expires = if expires == 0 { NEVER } else { expires.cast_signed() };
-            self.table.restore(Item::new(key, value, version, expires), self.version);
+            let (value_type, version) = ((version >> TYPE_SHIFT) as i32, version % (1 << TYPE_SHIFT));
+            match ValueType::try_from(value_type).ok()? {
+                ValueType::String => self.table.restore(Item::new(key, value, version, expires), self.version),
+                value_type => match self.table.modify(key, |item| extend(item.collection_mut()?, value_type, value)) {
+                    Some(extended) => extended?,
+                    None => {
+                        let mut collection = Collection::new(value_type);
+                        extend(&mut collection, value_type, value)?;
+                        self.table.restore(Item::of_collection(key, collection, version, expires), self.version);
+                    }
+                },
+            }
             self.unrestored.advance(self.unrestored.len() - rest.len());
         }
     }
 }
 
-fn encode_header(item: &Item, stream: &mut BytesMut) {
+fn extend(collection: &mut Collection, value_type: ValueType, entries: &[u8]) -> Option<()> {
+    let add = ElementOp::new(ElementAction::Add, value_type);
+    if collection.value_type() != value_type || entries.is_empty() || !add.is_valid(entries) {
+        return None;
+    }
+    collection::write(collection, &add, Unpack(entries)).ok().map(drop)
+}
+
+/// Encodes entries from this rank on, and returns the next rank.
+fn encode_part(item: &Item, collection: &Collection, mut rank: usize, stream: &mut BytesMut) -> usize {
+    let mut entries = Vec::new();
+    for pair in collection.pairs(rank..collection.len()) {
+        if !entries.is_empty() && entries.len() + pair.0.len() + pair.1.len() > PART_BYTES {
+            break;
+        }
+        collection.pack(pair, true, &mut entries);
+        rank += 1;
+    }
+    encode_header(item, entries.len(), stream);
+    stream.extend_from_slice(item.key());
+    stream.extend_from_slice(&entries);
+    rank
+}
+
+fn encode_header(item: &Item, value_bytes: usize, stream: &mut BytesMut) {
+    let version = item.marked_version() | (item.value_type() as u64) << TYPE_SHIFT;
     let expires = if item.expires == NEVER { 0 } else { item.expires.cast_unsigned() };
-    for number in [item.key().len() as u64, item.value().len() as u64, item.marked_version(), expires] {
+    for number in [item.key().len() as u64, value_bytes as u64, version, expires] {
         encode_varint(number, stream);
     }
 }

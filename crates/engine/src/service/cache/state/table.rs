@@ -12,8 +12,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use lockgate_wire::cache::split_database;
 use lockgate_wire::partitioner::murmur2;
-use lockgate_wire::proto::CacheDatabase;
+use lockgate_wire::proto::{CacheDatabase, ValueType};
 
+use super::collection::Collection;
 use super::item_bytes::ItemBytes;
 
 /// The expiry of an item that has none.
@@ -50,13 +51,20 @@ pub(crate) struct Item {
     version_and_length: u64,
     pub(crate) expires: i64,
     used: Recency,
-    /// The key, then the value.
+    /// The key, then the value. That of a collection is empty.
     data: ItemBytes,
 }
 
 impl Item {
     pub(crate) fn new(key: &[u8], value: &[u8], version: u64, expires: i64) -> Self {
-        let data = ItemBytes::concat(key, value);
+        Self::with_data(key, ItemBytes::concat(key, value), version, expires)
+    }
+
+    pub(super) fn of_collection(key: &[u8], collection: Collection, version: u64, expires: i64) -> Self {
+        Self::with_data(key, ItemBytes::of_collection(key, collection), version, expires)
+    }
+
+    fn with_data(key: &[u8], data: ItemBytes, version: u64, expires: i64) -> Self {
         let version_and_length = version << LENGTH_BITS | key.len() as u64;
         Self { hash: murmur2(key), version_and_length, expires, used: Recency::default(), data }
     }
@@ -64,6 +72,32 @@ impl Item {
     /// The same value with another version and expiry.
     pub(crate) fn touched(&self, version: u64, expires: i64) -> Self {
         Self { version_and_length: version << LENGTH_BITS | self.key_bytes() as u64, expires, ..self.clone() }
+    }
+
+    pub(super) fn set_value(&mut self, value: &[u8]) {
+        self.data = ItemBytes::concat(self.key(), value);
+    }
+
+    pub(super) fn set_version(&mut self, version: u64) {
+        let mark = self.marked_version() & DEFAULT_TTL_MARK;
+        self.version_and_length = (version | mark) << LENGTH_BITS | self.key_bytes() as u64;
+    }
+
+    pub(crate) fn collection(&self) -> Option<&Collection> {
+        self.data.collection()
+    }
+
+    pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
+        self.data.collection_mut()
+    }
+
+    pub(crate) fn value_type(&self) -> ValueType {
+        self.collection().map_or(ValueType::String, Collection::value_type)
+    }
+
+    /// The size of a string, or what a collection counts against `max_bytes`.
+    pub(crate) fn value_bytes(&self) -> u32 {
+        self.collection().map_or(self.value().len() as u32, |one| one.bytes().try_into().unwrap_or(u32::MAX))
     }
 
     /// Records whether a new item's expiry comes from the topic's `ttl_ms`.
@@ -106,7 +140,7 @@ impl Item {
 
     /// What it counts against `max_bytes`.
     pub(crate) fn size(&self) -> u64 {
-        self.data.as_ref().len() as u64 + ITEM_OVERHEAD_BYTES
+        self.data.as_ref().len() as u64 + ITEM_OVERHEAD_BYTES + self.collection().map_or(0, Collection::bytes)
     }
 
     /// `None`: it does not expire.
@@ -239,6 +273,19 @@ impl Table {
     pub(crate) fn put(&mut self, item: Item) {
         self.mark_used(&item);
         self.insert(item);
+    }
+
+    /// Changes an item in place, but neither its key nor its expiry. `None`: there is none.
+    pub(super) fn modify<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Item) -> T) -> Option<T> {
+        let (page, at) = self.locate(murmur2(key), key);
+        let at = at.ok()?;
+        self.mark_used(&self.pages[page].items[at]);
+        let item = &mut Arc::make_mut(&mut self.pages[page].items)[at];
+        let (others, expires) = (self.bytes - item.size(), item.expires);
+        let result = change(item);
+        assert_eq!(item.expires, expires);
+        self.bytes = others + item.size();
+        Some(result)
     }
 
     /// Inserts an item of a snapshot, where the order of writes stands in for the order of use.

@@ -1,12 +1,12 @@
-//! The patterns of SCAN's MATCH option: `*`, `?`, `[a-z]`, `[^a]` and `\` escapes.
+//! Redis's patterns for keys, elements and channels: `*`, `?`, `[a-z]`, `[^a]` and `\` escapes.
 
 /// The literal bytes that every match starts with.
-pub(crate) fn prefix_length(pattern: &[u8]) -> usize {
+pub fn prefix_length(pattern: &[u8]) -> usize {
     pattern.iter().position(|byte| b"*?[\\".contains(byte)).unwrap_or(pattern.len())
 }
 
 /// Whether the text matches. Every step is charged to `budget`; `None` once that is spent.
-pub(crate) fn matches(pattern: &[u8], text: &[u8], budget: &mut usize) -> Option<bool> {
+pub fn matches(pattern: &[u8], text: &[u8], budget: &mut usize) -> Option<bool> {
     let (mut rest, mut at, mut last_star) = (pattern, 0, None);
     while let Some(&byte) = text.get(at) {
         let (is_match, after) = match rest {

@@ -1,0 +1,243 @@
+//! Redis Pub/Sub. One partition's leader relays all messages of a cache, which gives them one order.
+//!
+//! Nothing is replicated. A subscriber is a session, and confirms its messages by position. Whenever it may have missed
+//! one, it is forgotten, and its next request fails: it was too slow, its session ended, or the leader changed.
+
+mod backlog;
+mod index;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_wire::cache::MAX_WAIT_MS;
+use lockgate_wire::proto::{
+    Broadcast, BroadcastOk, CacheWriter, ChannelKind, ChannelMessage, ListChannels, Listen, ListenOk, ReceivedMessage,
+};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
+
+use self::backlog::Backlog;
+use self::index::{Index, MATCH_STEPS, Match};
+use crate::api::metrics::Traffic;
+use crate::api::{Origin, SessionRef};
+use crate::runtime::Outbox;
+use crate::service::leader::Leader;
+
+/// The unconfirmed messages of one subscriber, as in Redis, and the memory for those of all.
+const MAX_BACKLOG_BYTES: usize = 32 << 20;
+const MAX_HELD_BYTES: usize = 128 << 20;
+/// A subscriber without a request is forgotten after this. Its broker gives up on a client that reads nothing sooner.
+const SILENCE_MS: u64 = 90_000;
+/// A request sends no further message once it has caused this many deliveries.
+const DELIVERIES_PER_REQUEST: u64 = 65_536;
+/// The publishers whose last request is remembered: between this many and twice as many.
+const REMEMBERED_WRITERS: usize = 4_096;
+
+#[derive(Default)]
+struct Subscriber {
+    channels: BTreeSet<(ChannelKind, Bytes)>,
+    backlog: Backlog,
+    poll: Option<Origin>,
+    /// When its poll ends or, without one, when it is forgotten.
+    deadline: MonoTime,
+}
+
+#[derive(Default)]
+pub(super) struct Channels {
+    index: Index,
+    subscribers: BTreeMap<SessionRef, Subscriber>,
+    /// Those whose poll has messages.
+    ready: Vec<SessionRef>,
+    /// No subscriber's deadline is earlier.
+    next_deadline: Option<MonoTime>,
+    held_bytes: usize,
+    /// The sequence and the response of each publisher's last request, the more recent first.
+    writers: [BTreeMap<u64, (u64, BroadcastOk)>; 2],
+}
+
+fn missed(why: &str) -> Error {
+    Error::new(ErrorKind::VersionMismatch, format!("the subscriber may have missed messages: {why}; subscribe again"))
+}
+
+impl Subscriber {
+    fn respond(&mut self, outbox: &mut Outbox) {
+        self.poll.take().into_iter().for_each(|origin| outbox.respond(origin, self.backlog.response()));
+    }
+}
+
+impl Channels {
+    pub(super) fn receivers(&self, message: &ChannelMessage) -> u32 {
+        let mut budget = MATCH_STEPS;
+        self.index
+            .matches(message, &mut budget)
+            .filter(|one| !one.is_unknown)
+            .map(|one| one.sessions.len() as u32)
+            .sum()
+    }
+
+    pub(super) fn broadcast(
+        &mut self,
+        cx: &mut Leader<'_>,
+        origin: Origin,
+        Broadcast { messages, writer, .. }: Broadcast,
+    ) {
+        if let Some(CacheWriter { id, sequence, .. }) = writer
+            && let Some((last, response)) = self.writers.iter().find_map(|writers| writers.get(&id))
+            && *last >= sequence
+        {
+            // Nobody waits for the response to an older request.
+            return cx.outbox.respond(origin, response.clone());
+        }
+        let (mut response, mut traffic, mut steps) = (BroadcastOk::default(), Traffic::default(), 0);
+        for message in messages {
+            if traffic.delivered_records >= DELIVERIES_PER_REQUEST || steps >= MATCH_STEPS {
+                break;
+            }
+            let (bytes, mut budget) = (message.bytes() as u64, MATCH_STEPS);
+            let receivers = self.send_within(cx.outbox, message, &mut budget);
+            steps += MATCH_STEPS - budget;
+            traffic.add(&Traffic {
+                published_records: 1,
+                published_bytes: bytes,
+                delivered_records: receivers.into(),
+                delivered_bytes: bytes * u64::from(receivers),
+            });
+            response.receivers.push(receivers);
+        }
+        cx.outbox.traffic.entry(cx.id.topic).or_default().add(&traffic);
+        if let Some(CacheWriter { id, sequence, .. }) = writer {
+            if self.writers[0].len() == REMEMBERED_WRITERS {
+                self.writers[1] = std::mem::take(&mut self.writers[0]);
+            }
+            self.writers[0].insert(id, (sequence, response.clone()));
+        }
+        cx.outbox.respond(origin, response);
+    }
+
+    /// Returns the number of receivers.
+    pub(super) fn send(&mut self, outbox: &mut Outbox, message: ChannelMessage) -> u32 {
+        self.send_within(outbox, message, &mut { MATCH_STEPS })
+    }
+
+    fn send_within(&mut self, outbox: &mut Outbox, message: ChannelMessage, budget: &mut usize) -> u32 {
+        let (mut receivers, mut dropped, mut copy) = (0, Vec::new(), None);
+        for Match { sessions, pattern, is_unknown } in self.index.matches(&message, budget) {
+            if is_unknown {
+                dropped.extend(sessions.iter().map(|session| (*session, "its pattern is too costly to match")));
+                continue;
+            }
+            // A slice would keep its whole buffer in memory.
+            let copy = copy.get_or_insert_with(|| {
+                let mut channel = Bytes::from([&message.channel[..], &message.payload].concat());
+                ChannelMessage { payload: channel.split_off(message.channel.len()), channel, ..message }
+            });
+            let shared = Arc::new(ReceivedMessage { message: Some(copy.clone()), pattern: pattern.cloned() });
+            self.held_bytes += backlog::size(&shared);
+            for session in sessions {
+                let subscriber = self.subscribers.get_mut(session).expect("the index has only subscribers");
+                self.ready.extend((subscriber.poll.is_some() && subscriber.backlog.is_empty()).then_some(session));
+                self.held_bytes += subscriber.backlog.push(&shared);
+                dropped.extend((subscriber.backlog.bytes > MAX_BACKLOG_BYTES).then_some((*session, "it is too slow")));
+            }
+            receivers += sessions.len() as u32;
+        }
+        dropped.into_iter().for_each(|(session, why)| self.remove(outbox, session, why));
+        while self.held_bytes > MAX_HELD_BYTES
+            && let Some((&slowest, _)) = self.subscribers.iter().max_by_key(|(_, one)| one.backlog.bytes)
+        {
+            self.remove(outbox, slowest, "it is too slow");
+        }
+        receivers
+    }
+
+    pub(super) fn remove(&mut self, outbox: &mut Outbox, session: SessionRef, why: &str) {
+        let Some(Subscriber { channels, mut backlog, poll, .. }) = self.subscribers.remove(&session) else { return };
+        channels.iter().for_each(|(kind, name)| self.index.remove(*kind, name, session));
+        self.held_bytes -= backlog.confirm(backlog.end());
+        poll.into_iter().for_each(|origin| outbox.reject(origin, &missed(why)));
+    }
+
+    pub(super) fn listen(&mut self, cx: &mut Leader<'_>, mut origin: Origin, request: Listen) {
+        let (session, Listen { position, add, remove, .. }) = (origin.session(), request);
+        if position.is_none() {
+            self.remove(cx.outbox, session, "it has started again");
+            self.subscribers.insert(session, Subscriber::default());
+        }
+        let (is_new, position) = (position.is_none(), position.unwrap_or(0));
+        let Some(subscriber) = self.subscribers.get_mut(&session).filter(|one| one.backlog.continues_at(position))
+        else {
+            let why = "it was too slow, or the partition's leader or the link to it has changed";
+            return cx.outbox.reject(origin, &missed(why));
+        };
+        self.held_bytes -= subscriber.backlog.confirm(position);
+        // The earlier poll's response is ignored.
+        subscriber.poll.take().into_iter().for_each(|earlier| cx.outbox.respond(earlier, ListenOk::default()));
+        let waits = add.is_empty() && remove.is_empty() && !is_new && subscriber.backlog.is_empty();
+        subscriber.deadline = cx.now().plus_ms(if waits { MAX_WAIT_MS.into() } else { SILENCE_MS });
+        self.next_deadline = self.next_deadline.into_iter().chain([subscriber.deadline]).min();
+        if let Err(error) = self.index.check_space(add.iter().map(|channel| (channel.kind(), &channel.name))) {
+            return cx.outbox.reject(origin, &error);
+        }
+        for channel in remove {
+            if subscriber.channels.remove(&(channel.kind(), channel.name.clone())) {
+                self.index.remove(channel.kind(), &channel.name, session);
+            }
+        }
+        for channel in add {
+            let name = Bytes::copy_from_slice(&channel.name);
+            if subscriber.channels.insert((channel.kind(), name.clone())) {
+                self.index.add(channel.kind(), name, session);
+            }
+        }
+        if waits {
+            cx.outbox.waits(&mut origin);
+            subscriber.poll = Some(origin);
+            return;
+        }
+        cx.outbox.respond(origin, subscriber.backlog.response());
+    }
+
+    pub(super) fn list(&self, outbox: &mut Outbox, origin: Origin, request: &ListChannels) {
+        match self.index.list(request) {
+            Ok(response) => outbox.respond(origin, response),
+            Err(error) => outbox.reject(origin, &error),
+        }
+    }
+
+    pub(super) fn run(&mut self, cx: &mut Leader<'_>) {
+        let (now, silence) = (cx.now(), cx.now().plus_ms(SILENCE_MS));
+        for session in self.ready.drain(..) {
+            if let Some(subscriber) = self.subscribers.get_mut(&session) {
+                subscriber.respond(cx.outbox);
+                subscriber.deadline = silence;
+            }
+        }
+        if self.next_deadline.is_none_or(|at| at > now) {
+            return;
+        }
+        // Polls end together, so that the subscribers are visited rarely.
+        let (soon, mut silent) = (now.plus_ms((MAX_WAIT_MS / 5).into()), Vec::new());
+        for (session, subscriber) in self.subscribers.iter_mut().filter(|(_, one)| one.deadline <= soon) {
+            silent.extend(subscriber.poll.is_none().then_some(*session));
+            subscriber.respond(cx.outbox);
+            subscriber.deadline = silence;
+        }
+        silent.into_iter().for_each(|session| self.remove(cx.outbox, session, "it was silent"));
+        self.next_deadline = self.subscribers.values().map(|subscriber| subscriber.deadline).min();
+    }
+
+    pub(super) fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
+        for subscriber in self.subscribers.values_mut().filter(|one| one.poll.as_ref().is_some_and(matches)) {
+            subscriber.respond(outbox);
+            subscriber.deadline = subscriber.deadline.plus_ms(SILENCE_MS);
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        if self.ready.is_empty() { self.next_deadline } else { Some(MonoTime::default()) }
+    }
+
+    pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
+        self.subscribers.into_values().filter_map(|subscriber| subscriber.poll)
+    }
+}

@@ -1,0 +1,148 @@
+//! Clients that wait to pop from a collection.
+//!
+//! A waiter is only woken, and then pops like any client, so nothing is taken for a client that has gone and nothing
+//! here is replicated. Each element wakes one waiter, the one that has waited longest.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use lockgate_wire::MonoTime;
+use lockgate_wire::cache::MAX_WAIT_MS;
+use lockgate_wire::proto::{AwaitKeys, AwaitKeysOk, ElementAction, ValueType};
+
+use crate::api::{Origin, SessionRef};
+use crate::runtime::Outbox;
+use crate::service::cache::state::CacheChange;
+use crate::service::leader::Leader;
+
+/// How long a woken waiter has to pop, before its element wakes the next one.
+const CLAIM_MS: u64 = 100;
+
+/// Orders waiters, the longest waiting first.
+type Seniority = Reverse<i128>;
+
+struct Waiter {
+    origin: Origin,
+    keys: Vec<Bytes>,
+    value_type: ValueType,
+    seniority: Seniority,
+    deadline: MonoTime,
+}
+
+/// The waiters for one key. It is never empty.
+#[derive(Default)]
+struct Line {
+    waiters: BTreeSet<(Seniority, SessionRef)>,
+    /// How many were woken and have not popped, and until when that counts.
+    claims: usize,
+    claimed_until: MonoTime,
+}
+
+#[derive(Default)]
+pub(super) struct Waiters {
+    /// A session has at most one.
+    waiters: BTreeMap<SessionRef, Waiter>,
+    lines: BTreeMap<Bytes, Line>,
+    deadlines: BTreeSet<(MonoTime, SessionRef)>,
+    /// When the claims on a key lapse.
+    lapses: BTreeSet<(MonoTime, Bytes)>,
+}
+
+/// The type and the length of a key.
+fn contents(cx: &Leader<'_>, key: &[u8]) -> Option<(ValueType, usize)> {
+    let item = cx.state.cache.table.get(key).filter(|item| item.expires > cx.time)?;
+    Some((item.value_type(), item.collection().map_or(0, |collection| collection.len())))
+}
+
+impl Waiters {
+    pub(super) fn add(&mut self, cx: &mut Leader<'_>, mut origin: Origin, request: AwaitKeys) {
+        let (session, value_type) = (origin.session(), request.value_type());
+        self.complete(cx.outbox, session, None);
+        let is_ready = |key: &Bytes| match (contents(cx, key), self.lines.get(key)) {
+            (None, _) => false,
+            (Some((found, _)), _) if found != value_type => request.waited_ms.is_none(),
+            (Some((_, len)), line) => len > line.map_or(0, |line| line.claims),
+        };
+        let ready = request.keys.iter().position(is_ready).map(|at| at as u32);
+        if ready.is_some() || request.max_wait_ms == 0 {
+            return cx.outbox.respond(origin, AwaitKeysOk { ready });
+        }
+        cx.outbox.waits(&mut origin);
+        let waited_ns = i128::from(request.waited_ms.unwrap_or(0)) * 1_000_000;
+        let seniority = Reverse(waited_ns - i128::from(cx.now().0));
+        let deadline = cx.now().plus_ms(request.max_wait_ms.min(MAX_WAIT_MS).into());
+        // A slice would keep its whole buffer in memory.
+        let keys = Vec::from_iter(request.keys.iter().map(|key| Bytes::copy_from_slice(key)));
+        keys.iter().for_each(|key| _ = self.lines.entry(key.clone()).or_default().waiters.insert((seniority, session)));
+        self.deadlines.insert((deadline, session));
+        self.waiters.insert(session, Waiter { origin, keys, value_type, seniority, deadline });
+    }
+
+    /// Ends a session's wait, if it has one.
+    pub(super) fn complete(&mut self, outbox: &mut Outbox, session: SessionRef, ready: Option<&Bytes>) {
+        let Some(Waiter { origin, keys, seniority, deadline, .. }) = self.waiters.remove(&session) else { return };
+        self.deadlines.remove(&(deadline, session));
+        for key in &keys {
+            let line = self.lines.get_mut(key).map(|line| &mut line.waiters);
+            if line.is_some_and(|waiters| waiters.remove(&(seniority, session)) && waiters.is_empty()) {
+                self.lines.remove(key);
+            }
+        }
+        let ready = keys.iter().position(|key| Some(key) == ready).map(|at| at as u32);
+        outbox.respond(origin, AwaitKeysOk { ready });
+    }
+
+    pub(super) fn applied(&mut self, cx: &mut Leader<'_>, change: &CacheChange) {
+        if self.lines.is_empty() {
+            return;
+        }
+        let mut changed = BTreeSet::new();
+        for (key, op) in change.element_ops() {
+            if let Some(line) = self.lines.get_mut(key) {
+                line.claims = line.claims.saturating_sub((op.action() == ElementAction::Pop).into());
+                changed.insert(key);
+            }
+        }
+        changed.into_iter().for_each(|key| self.wake(cx, key));
+    }
+
+    fn wake(&mut self, cx: &mut Leader<'_>, key: &Bytes) {
+        let (value_type, len) = contents(cx, key).unwrap_or((ValueType::String, 0));
+        let Some(line) = self.lines.get_mut(key) else { return };
+        line.claims = if line.claimed_until <= cx.now() { 0 } else { line.claims.min(len) };
+        let sessions = line.waiters.iter().map(|(_, session)| *session);
+        let wanting = sessions.filter(|session| self.waiters[session].value_type == value_type);
+        let woken = Vec::from_iter(wanting.take(len - line.claims));
+        if !woken.is_empty() {
+            self.lapses.remove(&(line.claimed_until, key.clone()));
+            (line.claims, line.claimed_until) = (line.claims + woken.len(), cx.now().plus_ms(CLAIM_MS));
+            if line.waiters.len() > woken.len() {
+                self.lapses.insert((line.claimed_until, Bytes::copy_from_slice(key)));
+            }
+        }
+        woken.into_iter().for_each(|session| self.complete(cx.outbox, session, Some(key)));
+    }
+
+    pub(super) fn run(&mut self, cx: &mut Leader<'_>) {
+        while self.lapses.first().is_some_and(|(at, _)| *at <= cx.now()) {
+            self.lapses.pop_first().into_iter().for_each(|(_, key)| self.wake(cx, &key));
+        }
+        while let Some(&(_, session)) = self.deadlines.first().filter(|(at, _)| *at <= cx.now()) {
+            self.complete(cx.outbox, session, None);
+        }
+    }
+
+    pub(super) fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
+        let stopped = self.waiters.iter().filter(|(_, waiter)| matches(&waiter.origin)).map(|(session, _)| *session);
+        Vec::from_iter(stopped).into_iter().for_each(|session| self.complete(outbox, session, None));
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.lapses.first().map(|(at, _)| *at)).min()
+    }
+
+    pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
+        self.waiters.into_values().map(|waiter| waiter.origin)
+    }
+}

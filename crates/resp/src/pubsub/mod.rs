@@ -1,0 +1,249 @@
+//! The Pub/Sub commands. The leader of the cache's first partition relays the messages.
+
+pub(crate) mod subscriber;
+
+use bytes::Bytes;
+use lockgate_wire::channel::{HUB_PARTITION, MAX_PAYLOAD_BYTES, MAX_PER_REQUEST, check_name};
+use lockgate_wire::proto::{
+    Broadcast, BroadcastOk, CacheWriter, Channel, ChannelKind, ChannelMessage, ListChannels, ListChannelsOk, Listen,
+    ListenOk,
+};
+use lockgate_wire::{Error, ErrorKind};
+
+use self::subscriber::{Poll, Subscriber};
+use crate::commands::{self, Handler, SessionCommand, unknown_subcommand, wrong_arity};
+use crate::io::{Input, Io, Shared};
+use crate::keyspace::Topic;
+use crate::reply::{Failure, Replies};
+use crate::transaction::Runner;
+
+/// Pipelined messages are taken together until they have this size.
+const PIPELINED_BYTES: usize = 256 << 10;
+/// The subscriptions of one connection.
+const MAX_CHANNELS: usize = 200_000;
+
+/// The client learns from the closed connection that it may have missed messages.
+fn disconnect(io: &mut Io, why: &str) {
+    (io.subscriber, io.failure) = (None, Some(format!("its subscriptions have ended: {why}")));
+}
+
+pub(crate) fn message(words: &[Bytes], is_sharded: bool) -> ChannelMessage {
+    ChannelMessage { channel: words[1].clone(), payload: words[2].clone(), is_sharded }
+}
+
+/// Adds the valid messages that have already arrived. Returns the first input that is something else.
+pub(crate) fn take_messages(messages: &mut Vec<ChannelMessage>, io: &mut Io) -> Option<Input> {
+    let mut bytes = messages.iter().map(ChannelMessage::bytes).sum::<usize>();
+    io.throttle.start_group();
+    while messages.len() < MAX_PER_REQUEST && bytes < PIPELINED_BYTES && io.throttle.admit() {
+        let input = io.next_input()?;
+        let Input::Command(words) = &input else { return Some(input) };
+        match commands::find(words).map(|command| command.handler) {
+            Ok(Handler::Publish { is_sharded }) if message(words, is_sharded).check().is_ok() => {
+                bytes += words[1].len() + words[2].len();
+                messages.push(message(words, is_sharded));
+            }
+            _ => return Some(input),
+        }
+    }
+    None
+}
+
+/// Sends messages in order, and passes on the number of receivers of each.
+pub(crate) async fn broadcast(
+    runner: &mut Runner<'_>,
+    mut messages: &[ChannelMessage],
+    mut sent: impl FnMut(u32),
+) -> Result<(), Error> {
+    while !messages.is_empty() {
+        let mut bytes = 0;
+        let fits = |message: &&ChannelMessage| {
+            bytes += message.bytes();
+            bytes <= MAX_PAYLOAD_BYTES
+        };
+        let count = messages.iter().take(MAX_PER_REQUEST).take_while(fits).count().max(1);
+        runner.writer.sequence += 1;
+        let request = |resent_after_ms| Broadcast {
+            topic_id: runner.target.topic.id,
+            partition: HUB_PARTITION,
+            messages: messages[..count].to_vec(),
+            writer: Some(CacheWriter { resent_after_ms, ..*runner.writer }),
+        };
+        let BroadcastOk { receivers } = runner.io.write(request).await?;
+        if !(1..=count).contains(&receivers.len()) {
+            return Err(Error::new(ErrorKind::Internal, "the response has the wrong number of results"));
+        }
+        messages = &messages[receivers.len()..];
+        receivers.into_iter().for_each(&mut sent);
+    }
+    Ok(())
+}
+
+pub(crate) async fn publish(runner: &mut Runner<'_>, messages: &[ChannelMessage]) {
+    let (io, mut unsent) = (runner.io, messages.len());
+    let reply = |receivers: u32| {
+        unsent -= 1;
+        io.reply(|replies| replies.integer(receivers.into()));
+    };
+    if let Err(failure) = broadcast(runner, messages, reply).await.map_err(Failure::from) {
+        (0..unsent).for_each(|_| io.reply(|replies| replies.error(&failure)));
+    }
+}
+
+fn confirm(io: &mut Io, command: &str, kind: ChannelKind, name: Option<&Bytes>) {
+    let count = io.subscriber.as_ref().map_or(0, |subscriber| match kind {
+        ChannelKind::Sharded => subscriber.count(kind),
+        _ => subscriber.count(ChannelKind::Plain) + subscriber.count(ChannelKind::Pattern),
+    });
+    io.replies.push(3);
+    io.replies.bulk(command);
+    if let Some(name) = name {
+        io.replies.bulk(name)
+    } else {
+        io.replies.null()
+    }
+    io.replies.integer(count as i64);
+}
+
+/// Makes a change on the leader, and returns the position after the messages that precede it. After a failure, the
+/// leader's channels are unknown, so a connection that has any is closed.
+async fn change(io: &Shared, add: Vec<Channel>, remove: Vec<Channel>) -> Result<u64, Error> {
+    let request = io.with(|io| {
+        let subscriber = io.subscriber.as_mut()?;
+        subscriber.poll = Poll::Paused;
+        Some(Listen { add, remove, ..subscriber.request() })
+    });
+    let request = request.ok_or_else(|| Error::new(ErrorKind::VersionMismatch, "the subscriptions have ended"))?;
+    let outcome = io.call::<ListenOk>(request).await;
+    io.with(|io| match (&outcome, &mut io.subscriber) {
+        (Ok(_), Some(subscriber)) => {
+            (subscriber.position, subscriber.poll) = (subscriber.position.or(Some(0)), Poll::Due(io.now.mono));
+        }
+        (Err(error), Some(subscriber)) if subscriber.position.is_some() => disconnect(io, &error.message),
+        _ => io.subscriber = None,
+    });
+    outcome.map(|response| response.end)
+}
+
+fn channels(kind: ChannelKind, names: &[Bytes]) -> Vec<Channel> {
+    names.iter().map(|name| Channel { kind: kind as i32, name: name.clone() }).collect()
+}
+
+pub(crate) async fn subscribe(
+    io: &Shared,
+    topic: Topic,
+    command: &str,
+    kind: ChannelKind,
+    names: &[Bytes],
+) -> Result<(), Failure> {
+    names.iter().try_for_each(|name| check_name(name))?;
+    if io.with(|io| io.subscriber.as_ref().map_or(0, |subscriber| subscriber.count(kind))) + names.len() > MAX_CHANNELS
+    {
+        return Err(format!("a connection has at most {MAX_CHANNELS} subscriptions; use another connection").into());
+    }
+    io.with(|io| {
+        if io.subscriber.get_or_insert_with(|| Box::new(Subscriber::new(topic.id))).topic_id != topic.id {
+            disconnect(io, "the connection uses another cache");
+        }
+    });
+    for names in names.chunks(MAX_PER_REQUEST) {
+        change(io, channels(kind, names), Vec::new()).await?;
+        for name in names {
+            io.with(|io| {
+                // A slice would keep its whole buffer in memory.
+                let confirmed = io.subscriber.as_mut().map(|subscriber| &mut subscriber.channels[kind as usize]);
+                confirmed.into_iter().for_each(|confirmed| _ = confirmed.insert(Bytes::copy_from_slice(name)));
+                confirm(io, command, kind, Some(name));
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Without names, it ends all subscriptions of the kind.
+pub(crate) async fn unsubscribe(io: &Shared, command: &str, kind: ChannelKind, names: &[Bytes]) -> Result<(), Failure> {
+    let all = |io: &mut Io| io.subscriber.iter().flat_map(|one| &one.channels[kind as usize]).cloned().collect();
+    let names = if names.is_empty() { io.with(all) } else { names.to_vec() };
+    if names.is_empty() {
+        io.with(|io| confirm(io, command, kind, None));
+    }
+    for names in names.chunks(MAX_PER_REQUEST) {
+        let subscribed = io.with(|io| {
+            let has =
+                |name: &&Bytes| io.subscriber.as_ref().is_some_and(|one| one.channels[kind as usize].contains(*name));
+            Vec::from_iter(names.iter().filter(has).cloned())
+        });
+        if !subscribed.is_empty() {
+            let end = change(io, Vec::new(), channels(kind, &subscribed)).await?;
+            // No message of a channel may follow its confirmation.
+            let is_drained = |io: &mut Io| {
+                subscriber::advance(io);
+                io.subscriber.as_ref().is_none_or(|subscriber| subscriber.position >= Some(end)).then_some(())
+            };
+            io.until(is_drained).await;
+        }
+        for name in names {
+            io.with(|io| {
+                io.subscriber.iter_mut().for_each(|subscriber| _ = subscriber.channels[kind as usize].remove(name));
+                io.subscriber.take_if(|subscriber| subscriber.channels.iter().all(|names| names.is_empty()));
+                confirm(io, command, kind, Some(name));
+            });
+        }
+    }
+    Ok(())
+}
+
+/// In RESP 2, a subscribed connection cannot tell replies from messages, and takes few commands.
+pub(crate) fn check_allowed(command: &commands::Command) -> Result<(), Failure> {
+    use SessionCommand::{Ping, Quit, Subscribe, Unsubscribe};
+    match command.handler {
+        Handler::Session(Ping | Quit | Subscribe(_) | Unsubscribe(_)) => Ok(()),
+        _ => Err(format!(
+            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            command.name
+        )
+        .into()),
+    }
+}
+
+/// The PUBSUB command.
+pub(crate) async fn inspect(io: &Shared, topic: Topic, arguments: &[Bytes]) -> Result<(), Failure> {
+    let (name, rest) = (arguments[0].to_ascii_lowercase(), &arguments[1..]);
+    let (kind, what) =
+        name.strip_prefix(b"shard").map_or((ChannelKind::Plain, &name[..]), |what| (ChannelKind::Sharded, what));
+    let list = async |kind: ChannelKind, names: &[Bytes], pattern| {
+        let (topic_id, kind, names) = (topic.id, kind as i32, names.to_vec());
+        match topic.exists() {
+            true => io.call(ListChannels { topic_id, partition: HUB_PARTITION, kind, names, pattern }).await,
+            false => Ok(ListChannelsOk { subscribers: vec![0; names.len()], ..ListChannelsOk::default() }),
+        }
+    };
+    match (what, rest) {
+        (b"channels", [] | [_]) => {
+            let names = list(kind, &[], Some(rest.first().cloned().unwrap_or("*".into()))).await?.names;
+            io.reply(|replies| replies.strings(&names));
+        }
+        (b"numsub", _) => {
+            let mut counts = Vec::new();
+            for names in rest.chunks(MAX_PER_REQUEST) {
+                counts.extend(list(kind, names, None).await?.subscribers);
+            }
+            io.reply(|replies: &mut Replies| {
+                replies.array(2 * counts.len().min(rest.len()));
+                for (name, count) in rest.iter().zip(counts) {
+                    replies.bulk(name);
+                    replies.integer(count.into());
+                }
+            });
+        }
+        (b"numpat", []) if kind == ChannelKind::Plain => {
+            let total = list(ChannelKind::Pattern, &[], None).await?.total;
+            io.reply(|replies| replies.integer(total.cast_signed()));
+        }
+        (b"numpat", _) if kind == ChannelKind::Plain => return Err(wrong_arity("pubsub|numpat")),
+        _ => {
+            return Err(unknown_subcommand(arguments, "PUBSUB CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB"));
+        }
+    }
+    Ok(())
+}
