@@ -11,9 +11,10 @@ use lockgate_wire::{Error, ErrorKind};
 use super::execution::Stop;
 
 /// Lua instructions, and comparable work in library functions.
-const MAX_STEPS: usize = 1_000_000;
-const MAX_TIME: Duration = Duration::from_millis(50);
-pub(super) const MAX_MEMORY_BYTES: usize = 8 << 20;
+const MAX_STEPS: usize = 10_000_000;
+/// Far above what Redis does in 10 ms, and far below an election timeout.
+const MAX_TIME: Duration = Duration::from_millis(150);
+pub(super) const MAX_MEMORY_BYTES: usize = 16 << 20;
 
 pub(super) struct Meter {
     cpu_time: fn() -> Duration,

@@ -2,12 +2,15 @@
 
 mod convert;
 mod execution;
+mod header;
 mod json;
 mod library;
 mod meter;
+mod msgpack;
 mod pattern;
 mod sandbox;
 mod strings;
+mod structs;
 #[cfg(test)]
 mod tests;
 

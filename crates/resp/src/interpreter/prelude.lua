@@ -25,7 +25,7 @@ end
 
 -- Loops in C do not reach the instruction hook, and a sparse table can have any length.
 local function charge_shift(list, position)
-  charge(math.abs(#list - position) / 16)
+  charge(math.abs(#list - position) / 4)
 end
 
 local function less(left, right)
@@ -40,7 +40,7 @@ local LONG_LIST = 256
 function tables.concat(list, separator, first, last)
   local count = math.abs((last or #list) - (first or 1))
   if not (count < LONG_LIST) then
-    charge(count * 24)
+    charge(count * 96)
   end
   return concat(list, separator, first, last)
 end
@@ -140,7 +140,7 @@ local globals = {
   pairs = pairs, rawequal = rawequal, rawget = rawget, select = select, setmetatable = setmetatable,
   tonumber = tonumber, tostring = tostring, type = type,
   bit = protect(host.bit), cjson = protect(host.cjson), math = protect(math), redis = protect(redis),
-  string = protect(string), table = protect(tables),
+  cmsgpack = protect(host.cmsgpack), struct = protect(host.struct), string = protect(string), table = protect(tables),
 }
 
 function globals.rawset(target, key, value)

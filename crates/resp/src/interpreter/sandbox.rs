@@ -10,8 +10,9 @@ use mlua::debug::HookTriggers;
 use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
 
 use super::execution::{Execution, Stop};
+use super::header::Script;
 use super::meter::{MAX_MEMORY_BYTES, Meter, cause, message, out_of_memory};
-use super::{convert, json, library, strings};
+use super::{convert, json, library, msgpack, strings, structs};
 use crate::commands::{self, quoted};
 use crate::reply::{Failure, Replies};
 use crate::scripts::{MAX_SOURCE_BYTES, digest};
@@ -20,7 +21,7 @@ use crate::scripts::{MAX_SOURCE_BYTES, digest};
 pub(crate) const COMPILE_ERROR: &str = "Error compiling script";
 const CHUNK_NAME: &str = "@user_script";
 /// Few, because one instruction can take milliseconds.
-const INSTRUCTIONS_PER_CHECK: u32 = 4;
+const INSTRUCTIONS_PER_CHECK: u32 = 16;
 /// A state that has grown beyond this is replaced, so that every script has about the same memory.
 const REUSED_BYTES: usize = 1 << 20;
 
@@ -42,6 +43,8 @@ impl Sandbox {
         library::install(&lua, &host, meter)?;
         strings::install(&lua, &host, meter)?;
         json::install(&lua, &host, meter)?;
+        msgpack::install(&lua, &host, meter)?;
+        structs::install(&lua, &host, meter)?;
         host.set("caught", library::metered(&lua, meter, caught)?)?;
         let line = error_line.clone();
         let locate = move |lua: &Lua, raised: Value| {
@@ -74,9 +77,10 @@ impl Sandbox {
                 format!("a script of {bytes} bytes exceeds the limit of {MAX_SOURCE_BYTES}; pass data in ARGV").into(),
             ));
         }
+        let code = Script::parse(source)?.code;
         // Lua 5.1's parser does not anchor the chunk's name, which a collection could free.
         self.lua.gc_stop();
-        let chunk = self.lua.load(source).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
+        let chunk = self.lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
         let compiled = chunk.set_environment(self.environment.clone()).into_function();
         self.lua.gc_restart();
         self.meter.charge(0)?;
@@ -99,6 +103,11 @@ impl Sandbox {
         execution: &mut Execution<'_>,
         replies: &mut Replies,
     ) -> Result<(), Stop> {
+        let writes = Script::parse(source)?.writes;
+        if is_read_only && writes == Some(true) {
+            return Err(Stop::Fail("Can not execute a script with write flag using *_ro command.".into()));
+        }
+        let is_read_only = is_read_only || writes == Some(false);
         let (script, lua, meter) = (self.compile(source)?, &self.lua, &*self.meter);
         let (keys, arguments) = (convert::list(lua, meter, keys)?, convert::list(lua, meter, arguments)?);
         library::stir(lua, execution.keys.wall_ms());

@@ -67,12 +67,31 @@ fn values_are_converted_as_in_redis() {
             r#"cjson.encode(cjson.decode('[1.5, {"a": null}, "\\ud83d\\ude00/", []]'))"#,
             r#"$28 [1.5,{"a":null},"😀\/",{}]"#,
         ),
+        (
+            "cmsgpack.pack({1, -200, 0.5, 'a'}, {k = true}) == '\\148\\1\\209\\255\\56\\202\\63\\0\\0\\0\\161a\\129\\161k\\195'",
+            ":1",
+        ),
+        ("{cmsgpack.unpack_one(cmsgpack.pack({2^40, 'x'}, 5))}", "*2 :12 *2 :1099511627776 $1 x"),
+        ("{(pcall(cmsgpack.unpack, '\\221\\255\\255\\255\\255')), struct.size('!4bi8c3')}", "*2 $-1 :15"),
+        (
+            "{struct.unpack('>hBc0<ds', struct.pack('>hBc0<ds', -2, 2, 'ab', 1e9, 'z'))}",
+            "*5 :-2 $2 ab :1000000000 $1 z :16",
+        ),
         ("{(pcall(cjson.decode, '[1,]')), bit.band(-1, 6, 3), bit.tohex(255, -2)}", "*3 $-1 :2 $2 FF"),
     ] {
         assert_eq!(eval(&mut interpreter, &format!("return {expression}")).unwrap(), reply);
     }
     let error = eval(&mut interpreter, "\nredis.call('set', 'a', 'b', 'c')").unwrap();
     assert!(error.starts_with("-ERR syntax error script: ") && error.ends_with("@user_script:2."), "{error}");
+}
+
+#[test]
+fn a_header_can_forbid_writes() {
+    let run = |script: &str| eval(&mut untimed(), script).unwrap();
+    assert_eq!(run("#!lua flags=allow-oom\nreturn redis.call('set', 'a', 1)"), "+OK");
+    let refused = run("#!lua flags=no-writes\nreturn redis.call('set', 'a', 1)");
+    assert!(refused.starts_with("-ERR Write commands") && refused.ends_with(":2."), "{refused}");
+    assert_eq!(run("#!lua flags=x\nreturn 1"), "-ERR Unexpected flag in script shebang: x");
 }
 
 #[test]
@@ -103,7 +122,7 @@ fn no_script_outlasts_its_bounds_or_catches_them() {
 fn slow_instructions_are_bounded_by_cpu_time() {
     thread_local!(static READINGS: Cell<u64> = const { Cell::new(0) });
     let mut interpreter = Interpreter::new(|| Duration::from_millis(READINGS.replace(READINGS.get() + 1)));
-    assert!(eval(&mut interpreter, "for i = 1, 1000 do end").unwrap_err().contains("CPU time"));
+    assert!(eval(&mut interpreter, "for i = 1, 10000 do end").unwrap_err().contains("CPU time"));
 }
 
 #[test]

@@ -242,7 +242,10 @@ pub(crate) async fn inspect(io: &Shared, topic: Topic, arguments: &[Bytes]) -> R
         }
         (b"numpat", _) if kind == ChannelKind::Plain => return Err(wrong_arity("pubsub|numpat")),
         _ => {
-            return Err(unknown_subcommand(arguments, "PUBSUB CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB"));
+            return Err(unknown_subcommand(
+                arguments,
+                "PUBSUB CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB",
+            ));
         }
     }
     Ok(())
