@@ -8,6 +8,8 @@ mod kafka_groups;
 mod kafka_records;
 mod quotas;
 mod redis;
+mod redis_collections;
+mod redis_pubsub;
 
 use std::marker::PhantomData;
 

@@ -7,7 +7,7 @@ use lockgate_wire::proto::TopicKind;
 use super::{Client, Fixture, layouts};
 use crate::support::Layout;
 
-const FIRST: (&str, u32) = (REDIS_TOPIC, 0);
+pub(super) const FIRST: (&str, u32) = (REDIS_TOPIC, 0);
 
 pub(super) fn cache(fixture: &mut Fixture, partitions: u32) -> Client {
     fixture.brokers.create(REDIS_TOPIC, TopicKind::Cache, partitions, &[]);

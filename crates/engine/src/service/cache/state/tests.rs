@@ -1,4 +1,6 @@
 use lockgate_storage::checkpoint::MAX_CHUNK_BYTES;
+use lockgate_wire::elements::encode_score;
+use lockgate_wire::proto::ElementAction;
 use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::{ErrorKind, Term};
 
@@ -107,4 +109,61 @@ fn a_default_ttl_yields_to_the_first_explicit_one_also_after_a_snapshot() {
     let results = apply(&mut restored(&state), 1, None, vec![expire; 2]).unwrap().results;
     let outcomes: Vec<_> = results.iter().map(|result| (result.status(), result.version)).collect();
     assert_eq!(outcomes, [(CacheStatus::Ok, 3), (CacheStatus::ConditionFailed, 3)]);
+}
+
+fn add(value_type: ValueType, key: &'static str, numbers: std::ops::Range<u32>) -> CacheOp {
+    let entry = |number: u32| {
+        let padding = if number == 7 { 100_000 } else { 0 };
+        let element = [number.to_string().into_bytes(), vec![0; padding]].concat();
+        [element].into_iter().chain(value_type.has_values().then(|| encode_score(f64::from(number % 50)).to_vec()))
+    };
+    ElementOp::new(ElementAction::Add, value_type).on(key.into(), pack(numbers.flat_map(entry)))
+}
+
+fn exported(state: &State) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut all = Vec::new();
+    state.export_data(&mut |key, value| all.push((key.to_vec(), value.to_vec())));
+    all
+}
+
+#[test]
+fn a_snapshot_has_collections_as_they_were_when_it_started() {
+    let mut state = State::default();
+    let types = [ValueType::Hash, ValueType::Set, ValueType::SortedSet, ValueType::List];
+    let adds = |numbers: std::ops::Range<u32>| types.map(|one| add(one, one.name(), numbers.clone())).to_vec();
+    apply(&mut state, 1, None, adds(0..9_000)).unwrap();
+    apply(&mut state, 1, None, vec![add(ValueType::Hash, "small", 10..20)]).unwrap();
+    let (expected, bytes, lengths) = (exported(&state), state.data_bytes(), Vec::from_iter(state.chunk_lengths()));
+    let mut snapshot = state.snapshot();
+    apply(&mut state, 1, None, adds(9_000..9_500)).unwrap();
+    let (mut copy, chunks) = (State::default(), snapshot.take(usize::MAX));
+    chunks.iter().for_each(|chunk| copy.restore(chunk).unwrap());
+    assert!(chunks.iter().map(|chunk| chunk.len()).eq(lengths));
+    assert!(exported(&copy) == expected && expected.len() == 36_010 && copy.data_bytes() == bytes);
+}
+
+#[test]
+fn elements_count_against_the_limit_and_an_empty_collection_is_removed() {
+    let mut state = State::default();
+    let push = || ElementOp::new(ElementAction::Add, ValueType::List).on("l".into(), pack([vec![0; 3 << 20]]));
+    let mut status = |op| apply(&mut state, 1, None, vec![op]).unwrap().results[0].status();
+    assert_eq!([push(), push(), push()].map(&mut status), [CacheStatus::Ok, CacheStatus::Ok, CacheStatus::Full]);
+    let pop = || ElementOp::new(ElementAction::Pop, ValueType::List).on("l".into(), Bytes::new());
+    assert_eq!([pop(), pop()].map(status), [CacheStatus::Ok; 2]);
+    assert_eq!((state.cache.table.len(), state.data_bytes()), (0, 0));
+}
+
+#[test]
+fn a_transaction_logs_its_change_and_not_the_collection() {
+    let mut state = State::default();
+    apply(&mut state, 1, None, vec![add(ValueType::SortedSet, "z", 10..9_000)]).unwrap();
+    let change = CacheChange { time_ms: 1, max_bytes: 8 << 20, ..Default::default() };
+    let mut draft = Draft::new(&state.cache.table, change.rules(1));
+    draft.execute(&add(ValueType::SortedSet, "z", 1..2));
+    draft.execute(&ElementOp::new(ElementAction::Move, ValueType::SortedSet).on("moved".into(), pack(["z"])));
+    let change = CacheChange { commits: vec![Commit { writes: draft.writes(), ..Default::default() }], ..change };
+    assert!(prost::Message::encoded_len(&change) < 100);
+    state.apply(Term(1), &Change::Cache(change), false);
+    let len = |key: &str| state.cache.table.get(key.as_bytes()).map(|item| item.collection().unwrap().len());
+    assert_eq!((len("z"), len("moved")), (None, Some(8_991)));
 }
