@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a target ends at the first thing that is not as it must be")]
 
+mod amqp;
 mod batches;
 mod catalog;
 mod checkpoints;
@@ -55,6 +56,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "replication", run: replication::run, seeds: replication::seeds },
     Target { name: "kafka", run: kafka::run, seeds: kafka::seeds },
     Target { name: "resp", run: resp::run, seeds: resp::seeds },
+    Target { name: "amqp", run: amqp::run, seeds: amqp::seeds },
 ];
 
 /// The target with this name.

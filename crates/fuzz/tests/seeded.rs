@@ -142,3 +142,8 @@ fn kafka_requests_hold() {
 fn redis_commands_hold() {
     hold("resp");
 }
+
+#[test]
+fn amqp_frames_hold() {
+    hold("amqp");
+}

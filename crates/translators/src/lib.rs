@@ -1,4 +1,4 @@
-//! A shard's Kafka and Redis connections. Each has a translator between its socket and its session in the engine.
+//! A shard's Kafka, Redis and AMQP connections. Each has a translator between its socket and its session in the engine.
 //!
 //! The engine exchanges typed requests and responses with it. The translator applies the backpressure and the
 //! timeouts that concern the socket.
@@ -191,7 +191,13 @@ impl Translators {
 impl Translated {
     /// Returns whether the engine was given anything.
     fn advance(&mut self, connection: ConnectionId, engine: &mut Engine<'_>) -> bool {
-        let mut has_fed = false;
+        // The engine does not see this socket's writes, which free a native session's delivery slots. This also resets
+        // the session's memory charge, so it comes first.
+        let mut has_fed = self.connection.take_delivery_receipt();
+        if has_fed {
+            engine.handle(Input::Written { connection, bytes: 0 });
+        }
+        self.connection.observe(engine.shard, connection);
         let held = self.connection.held_bytes();
         self.connection.set_allowance(engine.shard.hold(connection, held));
         self.connection.poll(engine.now, engine.shard.frame_limit(connection));

@@ -1,7 +1,7 @@
 //! The interface between a shard and a protocol frontend.
 
 use bytes::Bytes;
-use lockgate_engine::Input;
+use lockgate_engine::{Input, Shard};
 use lockgate_kafka::ToEngine;
 use lockgate_resp::End;
 use lockgate_wire::typed::{Outcome, Push};
@@ -22,7 +22,7 @@ pub trait Translator {
     }
     /// A request above the frame limit is about to be read.
     fn reserve(&mut self, _bytes: usize, _now: MonoTime) {}
-    /// A Kafka request, or any part of a Redis connection's bytes, has arrived.
+    /// A Kafka request, or any part of another connection's bytes, has arrived.
     fn received(&mut self, bytes: Bytes, now: MonoTime);
     /// The client has half-closed. Returns whether the translator finishes its buffered input, and then ends by itself.
     fn input_ended(&mut self) -> bool;
@@ -32,6 +32,12 @@ pub trait Translator {
     fn responded(&mut self, request_id: u64, outcome: Outcome);
     /// The engine has sent an unsolicited message.
     fn pushed(&mut self, push: Push);
+    /// Whether it has taken deliveries since the last call.
+    fn take_delivery_receipt(&mut self) -> bool {
+        false
+    }
+    /// Lets it read the shard's state before a poll.
+    fn observe(&mut self, _shard: &Shard, _connection: ConnectionId) {}
     /// `limit` is the connection's frame limit.
     fn poll(&mut self, now: Now, limit: u32);
     /// The memory that it holds or has reserved for responses.
@@ -50,7 +56,7 @@ pub trait Translator {
     fn deadline(&self) -> Option<MonoTime>;
 }
 
-/// The methods that both frontends have under the same signature.
+/// The methods that all frontends have under the same signature.
 macro_rules! delegate {
     () => {
         fn may_read(&self) -> bool {
@@ -143,5 +149,42 @@ impl Translator for lockgate_resp::Connection {
 
     fn end(&self) -> Option<End> {
         Self::end(self).cloned()
+    }
+}
+
+impl Translator for lockgate_amqp::Connection {
+    delegate!();
+
+    fn input_ended(&mut self) -> bool {
+        Self::input_ended(self);
+        true
+    }
+
+    fn take_delivery_receipt(&mut self) -> bool {
+        Self::take_delivery_receipt(self)
+    }
+
+    fn observe(&mut self, shard: &Shard, connection: ConnectionId) {
+        let broker = lockgate_amqp::Broker {
+            view: shard.view().clone(),
+            routing_lease_end: shard.routing_lease_end(),
+            address: shard.connection_address(connection),
+        };
+        Self::observe(self, broker);
+    }
+
+    fn poll(&mut self, now: Now, limit: u32) {
+        Self::poll(self, now, limit);
+    }
+
+    fn next_input(&mut self, connection: ConnectionId) -> Option<Input> {
+        self.next_request().map(|(request_id, request)| Input::Request { connection, request_id, request })
+    }
+
+    fn end(&self) -> Option<End> {
+        Self::end(self).map(|end| match end {
+            lockgate_amqp::End::Graceful => End::Graceful,
+            lockgate_amqp::End::Failed(why) => End::Failed(why.clone()),
+        })
     }
 }

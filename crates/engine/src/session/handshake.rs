@@ -57,8 +57,13 @@ impl Sessions {
             _ if !session.is_typed => "native",
             "kafka" => "kafka",
             "resp" => "resp",
+            "amqp" => "amqp",
             _ => "http",
         };
+        // An AMQP client cannot resume, so its deliveries are requeued as soon as its connection is gone.
+        if session.protocol == "amqp" {
+            session.departure = Departure::Closed;
+        }
         session.always_forwards = hello.features & ALWAYS_FORWARD != 0;
         session.switches_principal = session.is_typed && hello.features & SWITCHES_PRINCIPAL != 0;
         session.needs_dense_offsets = hello.features & ACCEPTS_GAPS == 0;

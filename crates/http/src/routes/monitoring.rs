@@ -96,7 +96,7 @@ response! {
     Connection {
         /// Absent for a forwarded session and for this API, which cannot be closed.
         id: Option<String>,
-        /// `native`, `kafka`, `resp` or `http`; absent before the handshake, and for a forwarded session.
+        /// `native`, `kafka`, `resp`, `amqp` or `http`; absent before the handshake, and for a forwarded session.
         protocol: Option<String>,
         age_ms: u64,
         /// This and the next two are totals of native messages, after any translation.

@@ -39,8 +39,8 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
     ),
     setting(
         "listener.<name>.protocols",
-        Kind::Names { max: 5 },
-        "native,websocket,kafka,resp,http",
+        Kind::Names { max: 6 },
+        "native,websocket,kafka,resp,http,amqp",
         "The protocols that it serves.",
     ),
 ];

@@ -46,10 +46,12 @@ pub enum Protocol {
     Resp,
     /// The HTTP API's data routes.
     Http,
+    /// AMQP 0-9-1.
+    Amqp,
 }
 
 impl Protocol {
-    const ALL: [Self; 5] = [Self::Native, Self::WebSocket, Self::Kafka, Self::Resp, Self::Http];
+    const ALL: [Self; 6] = [Self::Native, Self::WebSocket, Self::Kafka, Self::Resp, Self::Http, Self::Amqp];
 
     /// Its name in settings.
     pub fn name(self) -> &'static str {
@@ -59,6 +61,7 @@ impl Protocol {
             Self::Kafka => "kafka",
             Self::Resp => "resp",
             Self::Http => "http",
+            Self::Amqp => "amqp",
         }
     }
 
@@ -116,9 +119,9 @@ impl Listeners {
                 Some(format!("the limit of {MAX_LISTENERS} listeners per node is reached"))
             }
             Some(setting) => match setting.kind.parse(text) {
-                Some(Value::Hosts(names)) if key == "protocols" && Protocol::except(&names).is_none() => {
-                    Some(format!("{text:?} is not allowed: one or more of native, websocket, kafka, resp and http"))
-                }
+                Some(Value::Hosts(names)) if key == "protocols" && Protocol::except(&names).is_none() => Some(format!(
+                    "{text:?} is not allowed: one or more of native, websocket, kafka, resp, http and amqp"
+                )),
                 Some(value) => {
                     self.0.entry(name.to_owned()).or_default().insert(key_of(setting), (value, origin.clone()));
                     None

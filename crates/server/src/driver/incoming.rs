@@ -53,7 +53,7 @@ impl Incoming {
         let frame = match self.foreign {
             None => Frame::decode(&mut self.bytes, limit)?.map(Received::Frame),
             // The receiver finds the requests, and applies its limits.
-            Some(protocol @ (Protocol::Resp | Protocol::Http)) => {
+            Some(protocol @ (Protocol::Resp | Protocol::Amqp | Protocol::Http)) => {
                 Some(Received::Foreign(protocol, std::mem::take(&mut self.bytes).freeze()))
             }
             Some(kafka) => {

@@ -48,6 +48,9 @@ impl Candidate {
                 now,
             )));
         }
+        if protocol == Protocol::Amqp {
+            return Some(Box::new(lockgate_amqp::Connection::new(random().ok()?, now)));
+        }
         let (local, status) = (local?, status.clone());
         let environment = lockgate_kafka::Environment {
             settings: listener.kafka,

@@ -1,4 +1,4 @@
-//! The production Kafka and Redis frontends on sockets in memory, and the client side of their encodings.
+//! The production Kafka, Redis and AMQP frontends on sockets in memory, and the client side of their encodings.
 
 pub mod kafka;
 pub mod resp;
@@ -27,6 +27,8 @@ pub enum Protocol {
     Kafka,
     /// RESP.
     Redis,
+    /// AMQP 0-9-1.
+    Amqp,
 }
 
 /// What the frontends of one broker process share.
@@ -95,6 +97,9 @@ impl Frontends {
                 let environment = lockgate_resp::Environment { topic, writer_id, scripts };
                 Box::new(lockgate_resp::Connection::new(environment, engine.now))
             }
+            Protocol::Amqp => {
+                Box::new(lockgate_amqp::Connection::new(std::array::from_fn(|_| rng.draw() as u8), engine.now))
+            }
         };
         self.protocols.insert(id, protocol);
         self.translators.attach(id, translator, engine);
@@ -111,7 +116,7 @@ impl Frontends {
             let limit = self.translators.request_limit(id, engine.shard.frame_limit(id));
             let next = match self.protocols[&id] {
                 Protocol::Kafka => framing::next_request(unread, limit),
-                Protocol::Redis => Ok((!unread.is_empty()).then(|| unread.split().freeze())),
+                Protocol::Redis | Protocol::Amqp => Ok((!unread.is_empty()).then(|| unread.split().freeze())),
             };
             match next {
                 Ok(Some(bytes)) => self.translators.received(id, bytes, engine),

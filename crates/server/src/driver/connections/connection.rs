@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lockgate_amqp::codec::is_amqp;
 use lockgate_kafka::framing::is_kafka;
 use lockgate_resp::is_resp;
 use lockgate_wire::frame::FrameError;
@@ -133,8 +134,11 @@ impl<S: Socket> Connection<S> {
         }
         if self.transport.web.is_none() && remote == Remote::Client {
             let Some(is_kafka) = is_kafka(self.incoming.first_bytes()) else { return Ok(None) };
-            let foreign =
-                is_kafka.then_some(Protocol::Kafka).or(is_resp(self.incoming.first_bytes()).then_some(Protocol::Resp));
+            let foreign = match self.incoming.first_bytes() {
+                _ if is_kafka => Some(Protocol::Kafka),
+                first if is_amqp(first) => Some(Protocol::Amqp),
+                first => is_resp(first).then_some(Protocol::Resp),
+            };
             self.incoming.foreign = foreign.filter(|_| !self.listener.over_quic);
             self.suppresses_frames = self.incoming.foreign.is_some();
             self.check_protocol(self.incoming.foreign.unwrap_or(Protocol::Native)).map_err(|why| self.explain(why))?;
@@ -147,9 +151,12 @@ impl<S: Socket> Connection<S> {
         Ok(first)
     }
 
-    /// Tells a Redis client why it is rejected, in its own protocol.
+    /// Tells a Redis or AMQP client why it is rejected, in its own protocol.
     fn explain(&mut self, refused: Refused) -> Refused {
-        if is_resp(self.incoming.first_bytes()) {
+        if is_amqp(self.incoming.first_bytes()) {
+            self.outgoing.push_raw(lockgate_amqp::refusal(&refused.to_string()));
+            self.suppresses_frames = true;
+        } else if is_resp(self.incoming.first_bytes()) {
             self.outgoing.push_raw(format!("-ERR {refused}\r\n").into());
             self.suppresses_frames = true;
         }

@@ -1,7 +1,8 @@
-//! The Kafka and Redis frontends on the engine's rig: a client's bytes go in and come out, in virtual time.
+//! The Kafka, Redis and AMQP frontends on the engine's rig: a client's bytes go in and come out, in virtual time.
 
 #![allow(clippy::unwrap_used)]
 
+mod amqp;
 mod kafka_admin;
 mod kafka_fetch_sessions;
 mod kafka_groups;

@@ -1,0 +1,387 @@
+//! A channel's consumers, its prefetch limits and its unacknowledged deliveries.
+//!
+//! Leaders apply a consumer's prefetch per partition. The limits that span partitions or consumers are applied here, by
+//! holding leased messages back.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use lockgate_wire::amqp::ReplyAddress;
+use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode};
+use lockgate_wire::queue::UNLIMITED_PREFETCH;
+use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
+
+use crate::codec::{BasicCancel, BasicConsume, BasicDeliver, BasicGet, BasicGetOk, BasicQos, ShortStr};
+use crate::context::{ChannelId, Context};
+use crate::definitions::{describe, saturated};
+use crate::failure::{Code, Failure};
+use crate::gauge::Charge;
+use crate::members::{Disposition, Event, Holder, Lease, Leased, Pulled, Terms};
+use crate::message::Message;
+
+/// The messages that a consumer with automatic acknowledgements leases ahead of its socket.
+const AUTOMATIC_PREFETCH: u32 = 4_096;
+/// The unsent bytes at which direct replies are dropped.
+const MAX_REPLY_BACKLOG_BYTES: usize = 32 << 20;
+
+struct Consumer {
+    tag: ShortStr,
+    queue: ShortStr,
+    topic: TopicId,
+    /// By partition.
+    members: Vec<u64>,
+    no_ack: bool,
+    is_sole: bool,
+    /// 0: no limit.
+    prefetch: u16,
+    unacknowledged: usize,
+    waiting: VecDeque<(Leased, Charge)>,
+    /// Whether the client may get deliveries.
+    is_announced: bool,
+}
+
+impl Consumer {
+    fn terms(&self, global_prefetch: u16) -> Terms {
+        let limit = [self.prefetch, global_prefetch].into_iter().filter(|limit| *limit > 0).min();
+        let prefetch = if self.no_ack { AUTOMATIC_PREFETCH } else { limit.map_or(UNLIMITED_PREFETCH, u32::from) };
+        Terms { prefetch, is_sole: self.is_sole, is_cancelled: false }
+    }
+
+    /// Subscribes to the partitions that have no member yet.
+    fn join_partitions(&mut self, holder: Holder, global_prefetch: u16, cx: &mut Context) {
+        for partition in self.members.len() as u32..cx.calls.partition_count(self.topic) {
+            let (id, partition) = (cx.random.id(), PartitionId { topic: self.topic, partition });
+            cx.members.subscribe(id, holder, partition, self.terms(global_prefetch));
+            self.members.push(id);
+        }
+    }
+}
+
+fn is_below(count: usize, limit: u16) -> bool {
+    limit == 0 || count < usize::from(limit)
+}
+
+/// The consumer of direct replies.
+struct ReplyConsumer {
+    tag: ShortStr,
+    token: [u8; 16],
+    address: ShortStr,
+}
+
+pub(super) struct Unacknowledged {
+    pub(super) lease: Lease,
+    /// 0 for `basic.get`.
+    consumer: u64,
+}
+
+/// The channel number that a direct reply's token starts with.
+pub(super) fn channel_of_token(token: &[u8]) -> Option<u16> {
+    token.first_chunk().map(|number| u16::from_be_bytes(*number))
+}
+
+pub(super) struct Consumers {
+    channel: ChannelId,
+    by_id: BTreeMap<u64, Consumer>,
+    last_id: u64,
+    reply: Option<ReplyConsumer>,
+    /// The consumers with waiting messages, in round-robin order.
+    turns: VecDeque<u64>,
+    /// For consumers that start later.
+    prefetch: u16,
+    global_prefetch: u16,
+    /// The unacknowledged deliveries that count towards the global prefetch.
+    outstanding: usize,
+    last_delivery_tag: u64,
+    pub(super) unacknowledged: BTreeMap<u64, Unacknowledged>,
+}
+
+impl Consumers {
+    pub(super) fn new(channel: ChannelId) -> Self {
+        Self {
+            channel,
+            by_id: BTreeMap::new(),
+            last_id: 0,
+            reply: None,
+            turns: VecDeque::new(),
+            prefetch: 0,
+            global_prefetch: 0,
+            outstanding: 0,
+            last_delivery_tag: 0,
+            unacknowledged: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    pub(super) fn reply_address(&self) -> Option<&ShortStr> {
+        self.reply.as_ref().map(|reply| &reply.address)
+    }
+
+    pub(super) fn set_prefetch(&mut self, qos: &BasicQos, cx: &mut Context) -> Result<(), Failure> {
+        if qos.prefetch_size != 0 {
+            return Err(Code::NotImplemented.because(format!("prefetch_size!=0 ({})", qos.prefetch_size)));
+        }
+        if qos.global {
+            self.global_prefetch = qos.prefetch_count;
+        } else {
+            self.prefetch = qos.prefetch_count;
+        }
+        for consumer in self.by_id.values_mut() {
+            if !qos.global && cx.client.updates_running_consumers {
+                consumer.prefetch = qos.prefetch_count;
+            }
+            let terms = consumer.terms(self.global_prefetch);
+            consumer.members.iter().for_each(|id| cx.members.set_terms(*id, terms));
+        }
+        Ok(())
+    }
+
+    /// Checks what does not depend on the queue.
+    pub(super) fn check(&self, method: &BasicConsume) -> Result<(), Failure> {
+        let mut tags = self.by_id.values().map(|one| &one.tag).chain(self.reply.iter().map(|reply| &reply.tag));
+        if tags.any(|tag| *tag == method.consumer_tag) {
+            return Err(Code::NotAllowed.because(format!("attempt to reuse consumer tag '{}'", method.consumer_tag)));
+        }
+        for (name, value) in method.arguments.entries() {
+            let feature = match name {
+                b"x-priority" if value.as_integer() != Some(0) => "consumer priorities",
+                _ if name.starts_with(b"x-stream-") => "stream queues",
+                _ => continue,
+            };
+            let cause = format!("invalid arg '{}': {feature} are not supported; remove it", name.escape_ascii());
+            return Err(Code::PreconditionFailed.because(cause));
+        }
+        Ok(())
+    }
+
+    pub(super) fn consume_replies(&mut self, method: &BasicConsume, cx: &mut Context) -> Result<(), Failure> {
+        if !method.no_ack {
+            return Err(Code::PreconditionFailed.because("reply consumer cannot acknowledge"));
+        }
+        if self.reply.is_some() {
+            return Err(Code::PreconditionFailed.because("reply consumer already set"));
+        }
+        let mut token: [u8; 16] = cx.random.bytes();
+        token[..2].copy_from_slice(&self.channel.number.to_be_bytes());
+        let address = ShortStr::from(ReplyAddress { connection: cx.broker.address, token }.to_string().as_str());
+        self.reply = Some(ReplyConsumer { tag: method.consumer_tag.clone(), token, address });
+        Ok(())
+    }
+
+    /// Returns the consumer's id. It gets no delivery until it is [announced](Self::announce).
+    pub(super) fn add(&mut self, method: BasicConsume, topic: TopicId, cx: &mut Context) -> u64 {
+        self.last_id += 1;
+        let mut consumer = Consumer {
+            tag: method.consumer_tag,
+            queue: method.queue,
+            topic,
+            members: Vec::new(),
+            no_ack: method.no_ack,
+            is_sole: method.exclusive,
+            prefetch: self.prefetch,
+            unacknowledged: 0,
+            waiting: VecDeque::new(),
+            is_announced: false,
+        };
+        consumer.join_partitions(Holder { channel: self.channel, consumer: self.last_id }, self.global_prefetch, cx);
+        self.by_id.insert(self.last_id, consumer);
+        self.last_id
+    }
+
+    /// Returns whether every partition has accepted the consumer.
+    pub(super) fn announce(&mut self, id: u64, cx: &Context) -> bool {
+        self.by_id.get_mut(&id).is_some_and(|consumer| {
+            consumer.is_announced = consumer.members.iter().all(|member| cx.members.has_started(*member));
+            consumer.is_announced
+        })
+    }
+
+    /// Follows the expansion of native queues.
+    pub(super) fn join_partitions(&mut self, cx: &mut Context) {
+        for (&id, consumer) in &mut self.by_id {
+            consumer.join_partitions(Holder { channel: self.channel, consumer: id }, self.global_prefetch, cx);
+        }
+    }
+
+    /// Returns the consumer's members. An unknown tag is no error.
+    pub(super) fn cancel(&mut self, tag: &ShortStr, cx: &mut Context) -> Vec<u64> {
+        self.reply.take_if(|reply| reply.tag == *tag);
+        let id = self.by_id.iter().find(|(_, consumer)| consumer.tag == *tag).map(|(id, _)| *id);
+        id.and_then(|id| self.remove(id, cx)).map(|consumer| consumer.members).unwrap_or_default()
+    }
+
+    /// Its deliveries can still be acknowledged.
+    fn remove(&mut self, id: u64, cx: &mut Context) -> Option<Consumer> {
+        let mut consumer = self.by_id.remove(&id)?;
+        self.turns.retain(|turn| *turn != id);
+        let terms = Terms { is_cancelled: true, ..consumer.terms(self.global_prefetch) };
+        consumer.members.iter().for_each(|member| cx.members.set_terms(*member, terms));
+        consumer.waiting.drain(..).for_each(|(leased, _)| cx.members.settle(leased.lease, Disposition::Unseen));
+        Some(consumer)
+    }
+
+    /// Stops all consumers of a closing channel.
+    pub(super) fn stop(&mut self, cx: &mut Context) {
+        self.reply = None;
+        for id in self.by_id.keys().copied().collect::<Vec<_>>() {
+            self.remove(id, cx);
+        }
+    }
+
+    /// Fails if a consumer ends before it has started, or loses its permission.
+    pub(super) fn notify(&mut self, id: u64, event: Event, cx: &mut Context) -> Result<(), Failure> {
+        match (event, self.by_id.get_mut(&id)) {
+            (Event::Delivered(messages), Some(consumer)) => {
+                if consumer.waiting.is_empty() && !messages.is_empty() {
+                    self.turns.push_back(id);
+                }
+                for leased in messages {
+                    let charge = cx.memory.deliveries.charge(leased.lease.bytes);
+                    consumer.waiting.push_back((leased, charge));
+                }
+            }
+            (Event::Delivered(messages), None) => {
+                messages.iter().for_each(|leased| cx.members.settle(leased.lease, Disposition::Unseen));
+            }
+            (Event::Ended(error), _) => {
+                let Some(consumer) = self.remove(id, cx) else { return Ok(()) };
+                if !consumer.is_announced || !matches!(error.kind, ErrorKind::TopicNotFound | ErrorKind::GroupNotEmpty)
+                {
+                    return Err(refusal(error, &consumer.queue, cx));
+                }
+                if cx.client.accepts_cancel {
+                    cx.output.method(self.channel.number, BasicCancel { consumer_tag: consumer.tag, no_wait: true });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the waiting messages that the limits and the socket allow. Returns whether there were any.
+    pub(super) fn deliver(&mut self, cx: &mut Context) -> bool {
+        let (tag_before, mut blocked) = (self.last_delivery_tag, 0);
+        while blocked < self.turns.len()
+            && cx.may_deliver()
+            && let Some(id) = self.turns.pop_front()
+        {
+            let Some(consumer) = self.by_id.get_mut(&id) else { continue };
+            let has_credit = is_below(consumer.unacknowledged, consumer.prefetch)
+                && is_below(self.outstanding, self.global_prefetch);
+            if !consumer.is_announced || !(consumer.no_ack || has_credit) {
+                self.turns.push_back(id);
+                blocked += 1;
+                continue;
+            }
+            let Some((leased, _)) = consumer.waiting.pop_front() else { continue };
+            blocked = 0;
+            if !consumer.waiting.is_empty() {
+                self.turns.push_back(id);
+            }
+            consumer.unacknowledged += usize::from(!consumer.no_ack);
+            self.outstanding += usize::from(!consumer.no_ack);
+            let message = Message::of(leased.record, &consumer.queue, leased.failures);
+            let (consumer_tag, no_ack) = (consumer.tag.clone(), consumer.no_ack);
+            self.send(consumer_tag, leased.is_redelivered, message, cx);
+            self.track(Unacknowledged { lease: leased.lease, consumer: id }, no_ack, cx);
+        }
+        self.last_delivery_tag > tag_before
+    }
+
+    fn send(&mut self, consumer_tag: ShortStr, redelivered: bool, message: Message, cx: &mut Context) {
+        self.last_delivery_tag += 1;
+        let (delivery_tag, Message { exchange, routing_key, properties, body }) = (self.last_delivery_tag, message);
+        let method = BasicDeliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key };
+        cx.output.method(self.channel.number, method);
+        cx.output.content(self.channel.number, &properties, &body);
+    }
+
+    /// Records the latest delivery.
+    fn track(&mut self, delivery: Unacknowledged, no_ack: bool, cx: &mut Context) {
+        cx.members.shown(delivery.lease);
+        if no_ack {
+            cx.members.settle(delivery.lease, Disposition::Ack);
+        } else {
+            self.unacknowledged.insert(self.last_delivery_tag, delivery);
+        }
+    }
+
+    /// Sends the message that `basic.get` has leased.
+    pub(super) fn got(&mut self, method: &BasicGet, pulled: &Pulled, cx: &mut Context) -> Result<(), Failure> {
+        for leased in cx.members.adopt(self.channel, pulled, cx.now.mono)? {
+            if cx.is_closing {
+                cx.members.settle(leased.lease, Disposition::Unseen);
+                continue;
+            }
+            self.last_delivery_tag += 1;
+            let Message { exchange, routing_key, properties, body } =
+                Message::of(leased.record, &method.queue, leased.failures);
+            let reply = BasicGetOk {
+                delivery_tag: self.last_delivery_tag,
+                redelivered: leased.is_redelivered,
+                exchange,
+                routing_key,
+                message_count: saturated(pulled.ready),
+            };
+            cx.output.method(self.channel.number, reply);
+            cx.output.content(self.channel.number, &properties, &body);
+            self.track(Unacknowledged { lease: leased.lease, consumer: 0 }, method.no_ack, cx);
+        }
+        Ok(())
+    }
+
+    /// Delivers a direct reply, which is a batch of one record, if its token is this channel's.
+    pub(super) fn replied(&mut self, token: &[u8], payload: Bytes, cx: &mut Context) {
+        let Some(reply) = self.reply.as_ref().filter(|reply| reply.token[..] == *token) else { return };
+        if cx.is_closing || cx.output.backlog_bytes() >= MAX_REPLY_BACKLOG_BYTES {
+            return;
+        }
+        let batch = decode(payload, MAX_DECOMPRESSED_BYTES).ok();
+        if let Some((_, record)) = batch.and_then(|mut batch| batch.records.pop()) {
+            let (tag, message) = (reply.tag.clone(), Message::of(record, &reply.address, 0));
+            self.send(tag, false, message, cx);
+        }
+    }
+
+    /// Passes the deliveries that an acknowledgement names to `take`. With `multiple`, tag 0 names all.
+    pub(super) fn select(
+        &mut self,
+        tag: u64,
+        multiple: bool,
+        mut take: impl FnMut(&mut Self, u64, Unacknowledged),
+    ) -> Result<(), Failure> {
+        let is_all = multiple && tag == 0;
+        let last = self.unacknowledged.remove(&tag);
+        if last.is_none() && !is_all {
+            return Err(Code::PreconditionFailed.because(format!("unknown delivery tag {tag}")));
+        }
+        while multiple
+            && self.unacknowledged.first_key_value().is_some_and(|(first, _)| is_all || *first < tag)
+            && let Some((earlier, delivery)) = self.unacknowledged.pop_first()
+        {
+            take(self, earlier, delivery);
+        }
+        if let Some(delivery) = last {
+            take(self, tag, delivery);
+        }
+        Ok(())
+    }
+
+    pub(super) fn settle(&mut self, delivery: &Unacknowledged, disposition: Disposition, cx: &mut Context) {
+        self.outstanding -= usize::from(delivery.consumer != 0);
+        if let Some(consumer) = self.by_id.get_mut(&delivery.consumer) {
+            consumer.unacknowledged -= 1;
+        }
+        cx.members.settle(delivery.lease, disposition);
+    }
+}
+
+fn refusal(error: Error, queue: &ShortStr, cx: &Context) -> Failure {
+    let queue = describe(queue, &cx.client.namespace);
+    match error.kind {
+        ErrorKind::GroupNotEmpty => Code::AccessRefused.because(format!("{queue} in exclusive use")),
+        ErrorKind::TopicNotFound => Code::NotFound.because(format!("no {queue}")),
+        _ => error.into(),
+    }
+}

@@ -1,0 +1,399 @@
+//! One AMQP connection, as its shard drives it.
+
+use bytes::{Bytes, BytesMut};
+use lockgate_wire::proto::change_amqp::Change;
+use lockgate_wire::typed::{Outcome, Push, Request};
+use lockgate_wire::{MonoTime, Now, OutFrame};
+
+use crate::Broker;
+use crate::calls::{Caller, METHOD_TIMEOUT_MS, Task};
+use crate::channel::Channels;
+use crate::codec::{ConnectionCloseOk, ConnectionUpdateSecret, ConnectionUpdateSecretOk, FRAME_MAX, Frame, Method};
+use crate::context::Context;
+use crate::definitions::Definitions;
+use crate::failure::{Code, Failure};
+use crate::handshake::{Handshake, update_secret};
+use crate::liveness::Liveness;
+
+/// How far reading runs ahead of the frames that are processed.
+const READ_AHEAD_BYTES: usize = 2 * FRAME_MAX;
+/// The waiting publishes, commands or requests at which no further frame is processed.
+const MAX_BUFFERED_BYTES: usize = 8 << 20;
+/// The same for unread output. Deliveries stop long before, so that they never hold up acknowledgements.
+const MAX_BACKLOG_BYTES: usize = 64 << 20;
+const HANDSHAKE_TIMEOUT_MS: u64 = 30_000;
+/// How long the broker waits for `connection.close-ok`.
+const CLOSE_OK_TIMEOUT_MS: u64 = 1_000;
+/// How often an idle connection releases its view, and consumers look for new partitions.
+const REFRESH_MS: u64 = 5_000;
+
+/// Why a connection has to be closed, after its output.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum End {
+    /// The client or the broker is done.
+    Graceful,
+    /// It has failed for this reason.
+    Failed(String),
+}
+
+/// A connection that completes its publishes and acknowledgements, and returns its deliveries.
+struct Closing {
+    end: End,
+    deadline: MonoTime,
+    /// The client has sent `connection.close`.
+    owes_close_ok: bool,
+    /// The broker has sent it, and waits until then.
+    close_ok_due: Option<MonoTime>,
+}
+
+enum Event {
+    Response(u64, Outcome),
+    Push(Push),
+}
+
+/// The state of one connection. After every event, [`poll`](Self::poll) it and take what it has produced.
+pub struct Connection {
+    cx: Context,
+    input: BytesMut,
+    has_input_ended: bool,
+    events: Vec<Event>,
+    has_deliveries: bool,
+    handshake: Handshake,
+    handshake_deadline: MonoTime,
+    refresh_at: MonoTime,
+    channels: Channels,
+    liveness: Liveness,
+    /// Updates the secret, or deletes the exclusive queues of a closing connection.
+    task: Option<Task<()>>,
+    closing: Option<Closing>,
+    end: Option<End>,
+}
+
+impl Connection {
+    /// A connection whose first bytes are about to arrive. `seed` must be unpredictable.
+    pub fn new(seed: [u8; 32], now: Now) -> Self {
+        Self {
+            cx: Context::new(seed, now),
+            input: BytesMut::new(),
+            has_input_ended: false,
+            events: Vec::new(),
+            has_deliveries: false,
+            handshake: Handshake::default(),
+            handshake_deadline: now.mono.plus_ms(HANDSHAKE_TIMEOUT_MS),
+            refresh_at: now.mono,
+            channels: Channels::default(),
+            liveness: Liveness::new(now.mono),
+            task: None,
+            closing: None,
+            end: None,
+        }
+    }
+
+    /// Call it before the first poll, and whenever the shard may have changed.
+    pub fn observe(&mut self, broker: Broker) {
+        self.cx.broker = broker;
+    }
+
+    /// Whether it takes more bytes.
+    pub fn may_read(&self) -> bool {
+        self.end.is_none() && self.input.len() < READ_AHEAD_BYTES
+    }
+
+    /// Bytes have arrived.
+    pub fn received(&mut self, bytes: Bytes, now: MonoTime) {
+        self.liveness.heard_at = now;
+        if self.input.is_empty() {
+            self.input = bytes.into();
+        } else {
+            self.input.extend_from_slice(&bytes);
+        }
+    }
+
+    /// The client sends no more. The commands that it has sent are still executed.
+    pub fn input_ended(&mut self) {
+        self.has_input_ended = true;
+    }
+
+    /// The engine has completed a request.
+    pub fn responded(&mut self, request_id: u64, outcome: Outcome) {
+        self.events.push(Event::Response(request_id, outcome));
+    }
+
+    /// The engine has sent an unsolicited message.
+    pub fn pushed(&mut self, push: Push) {
+        self.has_deliveries |= matches!(push, Push::Deliver(_));
+        self.events.push(Event::Push(push));
+    }
+
+    /// Whether it has taken deliveries since the last call. Their subscriptions may be waiting for that.
+    pub fn take_delivery_receipt(&mut self) -> bool {
+        std::mem::take(&mut self.has_deliveries)
+    }
+
+    /// The kernel has accepted this many bytes of output.
+    pub fn written(&mut self, bytes: usize, now: MonoTime) {
+        self.liveness.written_at = now;
+        self.cx.output.written(bytes);
+    }
+
+    /// Its unread output, and the messages that wait in either direction.
+    pub fn held_bytes(&self) -> usize {
+        let Context { output, publisher, memory, .. } = &self.cx;
+        let waiting = memory.commands.bytes() + memory.unfinished.bytes() + memory.deliveries.bytes();
+        output.backlog_bytes() + publisher.buffered_bytes() + waiting
+    }
+
+    /// Sets how many bytes it may hold.
+    pub fn set_allowance(&mut self, bytes: usize) {
+        self.cx.allowance = bytes.max(1);
+    }
+
+    /// Whether it has a request for the engine.
+    pub fn has_requests(&self) -> bool {
+        self.cx.calls.queued_bytes() > 0
+    }
+
+    /// The next request and its id. Take it only while the engine would read from this connection.
+    pub fn next_request(&mut self) -> Option<(u64, Request)> {
+        self.cx.calls.next_request()
+    }
+
+    /// The next bytes for the client.
+    pub fn next_response(&mut self) -> Option<OutFrame> {
+        self.cx.output.take().map(|head| OutFrame { head, payload: Vec::new() })
+    }
+
+    /// Set once the connection has to be closed.
+    pub fn end(&self) -> Option<&End> {
+        self.end.as_ref()
+    }
+
+    /// When it has to be polled without another event.
+    pub fn deadline(&self) -> Option<MonoTime> {
+        self.cx.calls.wake_at().filter(|_| self.end.is_none())
+    }
+
+    /// Advances everything. `limit` is the largest frame that the engine would accept from this connection.
+    pub fn poll(&mut self, now: Now, limit: u32) {
+        if self.end.is_some() {
+            return;
+        }
+        (self.cx.now, self.cx.request_limit) = (now, limit as usize);
+        self.cx.calls.start_poll(now.mono, &self.cx.broker.view);
+        if !self.may_read() || self.has_input_ended {
+            self.liveness.heard_at = now.mono;
+        }
+        if let Err(why) = self.handshake.read_header(&mut self.input, &mut self.cx) {
+            self.end = Some(End::Failed(why));
+            return;
+        }
+        for event in std::mem::take(&mut self.events) {
+            self.dispatch(event);
+        }
+        self.check_timers();
+        let mut has_read = false;
+        loop {
+            let (unread, was_closing) = (self.input.len(), self.closing.is_some());
+            let has_progressed = self.advance().unwrap_or_else(|failure| {
+                self.fail(&failure);
+                true
+            });
+            has_read |= self.input.len() < unread;
+            if !has_progressed && self.input.len() == unread && self.closing.is_some() == was_closing {
+                break;
+            }
+        }
+        if self.closing.is_some() {
+            self.finish_closing();
+        } else if self.handshake.is_complete() {
+            self.liveness.report_backpressure(self.is_stalled(), has_read, &mut self.cx);
+        }
+        if self.end.is_none() {
+            self.liveness.send_heartbeat(&mut self.cx);
+        }
+        if self.input.is_empty() {
+            // An idle connection holds no buffer.
+            self.input = BytesMut::new();
+        }
+    }
+
+    fn dispatch(&mut self, event: Event) {
+        let cx = &mut self.cx;
+        match event {
+            Event::Response(id, outcome) => match cx.calls.take_caller(id) {
+                Caller::Nobody => {}
+                Caller::Task(slot) => *slot.borrow_mut() = Some(outcome),
+                Caller::Publisher(call) => cx.publisher.responded(&cx.calls, id, call, outcome),
+                Caller::Member(member, call) => {
+                    cx.members.responded(member, call, outcome.err(), cx.now.mono, &cx.broker.view);
+                }
+            },
+            Event::Push(Push::Deliver(delivery)) => cx.members.delivered(delivery, cx.now.mono),
+            Event::Push(Push::Closed(closed)) => cx.members.closed(closed, cx.now.mono, &cx.broker.view),
+            Event::Push(Push::AmqpReply(reply, payload)) => self.channels.replied(&reply.token, payload, cx),
+            Event::Push(Push::GoingAway(_)) => cx.calls.go_away(),
+            Event::Push(_) => {}
+        }
+    }
+
+    fn check_timers(&mut self) {
+        if self.closing.is_some() {
+            return;
+        }
+        if self.refresh_at <= self.cx.now.mono {
+            self.refresh_at = self.cx.now.mono.plus_ms(REFRESH_MS);
+            self.channels.join_partitions(&mut self.cx);
+        }
+        self.cx.calls.has_reached(self.refresh_at);
+        let is_late = !self.handshake.is_complete() && self.cx.calls.has_reached(self.handshake_deadline);
+        let late = is_late.then(|| format!("the AMQP handshake took more than {HANDSHAKE_TIMEOUT_MS} ms"));
+        if let Some(why) = late.or_else(|| self.liveness.check_heartbeats(&self.cx).err()) {
+            self.close(End::Failed(why));
+        }
+    }
+
+    /// Gives every component a turn. Returns whether one has made progress that may concern another.
+    fn advance(&mut self) -> Result<bool, Failure> {
+        self.read_frames()?;
+        let cx = &mut self.cx;
+        let mut has_progressed = cx.publisher.run(&cx.calls, &cx.broker.view);
+        // Before the channels' tasks, so that a method follows the settlements that precede it.
+        cx.members.run(&cx.calls);
+        has_progressed |= self.channels.notify(cx)?;
+        has_progressed |= self.channels.run(cx)?;
+        if self.closing.is_none() {
+            has_progressed |= self.handshake.run(cx)?;
+        }
+        if let Some(result) = self.task.as_mut().and_then(Task::poll) {
+            (self.task, has_progressed) = (None, true);
+            if self.closing.is_none() {
+                result.map_err(|failure| failure.at(ConnectionUpdateSecret::ID))?;
+                cx.output.method(0, ConnectionUpdateSecretOk {});
+            }
+        }
+        // The publishes in flight still get their confirms.
+        if self.closing.is_none() && cx.calls.is_going_away() && !cx.publisher.has_requests_in_flight() {
+            return Err(Code::ConnectionForced.because("broker forced connection closure with reason 'shutdown'"));
+        }
+        if self.closing.is_some() && self.is_drained() && std::mem::take(&mut self.cx.has_exclusive_queues) {
+            let definitions = Definitions::of(&self.cx);
+            self.task = Some(Task::new(async move {
+                definitions.change(Change::ReleaseConnection(true).into()).await.map(drop).map_err(Failure::from)
+            }));
+            has_progressed = true;
+        }
+        Ok(has_progressed)
+    }
+
+    /// Whether the broker cannot keep up with the client's input.
+    fn is_stalled(&self) -> bool {
+        let Context { publisher, memory, calls, allowance, .. } = &self.cx;
+        let buffered = publisher.buffered_bytes().max(memory.commands.bytes()).max(calls.queued_bytes());
+        buffered >= MAX_BUFFERED_BYTES.min(*allowance)
+    }
+
+    fn read_frames(&mut self) -> Result<(), Failure> {
+        while self.closing.is_none() {
+            if !self.handshake.takes_frames() {
+                if self.has_input_ended && !self.handshake.is_logging_in() {
+                    self.close(End::Graceful);
+                }
+                return Ok(());
+            }
+            if self.task.is_some() || self.is_stalled() || self.cx.output.backlog_bytes() >= MAX_BACKLOG_BYTES {
+                return Ok(());
+            }
+            let unread = self.input.len();
+            match Frame::decode(&mut self.input, FRAME_MAX)? {
+                Some((channel, frame)) => self.receive(channel, frame, unread - self.input.len())?,
+                None if self.has_input_ended => _ = self.close(End::Graceful),
+                None => return Ok(()),
+            }
+        }
+        self.discard_frames();
+        Ok(())
+    }
+
+    fn receive(&mut self, channel: u16, frame: Frame, bytes: usize) -> Result<(), Failure> {
+        let is_open = self.handshake.is_complete();
+        match (channel, frame) {
+            (0, Frame::Heartbeat) => {}
+            (_, Frame::Heartbeat) => return Err(Code::UnexpectedFrame.because("a heartbeat must be on channel 0")),
+            (0, Frame::Method(Method::ConnectionClose(_))) => self.close(End::Graceful).owes_close_ok = true,
+            (0, Frame::Method(method)) if !is_open => self.handshake.receive(method, &mut self.cx)?,
+            (0, Frame::Method(Method::ConnectionUpdateSecret(update))) => {
+                self.task = Some(Task::new(update_secret(self.cx.calls.clone(), update.secret)));
+            }
+            (0, Frame::Method(method)) => {
+                return Err(Code::ChannelError
+                    .because("unexpected method in connection state running")
+                    .at(method.id()));
+            }
+            (0, _) => return Err(Code::UnexpectedFrame.because("channel 0 cannot carry content")),
+            _ if !is_open => return Err(Code::ChannelError.because("expected 'connection.open' before any channel")),
+            (_, frame) => self.channels.receive(channel, frame, bytes, &mut self.cx)?,
+        }
+        Ok(())
+    }
+
+    /// A closing connection only looks for the other side's part of the closing handshake.
+    fn discard_frames(&mut self) {
+        let Some(closing) = &mut self.closing else { return };
+        loop {
+            match Frame::decode(&mut self.input, FRAME_MAX) {
+                Ok(Some((0, Frame::Method(Method::ConnectionCloseOk(_))))) => closing.close_ok_due = None,
+                Ok(Some((0, Frame::Method(Method::ConnectionClose(_))))) => {
+                    (closing.close_ok_due, closing.owes_close_ok) = (None, true);
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => return,
+                Err(_) => return self.input.clear(),
+            }
+        }
+    }
+
+    /// Starts to close, after the commands that have arrived.
+    fn close(&mut self, end: End) -> &mut Closing {
+        self.cx.is_closing = true;
+        self.channels.close(&self.cx);
+        let deadline = self.cx.now.mono.plus_ms(METHOD_TIMEOUT_MS);
+        self.closing.get_or_insert(Closing { end, deadline, owes_close_ok: false, close_ok_due: None })
+    }
+
+    fn fail(&mut self, failure: &Failure) {
+        self.channels.abort(&mut self.cx);
+        self.cx.output.method(0, failure.to_connection_close());
+        let (due, is_shutdown) = (self.cx.now.mono.plus_ms(CLOSE_OK_TIMEOUT_MS), self.cx.calls.is_going_away());
+        let end = if is_shutdown { End::Graceful } else { End::Failed(format!("AMQP: {failure}")) };
+        let closing = self.close(end.clone());
+        (closing.end, closing.close_ok_due) = (end, Some(due));
+        if is_shutdown {
+            closing.deadline = due;
+        }
+    }
+
+    fn is_drained(&self) -> bool {
+        self.channels.is_empty() && self.cx.publisher.buffered_bytes() == 0 && self.cx.members.is_empty()
+    }
+
+    fn finish_closing(&mut self) {
+        let Some(closing) = &self.closing else { return };
+        let calls = &self.cx.calls;
+        let is_acknowledged = self.has_input_ended || closing.close_ok_due.is_none_or(|due| calls.has_reached(due));
+        let is_done = is_acknowledged && self.is_drained() && self.task.is_none() && !self.has_requests();
+        if !is_done && !calls.has_reached(closing.deadline) {
+            return;
+        }
+        // The client takes close-ok as proof that its publishes are stored.
+        let unstored = self.cx.publisher.buffered_bytes() + self.cx.memory.commands.bytes();
+        if unstored > 0 && !calls.is_going_away() {
+            let why = format!("AMQP: closed with {unstored} bytes of publishes that no queue has confirmed");
+            self.end = Some(End::Failed(why));
+            return;
+        }
+        if closing.owes_close_ok && unstored == 0 {
+            self.cx.output.method(0, ConnectionCloseOk {});
+        }
+        self.end = Some(closing.end.clone());
+    }
+}

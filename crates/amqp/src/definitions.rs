@@ -1,0 +1,199 @@
+//! The methods that declare, delete and inspect exchanges, queues and bindings. The engine applies the rules.
+
+use lockgate_wire::amqp::{NOT_FOUND, SERVER_NAMED_PREFIX};
+use lockgate_wire::proto::change_amqp::Change;
+use lockgate_wire::proto::{self, AmqpBinding, AmqpExchange, AmqpQueue, ChangeAmqp};
+use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
+
+use crate::calls::{Backoff, Calls, body};
+use crate::codec::{
+    ExchangeDeclare, ExchangeDelete, QueueDeclare, QueueDeclareOk, QueueDelete, QueueDeleteOk, QueuePurgeOk, ShortStr,
+    Table,
+};
+use crate::context::Context;
+use crate::failure::{Code, Failure};
+use crate::members::Pulled;
+use crate::message::to_arguments;
+
+/// RabbitMQ ignores line breaks in the names of queues and exchanges.
+pub(crate) fn name_of(name: &ShortStr) -> String {
+    name.text().replace(['\r', '\n'], "")
+}
+
+pub(crate) fn saturated(count: u64) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+/// The arguments that the four methods about bindings have in common.
+pub(crate) struct Binding<'a> {
+    pub(crate) source: &'a ShortStr,
+    pub(crate) destination: &'a ShortStr,
+    pub(crate) to_exchange: bool,
+    pub(crate) routing_key: &'a ShortStr,
+    pub(crate) arguments: &'a Table,
+}
+
+#[derive(Default)]
+struct Counts {
+    messages: u64,
+    consumers: u32,
+}
+
+/// A task's access to its connection's virtual host.
+pub(crate) struct Definitions {
+    calls: Calls,
+    namespace: String,
+}
+
+impl Definitions {
+    pub(crate) fn of(cx: &Context) -> Self {
+        Self { calls: cx.calls.clone(), namespace: cx.client.namespace.clone() }
+    }
+
+    pub(crate) async fn change(&self, change: ChangeAmqp) -> Result<TopicId, Error> {
+        self.calls.call(change).await.map(|response: proto::ChangeAmqpOk| TopicId(response.topic_id))
+    }
+
+    pub(crate) fn exchange_declaration(&self, method: &ExchangeDeclare) -> ChangeAmqp {
+        let exchange = AmqpExchange {
+            namespace: self.namespace.clone(),
+            name: name_of(&method.exchange),
+            kind: method.kind.text().into_owned(),
+            durable: method.durable,
+            auto_delete: method.auto_delete,
+            internal: method.internal,
+            arguments: to_arguments(&method.arguments),
+        };
+        ChangeAmqp { passive: method.passive, ..Change::DeclareExchange(exchange).into() }
+    }
+
+    pub(crate) fn exchange_deletion(&self, method: &ExchangeDelete) -> ChangeAmqp {
+        let (namespace, name) = (self.namespace.clone(), name_of(&method.exchange));
+        let exchange = AmqpExchange { namespace, name, ..Default::default() };
+        ChangeAmqp { if_unused: method.if_unused, ..Change::DeleteExchange(exchange).into() }
+    }
+
+    pub(crate) fn binding(&self, binding: &Binding<'_>) -> AmqpBinding {
+        AmqpBinding {
+            namespace: self.namespace.clone(),
+            source: name_of(binding.source),
+            destination: name_of(binding.destination),
+            to_exchange: binding.to_exchange,
+            routing_key: binding.routing_key.text().into_owned(),
+            arguments: to_arguments(binding.arguments),
+        }
+    }
+
+    fn queue(&self, name: &ShortStr) -> AmqpQueue {
+        AmqpQueue { namespace: self.namespace.clone(), name: name_of(name), ..Default::default() }
+    }
+
+    /// Fails if the queue is missing, or exclusive to another connection.
+    pub(crate) async fn find_queue(&self, name: &ShortStr) -> Result<TopicId, Error> {
+        self.change(ChangeAmqp { passive: true, ..Change::DeclareQueue(self.queue(name)).into() }).await
+    }
+
+    /// With `is_new`, the frontend has just generated the name.
+    pub(crate) async fn declare_queue(&self, method: QueueDeclare, is_new: bool) -> Result<QueueDeclareOk, Failure> {
+        debug_assert!(!is_new || method.queue.starts_with(SERVER_NAMED_PREFIX.as_bytes()));
+        let QueueDeclare { passive, durable, exclusive, auto_delete, .. } = method;
+        let arguments = to_arguments(&method.arguments);
+        let queue = AmqpQueue { durable, exclusive, auto_delete, arguments, ..self.queue(&method.queue) };
+        let name = ShortStr::from(queue.name.as_str());
+        let change = ChangeAmqp { passive, is_server_named: is_new, ..Change::DeclareQueue(queue).into() };
+        let mut backoff = Backoff::default();
+        let counts = loop {
+            let topic = self.change(change.clone()).await?;
+            if is_new {
+                break Counts::default();
+            }
+            match self.count(topic, true).await {
+                Ok(counts) => break counts,
+                // A publisher may declare a queue that it may not inspect.
+                Err(error) if error.kind == ErrorKind::Forbidden => break Counts::default(),
+                // The queue has expired or lost its last consumer. Once it is gone, the declaration is decided anew.
+                Err(error) if error.kind == NOT_FOUND => self.calls.pause(&mut backoff, error).await?,
+                Err(error) => return Err(error.into()),
+            }
+        };
+        Ok(QueueDeclareOk { queue: name, message_count: saturated(counts.messages), consumer_count: counts.consumers })
+    }
+
+    async fn count(&self, topic: TopicId, is_use: bool) -> Result<Counts, Error> {
+        let mut counts = Counts::default();
+        for partition in 0..self.calls.partition_count(topic) {
+            let request = proto::DescribeWork { topic_id: topic.0, partition, is_use, ..Default::default() };
+            let work: proto::DescribeWorkOk = self.calls.call(request).await?;
+            counts.messages += work.ready + work.blocked;
+            counts.consumers = counts.consumers.max(work.consumers);
+        }
+        Ok(counts)
+    }
+
+    /// The message count for an unconditional deletion, which must not wait for an unavailable leader.
+    async fn estimate(&self, topic: TopicId) -> u64 {
+        let mut messages = 0;
+        for partition in 0..self.calls.partition_count(topic) {
+            let request = proto::DescribeWork { topic_id: topic.0, partition, ..Default::default() };
+            let work = body::<proto::DescribeWorkOk>(self.calls.attempt(request).await);
+            messages += work.map_or(0, |work| work.ready + work.blocked);
+        }
+        messages
+    }
+
+    pub(crate) async fn delete_queue(&self, method: QueueDelete) -> Result<QueueDeleteOk, Failure> {
+        let topic = match self.find_queue(&method.queue).await {
+            Err(error) if error.kind == NOT_FOUND => return Ok(QueueDeleteOk::default()),
+            found => found?,
+        };
+        let counts = if method.if_empty || method.if_unused {
+            match self.count(topic, false).await {
+                Err(error) if error.kind == NOT_FOUND => return Ok(QueueDeleteOk::default()),
+                counts => counts?,
+            }
+        } else {
+            Counts { messages: self.estimate(topic).await, consumers: 0 }
+        };
+        let refusal =
+            |why| Code::PreconditionFailed.because(format!("{} {why}", describe(&method.queue, &self.namespace)));
+        if method.if_empty && counts.messages > 0 {
+            return Err(refusal("not empty"));
+        }
+        if method.if_unused && counts.consumers > 0 {
+            return Err(refusal("in use"));
+        }
+        self.change(ChangeAmqp { topic_id: topic.0, ..Change::DeleteQueue(self.queue(&method.queue)).into() }).await?;
+        Ok(QueueDeleteOk { message_count: saturated(counts.messages) })
+    }
+
+    pub(crate) async fn purge(&self, queue: &ShortStr) -> Result<QueuePurgeOk, Failure> {
+        let (topic, mut purged) = (self.find_queue(queue).await?, 0);
+        for partition in 0..self.calls.partition_count(topic) {
+            let request = proto::Discard { topic_id: topic.0, partition, ready: true, ..Default::default() };
+            purged += self.calls.call::<proto::DiscardOk>(request).await?.discarded;
+        }
+        Ok(QueuePurgeOk { message_count: saturated(purged) })
+    }
+
+    /// Leases one message. `secret` makes the channel's member ids unpredictable, and `turn` selects the first partition
+    /// to try.
+    pub(crate) async fn pull(&self, queue: &ShortStr, secret: u64, turn: u64) -> Result<Option<Pulled>, Failure> {
+        let topic = self.find_queue(queue).await?;
+        let count = u64::from(self.calls.partition_count(topic));
+        for partition in (turn..turn + count).map(|turn| (turn % count) as u32) {
+            let member = (secret ^ topic.0.rotate_left(16) ^ u64::from(partition)).max(1);
+            let request = proto::Lease { topic_id: topic.0, partition, member, max_messages: 1, ..Default::default() };
+            let (response, payload) = self.calls.retry(request).await?.into_body::<proto::LeaseOk>()?;
+            if let Some(leases) = response.leases.filter(|leases| !leases.offsets.is_empty()) {
+                let partition = PartitionId { topic, partition };
+                return Ok(Some(Pulled { member, partition, leases, payload, ready: response.ready }));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A queue in RabbitMQ's words.
+pub(crate) fn describe(queue: &ShortStr, namespace: &str) -> String {
+    format!("queue '{queue}' in vhost '{}'", lockgate_wire::amqp::vhost_of(namespace))
+}

@@ -1,0 +1,106 @@
+//! A consumer's subscription to one partition. It is replaced whenever its terms or the partition's leader change.
+
+use lockgate_wire::proto::start_position::At;
+use lockgate_wire::queue::MAX_LEASE_MS;
+use lockgate_wire::{PartitionId, proto};
+
+/// The bytes that may be leased beyond those that the client has been sent. It bounds what waits for a slow socket, but
+/// not what a client may leave unacknowledged.
+const WINDOW_BYTES: u64 = 8 << 20;
+
+/// What a consumer asks of a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) prefetch: u32,
+    pub(crate) is_sole: bool,
+    pub(crate) is_cancelled: bool,
+}
+
+/// The latest request.
+#[derive(Clone, Copy)]
+struct Attachment {
+    id: u64,
+    terms: Terms,
+    prefetch_bytes: u64,
+}
+
+pub(super) struct Subscription {
+    pub(super) terms: Terms,
+    /// `None`: it has failed or ended.
+    current: Option<Attachment>,
+    /// The ids that the engine may still know. A replacement that fails leaves its predecessor in place.
+    pub(super) live: Vec<u64>,
+    pub(super) is_requesting: bool,
+    pub(super) has_started: bool,
+    sequence: u64,
+    /// The leader takes back the leases from this tag on, which were lost or ignored.
+    pub(super) next_tag: u64,
+}
+
+impl Subscription {
+    pub(super) fn new(terms: Terms) -> Self {
+        let live = Vec::new();
+        Self { terms, current: None, live, is_requesting: false, has_started: false, sequence: 0, next_tag: 0 }
+    }
+
+    pub(super) fn is_current(&self, id: u64) -> bool {
+        self.current.is_some_and(|current| current.id == id)
+    }
+
+    /// Whether the leader has accepted the present terms.
+    pub(super) fn is_synced(&self) -> bool {
+        !self.is_requesting && self.current.is_some_and(|current| current.terms == self.terms)
+    }
+
+    /// Whether a cancellation has nothing left to tell the leader.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.terms.is_cancelled && (self.is_synced() || self.live.is_empty())
+    }
+
+    /// `shown_bytes`: the size of the unsettled messages that the client has been sent.
+    pub(super) fn needs_request(&self, shown_bytes: u64) -> bool {
+        let window = shown_bytes + WINDOW_BYTES / 2..=shown_bytes + 4 * WINDOW_BYTES;
+        let is_adequate = |current: Attachment| current.terms == self.terms && window.contains(&current.prefetch_bytes);
+        !self.is_requesting && !self.current.is_some_and(is_adequate)
+    }
+
+    /// Starts a replacement. From now on, the deliveries of earlier ids must be ignored.
+    pub(super) fn request(
+        &mut self,
+        id: u64,
+        member: u64,
+        partition: PartitionId,
+        shown_bytes: u64,
+    ) -> proto::Subscribe {
+        let (terms, prefetch_bytes) = (self.terms, shown_bytes + WINDOW_BYTES);
+        self.current = Some(Attachment { id, terms, prefetch_bytes });
+        self.live.push(id);
+        self.is_requesting = true;
+        self.sequence += 1;
+        let work = proto::WorkSubscription {
+            member,
+            prefetch: terms.prefetch,
+            prefetch_bytes,
+            is_throttled: true,
+            sequence: self.sequence,
+            lease_ms: MAX_LEASE_MS,
+            is_sole: terms.is_sole,
+            is_cancelled: terms.is_cancelled,
+            ..Default::default()
+        };
+        proto::Subscribe {
+            subscription_id: id,
+            topic_id: partition.topic.0,
+            partition: partition.partition,
+            start: Some(proto::StartPosition { at: Some(At::Offset(self.next_tag)) }),
+            work: Some(work),
+            ..Default::default()
+        }
+    }
+
+    /// Returns whether it was the current one.
+    pub(super) fn ended(&mut self, id: u64) -> bool {
+        self.live.retain(|live| *live != id);
+        self.current.take_if(|current| current.id == id).is_some()
+    }
+}

@@ -1,0 +1,417 @@
+//! A connection's idempotent producer. Each partition has a lane, which batches and pipelines its messages in order.
+//!
+//! A failed batch is resent with the same sequence and records, so a leader change neither repeats nor loses one.
+//! Batches are encoded only when they are sent, so a message that fans out is held once.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use lockgate_catalog::settings::ReadyOverflow;
+use lockgate_catalog::{ClusterView, TopicView};
+use lockgate_wire::batch::{BatchBuilder, Codec, HEADER_BYTES, Producer, Record, RecordHeader, sequence_after};
+use lockgate_wire::error::Advice;
+use lockgate_wire::partitioner::{ANY_PARTITIONING, partition_of_key};
+use lockgate_wire::queue::{header, is_overflow};
+use lockgate_wire::typed::{Outcome, Request};
+use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, proto};
+use rustc_hash::FxHashMap;
+
+use crate::calls::{Backoff, Caller, Calls, body};
+use crate::context::ChannelId;
+use crate::gauge::{Charge, Gauge};
+use crate::message::record_bytes;
+
+/// The unresolved batches of a lane. A partition recognizes the last five as duplicates.
+const WINDOW_BATCHES: usize = 4;
+const MAX_BATCH_BYTES: usize = 512 << 10;
+/// The encoded batches of all lanes.
+const MAX_IN_FLIGHT_BYTES: usize = 16 << 20;
+/// The lanes of deleted queues are dropped whenever the lanes have doubled, from this number on.
+const MIN_SWEPT_LANES: usize = 64;
+
+/// Identifies a publish within its connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Receipt {
+    pub(crate) channel: ChannelId,
+    pub(crate) number: u64,
+}
+
+#[derive(Clone)]
+pub(crate) enum Verdict {
+    /// Every queue has committed the message, or has been deleted.
+    Stored,
+    /// A queue is at its length limit.
+    Overflow,
+    Failed(Error),
+}
+
+pub(crate) enum Call {
+    InitProducer,
+    /// With the batch's size.
+    Publish(PartitionId, usize),
+}
+
+/// A message in one or more lanes. It is complete when the last of them releases it.
+struct Pending {
+    record: Record,
+    bytes: usize,
+    receipt: Option<Receipt>,
+    verdict: RefCell<Verdict>,
+    _charge: Charge,
+}
+
+#[derive(Default)]
+enum Registration {
+    #[default]
+    Missing,
+    Requested,
+    Granted(proto::InitProducerOk),
+    Refused(Error),
+}
+
+/// What the lanes share.
+#[derive(Default)]
+struct Shared {
+    registration: Registration,
+    backoff: Backoff,
+    buffered: Gauge,
+    in_flight_bytes: usize,
+    completed: Vec<(Receipt, Verdict)>,
+}
+
+impl Shared {
+    fn hold(&self, record: Record, receipt: Option<Receipt>, lanes: usize) -> Rc<Pending> {
+        let bytes = record_bytes(&record);
+        let overhead = size_of::<Pending>() + record.headers.len() * size_of::<RecordHeader>();
+        let charge = self.buffered.charge(bytes + overhead + lanes * size_of::<Rc<Pending>>());
+        Rc::new(Pending { record, bytes, receipt, verdict: RefCell::new(Verdict::Stored), _charge: charge })
+    }
+
+    fn release(&mut self, message: Rc<Pending>, verdict: &Verdict) {
+        if !matches!(verdict, Verdict::Stored) && !matches!(*message.verdict.borrow(), Verdict::Failed(_)) {
+            message.verdict.replace(verdict.clone());
+        }
+        if let Some(Pending { receipt: Some(receipt), verdict, .. }) = Rc::into_inner(message) {
+            self.completed.push((receipt, verdict.into_inner()));
+        }
+    }
+
+    /// The producer id for a lane that starts at sequence 0. `None` while it is requested.
+    fn producer(&mut self, calls: &Calls) -> Result<Option<proto::InitProducerOk>, Error> {
+        match &self.registration {
+            Registration::Granted(producer) => return Ok(Some(*producer)),
+            Registration::Refused(error) => return Err(error.clone()),
+            Registration::Missing if calls.has_reached(self.backoff.retry_at) => {
+                calls.send(proto::InitProducer {}, Caller::Publisher(Call::InitProducer));
+                self.registration = Registration::Requested;
+            }
+            Registration::Missing | Registration::Requested => {}
+        }
+        Ok(None)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Publisher {
+    /// A lane lives as long as its queue, because it knows the next sequence.
+    lanes: FxHashMap<PartitionId, Lane>,
+    /// The lanes with messages.
+    active: BTreeSet<PartitionId>,
+    swept_lanes: usize,
+    shared: Shared,
+}
+
+impl Publisher {
+    /// In a queue with several partitions, `affinity` selects the one for a record without a key.
+    pub(crate) fn submit(&mut self, record: Record, queues: &[Arc<TopicView>], receipt: Receipt, affinity: u64) {
+        let message = self.shared.hold(record, Some(receipt), queues.len());
+        for queue in queues {
+            let partition = match queue.open_partitions().len() as u32 {
+                0 | 1 => 0,
+                count => match message.record.routing_key() {
+                    Some(key) => partition_of_key(key, count),
+                    None => (affinity % u64::from(count)) as u32,
+                },
+            };
+            let partition = PartitionId { topic: queue.id, partition };
+            let lane = self.lanes.entry(partition).or_default();
+            if lane.is_idle() {
+                self.active.insert(partition);
+            }
+            lane.waiting.push_back(message.clone());
+        }
+        self.shared.release(message, &Verdict::Stored);
+    }
+
+    pub(crate) fn responded(&mut self, calls: &Calls, request_id: u64, call: Call, outcome: Outcome) {
+        let shared = &mut self.shared;
+        match call {
+            Call::Publish(partition, bytes) => {
+                shared.in_flight_bytes -= bytes;
+                if let Some(lane) = self.lanes.get_mut(&partition) {
+                    lane.responded(request_id, outcome.err());
+                }
+            }
+            Call::InitProducer => {
+                shared.registration = match body(outcome) {
+                    Ok(producer) => {
+                        shared.backoff.succeeded();
+                        Registration::Granted(producer)
+                    }
+                    Err(error) if error.advice() == Advice::Terminal => Registration::Refused(error),
+                    Err(_) => {
+                        shared.backoff.failed(calls.now());
+                        Registration::Missing
+                    }
+                };
+            }
+        }
+    }
+
+    /// Completes and sends what it can. Returns whether that has freed memory.
+    pub(crate) fn run(&mut self, calls: &Calls, view: &ClusterView) -> bool {
+        let buffered = self.buffered_bytes();
+        let Self { lanes, active, swept_lanes, shared } = self;
+        active.retain(|partition| {
+            lanes.get_mut(partition).is_some_and(|lane| {
+                lane.run(*partition, view.topic(partition.topic).map(Arc::as_ref), calls, shared);
+                !lane.is_idle()
+            })
+        });
+        if matches!(shared.registration, Registration::Refused(_)) {
+            shared.registration = Registration::Missing;
+        }
+        if lanes.len() >= MIN_SWEPT_LANES.max(2 * *swept_lanes) {
+            lanes.retain(|partition, lane| !lane.is_idle() || view.topic(partition.topic).is_some());
+            *swept_lanes = lanes.len();
+        }
+        shared.buffered.bytes() < buffered
+    }
+
+    pub(crate) fn take_completed(&mut self) -> Vec<(Receipt, Verdict)> {
+        std::mem::take(&mut self.shared.completed)
+    }
+
+    /// The memory of the messages that are not complete.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.shared.buffered.bytes()
+    }
+
+    pub(crate) fn has_requests_in_flight(&self) -> bool {
+        self.shared.in_flight_bytes > 0
+    }
+
+    /// The error with which some queue keeps messages waiting.
+    pub(crate) fn obstacle(&self) -> Option<&str> {
+        self.active.iter().find_map(|partition| self.lanes.get(partition)?.obstacle.as_deref())
+    }
+}
+
+enum Progress {
+    Unsent,
+    InFlight(u64),
+    Stored,
+    Failed(Error),
+}
+
+struct Batch {
+    messages: Vec<Rc<Pending>>,
+    sequence: i32,
+    progress: Progress,
+    /// Whether all earlier batches were stored when it was last sent.
+    was_first: bool,
+}
+
+#[derive(Default)]
+struct Lane {
+    /// Numbered and unresolved, oldest first.
+    batches: VecDeque<Batch>,
+    waiting: VecDeque<Rc<Pending>>,
+    producer: Option<proto::InitProducerOk>,
+    next_sequence: i32,
+    /// This many of the oldest messages are sent one per batch, because their batch was refused whole.
+    singles: usize,
+    /// An attempt with an unknown outcome may still arrive, so its sequence must not be given to other records.
+    has_unknown_attempt: bool,
+    backoff: Backoff,
+    obstacle: Option<String>,
+}
+
+impl Lane {
+    fn is_idle(&self) -> bool {
+        self.batches.is_empty() && self.waiting.is_empty()
+    }
+
+    fn responded(&mut self, request_id: u64, error: Option<Error>) {
+        let is_sent = |batch: &Batch| matches!(batch.progress, Progress::InFlight(id) if id == request_id);
+        let Some(index) = self.batches.iter().position(is_sent) else { return };
+        match error {
+            // A partition accepts a sequence only after all earlier ones.
+            None => self.batches.range_mut(..=index).for_each(|batch| batch.progress = Progress::Stored),
+            Some(error) => {
+                self.has_unknown_attempt |= error.advice() == Advice::Unknown;
+                self.batches[index].progress = Progress::Failed(error);
+            }
+        }
+    }
+
+    fn run(&mut self, partition: PartitionId, queue: Option<&TopicView>, calls: &Calls, shared: &mut Shared) {
+        while let Some(batch) = self.batches.pop_front_if(|batch| matches!(batch.progress, Progress::Stored)) {
+            self.singles = self.singles.saturating_sub(batch.messages.len());
+            self.has_unknown_attempt &= !self.batches.is_empty();
+            self.obstacle = None;
+            self.backoff.succeeded();
+            batch.messages.into_iter().for_each(|message| shared.release(message, &Verdict::Stored));
+        }
+        // The messages of a deleted queue share the fate of those that it held.
+        let Some(queue) = queue else { return self.complete(usize::MAX, &Verdict::Stored, shared) };
+        if self.batches.iter().any(|batch| matches!(batch.progress, Progress::Failed(_))) {
+            if self.batches.iter().any(|batch| matches!(batch.progress, Progress::InFlight(_))) {
+                return;
+            }
+            self.recover(queue, calls, shared);
+        }
+        if self.is_idle() || calls.is_going_away() || !calls.has_reached(self.backoff.retry_at) {
+            return;
+        }
+        if self.producer.is_none() {
+            match shared.producer(calls) {
+                Ok(producer) => self.producer = producer,
+                Err(error) => return self.complete(usize::MAX, &Verdict::Failed(error), shared),
+            }
+        }
+        self.send(partition, queue, calls, shared);
+    }
+
+    /// Acts on the first batch's error once nothing is in flight. The errors of later batches follow from it.
+    fn recover(&mut self, queue: &TopicView, calls: &Calls, shared: &mut Shared) {
+        let mut first = None;
+        for batch in self.batches.iter_mut().rev() {
+            if let Progress::Failed(error) = std::mem::replace(&mut batch.progress, Progress::Unsent) {
+                first = Some((error, batch.messages.len(), batch.was_first));
+            }
+        }
+        let Some((error, count, was_first)) = first else { return };
+        let is_transient = match error.kind {
+            ErrorKind::SequenceAhead
+            | ErrorKind::SequenceInvalid
+            | ErrorKind::ProducerUnknown
+            | ErrorKind::ProducerFenced => {
+                // Otherwise it may only have overtaken its predecessor.
+                if was_first {
+                    self.change_producer(shared);
+                }
+                true
+            }
+            // Either the leader's view or this one is about to change.
+            ErrorKind::TopicNotFound | ErrorKind::PartitionNotFound => true,
+            _ => error.advice() != Advice::Terminal && !is_overflow(&error),
+        };
+        if is_transient {
+            self.backoff.failed(calls.now());
+            self.obstacle = Some(error.message);
+            return;
+        }
+        self.dissolve_batches();
+        if self.has_unknown_attempt {
+            self.change_producer(shared);
+        }
+        if count > 1 && (is_overflow(&error) || matches!(error.kind, ErrorKind::BadBatch | ErrorKind::BatchTooLarge)) {
+            self.singles = count;
+        } else if is_overflow(&error) {
+            self.overflow(queue, shared);
+        } else {
+            self.complete(count, &Verdict::Failed(error), shared);
+        }
+    }
+
+    /// Rejects the first message. A queue that dead-letters such messages gets a marked copy.
+    fn overflow(&mut self, queue: &TopicView, shared: &mut Shared) {
+        let is_wanted = queue.config.ready_overflow == ReadyOverflow::RejectDeadLetter;
+        let first = self.waiting.front().filter(|message| is_wanted && message.receipt.is_some());
+        let copy = first.map(|message| message.record.clone());
+        self.complete(1, &Verdict::Overflow, shared);
+        if let Some(mut record) = copy {
+            record.headers.push(RecordHeader { name: header::OVERFLOW.into(), value: Some("1".into()) });
+            self.waiting.push_front(shared.hold(record, None, 1));
+            self.singles += 1;
+        }
+    }
+
+    /// Ends up to `count` of the oldest messages without storing them.
+    fn complete(&mut self, count: usize, verdict: &Verdict, shared: &mut Shared) {
+        self.dissolve_batches();
+        let count = count.min(self.waiting.len());
+        self.singles = self.singles.saturating_sub(count);
+        self.waiting.drain(..count).for_each(|message| shared.release(message, verdict));
+    }
+
+    /// Takes back the sequences of the unresolved batches.
+    fn dissolve_batches(&mut self) {
+        while let Some(batch) = self.batches.pop_back() {
+            self.next_sequence = batch.sequence;
+            batch.messages.into_iter().rev().for_each(|message| self.waiting.push_front(message));
+        }
+    }
+
+    fn change_producer(&mut self, shared: &mut Shared) {
+        self.dissolve_batches();
+        if matches!(shared.registration, Registration::Granted(current) if Some(current) == self.producer) {
+            shared.registration = Registration::Missing;
+        }
+        (self.producer, self.next_sequence, self.has_unknown_attempt) = (None, 0, false);
+    }
+
+    fn send(&mut self, partition: PartitionId, queue: &TopicView, calls: &Calls, shared: &mut Shared) {
+        let Some(producer) = self.producer else { return };
+        let (id, epoch) = (ProducerId(producer.producer_id), producer.producer_epoch as i16);
+        for index in 0..WINDOW_BATCHES {
+            if shared.in_flight_bytes >= MAX_IN_FLIGHT_BYTES || (index == self.batches.len() && !self.add_batch(queue))
+            {
+                return;
+            }
+            let batch = &mut self.batches[index];
+            if !matches!(batch.progress, Progress::Unsent) {
+                continue;
+            }
+            let mut builder = BatchBuilder::new(Codec::None);
+            for message in &batch.messages {
+                builder.push(&message.record).expect("messages and batches are bounded far below the format's limit");
+            }
+            let payload = builder.build(Some(Producer { id, epoch, base_sequence: batch.sequence }));
+            let request = proto::Publish {
+                topic_id: partition.topic.0,
+                partition: partition.partition,
+                ack: proto::Ack::Quorum as i32,
+                partitioning_version: ANY_PARTITIONING,
+            };
+            shared.in_flight_bytes += payload.len();
+            let caller = Caller::Publisher(Call::Publish(partition, payload.len()));
+            batch.progress = Progress::InFlight(calls.send(Request::Publish(request, payload), caller));
+            batch.was_first = index == 0;
+        }
+    }
+
+    /// Numbers the next waiting messages. Returns whether there are any.
+    fn add_batch(&mut self, queue: &TopicView) -> bool {
+        let max_count = match queue.max_batch_records() {
+            _ if self.singles > 0 => 1,
+            0 => usize::MAX,
+            advised => advised as usize,
+        };
+        let (max_bytes, mut bytes) = (MAX_BATCH_BYTES.min(queue.config.max_batch_bytes as usize), HEADER_BYTES);
+        let fitting = self.waiting.iter().take(max_count).take_while(|message| {
+            bytes += message.bytes;
+            bytes <= max_bytes
+        });
+        let count = fitting.count().max(1).min(self.waiting.len());
+        if count > 0 {
+            let (messages, sequence) = (self.waiting.drain(..count).collect(), self.next_sequence);
+            self.batches.push_back(Batch { messages, sequence, progress: Progress::Unsent, was_first: false });
+            self.next_sequence = sequence_after(sequence, count as i32);
+        }
+        count > 0
+    }
+}
