@@ -29,6 +29,8 @@ pub use crate::shell::Amqp;
 #[doc(hidden)]
 pub use crate::shell::LocalConnection;
 pub use crate::shell::SearchPage;
+#[doc(hidden)]
+pub use crate::shell::connect_tls;
 pub use crate::shell::{
     AbortReport, Transaction, TransactionList, TransactionStatus, Transactions, UncheckedPartition,
 };
@@ -39,6 +41,7 @@ pub use crate::shell::{
 pub use crate::shell::{
     Cache, CacheChange, CacheEntry, CacheStats, CacheWatcher, Condition, KeyCursor, KeyPage, PutOptions,
 };
+pub use crate::shell::{CacheElement, CacheValue, ElementCursor, ElementPage};
 pub use crate::shell::{ConnectOptions, ConnectionEvent, ConnectionEvents, Connector, Transport, wait_for_broker};
 pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 pub use crate::shell::{Message, Peek, PeekedMessage, Redrive, RedriveReport, Settlement, WorkGroups, Worker};

@@ -196,7 +196,31 @@ declare namespace Api {
 
   type Cache = { keys: number; bytes: number; partitions: { partition: number; keys: number; bytes: number }[] };
   type CacheKeyName = { key: string | null; key_base64?: string };
-  type CacheKey = CacheKeyName & { value_bytes: number; version: number; ttl_ms: number | null };
+  type CacheKey = CacheKeyName & {
+    value_bytes: number;
+    version: number;
+    ttl_ms: number | null;
+    type?: string;
+    elements?: number;
+  };
+  type CacheElement = {
+    element: string | null;
+    element_base64?: string;
+    value?: string;
+    value_base64?: string;
+    score?: string;
+  };
+  type CacheElements = { type: string; elements: number; items: CacheElement[]; next: string | null };
+  type RedisError = {
+    node: number;
+    cache: string | null;
+    command: string;
+    code: string;
+    count: number;
+    last_time_ms: number;
+    last_client: string;
+    last_message: string;
+  };
   type CacheEntry = CacheKey & { value: string | null; value_base64?: string };
 
   type GroupSummary = { name: string; state: string; generation: number; members: number; protocol_type: string | null };

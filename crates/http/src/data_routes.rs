@@ -28,7 +28,7 @@ fn is_data_route(method: &Method, path: &str) -> bool {
             | ["dead-letters", "redrive"]
             | ["records", "search"]
             | ["partitions", _, "cursors", _]
-            | ["cache", "keys" | "entry" | "get" | "incr" | "touch" | "changes"]
+            | ["cache", "keys" | "entry" | "elements" | "get" | "incr" | "touch" | "changes"]
             | ["groups", _, "lease" | "settle" | "extend" | "messages" | "cancel"] => true,
             ["groups", _] => method == Method::GET || method == Method::HEAD,
             _ => false,

@@ -79,7 +79,7 @@ pub(crate) async fn pop(
         };
         let Some(reply) = runner.run_one(command).await? else { return Ok(false) };
         if !matches!(&reply[..], b"_\r\n" | b"*-1\r\n" | b"$-1\r\n") {
-            io.reply(|replies| replies.bytes.extend_from_slice(&reply));
+            io.with(|io| io.relay(&words[0], &reply));
             return Ok(true);
         }
     }

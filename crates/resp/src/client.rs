@@ -37,6 +37,7 @@ impl Client {
             (b"getname", []) => io.replies.bulk(&self.name),
             (b"setname", [word]) => {
                 self.name = name(word)?;
+                io.errors.client_name.clone_from(&self.name);
                 io.replies.status("OK");
             }
             (b"setinfo", [field, word]) => {

@@ -3,16 +3,17 @@
 use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use lockgate_wire::typed::{Outcome, Push, Request};
 use lockgate_wire::{MonoTime, Now, OutFrame};
 
-use crate::Environment;
 use crate::io::{Io, Shared};
 use crate::pubsub::subscriber;
 use crate::session::Session;
+use crate::{Environment, ErrorStats};
 
 /// How far reading runs ahead of the commands that are executing.
 const READ_AHEAD_BYTES: usize = 256 << 10;
@@ -59,6 +60,12 @@ impl Connection {
     /// Sets the client's address and the broker's, for CLIENT INFO.
     pub fn with_addresses(self, peer: String, local: String) -> Self {
         self.io.with(|io| io.addresses = [peer, local]);
+        self
+    }
+
+    /// Counts its error replies with those of the broker's other connections. `warn` logs a rate-limited line.
+    pub fn with_errors(self, stats: Arc<ErrorStats>, warn: fn(&str)) -> Self {
+        self.io.with(|io| (io.errors.stats, io.errors.warn) = (stats, Some(warn)));
         self
     }
 

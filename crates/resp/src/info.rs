@@ -5,8 +5,10 @@ use std::fmt::Write;
 use bytes::Bytes;
 use lockgate_wire::cache::DATABASES;
 use lockgate_wire::proto::{self, CacheUsage, ScanCache, ScanCacheOk};
+use lockgate_wire::{Error, ErrorKind};
 
 use crate::commands::is;
+use crate::errors::Summary;
 use crate::io::Shared;
 
 /// The Redis version whose behavior the supported commands have. Clients choose features by it.
@@ -19,6 +21,13 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     let is_wanted = |name| sections.is_empty() || [name, "all", "default", "everything"].into_iter().any(is_named);
     let needs_totals = ["memory", "stats", "keyspace"].into_iter().any(is_wanted);
     let totals = if needs_totals { Totals::gather(io, topic_name).await } else { Totals::default() };
+    let needs_errors = ["stats", "commandstats", "errorstats"].into_iter().any(is_wanted);
+    let shows_errors = needs_errors && (!totals.usages.is_empty() || may_view(io, topic_name).await);
+    let errors = if shows_errors { io.with(|io| io.errors.summary()) } else { Summary::default() };
+    let by_code = errors.by_code.iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n"));
+    let by_command = errors.by_command.iter().map(|(command, (rejected, failed))| {
+        format!("cmdstat_{command}:rejected_calls={rejected},failed_calls={failed}\r\n")
+    });
     let proto::HelloOk { server_version, node_id, .. } = hello;
     let server = format!(
         "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nlockgate_version:{server_version}\r\n\
@@ -28,13 +37,23 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
         ("Server", server),
         ("Memory", totals.memory()),
         ("Persistence", "loading:0\r\n".into()),
-        ("Stats", totals.stats()),
+        ("Stats", format!("{}total_error_replies:{}\r\n", totals.stats(), errors.by_code.values().sum::<u64>())),
         ("Replication", "role:master\r\n".into()),
+        ("Commandstats", by_command.collect()),
+        ("Errorstats", by_code.collect()),
         ("Cluster", "cluster_enabled:0\r\n".into()),
         ("Keyspace", totals.keyspace()),
     ];
     let wanted = all.into_iter().filter(|(name, _)| is_wanted(name));
     wanted.map(|(name, fields)| format!("# {name}\r\n{fields}")).collect::<Vec<_>>().join("\r\n")
+}
+
+/// A client chooses its namespace, so the errors of a cache need the same grant as its totals.
+async fn may_view(io: &Shared, topic_name: &str) -> bool {
+    let deadline = io.with(|io| io.now.mono.plus_ms(WAIT_MS));
+    let found = io.gather::<proto::TopologyOk>(vec![proto::Topology { topics: vec![topic_name.into()] }], deadline);
+    let mut topics = found.await.into_iter().flat_map(|response| response.topics);
+    topics.any(|topic| topic.error.is_none_or(|error| Error::from_proto(error).kind == ErrorKind::TopicNotFound))
 }
 
 #[derive(Default)]

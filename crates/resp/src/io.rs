@@ -12,9 +12,10 @@ use lockgate_wire::op::Body;
 use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 
+use crate::errors::Reporter;
 use crate::parser::Parser;
 use crate::pubsub::subscriber::Subscriber;
-use crate::reply::{Replies, is_connection_limit};
+use crate::reply::{Failure, Replies, is_connection_limit};
 use crate::throttle::Throttle;
 
 /// How long a request is retried, from its first failure. It covers an election and the detection of a dead node.
@@ -58,6 +59,7 @@ pub(crate) struct Io {
     pub(crate) failure: Option<String>,
     /// The client's address and the broker's.
     pub(crate) addresses: [String; 2],
+    pub(crate) errors: Reporter,
     last_request_id: u64,
 }
 
@@ -81,8 +83,28 @@ impl Io {
             is_within_reply: false,
             failure: None,
             addresses: Default::default(),
+            errors: Reporter::default(),
             last_request_id: 0,
         }
+    }
+
+    /// Replies to a command with an error, and counts it.
+    pub(crate) fn fail(&mut self, command: &[u8], failure: &Failure) {
+        self.errors.record(command, failure.0.as_bytes(), &self.addresses[0], self.now);
+        self.replies.error(failure);
+    }
+
+    /// Counts a command's encoded reply if it is an error.
+    pub(crate) fn count_error(&self, command: &[u8], reply: &[u8]) {
+        if let [b'-', text @ ..] = reply {
+            self.errors.record(command, text.trim_ascii_end(), &self.addresses[0], self.now);
+        }
+    }
+
+    /// Passes on the reply that a leader has encoded.
+    pub(crate) fn relay(&mut self, command: &[u8], reply: &[u8]) {
+        self.count_error(command, reply);
+        self.replies.bytes.extend_from_slice(reply);
     }
 
     pub(crate) fn may_reply(&self) -> bool {

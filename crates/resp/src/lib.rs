@@ -14,6 +14,7 @@ mod commands;
 mod composite;
 mod connection;
 mod describe;
+mod errors;
 mod info;
 mod interpreter;
 mod io;
@@ -31,6 +32,7 @@ mod wave;
 use std::sync::Arc;
 
 pub use crate::connection::{Connection, End};
+pub use crate::errors::ErrorStats;
 pub use crate::interpreter::Interpreter;
 pub use crate::parser::is_resp;
 pub use crate::scripts::Scripts;

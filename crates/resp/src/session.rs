@@ -80,14 +80,14 @@ impl Session {
                 Input::Command(words) => words,
                 Input::End => break,
                 Input::Violation(why) => {
-                    self.io.reply(|replies| replies.error(&format!("Protocol error: {why}").into()));
+                    self.io.with(|io| io.fail(b"_protocol", &format!("Protocol error: {why}").into()));
                     return End::Failed(format!("RESP: {why}"));
                 }
             };
             match self.execute(&words, &mut lookahead).await {
                 Ok(()) if is(&words[0], "quit") => break,
                 Ok(()) => {}
-                Err(failure) => self.io.reply(|replies| replies.error(&failure)),
+                Err(failure) => self.io.with(|io| io.fail(&words[0], &failure)),
             }
         }
         self.io.with(|io| io.subscriber = None);
@@ -108,6 +108,10 @@ impl Session {
             });
             queue.has_failed |= queued.is_err();
             return queued.map(|()| self.io.reply(|replies| replies.status("QUEUED")));
+        }
+        if found.is_err() && self.topic_name.is_none() {
+            // Only to count the error for the right cache.
+            self.identify().await.ok();
         }
         let command = found?;
         if self.topic_name.is_none() && !matches!(command.handler, Handler::Session(Auth | Hello | Quit)) {
@@ -139,7 +143,7 @@ impl Session {
                 command
                     .translate(words, self.database, wall_ms, &mut wave.ops)
                     .into_iter()
-                    .for_each(|reply| wave.push(reply));
+                    .for_each(|reply| wave.push(command.name, reply));
                 if is_divided(&wave.ops) && self.runner().await?.run_large(words).await? {
                     return Ok(());
                 }
@@ -207,7 +211,9 @@ impl Session {
         (self.topic_name, self.topic) = (None, None);
         let identity: proto::WhoAmIOk = self.io.call(proto::WhoAmI {}).await?;
         let tenant = if identity.tenant.is_empty() { DEFAULT_PART } else { &identity.tenant };
-        self.topic_name = Some(format!("{tenant}/{}/{}", self.namespace, self.environment.topic));
+        let name = format!("{tenant}/{}/{}", self.namespace, self.environment.topic);
+        self.io.with(|io| io.errors.cache.clone_from(&name));
+        self.topic_name = Some(name);
         Ok(())
     }
 
@@ -288,7 +294,7 @@ impl Session {
                 Step::Done(reply) => self.io.reply(|replies| replies.bytes.extend_from_slice(&reply)),
                 Step::Pending(words) => {
                     if let Err(failure) = self.execute(&words, &mut None).await {
-                        self.io.reply(|replies| replies.error(&failure));
+                        self.io.with(|io| io.fail(&words[0], &failure));
                     }
                 }
             }
@@ -379,6 +385,7 @@ impl Session {
             None => self.identify().await?,
         }
         name.into_iter().for_each(|name| self.client.name = name);
+        self.io.with(|io| io.errors.client_name.clone_from(&self.client.name));
         self.io.reply(|replies| {
             replies.is_resp3 = version.map_or(replies.is_resp3, |version| version == 3);
             replies.map(7);
@@ -403,7 +410,7 @@ fn fill(wave: &mut Wave, io: &mut Io, database: u32) -> Option<Input> {
             && let Some(reply) = command.translate(words, database, io.now.wall.0, &mut wave.ops)
             && !is_divided(&wave.ops[first..])
         {
-            wave.push(reply);
+            wave.push(command.name, reply);
         } else {
             wave.ops.truncate(first);
             return Some(input);

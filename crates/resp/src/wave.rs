@@ -28,6 +28,7 @@ pub(crate) fn is_divided(ops: &[CacheOp]) -> bool {
 }
 
 struct Command {
+    name: &'static str,
     ops: Range<usize>,
     reply: Result<Shape, Failure>,
     /// Operations without a result.
@@ -96,13 +97,13 @@ impl Wave {
     }
 
     /// Adds the command whose operations were last appended to `ops`.
-    pub(crate) fn push(&mut self, reply: Result<Shape, Failure>) {
+    pub(crate) fn push(&mut self, name: &'static str, reply: Result<Shape, Failure>) {
         let ops = self.owners.len()..self.ops.len();
         self.request_bytes += self.ops[ops.clone()].iter().map(CacheOp::item_bytes).sum::<usize>();
         self.owners.resize(ops.end, self.commands.len());
         self.results.resize(ops.end, CacheResult::default());
         self.unrouted.extend(ops.clone());
-        self.commands.push(Command { missing: ops.len(), ops, reply, value_bytes: 0 });
+        self.commands.push(Command { name, missing: ops.len(), ops, reply, value_bytes: 0 });
     }
 
     /// Assigns the unsent operations to partitions, or fails them.
@@ -242,10 +243,12 @@ impl Wave {
     fn reply(&mut self, io: &mut Io) {
         while let Some(command) = self.commands.get(self.replied).filter(|command| command.missing == 0) {
             let results = &mut self.results[command.ops.clone()];
+            let start = io.replies.bytes.len();
             match &command.reply {
                 Ok(shape) => io.replies.results(*shape, results),
                 Err(failure) => io.replies.error(failure),
             }
+            io.count_error(command.name.as_bytes(), &io.replies.bytes[start..]);
             results.fill(CacheResult::default());
             (self.replied, self.held_bytes) = (self.replied + 1, self.held_bytes - command.value_bytes);
         }

@@ -144,6 +144,7 @@ OPERATIONS = {
     "list_settings": of_cluster(cluster_viewer),
     "list_changes": of_cluster(cluster_viewer, query={"since": "$cursor"}),
     "get_snapshot": of_cluster(cluster_viewer),
+    "list_redis_errors": of_cluster(cluster_viewer),
     "list_assignments": of_cluster(cluster_viewer),
     "change_settings": of_cluster(cluster_manager, body={"set": {"scrub.every": "8d"}}),
     "cancel_moves": of_cluster(cluster_manager, body={}),
@@ -230,6 +231,8 @@ OPERATIONS = {
     "list_cache_keys": of_topic(subscriber, "cache"),
     "follow_cache_changes": of_topic(subscriber, "cache"),
     "get_cache_entry": of_topic(subscriber, "cache", query=KEY),
+    # The key holds a string.
+    "list_cache_elements": of_topic(subscriber, "cache", query=KEY, statuses=(400,)),
     "get_cache_entries": of_topic(subscriber, "cache", body={"keys": ["k"]}),
     "put_cache_entry": of_topic(publisher, "cache", body={**KEY, "value": "1"}),
     "delete_cache_entry": of_topic(publisher, "cache", query=KEY),

@@ -1,5 +1,6 @@
 //! `lockgate cache`: the keys of a cache topic.
 
+mod import;
 mod view;
 
 use std::ffi::OsString;
@@ -9,7 +10,8 @@ use std::time::Duration;
 
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
-use lockgate_client::{Cache, CacheChange, ClientError, Condition, KeyCursor, PutOptions};
+use lockgate_client::proto::ValueType;
+use lockgate_client::{Cache, CacheChange, CacheValue, ClientError, Condition, ElementCursor, KeyCursor, PutOptions};
 use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_SCAN_KEYS};
 use lockgate_wire::{Error, ErrorKind};
 use serde_json::json;
@@ -19,6 +21,8 @@ use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::{escape, output, units};
+
+const PAGE_ELEMENTS: u32 = 1000;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CacheCommand {
@@ -39,7 +43,7 @@ pub(crate) enum CacheCommand {
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
     },
-    /// Print values, each followed by a newline; exits with 1 if a key is missing
+    /// Print values, each followed by a newline, and collections with one entry per line; exits with 1 if a key is missing
     Get {
         /// Cache topic
         topic: String,
@@ -79,7 +83,15 @@ pub(crate) enum CacheCommand {
         persist: bool,
     },
     /// List keys, in no particular order
-    Keys(Selection),
+    Keys {
+        #[command(flatten)]
+        selection: Selection,
+        /// Print each key's type, size, number of elements and TTL before it, separated by tabs
+        #[arg(long)]
+        long: bool,
+    },
+    /// Copy keys from a Redis server, with their TTLs
+    Import(import::Import),
     /// Show the keys and bytes of each partition
     Stats {
         /// Cache topic
@@ -149,12 +161,13 @@ pub(crate) async fn run(command: CacheCommand, global: &Global) -> Result<(), Fa
             let version = open(global, &topic).await?.touch(key.as_bytes(), ttl).await?;
             versioned("touched", &key, version.ok_or_else(|| not_found(&key))?)
         }
-        CacheCommand::Keys(Selection { topic, prefix }) => {
+        CacheCommand::Import(arguments) => import::run(arguments, global).await,
+        CacheCommand::Keys { selection: Selection { topic, prefix }, long } => {
             let (cache, prefix, mut next) =
                 (open(global, &topic).await?, prefix.unwrap_or_default(), Some(KeyCursor::default()));
             while let Some(from) = next {
                 let page = cache.keys(prefix.as_bytes(), from, MAX_SCAN_KEYS).await?;
-                page.keys.iter().try_for_each(|key| view::key(global, key))?;
+                page.keys.iter().try_for_each(|key| view::key(global, key, long))?;
                 next = page.next;
             }
             Ok(())
@@ -182,13 +195,24 @@ fn not_found(key: &OsString) -> Failure {
 
 async fn get(cache: &Cache, keys: &[OsString], global: &Global) -> Result<(), Failure> {
     let mut missing = None;
-    for (key, entry) in keys.iter().zip(cache.get_many(keys.iter().map(|key| key.as_bytes())).await?) {
+    for (key, entry) in keys.iter().zip(cache.inspect(keys.iter().map(|key| key.as_bytes())).await?) {
         match entry {
-            Some(entry) => view::entry(global, key.as_bytes(), &entry)?,
+            Some(entry) if entry.value_type == ValueType::String => view::entry(global, key.as_bytes(), &entry)?,
+            Some(entry) => get_collection(cache, key.as_bytes(), &entry, global).await?,
             None => missing = missing.or(Some(key)),
         }
     }
     missing.map_or(Ok(()), |key| Err(not_found(key)))
+}
+
+async fn get_collection(cache: &Cache, key: &[u8], about: &CacheValue, global: &Global) -> Result<(), Failure> {
+    let mut next = Some(ElementCursor::default());
+    while let Some(from) = next {
+        let page = cache.elements(key, about.value_type, from, PAGE_ELEMENTS).await?;
+        page.elements.iter().try_for_each(|element| view::element(global, key, about, element))?;
+        next = page.next;
+    }
+    Ok(())
 }
 
 async fn watch(Selection { topic, prefix }: Selection, mut left: u64, global: &Global) -> Result<(), Failure> {

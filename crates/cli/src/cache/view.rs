@@ -2,8 +2,8 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use lockgate_client::proto::{CacheEventKind, CacheKey};
-use lockgate_client::{CacheChange, CacheEntry, CacheStats};
+use lockgate_client::proto::{CacheEventKind, CacheKey, ValueType};
+use lockgate_client::{CacheChange, CacheElement, CacheStats, CacheValue};
 use serde_json::{Value, json};
 
 use crate::args::Global;
@@ -20,30 +20,79 @@ pub(crate) fn with(mut object: Value, name: &str, bytes: &[u8]) -> Value {
     object
 }
 
-/// Writes a line of raw bytes, which must not control a terminal.
-fn raw_line(bytes: &[u8]) -> Result<(), Failure> {
+/// Adds the type of a collection.
+fn typed(mut object: Value, value_type: ValueType) -> Value {
+    if value_type != ValueType::String {
+        object["type"] = value_type.name().into();
+    }
+    object
+}
+
+/// Writes a line of raw fields, separated by tabs. They must not control a terminal.
+fn fields(fields: &[&[u8]]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    let escaped = out.is_terminal().then(|| escape::message(&String::from_utf8_lossy(bytes)));
-    let line = [escaped.as_ref().map_or(bytes, String::as_bytes), b"\n"].concat();
+    let mut line = if out.is_terminal() {
+        let escaped: Vec<_> = fields.iter().map(|field| escape::message(&String::from_utf8_lossy(field))).collect();
+        escaped.join("\t").into_bytes()
+    } else {
+        fields.join(&b'\t')
+    };
+    line.push(b'\n');
     out.write_all(&line).map_err(output::write_failed)
+}
+
+fn raw_line(bytes: &[u8]) -> Result<(), Failure> {
+    fields(&[bytes])
 }
 
 fn print(global: &Global, text: &[u8], json: impl FnOnce() -> Value) -> Result<(), Failure> {
     if global.json { raw_line(json().to_string().as_bytes()) } else { raw_line(text) }
 }
 
-pub(super) fn entry(global: &Global, key: &[u8], entry: &CacheEntry) -> Result<(), Failure> {
+pub(super) fn entry(global: &Global, key: &[u8], entry: &CacheValue) -> Result<(), Failure> {
     print(global, &entry.value, || {
         let object = json!({ "version": entry.version, "ttl_ms": entry.ttl.map(|ttl| ttl.as_millis() as u64) });
         with(with(object, "key", key), "value", &entry.value)
     })
 }
 
-pub(super) fn key(
-    global: &Global,
-    CacheKey { key, version, value_bytes, ttl_ms, .. }: &CacheKey,
-) -> Result<(), Failure> {
-    print(global, key, || with(json!({ "version": version, "value_bytes": value_bytes, "ttl_ms": ttl_ms }), "key", key))
+/// One entry of a collection. The text has its value or score after a tab.
+pub(super) fn element(global: &Global, key: &[u8], about: &CacheValue, entry: &CacheElement) -> Result<(), Failure> {
+    let score = entry.score.map(|score| score.to_string());
+    if !global.json {
+        let second = entry.value.as_deref().or(score.as_deref().map(str::as_bytes));
+        return fields(&[&entry.element[..]].into_iter().chain(second).collect::<Vec<_>>());
+    }
+    let object = json!({ "version": about.version, "ttl_ms": about.ttl.map(|ttl| ttl.as_millis() as u64) });
+    let mut object = with(with(typed(object, about.value_type), "key", key), "element", &entry.element);
+    if let Some(score) = score {
+        // JSON has no number for an infinite score.
+        object["score"] = score.into();
+    }
+    raw_line(entry.value.iter().fold(object, |object, value| with(object, "value", value)).to_string().as_bytes())
+}
+
+pub(super) fn key(global: &Global, listed: &CacheKey, is_long: bool) -> Result<(), Failure> {
+    let (CacheKey { key, version, value_bytes, ttl_ms, elements, .. }, value_type) = (listed, listed.value_type());
+    let elements = (value_type != ValueType::String).then_some(*elements);
+    if is_long && !global.json {
+        let numbers = [Some(u64::from(*value_bytes)), elements, *ttl_ms];
+        let [bytes, elements, ttl] = numbers.map(|number| number.map_or("-".into(), |number| number.to_string()));
+        return fields(&[
+            value_type.name().as_bytes(),
+            bytes.as_bytes(),
+            elements.as_bytes(),
+            ttl.as_bytes(),
+            &key[..],
+        ]);
+    }
+    print(global, key, || {
+        let mut object = typed(json!({ "version": version, "value_bytes": value_bytes, "ttl_ms": ttl_ms }), value_type);
+        if let Some(elements) = elements {
+            object["elements"] = elements.into();
+        }
+        with(object, "key", key)
+    })
 }
 
 pub(super) fn change(global: &Global, change: &CacheChange) -> Result<(), Failure> {
@@ -56,10 +105,11 @@ pub(super) fn change(global: &Global, change: &CacheChange) -> Result<(), Failur
     };
     let kind = event.kind().as_str_name().trim_start_matches("CACHE_EVENT_KIND_").to_lowercase();
     let value = (event.kind() == CacheEventKind::Put).then_some(&event.value[..]);
-    let words: Vec<&[u8]> = [kind.as_bytes(), &event.key].into_iter().chain(value).collect();
+    let collection = (event.value_type() != ValueType::String).then_some(event.value_type().name().as_bytes());
+    let words: Vec<&[u8]> = [kind.as_bytes(), &event.key].into_iter().chain(value).chain(collection).collect();
     print(global, &words.join(&b' '), || {
         let object = with(json!({ "kind": kind, "partition": partition, "version": event.version }), "key", &event.key);
-        value.into_iter().fold(object, |object, value| with(object, "value", value))
+        value.into_iter().fold(typed(object, event.value_type()), |object, value| with(object, "value", value))
     })
 }
 

@@ -105,6 +105,7 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_cache_writes_total", "process/caches.rs"),
     ("lockgate_cache_rejected_total", "process/caches.rs"),
     ("lockgate_cache_removed_total", "process/caches.rs"),
+    ("lockgate_redis_errors_total", "../../../tests/redis/test_errors.py"),
     ("lockgate_topic_cache_keys", "process/caches.rs"),
     ("lockgate_nodes", "membership/growth.rs"),
     ("lockgate_catalog_voters", "membership/growth.rs"),

@@ -84,6 +84,8 @@ pub struct Cache {
     pub(super) client: Client,
     topic: Topic,
     hash_tags: bool,
+    /// Whether a key of another type fails only its own operation.
+    accepts_faults: bool,
 }
 
 impl Client {
@@ -93,7 +95,7 @@ impl Client {
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
     pub async fn cache(&self, topic: &str) -> Result<Cache, ClientError> {
         let (topic, hash_tags) = self.topology_and_hash_tags(topic).await?;
-        Ok(Cache { client: self.clone(), topic, hash_tags })
+        Ok(Cache { client: self.clone(), topic, hash_tags, accepts_faults: false })
     }
 }
 
@@ -122,7 +124,16 @@ impl Cache {
         &self.topic
     }
 
-    /// Returns a key's entry, if it exists.
+    /// Returns the partition that stores a key.
+    pub fn partition_of(&self, key: &[u8]) -> u32 {
+        partition_of(key, self.topic.partitions, self.hash_tags)
+    }
+
+    pub(super) fn accepting_faults(&self) -> Self {
+        Self { accepts_faults: true, ..self.clone() }
+    }
+
+    /// Returns a key's entry, if it exists. For a collection it fails with `invalid_request`; see [`Self::inspect`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<CacheEntry>, ClientError> {
         self.one(get_op(key.as_ref())).await.map(entry)
     }
@@ -132,16 +143,23 @@ impl Cache {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<CacheEntry>>, ClientError> {
+        Ok(self.read_many(keys).await?.into_iter().map(entry).collect())
+    }
+
+    pub(super) async fn read_many<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<CacheResult>, ClientError> {
         let (mut entries, mut by_partition) = (Vec::new(), BTreeMap::<u32, Vec<(usize, CacheOp)>>::new());
         for key in keys {
-            let partition = partition_of(key.as_ref(), self.topic.partitions, self.hash_tags);
+            let partition = self.partition_of(key.as_ref());
             by_partition.entry(partition).or_default().push((entries.len(), get_op(key.as_ref())));
-            entries.push(None);
+            entries.push(CacheResult::default());
         }
         let mut reads: JoinSet<_> =
             by_partition.into_iter().map(|(partition, ops)| self.clone().read_all(partition, ops)).collect();
         while let Some(read) = reads.join_next().await {
-            read.map_err(|_| ClientError::Closed)??.into_iter().for_each(|(at, result)| entries[at] = entry(result));
+            read.map_err(|_| ClientError::Closed)??.into_iter().for_each(|(at, result)| entries[at] = result);
         }
         Ok(entries)
     }
@@ -260,10 +278,12 @@ impl Cache {
         Ok(all)
     }
 
-    /// Returns at least one result.
-    async fn execute(&self, partition: u32, ops: Vec<CacheOp>) -> Result<Vec<CacheResult>, ClientError> {
+    /// Sends one request, and returns at least one result.
+    #[doc(hidden)]
+    pub async fn execute(&self, partition: u32, ops: Vec<CacheOp>) -> Result<Vec<CacheResult>, ClientError> {
         let resend = if ops.iter().any(CacheOp::is_write) { Resend::Never } else { Resend::Safe };
-        let request = proto::Cache { topic_id: self.client.id_of(&self.topic)?, partition, ops, ..Default::default() };
+        let (topic_id, accepts_faults) = (self.client.id_of(&self.topic)?, self.accepts_faults);
+        let request = proto::Cache { topic_id, partition, ops, accepts_faults, ..Default::default() };
         match self.client.call(&request, resend).await? {
             proto::CacheOk { results } if (1..=request.ops.len()).contains(&results.len()) => Ok(results),
             _ => Err(ClientError::Protocol("the Cache response has the wrong number of results".into())),
@@ -271,7 +291,7 @@ impl Cache {
     }
 
     async fn one(&self, op: CacheOp) -> Result<CacheResult, ClientError> {
-        let (key, partition) = (op.key.clone(), partition_of(&op.key, self.topic.partitions, self.hash_tags));
+        let (key, partition) = (op.key.clone(), self.partition_of(&op.key));
         let result = self.execute(partition, vec![op]).await?.swap_remove(0);
         let (kind, problem) = match result.status() {
             CacheStatus::Ok | CacheStatus::NotFound => return Ok(result),

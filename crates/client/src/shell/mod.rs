@@ -5,6 +5,7 @@ mod admin;
 mod amqp;
 mod bounds;
 mod cache;
+mod cache_collections;
 mod cache_watcher;
 mod client;
 mod cluster;
@@ -37,6 +38,7 @@ pub use self::admin::{Admin, TopicSpec};
 pub use self::amqp::Amqp;
 pub use self::bounds::Bounds;
 pub use self::cache::{Cache, CacheEntry, CacheStats, Condition, KeyCursor, KeyPage, PutOptions};
+pub use self::cache_collections::{CacheElement, CacheValue, ElementCursor, ElementPage};
 pub use self::cache_watcher::{CacheChange, CacheWatcher};
 pub use self::client::{Client, Fetched, Offsets};
 pub use self::cluster::ClusterAdmin;
@@ -52,6 +54,7 @@ pub use self::producer::Producer;
 pub use self::reader::{Item, Reader};
 pub use self::search::SearchPage;
 pub use self::tenants::Tenants;
+pub use self::tls::connect_tls;
 pub use self::transactions::{
     AbortReport, Transaction, TransactionList, TransactionStatus, Transactions, UncheckedPartition,
 };

@@ -10,6 +10,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -86,6 +87,16 @@ impl Tls {
             None => ServerName::try_from(host.to_owned()).map_err(io::Error::other),
         }
     }
+}
+
+/// Starts TLS with a server that is not a broker, for the command line.
+pub async fn connect_tls(
+    config: &TlsConfig,
+    host: &str,
+    stream: TcpStream,
+) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + use<>> {
+    let tls = Tls::new(config).map_err(|error| io::Error::other(error.to_string()))?;
+    tls.connect(host, stream).await
 }
 
 /// An error of a connection, in words that say what to do if it is about TLS.

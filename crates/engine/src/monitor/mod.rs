@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::{Action, Principal};
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::proto::{ActivityWindow, GroupLag, ReadActivity, ReadActivityOk};
+use lockgate_wire::proto::{ActivityWindow, GroupLag, ReadActivity, ReadActivityOk, RedisError};
 use lockgate_wire::{MonoTime, TopicId, WallMs};
 use prost::Message;
 
@@ -24,6 +24,8 @@ const MINUTE_MS: i64 = 60_000;
 #[derive(Default)]
 pub(crate) struct Monitor {
     pub(crate) sample: Arc<Sample>,
+    /// The node's; only shard 0 has them.
+    pub(crate) redis_errors: Vec<RedisError>,
     sampled_at: Option<MonoTime>,
     /// The last period, without a limit on its series.
     current: Period,

@@ -250,13 +250,21 @@ impl Shard {
         Ok(())
     }
 
+    /// Updates the node's Redis errors for inspections. Only shard 0 reads them.
+    pub fn sample_redis_errors(&mut self, read: impl FnOnce() -> Vec<proto::RedisError>) {
+        if self.env.shard.0 == 0 {
+            self.monitor.redis_errors = read();
+        }
+    }
+
     /// This shard's part of the response.
     pub(super) fn inspect_shard(&mut self, request: &NodeRequest) -> Response {
         match request {
             NodeRequest::Inspect(body) => {
                 let Resources { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes } =
                     self.monitor.sample.resources;
-                let part = self.health().inspection(body.max_connections as usize);
+                let mut part = self.health().inspection(body.max_connections as usize);
+                part.redis_errors.clone_from(&self.monitor.redis_errors);
                 proto::InspectNodeOk { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes, ..part }
                     .into()
             }

@@ -189,6 +189,7 @@ fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
     sum.impairments.extend(other.impairments);
     sum.severities.extend(other.severities);
     sum.connections.extend(other.connections);
+    sum.redis_errors.extend(other.redis_errors);
 }
 
 fn unreachable(node: NodeId) -> Error {

@@ -9,8 +9,10 @@ import { Scope } from "../lib/scope.js";
 import { HEX_BYTES, inline, valueView } from "../ui/record.js";
 import { Table } from "../ui/table.js";
 import { backLink, button, empty, facts, loaded, muted, pageHeader, tiles } from "../ui/widgets.js";
+import { elementBrowser, typeName } from "./cache-elements.js";
 import { deleteEntry, editEntry, keyLabel, putEntry, readEntry, setTtl } from "./cache-entry.js";
 import { cachePath, describeCache } from "./caches.js";
+import { redisErrors } from "./redis-errors.js";
 import { fullName } from "./topic.js";
 
 /** @import { Resource } from "../lib/scope.js" */
@@ -43,18 +45,22 @@ async function scan(name, prefix, before, signal) {
   return { items: [...found].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, entry]) => entry), next };
 }
 
-/** @param {string} name @param {Api.CacheEntry} entry @param {(changed: Api.CacheKeyName) => Promise<void>} onChange */
-function entryView(name, entry, onChange) {
+/**
+ * @param {string} name @param {Api.CacheEntry} entry @param {import("../lib/dom.js").Child} content
+ * @param {(changed: Api.CacheKeyName) => Promise<void>} onChange
+ */
+function entryView(name, entry, content, onChange) {
   /** @type {(label: string, open: typeof editEntry, kind?: string) => import("../lib/dom.js").Child} */
   const action = (label, open, kind = "small") => button(label, () => open(name, entry, onChange), { class: kind });
   return h(
     "div.record",
-    valueView(entry),
+    content,
     h(
       "div",
       h("h3", "Entry"),
       facts([
         ["Key", h("span.mono", inline(entry.key, entry.key_base64, HEX_BYTES))],
+        ["Type", typeName(entry)],
         ["Version", entry.version],
         ["TTL", ttl(entry)],
         ["Size", bytes(entry.value_bytes)],
@@ -62,7 +68,7 @@ function entryView(name, entry, onChange) {
       may.topic("publish", name) &&
         h(
           "div.actions",
-          action("Edit", editEntry),
+          !entry.type && action("Edit", editEntry),
           action("Set TTL", setTtl),
           action("Delete", deleteEntry, "small danger"),
         ),
@@ -106,11 +112,23 @@ function keyBrowser(parent, name, refreshTotals) {
     refreshTotals();
   };
 
+  /** @type {WeakMap<Api.CacheEntry, ReturnType<typeof elementBrowser>>} */
+  const browsers = new WeakMap();
+  /** @param {Api.CacheEntry} entry */
+  const content = (entry) => {
+    if (!entry.type) return valueView(entry);
+    const browser = browsers.get(entry) ?? elementBrowser(scope, name, entry);
+    browsers.set(entry, browser);
+    return h("div", h("h3", "Elements"), browser());
+  };
+
   /** @param {Api.CacheKey} row */
   const expand = (row) => {
     const entry = opened.get(keyLabel(row)) ?? scope.poll(0, (signal) => readEntry(name, row, signal));
     opened.set(keyLabel(row), entry);
-    return loaded(entry, (found) => (found ? entryView(name, found, update) : muted("This key no longer exists.")));
+    return loaded(entry, (found) =>
+      found ? entryView(name, found, content(found), update) : muted("This key no longer exists."),
+    );
   };
 
   /** @type {Table<Api.CacheKey>} */
@@ -123,6 +141,12 @@ function keyBrowser(parent, name, refreshTotals) {
       { title: "TTL", class: "num nowrap", cell: ttl, sort: (one) => one.ttl_ms ?? Infinity },
       { title: "Version", class: "num wide", cell: (one) => one.version },
       { title: "Size", class: "num wide", cell: (one) => bytes(one.value_bytes), sort: (one) => one.value_bytes },
+      {
+        title: "Type",
+        class: "nowrap wide",
+        cell: (one) => [typeName(one), one.type && muted(` (${count(one.elements)})`)],
+        sort: typeName,
+      },
     ],
   });
 
@@ -166,6 +190,7 @@ export function cachePage(scope, given) {
   /** @type {Resource<Api.Topic>} */
   const topic = scope.poll(15_000, (signal) => get(pathOf("topics", name), signal));
   const totals = scope.poll(5000, (signal) => describeCache(name, signal));
+  const errors = redisErrors(scope, name);
   /** @type {ReturnType<typeof keyBrowser> | undefined} */
   let browser;
   /** @param {string} wanted */
@@ -198,5 +223,6 @@ export function cachePage(scope, given) {
       totals.data && may.topic("publish", name) && button("Put key", () => putEntry(name, onPut), { class: "primary" }),
     ),
     loaded(totals, content),
+    errors(),
   ];
 }

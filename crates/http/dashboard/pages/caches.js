@@ -6,6 +6,7 @@ import { bytes, count, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { Table } from "../ui/table.js";
 import { button, lazyCell, loaded, nameLink, pageHeader } from "../ui/widgets.js";
+import { redisErrors } from "./redis-errors.js";
 import { createTopic, listingNote } from "./topics.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
@@ -20,6 +21,7 @@ export const describeCache = (name, signal) => get(cachePath(name), signal);
 export function cachesPage(scope) {
   /** @type {Resource<Api.TopicSummary[]>} */
   const topics = scope.list(15_000, "topics");
+  const errors = redisErrors(scope);
   const details = scope.rows(5000, describeCache);
   /** @type {Table<Api.TopicSummary>} */
   const table = new Table({
@@ -52,5 +54,6 @@ export function cachesPage(scope) {
         ),
       ),
     ),
+    errors(),
   ];
 }

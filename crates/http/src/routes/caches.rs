@@ -6,9 +6,9 @@ use axum::Json;
 use bytes::Bytes;
 use futures_util::future::select_all;
 use lockgate_catalog::access::quota::Quota;
-use lockgate_client::{Cache, CacheEntry, Condition, KeyCursor, PutOptions};
+use lockgate_client::{Cache, CacheEntry, CacheValue, Condition, ElementCursor, KeyCursor, PutOptions};
 use lockgate_wire::name::shown;
-use lockgate_wire::proto::{CacheEventKind, WatchCacheOk};
+use lockgate_wire::proto::{CacheEventKind, ValueType, WatchCacheOk};
 use lockgate_wire::{Error, ErrorKind};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -35,6 +35,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(list_cache_keys))
         .routes(routes!(get_cache_entry, put_cache_entry, delete_cache_entry))
         .routes(routes!(get_cache_entries))
+        .routes(routes!(list_cache_elements))
         .routes(routes!(increment_cache_entry))
         .routes(routes!(touch_cache_entry))
         .routes(routes!(follow_cache_changes))
@@ -45,6 +46,17 @@ parameters! { Deletion in Query { key: Option<String>, key_base64: Option<String
 parameters! {
     Listing in Query {
         prefix: Option<String>,
+        /// The `next` of the previous page.
+        cursor: Option<String>,
+        /// Approximate. Default: 100.
+        #[param(minimum = 1, maximum = 1000)]
+        limit: Option<u32>,
+    }
+}
+parameters! {
+    ElementListing in Query {
+        key: Option<String>,
+        key_base64: Option<String>,
         /// The `next` of the previous page.
         cursor: Option<String>,
         /// Approximate. Default: 100.
@@ -112,7 +124,7 @@ response! {
         key: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         key_base64: Option<String>,
-        /// Null in a listing, or if it is in `value_base64`.
+        /// Null in a listing, for a collection, or if it is in `value_base64`.
         value: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         value_base64: Option<String>,
@@ -120,6 +132,39 @@ response! {
         version: u64,
         /// Null if the key does not expire.
         ttl_ms: Option<u64>,
+        /// Only for a collection: `hash`, `set`, `zset` or `list`.
+        #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+        value_type: Option<&'static str>,
+        /// The length of a collection.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        elements: Option<u64>,
+    }
+}
+response! {
+    CacheElement {
+        /// A hash's field, a set's member or a list's element. Null if it is in `element_base64`.
+        element: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        element_base64: Option<String>,
+        /// Only in a hash.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value_base64: Option<String>,
+        /// Only in a sorted set: a decimal number, `inf` or `-inf`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        score: Option<String>,
+    }
+}
+response! {
+    CacheElements {
+        /// `hash`, `set`, `zset` or `list`.
+        #[serde(rename = "type")]
+        value_type: &'static str,
+        /// The length of the whole collection.
+        elements: u64,
+        items: Vec<CacheElement>,
+        next: Option<String>,
     }
 }
 response! { CacheKeys { items: Vec<CacheItem>, next: Option<String>, } }
@@ -139,6 +184,9 @@ response! {
         #[serde(skip_serializing_if = "Option::is_none")]
         value_base64: Option<String>,
         version: u64,
+        /// Only for a collection: `hash`, `set`, `zset` or `list`.
+        #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+        value_type: Option<&'static str>,
     }
 }
 response! { CacheChanges { items: Vec<CacheChange>, next: String, } }
@@ -159,15 +207,36 @@ impl CacheItem {
     fn new(key: &[u8], CacheEntry { value, version, ttl, .. }: CacheEntry) -> Self {
         let (value_bytes, ttl_ms) = (value.len(), ttl.map(|ttl| ttl.as_millis() as u64));
         let ((key, key_base64), (value, value_base64)) = (encode(Some(key)), encode(Some(&value)));
-        Self { key, key_base64, value, value_base64, value_bytes, version, ttl_ms }
+        Self { key, key_base64, value, value_base64, value_bytes, version, ttl_ms, value_type: None, elements: None }
+    }
+
+    fn of_any_type(key: &[u8], found: CacheValue) -> Self {
+        let value_type = collection_type(found.value_type);
+        let (key, key_base64) = encode(Some(key));
+        let (value, value_base64) = encode(value_type.is_none().then_some(&found.value[..]));
+        Self {
+            key,
+            key_base64,
+            value,
+            value_base64,
+            value_bytes: found.value_bytes as usize,
+            version: found.version,
+            ttl_ms: found.ttl.map(|ttl| ttl.as_millis() as u64),
+            value_type,
+            elements: value_type.map(|_| found.elements),
+        }
     }
 }
 
 impl CacheChange {
     fn new(kind: CacheChangeKind, (partition, version): (u32, u64), key: Option<&[u8]>, value: Option<&[u8]>) -> Self {
         let ((key, key_base64), (value, value_base64)) = (encode(key), encode(value));
-        Self { kind, partition, key, key_base64, value, value_base64, version }
+        Self { kind, partition, key, key_base64, value, value_base64, version, value_type: None }
     }
+}
+
+fn collection_type(value_type: ValueType) -> Option<&'static str> {
+    (value_type != ValueType::String).then_some(value_type.name())
 }
 
 fn required(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes> {
@@ -216,6 +285,7 @@ async fn list_cache_keys(
     let page = session.cache(&path.name()).await?.keys(listing.prefix.unwrap_or_default(), from, limit).await?;
     let items = page.keys.into_iter().map(|one| {
         let ((key, key_base64), value_bytes) = (encode(Some(&one.key)), one.value_bytes as usize);
+        let value_type = collection_type(one.value_type());
         CacheItem {
             key,
             key_base64,
@@ -224,6 +294,8 @@ async fn list_cache_keys(
             value_bytes,
             version: one.version,
             ttl_ms: one.ttl_ms,
+            value_type,
+            elements: value_type.map(|_| one.elements),
         }
     });
     Ok(Json(CacheKeys { items: items.collect(), next: page.next.map(|next| next.0.to_string()) }))
@@ -289,15 +361,44 @@ async fn get_cache_entries(
     check_rate(&session, &path.name(), Quota::ReadRate).await?;
     let (cache, mut items, mut bytes) = (session.cache(&path.name()).await?, Vec::new(), 0);
     for keys in keys.chunks(KEYS_AT_ONCE) {
-        let entries = cache.get_many(keys.to_vec()).await?;
+        let entries = cache.inspect(keys.to_vec()).await?;
         bytes += entries.iter().flatten().map(|entry| entry.value.len()).sum::<usize>();
         if bytes > MAX_VALUES_BYTES {
             let message = format!("the values exceed {MAX_VALUES_BYTES} bytes; request fewer keys");
             return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(MAX_VALUES_BYTES as u64).into());
         }
-        items.extend(keys.iter().zip(entries).map(|(key, entry)| entry.map(|entry| CacheItem::new(key, entry))));
+        items
+            .extend(keys.iter().zip(entries).map(|(key, entry)| entry.map(|entry| CacheItem::of_any_type(key, entry))));
     }
     Ok(Json(CacheItems { items }))
+}
+
+/// List the entries of a hash, set, sorted set or list
+#[utoipa::path(get, path = in_topic!("/cache/elements"), params(TopicPath, ElementListing),
+    responses((status = 200, description = "In order for a list or a sorted set.", body = CacheElements)))]
+async fn list_cache_elements(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Query(query): Query<ElementListing>,
+) -> Result<Json<CacheElements>> {
+    let key = required("key", query.key, query.key_base64)?;
+    let limit = bounded("limit", query.limit.unwrap_or(100), 1..=PAGE)?;
+    let from = ElementCursor(query.cursor.map_or(Ok(0), |text| text.parse().map_err(|_| invalid_position(&text)))?);
+    check_rate(&session, &path.name(), Quota::ReadRate).await?;
+    let cache = session.cache(&path.name()).await?;
+    let found = cache.inspect([key.clone()]).await?.pop().flatten().ok_or_else(|| not_found(&key))?;
+    let Some(value_type) = collection_type(found.value_type) else {
+        let key = shown(&String::from_utf8_lossy(&key));
+        return Err(ApiError::invalid(format!("key `{key}` holds a string; read it from cache/entry")));
+    };
+    let page = cache.elements(key, found.value_type, from, limit).await?;
+    let items = page.elements.into_iter().map(|one| {
+        let (element, element_base64) = encode(Some(&one.element[..]));
+        let (value, value_base64) = encode(one.value.as_deref());
+        CacheElement { element, element_base64, value, value_base64, score: one.score.map(|score| score.to_string()) }
+    });
+    let next = page.next.map(|next| next.0.to_string());
+    Ok(Json(CacheElements { value_type, elements: found.elements, items: items.collect(), next }))
 }
 
 /// Add to an integer
@@ -388,7 +489,8 @@ impl Follower {
                 CacheEventKind::Touch => CacheChangeKind::Touch,
             };
             let value = (kind == CacheChangeKind::Put).then_some(&event.value[..]);
-            self.items.push(CacheChange::new(kind, (partition, event.version), Some(&event.key), value));
+            let change = CacheChange::new(kind, (partition, event.version), Some(&event.key), value);
+            self.items.push(CacheChange { value_type: collection_type(event.value_type()), ..change });
             self.bytes += event.key.len() + event.value.len() + size_of::<CacheChange>();
         }
     }

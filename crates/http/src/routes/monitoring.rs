@@ -22,6 +22,7 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) fn routes() -> Routes {
     Routes::new()
         .routes(routes!(get_traffic))
+        .routes(routes!(list_redis_errors))
         .routes(routes!(list_connections))
         .routes(routes!(close_connection))
         .routes(routes!(get_health))
@@ -80,6 +81,38 @@ response! { Traffic { items: Vec<NodeTraffic>, unavailable_nodes: Vec<u32>, } }
 async fn get_traffic(session: Session) -> Result<Json<Traffic>> {
     let (reports, unavailable_nodes) = inspect(&session, &session.admin().nodes().await?.nodes, 0).await;
     Ok(Json(Traffic { items: crate::json::all(reports), unavailable_nodes }))
+}
+
+response! {
+    /// A node's error replies to one Redis command with one code, since it started.
+    RedisError {
+        node: u32,
+        /// The cache's full name; null for clients that had not logged in.
+        cache: Option<String>,
+        command: String,
+        code: String,
+        count: u64,
+        last_time_ms: i64,
+        last_client: String,
+        last_message: String,
+    }
+}
+response! { RedisErrors { items: Vec<RedisError>, unavailable_nodes: Vec<u32>, } }
+
+/// List the Redis commands that failed
+#[utoipa::path(get, path = "/v1/redis/errors",
+    responses((status = 200, description = "The most recent first; up to 200 per node.", body = RedisErrors)))]
+async fn list_redis_errors(session: Session) -> Result<Json<RedisErrors>> {
+    let (reports, unavailable_nodes) = inspect(&session, &session.admin().nodes().await?.nodes, 0).await;
+    let mut items = Vec::new();
+    for proto::InspectNodeOk { node_id: node, redis_errors, .. } in reports {
+        for proto::RedisError { cache, command, code, count, last_time_ms, last_client, last_message } in redis_errors {
+            let cache = text(cache);
+            items.push(RedisError { node, cache, command, code, count, last_time_ms, last_client, last_message });
+        }
+    }
+    items.sort_by_key(|error| std::cmp::Reverse(error.last_time_ms));
+    Ok(Json(RedisErrors { items, unavailable_nodes }))
 }
 
 parameters! {

@@ -86,7 +86,10 @@ pub(crate) async fn publish(runner: &mut Runner<'_>, messages: &[ChannelMessage]
         io.reply(|replies| replies.integer(receivers.into()));
     };
     if let Err(failure) = broadcast(runner, messages, reply).await.map_err(Failure::from) {
-        (0..unsent).for_each(|_| io.reply(|replies| replies.error(&failure)));
+        for message in &messages[messages.len() - unsent..] {
+            let command = if message.is_sharded { "spublish" } else { "publish" };
+            io.with(|io| io.fail(command.as_bytes(), &failure));
+        }
     }
 }
 

@@ -251,11 +251,9 @@ impl Runner<'_> {
         let mut rest = &pieces[..];
         for ((statement, (merge, count)), slot) in statements.iter().zip(plan.merges).zip(slots) {
             self.forget_if_invalid(statement, &rest[0]);
-            *slot = Step::Done(if count == 1 {
-                rest[0].clone()
-            } else {
-                encoded(|reply| merge.write(&rest[..count], reply))
-            });
+            let reply = if count == 1 { rest[0].clone() } else { encoded(|reply| merge.write(&rest[..count], reply)) };
+            self.io.with(|io| io.count_error(&statement.words[0], &reply));
+            *slot = Step::Done(reply);
             rest = &rest[count..];
         }
         Ok(Some(executed))
@@ -280,13 +278,17 @@ impl Runner<'_> {
     /// every command has its reply.
     pub(crate) async fn run_each(&mut self, commands: Vec<Vec<Bytes>>) -> bool {
         self.fetch_scripts(digests(&commands)).await;
-        let mut queue: VecDeque<_> = commands.into_iter().map(|words| self.single(words)).collect();
+        let single = |words: Vec<Bytes>| {
+            let name = words[0].clone();
+            self.single(words).map_err(|failure| (name, failure))
+        };
+        let mut queue: VecDeque<_> = commands.into_iter().map(single).collect();
         while let Some(first) = queue.front() {
             self.io.until(|io| io.may_reply().then_some(())).await;
             let &Single { partition, statement: Statement { needs, .. }, .. } = match first {
                 Ok(first) => first,
-                Err(failure) => {
-                    self.io.reply(|replies| replies.error(failure));
+                Err((name, failure)) => {
+                    self.io.with(|io| io.fail(name, failure));
                     queue.pop_front();
                     continue;
                 }
@@ -314,9 +316,9 @@ impl Runner<'_> {
                         if plan::flushes_scripts(&one.statement.words) {
                             self.target.scripts.flush(self.target.topic.id);
                         }
-                        self.io.reply(|replies| replies.bytes.extend_from_slice(&reply[0]));
+                        self.io.with(|io| io.relay(&one.statement.words[0], &reply[0]));
                     }
-                    Err(error) => self.io.reply(|replies| replies.error(&error.into())),
+                    Err(error) => self.io.with(|io| io.fail(&one.statement.words[0], &error.into())),
                 }
             }
         }
@@ -336,7 +338,7 @@ impl Runner<'_> {
         }
         let results = self.send(partition, statement.needs, vec![block], Vec::new()).await;
         match results.and_then(|mut results| replies_of(results.swap_remove(0), 1)) {
-            Ok(reply) => self.io.reply(|replies| replies.bytes.extend_from_slice(&reply[0])),
+            Ok(reply) => self.io.with(|io| io.relay(&words[0], &reply[0])),
             Err(error) if matches!(error.kind, ErrorKind::NotSupported | ErrorKind::RequestTooLarge) => {
                 return Ok(false);
             }

@@ -43,10 +43,11 @@ impl Candidate {
         let Candidate { local, peer, listener, .. } = self;
         if protocol == Protocol::Resp {
             let (topic, writer_id) = (listener.resp_topic.clone(), u64::from_le_bytes(random().ok()?));
-            return Some(Box::new(lockgate_resp::Connection::new(
-                lockgate_resp::Environment { topic, writer_id, scripts: SCRIPTS.clone() },
-                now,
-            )));
+            let environment = lockgate_resp::Environment { topic, writer_id, scripts: SCRIPTS.clone() };
+            let connection = lockgate_resp::Connection::new(environment, now)
+                .with_addresses(peer.to_string(), local.map(|local| local.to_string()).unwrap_or_default())
+                .with_errors(status.redis_errors.clone(), |line| tracing::warn!("{line}"));
+            return Some(Box::new(connection));
         }
         if protocol == Protocol::Amqp {
             return Some(Box::new(lockgate_amqp::Connection::new(random().ok()?, now)));

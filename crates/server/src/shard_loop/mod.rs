@@ -420,7 +420,10 @@ impl<D: Driver> ShardLoop<D> {
                     let now = if self.has_peers { self.clock.now() } else { now };
                     self.local.handle(now, connection, event, &mut self.shard, &mut self.out);
                 }
-                Message::Sample(time, resources) => self.handle(now, Input::Sample { time, resources }),
+                Message::Sample(time, resources) => {
+                    self.shard.sample_redis_errors(|| self.status.redis_errors.recent());
+                    self.handle(now, Input::Sample { time, resources });
+                }
                 Message::Rejected(why) => self.handle(now, Input::ConnectionRejected { why }),
                 Message::DialFailed { link, why } => self.handle(now, Input::DialFailed { link, why }),
                 Message::Mesh { from, frame } => self.handle(now, Input::Mesh { from, frame }),

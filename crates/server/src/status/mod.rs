@@ -13,6 +13,7 @@ use lockgate_engine::MemoryCharge;
 use lockgate_engine::catalog_limits::MAX_NODE_ID;
 use lockgate_engine::{LATENCY_BOUNDS_US, Latencies, NodeConfig, ShardMetrics, Standing, latency_bucket};
 use lockgate_http::History;
+use lockgate_resp::ErrorStats;
 use lockgate_wire::{ConnectionId, NodeId, ShardId};
 use tokio::sync::watch;
 
@@ -73,6 +74,7 @@ pub(crate) struct NodeStatus {
     pub(crate) quic_connections: AtomicUsize,
     /// Counts the QUIC connections that failed their handshake.
     pub(crate) quic_transports: Mutex<Transports>,
+    pub(crate) redis_errors: Arc<ErrorStats>,
     pub(crate) certificates: Certificates,
     /// The nodes in the newest view, or the founders if those are more; 0: the node is standalone.
     pub(crate) cluster_size: AtomicUsize,
@@ -150,6 +152,7 @@ impl NodeStatus {
             exports_failed: AtomicU64::new(0),
             quic_connections: AtomicUsize::new(0),
             quic_transports: Mutex::default(),
+            redis_errors: Arc::default(),
             certificates: Certificates::default(),
             cluster_size: AtomicUsize::new(0),
             peers: Mutex::default(),

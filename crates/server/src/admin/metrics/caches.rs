@@ -1,7 +1,7 @@
 //! The metrics of caches.
 
 use super::table::{counter, gauge, topic};
-use super::{Metric, MetricKind, Source};
+use super::{Metric, MetricKind, Reading, Source};
 
 pub(super) const CACHE_METRICS: &[Metric] = &[
     gauge("lockgate_cache_keys", "Keys in the cache partitions led here.", |p| p.engine.cache.keys),
@@ -34,6 +34,16 @@ pub(super) const CACHE_METRICS: &[Metric] = &[
         label: Some("reason"),
         help: "Keys that the broker removed from caches.",
         source: Source::Labelled(&[("expired", |p| p.engine.cache.expired), ("evicted", |p| p.engine.cache.evicted)]),
+    },
+    Metric {
+        name: "lockgate_redis_errors_total",
+        kind: MetricKind::Counter,
+        label: Some("command,code"),
+        help: "Error replies to Redis commands, including those within a transaction.",
+        source: Source::Breakdown(|s| {
+            let totals = s.status.redis_errors.totals().into_iter();
+            totals.map(|(command, code, count)| (format!("{command},{code}"), Reading::Number(count))).collect()
+        }),
     },
     topic("lockgate_topic_cache_keys", "Keys in the partitions led here. Needs metrics.per_topic.", |t| t.cache_keys),
 ];

@@ -1,0 +1,188 @@
+//! A pipelined RESP 2 connection to the Redis server that is imported.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lockgate_client::{TlsConfig, connect_tls};
+use lockgate_wire::cache::MAX_ITEM_BYTES;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::url::RedisUrl;
+use crate::failure::Failure;
+
+const BUFFER_BYTES: usize = 64 << 10;
+const MAX_LINE_BYTES: u64 = 16 << 10;
+/// A scan's reply is the deepest.
+const MAX_DEPTH: u8 = 2;
+/// The memory for the replies of one pipeline. Further strings are dropped.
+const MAX_HELD_BYTES: usize = 512 << 20;
+const MAX_ARRAY_LENGTH: i64 = 4 << 20;
+
+pub(super) type Command = Vec<Bytes>;
+
+pub(super) enum Reply {
+    Null,
+    Integer(i64),
+    Text(Bytes),
+    /// A string that was dropped because of its size.
+    Oversized,
+    Array(Vec<Reply>),
+    Error(String),
+}
+
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+
+pub(super) struct Source {
+    stream: BufReader<Box<dyn Stream>>,
+    /// For messages; it has no credentials.
+    name: String,
+    /// The longest time without progress.
+    limit: Duration,
+    held_bytes: usize,
+}
+
+async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, step).await.unwrap_or_else(|_| {
+        let advice = "check that it is running and whether it needs rediss://, or raise --timeout";
+        Err(io::Error::other(format!("no response for {limit:?}; {advice}")))
+    })
+}
+
+fn malformed() -> io::Error {
+    io::Error::other("its reply is not in the Redis protocol; check the port, and whether it needs rediss://")
+}
+
+fn closed() -> io::Error {
+    io::Error::other("it closed the connection; check its log, and whether it needs rediss://")
+}
+
+impl Source {
+    pub(super) async fn connect(url: &RedisUrl, ca_file: Option<PathBuf>, limit: Duration) -> Result<Self, Failure> {
+        let (name, host) = (format!("Redis at {}", url.address), url.address.host.as_str());
+        let socket = within(limit, TcpStream::connect((host, url.address.port))).await;
+        let socket = socket.and_then(|socket| socket.set_nodelay(true).map(|()| socket));
+        let socket = socket.map_err(Failure::io(format!("cannot connect to {name}")))?;
+        let stream: Box<dyn Stream> = if url.uses_tls {
+            let config = TlsConfig { ca_file, ..TlsConfig::default() };
+            let what = format!("the TLS handshake with {name} failed (a private CA needs --from-ca)");
+            Box::new(within(limit, connect_tls(&config, host, socket)).await.map_err(Failure::io(what))?)
+        } else {
+            Box::new(socket)
+        };
+        let mut source = Self { stream: BufReader::with_capacity(BUFFER_BYTES, stream), name, limit, held_bytes: 0 };
+        if let Some(password) = &url.password {
+            let login = url.user.iter().chain([password]).map(|word| Bytes::copy_from_slice(word));
+            // The error is not shown, since it may quote the password.
+            if let Reply::Error(_) = source.call([Bytes::from("AUTH")].into_iter().chain(login).collect()).await? {
+                return Err(source.failure("it rejected the login; check the user and the password, if it has any"));
+            }
+        }
+        Ok(source)
+    }
+
+    pub(super) fn failure(&self, why: &str) -> Failure {
+        Failure::Io { what: format!("cannot import from {}", self.name), error: io::Error::other(why.to_owned()) }
+    }
+
+    /// The failure for a reply that the import cannot continue with.
+    pub(super) fn unexpected(&self, reply: &Reply) -> Failure {
+        let Reply::Error(text) = reply else { return self.failure("its reply has an unexpected form") };
+        match text.split(' ').next() {
+            Some("NOAUTH") => self.failure("it requires a password; put it in the URL or in REDISCLI_AUTH"),
+            Some("MOVED" | "ASK" | "CLUSTERDOWN") => self.cluster_failure(),
+            _ => self.failure(&format!("it replied: {text}")),
+        }
+    }
+
+    pub(super) fn cluster_failure(&self) -> Failure {
+        self.failure("it is part of a Redis Cluster, which is not supported; copy the keys to a standalone Redis first")
+    }
+
+    pub(super) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
+        Ok(self.pipeline(&[command]).await?.swap_remove(0))
+    }
+
+    /// Returns one reply per command.
+    pub(super) async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Failure> {
+        let replies = self.exchange(commands).await;
+        replies.map_err(|error| self.failure(&error.to_string()))
+    }
+
+    async fn exchange(&mut self, commands: &[Command]) -> io::Result<Vec<Reply>> {
+        let mut request = Vec::new();
+        for command in commands {
+            request.extend_from_slice(format!("*{}\r\n", command.len()).as_bytes());
+            for word in command {
+                request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+                request.extend_from_slice(word);
+                request.extend_from_slice(b"\r\n");
+            }
+        }
+        within(self.limit, self.stream.write_all(&request)).await?;
+        within(self.limit, self.stream.flush()).await?;
+        self.held_bytes = 0;
+        let mut replies = Vec::with_capacity(commands.len());
+        for _ in commands {
+            replies.push(self.read(0).await?);
+        }
+        Ok(replies)
+    }
+
+    async fn read(&mut self, depth: u8) -> io::Result<Reply> {
+        let mut line = Vec::new();
+        within(self.limit, (&mut self.stream).take(MAX_LINE_BYTES).read_until(b'\n', &mut line)).await?;
+        let [kind, text @ .., b'\r', b'\n'] = &line[..] else {
+            return Err(if line.is_empty() { closed() } else { malformed() });
+        };
+        let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok());
+        Ok(match (*kind, number) {
+            (b'+', _) => Reply::Text(Bytes::copy_from_slice(text)),
+            (b'-', _) => Reply::Error(String::from_utf8_lossy(text).into_owned()),
+            (b':', Some(number)) => Reply::Integer(number),
+            (b'$' | b'*', Some(-1)) => Reply::Null,
+            (b'$', Some(length @ 0..)) => self.read_string(length as usize).await?,
+            (b'*', Some(length @ 0..=MAX_ARRAY_LENGTH)) if depth < MAX_DEPTH => {
+                let mut items = Vec::new();
+                for _ in 0..length {
+                    items.push(Box::pin(self.read(depth + 1)).await?);
+                }
+                Reply::Array(items)
+            }
+            _ => return Err(malformed()),
+        })
+    }
+
+    async fn read_string(&mut self, length: usize) -> io::Result<Reply> {
+        let is_kept = length <= MAX_ITEM_BYTES && self.held_bytes + length <= MAX_HELD_BYTES;
+        let (mut text, mut left) = (Vec::with_capacity(if is_kept { length + 2 } else { 0 }), length + 2);
+        while left > 0 {
+            let available = within(self.limit, self.stream.fill_buf()).await?;
+            let count = available.len().min(left);
+            if count == 0 {
+                return Err(closed());
+            }
+            if is_kept {
+                text.extend_from_slice(&available[..count]);
+            }
+            self.stream.consume(count);
+            left -= count;
+        }
+        text.truncate(length);
+        self.held_bytes += text.len();
+        Ok(if is_kept { Reply::Text(text.into()) } else { Reply::Oversized })
+    }
+}
+
+/// Splits the reply of a scan into the next cursor, which is `None` at the end, and the items.
+pub(super) fn scanned(reply: Reply) -> Result<(Option<Bytes>, Vec<Reply>), Reply> {
+    let Reply::Array(parts) = reply else { return Err(reply) };
+    match <[Reply; 2]>::try_from(parts) {
+        Ok([Reply::Text(cursor), Reply::Array(items)]) => Ok(((&cursor[..] != b"0").then_some(cursor), items)),
+        _ => Err(Reply::Null),
+    }
+}
