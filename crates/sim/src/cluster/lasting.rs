@@ -2,7 +2,10 @@
 //!
 //! The fault leaves a sound majority of every partition with three replicas, and a gateway that reaches it. Library
 //! clients that know only the public addresses must then publish, read and finish jobs within a bound, and keep their
-//! leases. The nodes' readiness, health and leaders must match the facts.
+//! leases. The nodes' readiness, health and leaders must match the facts. Seeds with the AMQP workload also have an
+//! AMQP client, which must keep publishing and consuming.
+
+use std::rc::Rc;
 
 use lockgate_wire::{NodeId, PartitionId};
 
@@ -10,8 +13,9 @@ use super::elastic::Duty;
 use super::machine::Machine;
 use super::views::CATALOG_GROUP;
 use super::{Cluster, worker_outage};
-use crate::invariants::Verdict;
-use crate::oracle::JOB_PARTITIONS;
+use crate::history::ClientNo;
+use crate::invariants::{Verdict, amqp_clients_progress};
+use crate::oracle::{AmqpProgress, JOB_PARTITIONS, amqp_probe, has_amqp};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 
@@ -80,11 +84,19 @@ pub(super) struct Lasting {
     signals: Verdict,
     /// The end of the worker outage that follows the fault.
     outage_until: Option<Time>,
+    amqp: Option<Rc<AmqpProgress>>,
 }
 
 impl Lasting {
-    pub(super) fn new(rng: Rng) -> Self {
-        Self { rng, fault: None, signals: Err("they were not checked".into()), outage_until: None }
+    /// Adds the AMQP client, if the seed has one. With fewer than three controllers, one fault may stop routing.
+    pub(super) fn start(cluster: &mut Cluster, rng: Rng) -> Self {
+        let mut amqp = None;
+        if has_amqp(cluster.seed) && cluster.catalog.voters().count() >= 3 {
+            let (actor, progress) = amqp_probe(cluster.clients.len() as ClientNo);
+            cluster.add_client(actor);
+            amqp = Some(progress);
+        }
+        Self { rng, fault: None, signals: Err("they were not checked".into()), outage_until: None, amqp }
     }
 
     /// Returns whether the stage is complete.
@@ -97,6 +109,7 @@ impl Lasting {
             jobs.lost_lease = None;
             let partitions = JOB_PARTITIONS as usize;
             if (jobs.published_at.len(), jobs.finished_at.len()) != (WORKERS * partitions, partitions)
+                || self.amqp.as_ref().is_some_and(|progress| progress.at().is_none())
                 || cluster.check_replicas().is_err()
             {
                 return false;
@@ -118,6 +131,10 @@ impl Lasting {
             publishes.chain(finished.map(|(partition, _)| format!("no job of partition {partition} finishes"))).next();
         for (invariant, text) in [(PROGRESS, stalled), (LEASES, jobs.lost_lease.take())] {
             cluster.enforce(invariant, text.map(describe).map_or(Ok(()), Err));
+        }
+        if let Some(at) = self.amqp.as_ref().and_then(|progress| progress.at()) {
+            let verdict = amqp_clients_progress::check(at, fault.since, now);
+            cluster.enforce(amqp_clients_progress::NAME, verdict.map_err(describe));
         }
         if now >= fault.since + SIGNALS_FROM && now < fault.since + DURATION && self.signals.is_err() {
             self.signals = cluster
@@ -161,6 +178,9 @@ impl Lasting {
         let ((name, node, kind), until) = (self.draw(cluster), cluster.now + DURATION);
         cluster.faults.count("lasting faults");
         cluster.faults.count(name);
+        if self.amqp.is_some() {
+            cluster.faults.count("AMQP probes");
+        }
         cluster.trace_node(node, "LASTING", &format!(": {kind:?}"));
         match kind {
             Kind::Cut { to, is_one_way } => {

@@ -17,6 +17,7 @@ mod network;
 mod outputs;
 mod paths;
 mod plan;
+mod protocols;
 mod rounds;
 mod site;
 mod spikes;
@@ -36,7 +37,7 @@ use std::sync::Arc;
 use lockgate_engine::{ClusterView, Input};
 use lockgate_wire::PartitionId;
 
-use crate::history::{ClientNo, Event, KafkaTransactionEvent, Observation, WORLD};
+use crate::history::{ClientNo, Event, Observation, WORLD};
 use crate::invariants::committed_logs_agree::Committed;
 use crate::invariants::deletions_follow_confirmed_settings::Confirmations;
 use crate::invariants::fenced_replicas_stay_out::Fences;
@@ -373,14 +374,8 @@ impl Cluster {
             let (origin, text) = (Origin::Client(event.client), display::Event(&event.observation));
             self.trace.step(event.at, origin, "", &[u64::from(event.client)], format_args!("{text}"));
             self.checker.observe(&event);
-            match &event.observation {
-                Observation::KafkaTransaction(KafkaTransactionEvent::Committed(_)) => {
-                    self.faults.count("transaction commits")
-                }
-                Observation::KafkaTransaction(KafkaTransactionEvent::Scanned(_)) => {
-                    self.faults.count("transaction scans")
-                }
-                _ => {}
+            if let Some(name) = protocols::counted_as(&event.observation) {
+                self.faults.count(name);
             }
             self.history.push(event);
         }

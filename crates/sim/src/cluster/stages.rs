@@ -15,10 +15,12 @@ use super::lasting::{Lasting, WORKERS};
 use super::machine::Machine;
 use super::outputs::viewed;
 use super::plan::Plan;
-use super::{Cluster, SimEvent};
+use super::{Cluster, SimEvent, protocols};
 use crate::disk::SimDisk;
 use crate::history::{ClientNo, Observation, StoredBatch};
-use crate::invariants::{Verdict, all_replicas_recover, backups_resume, bounds_hold, the_cluster_converges};
+use crate::invariants::{
+    Verdict, all_replicas_recover, backups_resume, bounds_hold, no_temporary_queue_is_left, the_cluster_converges,
+};
 use crate::oracle::{
     CACHE_WORKLOAD, GROUPS_WORKLOAD, KAFKA_WORKLOAD, REDIS_WORKLOAD, TABLE_WORKLOAD, TRANSACTIONS_WORKLOAD, audit_of,
     cache_oracles, canary, changed_in, cluster_oracles, group_oracles, kafka_oracles, library_worker, quota_lifter,
@@ -189,6 +191,9 @@ impl Cluster {
         if !had_repair_time || !self.operator_requests.is_empty() || self.check_replicas().is_err() {
             return false;
         }
+        if protocols::check_temporary_queues(self).is_err() {
+            return false;
+        }
         let since = self.views.settled.get_or_insert_with(|| (self.catalog.clone(), self.now)).1;
         let quiet = if self.is_uneven() { BALANCE_QUIET } else { CATCH_UP };
         self.now >= since + quiet && self.find_leftover().is_none()
@@ -243,6 +248,7 @@ impl Cluster {
                 }
                 self.start_store_workload();
                 self.add_transaction_oracles();
+                protocols::add_oracles(self);
                 self.workload_clients = first as usize..self.clients.len();
                 for client in self.workload_clients.clone() {
                     // A client that the reduction omits entirely never connects.
@@ -286,6 +292,7 @@ impl Cluster {
             }
             Stage::Idle => {
                 (0..self.clients.len()).for_each(|client| self.retire(client));
+                protocols::expire_subscribers(self);
                 if self.plan.rolling.is_some() && !self.should_inject(Source::Rolling) {
                     self.plan.rolling = None;
                 }
@@ -303,7 +310,7 @@ impl Cluster {
                 let mut rng = self.plan.lasting.take().expect("the plan has selected this stage");
                 self.add_user(self.plan.layout.public_addresses(), rng.fork());
                 self.add_workers(&mut rng);
-                self.lasting = Some(Lasting::new(rng));
+                self.lasting = Some(Lasting::start(self, rng));
             }
             Stage::Stopping => {
                 self.views.last_settled = self.catalog.clone();
@@ -419,6 +426,11 @@ impl Cluster {
 
     /// The invariant that keeps the stage from ending, with a description.
     fn find_obstacle(&mut self) -> (&'static str, String) {
+        if self.stage == Stage::Idle
+            && let Err(text) = protocols::check_temporary_queues(self)
+        {
+            return (no_temporary_queue_is_left::NAME, text);
+        }
         if self.stage == Stage::Idle
             && let Some(text) = self.find_leftover()
         {

@@ -74,6 +74,8 @@ impl Losses {
             | Observation::Kafka(..)
             | Observation::KafkaTransaction(_)
             | Observation::Counter(..)
+            | Observation::Redis(_)
+            | Observation::Amqp(_)
             | Observation::Table(_) => false,
             _ => true,
         };

@@ -2,6 +2,7 @@
 //!
 //! A request without a response has an *unknown* outcome: it counts as neither failed nor applied.
 
+mod amqp;
 mod backups;
 mod cache;
 mod facts;
@@ -9,6 +10,7 @@ mod frontends;
 mod groups;
 mod kafka_transactions;
 mod losses;
+mod redis;
 mod table;
 
 use lockgate_wire::error::ErrorKind;
@@ -16,6 +18,7 @@ use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, 
 
 use crate::time::Time;
 
+pub use amqp::{AmqpEvent, AmqpQueue};
 pub use backups::{BackupEvent, BackupLog};
 pub use cache::{CacheCall, CacheEvent, TransferEvent};
 pub use facts::{Facts, TopicFacts};
@@ -25,6 +28,7 @@ pub use groups::{
 };
 pub use kafka_transactions::{KafkaTransaction, KafkaTransactionEvent, TransactionalRecord};
 pub use losses::Losses;
+pub use redis::{ChannelEvent, Collection, ListEvent, RedisEvent};
 pub use table::{TableEvent, TableWrite};
 
 /// An oracle client of the run.
@@ -301,6 +305,10 @@ pub enum Observation {
     KafkaTransaction(KafkaTransactionEvent),
     /// An event of a Redis client, on the counter with this number.
     Counter(u64, CounterEvent),
+    /// An event of the Redis clients that use collections and Pub/Sub.
+    Redis(RedisEvent),
+    /// An event of the AMQP workload.
+    Amqp(AmqpEvent),
     /// An event of the queue and its work groups.
     Work(WorkEvent),
     /// An event of the consumer group.

@@ -3,6 +3,11 @@
 mod aborted_records_stay_hidden;
 mod acknowledged_is_read_once_at_its_offset;
 pub mod all_replicas_recover;
+mod amqp_bindings_take_effect;
+pub mod amqp_clients_progress;
+mod amqp_confirms_are_delivered;
+mod amqp_consumers_are_never_cancelled;
+mod amqp_messages_are_stored_once;
 mod append_times_never_fall;
 mod attempts_never_fall;
 pub mod backups_resume;
@@ -32,10 +37,12 @@ mod kafka_records_are_stored_once_in_order;
 mod keys_keep_their_order;
 pub mod leader_leases_never_overlap;
 pub mod lease_loss_is_signalled_in_time;
+mod list_elements_are_popped_once;
 #[cfg(test)]
 mod loss_tests;
 mod no_duplicate_batches;
 mod no_message_is_lost;
+pub mod no_temporary_queue_is_left;
 mod one_leader_per_term;
 mod one_lease_per_message;
 mod one_owner_per_partition;
@@ -51,6 +58,7 @@ pub mod points_hold_the_committed_log;
 pub mod points_refer_to_stored_objects;
 mod purges_respect_their_offset;
 mod readers_neither_skip_nor_go_back;
+mod redis_collections_are_linearizable;
 mod redis_increments_apply_once;
 mod rejected_batches_never_appear;
 mod replicas_are_identical;
@@ -62,9 +70,12 @@ pub mod scrubs_find_damage_only;
 mod settings_change_one_at_a_time;
 mod settles_are_final;
 mod stable_offsets_catch_up;
+mod subscribers_miss_no_message;
 mod tenants_give_no_cluster_roles;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod testing_amqp;
 #[cfg(test)]
 mod testing_catalog;
 #[cfg(test)]
@@ -202,6 +213,13 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<kafka_commits_are_atomic::KafkaCommitsAreAtomic>::default(),
         Box::<stable_offsets_catch_up::StableOffsetsCatchUp>::default(),
         Box::<redis_increments_apply_once::RedisIncrementsApplyOnce>::default(),
+        Box::<amqp_bindings_take_effect::AmqpBindingsTakeEffect>::default(),
+        Box::<amqp_confirms_are_delivered::AmqpConfirmsAreDelivered>::default(),
+        Box::<amqp_consumers_are_never_cancelled::AmqpConsumersAreNeverCancelled>::default(),
+        Box::<amqp_messages_are_stored_once::AmqpMessagesAreStoredOnce>::default(),
+        Box::<list_elements_are_popped_once::ListElementsArePoppedOnce>::default(),
+        Box::<redis_collections_are_linearizable::RedisCollectionsAreLinearizable>::default(),
+        Box::<subscribers_miss_no_message::SubscribersMissNoMessage>::default(),
         Box::<points_hold_the_committed_log::PointsHoldTheCommittedLog>::default(),
         Box::<restores_equal_their_point::RestoresEqualTheirPoint>::default(),
     ]

@@ -7,7 +7,7 @@ use super::{Invariant, Verdict};
 use crate::history::{ClientNo, CounterEvent, Event, Facts, Observation};
 
 #[derive(Default)]
-struct Counter {
+pub(super) struct Counter {
     /// The increments that may have been applied.
     attempts: i64,
     highest: i64,
@@ -27,15 +27,22 @@ impl Invariant for RedisIncrementsApplyOnce {
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
         let Observation::Counter(key, observation) = event.observation else { return Ok(()) };
-        let Counter { attempts, highest, results, in_flight } = self.0.entry(key).or_default();
+        self.0.entry(key).or_default().observe(key, event.client, observation)
+    }
+}
+
+impl Counter {
+    /// `key` is its number.
+    pub(super) fn observe(&mut self, key: u64, client: ClientNo, observation: CounterEvent) -> Verdict {
+        let Self { attempts, highest, results, in_flight } = self;
         match observation {
             CounterEvent::Invoked(by) => {
                 *attempts += by;
-                in_flight.insert(event.client, (by, *highest));
+                in_flight.insert(client, (by, *highest));
             }
-            CounterEvent::Rejected => *attempts -= in_flight[&event.client].0,
+            CounterEvent::Rejected => *attempts -= in_flight[&client].0,
             CounterEvent::Returned(value) => {
-                let (by, before) = in_flight[&event.client];
+                let (by, before) = in_flight[&client];
                 if value < before + by || (by > 0 && !results.insert(value)) {
                     return Err(format!("adding {by} to counter {key} returned {value}, after {results:?}"));
                 }

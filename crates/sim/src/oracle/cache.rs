@@ -21,14 +21,20 @@ use crate::time::{MS, SECOND, Time};
 pub const CACHE_WORKLOAD: &str = "cache workloads";
 pub(super) const CACHE_PARTITIONS: u32 = 2;
 const STREAM: u64 = 0x0063_6163_6865;
+const CACHE_PER_MILLE: u64 = 333;
 const KEYS: usize = 4;
 const USERS: ClientNo = 4;
 const TELLERS: ClientNo = 2;
 
+/// Whether the seed has this workload.
+pub(super) fn has_cache(seed: u64) -> bool {
+    Rng::new(seed ^ STREAM).per_mille(CACHE_PER_MILLE)
+}
+
 /// The oracles of the workload, numbered from `first`. Empty for two thirds of the seeds.
 pub fn cache_oracles(seed: u64, first: ClientNo, now: Time) -> Vec<Box<dyn Actor>> {
     let mut rng = Rng::new(seed ^ STREAM);
-    let count = if rng.per_mille(333) { USERS + TELLERS } else { 0 };
+    let count = if rng.per_mille(CACHE_PER_MILLE) { USERS + TELLERS } else { 0 };
     let client = |number| {
         let role: Box<dyn Role> =
             if number < first + USERS { Box::<User>::default() } else { Box::new(Teller::new(CACHE_PARTITIONS)) };

@@ -2,6 +2,7 @@
 //! It validates what it can on receipt, and leaves the rest to the invariants.
 
 mod admin_request;
+mod amqp;
 mod auditor;
 mod board;
 mod cache;
@@ -37,6 +38,7 @@ mod topic_creator;
 mod topics;
 mod transactions;
 
+pub use amqp::{AMQP_WORKLOAD, AmqpProgress, amqp_oracles, amqp_probe, has_amqp};
 pub use board::{Board, TopicInfo};
 pub use cache::{CACHE_WORKLOAD, cache_oracles};
 pub use client::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase, node_at};
@@ -45,7 +47,7 @@ pub use kafka::{KAFKA_WORKLOAD, TRANSACTIONS_WORKLOAD, kafka_oracles, transactio
 pub use library_worker::{JOB_PARTITIONS, Jobs, library_worker};
 pub use payload::read_batches;
 pub use providers::provider_oracles;
-pub use redis::{REDIS_WORKLOAD, redis_oracles};
+pub use redis::{COLLECTIONS_WORKLOAD, REDIS_WORKLOAD, collection_oracles, has_collections, redis_oracles};
 pub use table::{TABLE_WORKLOAD, table_oracle};
 pub use topic_creator::{TopicPlan, full_name};
 pub use topics::transient_topics;

@@ -20,6 +20,7 @@ struct State {
     now: Time,
     wake_at: Time,
     is_settling: bool,
+    is_cache_created: bool,
     /// The last failure, for the report of a run that does not settle.
     status: String,
     last_handle: ConnectionHandle,
@@ -47,6 +48,11 @@ impl Host {
     /// Whether it should finish its work in flight, and start no more.
     pub(super) fn is_settling(&self) -> bool {
         self.0.borrow().is_settling
+    }
+
+    /// Whether the native clients have created the cache.
+    pub(super) fn is_cache_created(&self) -> bool {
+        self.0.borrow().is_cache_created
     }
 
     pub(super) fn set_status(&self, status: String) {
@@ -145,6 +151,7 @@ impl Program {
 impl State {
     fn accept(&mut self, input: ClientInput, environment: &Environment<'_>) {
         (self.now, self.wake_at, self.is_settling) = (environment.now, Time::MAX, environment.phase == Phase::Settle);
+        self.is_cache_created = environment.board.cache.is_some();
         match input {
             ClientInput::Connected { handle, .. } => {
                 self.sockets.entry(handle).and_modify(|socket| socket.is_connected = true);

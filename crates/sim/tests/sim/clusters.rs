@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 39] = [
+const REQUIRED_FAULTS: [&str; 48] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -36,6 +36,15 @@ const REQUIRED_FAULTS: [&str; 39] = [
     "Kafka workloads",
     "Redis workloads",
     "transaction commits",
+    "AMQP confirms",
+    "AMQP dead letters",
+    "AMQP drains",
+    "AMQP temporary queues",
+    "AMQP probes",
+    "collection replies",
+    "list pops",
+    "list drains",
+    "channel messages",
     "clusters from a sole founder",
     "clusters from a standalone node",
     "joins",
@@ -224,6 +233,8 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "cache workloads",
             "Kafka workloads",
             "Redis workloads",
+            "AMQP workloads",
+            "collection workloads",
             "compaction workloads",
             "library workers",
         ];
