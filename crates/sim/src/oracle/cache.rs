@@ -139,7 +139,13 @@ impl Role for User {
         first_sent.get_or_insert(io.now);
         let (partition, writer) =
             (partition_of_key(&op.key, CACHE_PARTITIONS), proto::CacheWriter { resent_after_ms, ..self.writer });
-        io.request(&proto::Cache { topic_id, partition, ops: vec![op.clone()], writer: Some(writer), waited_ms: 0 });
+        io.request(&proto::Cache {
+            topic_id,
+            partition,
+            ops: vec![op.clone()],
+            writer: Some(writer),
+            ..Default::default()
+        });
         self.in_flight = Some(Request::Call);
     }
 
