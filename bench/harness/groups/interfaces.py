@@ -1,4 +1,4 @@
-"""Queues, caches, the Kafka and Redis protocols, and the dashboard."""
+"""Queues, caches, the Kafka, Redis and AMQP protocols, and the dashboard."""
 
 import os
 from collections.abc import Callable
@@ -14,6 +14,14 @@ def backlog(report: Report) -> Figure:
 def whole_bytes(field: str) -> Callable[[Report], Figure]:
     # A fraction of a byte per message, or a negative size, is noise in the resident set.
     return lambda report: Figure(max(0, round(report[field])))
+
+
+def amqp(name: str) -> Callable[[Report], Figure]:
+    def read(report: Report) -> Figure:
+        row = report["rows"][name]
+        return Figure(row["ratio"], f"{per_second(row['lockgate'])}; RabbitMQ: {per_second(row['rabbitmq'])}")
+
+    return read
 
 
 def stalls(phase: str) -> Callable[[Report], Figure]:
@@ -103,6 +111,16 @@ GROUPS = (
                 at_most(1.2),
             ),
             Row("… produce", lambda run: Figure(run["produce"]["ratio"]), at_most(1.2)),
+        ),
+    ),
+    Group(
+        "amqp",
+        lambda context: context.script("tests/amqp/run", "--bench", "--seconds", context.seconds, "--queues", 0),
+        (
+            Row("PerfTest against a RabbitMQ quorum queue, one replica", amqp("quorum-1"), at_least(3)),
+            Row("… three replicas", amqp("quorum-3"), at_least(3)),
+            Row("… against a durable classic queue", amqp("classic"), at_least(1)),
+            Row("Temporary queues created and deleted, against RabbitMQ", amqp("churn"), at_least(0.5)),
         ),
     ),
     Group(

@@ -1,7 +1,10 @@
-"""One RabbitMQ node, with its own Erlang port mapper."""
+"""RabbitMQ nodes, with an Erlang port mapper of their own."""
 
+import contextlib
 import os
+import secrets
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 from launcher import free_port
@@ -36,6 +39,7 @@ class RabbitMQ(ReferenceServer):
     """Settings are those of rabbitmq.conf."""
 
     ready_pattern = "Server startup complete"
+    node_name = "reference@localhost"
 
     def __init__(self, directory: Path, settings: Settings | None = None) -> None:
         super().__init__(directory, settings)
@@ -54,7 +58,7 @@ class RabbitMQ(ReferenceServer):
             self.port_mapper.start()
         variables = {
             "RABBITMQ_CONFIG_FILE": str(self.write_settings("rabbitmq.conf", {"listeners.tcp.1": self.address})),
-            "RABBITMQ_NODENAME": "reference@localhost",
+            "RABBITMQ_NODENAME": self.node_name,
             "RABBITMQ_DIST_PORT": str(free_port()),
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
             # Plugins would open listeners on every interface.
@@ -70,3 +74,23 @@ class RabbitMQ(ReferenceServer):
     def close(self) -> None:
         super().close()
         self.port_mapper.close()
+
+
+@contextlib.contextmanager
+def rabbitmq_cluster(directory: Path, size: int) -> Iterator[list[RabbitMQ]]:
+    """Each node joins the running ones before it reports that it is ready."""
+    names, cookie = [f"reference-{number}@localhost" for number in range(size)], secrets.token_hex()
+    nodes: list[RabbitMQ] = []
+    with contextlib.ExitStack() as stack:
+        for name in names:
+            peers = enumerate(names[: len(nodes) + 1], 1)
+            settings = {f"cluster_formation.classic_config.nodes.{number}": peer for number, peer in peers}
+            settings["cluster_formation.peer_discovery_backend"] = "classic_config"
+            node = RabbitMQ(directory / name, settings)
+            node.node_name = name
+            if nodes:
+                node.port_mapper = nodes[0].port_mapper
+            (node.directory / ".erlang.cookie").touch(0o600)
+            (node.directory / ".erlang.cookie").write_text(cookie)
+            nodes.append(stack.enter_context(node))
+        yield nodes

@@ -1,0 +1,5 @@
+module lockgate/amqp-client
+
+go 1.21
+
+require github.com/rabbitmq/amqp091-go v1.17.0

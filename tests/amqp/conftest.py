@@ -1,0 +1,76 @@
+"""Brokers that the tests share. A test that takes `endpoint` or `peer` must also pass on RabbitMQ."""
+
+import pytest
+from reference.rabbitmq import RabbitMQ
+
+from harness.peer import Endpoint, Peer
+from support import brokers
+from support.waiting import unique
+
+# Only one worker starts RabbitMQ.
+ON_RABBITMQ = pytest.mark.xdist_group("rabbitmq")
+
+
+def pytest_addoption(parser):
+    parser.addoption("--full", action="store_true", help="add a gateway, RabbitMQ and the long tests")
+    parser.addoption("--apps", action="store_true", help="test the applications in apps/")
+
+
+def pytest_generate_tests(metafunc):
+    if "layout" in metafunc.fixturenames:
+        is_application = metafunc.definition.get_closest_marker("apps")
+        marks = [] if is_application else [pytest.mark.full]
+        layouts = [pytest.param("proxied", marks=marks), pytest.param("rabbitmq", marks=[*marks, ON_RABBITMQ])]
+        metafunc.parametrize("layout", layouts if is_application else ["single", *layouts])
+
+
+def pytest_collection_modifyitems(config, items):
+    for marker in ("full", "apps"):
+        if not config.getoption(marker):
+            config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker(marker)])
+            items[:] = [item for item in items if not item.get_closest_marker(marker)]
+
+
+@pytest.fixture(scope="session")
+def single(tmp_path_factory):
+    with brokers.single(tmp_path_factory.mktemp("single"), shards_count=2) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def proxied(tmp_path_factory):
+    with brokers.proxied(tmp_path_factory.mktemp("proxied")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def rabbitmq(tmp_path_factory):
+    with RabbitMQ(tmp_path_factory.mktemp("rabbitmq")) as server:
+        yield server
+
+
+@pytest.fixture
+def cluster(request, layout):
+    return request.getfixturevalue(layout)
+
+
+@pytest.fixture
+def endpoint(cluster):
+    return Endpoint(cluster.address)
+
+
+@pytest.fixture
+def peer(endpoint):
+    with Peer(endpoint) as peer:
+        yield peer
+
+
+@pytest.fixture
+def channel(peer):
+    """A channel in confirm mode."""
+    return peer.channel(confirm=True)
+
+
+@pytest.fixture
+def queue(channel):
+    return channel.declare(unique("queue"))

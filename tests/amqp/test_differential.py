@@ -1,0 +1,35 @@
+"""Generated method sequences get RabbitMQ's replies. One run reports every distinct difference."""
+
+import os
+import random
+from fnmatch import fnmatchcase
+
+import pytest
+
+from harness.differential import record, replay, report
+from harness.peer import Endpoint
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("rabbitmq")]
+SEQUENCES = int(os.environ.get("LOCKGATE_AMQP_SEQUENCES") or 100)
+# A method without a response takes a whole timeout, so the run ends after this many.
+MAX_TIMEOUTS = 4
+# Shell patterns for the signatures of intended differences, which docs/clients/amqp.md must list.
+INTENDED = ()
+
+
+@pytest.fixture(scope="session")
+def recordings(rabbitmq):
+    first = int(os.environ.get("LOCKGATE_FUZZ_SEED") or random.randrange(1 << 32))
+    return {seed: record(Endpoint(rabbitmq.address), seed) for seed in range(first, first + SEQUENCES)}
+
+
+def test_generated_sequences_get_the_reference_replies(recordings, endpoint, layout):
+    # On RabbitMQ itself, this checks that the sequences do not depend on timing.
+    differences = []
+    for seed, recording in recordings.items():
+        differences += replay(endpoint, seed, *recording)
+        if sum(one.signature.endswith("TimeoutError") for one in differences) >= MAX_TIMEOUTS:
+            break
+    intended = () if layout == "rabbitmq" else INTENDED
+    if unexpected := [one for one in differences if not any(fnmatchcase(one.signature, it) for it in intended)]:
+        pytest.fail(report(unexpected), pytrace=False)
