@@ -3,6 +3,7 @@
 Both servers sync every write before its reply. They take turns, and a result is the median of the rounds' ratios.
 Memory overhead is the growth of a new server's resident set per key, less the bytes of the key and the value.
 `--runaways` instead measures how soon a script that exceeds a bound gets its error.
+`--collections` instead measures collections and Pub/Sub, in about three minutes, or only the parts that follow it.
 """
 
 import argparse
@@ -11,12 +12,14 @@ import csv
 import json
 import os
 import re
+import selectors
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,14 +27,25 @@ from timeouts import bound
 
 from harness.caches import Cache, default_cache
 from harness.reference import redis_server
-from harness.resp import code
+from harness.resp import code, encode
 from harness.runaways import RUNAWAYS
 from support import brokers
 
 # Lockgate's throughput as a multiple of Redis's.
 TARGETS = {"SET": 1.5, "GET": 0.8}
 MAX_OVERHEAD_BYTES = 100
-MAX_RUNAWAY_MS = 100
+# Scripts are stopped after 150 ms of CPU time.
+MAX_RUNAWAY_MS = 200
+MIN_COLLECTION_RATIO = 0.9
+MAX_MEMORY_RATIO = 1.5
+# The time of a ZADD to a million members, as a multiple of that to a thousand.
+MAX_SCALING_RATIO = 2
+SUBSCRIBERS = 10
+# A round's messages stay below the backlog at which either server disconnects a subscriber.
+FAN_OUT_BYTES = 8 << 20
+# The keys of each type, and their elements.
+SHAPES = {"small": (50_000, 10), "large": (2, 250_000)}
+ADDERS = ("HSET", "RPUSH", "SADD", "ZADD")
 DEPTHS = (1, 16)
 KEYSPACE = 100_000
 # The format of redis-benchmark's random keys.
@@ -60,11 +74,50 @@ class Server:
             if (stored := connection.call("DBSIZE")) != keys:
                 raise RuntimeError(f"{self.cache.address} holds {stored} keys instead of {keys}")
 
-    def measure(self, command: str, depth: int, requests: int, size: int) -> dict[str, float]:
-        """redis-benchmark fails at the first error reply."""
-        options = {"-h": self.cache.host, "-p": self.cache.port, "-t": command, "-P": depth, "-n": requests}
-        options |= {"-r": KEYSPACE, "-d": size}
+    def add(self, command: str, keys: Sequence[str], elements: int) -> None:
+        """Gives each key this many elements."""
+
+        def words(first: int) -> Iterator[bytes | int]:
+            for number in range(first, min(first + 1000, elements)):
+                member = KEY % number
+                if command in ("HSET", "ZADD"):
+                    yield number if command == "ZADD" else member
+                yield member
+
+        with self.cache.connect() as connection:
+            for first in range(0, elements, 1000):
+                arguments = list(words(first))
+                if errors := list(filter(code, connection.pipeline((command, key, *arguments) for key in keys))):
+                    raise RuntimeError(f"{command} failed on {self.cache.address}: {errors[0]}")
+
+    def fan_out(self, size: int) -> float:
+        """Deliveries per second, until every subscriber has every message."""
+        payload, messages = "x" * size, max(1, FAN_OUT_BYTES // (size + 40) // 800) * 800
+        with contextlib.ExitStack() as stack:
+            selector = stack.enter_context(selectors.DefaultSelector())
+            for _ in range(SUBSCRIBERS):
+                subscriber = stack.enter_context(self.cache.connect())
+                subscriber.call("SUBSCRIBE", "news")
+                selector.register(subscriber.socket, selectors.EVENT_READ, subscriber.socket)
+            left, buffer = SUBSCRIBERS * messages * len(encode("message", "news", payload)), bytearray(1 << 20)
+            start, pool = time.monotonic(), stack.enter_context(ThreadPoolExecutor(1))
+            publishing = pool.submit(self.measure, f"PUBLISH news {payload}", 16, messages, size)
+            while left > 0:
+                counts = [key.data.recv_into(buffer) for key, _ in selector.select(STEP_SECONDS)]
+                if not counts or not all(counts):
+                    publishing.result()
+                    raise RuntimeError(f"a subscriber of {self.cache.address} was disconnected or missed messages")
+                left -= sum(counts)
+            rate = SUBSCRIBERS * messages / (time.monotonic() - start)
+            publishing.result()
+        return rate
+
+    def measure(self, command: str, depth: int, requests: int, size: int, keyspace: int = KEYSPACE) -> dict[str, float]:
+        """`command` is a test of redis-benchmark, or has arguments. redis-benchmark fails at the first error reply."""
+        options = {"-h": self.cache.host, "-p": self.cache.port, "-P": depth, "-n": requests}
+        options |= {"-r": keyspace, "-d": size}
         arguments = ["redis-benchmark", "--csv", *(str(part) for option in options.items() for part in option)]
+        arguments += command.split() if " " in command else ["-t", command]
         cpu_seconds = self.cpu_seconds()
         result = subprocess.run(arguments, capture_output=True, text=True, timeout=STEP_SECONDS)
         rows = [row for row in csv.reader(result.stdout.splitlines()) if row[:1] == [command]]
@@ -113,6 +166,89 @@ def overhead(server: Server, keys: int, size: int) -> float:
     return (server.resident_bytes() - before) / keys - len(KEY % 0) - size
 
 
+@dataclass(frozen=True)
+class Result:
+    name: str
+    figures: dict[str, float]
+    ratio: float
+    target: float
+    is_cost: bool = False
+
+    def is_met(self) -> bool:
+        return self.ratio <= self.target if self.is_cost else self.ratio >= self.target
+
+    def __str__(self) -> str:
+        figures = ", ".join(f"{name} {value:,.1f}" for name, value in self.figures.items())
+        target = f"{'at most' if self.is_cost else 'at least'} {self.target}{'' if self.is_met() else ': missed'}"
+        return f"{self.name:<38}{figures}: ratio {self.ratio:.2f}, target {target}"
+
+
+def in_turns(rounds: int, names: Sequence[str], measure: Callable[[str], float]) -> tuple[dict[str, float], float]:
+    """The medians of two measurements, and the median ratio of the first to the second."""
+    results = [{name: measure(name) for name in names[:: -1 if number % 2 else 1]} for number in range(rounds)]
+    medians = {name: statistics.median(one[name] for one in results) for name in names}
+    return medians, statistics.median(one[names[0]] / one[names[1]] for one in results)
+
+
+def collection_writes(options: argparse.Namespace) -> Iterator[Result]:
+    for command in ("HSET", "LPUSH", "ZADD"):
+        with start_servers(options.shards, options.partitions) as servers:
+            for depth in DEPTHS:
+                row = compare(servers, command, depth, options)
+                rates = {name: row[name] for name in servers}
+                yield Result(f"{command} -P {depth}, requests/s", rates, row["ratio"], MIN_COLLECTION_RATIO)
+
+
+def pubsub(options: argparse.Namespace) -> Iterator[Result]:
+    with start_servers(options.shards, options.partitions) as servers:
+        rates, ratio = in_turns(options.rounds, list(servers), lambda name: servers[name].fan_out(options.size))
+    yield Result(f"Fan-out to {SUBSCRIBERS}, deliveries/s", rates, ratio, MIN_COLLECTION_RATIO)
+
+
+def collection_memory(options: argparse.Namespace) -> Iterator[Result]:
+    for shape, (keys, elements) in SHAPES.items():
+        with start_servers(options.shards, options.partitions) as servers:
+            before = {name: server.resident_bytes() for name, server in servers.items()}
+            for server in servers.values():
+                for command in ADDERS:
+                    server.add(command, [f"{command}:{number}" for number in range(keys)], elements)
+            time.sleep(SETTLE_SECONDS)
+            growth = {name: (server.resident_bytes() - before[name]) / 2**20 for name, server in servers.items()}
+        ratio = growth["lockgate"] / growth["redis"]
+        yield Result(f"Memory of {shape} collections, MiB", growth, ratio, MAX_MEMORY_RATIO, is_cost=True)
+
+
+def scaling(options: argparse.Namespace) -> Iterator[Result]:
+    """Every ZADD moves an existing member. They are pipelined, so that the disk's sync does not hide their cost."""
+    sizes = {"million": 1_000_000, "thousand": 1000}
+    with start_servers(options.shards, options.partitions) as servers:
+        server = servers["lockgate"]
+        for key, size in sizes.items():
+            server.add("ZADD", [key], size)
+
+        def microseconds(key: str) -> float:
+            command = f"ZADD {key} __rand_int__ key:__rand_int__"
+            return 1e6 / server.measure(command, 16, 100_000, options.size, sizes[key])["rate"]
+
+        times, ratio = in_turns(options.rounds, list(sizes), microseconds)
+    yield Result("ZADD by members, µs", times, ratio, MAX_SCALING_RATIO, is_cost=True)
+
+
+PARTS = {"writes": collection_writes, "pubsub": pubsub, "memory": collection_memory, "scaling": scaling}
+
+
+def measure_collections(options: argparse.Namespace) -> int:
+    results = []
+    for part in options.collections or PARTS:
+        for result in PARTS[part](options):
+            results.append(result)
+            if not options.json:
+                print(result, flush=True)
+    if options.json:
+        print(json.dumps({**vars(options), "results": list(map(vars, results))}))
+    return int(not all(result.is_met() for result in results))
+
+
 def time_runaways(options: argparse.Namespace) -> int:
     slowest = dict.fromkeys(RUNAWAYS, 0.0)
     with (
@@ -144,13 +280,16 @@ def main() -> int:
     parser.add_argument("--shards", type=int, default=1, help="Lockgate's shards; Redis runs commands on one thread")
     parser.add_argument("--partitions", type=int, default=1, help="partitions of the cache")
     parser.add_argument("--runaways", action="store_true", help="time the errors of runaway scripts instead")
+    parser.add_argument("--collections", nargs="*", choices=PARTS, help="measure collections and Pub/Sub instead")
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
     options = parser.parse_args()
     for name, value in vars(options).items():
-        if not isinstance(value, bool) and value <= 0:
+        if type(value) in (int, float) and value <= 0:
             parser.error(f"--{name} is {value}; it must be positive")
     if options.runaways:
         return time_runaways(options)
+    if options.collections is not None:
+        return measure_collections(options)
 
     with start_servers(options.shards, options.partitions) as servers:
         # Every GET is a hit.

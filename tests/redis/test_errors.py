@@ -54,5 +54,6 @@ def test_operators_see_errors_by_name(tmp_path):
         until(lambda: listed() == [("default/default/cache", *pair) for pair in counts.items()])
         until(lambda: "command pfadd" in broker.log())
         [line] = [line for line in broker.log().splitlines() if "command pfadd" in line]
-        assert "(shop)" in line and "unknown command" in line
+        assert "(shop)" in line
+        assert "unknown command" in line
         assert "NOSCRIPT" not in broker.log()

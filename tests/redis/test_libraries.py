@@ -3,12 +3,12 @@
 import pytest
 
 from apps.scenarios import SCENARIOS
-from harness.caches import create_cache
+from harness.caches import create_cache, create_private_cache
 from harness.reference import redis_server
-from support.waiting import until
 
 apps = pytest.mark.apps
-SHORT_PASS = {"dogpile", "limits_fixed_window", "limits_sliding_window", "redis_py_lock", "redis_py_pipeline"}
+SHORT_PASS = {"dogpile", "limits_fixed_window", "limits_sliding_window", "limits_moving_window"}
+SHORT_PASS |= {"redis_py_lock", "redis_py_pipeline"}
 # They send transactions on unrelated keys.
 NEED_SPLIT = {"django", "django_redis", "dogpile", "redis_py_pipeline", "keyv", "node_redis"}
 
@@ -22,11 +22,7 @@ def compare(name, cache, database, directory):
 
 @pytest.mark.parametrize("name", [pytest.param(name, marks=() if name in SHORT_PASS else apps) for name in SCENARIOS])
 def test_a_library_works_with_a_default_cache(proxied, tmp_path, name):
-    def led_by_a_private_broker():
-        cache = create_cache(proxied)
-        return proxied.partitions(cache.topic)[0]["leader"] in (3, 4) and cache
-
-    compare(name, until(led_by_a_private_broker), 1, tmp_path)
+    compare(name, create_private_cache(proxied), 1, tmp_path)
 
 
 @apps

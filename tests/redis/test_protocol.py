@@ -149,7 +149,7 @@ def test_inline_commands(single):
         assert [connection.read() for _ in range(4)] == ["PONG", "OK", b"two words!", b"a b"]
 
 
-@pytest.mark.parametrize("name", ["HSET", "LPUSH", "FCALL", "SUBSCRIBE", "x\r\n+OK"])
+@pytest.mark.parametrize("name", ["XADD", "GEOADD", "FCALL", "JSON.GET", "x\r\n+OK"])
 def test_an_unsupported_command_is_one_error(resp, name):
     error, pong = resp.pipeline([(name, "a", "b"), ("PING",)])
     assert (error.text.startswith("ERR unknown command '"), pong) == (True, "PONG")
@@ -166,15 +166,16 @@ def test_the_errors_that_differ_from_those_of_redis(resp):
     assert resp.call("INCRBYFLOAT", "k", "inf").text == "ERR value is not a valid float"
 
 
-def test_a_missing_cache_names_the_command_that_creates_it(tmp_path):
+def test_the_first_write_creates_a_missing_cache(tmp_path):
     with brokers.single(tmp_path, resp_topic="sessions") as cluster, Connection(cluster.address) as connection:
-        assert connection.call("PING") == "PONG"
-        command = "topic create default/default/sessions --kind cache"
-        assert f"lockgate {command}" in connection.call("GET", "k").text
-        cluster.cli(*command.split())
-        assert connection.call("SET", "k", "v") == "OK"
-        cluster.cli("topic", "delete", "sessions")
-        assert f"lockgate {command}" in connection.call("GET", "k").text
+        reads = [("GET", "k"), ("HGETALL", "k"), ("HMGET", "k", "f"), ("ZRANK", "k", "m"), ("DBSIZE",), ("SCAN", 0)]
+        for _ in range(2):
+            assert connection.pipeline(reads) == [None, [], [None], None, 0, [b"0", []]]
+            assert "sessions" not in cluster.topics()
+            assert connection.call("SET", "k", "v") == "OK"
+            assert cluster.cli("cache", "get", "sessions", "k").strip() == "v"
+            cluster.cli("topic", "delete", "sessions")
+        assert connection.call("GET", "k") is None
         cluster.topic(name="sessions")
         assert "is not a cache" in connection.call("SET", "k", "v").text
         cluster.cli("topic", "delete", "sessions")

@@ -111,8 +111,8 @@ def test_a_long_transaction(resp):
 
 
 def test_commands_that_cannot_be_part_of_a_transaction(resp):
-    advises(resp.pipeline([("MULTI",), ("SELECT", 1), ("EXEC",)])[1], "send it before MULTI")
-    assert (resp.call("SELECT", 1), increment(resp, ["k"])) == ("OK", [1])
+    advises(resp.pipeline([("MULTI",), ("HELLO", 3), ("EXEC",)])[1], "send it before MULTI")
+    assert (resp.call("HELLO", 3)[b"proto"], increment(resp, ["k"])) == (3, [1])
     advises(resp.transaction(("KEYS", "*")), "send the command by itself")
     assert resp.call("KEYS", "*") == [b"k"]
 
@@ -142,12 +142,13 @@ def test_listings_beyond_the_limits(resp):
 
 
 def test_unknown_commands(resp):
-    advises(resp.call("HGET", "k", "f"), "COMMAND LIST")
-    advises(resp.call("EVAL", "return redis.call('hget', 'k', 'f')", 0), "COMMAND LIST")
+    advises(resp.call("XLEN", "k"), "COMMAND LIST")
+    advises(resp.call("EVAL", "return redis.call('xlen', 'k')", 0), "COMMAND LIST")
     assert {b"get", b"multi", b"evalsha"} <= set(resp.call("COMMAND", "LIST"))
     supported = {
-        "CLIENT": ["ID", "GETNAME", "SETNAME app", "SETINFO lib-name app"],
+        "CLIENT": ["ID", "INFO", "GETNAME", "SETNAME app", "SETINFO lib-name app"],
         "COMMAND": ["COUNT", "LIST", "INFO", "DOCS"],
+        "PUBSUB": ["CHANNELS", "NUMSUB", "NUMPAT", "SHARDCHANNELS", "SHARDNUMSUB"],
         "SCRIPT": ["LOAD return", "EXISTS 0", "FLUSH", "KILL"],
     }
     for name, lines in supported.items():

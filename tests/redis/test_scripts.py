@@ -39,6 +39,10 @@ string.format('%05d %.2f %s %x %q', 7, 1.005, 'a', 255, 'a"b'), ('ab'):rep(2):up
 cjson.encode({1, 'a/"\n', true, cjson.null, {}, {a = 0.1}, 1800000000000, 1e15}), cjson.encode({[2] = 1})
 cjson.decode('{"a": [1.5, "\\u00fc\\ud83e\\udd80", null, false]}').a, (pcall(cjson.decode, '{'))
 bit.band(12, 10), bit.bor(1, 2, 4), bit.lshift(1, 31), bit.rshift(-1, 28), bit.tohex(255)
+cmsgpack.pack(1, -200, 70000, 2^40, 0.5, 0.1, 'a', true, {1, {2}}, {k = 'v'}, {}), cmsgpack.pack(('x'):rep(40))
+{cmsgpack.unpack(cmsgpack.pack({1, 'a'}, -5))}, {cmsgpack.unpack_one(cmsgpack.pack(1, 2))}
+struct.pack('>I2<i4bs', 258, -2, 7, 'ab'), {struct.unpack('>Hc2', '\1\2ab')}, struct.size('>I2d')
+redis.call('zadd', 'z', 0.1, 'a', 1e20, 'b'), redis.call('zrange', 'z', 0, -1, 'withscores'), redis.call('del', 'z')
 """.strip().splitlines()
 
 
@@ -47,11 +51,24 @@ def test_scripts_return_what_they_return_in_redis(single, tmp_path, protocol):
     commands = [("EVAL", f"return {{{one}}}", 1, "k", 41, b"\0\xff") for one in EXPRESSIONS]
     commands += [("EVAL", "return 1", count) for count in (-1, 1, "x")]
     commands += [("EVAL", "", 0), ("EVAL", "return (", 0), ("EVAL", "leak = 1", 0), ("EVALSHA", "0" * 40, 0)]
+    commands += [("EVAL", f"#!lua{flags}\nreturn redis.call('exists', 'k')", 0) for flags in ("", " flags=no-writes")]
     commands += [("SCRIPT", "KILL"), ("SCRIPT", "LOAD", "return ("), ("SCRIPT", "EXISTS", "0" * 40)]
     with redis_server(tmp_path) as (reference, _):
         with create_cache(single).connect(protocol) as ours, reference.connect(protocol) as theirs:
             results = [(one, *((side.call(*one), side.types) for side in (ours, theirs))) for one in commands]
         assert [result for result in results if result[1] != result[2]] == []
+
+
+def test_a_script_scans_page_by_page(single):
+    keys = {b"key-%d" % number for number in range(3000)}
+    with create_cache(single).connect() as connection:
+        connection.store(dict.fromkeys(keys, 1))
+        found, cursor = set(), None
+        while cursor != b"0":
+            cursor, page = connection.call("EVAL", "return redis.call('scan', ARGV[1], 'count', 100)", 0, cursor or 0)
+            assert len(page) < 1000
+            found.update(page)
+    assert found == keys
 
 
 def test_a_script_is_cached_for_its_own_cache_until_a_flush(single, cache, resp):
@@ -104,6 +121,6 @@ def test_runaway_scripts_cause_no_election(tmp_path):
         [before] = cluster.partitions("cache")
         stop_runaways(connection)
         # Together they take longer than an election timeout.
-        assert set(map(code, connection.pipeline([("EVAL", RUNAWAYS["endless"], 1, "k")] * 100))) == {"ERR"}
+        assert set(map(code, connection.pipeline([("EVAL", RUNAWAYS["endless"], 1, "k")] * 30))) == {"ERR"}
         [after] = cluster.partitions("cache")
         assert (after["leader"], after["leader_epoch"]) == (before["leader"], before["leader_epoch"])

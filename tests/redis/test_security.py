@@ -19,11 +19,14 @@ PASSWORD = "correct horse: battery"
 READS = [(name, "k") for name in ("GET", "MGET", "EXISTS", "STRLEN", "TYPE", "TTL", "PEXPIRETIME")] + [("SCAN", 0)]
 GET_SCRIPT = "return redis.call('get', KEYS[1])"
 READS += [("KEYS", "*"), ("WATCH", "k"), ("EVAL_RO", GET_SCRIPT, 1, "k"), ("SCRIPT", "LOAD", GET_SCRIPT)]
+READS += [("HGETALL", "h"), ("LRANGE", "l", 0, -1), ("SINTER", "s"), ("ZSCORE", "z", "m"), ("GETRANGE", "k", 0, 1)]
 WRITES = [("SET", "k", 1), ("MSET", "k", 1), ("SETEX", "k", 3600, 1), ("SETNX", "k", 1), ("EXPIRE", "k", 3600)]
 WRITES += [("PERSIST", "k"), ("DEL", "k"), ("UNLINK", "k"), ("SCRIPT", "FLUSH")]
+WRITES += [("HSET", "h", "f", 1), ("LPUSH", "l", 1), ("SADD", "s", 1), ("ZADD", "z", 1, "m")]
 READING_WRITES = [("INCR", "k"), ("DECRBY", "k", 0), ("INCRBYFLOAT", "k", 0), ("GETEX", "k", "PERSIST")]
 READING_WRITES += [("GETSET", "k", 1), ("SET", "k", 1, "GET"), ("GETDEL", "k")]
 READING_WRITES += [("MSETNX", "k", 1), ("RENAME", "k", "{k}2"), ("EVAL", GET_SCRIPT, 1, "k"), ("FLUSHDB",)]
+READING_WRITES += [("HINCRBY", "h", "f", 1), ("LPOP", "l"), ("SPOP", "s"), ("APPEND", "k", 1)]
 
 
 @pytest.fixture(scope="session")
@@ -217,6 +220,35 @@ def test_grants_decide_which_commands_run(request, tmp_path, layout):
                 assert connection.call("AUTH", cache.password) == "OK"
                 outcomes = {command: code(connection.call(*command)) for command in everything}
             assert outcomes == {command: None if command in allowed else "NOPERM" for command in everything}, actions
+
+
+def test_channels_need_grants(secured, tenant):
+    topic = f"{tenant}/default/cache"
+    reader, writer = (with_key(secured, f"{tenant}/{one}", f"{one}:topic:{topic}") for one in ("subscribe", "publish"))
+    with reader.connect() as reading, writer.connect() as writing:
+        for command in [("SUBSCRIBE", "news"), ("PSUBSCRIBE", "*"), ("SSUBSCRIBE", "news"), ("PUBSUB", "CHANNELS")]:
+            assert code(writing.call(*command)) == "NOPERM", command
+        assert code(reading.call("PUBLISH", "news", "forged")) == "NOPERM"
+        assert code(reading.transaction(("PUBLISH", "news", "forged"))) == "NOPERM"
+        assert code(reading.call("EVAL_RO", "return redis.call('publish', 'news', 'forged')", 0))
+        assert reading.call("SUBSCRIBE", "news") == [b"subscribe", b"news", 1]
+        assert writing.call("PUBLISH", "news", "first") == 1
+        assert reading.read() == [b"message", b"news", b"first"]
+        secured.cli("key", "revoke", f"{tenant}/subscribe", f"subscribe:topic:{topic}")
+        writing.call("PUBLISH", "news", "second")
+        assert reading.replies_until_closed() == []
+
+
+def test_a_first_write_without_permission_to_create_names_the_remedy(secured, tenant):
+    topic = f"{tenant}/new/cache"
+    cache = with_key(secured, f"{tenant}/app", *(f"{one}:topic:{topic}" for one in ("publish", "subscribe")))
+    with replace(cache, user="default:new").connect() as connection:
+        assert connection.pipeline([("GET", "k"), ("LLEN", "k")]) == [None, 0]
+        remedy = f"topic create {topic} --kind cache"
+        for command in [("SET", "k", 1), ("LPUSH", "k", 1), ("EVAL", "return 1", 0), ("SUBSCRIBE", "news")]:
+            assert f"lockgate {remedy}" in connection.call(*command).text, command
+        secured.cli(*remedy.split())
+        assert connection.call("LPUSH", "k", 1) == 1
 
 
 def test_revocations_apply_to_open_connections(secured, tenant):

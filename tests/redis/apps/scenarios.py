@@ -49,13 +49,17 @@ def django(url):
     yield from django_api(RedisCache(url, {}))
 
 
-def django_redis(url):
+def django_redis_cache(url):
     from django.conf import settings
     from django_redis.cache import RedisCache
 
     if not settings.configured:
         settings.configure()
-    cache = RedisCache(url, {})
+    return RedisCache(url, {})
+
+
+def django_redis(url):
+    cache = django_redis_cache(url)
     yield from django_api(cache)
     yield cache.set("k", 1, nx=True), cache.set("k", 2, nx=True), cache.incr("new", ignore_key_check=True)
     yield cache.expire("k", HOUR), round(cache.ttl("k") / HOUR), cache.persist("k"), cache.pttl("k")
@@ -63,6 +67,17 @@ def django_redis(url):
         yield cache.lock("lock").acquire(blocking=False)
     yield cache.set_many(ENTRIES), sorted(cache.keys("item-*")), set(cache.iter_keys("*"))
     yield cache.delete_pattern("item-*"), sorted(cache.keys("*"))
+
+
+def django_redis_collections(url):
+    cache, one, other = django_redis_cache(url), "{tags}:1", "{tags}:2"
+    yield cache.hset("user", "name", "grüße"), cache.hset("user", "roles", [1]), cache.hset("user", "name", "ann")
+    yield cache.hlen("user"), sorted(cache.hkeys("user")), cache.hexists("user", "name"), cache.hdel("user", "name")
+    yield cache.sadd(one, *range(200), "text"), cache.sadd(other, 1, "text", "own"), cache.scard(one)
+    yield cache.sinter(one, other), cache.sdiff(other, one), cache.sunionstore("{tags}:3", one, other)
+    yield cache.smove(other, one, "own"), cache.sismember(one, "own"), cache.smismember(other, "own", 1)
+    yield cache.srem(other, 1), cache.srandmember(other), cache.spop(other), cache.smembers(other)
+    yield set(cache.sscan_iter(one)), cache.smembers(one)
 
 
 def flask_caching(url):
@@ -123,6 +138,10 @@ def limits_sliding_window(url):
     yield from rate_limit(url, "sliding-window-counter")
 
 
+def limits_moving_window(url):
+    yield from rate_limit(url, "moving-window")
+
+
 def limits_reset(url):
     import limits
 
@@ -178,6 +197,6 @@ def in_node(name):
 
 
 PYTHON = [django, django_redis, flask_caching, dogpile, limits_fixed_window, limits_sliding_window, limits_reset]
-PYTHON += [redis_py_lock, redis_py_pipeline]
+PYTHON += [limits_moving_window, django_redis_collections, redis_py_lock, redis_py_pipeline]
 NODE = ["keyv", "rate_limiter_flexible", "redlock", "node_redis"]
 SCENARIOS = {one.__name__: one for one in PYTHON} | {name: in_node(name) for name in NODE}

@@ -76,5 +76,19 @@ def create_cache(cluster, partitions=1, **settings):
     return wait_served(cluster, cache)
 
 
+def create_private_cache(cluster):
+    """Creates a cache that a private broker leads, so that clients reach it only through a gateway."""
+
+    def attempt():
+        cache = create_cache(cluster)
+        return leader(cluster, cache).settings.get("broker_visibility") == "private" and cache
+
+    return until(attempt)
+
+
+def leader(cluster, cache):
+    return cluster.nodes[until(lambda: cluster.partitions(cache.topic)[0]["leader"])]
+
+
 def alter(cluster, cache, **settings):
     cluster.cli("topic", "alter", cache.topic, *(f"--set={key}={value}" for key, value in settings.items()))

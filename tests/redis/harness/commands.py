@@ -43,6 +43,9 @@ class Generator:
         # In milliseconds. They are few, so that equal times occur.
         self.deadlines = [(now + SPACING * slot + SPACING // 2) * 1000 for slot in self.slots[:4]]
 
+    def setup(self):
+        return []
+
     def chance(self, probability):
         return self.random.random() < probability
 
@@ -91,7 +94,7 @@ class Generator:
                 return [key, self.value(key)]
             case "GETEX":
                 return [key, *self.options("PERSIST", "EX", "PX", "EXAT", "PXAT")]
-            case "MGET" | "EXISTS" | "DEL" | "UNLINK":
+            case "MGET" | "EXISTS" | "TOUCH" | "DEL" | "UNLINK":
                 return self.keys(pool)
             case "MSET" | "MSETNX":
                 keys = self.keys(pool if name == "MSET" else TAGGED_KEYS)
@@ -157,7 +160,7 @@ NESTED_NAMES = [
     *["GET"] * 2,
     *["SETEX", "PSETEX", "SETNX", "GETSET", "GETDEL", "MGET", "MSET", "DEL", "UNLINK", "EXISTS", "STRLEN", "TYPE"],
     *["INCR", "DECR", "INCRBY", "DECRBY", "EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "PERSIST"],
-    *["RENAME", "RENAMENX", "MSETNX", "PING", "ECHO"],
+    *["RENAME", "RENAMENX", "MSETNX", "TOUCH", "PING", "ECHO"],
 ]
 NAMES = [
     *NESTED_NAMES,

@@ -30,7 +30,10 @@ def encode(*arguments):
 
 
 class Connection:
-    """Simple strings are returned as `str`, and bulk strings as `bytes`. `types` has the last reply's type markers."""
+    """Simple strings are returned as `str`, and bulk strings and doubles as `bytes`.
+
+    `types` has the last reply's type markers.
+    """
 
     def __init__(self, address):
         self.socket = connect(address)
@@ -71,7 +74,9 @@ class Connection:
                 data = self.file.read(int(rest))
                 assert self.file.read(2) == b"\r\n"
                 return data
-            case b"*" | b"~":
+            case b",":
+                return rest
+            case b"*" | b"~" | b">":
                 return [self._value() for _ in range(int(rest))]
             case b"%":
                 return {self._value(): self._value() for _ in range(int(rest))}
@@ -86,6 +91,13 @@ class Connection:
         encoded = [encode(*command) for command in commands]
         self.send(b"".join(encoded))
         return [self.read() for _ in encoded]
+
+    def typed(self):
+        """Reads a reply as a pair of its type marker and its value. An aggregate's value is a list of such pairs."""
+        if (marker := self.file.peek(1)[:1]) not in (b"*", b"~", b">", b"%"):
+            return marker, self.read()
+        count = int(self.file.readline()[1:]) * (2 if marker == b"%" else 1)
+        return marker, None if count < 0 else [self.typed() for _ in range(count)]
 
     def transaction(self, *commands):
         """The reply to EXEC."""
