@@ -249,7 +249,7 @@ impl Session {
             (SessionCommand::Script, _) => self.script(words).await?,
             (SessionCommand::Info, _) => {
                 let text = info(&io, &self.hello, self.topic_name.as_deref().unwrap_or_default(), arguments).await;
-                io.reply(|replies| replies.bulk(text));
+                io.reply(|replies| replies.text(&text));
             }
             (SessionCommand::Command, _) => io.with(|io| describe_commands(&mut io.replies, arguments))?,
             (SessionCommand::Exec, _) => {

@@ -202,7 +202,7 @@ pub(crate) fn check_allowed(command: &commands::Command) -> Result<(), Failure> 
     match command.handler {
         Handler::Session(Ping | Quit | Subscribe(_) | Unsubscribe(_)) => Ok(()),
         _ => Err(format!(
-            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT are allowed in this context",
             command.name
         )
         .into()),
