@@ -208,3 +208,17 @@ fn a_rebuild_finishes_under_writes_that_are_faster_than_its_link() {
     }
     panic!("the rebuild did not finish");
 }
+
+#[test]
+fn a_range_is_not_removed_from_a_hash() {
+    let brokers = &mut Brokers::new(Layout::Standalone);
+    let Cache(name, topic_id) = Cache::create(brokers, "ranges", &[]);
+    let mut remove = |value_type| {
+        let op = proto::ElementOp::new(proto::ElementAction::RemoveRange, value_type).on("key".into(), Bytes::new());
+        let request = proto::Cache { topic_id, ops: vec![op], ..Default::default() };
+        let outcome: Result<proto::CacheOk, Error> = brokers.call((name, 0), &request);
+        outcome.err().map(|error| error.kind)
+    };
+    assert_eq!(remove(proto::ValueType::Hash), Some(ErrorKind::InvalidRequest));
+    assert_eq!(remove(proto::ValueType::List), None);
+}

@@ -8,7 +8,7 @@ use lockgate_wire::cache::{DATABASES, MAX_ITEM_BYTES, MAX_KEY_BYTES, MAX_OPS, MA
 use lockgate_wire::channel::{self, HUB_PARTITION, MAX_PER_REQUEST};
 use lockgate_wire::elements::Unpack;
 use lockgate_wire::partitioner::partition_of_key;
-use lockgate_wire::proto::{self, CacheAction, CacheOp, ChannelKind, ElementAction};
+use lockgate_wire::proto::{self, CacheAction, CacheOp, ChannelKind, ElementAction, ValueType};
 use lockgate_wire::transaction::{MAX_BLOCKS, MAX_WATCHES};
 use lockgate_wire::{Error, ErrorKind, PartitionId};
 
@@ -123,6 +123,12 @@ pub(super) fn check(op: &CacheOp, topic: &TopicView, has_large_values: bool) -> 
         if op.action() != CacheAction::Get || !element_op.is_valid(&op.value) {
             return Err(invalid(
                 "an element_op needs the action GET, and a type and arguments that fit its own action",
+            ));
+        }
+        // Replicas may order a small hash differently, depending on when they restored a snapshot.
+        if (element_op.action(), element_op.value_type()) == (ElementAction::RemoveRange, ValueType::Hash) {
+            return Err(invalid(
+                "a hash has no order, so a range cannot be removed from it; remove its fields by name",
             ));
         }
         if element_op.action() == ElementAction::WriteBytes {
