@@ -19,8 +19,8 @@ use lockgate_wire::cache::RESPONSE_BYTES;
 use lockgate_wire::elements::pack;
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::{
-    CacheAction, CacheEventKind, CacheOk, CacheOp, CacheResult, CacheStatus, CacheWriter, ElementOp, ValueType,
-    WatchedKey,
+    CacheAction, CacheEventKind, CacheFault, CacheOk, CacheOp, CacheResult, CacheStatus, CacheWriter, ElementAction,
+    ElementOp, ValueType, WatchedKey,
 };
 
 pub(crate) use self::draft::{Draft, Write};
@@ -194,14 +194,21 @@ impl Cache {
     }
 }
 
-/// Executes operations until their values fill a response.
+/// The size of the string that an operation has copied in order to change a part of it.
+pub(crate) fn rewritten_bytes(op: &CacheOp, result: &CacheResult) -> usize {
+    let is_rewrite = op.element_op.as_ref().is_some_and(|op| op.action() == ElementAction::WriteBytes);
+    if is_rewrite { result.number.unwrap_or(0) as usize } else { 0 }
+}
+
+/// Executes operations until their values fill a response, or they have copied as much without returning it.
 fn execute(ops: &[CacheOp], mut one: impl FnMut(usize, &CacheOp) -> CacheResult) -> CacheOk {
     let (mut results, mut bytes) = (Vec::with_capacity(ops.len()), 0);
     for op in ops {
         let result = one(results.len(), op);
-        bytes += result.value.len();
+        bytes += result.value.len() + rewritten_bytes(op, &result);
+        let is_too_large = result.fault() == CacheFault::TooLarge;
         results.push(result);
-        if bytes >= RESPONSE_BYTES {
+        if bytes >= RESPONSE_BYTES || is_too_large {
             break;
         }
     }

@@ -1,6 +1,5 @@
 use lockgate_storage::checkpoint::MAX_CHUNK_BYTES;
 use lockgate_wire::elements::encode_score;
-use lockgate_wire::proto::ElementAction;
 use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::{ErrorKind, Term};
 
@@ -166,4 +165,16 @@ fn a_transaction_logs_its_change_and_not_the_collection() {
     state.apply(Term(1), &Change::Cache(change), false);
     let len = |key: &str| state.cache.table.get(key.as_bytes()).map(|item| item.collection().unwrap().len());
     assert_eq!((len("z"), len("moved")), (None, Some(8_991)));
+}
+
+#[test]
+fn a_batch_ends_after_costly_operations_with_small_results() {
+    let mut state = State::default();
+    let write = ElementOp { offset: 2 << 20, ..ElementOp::new(ElementAction::WriteBytes, ValueType::String) };
+    let sample =
+        ElementOp { repeats: true, limit: Some(u64::MAX), ..ElementOp::new(ElementAction::Sample, ValueType::Set) };
+    apply(&mut state, 1, None, vec![add(ValueType::Set, "set", 0..1)]).unwrap();
+    for op in [write.on("string".into(), pack(["x"])), sample.on("set".into(), Bytes::new())] {
+        assert_eq!(apply(&mut state, 1, None, vec![op; 1_000]).unwrap().results.len(), 1);
+    }
 }
