@@ -91,3 +91,10 @@ def test_a_transaction_writes_renames_and_reads_16_mib(cluster):
         assert connection.transaction(("SET", "k", value)) == ["OK"]
         assert connection.call("RENAME", "k", "moved") == "OK"
         assert connection.transaction(("GETDEL", "moved")) == [value]
+
+
+def test_bitfield_bounds_the_copies_of_a_large_string(resp):
+    assert resp.call("SETRANGE", "bits", 999_999, "x") == 1_000_000
+    increment = ("INCRBY", "u16", 0, 1)
+    assert "had no effect" in resp.call("BITFIELD", "bits", *increment * 1000).text
+    assert resp.call("BITFIELD", "bits", *increment * 2) == [1, 2]

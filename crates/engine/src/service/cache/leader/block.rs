@@ -16,13 +16,15 @@ use super::wall_time::{result_to_wall_time, to_partition_time};
 use crate::admission::{invalid, missing_feature};
 use crate::api::metrics::CacheMetrics;
 use crate::service::cache::admission::{check, owner};
-use crate::service::cache::state::Draft;
+use crate::service::cache::state::{Draft, rewritten_bytes};
 use crate::service::leader::Leader;
 
 /// The largest cache whose keys a block may list.
 const MAX_LISTED_KEYS: u64 = 1_000_000;
 /// Bounds the memory of the keys and values that a block writes or lists.
 const MAX_BYTES: usize = 2 * MAX_TRANSACTION_BYTES;
+/// Bounds the time that every replica spends on copying the strings of which a block changes a part.
+const MAX_REWRITTEN_BYTES: usize = 512 << 20;
 
 pub(super) struct Block<'a, 'b> {
     pub(super) cx: &'a Leader<'b>,
@@ -31,6 +33,7 @@ pub(super) struct Block<'a, 'b> {
     pub(super) counts: &'a mut CacheMetrics,
     pub(super) ops: usize,
     pub(super) bytes: usize,
+    pub(super) rewritten: usize,
     pub(super) published: Published<'a>,
 }
 
@@ -108,6 +111,10 @@ impl Keyspace for Block<'_, '_> {
         to_partition_time(std::slice::from_mut(&mut op), self.cx.clock_offset_ms());
         seed(std::slice::from_mut(&mut op), self.cx.now(), self.counts.read_bytes + self.ops as u64);
         let mut result = self.draft.execute(&op);
+        self.rewritten += rewritten_bytes(&op, &result);
+        if self.rewritten > MAX_REWRITTEN_BYTES {
+            return Err(too_large(MAX_REWRITTEN_BYTES, "bytes of strings that are copied to change a part"));
+        }
         result_to_wall_time(&mut result, self.cx.clock_offset_ms());
         self.counts.count_bytes(&op, &result);
         self.counts.hits += u64::from(!op.is_write() && result.existed);

@@ -183,8 +183,16 @@ impl<'a> Run<'a, '_> {
             return Err(Error::new(ErrorKind::VersionMismatch, "a watched key has changed; read it again"));
         }
         let published = Published { channels: self.channels, messages: Vec::new(), bytes: 0 };
-        let mut keys =
-            Block { cx, request, draft: &mut self.draft, counts: &mut self.counts, ops: 0, bytes: 0, published };
+        let mut keys = Block {
+            cx,
+            request,
+            draft: &mut self.draft,
+            counts: &mut self.counts,
+            ops: 0,
+            bytes: 0,
+            rewritten: 0,
+            published,
+        };
         let replies = cx.env.executor.borrow_mut().run(cx.now(), (request, block), &mut keys)?;
         let messages = keys.published.messages;
         if !cx.env.has_large_values() && replies.iter().map(Bytes::len).sum::<usize>() > EARLIER_REPLY_BYTES {
