@@ -237,6 +237,24 @@ fn grants_limit_changes_but_not_redeclarations() {
 }
 
 #[test]
+fn an_alternate_exchange_needs_the_publish_grant() {
+    let mut brokers = Brokers::new(Layout::Standalone);
+    brokers.create_key("admin", &["manage:cluster:*", "manage:topic:*/*/*"]);
+    let admin = brokers.connect_to(0);
+    declare(&mut brokers, &admin, [exchange("events"), queue("jobs")]);
+    let key = brokers.create_key("app", &["manage:topic:own*", "publish:topic:own*"]);
+    let app = brokers.connect_as(("jobs", 0), &key);
+    let mut with_alternate = |alternate: &str| {
+        let arguments = [("alternate-exchange".to_owned(), alternate.into())].into();
+        let own = proto::AmqpExchange { name: "own".into(), kind: "direct".into(), arguments, ..Default::default() };
+        change(&mut brokers, &app, Change::DeclareExchange(own)).err().map(|error| error.kind)
+    };
+    assert_eq!(with_alternate(""), Some(ErrorKind::Forbidden));
+    assert_eq!(with_alternate("events"), Some(ErrorKind::Forbidden));
+    assert_eq!(with_alternate("own-unrouted"), None);
+}
+
+#[test]
 fn a_direct_reply_reaches_its_connection_from_every_shard() {
     for layout in [Layout::Standalone, Layout::Gateway] {
         let mut brokers = Brokers::new(layout);

@@ -20,7 +20,8 @@ pub(super) fn change(admission: &Admission<'_>, body: &proto::ChangeAmqp) -> Res
     let identity = &*admission.identity;
     let permitted = match requested {
         Change::DeclareExchange(exchange) => {
-            Name::visible(identity, &exchange.namespace, &exchange.name)?.check(&[Create])
+            let name = Name::visible(identity, &exchange.namespace, &exchange.name)?;
+            name.check(&[Create]).and_then(|()| check_alternate(identity, exchange))
         }
         Change::DeleteExchange(exchange) => {
             Name::visible(identity, &exchange.namespace, &exchange.name)?.check(&[Delete])
@@ -89,6 +90,20 @@ fn check_dead_letters(identity: &Identity, queue: &proto::AmqpQueue) -> Result<(
         (Some(""), Some(target)) | (Some(target), _) => {
             Name::new(identity, &queue.namespace, target)?.check(&[Publish])
         }
+    }
+}
+
+/// Dead letters follow an alternate exchange too, so naming one needs the same permission.
+fn check_alternate(identity: &Identity, exchange: &proto::AmqpExchange) -> Result<(), Error> {
+    let namespace = &exchange.namespace;
+    match exchange.arguments.get("alternate-exchange").and_then(proto::AmqpValue::as_text) {
+        None => Ok(()),
+        Some("") if identity.rights_by_name(&format!("{namespace}/*")).allow(Publish) => Ok(()),
+        Some("") => Err(Error::new(
+            ErrorKind::Forbidden,
+            format!("the default exchange as an alternate exchange needs the grant publish:topic:{namespace}/*"),
+        )),
+        Some(target) => Name::new(identity, namespace, target)?.check(&[Publish]),
     }
 }
 
