@@ -49,7 +49,7 @@ test("a password signs in, and a reader is offered only reading", async (t) => {
   await click(page, "Sign in");
   await page.getByRole("link", { name: "acme-orders" }).click();
   await shown(page, "No messages");
-  assert.deepEqual(await sections(page), ["Topics", "Queues", "Caches", "Consumer groups", "Transactions"]);
+  assert.deepEqual(await sections(page), ["Topics", "Queues", "AMQP", "Caches", "Consumer groups", "Transactions"]);
   assert.deepEqual(await page.locator("main button").allInnerTexts(), ["Refresh", "Live tail"]);
 
   await fixture.server.api("DELETE", "users/reader");
@@ -60,7 +60,7 @@ test("a password signs in, and a reader is offered only reading", async (t) => {
 test("a tenant's administrator sees only that tenant, and causes no rejected request", async (t) => {
   const page = await fixture.open(t, "cluster", { key: keys.acme });
   await shown(page, "acme-orders");
-  assert.deepEqual(await sections(page), ["Topics", "Queues", "Caches", "Consumer groups", "Transactions", "Access"]);
+  assert.deepEqual(await sections(page), ["Topics", "Queues", "AMQP", "Caches", "Consumer groups", "Transactions", "Access"]);
   const pages = {
     topics: "acme-orders",
     "access?tab=keys": "acme/admin",

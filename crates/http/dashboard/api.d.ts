@@ -256,6 +256,31 @@ declare namespace Api {
   type UncheckedPartition = { topic: string; partition: number; is_coordinator: boolean; error: string };
   type Transactions = { items: Transaction[]; unchecked: UncheckedPartition[] };
 
+  type AmqpArguments = Record<string, string | number | boolean | null>;
+  type AmqpDeclaration = {
+    namespace: string;
+    name: string;
+    durable: boolean;
+    auto_delete: boolean;
+    arguments: AmqpArguments;
+  };
+  type AmqpExchange = AmqpDeclaration & { kind: string; internal: boolean };
+  type AmqpQueueCounts = { ready: number; leased: number; waiting: number; consumers: number };
+  type AmqpQueue = AmqpDeclaration & {
+    topic: string;
+    exclusive: boolean;
+    owner_node: number | null;
+    counts: AmqpQueueCounts | null;
+  };
+  type AmqpBinding = {
+    namespace: string;
+    source: string;
+    destination: string;
+    to_exchange: boolean;
+    routing_key: string;
+    arguments: AmqpArguments;
+  };
+
   type Principal = { name: string; created_ms: number; grants: string[] };
   type Namespace = { name: string; topics: number };
   type Tenant = { name: string; is_registered: boolean; namespaces: Namespace[]; description: string };

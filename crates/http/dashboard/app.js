@@ -58,6 +58,12 @@ const SECTIONS = [
     icon: "M3 5v10M7 5v10M11 5v10M15 7l3 3-3 3",
   },
   {
+    id: "amqp",
+    label: "AMQP",
+    page: new LazyPage(async () => (await import("./pages/amqp.js")).amqpPage),
+    icon: "M2 10h5M7 7h5v6H7zM12 10h6M12 8l6-4M12 12l6 4",
+  },
+  {
     id: "caches",
     label: "Caches",
     page: new LazyPage(async () => (await import("./pages/caches.js")).cachesPage),

@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { chromium } from "playwright-core";
 
-import { TIMEOUT_MS } from "./server.js";
+import { TIMEOUT_MS, until } from "./server.js";
 
 const FLAGS = [
   "--disable-gpu",
@@ -58,6 +58,13 @@ export const shown = (page, text) =>
       document.querySelector("main")?.innerText.includes(wanted) && !document.querySelector(".loading, .skeleton"),
     text,
   );
+
+/** Waits until the table in a page or an element has these rows. Whitespace between cells counts as one space. */
+export const rowsAre = (scope, expected) =>
+  until(`the rows ${expected.join("; ")}`, async () => {
+    const rows = await scope.locator("tbody tr").allInnerTexts();
+    return rows.map((row) => row.trim().replace(/\s+/g, " ")).join("\n") === expected.join("\n");
+  });
 
 export const click = (scope, name) => scope.getByRole("button", { name, exact: true }).click();
 

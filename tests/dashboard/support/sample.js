@@ -18,6 +18,8 @@ export const PAGES = [
   ["dead-letters", "queues/default/default/emails?tab=dead-letters", "rejected"],
   ["queue-activity", "queues/default/default/emails?tab=activity", "Waiting time"],
   ["queue-settings", "queues/default/default/emails?tab=settings", "max_attempts"],
+  ["queue-bindings", "queues/default/default/emails?tab=bindings", "No bindings"],
+  ["amqp", "amqp?tab=queues", "emails"],
   ["caches", "caches", "sessions"],
   ["cache", "caches/default/default/sessions", "keys loaded"],
   ["cache-topic", "topics/default/default/sessions", "in sync"],

@@ -105,8 +105,9 @@ export async function getAll(path, signal, onPartial) {
   let items = [];
   let after = "";
   for (let pages = 0; pages < MAX_PAGES; pages++) {
+    const cursor = query({ after }).replace("?", path.includes("?") ? "&" : "?");
     /** @type {Api.List<unknown>} */
-    const page = await get(path + query({ after }), signal);
+    const page = await get(path + cursor, signal);
     items = items.concat(page.items);
     if (!page.next) break;
     after = page.next;

@@ -23,6 +23,7 @@ import {
   tabs,
   tiles,
 } from "../ui/widgets.js";
+import { queueBindingsTab } from "./amqp.js";
 import { publishRecord } from "./publish.js";
 import { chooseGroup, queueBadge, workFigure } from "./queues.js";
 import { deadHeader, redrive, redriveOne } from "./redrive.js";
@@ -250,6 +251,7 @@ function groupView(scope, shared, picker) {
     mayRead && ["dead-letters", "Dead letters", (tab) => deadLettersTab(tab, queue)],
     mayRead && ["search", "Search", (tab) => searchTab(tab, queue.name)],
     ["activity", "Activity", (tab) => activityTab(tab, queue.name, true)],
+    ["bindings", "Bindings", (tab) => queueBindingsTab(tab, queue.name)],
     ["settings", "Settings", () => settingsTab(queue)],
   ]);
   return () =>

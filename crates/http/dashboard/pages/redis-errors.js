@@ -25,8 +25,8 @@ export function redisErrors(scope, cache) {
     key: (error) => [error.node, error.cache, error.command, error.code].join(" "),
     expand: (error) => [h("pre", error.last_message), muted(`The last one went to ${error.last_client}.`)],
     columns: [
-      { title: "Command", cell: (error) => h("span.mono", error.command), sort: (error) => error.command },
-      ...(cache ? [] : [{ title: "Cache", class: "wide", cell: place }]),
+      { title: "Command", cell: (error) => h("div.preview.key", error.command), sort: (error) => error.command },
+      ...(cache ? [] : [{ title: "Cache", class: "wide nowrap", cell: place }]),
       { title: "Last error", class: "fill", cell: (error) => h("div.preview", error.last_message) },
       { title: "Node", class: "num wide", cell: (error) => error.node },
       { title: "Count", class: "num", cell: (error) => count(error.count), sort: (error) => error.count },
