@@ -255,6 +255,17 @@ fn an_alternate_exchange_needs_the_publish_grant() {
 }
 
 #[test]
+fn a_publisher_cannot_bind_a_queue_that_it_may_only_read() {
+    let mut brokers = Brokers::new(Layout::Standalone);
+    brokers.create_key("admin", &["manage:cluster:*", "manage:topic:*/*/*"]);
+    let admin = brokers.connect_to(0);
+    declare(&mut brokers, &admin, [exchange("events"), queue("jobs")]);
+    let key = brokers.create_key("app", &["publish:topic:events", "subscribe:topic:*"]);
+    let app = brokers.connect_as(("jobs", 0), &key);
+    assert_eq!(change(&mut brokers, &app, bind("jobs", "key")).unwrap_err().kind, ErrorKind::Forbidden);
+}
+
+#[test]
 fn a_direct_reply_reaches_its_connection_from_every_shard() {
     for layout in [Layout::Standalone, Layout::Gateway] {
         let mut brokers = Brokers::new(layout);

@@ -9,7 +9,7 @@ use lockgate_wire::cache::stored_key;
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{BlockResult, CacheTransaction, CacheTransactionOk, CacheWriter, WatchedKey};
 use lockgate_wire::transaction::{MAX_BLOCK_OPS, MAX_WATCHES};
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::{Error, ErrorKind, proto};
 
 pub(crate) use self::plan::Target;
 use self::plan::{MAX_BLOCK_BYTES, Needs, Plan, Statement, spans_partitions, too_large};
@@ -223,6 +223,9 @@ impl Runner<'_> {
         }
         let plan =
             Plan::new(&statements, watches.keys.keys().map(|key| target.topic.partition_of(key)).collect(), target)?;
+        if statements.iter().any(|statement| is(&statement.words[0], "select")) {
+            self.check_selects(statements.iter().any(|statement| statement.needs.writes)).await?;
+        }
         let mut watches: Vec<_> = watches.keys.into_values().map(|(_, watch)| watch).collect();
         let (mut pieces, mut bytes) = (vec![Bytes::new(); plan.pieces], 0);
         for (number, (partition, part)) in plan.parts.into_iter().enumerate() {
@@ -257,6 +260,24 @@ impl Runner<'_> {
             rest = &rest[count..];
         }
         Ok(Some(executed))
+    }
+
+    /// An older leader would fail a SELECT, and run the rest in the wrong database. These empty requests need the cluster
+    /// feature that rules one out, and a permission that the block needs anyway.
+    async fn check_selects(&self, writes: bool) -> Result<(), Error> {
+        let topic_id = self.target.topic.id;
+        let checked = match writes {
+            true => {
+                self.io.call::<proto::BroadcastOk>(proto::Broadcast { topic_id, ..Default::default() }).await.map(drop)
+            }
+            false => self
+                .io
+                .call::<proto::ListChannelsOk>(proto::ListChannels { topic_id, ..Default::default() })
+                .await
+                .map(drop),
+        };
+        checked
+            .map_err(|error| Error::new(error.kind, format!("cannot run a transaction with SELECT: {}", error.message)))
     }
 
     /// Checks that a command could be a transaction by itself.

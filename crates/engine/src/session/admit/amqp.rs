@@ -36,7 +36,10 @@ pub(super) fn change(admission: &Admission<'_>, body: &proto::ChangeAmqp) -> Res
         Change::Bind(binding) | Change::Unbind(binding) => {
             let source = Name::visible(identity, &binding.namespace, &binding.source)?;
             let destination = Name::visible(identity, &binding.namespace, &binding.destination)?;
-            source.check(&[Subscribe, Configure]).and_then(|()| destination.check(&[Subscribe, Publish, Configure]))
+            // A publisher of the source could otherwise dead-letter into a queue that it may only read.
+            let could_write = matches!(requested, Change::Bind(_)) && source.check(&[Publish]).is_ok();
+            let actions: &[Action] = if could_write { &[Publish, Configure] } else { &[Subscribe, Publish, Configure] };
+            source.check(&[Subscribe, Configure]).and_then(|()| destination.check(actions))
         }
         Change::ReleaseConnection(_) => Ok(()),
     };
