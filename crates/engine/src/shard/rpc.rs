@@ -3,7 +3,7 @@
 //! AMQP's direct replies take the same path, to the node of their connection.
 
 use lockgate_catalog::features::TRANSACTIONS;
-use lockgate_catalog::view::CATALOG;
+use lockgate_catalog::view::{Assignment, CATALOG};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, FrameKind, NodeId, Op, OutFrame, PartitionId, proto};
 
 use super::Shard;
@@ -22,7 +22,7 @@ impl Shard {
         for (ticket, partition, request) in self.outbox.leader_rpc.take_unrouted() {
             let recipient = match &request {
                 Request::AmqpReply(body, _) => body.to.map(|to| NodeId(to.node_id)),
-                _ => self.view.assignment(partition).and_then(|assignment| self.router.leader(assignment)),
+                _ => self.view.assignment(partition).and_then(|assignment| self.likely_leader(ticket, assignment)),
             };
             match recipient {
                 Some(leader) if leader != self.env.node.node && self.peers.is_some() => {
@@ -30,11 +30,17 @@ impl Shard {
                 }
                 Some(_) => self.serve_rpc(ReplyTo::LeaderRpc, ticket.0, Ok(request), false),
                 None => {
-                    let message = format!("partition {partition} has no leader");
+                    let message = format!("node {} knows no leader that it can reach", self.env.node.node);
                     self.rpc_done(ticket, Err(Error::new(ErrorKind::LeaderUnknown, message)));
                 }
             }
         }
+    }
+
+    /// This node does not know a leader that it has no link to. If a replica is such a node, a relay may know better.
+    fn likely_leader(&self, ticket: Ticket, assignment: &Assignment) -> Option<NodeId> {
+        let mut others = assignment.replicas.iter().map(|one| one.node).filter(|node| *node != self.env.node.node);
+        self.router.leader(assignment).or_else(|| others.find(|node| self.relay_for(ticket, *node).is_some()))
     }
 
     fn send_rpc(&mut self, ticket: Ticket, leader: NodeId, request: &Request) {

@@ -442,7 +442,7 @@ impl ShardMetrics {
     /// Clears the gauges that the partitions' services add to.
     pub(crate) fn reset_service_gauges(&mut self) {
         self.work.gauges = WorkGauges::default();
-        (self.cache.keys, self.cache.bytes) = (0, 0);
+        (self.cache.keys, self.cache.bytes, self.transactions.ids) = (0, 0, 0);
         (self.groups.active, self.groups.members, self.groups.unowned_partitions) = (0, 0, 0);
     }
 }

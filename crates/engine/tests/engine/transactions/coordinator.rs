@@ -81,6 +81,11 @@ fn a_commit_survives_a_crash_before_its_marks() {
 
 #[test]
 fn marks_pass_a_cut_link() {
+    // After a while, the coordinator's node counts the partition as leaderless.
+    [0, 10_000].into_iter().for_each(commit_after_a_cut);
+}
+
+fn commit_after_a_cut(cut_ms: u64) {
     let mut o = Orders::new(Layout::Direct, 6, &[]);
     // Node 0 serves the fixture's lookups, so it keeps its links.
     let led_by_one = |o: &mut Orders, id: &String| {
@@ -91,8 +96,19 @@ fn marks_pass_a_cut_link() {
     let mut producer = o.start(&id);
     o.write(&mut producer, partition, &["a"]);
     o.brokers.cluster.cut(1, 2);
+    o.brokers.advance(cut_ms);
     o.end(&mut producer, true);
     assert_eq!(o.read(partition), ["0:a"]);
+}
+
+#[test]
+fn the_gauge_of_ids_does_not_grow_with_readings() {
+    let mut o = Orders::new(Layout::Standalone, 1, &[]);
+    o.start("pay");
+    for _ in 0..2 {
+        let shards = o.brokers.cluster.node(0).shards.iter_mut();
+        assert_eq!(shards.map(|shard| shard.metrics().transactions.ids).sum::<u64>(), 1);
+    }
 }
 
 #[test]
