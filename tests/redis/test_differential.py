@@ -24,7 +24,8 @@ READERS |= {"zset": ["ZRANGE", 0, -1, "WITHSCORES"], "none": ["EXISTS"]}
 # By type, the scan, the command that samples and the option that adds values to a sample.
 SAMPLERS = {"hash": ("HSCAN", "HRANDFIELD", "WITHVALUES"), "zset": ("ZSCAN", "ZRANDMEMBER", "WITHSCORES")}
 SAMPLERS |= {"set": ("SSCAN", "SRANDMEMBER", None)}
-CHANNELS = [b"news", b"news.1", b"n", b"", b"\xff\r\n", b"*"]
+# Without the empty name, which `*` does not match in Redis.
+CHANNELS = [b"news", b"news.1", b"n", b"\xff\r\n", b"*"]
 CHANNEL_PATTERNS = [b"*", b"news*", b"n?ws.[0-9]", b"\\*", b"news"]
 
 

@@ -48,6 +48,8 @@ pub(crate) struct Sender<'a> {
 pub(crate) struct Publication {
     pub(crate) record: Record,
     pub(crate) headers: Table,
+    /// Encoded as they are stored, and so without `BCC`.
+    pub(crate) properties: Bytes,
     /// The routing keys in `CC` and `BCC`.
     pub(crate) copies: Vec<String>,
 }
@@ -65,7 +67,7 @@ impl Publication {
             headers: Vec::with_capacity(4),
             timestamp_ms: sender.wall_ms,
         };
-        let mut this = Self { record, headers: Table::default(), copies: Vec::new() };
+        let mut this = Self { record, headers: Table::default(), properties: Bytes::new(), copies: Vec::new() };
         this.push(header::EXCHANGE, message.exchange.to_bytes());
         this.push(header::ROUTING_KEY, message.routing_key.to_bytes());
         if let Some(priority) = properties.priority.filter(|priority| *priority > 0) {
@@ -92,7 +94,8 @@ impl Publication {
             *reply_to = sender.reply_address.ok_or_else(missing)?.clone();
             is_changed = true;
         }
-        this.push(header::PROPERTIES, if is_changed { properties.encode() } else { message.properties.clone() });
+        this.properties = if is_changed { properties.encode() } else { message.properties.clone() };
+        this.push(header::PROPERTIES, this.properties.clone());
         Ok(this)
     }
 

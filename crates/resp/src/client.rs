@@ -47,6 +47,8 @@ impl Client {
                 *slot = name(word).unwrap_or_default();
                 io.replies.status("OK");
             }
+            // redis-py probes for this on every connection, so the error is not counted.
+            (b"maint_notifications", _) => io.replies.error(&unknown_subcommand(arguments, "no notifications")),
             (b"info", []) => {
                 let text = self.describe(io, database);
                 io.replies.text(&text);

@@ -138,7 +138,8 @@ impl Publishing {
         }
         let destination = self.route(&message, &publication, cx)?;
         let is_returned = is_mandatory && matches!(&destination, Destination::Queues(queues) if queues.is_empty());
-        let routed = Routed { record: publication.record, destination, returned: is_returned.then_some(message) };
+        let returned = is_returned.then_some(Message { properties: publication.properties, ..message });
+        let routed = Routed { record: publication.record, destination, returned };
         if self.is_transactional() {
             self.uncommitted.push((routed, cx.memory.unfinished.charge(bytes)));
             return cx.memory.check_unfinished();

@@ -13,7 +13,8 @@ use super::execution::{Execution, Stop};
 use super::header::Script;
 use super::meter::{MAX_MEMORY_BYTES, Meter, cause, message, out_of_memory};
 use super::{convert, json, library, msgpack, strings, structs};
-use crate::commands::{self, quoted};
+use crate::commands::{self, Handler, quoted};
+use crate::composite::{Composite, KeySpec};
 use crate::reply::{Failure, Replies};
 use crate::scripts::{MAX_SOURCE_BYTES, digest};
 
@@ -150,6 +151,12 @@ fn call(
         true => Failure::from("Wrong number of args calling Redis command from script"),
         false => format!("Unknown Redis command called from script: '{}'; see COMMAND LIST", quoted(name)).into(),
     })?;
+    // Redis 7.0 allows only the blocking pops that name their number of keys.
+    if let Handler::Composite(Composite { wait: Some(wait), .. }) = command.handler
+        && !matches!(wait.sources, KeySpec::Counted(_))
+    {
+        return Err(Stop::Fail("This Redis command is not allowed from script".into()));
+    }
     if is_read_only && matches!(command.flag, "write" | "pubsub") {
         return Err(Stop::Fail("Write commands are not allowed from read-only scripts.".into()));
     }
