@@ -33,6 +33,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Inline, it would enlarge every request.
     config.boxed(".lockgate.IdentityProvider.sign_in");
     config.boxed(".lockgate.CacheOp.element_op");
+    // Released with these, which prost does not derive for a message with repeated messages.
+    config.message_attribute(".lockgate.BlockResult", "#[derive(Eq, Hash)]");
     for open in OPEN_ENUMS {
         config.enum_attribute(open, "#[non_exhaustive]");
     }

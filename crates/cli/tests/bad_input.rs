@@ -266,7 +266,7 @@ fn bytes_of_other_protocols_and_of_none_are_refused_by_what_they_look_like() {
     let world = World::new(&[]);
     let cases: [(&[u8], &str); 4] = [
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "TLS"),
-        (b"AMQP\x00\x00\x09\x01", "AMQP"),
+        (b"SSH-2.0-OpenSSH\r\n", "SSH"),
         (&[0xff; 64], "limit"),
         (&[0; 64], "invalid frame"),
     ];

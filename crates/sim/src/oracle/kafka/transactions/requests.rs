@@ -171,7 +171,10 @@ impl Requester {
     fn reply(&self, api: ApiKey, code: i16, success: Reply) -> Option<Reply> {
         match ResponseError::try_from_code(code) {
             Some(
-                ResponseError::ProducerFenced | ResponseError::InvalidProducerEpoch | ResponseError::InvalidTxnState,
+                ResponseError::ProducerFenced
+                | ResponseError::InvalidProducerEpoch
+                | ResponseError::InvalidTxnState
+                | ResponseError::TransactionAbortable,
             ) => Some(Reply::Rejected),
             // The second one means that a node does not know of the cluster feature yet.
             Some(ResponseError::ConcurrentTransactions | ResponseError::TransactionalIdAuthorizationFailed) => {
