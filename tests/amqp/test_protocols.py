@@ -5,9 +5,10 @@ import json
 import pytest
 from pika.spec import Exchange
 
+from harness.metrics import metric
 from harness.peer import Endpoint, Peer, closes
 from support.records import Record
-from support.waiting import unique
+from support.waiting import unique, until
 
 
 @pytest.fixture
@@ -40,6 +41,16 @@ def test_the_cli_and_amqp_share_exchanges_and_bindings(single, channel, queue):
     single.cli("amqp", "bind", exchange, queue, "--routing-key", "order.#")
     channel.put("order.paid", b"event", exchange)
     assert channel.drain(queue) == [b"event"]
+
+
+@pytest.mark.parametrize(
+    "name", ["lockgate_amqp_exchanges", "lockgate_amqp_bindings", "lockgate_amqp_definition_bytes"]
+)
+def test_metrics_count_definitions(single, channel, queue, name):
+    exchange = unique("counted")
+    channel.call(Exchange.Declare(exchange=exchange, type="fanout"))
+    channel.bind(queue, exchange)
+    until(lambda: metric(single.nodes.values(), name) > 0)
 
 
 def test_headers_delay_and_deduplicate(channel):

@@ -5,12 +5,12 @@ import os
 import re
 import time
 from pathlib import Path
-from urllib.request import Request, urlopen
 
 from pika.spec import Basic, Queue
 
-from support.waiting import PATIENCE, concurrently
+from support.waiting import concurrently
 
+from .metrics import metric
 from .peer import Peer
 
 CONNECTIONS = 16
@@ -53,12 +53,6 @@ def footprint(cluster):
     """What temporary queues could leave behind, summed over the brokers."""
     nodes = cluster.nodes.values()
 
-    def partitions(node):
-        with urlopen(
-            Request(f"{node.url}/metrics", headers={"Authorization": f"Bearer {node.key}"}), None, PATIENCE
-        ) as page:
-            return sum(map(int, re.findall(r"^lockgate_partitions(?:\{.*\})? (\d+)$", page.read().decode(), re.M)))
-
     def resident_mib(node):
         return int(re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) >> 10
 
@@ -66,7 +60,7 @@ def footprint(cluster):
         "topics": len(cluster.topics()),
         "queues": len(cluster.json("amqp", "queues")["queues"]),
         "bindings": len(cluster.json("amqp", "bindings")["bindings"]),
-        "partitions": sum(map(partitions, nodes)),
+        "partitions": metric(nodes, "lockgate_partitions"),
         # Unlike Path.rglob, os.walk tolerates a directory that disappears.
         "files": sum(len(dirs + files) for node in nodes for _, dirs, files in os.walk(node.directory / "data")),
         "descriptors": sum(len(os.listdir(f"/proc/{node.process.pid}/fd")) for node in nodes),

@@ -15,7 +15,7 @@ mod watch;
 use std::collections::VecDeque;
 
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::features::CACHE_TRANSACTIONS;
+use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS};
 use lockgate_catalog::settings::Eviction;
 use lockgate_consensus::LARGE_ENTRY_BYTES;
 use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ElementAction, ScanCacheOk, ValueType};
@@ -185,6 +185,7 @@ fn entry(cx: &Leader<'_>) -> CacheChange {
     CacheChange {
         time_ms: cx.time,
         marks_default_ttl,
+        keeps_large_results: cx.env.has_features(COLLECTIONS),
         max_bytes: if is_full { 0 } else { max_bytes(cx) },
         evicts,
         default_ttl_ms,

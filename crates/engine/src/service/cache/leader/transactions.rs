@@ -85,7 +85,9 @@ impl Transactions {
                     if cx.id.partition == HUB_PARTITION {
                         response.results.iter_mut().for_each(|result| self.messages.append(&mut result.messages));
                     }
-                    let commit = |writer| Commit { writes, writer, response: remembered(&response) };
+                    let is_kept = change.keeps_large_results && writes.iter().any(Write::may_remove_data);
+                    let spare = if is_kept { max_write_bytes(cx).saturating_sub(encoded_bytes(&writes)) } else { 0 };
+                    let commit = |writer| Commit { writes, writer, response: remembered(&response, spare) };
                     change.commits.extend(request.writer.map(commit));
                     responses.push((origin, response));
                 }

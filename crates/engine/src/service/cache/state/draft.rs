@@ -29,6 +29,13 @@ pub(crate) struct Write {
     pub(super) op: Option<CacheOp>,
 }
 
+impl Write {
+    /// Whether the transaction's reply may have the only remaining copy of some data.
+    pub(crate) fn may_remove_data(&self) -> bool {
+        self.removes || self.value.is_some() || self.op.is_some()
+    }
+}
+
 #[derive(Default)]
 struct Changed {
     item: Option<Item>,

@@ -6,6 +6,7 @@ mod decimal;
 mod draft;
 mod elements;
 mod item_bytes;
+mod large_results;
 mod rules;
 mod stored;
 mod table;
@@ -61,6 +62,9 @@ pub(crate) struct CacheChange {
     /// The version of the state that the transactions ran on.
     #[prost(uint64, optional, tag = "9")]
     pub(crate) base_version: Option<u64>,
+    /// A result with removed data is remembered whatever its size. It needs the feature "collections".
+    #[prost(bool, tag = "10")]
+    pub(crate) keeps_large_results: bool,
 }
 
 impl CacheChange {
@@ -72,8 +76,8 @@ impl CacheChange {
     }
 
     pub(crate) fn rules(&self, time: i64) -> Rules {
-        let Self { max_bytes, evicts, default_ttl_ms, marks_default_ttl, .. } = *self;
-        Rules { time, max_bytes, evicts, default_ttl_ms, marks_default_ttl }
+        let Self { max_bytes, evicts, default_ttl_ms, marks_default_ttl, keeps_large_results, .. } = *self;
+        Rules { time, max_bytes, evicts, default_ttl_ms, marks_default_ttl, keeps_large_results }
     }
 }
 
@@ -246,7 +250,12 @@ impl Step<'_> {
             if is_full { CacheResult { status: CacheStatus::Full as i32, ..Default::default() } } else { self.op(op) }
         });
         self.effects.counts.count(ops, &response);
-        writer.iter().for_each(|writer| self.cache.writers.remember(writer, self.rules.time, remembered(&response)));
+        if let Some(writer) = writer {
+            let returns_data = |(op, result): (&CacheOp, &CacheResult)| op.is_write() && !result.value.is_empty();
+            let is_kept = self.rules.keeps_large_results && ops.iter().zip(&response.results).any(returns_data);
+            let result = remembered(&response, if is_kept { usize::MAX } else { 0 });
+            self.cache.writers.remember(writer, self.rules.time, result);
+        }
         Ok(response)
     }
 

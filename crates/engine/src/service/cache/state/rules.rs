@@ -18,6 +18,7 @@ pub(crate) struct Rules {
     pub(super) evicts: bool,
     pub(super) default_ttl_ms: Option<u64>,
     pub(super) marks_default_ttl: bool,
+    pub(super) keeps_large_results: bool,
 }
 
 /// What a write does.

@@ -38,6 +38,9 @@ pub(crate) struct CacheItem {
     write: Option<LastWrite>,
     #[prost(bytes = "bytes", tag = "4")]
     piece: Bytes,
+    /// The next part of a large result. It needs the feature "collections".
+    #[prost(message, optional, tag = "5")]
+    large_result: Option<LastWrite>,
 }
 
 impl Cache {
@@ -57,6 +60,8 @@ impl Cache {
     fn items_with(&self, encode_data: fn(&Item, &mut BytesMut)) -> impl Iterator<Item = CacheItem> + use<> {
         let head = CacheItem { version: self.version, forgotten_ms: self.writers.forgotten_ms, ..CacheItem::default() };
         let writes = self.writers.frozen().map(|write| CacheItem { write: Some(write), ..CacheItem::default() });
+        let large = self.writers.frozen_large();
+        let large = large.map(|part| CacheItem { large_result: Some(part), ..CacheItem::default() });
         let (mut pages, mut at, mut stream) = (self.table.pages().to_vec().into_iter().peekable(), 0, BytesMut::new());
         // A restore from a backup applies a snapshot entry by entry, so a checkpoint may fall within an item.
         let mut unrestored = Some(self.unrestored.clone());
@@ -82,7 +87,7 @@ impl Cache {
             let piece = stream.split_to(stream.len().min(PIECE_BYTES)).freeze();
             (!piece.is_empty()).then(|| CacheItem { piece, ..CacheItem::default() })
         });
-        once(head).filter(|head| *head != CacheItem::default()).chain(writes).chain(pieces)
+        once(head).filter(|head| *head != CacheItem::default()).chain(writes).chain(large).chain(pieces)
     }
 
     /// Adds the next item of a snapshot. `None`: it cannot be decoded.
@@ -90,6 +95,7 @@ impl Cache {
         self.version = self.version.max(item.version);
         self.writers.forgotten_ms = self.writers.forgotten_ms.max(item.forgotten_ms);
         item.write.into_iter().for_each(|write| self.writers.insert(write));
+        item.large_result.iter().for_each(|part| self.writers.insert_large(part));
         self.unrestored.extend_from_slice(&item.piece);
         loop {
             let mut rest = &self.unrestored[..];

@@ -12,8 +12,8 @@ fn op(action: CacheAction, key: &str, value: impl Into<Bytes>) -> CacheOp {
 }
 
 fn apply(state: &mut State, time_ms: i64, writer: Option<CacheWriter>, ops: Vec<CacheOp>) -> Result<CacheOk, Error> {
-    let change =
-        CacheChange { time_ms, max_bytes: 8 << 20, batches: vec![Batch { ops, writer }], ..Default::default() };
+    let settings = CacheChange { max_bytes: 8 << 20, keeps_large_results: true, ..Default::default() };
+    let change = CacheChange { time_ms, batches: vec![Batch { ops, writer }], ..settings };
     let crate::service::Effects::Cache(mut effects) = state.apply(Term(1), &Change::Cache(change), false) else {
         panic!()
     };
@@ -177,4 +177,21 @@ fn a_batch_ends_after_costly_operations_with_small_results() {
     for op in [write.on("string".into(), pack(["x"])), sample.on("set".into(), Bytes::new())] {
         assert_eq!(apply(&mut state, 1, None, vec![op; 1_000]).unwrap().results.len(), 1);
     }
+}
+
+#[test]
+fn a_resent_pop_gets_its_large_element_also_after_a_snapshot() {
+    let mut state = State::default();
+    let elements = pack([vec![1; 1 << 20], vec![2; 1 << 20]]);
+    apply(&mut state, 1, None, vec![ElementOp::new(ElementAction::Add, ValueType::List).on("l".into(), elements)])
+        .unwrap();
+    let pop = || vec![ElementOp::new(ElementAction::Pop, ValueType::List).on("l".into(), Bytes::new())];
+    let first = apply(&mut state, 2, writer(1, None), pop()).unwrap();
+    let mut state = restored(&state);
+    assert!(first.results[0].value.len() >= 1 << 20);
+    assert!(apply(&mut state, 3, writer(1, Some(1)), pop()).unwrap() == first && exported(&state).len() == 1);
+
+    apply(&mut state, 70_000, writer(2, None), vec![op(CacheAction::Put, "k", "v")]).unwrap();
+    let late = apply(&mut state, 70_000, writer(1, Some(70_000)), pop());
+    assert_eq!(late.unwrap_err().kind, ErrorKind::ResultForgotten);
 }

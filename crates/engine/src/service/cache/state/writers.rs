@@ -5,12 +5,13 @@ use lockgate_wire::proto::CacheWriter;
 use lockgate_wire::{Error, ErrorKind};
 use prost::Message;
 
+use super::large_results::LargeResults;
 use crate::service::map::PagedMap;
 
 /// At either limit, the older half of the writers is forgotten. Replicas must agree on all of these.
 const MAX_WRITERS: usize = 16_384;
 const MAX_BYTES: usize = 16 << 20;
-/// Larger results are not kept. They fit a snapshot chunk.
+/// Fits a snapshot chunk. A larger result is kept only if its write removed data, see [`LargeResults`].
 const MAX_RESULT_BYTES: usize = 32 << 10;
 /// How far the partition time may have advanced beyond the time that a writer has waited.
 const CLOCK_MARGIN_MS: i64 = 60_000;
@@ -28,15 +29,17 @@ pub(crate) struct LastWrite {
     response: Vec<u8>,
 }
 
-/// The encoded response; empty if it is too large to keep.
-pub(crate) fn remembered(response: &impl Message) -> Vec<u8> {
-    if response.encoded_len() <= MAX_RESULT_BYTES { response.encode_to_vec() } else { Vec::new() }
+/// The encoded response; empty if it exceeds the ordinary limit by more than `extra_bytes`.
+pub(crate) fn remembered(response: &impl Message, extra_bytes: usize) -> Vec<u8> {
+    let fits = response.encoded_len().saturating_sub(extra_bytes) <= MAX_RESULT_BYTES;
+    if fits { response.encode_to_vec() } else { Vec::new() }
 }
 
 #[derive(Default)]
 pub(crate) struct Writers {
     by_id: PagedMap<u64, LastWrite>,
     bytes: usize,
+    large: LargeResults,
     /// Writes up to this time may have been forgotten.
     pub(super) forgotten_ms: Option<i64>,
 }
@@ -54,8 +57,10 @@ impl Writers {
         };
         match self.by_id.get(&writer.id) {
             Some(last) if last.sequence < writer.sequence => None,
-            Some(last) if last.sequence == writer.sequence && !last.response.is_empty() => {
-                Some(R::decode(Bytes::copy_from_slice(&last.response)).map_err(|_| forgotten()))
+            Some(last) if last.sequence == writer.sequence => {
+                let response = self.large.get((last.time_ms, last.writer)).unwrap_or(&last.response);
+                let decoded = R::decode(Bytes::copy_from_slice(response)).ok().filter(|_| !response.is_empty());
+                Some(decoded.ok_or_else(forgotten))
             }
             Some(_) => Some(Err(forgotten())),
             None => {
@@ -65,8 +70,13 @@ impl Writers {
         }
     }
 
-    pub(super) fn remember(&mut self, writer: &CacheWriter, time_ms: i64, response: Vec<u8>) {
+    pub(super) fn remember(&mut self, writer: &CacheWriter, time_ms: i64, mut response: Vec<u8>) {
+        let large = (response.len() > MAX_RESULT_BYTES).then(|| std::mem::take(&mut response));
         self.insert(LastWrite { writer: writer.id, sequence: writer.sequence, time_ms, response });
+        if let Some(large) = large {
+            self.large.append((time_ms, writer.id), &large);
+        }
+        self.large.trim(time_ms);
         if self.by_id.len() > MAX_WRITERS || self.bytes > MAX_BYTES {
             self.forget_older_half();
         }
@@ -75,20 +85,33 @@ impl Writers {
     pub(super) fn insert(&mut self, write: LastWrite) {
         self.bytes += write.response.len();
         let slot = self.by_id.get_or_insert_with(write.writer, LastWrite::default);
-        self.bytes -= std::mem::replace(slot, write).response.len();
+        let earlier = std::mem::replace(slot, write);
+        self.bytes -= earlier.response.len();
+        self.large.remove((earlier.time_ms, earlier.writer));
+    }
+
+    /// Adds an item of [`Self::frozen_large`].
+    pub(super) fn insert_large(&mut self, part: &LastWrite) {
+        self.large.append((part.time_ms, part.writer), &part.response);
     }
 
     fn forget_older_half(&mut self) {
         let mut writes: Vec<(i64, u64)> = self.by_id.iter().map(|(id, write)| (write.time_ms, *id)).collect();
         let middle = writes.len() / 2;
         let (older, &mut (median_ms, _), _) = writes.select_nth_unstable(middle);
-        for (_, id) in older {
-            self.bytes -= self.by_id.remove(id).map_or(0, |write| write.response.len());
+        for &mut (time_ms, id) in older {
+            self.bytes -= self.by_id.remove(&id).map_or(0, |write| write.response.len());
+            self.large.remove((time_ms, id));
         }
         self.forgotten_ms = Some(median_ms);
     }
 
     pub(super) fn frozen(&self) -> impl Iterator<Item = LastWrite> + use<> {
         self.by_id.frozen().map(|(_, write)| write)
+    }
+
+    pub(super) fn frozen_large(&self) -> impl Iterator<Item = LastWrite> + use<> {
+        let parts = self.large.parts(MAX_RESULT_BYTES);
+        parts.map(|((time_ms, writer), response)| LastWrite { writer, sequence: 0, time_ms, response })
     }
 }

@@ -1,0 +1,50 @@
+//! Results that exceed a snapshot chunk and carry data that their write removed. A resend could not get it otherwise.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Covers the retries of a failover.
+const RETENTION_MS: i64 = 60_000;
+/// Twice the largest reply from one collection. Beyond it, the oldest results are dropped.
+const MAX_BYTES: usize = 64 << 20;
+
+/// The time of a write, and its writer.
+pub(super) type WriteId = (i64, u64);
+
+#[derive(Default)]
+pub(super) struct LargeResults {
+    results: BTreeMap<WriteId, Arc<Vec<u8>>>,
+    bytes: usize,
+}
+
+impl LargeResults {
+    pub(super) fn get(&self, id: WriteId) -> Option<&[u8]> {
+        self.results.get(&id).map(|result| result.as_slice())
+    }
+
+    /// Adds a result, or the next part of one.
+    pub(super) fn append(&mut self, id: WriteId, part: &[u8]) {
+        self.bytes += part.len();
+        Arc::make_mut(self.results.entry(id).or_default()).extend_from_slice(part);
+    }
+
+    pub(super) fn remove(&mut self, id: WriteId) {
+        self.bytes -= self.results.remove(&id).map_or(0, |result| result.len());
+    }
+
+    pub(super) fn trim(&mut self, time_ms: i64) {
+        while let Some((&oldest, _)) = self.results.first_key_value()
+            && (self.bytes > MAX_BYTES || oldest.0 < time_ms.saturating_sub(RETENTION_MS))
+        {
+            self.remove(oldest);
+        }
+    }
+
+    /// The results as they are now, in parts for [`Self::append`].
+    pub(super) fn parts(&self, part_bytes: usize) -> impl Iterator<Item = (WriteId, Vec<u8>)> + use<> {
+        self.results.clone().into_iter().flat_map(move |(id, result)| {
+            let starts = (0..result.len()).step_by(part_bytes);
+            starts.map(move |start| (id, result[start..result.len().min(start + part_bytes)].to_vec()))
+        })
+    }
+}
