@@ -28,6 +28,7 @@ mod peers;
 mod probe;
 mod quiescence;
 mod ready;
+mod resignation;
 mod snapshot;
 mod steady_heartbeat;
 mod step;

@@ -65,6 +65,8 @@ pub(super) struct LeaderState {
     pub(super) transfer: Option<(ReplicaId, u64)>,
     /// A transfer waits, and accepts proposals, until the engine has logged what the next leader needs.
     pub(super) defers_transfer: bool,
+    /// The leader is about to step down.
+    pub(super) resigns: bool,
     /// The tick until which entries are retained for a follower that is receiving a snapshot.
     pub(super) kept_until: u64,
     /// The tick since which each follower's snapshot message is unacknowledged.
@@ -176,7 +178,17 @@ impl Peers {
     /// Whether the responsive followers form a majority without this replica, in both halves of a joint configuration,
     /// and one of them is eligible. None is if a disk that they all share has stalled.
     pub(super) fn others_can_elect(&self, configuration: &Configuration, own: ReplicaId) -> bool {
-        let is_there = |voter: &&ReplicaId| **voter != own && self.is_responsive(**voter);
+        self.can_elect(configuration, own, |voter| self.is_responsive(voter))
+    }
+
+    /// The same for the followers that `takes_part` selects.
+    pub(super) fn can_elect(
+        &self,
+        configuration: &Configuration,
+        own: ReplicaId,
+        takes_part: impl Fn(ReplicaId) -> bool,
+    ) -> bool {
+        let is_there = |voter: &&ReplicaId| **voter != own && takes_part(**voter);
         let are_enough = |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_there).count() > voters.len();
         let Configuration { voters, voters_outgoing, .. } = configuration;
         [voters, voters_outgoing].into_iter().filter(|voters| !voters.is_empty()).all(are_enough)

@@ -273,6 +273,7 @@ impl Group {
             if self.eligibility == Eligibility::Ineligible {
                 self.abdicate();
             }
+            self.resign_if_due();
         }
         self.node.tick();
         self.stepped(before);

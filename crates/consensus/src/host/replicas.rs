@@ -341,6 +341,16 @@ impl Host {
         self.with(group, Group::transfer_leadership_to_any).unwrap_or(false)
     }
 
+    /// Steps down in the groups that lack a lease, if their followers on these nodes can elect a leader. For a host whose
+    /// links are too slow for a transfer.
+    pub fn resign_for(&mut self, now: MonoTime, nodes: &[NodeId]) {
+        let resigning = self.groups.iter().filter(|(_, state)| state.should_resign_for(now, nodes));
+        let groups: Vec<GroupId> = resigning.map(|(group, _)| *group).collect();
+        for group in groups {
+            self.with(group, Group::resign);
+        }
+    }
+
     /// Sets the leadership eligibility of all replicas here, and returns the previous value.
     pub fn set_eligibility(&mut self, eligibility: Eligibility) -> Eligibility {
         let before = std::mem::replace(&mut self.eligibility, eligibility);

@@ -1,6 +1,7 @@
 //! An outbound connection to a peer: dialling, handshake, heartbeats and reconnection with backoff.
 
 use lockgate_catalog::view::ClusterView;
+use lockgate_consensus::LEASE_MS;
 use lockgate_wire::proto::{self, LinkClass};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, FrameKind, HostPort, MonoTime, NodeId, Op, OutFrame};
 use prost::Message;
@@ -20,6 +21,9 @@ use crate::config::limits::{
 };
 use crate::config::placement::METADATA_SHARD;
 use crate::runtime::{Env, Outbox, Raft};
+
+/// A link is slow once its pings have taken longer than a leader lease for this long.
+const SLOW_AFTER_MS: u64 = 3 * PEER_PING_MS;
 
 /// The state of one outbound link.
 pub(super) struct Link {
@@ -77,6 +81,8 @@ struct Up {
     last_ping: MonoTime,
     /// When the last ping that got a response was sent.
     confirmed: MonoTime,
+    /// The same for a response within a leader lease, or when the link came up.
+    confirmed_quickly: MonoTime,
     /// The node has announced its shutdown.
     is_draining: bool,
 }
@@ -150,6 +156,11 @@ impl Link {
     /// Whether the peer has responded to a ping that was sent after this time.
     pub(super) fn has_responded_since(&self, since: MonoTime) -> bool {
         matches!(&self.state, State::Up(up) if up.confirmed > since)
+    }
+
+    /// Whether the peer responds, but too late for a leader lease.
+    pub(super) fn is_slow(&self) -> bool {
+        matches!(&self.state, State::Up(up) if up.confirmed >= up.confirmed_quickly.plus_ms(SLOW_AFTER_MS))
     }
 
     pub(super) fn connection(&self) -> Option<ConnectionId> {
@@ -325,6 +336,7 @@ impl Link {
                     last_received: now,
                     last_ping: now,
                     confirmed: MonoTime(0),
+                    confirmed_quickly: now,
                     is_draining: false,
                 });
                 (self.backoff_ms, self.unreachable) = (PEER_PAUSE_MS, None);
@@ -341,6 +353,9 @@ impl Link {
                 up.is_draining |= frame.op() == Some(Op::GoingAway);
                 if frame.op() == Some(Op::Ping) && frame.kind == FrameKind::Response {
                     up.confirmed = MonoTime(frame.request_id);
+                    if now.ms_since(up.confirmed) < LEASE_MS {
+                        up.confirmed_quickly = up.confirmed;
+                    }
                 }
                 decode_event(self.node, frame)
             }

@@ -225,6 +225,11 @@ impl Peers {
         self.nodes().filter(|link| link.shards().is_none()).map(|link| link.node)
     }
 
+    /// The number of nodes that respond too late for a leader lease.
+    pub(crate) fn slow_links(&self) -> usize {
+        self.nodes().filter(|link| link.is_slow()).count()
+    }
+
     /// One peer's reason, if a majority of the nodes rejects this one.
     pub(crate) fn rejection(&self) -> Option<(NodeId, &str)> {
         let unreachable = self.nodes().filter_map(|link| Some((link.node, link.status().unreachable?)));

@@ -47,6 +47,14 @@ impl Handicaps {
         ]
     }
 
+    /// Whether a peer has fewer slow links than this node. It has at least the one to this node, unless that link is only
+    /// busy with this node's own data, which would hold up any other leader too.
+    pub(crate) fn has_faster_links(&self, peer: NodeId) -> bool {
+        let reports = self.reports.get(&peer).into_iter().flatten();
+        let slow_links = reports.map(|(handicap, _)| handicap.slow_links).max().unwrap_or(0);
+        (1..self.own.slow_links).contains(&slow_links)
+    }
+
     /// Whether a peer would be no worse a leader than this node.
     pub(crate) fn is_fit(&self, peer: NodeId) -> bool {
         self.compare(peer) <= [Ordering::Equal; 2]

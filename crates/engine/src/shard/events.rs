@@ -331,6 +331,10 @@ impl Shard {
         let mut yielding = std::mem::take(&mut fitness.yielding);
         self.replicas.yield_leaderships(&self.env, &mut self.raft, &mut yielding, |node| fitness.yields_to(now, node));
         fitness.yielding = yielding;
+        let faster = std::mem::take(&mut fitness.resigns_for);
+        if !faster.is_empty() {
+            self.raft.host.resign_for(now, &faster);
+        }
     }
 
     /// Requests and connection attempts cause rounds often enough that this needs no deadline.
@@ -370,6 +374,7 @@ impl Shard {
             self.status.leader_watch.check(&self.env, &mut self.outbox, &self.view, &waiting, &unreachable);
         }
         self.status.lag_watch.check(&self.env, &self.raft, &self.replicas);
+        self.status.lease_watch.check(&self.env, &self.raft, &self.replicas);
         self.status.catch_up.check(&self.env, &self.raft, &self.replicas);
         self.replicas.set_aside.check_removal(&mut self.outbox);
         contradiction::record_state_commits(&mut self.raft, &self.replicas);

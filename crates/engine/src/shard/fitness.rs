@@ -21,6 +21,8 @@ const REPEAT_REPORT_MS: u64 = 1_000;
 const NETWORK_DELAY_MS: u64 = 1_000;
 /// The same for a disk, whose speed takes longer to measure.
 const DISK_DELAY_MS: u64 = 10_000;
+/// The same for slow links, which delay the reports too.
+const SLOW_LINKS_DELAY_MS: u64 = 2_500;
 
 /// See the module.
 #[derive(Default)]
@@ -33,6 +35,11 @@ pub(super) struct Fitness {
     /// A transfer needs a fully written log, and expires before a slow write ends. So these partitions renew theirs in
     /// every round, before they can propose more.
     pub(super) yielding: Vec<PartitionId>,
+    /// The peers with fewer slow links, and from when each takes over.
+    faster: BTreeMap<NodeId, MonoTime>,
+    /// Those that were due at the last check, until the shard takes them. A slow link allows no transfer, so leaders
+    /// without a lease step down instead.
+    pub(super) resigns_for: Vec<NodeId>,
 }
 
 impl Fitness {
@@ -46,10 +53,12 @@ impl Fitness {
         self.yielding.clear();
         let is_starting = now.ms_since(*self.first_check.get_or_insert(now)) < VIEW_LEASE_MS;
         let is_gateway = |node: &NodeId| env.view.nodes.get(node).is_some_and(|known| !known.is_private);
+        let slow = peers.slow_links();
         let own = Handicap {
             unreachable_gateways: peers.unreachable().filter(is_gateway).count() as u32,
             has_stale_view: !env.may_delete(),
             write_ms,
+            slow_links: if slow == 0 { 0 } else { (slow + peers.unreachable().count()) as u32 },
         };
         if own != Handicap::default() && (own != env.handicaps.own || self.next_report <= now) {
             self.next_report = now.plus_ms(REPEAT_REPORT_MS);
@@ -69,6 +78,9 @@ impl Fitness {
             Some((peer, self.better.get(&peer).map_or(at, |earlier| at.min(*earlier))))
         };
         self.better = peers.reachable().filter(|_| !is_starting).filter_map(takeover).collect();
+        let due = |peer: NodeId| (peer, self.faster.get(&peer).copied().unwrap_or(now.plus_ms(SLOW_LINKS_DELAY_MS)));
+        self.faster = peers.reachable().filter(|peer| env.handicaps.has_faster_links(*peer)).map(due).collect();
+        self.resigns_for = self.faster.iter().filter(|(_, at)| **at <= now).map(|(peer, _)| *peer).collect();
         self.better.values().any(|at| *at <= now)
     }
 

@@ -12,7 +12,7 @@ use crate::config::limits::NAMED_MAX;
 use crate::frontend::Frontend;
 use crate::metadata::Metadata;
 use crate::objects::Objects;
-use crate::partition::replicas::{CatchUp, LagWatch, LeaderWatch, Replicas, UsageMeter};
+use crate::partition::replicas::{CatchUp, LagWatch, LeaderWatch, LeaseWatch, Replicas, UsageMeter};
 use crate::routing::Router;
 use crate::runtime::{Env, Outbox, Raft};
 use crate::session::Sessions;
@@ -28,6 +28,7 @@ pub(super) struct Status {
     pub(super) next_isolation_check: MonoTime,
     pub(super) leader_watch: LeaderWatch,
     pub(super) lag_watch: LagWatch,
+    pub(super) lease_watch: LeaseWatch,
     pub(super) fitness: Fitness,
     pub(super) catch_up: CatchUp,
     /// What shard 0 was last told for the heartbeats.
@@ -127,6 +128,7 @@ impl HealthReport<'_> {
         let mut impairments = self.rated_impairments();
         impairments
             .extend(self.replicas.health().outage(self.env, self.raft).map(|message| (Severity::Critical, message)));
+        impairments.extend(self.status.lease_watch.describe(self.env).map(|message| (Severity::Critical, message)));
         let catching_up = self.status.catch_up.describe(self.env).filter(|_| self.status.catch_up.is_lagging());
         let lag = self.status.lag_watch.describe(self.env, self.raft).into_iter().chain(catching_up);
         impairments.extend(lag.map(|message| (Severity::Warning, message)));

@@ -47,6 +47,59 @@ fn write_slowly(brokers: &mut Brokers, client: &Client, topic: u64, nodes: &[usi
     }
 }
 
+/// Raises the round trip of these nodes' links to 800 ms, in steps that cause no election.
+fn slow_down_links(brokers: &mut Brokers, nodes: &[usize]) {
+    for delay_ms in (50..=400).step_by(50) {
+        brokers.cluster.slow_links = (nodes.to_vec(), delay_ms);
+        brokers.advance(500);
+    }
+}
+
+/// Whether the client's node reports, as critical, that it leads partitions without a lease.
+fn reports_missing_leases(brokers: &mut Brokers, client: &Client) -> bool {
+    let node: proto::InspectNodeOk = brokers.ask(client, &proto::InspectNode::default()).unwrap();
+    node.impairments.iter().zip(&node.severities).any(|(text, severity)| {
+        text.contains("without a leader lease") && *severity == proto::Severity::Critical as i32
+    })
+}
+
+#[test]
+fn leadership_leaves_a_node_whose_links_are_too_slow_for_a_lease() {
+    for is_quiesced in [false, true] {
+        let (mut brokers, topic) = brokers(&[0]);
+        let client = brokers.connect_to(0);
+        assert!((0..PARTITIONS).any(|partition| brokers.leader(("t", partition)) == 1));
+        if !is_quiesced {
+            assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);
+        }
+        brokers.advance(400);
+        slow_down_links(&mut brokers, &[1]);
+        brokers.advance(15_000);
+        assert!((0..PARTITIONS).all(|partition| brokers.leader(("t", partition)) != 1), "quiesced: {is_quiesced}");
+        assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS, "quiesced: {is_quiesced}");
+    }
+}
+
+#[test]
+fn leaders_stay_and_report_their_missing_leases_if_all_links_are_slow() {
+    let (mut brokers, topic) = brokers(&[0]);
+    let client = brokers.connect_to(0);
+    let leaders = |brokers: &mut Brokers| -> Vec<Option<NodeId>> {
+        let ids = (0..PARTITIONS).map(|partition| PartitionId { topic: TopicId(topic), partition });
+        ids.map(|id| brokers.cluster.node(0).shards[0].known_leader(id)).collect()
+    };
+    let before = leaders(&mut brokers);
+    assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);
+    brokers.advance(400);
+    slow_down_links(&mut brokers, &[0, 1, 2]);
+    brokers.advance(15_000);
+    assert_eq!(leaders(&mut brokers), before);
+    assert!(reports_missing_leases(&mut brokers, &client));
+    brokers.cluster.slow_links.1 = 1;
+    brokers.advance(10_000);
+    assert!(!reports_missing_leases(&mut brokers, &client));
+}
+
 #[test]
 fn writes_resume_within_five_seconds_of_a_cut_to_the_gateway() {
     // One of these private brokers also leads the catalog.

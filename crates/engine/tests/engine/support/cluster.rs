@@ -1,6 +1,6 @@
 //! Several nodes and the network between them, which tests cut.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use lockgate_engine::{ClusterSecret, Exposure, Features, Input, NodeConfig, PeerLink, PeerSettings, Shard};
@@ -43,6 +43,10 @@ pub struct Cluster {
     torn: BTreeSet<u64>,
     /// What nodes sent whose links are slow, and nobody got yet.
     late: BTreeMap<usize, Vec<Wish>>,
+    /// Nodes whose links delay each message, in both directions, by so many milliseconds.
+    pub slow_links: (Vec<usize>, u64),
+    /// Those messages in order, each with its time of arrival and its sender.
+    delayed: VecDeque<(MonoTime, usize, Wish)>,
     /// A message from one node to another, or to any, is changed on its way.
     change: Option<(usize, Option<usize>, Change)>,
     /// A node is cut off from all others once a message that is meant has got from it to this other one.
@@ -114,6 +118,8 @@ impl Cluster {
             cut: BTreeSet::new(),
             torn: BTreeSet::new(),
             late: BTreeMap::new(),
+            slow_links: (Vec::new(), 0),
+            delayed: VecDeque::new(),
             change: None,
             cut_behind: None,
             wrong_clock: None,
@@ -157,6 +163,16 @@ impl Cluster {
         if let (Wish::Send { .. }, Some(late)) = (&wish, self.late.get_mut(&number)) {
             return late.push(wish);
         }
+        let (slow, delay_ms) = &self.slow_links;
+        if let Wish::Send { connection, .. } = &wish
+            && self.ends.get(connection).is_some_and(|(own, other)| slow.contains(&own.0) || slow.contains(&other.0))
+        {
+            return self.delayed.push_back((self.now.mono.plus_ms(*delay_ms), number, wish));
+        }
+        self.deliver(number, wish);
+    }
+
+    fn deliver(&mut self, number: usize, wish: Wish) {
         match wish {
             Wish::Dial { shard, link, to, address } => {
                 let other = address.host[1..].parse::<usize>().expect("hosts are named after nodes") - 1;
@@ -239,6 +255,7 @@ impl Cluster {
         let end = self.now.mono.plus_ms(ms);
         while self.now.mono < end {
             let due = self.nodes.iter().flatten().flat_map(|node| &node.shards).filter_map(Shard::next_deadline).min();
+            let due = due.into_iter().chain(self.delayed.front().map(|(at, ..)| *at)).min();
             // In steps that no heartbeat of a client is missed by.
             let next = due.into_iter().chain([end, self.now.mono.plus_ms(500)]).min().unwrap().max(self.now.mono);
             let passed = next.ms_since(self.now.mono);
@@ -251,6 +268,9 @@ impl Cluster {
                 if passed > 0 {
                     node.show_life();
                 }
+            }
+            while let Some((_, number, wish)) = self.delayed.pop_front_if(|(at, ..)| *at <= next) {
+                self.deliver(number, wish);
             }
             self.run();
         }

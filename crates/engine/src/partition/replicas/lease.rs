@@ -1,0 +1,36 @@
+//! Leaders that stay without a lease. They serve no reads, although their partitions do not count as leaderless.
+
+use std::collections::BTreeMap;
+
+use lockgate_consensus::LEASE_MS;
+use lockgate_wire::{MonoTime, PartitionId};
+
+use super::Replicas;
+use super::health::of_topic;
+use crate::runtime::{Env, Raft};
+
+/// Longer than an election or a failed leadership transfer takes to pass.
+const REPORTED_AFTER_MS: u64 = 4_000;
+
+/// Since when each partition led here has lacked its lease at every check.
+#[derive(Default)]
+pub(crate) struct LeaseWatch(BTreeMap<PartitionId, MonoTime>);
+
+impl LeaseWatch {
+    pub(crate) fn check(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) {
+        let led = replicas.partitions.values().filter(|partition| partition.replica.is_serving());
+        let lacking = led.filter(|partition| !partition.replica.may_be_read(env, raft)).map(|partition| partition.id);
+        self.0 = lacking.map(|id| (id, self.0.get(&id).copied().unwrap_or(env.now.mono))).collect();
+    }
+
+    pub(crate) fn describe(&self, env: &Env) -> Option<String> {
+        let mut lasting = self.0.iter().filter(|(_, since)| env.now.mono.ms_since(**since) >= REPORTED_AFTER_MS);
+        let id = *lasting.next()?.0;
+        let (shard, count, topic) = (env.shard, lasting.count() + 1, of_topic(&env.view, id));
+        Some(format!(
+            "shard {shard}: partitions without a leader lease: {count}; the first is {id}{topic}; their reads and \
+             transactions wait until a majority of the replicas responds within {LEASE_MS} ms; check the latency of the \
+             network and of the followers' disks"
+        ))
+    }
+}
