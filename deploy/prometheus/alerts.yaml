@@ -194,6 +194,13 @@ groups:
         annotations:
           summary: A Kafka transaction in {{ $labels.topic }} is past its timeout, and holds up readers
           description: See `lockgate transaction list`; restore its coordinator, or abort it if it is orphaned.
+      - alert: LockgateTransactionsStuck
+        expr: max by (job) (last_over_time(lockgate_transactions_stuck[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A coordinator cannot finish a Kafka transaction, so its producer cannot start another
+          description: See `lockgate transaction list`, and restore the partition that its error names.
       - alert: LockgateQueueFallingBehind
         expr: max by (job, group, topic) (last_over_time(lockgate_queue_ready_age_seconds[2m])) > 300
         for: 10m

@@ -63,6 +63,7 @@ tests:
       - { series: 'lockgate_internal_errors_total{job="InternalErrors"}', values: 0x9 1x70 }
       - { series: 'lockgate_group_lag_seconds{job="GroupFallingBehind"}', values: 1x9 400x29 1x40 }
       - { series: 'lockgate_transactions_overdue{job="TransactionsOverdue"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_transactions_stuck{job="TransactionsStuck"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_queue_ready_age_seconds{job="QueueFallingBehind"}', values: 1x9 400x29 1x40 }
       - { series: 'lockgate_queue_dead_letters_total{job="DeadLetters"}', values: 0x9 1x70 }
       - { series: 'lockgate_queue_failed_total{job="JobsFailed"}', values: 0x9 1x70 }
@@ -123,6 +124,7 @@ tests:
           - { labels: '{alertname="LockgateNodesNotLive",job="NodesNotLive"}', value: 1 }
           - { labels: '{alertname="LockgatePartitionsUnplaceable",job="PartitionsUnplaceable"}', value: 1 }
           - { labels: '{alertname="LockgateTransactionsOverdue",job="TransactionsOverdue"}', value: 1 }
+          - { labels: '{alertname="LockgateTransactionsStuck",job="TransactionsStuck"}', value: 1 }
           - { labels: '{alertname="LockgateReplicationMessagesLost",job="ReplicationMessagesLost"}', value: 1 }
       - expr: *new
         eval_time: 20m

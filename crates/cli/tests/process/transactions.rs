@@ -148,6 +148,10 @@ fn metrics_follow_transactions() {
     world.open("value");
     world.expect_metric("lockgate_transactional_ids", 1.0);
     world.expect_metric("lockgate_transactions_open", 1.0);
+    world.expect_metric("lockgate_transactions_unfinished", 1.0);
+    wait_until("its coordinator sees it age", || {
+        world.broker.metric_sum("lockgate_transaction_unfinished_age_seconds") > 0.0
+    });
     wait_until("it ages", || world.broker.metric_sum("lockgate_transaction_oldest_age_seconds") > 0.0);
     assert_eq!(world.broker.metric(r#"lockgate_transactions_overdue{topic="default/default/orders"}"#), 0.0);
 
@@ -156,6 +160,7 @@ fn metrics_follow_transactions() {
     world.expect_metric("lockgate_transactions_open", 0.0);
     world.end(true);
     world.expect_metric("lockgate_metrics_omitted_series", 0.0);
+    world.expect_metric("lockgate_transactions_unfinished", 0.0);
     world.expect_metric("lockgate_transaction_commits_total", 1.0);
 
     // It may time out before its partition has confirmed it.

@@ -71,6 +71,7 @@ impl Service for Coordinators {
 
     fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
         self.groups.sample(cx, sample);
+        self.transactions.sample(cx, sample);
     }
 
     fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {

@@ -18,7 +18,7 @@ pub use self::cluster::{ClusterMetrics, DatabaseMetrics};
 pub use self::latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
 pub(crate) use self::sample::Traffic;
 pub use self::sample::{GroupTopic, Lag, OwnerMetrics, QueueDepth, Resources, Sample};
-pub use self::transactions::{OpenTransactions, TransactionMetrics};
+pub use self::transactions::{OpenTransactions, TransactionMetrics, UnfinishedTransactions};
 
 /// A snapshot of a shard's metrics. Fields are counters since startup unless marked otherwise.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lockgate_wire::TopicId;
 
-use super::OpenTransactions;
+use super::{OpenTransactions, UnfinishedTransactions};
 
 /// The node's memory and data volume, as the server has measured them. 0: unknown.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -76,6 +76,8 @@ pub struct Sample {
     pub queues: BTreeMap<GroupTopic, QueueDepth>,
     /// The topics with an open transaction in a partition that the shard leads.
     pub transactions: BTreeMap<TopicId, OpenTransactions>,
+    /// The transactions that the shard coordinates.
+    pub unfinished: UnfinishedTransactions,
     /// The topics with a replica here whose partition has no leader to report it.
     pub(crate) leaderless: BTreeSet<TopicId>,
     /// The cluster's size.

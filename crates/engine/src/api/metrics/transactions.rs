@@ -24,6 +24,17 @@ pub struct OpenTransactions {
     pub oldest_age_ms: u64,
 }
 
+/// The unfinished transactions of some coordinators. Each counts once, even if no partition reports it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct UnfinishedTransactions {
+    /// Those that are open, committing or aborting.
+    pub count: u64,
+    /// Those that are more than a minute past their decision or their timeout.
+    pub stuck: u64,
+    /// The time since the oldest started.
+    pub oldest_age_ms: u64,
+}
+
 impl OpenTransactions {
     /// Adds other partitions.
     pub fn add(&mut self, other: &Self) {

@@ -8,7 +8,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, PartitionId};
 use super::pause::{Pause, report};
 use super::task::{MAX_IDS, Shared, Task};
 use super::{marks, queries};
-use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::{Origin, Outcome, ServiceRequest, TransactionRequest, TransactionStep};
 use crate::assertions::impossible;
 use crate::runtime::{Outbox, Ticket};
@@ -201,6 +201,10 @@ impl Service for TransactionCoordinator {
 
     fn gauge(&self, state: &State, metrics: &mut ShardMetrics, _: &mut TopicMetrics) {
         metrics.transactions.ids += state.transactions.by_id.len() as u64;
+    }
+
+    fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
+        queries::measure(cx, &self.tasks, &mut sample.unfinished);
     }
 
     fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {

@@ -6,13 +6,16 @@ use lockgate_catalog::access::{Action, Principal};
 use lockgate_wire::{PartitionId, proto};
 
 use super::marks;
-use super::state::Transaction;
+use super::state::{Record, Transaction};
 use super::task::Task;
+use crate::api::metrics::UnfinishedTransactions;
 use crate::api::{TransactionListing, topic_partitions};
 use crate::service::leader::Leader;
 
 /// The ids that one page examines.
 const MAX_EXAMINED: usize = 20_000;
+/// With its partitions available, a transaction finishes well within this time after its decision or its timeout.
+const STUCK_MS: u64 = 60_000;
 
 pub(super) fn may_view(principal: Option<&Principal>, id: &str) -> bool {
     principal.is_none_or(|own| own.may_on_transaction(Action::View, id) || own.may_on_cluster(Action::View))
@@ -41,6 +44,20 @@ pub(super) fn list(
         page.next.clear();
     }
     page
+}
+
+/// Adds the coordinator's unfinished transactions, each of which has a task.
+pub(super) fn measure(cx: &Leader<'_>, tasks: &BTreeMap<String, Task>, all: &mut UnfinishedTransactions) {
+    let since = |time_ms: i64| cx.time.saturating_sub(time_ms).max(0).cast_unsigned();
+    let records = tasks.iter().filter_map(|(id, task)| Some(task.current(cx.state.transactions.get(id)?.record)));
+    for record in records.filter(Record::is_unfinished) {
+        let age_ms = since(record.started_ms);
+        let is_stuck = age_ms > u64::from(record.timeout_ms) + STUCK_MS
+            || (record.is_ending() && since(record.updated_ms) > STUCK_MS);
+        all.count += 1;
+        all.stuck += u64::from(is_stuck);
+        all.oldest_age_ms = all.oldest_age_ms.max(age_ms);
+    }
 }
 
 /// The id with its partitions, if it exists.

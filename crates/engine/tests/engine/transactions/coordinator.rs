@@ -101,6 +101,44 @@ fn commit_after_a_cut(cut_ms: u64) {
     assert_eq!(o.read(partition), ["0:a"]);
 }
 
+/// Over all running nodes: the unfinished transactions, the stuck ones, and the age of the oldest in minutes.
+fn sample_unfinished(o: &mut Orders) -> (u64, u64, u64) {
+    for node in o.brokers.cluster.nodes.iter_mut().flatten() {
+        for shard in 0..node.shards.len() {
+            node.input(shard, lockgate_engine::Input::Sample { time: node.now.wall, resources: Default::default() });
+        }
+    }
+    o.brokers.advance(100);
+    let shards = o.brokers.cluster.nodes.iter_mut().flatten().flat_map(|node| &mut node.shards);
+    shards.map(|shard| shard.metrics().sample.unfinished).fold((0, 0, 0), |(count, stuck, minutes), one| {
+        (count + one.count, stuck + one.stuck, u64::max(minutes, one.oldest_age_ms / 60_000))
+    })
+}
+
+#[test]
+fn the_coordinator_reports_a_commit_that_an_unavailable_partition_holds_up() {
+    let mut brokers = Brokers::new(Layout::Direct);
+    let create =
+        proto::CreateTopic { name: "orders".into(), partitions: 1, replication_factor: 1, ..Default::default() };
+    let _: proto::CreateTopicOk = brokers.manage(&create).unwrap();
+    let mut o = Orders::on(brokers);
+    let mut producer = o.try_start("pay", 3_600_000).unwrap();
+    o.add_to(&mut producer, o.topic, &[0]).unwrap();
+    assert_eq!(sample_unfinished(&mut o), (1, 0, 0));
+
+    let node = o.brokers.leader(("orders", 0));
+    o.brokers.kill(node);
+    o.brokers.advance(5_000);
+    o.try_end(&mut producer, true).unwrap();
+    assert_eq!(sample_unfinished(&mut o), (1, 0, 0));
+    o.brokers.advance(61_000);
+    assert_eq!(sample_unfinished(&mut o), (1, 1, 1));
+
+    o.brokers.start(node);
+    o.await_state(&producer, TransactionState::Committed);
+    assert_eq!(sample_unfinished(&mut o), (0, 0, 0));
+}
+
 #[test]
 fn the_gauge_of_ids_does_not_grow_with_readings() {
     let mut o = Orders::new(Layout::Standalone, 1, &[]);
