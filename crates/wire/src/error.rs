@@ -128,7 +128,7 @@ kinds! {
     MemberFenced = "member_fenced", 412, Terminal;
     /// The member does not own a partition whose offset it commits.
     PartitionNotOwned = "partition_not_owned", 412, Terminal;
-    /// The cache has no such key.
+    /// The cache has no such key, or no coordinator has the transactional id to abort.
     KeyNotFound = "key_not_found", 404, Terminal;
     /// The cache partition is at its `max_bytes`.
     CacheFull = "cache_full", 507, Retry;

@@ -110,7 +110,7 @@ fn a_new_broker_has_no_transactions() {
     let broker = scratch.broker();
     assert_eq!(scratch.run(&broker, &["transaction", "list"]), "found no unfinished transactions\n");
     let output = scratch.lockgate(&broker, &["transaction", "abort", "pay"]).output().unwrap();
-    assert!(output.status.code() == Some(1) && shown(&output).contains("is not open"), "{}", shown(&output));
+    assert!(output.status.code() == Some(1) && shown(&output).contains("was not found"), "{}", shown(&output));
 }
 
 #[test]
@@ -129,6 +129,12 @@ fn an_operator_lists_and_aborts_a_transaction() {
     assert_eq!(world.json("transaction abort pay/1")["aborted"], true);
     world.wait_until_finished();
     assert_eq!(world.json("transaction list --all")["transactions"][0]["state"], "aborted");
+    for (id, text, kind) in [("pay/1", "is not open", "version_mismatch"), ("other", "was not found", "key_not_found")]
+    {
+        let output = world.scratch.lockgate(&world.broker, &["transaction", "abort", id]).output().unwrap();
+        let message = shown(&output);
+        assert!(output.status.code() == Some(1) && message.contains(text) && message.contains(kind), "{message}");
+    }
     let commit = world.step(Step::End(proto::TransactionEnd { commits: true, bumps_epoch: true }));
     assert_eq!(commit.unwrap_err().kind, ErrorKind::ProducerFenced);
     world.assert_readable(&[]);

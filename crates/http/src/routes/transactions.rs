@@ -79,7 +79,8 @@ response! {
 
 /// Abort the open and orphaned Kafka transactions of a transactional id
 ///
-/// This fences the producer of an open transaction. If there is nothing to abort, the error is `version_mismatch`.
+/// This fences the producer of an open transaction. The error is `key_not_found` for an unknown id, and
+/// `version_mismatch` for one with nothing to abort.
 #[utoipa::path(post, path = in_namespace!("/transactions/abort"), params(NamespacePath), request_body = TransactionAbort,
     responses((status = 200, description = "What was ended.", body = AbortedTransaction)))]
 async fn abort_transaction(

@@ -164,9 +164,9 @@ impl Transactions {
     /// It needs `manage` on the cluster, or `publish` on the id and, for an orphan, `manage` on its topics.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the kind `forbidden`, or `version_mismatch` if there is nothing to abort;
-    /// [`ClientError::InvalidArgument`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`]. After an error,
-    /// part of the work may be done.
+    /// [`ClientError::Refused`] with the kind `forbidden`, `key_not_found` if the id is unknown, or `version_mismatch`
+    /// if it has nothing to abort; [`ClientError::InvalidArgument`], [`ClientError::Unavailable`],
+    /// [`ClientError::OutcomeUnknown`]. After an error, part of the work may be done.
     pub async fn abort(&self, namespace: &str, id: &str) -> Result<AbortReport, ClientError> {
         require(namespace.matches('/').count() == 1, || {
             format!("invalid namespace {}; expected TENANT/NAMESPACE", shown(namespace))
@@ -174,8 +174,7 @@ impl Transactions {
         let id = format!("{namespace}/{id}");
         check(&id).map_err(|error| ClientError::InvalidArgument(error.message))?;
         let Some(groups_id) = self.groups_id().await? else {
-            let message = format!("transaction {} is not open", shown(&id));
-            return Err(ClientError::Refused(Error::new(ErrorKind::VersionMismatch, message)));
+            return Err(ClientError::Refused(not_found(&id)));
         };
         let refusal = match self.send_abort(groups_id, &id, None).await {
             Ok(()) => None,
@@ -183,6 +182,8 @@ impl Transactions {
             Err(error) => return Err(error),
         };
         let Survey { list, orphans } = Survey::take(&self.client, groups_id, Scope::Id(id.clone())).await?;
+        let is_unknown = list.transactions.is_empty() && !list.unchecked.iter().any(|one| one.is_coordinator);
+        let refusal = refusal.map(|error| if is_unknown { not_found(&id) } else { error });
         let mut report = AbortReport { aborted: refusal.is_none(), orphans: Vec::new(), unchecked: list.unchecked };
         for (partition, open) in orphans {
             self.send_abort(groups_id, &id, Some(open)).await?;
@@ -234,4 +235,10 @@ impl Transactions {
         let _: proto::ChangeTransactionOk = self.client.call(&request, resend).await?;
         Ok(())
     }
+}
+
+fn not_found(id: &str) -> Error {
+    let message =
+        format!("transactional id `{}` was not found (`lockgate transaction list --all` shows the ids)", shown(id));
+    Error::new(ErrorKind::KeyNotFound, message)
 }

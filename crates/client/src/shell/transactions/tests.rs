@@ -88,7 +88,7 @@ async fn an_orphan_is_listed_and_aborted() {
     assert_eq!((orphan.namespace.as_str(), orphan.id.as_str()), ("t/n", "pay/1"));
     assert_eq!(orphan.status, TransactionStatus::Orphaned);
 
-    assert_eq!(transactions.abort("t/n", "other").await.unwrap_err().kind(), "version_mismatch");
+    assert_eq!(transactions.abort("t/n", "other").await.unwrap_err().kind(), "key_not_found");
     let report = transactions.abort("t/n", "pay/1").await.unwrap();
     assert_eq!((report.aborted, &report.orphans), (false, &orphan.partitions));
     assert_eq!(transactions.list().await.unwrap(), TransactionList::default());
