@@ -118,7 +118,14 @@ impl Waiter {
     }
 
     fn advance(&mut self, io: &mut Io, waits: bool) -> Result<Option<Woken>, Error> {
-        if io.is_going_away || (waits && io.has_input_ended) {
+        if io.is_going_away {
+            return Ok(Some(Woken::Gone));
+        }
+        if waits && io.has_input_ended {
+            // A request that does not wait replaces the poll, which would keep its place ahead of live waiters.
+            for lane in self.lanes.iter().filter(|lane| matches!(lane.state, State::Sent(_))) {
+                io.send(AwaitKeys { max_wait_ms: 0, ..lane.request.clone() });
+            }
             return Ok(Some(Woken::Gone));
         }
         let now = io.now.mono;

@@ -226,6 +226,50 @@ mod tests {
     }
 
     #[test]
+    fn a_client_that_leaves_ends_its_long_poll() {
+        fn waits(request: &Request) -> bool {
+            match request {
+                Request::AwaitKeys(body) => body.max_wait_ms > 0,
+                Request::Listen(body) => body.add.is_empty() && body.remove.is_empty(),
+                _ => false,
+            }
+        }
+
+        for command in ["SUBSCRIBE news\r\n", "BLPOP jobs 0\r\n"] {
+            let now = Now { mono: MonoTime::default(), wall: WallMs(0) };
+            let environment = Environment { topic: "cache".into(), writer_id: 1, scripts: Default::default() };
+            let mut connection = Connection::new(environment, now);
+            connection.received(command.into(), now.mono);
+            let next_request = |connection: &mut Connection| {
+                connection.poll(now, 1 << 20);
+                connection.next_request().expect("a request")
+            };
+            let poll = loop {
+                let (id, request) = next_request(&mut connection);
+                if waits(&request) {
+                    break request;
+                }
+                let response = match request {
+                    Request::Hello(_) => proto::HelloOk::default().into(),
+                    Request::Listen(_) => proto::ListenOk::default().into(),
+                    Request::Topology(_) => {
+                        let (kind, partitions) =
+                            (proto::TopicKind::Cache as i32, vec![proto::PartitionTopology::default()]);
+                        let topics = vec![proto::TopicTopology { topic_id: 1, kind, partitions, ..Default::default() }];
+                        proto::TopologyOk { topics, ..Default::default() }.into()
+                    }
+                    _ => proto::WhoAmIOk::default().into(),
+                };
+                connection.responded(id, Ok(response));
+            };
+            connection.input_ended();
+            let (_, replacement) = next_request(&mut connection);
+            assert_eq!(std::mem::discriminant(&replacement), std::mem::discriminant(&poll), "{command}");
+            assert!(!waits(&replacement), "{command}");
+        }
+    }
+
+    #[test]
     fn a_client_that_reads_nothing_can_send_a_deep_pipeline_and_is_closed_beyond_it() {
         const LIMIT: u32 = 128 << 10;
         let now = Now { mono: MonoTime::default(), wall: WallMs(0) };

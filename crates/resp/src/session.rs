@@ -90,7 +90,7 @@ impl Session {
                 Err(failure) => self.io.with(|io| io.fail(&words[0], &failure)),
             }
         }
-        self.io.with(|io| io.subscriber = None);
+        self.io.with(pubsub::subscriber::close);
         self.io.until(|io| (io.unsent_bytes == 0 && io.replies.bytes.is_empty()).then_some(End::Graceful)).await
     }
 

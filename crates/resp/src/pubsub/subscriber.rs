@@ -6,7 +6,7 @@ use bytes::Bytes;
 use lockgate_wire::MonoTime;
 use lockgate_wire::cache::MAX_WAIT_MS;
 use lockgate_wire::channel::HUB_PARTITION;
-use lockgate_wire::proto::{ChannelKind, Listen, ListenOk, ReceivedMessage};
+use lockgate_wire::proto::{Channel, ChannelKind, Listen, ListenOk, ReceivedMessage};
 use lockgate_wire::typed::Outcome;
 
 use crate::io::{Io, Retries, body};
@@ -95,6 +95,15 @@ pub(crate) fn advance(io: &mut Io) {
     match subscriber.advance(io) {
         Ok(()) => io.subscriber = Some(subscriber),
         Err(why) => super::disconnect(io, &why),
+    }
+}
+
+/// Drops the subscriber of a connection that is closing. The session and its channels would last as long as its poll,
+/// so that is replaced by a change, which does not wait.
+pub(crate) fn close(io: &mut Io) {
+    let Some(subscriber) = io.subscriber.take() else { return };
+    if matches!(subscriber.poll, Poll::Sent { .. }) && !io.is_going_away {
+        io.send(Listen { remove: vec![Channel::default()], ..subscriber.request() });
     }
 }
 
