@@ -55,6 +55,11 @@ pub fn decode_score(bytes: &[u8]) -> f64 {
     bytes.try_into().map_or(f64::NAN, |bytes| decode(u64::from_be_bytes(bytes)))
 }
 
+/// A score for display. Very large and very small ones have an exponent instead of hundreds of digits.
+pub fn format_score(score: f64) -> String {
+    if score == 0.0 || (1e-7..1e21).contains(&score.abs()) { score.to_string() } else { format!("{score:e}") }
+}
+
 fn is_score(bytes: &[u8]) -> bool {
     let score = decode_score(bytes);
     !score.is_nan() && encode_score(score) == bytes
@@ -160,6 +165,12 @@ mod tests {
         assert!(scores.map(encode_score).is_sorted_by(|one, next| one < next));
         assert_eq!(scores.map(|score| decode_score(&encode_score(score))), scores);
         assert_eq!(encode_score(-0.0), encode_score(0.0));
+    }
+
+    #[test]
+    fn only_extreme_scores_have_an_exponent() {
+        let scores = [0.0, -1.5, 1_798_660_066_536.0, 1e-300, -1.5e300, f64::NEG_INFINITY];
+        assert_eq!(scores.map(format_score), ["0", "-1.5", "1798660066536", "1e-300", "-1.5e300", "-inf"]);
     }
 
     #[test]

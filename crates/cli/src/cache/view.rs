@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use lockgate_client::proto::{CacheEventKind, CacheKey, ValueType};
 use lockgate_client::{CacheChange, CacheElement, CacheStats, CacheValue};
+use lockgate_wire::elements::format_score;
 use serde_json::{Value, json};
 
 use crate::args::Global;
@@ -58,7 +59,7 @@ pub(super) fn entry(global: &Global, key: &[u8], entry: &CacheValue) -> Result<(
 
 /// One entry of a collection. The text has its value or score after a tab.
 pub(super) fn element(global: &Global, key: &[u8], about: &CacheValue, entry: &CacheElement) -> Result<(), Failure> {
-    let score = entry.score.map(|score| score.to_string());
+    let score = entry.score.map(format_score);
     if !global.json {
         let second = entry.value.as_deref().or(score.as_deref().map(str::as_bytes));
         return fields(&[&entry.element[..]].into_iter().chain(second).collect::<Vec<_>>());

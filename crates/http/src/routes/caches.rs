@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::select_all;
 use lockgate_catalog::access::quota::Quota;
 use lockgate_client::{Cache, CacheEntry, CacheValue, Condition, ElementCursor, KeyCursor, PutOptions};
+use lockgate_wire::elements::format_score;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{CacheEventKind, ValueType, WatchCacheOk};
 use lockgate_wire::{Error, ErrorKind};
@@ -395,7 +396,7 @@ async fn list_cache_elements(
     let items = page.elements.into_iter().map(|one| {
         let (element, element_base64) = encode(Some(&one.element[..]));
         let (value, value_base64) = encode(one.value.as_deref());
-        CacheElement { element, element_base64, value, value_base64, score: one.score.map(|score| score.to_string()) }
+        CacheElement { element, element_base64, value, value_base64, score: one.score.map(format_score) }
     });
     let next = page.next.map(|next| next.0.to_string());
     Ok(Json(CacheElements { value_type, elements: found.elements, items: items.collect(), next }))
