@@ -18,6 +18,11 @@ def test_each_namespace_has_its_own_channels(single, cache, resp):
         assert [own.read()[-1], own.read()[-1], foreign.read()[-1]] == [b"ours", b"last", b"theirs"]
 
 
+def test_a_second_pattern_is_an_arity_error(resp):
+    for name in ("channels", "shardchannels"):
+        assert resp.call("PUBSUB", name, "a", "b").text == f"ERR wrong number of arguments for 'pubsub|{name}' command"
+
+
 def exchange_messages(subscribers, publishers):
     """Every subscriber gets the messages of every publisher, in that publisher's order."""
     for subscriber in subscribers:

@@ -238,7 +238,9 @@ pub(crate) fn find(words: &[Bytes]) -> Result<&'static Command, Failure> {
     let Some(command) = named(&words[0]) else {
         let name = quoted(&words[0]);
         let missing = "streams, functions, geo commands, HyperLogLogs or modules";
-        return Err(format!("unknown command '{name}': Lockgate has no {missing}; see COMMAND LIST").into());
+        return Err(
+            format!("unknown command '{name}': Lockgate has only those in COMMAND LIST, and no {missing}").into()
+        );
     };
     let count = usize::from(command.arity.unsigned_abs());
     let fits = if command.arity < 0 { words.len() >= count } else { words.len() == count };

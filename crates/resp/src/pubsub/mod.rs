@@ -243,6 +243,7 @@ pub(crate) async fn inspect(io: &Shared, topic: Topic, arguments: &[Bytes]) -> R
             let total = list(ChannelKind::Pattern, &[], None).await?.total;
             io.reply(|replies| replies.integer(total.cast_signed()));
         }
+        (b"channels", _) => return Err(wrong_arity(&format!("pubsub|{}", commands::quoted(&name)))),
         (b"numpat", _) if kind == ChannelKind::Plain => return Err(wrong_arity("pubsub|numpat")),
         _ => {
             return Err(unknown_subcommand(
