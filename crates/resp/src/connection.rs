@@ -70,12 +70,13 @@ impl Connection {
     }
 
     /// Whether it takes more bytes. While replies are unread or throttled it takes many, so that the client can finish
-    /// its pipeline.
+    /// its pipeline. The same holds behind a blocking pop, which must see the end of a client's input.
     pub fn may_read(&self) -> bool {
         let has_space = |io: &mut Io| {
-            let throttled = if io.throttle.is_active() { io.max_backlog().min(io.allowance / 2) } else { 0 };
+            let is_waiting = io.throttle.is_active() || io.is_blocked;
+            let waiting = if is_waiting { io.max_backlog().min(io.allowance / 2) } else { 0 };
             io.is_starved
-                || io.parser.buffered_bytes() < READ_AHEAD_BYTES.max(throttled)
+                || io.parser.buffered_bytes() < READ_AHEAD_BYTES.max(waiting)
                 || (!io.may_reply() && !io.is_jammed())
         };
         self.end.is_none() && self.io.with(has_space)
@@ -155,10 +156,10 @@ impl Connection {
         self.end = self.io.with(|io| io.failure.take()).map(End::Failed).or(self.end.take());
     }
 
-    /// Its unread replies, and the commands that have piled up behind them or a rate.
+    /// Its unread replies, and the commands that have piled up behind them, a rate or a blocking pop.
     pub fn held_bytes(&self) -> usize {
         self.io.with(|io| {
-            let is_flowing = io.may_reply() && !io.throttle.is_active();
+            let is_flowing = io.may_reply() && !io.throttle.is_active() && !io.is_blocked;
             io.unsent_bytes + io.replies.bytes.len() + if is_flowing { 0 } else { io.parser.buffered_bytes() }
         })
     }
@@ -262,6 +263,10 @@ mod tests {
                 };
                 connection.responded(id, Ok(response));
             };
+            if matches!(poll, Request::AwaitKeys(_)) {
+                connection.received("PING\r\n".repeat(READ_AHEAD_BYTES / 4).into(), now.mono);
+                assert!(connection.may_read(), "the end of the input is behind the pipeline");
+            }
             connection.input_ended();
             let (_, replacement) = next_request(&mut connection);
             assert_eq!(std::mem::discriminant(&replacement), std::mem::discriminant(&poll), "{command}");

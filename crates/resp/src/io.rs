@@ -42,6 +42,8 @@ pub(crate) struct Io {
     /// The session waits for more bytes.
     pub(crate) is_starved: bool,
     pub(crate) has_input_ended: bool,
+    /// A blocking pop waits for an element.
+    pub(crate) is_blocked: bool,
     /// The broker is shutting down.
     pub(crate) is_going_away: bool,
     pub(crate) replies: Replies,
@@ -72,6 +74,7 @@ impl Io {
             limit: 0,
             is_starved: false,
             has_input_ended: false,
+            is_blocked: false,
             is_going_away: false,
             replies: Replies::default(),
             unsent_bytes: 0,

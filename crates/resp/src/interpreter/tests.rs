@@ -89,7 +89,7 @@ fn values_are_converted_as_in_redis() {
 fn a_header_can_forbid_writes() {
     let run = |script: &str| eval(&mut untimed(), script).unwrap();
     assert_eq!(run("#!lua flags=allow-oom\nreturn redis.call('set', 'a', 1)"), "+OK");
-    let refused = run("#!lua flags=no-writes\nreturn redis.call('set', 'a', 1)");
+    let refused = run("#!lua flags=no-writes\nredis.call('set', 'a', 1)");
     assert!(refused.starts_with("-ERR Write commands") && refused.ends_with(":2."), "{refused}");
     assert_eq!(run("#!lua flags=x\nreturn 1"), "-ERR Unexpected flag in script shebang: x");
 }
