@@ -64,3 +64,9 @@ def test_headers_delay_and_deduplicate(channel):
 def test_a_stream_queue_is_refused(channel):
     with closes(406, "x-queue-type"):
         channel.declare(unique("stream"), {"x-queue-type": "stream"})
+
+
+def test_only_a_longer_consumer_timeout_is_ignored(channel):
+    channel.declare(unique("patient"), {"x-consumer-timeout": 3_600_000})
+    with closes(406, "x-consumer-timeout"):
+        channel.declare(unique("strict"), {"x-consumer-timeout": 60_000})

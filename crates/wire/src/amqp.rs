@@ -160,6 +160,12 @@ impl fmt::Display for ReplyAddress {
     }
 }
 
+/// Whether an `x-consumer-timeout` is below RabbitMQ's default, so that ignoring it would weaken a promise.
+pub fn shortens_consumer_timeout(timeout_ms: Option<i64>) -> bool {
+    const DEFAULT_MS: i64 = 30 * 60 * 1000;
+    timeout_ms.is_some_and(|ms| ms < DEFAULT_MS)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

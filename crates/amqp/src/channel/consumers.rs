@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use lockgate_wire::amqp::ReplyAddress;
+use lockgate_wire::amqp::{ReplyAddress, shortens_consumer_timeout};
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode};
 use lockgate_wire::queue::UNLIMITED_PREFETCH;
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
@@ -147,6 +147,7 @@ impl Consumers {
         for (name, value) in method.arguments.entries() {
             let feature = match name {
                 b"x-priority" if value.as_integer() != Some(0) => "consumer priorities",
+                b"x-consumer-timeout" if shortens_consumer_timeout(value.as_integer()) => "acknowledgement timeouts",
                 _ if name.starts_with(b"x-stream-") => "stream queues",
                 _ => continue,
             };

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_wire::Error;
-use lockgate_wire::amqp::{Arguments, MAX_NAME_BYTES};
+use lockgate_wire::amqp::{Arguments, MAX_NAME_BYTES, shortens_consumer_timeout};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{AmqpExchange, AmqpQueue, AmqpValue};
 use prost::Message;
@@ -131,6 +131,9 @@ fn settings_of(name: &str, value: &AmqpValue, all: &Arguments) -> Result<Vec<(&'
         }
         "x-max-age" | "x-stream-max-segment-size-bytes" | "x-stream-filter-size-bytes" => {
             return Err("is for stream queues, which are not supported; use a stream topic".into());
+        }
+        "x-consumer-timeout" if shortens_consumer_timeout(value.as_integer()) => {
+            return Err("is not supported, since deliveries have no acknowledgement timeout; remove it".into());
         }
         "x-message-deduplication" if value.as_flag() != Some(false) => {
             return Err("needs a RabbitMQ plugin; set the header lockgate-dedup-id instead".into());
