@@ -236,6 +236,7 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "AMQP workloads",
             "collection workloads",
             "compaction workloads",
+            "transaction workloads",
             "library workers",
         ];
         assert!(
