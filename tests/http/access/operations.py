@@ -248,5 +248,5 @@ OPERATIONS = {
     "list_amqp_queues": of_cluster(authenticated),
     # Kafka transactions. A consumer group makes their coordinators exist.
     "list_transactions": of_cluster(authenticated),
-    "abort_transaction": of_group(transaction_operator, body={"id": "idle"}, statuses=(412,)),
+    "abort_transaction": of_group(transaction_operator, body={"id": "unknown"}, statuses=(404,)),
 }
