@@ -128,7 +128,8 @@ impl HealthReport<'_> {
         let mut impairments = self.rated_impairments();
         impairments
             .extend(self.replicas.health().outage(self.env, self.raft).map(|message| (Severity::Critical, message)));
-        impairments.extend(self.status.lease_watch.describe(self.env).map(|message| (Severity::Critical, message)));
+        let leases = self.status.lease_watch.describe(self.env, self.raft, self.replicas);
+        impairments.extend(leases.map(|message| (Severity::Critical, message)));
         let catching_up = self.status.catch_up.describe(self.env).filter(|_| self.status.catch_up.is_lagging());
         let lag = self.status.lag_watch.describe(self.env, self.raft).into_iter().chain(catching_up);
         impairments.extend(lag.map(|message| (Severity::Warning, message)));

@@ -7,10 +7,16 @@ use lockgate_wire::{MonoTime, PartitionId};
 
 use super::Replicas;
 use super::health::of_topic;
+use crate::config::limits::JOURNAL_STALL_MS;
+use crate::partition::Partition;
 use crate::runtime::{Env, Raft};
 
 /// Longer than an election or a failed leadership transfer takes to pass.
 const REPORTED_AFTER_MS: u64 = 4_000;
+
+fn lacks_lease(env: &Env, raft: &Raft, partition: &Partition) -> bool {
+    partition.replica.is_serving() && !partition.replica.may_be_read(env, raft)
+}
 
 /// Since when each partition led here has lacked its lease at every check.
 #[derive(Default)]
@@ -18,13 +24,20 @@ pub(crate) struct LeaseWatch(BTreeMap<PartitionId, MonoTime>);
 
 impl LeaseWatch {
     pub(crate) fn check(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) {
-        let led = replicas.partitions.values().filter(|partition| partition.replica.is_serving());
-        let lacking = led.filter(|partition| !partition.replica.may_be_read(env, raft)).map(|partition| partition.id);
+        let lacking = replicas.partitions.values().filter(|one| lacks_lease(env, raft, one)).map(|one| one.id);
         self.0 = lacking.map(|id| (id, self.0.get(&id).copied().unwrap_or(env.now.mono))).collect();
     }
 
-    pub(crate) fn describe(&self, env: &Env) -> Option<String> {
-        let mut lasting = self.0.iter().filter(|(_, since)| env.now.mono.ms_since(**since) >= REPORTED_AFTER_MS);
+    pub(crate) fn describe(&self, env: &Env, raft: &Raft, replicas: &Replicas) -> Option<String> {
+        // A failed or stalled journal is already reported as an outage of every partition led here.
+        if raft.poison().is_some() || raft.writing_ms(env) >= JOURNAL_STALL_MS {
+            return None;
+        }
+        // The last check may be outdated, and none runs during a shutdown.
+        let mut lasting = self.0.iter().filter(|&(id, since)| {
+            env.now.mono.ms_since(*since) >= REPORTED_AFTER_MS
+                && replicas.partitions.get(id).is_some_and(|partition| lacks_lease(env, raft, partition))
+        });
         let id = *lasting.next()?.0;
         let (shard, count, topic) = (env.shard, lasting.count() + 1, of_topic(&env.view, id));
         Some(format!(
