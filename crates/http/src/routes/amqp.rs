@@ -40,7 +40,10 @@ pub(super) fn routes() -> Routes {
 
 /// Its format is RabbitMQ's, so it is not part of the OpenAPI description.
 pub(crate) fn management_router() -> Router<Api> {
-    Router::new().route("/api/queues/{vhost}", get(queues_of_vhost))
+    // Flower does not escape the default virtual host.
+    Router::new()
+        .route("/api/queues/{vhost}", get(queues_of_vhost))
+        .route("/api/queues//", get(queues_of_default_vhost))
 }
 
 parameters! {
@@ -134,6 +137,10 @@ async fn list_amqp_bindings(session: Session, Query(page): Query<AmqpPage>) -> R
 async fn list_amqp_queues(session: Session, Query(page): Query<AmqpPage>) -> Result<Json<AmqpQueues>> {
     let (listed, next) = read_page(&session, AmqpListing::Queues, page).await?;
     Ok(Json(AmqpQueues { items: with_counts(&session, listed.queues).await, next }))
+}
+
+async fn queues_of_default_vhost(api: State<Api>, request: Request) -> Result<Json<Value>> {
+    queues_of_vhost(api, Path("/".to_owned()), request).await
 }
 
 async fn queues_of_vhost(State(api): State<Api>, Path(vhost): Path<String>, request: Request) -> Result<Json<Value>> {
