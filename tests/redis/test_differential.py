@@ -163,6 +163,9 @@ class Episode:
             received = [side.typed()]
             while b"end" not in flat(plain(received[-1])):
                 received.append(side.typed())
+            if isinstance(error := received[0][1], Error):
+                # Lockgate has no RESET, so it does not suggest it.
+                received[0] = received[0][0], Error(error.text.replace(" / RESET", ""))
             if len(command) == 1 and "UNSUB" in command[0] and all(one[0] in b"*>" for one in received[:-1]):
                 # The channels have no order, but the counts do.
                 names = sorted((one[1][1] for one in received[:-1]), key=repr)
