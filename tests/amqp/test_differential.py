@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 import pytest
 
 from harness.differential import record, replay, report
-from harness.peer import Endpoint
+from harness.peer import Closed, Endpoint
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("rabbitmq")]
 SEQUENCES = int(os.environ.get("LOCKGATE_AMQP_SEQUENCES") or 100)
@@ -20,7 +20,16 @@ INTENDED = ()
 @pytest.fixture(scope="session")
 def recordings(rabbitmq):
     first = int(os.environ.get("LOCKGATE_FUZZ_SEED") or random.randrange(1 << 32))
-    return {seed: record(Endpoint(rabbitmq.address), seed) for seed in range(first, first + SEQUENCES)}
+    recorded = {}
+    for seed in range(first, first + SEQUENCES):
+        try:
+            recorded[seed] = record(Endpoint(rabbitmq.address), seed)
+        except Closed as closed:
+            # RabbitMQ can route to a queue that it is deleting, and then closes the connection.
+            if "failed to deliver message: {not_found" not in closed.text:
+                raise
+    assert len(recorded) >= 0.9 * SEQUENCES, f"RabbitMQ completed only {len(recorded)} sequences from seed {first}"
+    return recorded
 
 
 def test_generated_sequences_get_the_reference_replies(recordings, endpoint, layout):
