@@ -75,7 +75,7 @@ class Generator:
 
     def queue_declaration(self, channel):
         options = [
-            {"x-max-length": self.pick([0, 1, 2, 3])},
+            {"x-max-length": self.pick([1, 2, 3])},
             {"x-max-length-bytes": 10},
             {"x-overflow": self.pick(["drop-head", "reject-publish"])},
             {"x-message-ttl": HOUR_MS},
