@@ -326,7 +326,7 @@ def test_local_retention_tiers_a_topic_that_then_cannot_be_compacted(tmp_path):
         admin, written = admin_of(cluster), {"local.retention.ms": "3600000"}
         result(admin.create_topics([NewTopic("events", 1, config=written)]))
         assert cluster.topic_settings("events")["local_retention_ms"] == "1h"
-        with pytest.raises(KafkaException, match="INVALID_CONFIG.*cannot be tiered"):
+        with pytest.raises(KafkaException, match=r"INVALID_CONFIG.*cannot be tiered"):
             result(change(admin, "events", "cleanup.policy", "compact"))
         assert configs(admin, "events").items() >= (written | {"cleanup.policy": "delete"}).items()
 
