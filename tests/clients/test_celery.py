@@ -42,7 +42,7 @@ def test_tasks_with_a_higher_priority_start_first(single, start, declared):
         for number, priority in enumerate([None, 1, 9]):
             app.send_task("order", [number], priority=priority)
     worker = start(single, *WORKER, "--pool=solo", f"--queues={queue}")
-    assert [worker.expect("done") for _ in range(3)] == [["2"], ["1"], ["0"]]
+    assert worker.expect("done", 3) == ["2", "1", "0"]
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "solo"])
