@@ -45,6 +45,7 @@ PUBLISHED = (
     "kafka-replicated",
     "kafka-partitions",
     "kafka-latency",
+    "kafka-transactions",
     "redis",
     "rabbitmq",
     "rabbitmq-latency",
