@@ -134,7 +134,7 @@ pub(crate) struct WorkChange {
     /// The error texts of messages that die.
     #[prost(btree_map = "uint64, string", tag = "15")]
     pub(crate) errors: BTreeMap<u64, String>,
-    /// The ends of offset ranges that compaction has removed, by their starts.
+    /// The ends of offset ranges without a message, by their starts.
     #[prost(btree_map = "uint64, uint64", tag = "16")]
     pub(crate) removed: BTreeMap<u64, u64>,
     /// The new ends of members' reservations; 0 removes one. Needs the feature "lease reservations".

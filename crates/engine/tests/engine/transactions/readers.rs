@@ -96,3 +96,28 @@ fn a_work_group_gets_only_committed_records() {
     let work: proto::DescribeWorkOk = o.call(0, &describe).unwrap();
     assert_eq!((work.ready, work.leased, work.dead, work.dropped), (0, 3, 0, 0));
 }
+
+#[test]
+fn a_work_group_counts_only_committed_records_beyond_its_index() {
+    let mut o = Orders::new(Layout::Standalone, 1, &[]);
+    let mut producer = o.start("pay");
+    for _ in 0..12 {
+        o.publish_plain(&["plain"; 1_000]);
+    }
+    o.transact(&mut producer, &["a", "b"], false);
+    o.transact(&mut producer, &["c"], true);
+    o.brokers.restart_gracefully();
+    let create =
+        proto::ChangeWorkGroup { topic: "orders".into(), group: "ship".into(), create: true, ..Default::default() };
+    let _: proto::ChangeWorkGroupOk = o.brokers.manage(&create).unwrap();
+    let describe = proto::DescribeWork { topic_id: o.topic, group: "ship".into(), ..Default::default() };
+    let ready = |o: &mut Orders| o.call::<_, proto::DescribeWorkOk>(0, &describe).unwrap().ready;
+    o.until(|o| ready(o) == 12_001);
+    o.transact(&mut producer, &["d"], false);
+    o.transact(&mut producer, &["e", "f"], true);
+    o.until(|o| ready(o) == 12_003);
+    o.brokers.restart_gracefully();
+    o.until(|o| ready(o) == 12_003);
+    let discard = proto::Discard { topic_id: o.topic, group: "ship".into(), all: true, ..Default::default() };
+    assert_eq!(o.call::<_, proto::DiscardOk>(0, &discard).unwrap().discarded, 12_003);
+}

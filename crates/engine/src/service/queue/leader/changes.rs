@@ -37,7 +37,7 @@ pub(super) enum Decision {
     /// The end of this member's reservation.
     Reservation(u64),
     Error(Arc<str>),
-    /// Compaction has removed the offsets up to this one.
+    /// The offsets up to this one have no message: they are compacted, aborted or markers.
     Removed(u64),
     /// Only records the lease clock.
     Tick,

@@ -32,6 +32,7 @@ use super::redrive::Redrives;
 use super::report::{self, Arrivals};
 use super::reservations::Reservations;
 use super::returns::Returns;
+use super::survey::Survey;
 use crate::api::{Discard, Origin, Outcome, Settle, WorkRequest, WorkSubscription};
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::Leader;
@@ -80,6 +81,7 @@ pub(super) struct Dispatcher {
     pub(super) message_bytes: usize,
     /// Since when its ready messages have exceeded their limits.
     pub(super) over_limit_since: Option<MonoTime>,
+    survey: Survey,
     started: MonoTime,
 }
 
@@ -113,6 +115,7 @@ impl Dispatcher {
             head: None,
             message_bytes: 0,
             over_limit_since: None,
+            survey: Survey::new(ledger),
             started: cx.now(),
         };
         this.backlog.dead.extend(ledger.failures.iter().filter(|(_, one)| one.is_dead()).map(|(offset, _)| *offset));
@@ -487,6 +490,7 @@ impl Dispatcher {
         self.members.departed.drain(..).for_each(|member| self.reservations.close(&mut self.changes, member));
         let reservations = self.reservations.run(cx.now(), &mut self.changes, &mut self.backlog);
         let has_more = Round::new(self, cx, records, next_tag).run();
+        let is_surveying = self.survey.run(cx, self.id, (&self.backlog, &mut self.changes), records);
         let overflow = drop_head(self, cx);
         let (has_members, is_ranking) = (self.members.len() > 0, self.is_ranking(cx));
         let next = self.next_position().filter(|_| !is_ranking);
@@ -508,7 +512,7 @@ impl Dispatcher {
         let group = (self.id, self.name.as_str());
         let deadlines = [
             (is_suspended && has_members).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
-            has_more.then(|| cx.now()),
+            (has_more || is_surveying).then(|| cx.now()),
             is_ranking.then(|| self.started.plus_ms(RANKING_MS)),
             overflow,
             consumers,

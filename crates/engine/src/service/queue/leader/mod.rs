@@ -29,6 +29,7 @@ mod report;
 mod republish;
 mod reservations;
 mod returns;
+mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 

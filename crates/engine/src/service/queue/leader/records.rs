@@ -28,6 +28,7 @@ pub(super) enum Stage {
     Delivery,
     DeadLetters,
     Redrive,
+    Survey,
 }
 
 pub(super) struct Batch {
@@ -159,6 +160,13 @@ impl Records {
         self.cached(cx.now(), reader, offset)
     }
 
+    /// Like [`Self::batch`], but bypasses the cache.
+    pub(super) fn undecoded(&mut self, cx: &mut Leader<'_>, reader: (u64, Stage), offset: u64) -> Option<StoredBatch> {
+        self.last_used = cx.now();
+        self.share.get_or_insert_with(|| cx.env.caching.clone());
+        self.read(cx, reader, Offset(offset), Self::capacity(cx.env) / 8)
+    }
+
     fn read(&mut self, cx: &mut Leader<'_>, reader: (u64, Stage), offset: Offset, max: usize) -> Option<StoredBatch> {
         let cursor = self.cursors.entry(reader).or_insert_with(|| Cursor::new(offset.0));
         if cursor.retry_at.is_some_and(|at| at > cx.now()) {
@@ -191,14 +199,14 @@ impl Records {
         token: FileToken,
         result: Fetched,
     ) -> Result<(), (u64, ReadFailure)> {
-        let Some(((group, _), cursor)) = self.cursors.iter_mut().find(|(_, cursor)| cursor.scan.reads(token)) else {
+        let Some((&(group, stage), cursor)) = self.cursors.iter_mut().find(|(_, one)| one.scan.reads(token)) else {
             return Ok(());
         };
         self.last_used = now;
-        cursor.scan.arrived(log, result).map_err(|error| {
-            cursor.retry_at = Some(now.plus_ms(RETRY_FILE_MS));
-            (*group, error)
-        })
+        let Err(error) = cursor.scan.arrived(log, result) else { return Ok(()) };
+        cursor.retry_at = Some(now.plus_ms(RETRY_FILE_MS));
+        // Workers are not interrupted for a failure that they have not reached.
+        if stage == Stage::Survey { Ok(()) } else { Err((group, error)) }
     }
 
     /// Releases an unused cache. Returns when that or the retry of a failed read is due.
