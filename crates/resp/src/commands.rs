@@ -1,5 +1,7 @@
 //! The supported commands, and the translation of those on keys to cache operations.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use lockgate_wire::cache::{DATABASES, parse_integer, stored_key};
 use lockgate_wire::proto::cache_op::Expiry;
@@ -99,7 +101,7 @@ const fn eval(name: &'static str, by_digest: bool, is_read_only: bool) -> Comman
     Command { name, arity: -3, flag: "noscript", handler: Atomic(AtomicCommand::Eval { by_digest, is_read_only }) }
 }
 
-/// Every command. The most frequent ones come first.
+/// Every command.
 pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
     let collections = [hash::COMMANDS, list::COMMANDS, sorted_set::COMMANDS, sets::COMMANDS];
     [GENERAL].into_iter().chain(collections).chain([bytewise::COMMANDS, moves::COMMANDS]).flatten()
@@ -229,8 +231,20 @@ pub(crate) fn quoted(word: &[u8]) -> String {
     word[..word.len().min(128)].escape_ascii().to_string()
 }
 
+/// The commands by the [`bucket`] of their names.
+static BUCKETS: LazyLock<[Vec<&Command>; 256]> = LazyLock::new(|| {
+    let mut buckets = [const { Vec::new() }; 256];
+    all().for_each(|command| buckets[bucket(command.name.as_bytes())].push(command));
+    buckets
+});
+
+/// A hash of a name's start that ignores case.
+fn bucket(name: &[u8]) -> usize {
+    name.iter().take(16).fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.to_ascii_lowercase())).into()
+}
+
 pub(crate) fn named(name: &[u8]) -> Option<&'static Command> {
-    all().find(|command| is(name, command.name))
+    BUCKETS[bucket(name)].iter().copied().find(|command| is(name, command.name))
 }
 
 /// Looks up a command and checks the number of its arguments.

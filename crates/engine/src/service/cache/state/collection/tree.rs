@@ -4,19 +4,21 @@
 //! path, so a snapshot or a transaction never copies a whole collection.
 
 use std::cmp::Ordering;
+use std::hint::black_box;
 use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
 use lockgate_wire::elements::Unpack;
 
-/// A change rewrites its leaf. A larger entry has a leaf of its own.
+/// A change rewrites its leaf, unless it can [`overwrite`] an entry. A larger entry has a leaf of its own.
 const LEAF_BYTES: usize = 1024;
 /// Neighbors that are this small together become one leaf.
 const MERGED_BYTES: usize = LEAF_BYTES * 3 / 4;
 const MAX_CHILDREN: usize = 32;
 /// How many entries a backward iteration reads at a time.
 const BACKWARD_ENTRIES: usize = 128;
+const CACHE_LINE_BYTES: usize = 64;
 
 #[derive(Clone)]
 enum Body {
@@ -34,9 +36,28 @@ pub(super) struct Tree {
 }
 
 fn prefix_of(entry: &[u8]) -> u64 {
-    let (mut bytes, count) = ([0; 8], entry.len().min(8));
-    bytes[..count].copy_from_slice(&entry[..count]);
-    u64::from_be_bytes(bytes)
+    u64::from_be_bytes(entry.first_chunk().copied().unwrap_or_else(|| {
+        let mut padded = [0; 8];
+        padded[..entry.len()].copy_from_slice(entry);
+        padded
+    }))
+}
+
+/// Loads a leaf's cache lines in parallel. A search alone waits for each in turn, since an entry locates the next.
+fn prefetch(leaf: &[u8]) {
+    black_box(leaf.iter().take(LEAF_BYTES).step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all ^ byte));
+}
+
+/// Replaces an entry in place. Returns false if the leaf is shared, or the sizes differ.
+fn overwrite(leaf: &mut Arc<[u8]>, rank: usize, packed: &[u8]) -> bool {
+    let Some(bytes) = Arc::get_mut(leaf) else { return false };
+    let rest = skip(bytes, rank);
+    let (start, end) = (bytes.len() - rest.len(), bytes.len() - skip(rest, 1).len());
+    let fits = end - start == packed.len();
+    if fits {
+        bytes[start..end].copy_from_slice(packed);
+    }
+    fits
 }
 
 /// What follows the first `count` packed entries.
@@ -95,8 +116,9 @@ impl Tree {
                     (node, next) = (&children[at], children.get(at + 1).or(next));
                 }
                 Body::Leaf(bytes) => {
+                    prefetch(bytes);
                     // The first bytes decide most comparisons.
-                    let is_at_key = |entry: &[u8]| entry.first() >= key.first() && entry >= key;
+                    let is_at_key = |entry: &[u8]| prefix_of(entry).cmp(&prefix).then_with(|| entry.cmp(key)).is_ge();
                     return match Unpack(bytes).enumerate().find(|(_, entry)| is_at_key(entry)) {
                         Some((at, entry)) => (rank + at, Some(entry)),
                         None => (rank + node.len, next.and_then(Self::first)),
@@ -165,6 +187,10 @@ impl Tree {
         let children = match &mut self.body {
             Body::Branch(children) => Arc::make_mut(children),
             Body::Leaf(bytes) => {
+                if ranks.len() == 1 && !added.is_empty() && overwrite(bytes, ranks.start, added) {
+                    self.prefix = Unpack(bytes).next().map_or(0, prefix_of);
+                    return Vec::new();
+                }
                 let (first, rest) = splice_leaf(bytes, self.len, ranks, added);
                 *self = first;
                 return rest;
@@ -314,6 +340,10 @@ mod tests {
         tree.put(25_000, true, &pack(["four"]));
         let (old, new) = (leaves(&frozen), leaves(&tree));
         assert_eq!(old.iter().zip(&new).filter(|(old, new)| old != new).count(), 1);
+        tree.put(25_001, true, &pack(["five"]));
+        assert_eq!(leaves(&tree), new, "a leaf that is not shared changes in place");
+        assert!(tree.range(25_000..25_002).eq([b"four", b"five"]));
+        assert!(frozen.range(25_000..25_002).eq([25_000, 25_001].map(u32::to_be_bytes).iter()));
         assert!(old.len() <= 50_000 * 5 / (LEAF_BYTES - 5) + 1, "appending fills the leaves");
     }
 }
