@@ -62,12 +62,7 @@ impl Outgoing {
             if sent >= MAX_ROUND_BYTES {
                 return Ok((frame_bytes, Flushed::BudgetUsed));
             }
-            let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-            let count = self.pieces.len().min(MAX_SLICES);
-            for (slice, bytes) in slices.iter_mut().zip(self.slices()) {
-                *slice = IoSlice::new(bytes);
-            }
-            match socket.write_vectored(&slices[..count]) {
+            match self.write(socket) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     sent += written;
@@ -82,6 +77,18 @@ impl Outgoing {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok((frame_bytes, Flushed::Blocked)),
             flushed => flushed.map(|()| (frame_bytes, Flushed::All)),
         }
+    }
+
+    fn write(&self, socket: &mut impl Write) -> io::Result<usize> {
+        // A plain write is a `send`, which bypasses the kernel's file layer.
+        if self.pieces.len() == 1 {
+            return socket.write(&self.pieces[0].bytes);
+        }
+        let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+        for (slice, bytes) in slices.iter_mut().zip(self.slices()) {
+            *slice = IoSlice::new(bytes);
+        }
+        socket.write_vectored(&slices[..self.pieces.len().min(MAX_SLICES)])
     }
 
     /// Drops the written bytes, and returns how many of them belonged to frames.

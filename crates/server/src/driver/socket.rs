@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use mio::net::TcpStream;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 
 use super::outgoing::{Flushed, Outgoing};
 
@@ -74,9 +75,9 @@ impl Socket for TcpStream {
     fn read_into(&mut self, into: &mut Vec<u8>) -> io::Result<Read> {
         let spare = into.capacity() - into.len();
         loop {
-            return match rustix::io::read(&*self, spare_capacity(into)) {
-                Ok(0) => Ok(Read::End),
-                Ok(count) => Ok(Read::Bytes { count, last: count < spare }),
+            return match recv(&*self, spare_capacity(into), RecvFlags::empty()) {
+                Ok((0, _)) => Ok(Read::End),
+                Ok((count, _)) => Ok(Read::Bytes { count, last: count < spare }),
                 Err(Errno::AGAIN) => Ok(Read::Blocked),
                 Err(Errno::INTR) => continue,
                 Err(error) => Err(error.into()),
