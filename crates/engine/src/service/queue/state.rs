@@ -186,6 +186,8 @@ pub(crate) struct Ledger {
     pub(crate) progress: Progress,
     /// The unsettled offsets below `progress.next`.
     pub(crate) open: RoaringTreemap,
+    /// Its length. Counting would visit every run, and a backlog has one per transaction.
+    open_len: u64,
     pub(crate) failures: PagedMap<u64, Failure>,
     pub(crate) leases: PagedMap<u64, LoggedLease>,
     pub(crate) errors: PagedMap<u64, Arc<str>>,
@@ -217,14 +219,14 @@ impl Ledger {
 
     /// The number of unsettled messages from `from` to the log's end.
     pub(crate) fn unsettled(&self, from: u64, end: u64) -> u64 {
-        self.open.range_cardinality(from..) + end.saturating_sub(self.progress.next.max(from))
+        self.open_len - self.open.range_cardinality(..from) + end.saturating_sub(self.progress.next.max(from))
     }
 
     /// The offset below which messages have to go so that `keep` unsettled ones remain.
     pub(crate) fn start_of_last(&self, keep: u64, end: u64) -> u64 {
         match keep.checked_sub(end.saturating_sub(self.progress.next)) {
             None | Some(0) => end - keep,
-            Some(of_open) => self.open.len().checked_sub(of_open).and_then(|at| self.open.select(at)).unwrap_or(0),
+            Some(of_open) => self.open_len.checked_sub(of_open).and_then(|at| self.open.select(at)).unwrap_or(0),
         }
     }
 
@@ -237,10 +239,11 @@ impl Ledger {
         let mut settled = 0;
         for &offset in offsets {
             if offset < self.progress.next {
-                settled += u64::from(self.open.remove(offset));
+                let removed = u64::from(self.open.remove(offset));
+                (self.open_len, settled) = (self.open_len - removed, settled + removed);
             } else {
                 if offset > self.progress.next {
-                    self.open.insert_range(self.progress.next..offset);
+                    self.open_len += self.open.insert_range(self.progress.next..offset);
                 }
                 (self.progress.next, settled) = (offset.saturating_add(1), settled + 1);
             }
@@ -256,9 +259,12 @@ impl Ledger {
             return 0;
         }
         if range.start > self.progress.next {
-            self.open.insert_range(std::mem::replace(&mut self.progress.next, range.start)..range.start);
+            self.open_len +=
+                self.open.insert_range(std::mem::replace(&mut self.progress.next, range.start)..range.start);
         }
-        let settled = self.open.remove_range(range.clone()) + range.end.saturating_sub(self.progress.next);
+        let removed = self.open.remove_range(range.clone());
+        self.open_len -= removed;
+        let settled = removed + range.end.saturating_sub(self.progress.next);
         self.progress.next = self.progress.next.max(range.end);
         self.failures.remove_range(&range);
         self.leases.remove_range(&range);
@@ -430,7 +436,7 @@ fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
     for [distance, length] in item.open.as_chunks().0 {
         let start = end.checked_add(*distance)?;
         end = start.checked_add(*length).filter(|end| *end <= ledger.progress.next)?;
-        ledger.open.insert_range(start..end);
+        ledger.open_len += ledger.open.insert_range(start..end);
     }
     item.failures.into_iter().for_each(|(offset, failure)| ledger.failures.insert(offset, failure));
     item.leases.into_iter().for_each(|(offset, lease)| ledger.leases.insert(offset, lease));

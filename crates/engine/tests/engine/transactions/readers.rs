@@ -117,7 +117,7 @@ fn a_work_group_counts_only_committed_records_beyond_its_index() {
     o.transact(&mut producer, &["e", "f"], true);
     o.until(|o| ready(o) == 12_003);
     o.brokers.restart_gracefully();
-    o.until(|o| ready(o) == 12_003);
+    assert_eq!(ready(&mut o), 12_003);
     let discard = proto::Discard { topic_id: o.topic, group: "ship".into(), all: true, ..Default::default() };
     assert_eq!(o.call::<_, proto::DiscardOk>(0, &discard).unwrap().discarded, 12_003);
 }

@@ -20,6 +20,8 @@ const CACHE_BYTES_MIN: usize = 256 << 10;
 const CACHE_BYTES_MAX: usize = 8 << 20;
 /// An unused cache is released after this long.
 const IDLE_MS: u64 = 1_000;
+/// An id that the catalog never assigns.
+const NO_GROUP: u64 = u64::MAX;
 
 /// Each stage of a group reads at its own place in the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -203,10 +205,11 @@ impl Records {
             return Ok(());
         };
         self.last_used = now;
-        let Err(error) = cursor.scan.arrived(log, result) else { return Ok(()) };
-        cursor.retry_at = Some(now.plus_ms(RETRY_FILE_MS));
-        // Workers are not interrupted for a failure that they have not reached.
-        if stage == Stage::Survey { Ok(()) } else { Err((group, error)) }
+        cursor.scan.arrived(log, result).map_err(|error| {
+            cursor.retry_at = Some(now.plus_ms(RETRY_FILE_MS));
+            // Workers are not interrupted for a failure that they have not reached.
+            (if stage == Stage::Survey { NO_GROUP } else { group }, error)
+        })
     }
 
     /// Releases an unused cache. Returns when that or the retry of a failed read is due.

@@ -19,7 +19,8 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Gaps are settled in log order, so a new leader continues after the last settled offset.
+    /// Gaps are settled in log order, so a new leader continues after the last settled offset. If that is a message
+    /// which was cancelled ahead of the survey, the gaps before it are left to the index.
     pub(super) fn new(ledger: &Ledger) -> Self {
         Self { next: ledger.progress.next, last_decision: 0 }
     }
