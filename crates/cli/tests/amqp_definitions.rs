@@ -96,7 +96,7 @@ fn commands_and_routes_show_the_same_definitions() {
     );
     let flower = parse(&broker.get("/api/queues/%2F").1);
     assert_eq!(json!([flower[0]["name"], flower[0]["messages"], flower[0]["vhost"]]), json!(["jobs", 0, "/"]));
-    assert_eq!(parse(&broker.get("/api/queues//").1), flower);
+    assert_eq!(parse(&broker.get("/api/queues/").1), flower);
 
     run("amqp unbind events jobs --arg size=\"1\" --arg x-match=any");
     assert_eq!(parse(&run("amqp bindings --json"))["bindings"], json!([]));

@@ -40,10 +40,8 @@ pub(super) fn routes() -> Routes {
 
 /// Its format is RabbitMQ's, so it is not part of the OpenAPI description.
 pub(crate) fn management_router() -> Router<Api> {
-    // Flower does not escape the default virtual host.
-    Router::new()
-        .route("/api/queues/{vhost}", get(queues_of_vhost))
-        .route("/api/queues//", get(queues_of_default_vhost))
+    // Flower leaves out the name of the default virtual host.
+    Router::new().route("/api/queues/{vhost}", get(queues_of_vhost)).route("/api/queues/", get(queues_of_default_vhost))
 }
 
 parameters! {
