@@ -45,7 +45,6 @@ PUBLISHED = (
     "kafka-replicated",
     "kafka-partitions",
     "kafka-latency",
-    "kafka-transactions",
     "redis",
     "rabbitmq",
     "rabbitmq-latency",
