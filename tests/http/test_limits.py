@@ -9,6 +9,7 @@ import pytest
 
 from support.api import LONG_POLL_MS, Api, failure, unique, values
 from support.broker import Broker
+from support.waiting import until
 
 JSON = {"Content-Type": "application/json"}
 MAX_PARTITIONS = 1024
@@ -111,6 +112,8 @@ def test_a_watch_waits_on_every_partition_of_the_widest_cache(wide: Broker, pool
 
 def test_a_lease_finds_the_only_message_of_the_widest_queue(wide: Broker) -> None:
     queue = wide.admin.create_queue(partitions=MAX_PARTITIONS, lease_ms="1h")
+    # A lease ends its search early if partitions are still starting.
+    until(lambda: not wide.admin.counts(queue)["unavailable_partitions"])
     for partition in range(0, MAX_PARTITIONS, 256):
         wide.admin.publish(queue, {"value": str(partition), "partition": partition})
         assert values(wide.admin.lease(queue)) == [str(partition)]
