@@ -11,7 +11,7 @@ const BUILD_ID: &[u8] = match &last_commit(include_bytes!("../../../.git/logs/HE
 #[cfg(any(not(build_id_from_reflog), test))]
 const BUILD_ID: &[u8] = env!("BUILD_ID").as_bytes();
 
-/// The version with the build id as SemVer build metadata, such as `0.4.0+1a2b3c4d`.
+/// The version with the build id as SemVer build metadata, such as `0.5.0+1a2b3c4d`.
 pub(crate) fn full() -> &'static str {
     static FULL: LazyLock<String> =
         LazyLock::new(|| format!("{}+{}", env!("CARGO_PKG_VERSION"), BUILD_ID.escape_ascii()));
