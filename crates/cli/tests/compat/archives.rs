@@ -1,14 +1,15 @@
 //! Data directories written by the released versions open with nothing lost.
 //!
 //! The brokers that wrote them were restarted gracefully once and finally killed. `standalone.tar.xz` holds `data/`;
-//! `cluster.tar.xz` holds `node-1` to `node-3` and the cluster secret. Both include the expected results.
+//! `cluster.tar.xz` holds `node-1` to `node-3` and the cluster secret. Both include the expected results and,
+//! from the fourth release on, an object store with its key.
 
 use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{Release, services};
+use super::{Release, borrowed, bucket_url, object_store, services};
 use crate::support::bootstrap::{self, NodeOptions};
 use crate::support::members::{Member, Members};
 use crate::support::{Broker, LOCKGATE, Scratch, shown};
@@ -26,6 +27,11 @@ fn unpack(release: Release, archive: &str, data_directory: &str) -> Scratch {
     assert!(output.status.success(), "cannot unpack {archive} (needs xz-utils): {}", shown(&output));
     fs::copy(scratch.file(data_directory).join("admin-key"), scratch.file("admin-key")).unwrap();
     scratch
+}
+
+/// The settings that an archive's brokers need.
+fn settings(release: Release, archive: &Scratch) -> Vec<(&'static str, String)> {
+    if release >= Release::Fourth { object_store(archive) } else { Vec::new() }
 }
 
 pub(super) fn read(scratch: &Scratch, name: &str) -> String {
@@ -49,7 +55,12 @@ pub(super) fn json(scratch: &Scratch, broker: &Broker, arguments: &[&str]) -> Va
 
 fn assert_topic_hashes(release: Release, archive: &Scratch, broker: &Broker) {
     let expected = read(archive, "expected");
-    assert_eq!(expected.lines().count(), if release >= Release::Third { 4 } else { 3 }, "{expected}");
+    let topics = match release {
+        Release::First | Release::Second => 3,
+        Release::Third => 4,
+        Release::Fourth => 6,
+    };
+    assert_eq!(expected.lines().count(), topics, "{expected}");
     for (topic, hash) in expected.lines().map(|line| line.split_once(' ').unwrap()) {
         let script = r#"set -o pipefail; "$0" consume "$@" | LC_ALL=C sort | sha256sum"#;
         let mut bash = archive.program("bash");
@@ -120,12 +131,33 @@ fn assert_published(archive: &Scratch, broker: &Broker) {
 
 fn open_standalone(release: Release) {
     let archive = unpack(release, "standalone.tar.xz", "data");
-    let mut broker = archive.broker_with(&[("LOCKGATE_SHARDS_COUNT", "2")]);
+    let mut settings = settings(release, &archive);
+    settings.push(("LOCKGATE_SHARDS_COUNT", "2".into()));
+    let mut broker = archive.broker_with(&borrowed(&settings));
     assert_contents(release, &archive, &broker);
 
     publish_one(&archive, &broker);
     broker.kill();
     assert_published(&archive, &broker.start_again(&archive));
+}
+
+/// Restores the archive's newest backup point into a new broker, which has an object store of its own.
+fn restore_backup(release: Release) {
+    let (archive, target) = (unpack(release, "standalone.tar.xz", "data"), Scratch::new());
+    fs::create_dir(target.file("bucket")).unwrap();
+    fs::copy(archive.file("backup-key"), target.file("backup-key")).unwrap();
+    let mut broker = target.broker_with(&borrowed(&object_store(&target)));
+    // A restore keeps the new broker's administrator key.
+    fs::copy(target.file("data/admin-key"), archive.file("admin-key")).unwrap();
+
+    run(&archive, &broker, &["backup", "verify", "--from", &bucket_url(&archive)]);
+    run(&archive, &broker, &["backup", "restore", "--from", &bucket_url(&archive)]);
+    fs::remove_dir_all(archive.file("bucket")).unwrap();
+    assert_contents(release, &archive, &broker);
+
+    publish_one(&archive, &broker);
+    broker.kill();
+    assert_published(&archive, &broker.start_again(&target));
 }
 
 /// The archive, and its three nodes running.
@@ -135,7 +167,8 @@ fn released_cluster(release: Release) -> (Scratch, [Scratch; 3], Vec<Broker>) {
     for (id, node) in (1..).zip(&nodes) {
         fs::rename(archive.file(&format!("node-{id}")), node.file("data")).unwrap();
     }
-    let brokers = bootstrap::start(&nodes, &read(&archive, "secret"), |_| NodeOptions::default());
+    let options = |_| NodeOptions { settings: settings(release, &archive), ..NodeOptions::default() };
+    let brokers = bootstrap::start(&nodes, &read(&archive, "secret"), options);
     (archive, nodes, brokers)
 }
 
@@ -153,7 +186,7 @@ fn replace_founders(release: Release) {
     let mut members = Members::new(read(&archive, "secret"));
     fs::copy(archive.file("admin-key"), members.clients.file("admin-key")).unwrap();
     members.nodes.extend((1..).zip(nodes.into_iter().zip(brokers).map(|(scratch, broker)| Member { broker, scratch })));
-    members.join(4..=6, &[]);
+    members.join(4..=6, &borrowed(&settings(release, &archive)));
     for id in 1..=3 {
         members.remove(id);
     }
@@ -165,6 +198,11 @@ fn replace_founders(release: Release) {
 #[test]
 fn a_released_standalone_directory_opens_with_nothing_lost_and_accepts_writes() {
     Release::ALL.into_iter().for_each(open_standalone);
+}
+
+#[test]
+fn a_released_backup_restores_with_nothing_lost_and_accepts_writes() {
+    Release::Fourth.and_later().for_each(restore_backup);
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Released names keep working: commands, flags, settings, metrics, JSON fields, HTTP routes, error kinds and operation
-//! numbers.
+//! numbers. JSON values also keep their types.
 //!
-//! New names may be added, except to the enumerations in HTTP responses. `interface.txt` is the inventory of a released
-//! binary. To write the latest release's, set `LOCKGATE_RELEASED_BINARY` and `UPDATE_FIXTURES=1` and run
-//! `./test -p lockgate compat::interface --run-ignored only`.
+//! New names may be added, except to the enumerations in HTTP responses. `interface.txt` and `types.txt` are the
+//! inventory of a released binary. To write the latest release's, set `LOCKGATE_RELEASED_BINARY` and
+//! `UPDATE_FIXTURES=1` and run `./test -p lockgate compat::interface --run-ignored only`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +12,8 @@ use lockgate_wire::ErrorKind;
 use lockgate_wire::op::Op;
 use serde_json::Value;
 
-use super::{Release, response_enums};
+use super::json_types::Types;
+use super::{Release, borrowed, object_store, response_enums};
 use crate::support::bootstrap::{self, NodeOptions};
 use crate::support::{Broker, LOCKGATE, Scratch, launch, released_binary, shown, wait_until};
 
@@ -103,23 +104,48 @@ const THIRD_JSON_COMMANDS: &[&str] = &[
     "consume table --key k --contains line",
 ];
 
-/// The public names of a binary, one per entry.
+/// The same for the fourth release. They run against another new broker, which has an object store.
+const FOURTH_JSON_COMMANDS: &[&str] = &[
+    "backup key --file other-key",
+    "amqp create-exchange events --type topic",
+    "amqp create-queue mail --arg x-max-priority=5",
+    "amqp bind events mail --routing-key mail.*",
+    "amqp exchanges",
+    "amqp queues",
+    "amqp bindings",
+    "queue put mail --file input --priority 1",
+    "amqp unbind events mail --routing-key mail.*",
+    "amqp delete-queue mail",
+    "amqp delete-exchange events",
+    "transaction list",
+    "topic create saved",
+    "produce saved --file input",
+    "backup create",
+    "backup list --topic saved",
+    "backup verify",
+    "backup restore --topic saved --as restored",
+    "backup status",
+    "backup release",
+];
+
+/// The public names of a binary, one per entry, and the types of its JSON.
 struct Inventory<'a> {
     binary: &'a str,
     scratch: Scratch,
     names: BTreeSet<String>,
+    types: Types,
 }
 
 impl<'a> Inventory<'a> {
     /// Starts with the commands and their flags, which need no broker.
     fn new(binary: &'a str) -> Self {
-        let mut inventory = Self { binary, scratch: Scratch::new(), names: BTreeSet::new() };
+        let mut inventory = Self { binary, scratch: Scratch::new(), names: BTreeSet::new(), types: Types::default() };
         inventory.add_command(&[]);
         inventory
     }
 
     /// Adds every other kind of name that `release` has.
-    fn complete(mut self, release: Release) -> BTreeSet<String> {
+    fn complete(mut self, release: Release) -> Self {
         self.add_settings();
         let broker = launch(&self.scratch, &[self.binary], &[]).wait_ready();
         self.add_json_fields(&broker, JSON_COMMANDS);
@@ -134,7 +160,21 @@ impl<'a> Inventory<'a> {
             wait_until("the queues are sampled", || broker.get("/metrics").1.contains("lockgate_queue_ready{"));
         }
         self.add_metrics(&broker);
-        self.names
+        drop(broker);
+        if release >= Release::Fourth {
+            let broker = self.start_with_object_store();
+            self.add_json_fields(&broker, FOURTH_JSON_COMMANDS);
+            self.add_metrics(&broker);
+        }
+        self
+    }
+
+    /// Moves to a new directory, and starts a broker there.
+    fn start_with_object_store(&mut self) -> Broker {
+        self.scratch = Scratch::new();
+        fs::create_dir(self.scratch.file("bucket")).unwrap();
+        self.stdout(&["backup", "key", "--file", "backup-key"]);
+        launch(&self.scratch, &[self.binary], &borrowed(&object_store(&self.scratch))).wait_ready()
     }
 
     fn stdout(&self, arguments: &[&str]) -> String {
@@ -184,7 +224,7 @@ impl<'a> Inventory<'a> {
             assert_eq!(output.status.success(), !command.ends_with("missing"), "{command}: {}", shown(&output));
             let text = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };
             let value: Value = serde_json::from_slice(text).unwrap_or_else(|_| panic!("{command}: {}", shown(&output)));
-            self.add_fields(&format!("json {command}: "), &value);
+            self.add_output(command, &value);
 
             let kind = match *command {
                 "topic describe t" | "topic describe q" | "topic describe c" => "topic-setting",
@@ -196,13 +236,13 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Adds the output of the commands that a standalone broker rejects.
+    /// Adds the output of the commands that a standalone broker rejects, and the types of a leaderless partition.
     fn add_cluster_json_fields(&mut self) {
         let (binary, nodes) = (self.binary, [Scratch::new(), Scratch::new(), Scratch::new()]);
         let secret = bootstrap::secret(&nodes[0], binary);
         let mut brokers =
             bootstrap::start(&nodes, &secret, |_| NodeOptions { launcher: vec![binary.into()], settings: Vec::new() });
-        let server = brokers[0].client.clone();
+        let server = brokers[1].client.clone();
         let run = |command: &str| -> Value {
             let mut process = nodes[0].program(binary);
             let output = process.args(command.split(' ')).arg("--json").env("LOCKGATE_SERVER", &server).output();
@@ -211,12 +251,26 @@ impl<'a> Inventory<'a> {
             serde_json::from_slice(&output.stdout).unwrap()
         };
         wait_until("the features are finalized", || run("cluster status")["features"] != serde_json::json!([]));
+        run("topic create spread --partitions 3 --replicas 1");
         run("topic create t --partitions 1 --replicas 1");
         let from = run("topic describe t")["partitions"][0]["replicas"][0].as_u64().unwrap();
-        self.add_fields("json cluster move: ", &run(&format!("cluster move t 0 --from {from} --to {}", from % 3 + 1)));
+        self.add_output("cluster move", &run(&format!("cluster move t 0 --from {from} --to {}", from % 3 + 1)));
         brokers[0].kill();
         let clone = run("storage clone --data-dir data --cluster-id 0123456789abcdef0123456789abcdef");
-        self.add_fields("json storage clone: ", &clone);
+        self.add_output("storage clone", &clone);
+        wait_until("the killed node's partition has no leader", || {
+            let topic = run("topic describe spread");
+            let mut partitions = topic["partitions"].as_array().unwrap().iter();
+            let leaderless = partitions.find(|one| one["leader"].is_null() && one["error"].is_object());
+            self.types.add_samples("json leaderless partition: ", leaderless.as_slice());
+            leaderless.is_some()
+        });
+    }
+
+    fn add_output(&mut self, command: &str, output: &Value) {
+        let location = format!("json {command}: ");
+        self.add_fields(&location, output);
+        self.types.add_samples(&location, &[output]);
     }
 
     fn add_fields(&mut self, path: &str, value: &Value) {
@@ -236,6 +290,7 @@ impl<'a> Inventory<'a> {
     /// Adds the routes with their parameters, and the fields and enumeration values of the request and response types.
     fn add_http_api(&mut self, broker: &Broker) {
         let description: Value = serde_json::from_str(&broker.get("/v1/openapi.json").1).unwrap();
+        self.types.add_description(&description);
         for (path, methods) in description["paths"].as_object().unwrap() {
             for (method, operation) in methods.as_object().unwrap() {
                 let route = format!("{} {path}", method.to_uppercase());
@@ -277,6 +332,21 @@ fn pinned(release: Release, file: &str) -> BTreeSet<String> {
     text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
+fn pin(file: &str, entries: &BTreeSet<String>) {
+    let header = "# Generated from the released binary; see ../interface.rs.\n".to_owned();
+    fs::write(Release::LATEST.fixture(file), entries.iter().fold(header, |text, entry| text + entry + "\n")).unwrap();
+}
+
+fn assert_types_kept(releases: impl IntoIterator<Item = Release>, current: &Types) {
+    let mut breaks = Vec::new();
+    for release in releases {
+        let released = pinned(release, "types.txt");
+        assert!(!released.is_empty(), "types.txt of {release:?} is empty");
+        breaks.extend(current.breaks(&Types::parse(&released)).iter().map(|one| format!("{release:?}: {one}")));
+    }
+    assert!(breaks.is_empty(), "released JSON types changed; add a field instead: {breaks:#?}");
+}
+
 fn assert_still_present(file: &str, current: &BTreeSet<String>) {
     for release in Release::ALL {
         let released = pinned(release, file);
@@ -288,15 +358,19 @@ fn assert_still_present(file: &str, current: &BTreeSet<String>) {
 
 #[test]
 fn released_commands_flags_settings_metrics_json_fields_and_routes_still_exist() {
-    assert_still_present("interface.txt", &Inventory::new(LOCKGATE).complete(Release::LATEST));
+    let current = Inventory::new(LOCKGATE).complete(Release::LATEST);
+    assert_still_present("interface.txt", &current.names);
+    assert_types_kept(Release::Third.and_later(), &current.types);
 }
 
 #[test]
 fn released_response_enumerations_gain_no_value() {
     let scratch = Scratch::new();
     let current = response_enums::inventory(&scratch.broker());
-    let added = response_enums::additions(&pinned(Release::LATEST, "interface.txt"), &current);
-    assert!(added.is_empty(), "generated clients reject these new values; add a field instead: {added:#?}");
+    for release in Release::Third.and_later() {
+        let added = response_enums::additions(&pinned(release, "interface.txt"), &current);
+        assert!(added.is_empty(), "generated clients reject these new values; add a field instead: {added:#?}");
+    }
 }
 
 #[test]
@@ -312,13 +386,17 @@ fn the_pinned_inventory_matches_the_released_binary() {
     let binary = released_binary().expect("LOCKGATE_RELEASED_BINARY is not set");
     let inventory = Inventory::new(&binary);
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
-        let header = "# Generated from the released binary; see ../interface.rs.\n".to_owned();
-        let text = inventory.complete(Release::LATEST).iter().fold(header, |text, name| text + name + "\n");
-        return fs::write(Release::LATEST.fixture("interface.txt"), text).unwrap();
+        let inventory = inventory.complete(Release::LATEST);
+        pin("interface.txt", &inventory.names);
+        return pin("types.txt", &inventory.types.entries());
     }
     // The first three releases print the same version number, so a binary is recognized by its commands.
     let release =
         Release::ALL.into_iter().find(|release| inventory.names.is_subset(&pinned(*release, "interface.txt")));
     let release = release.expect("the binary has commands or flags that no release has");
-    assert_eq!(pinned(release, "interface.txt"), inventory.complete(release));
+    let inventory = inventory.complete(release);
+    assert_eq!(pinned(release, "interface.txt"), inventory.names);
+    if release >= Release::Third {
+        assert_types_kept([release], &inventory.types);
+    }
 }

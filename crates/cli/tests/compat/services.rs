@@ -42,6 +42,10 @@ pub(super) fn assert_contents(release: Release, archive: &Scratch, broker: &Brok
         assert_redis_keys(archive, broker);
         assert_quota(archive, broker);
     }
+    if release >= Release::Fourth {
+        assert_amqp_queue(archive, broker);
+        assert_collections(archive, broker);
+    }
 
     let expected: Value = serde_json::from_str(&read(archive, "group.json")).unwrap();
     let offsets = |group: &Value| -> Vec<Value> {
@@ -76,6 +80,34 @@ fn assert_redis_keys(archive: &Scratch, broker: &Broker) {
     }
     let replies = io::read_to_string(connection).unwrap();
     assert_eq!(replies.lines().collect::<Vec<_>>(), ["+OK", "$1", "a", "$1", "b", "$-1", "+OK", "$1", "c", "+OK"]);
+}
+
+fn assert_collections(archive: &Scratch, broker: &Broker) {
+    // Each key is named after its type.
+    for key in ["list", "hash", "set", "zset"] {
+        let entries = records(&run(archive, broker, &["cache", "get", "cache", key, "--json"]));
+        assert!(entries.iter().all(|entry| entry["type"] == key), "{entries:?}");
+        let mut elements: Vec<&str> = entries.iter().map(|entry| entry["element"].as_str().unwrap()).collect();
+        if matches!(key, "hash" | "set") {
+            elements.sort_unstable();
+        }
+        assert_eq!(elements, ["first", "second"], "{key}");
+    }
+}
+
+fn assert_amqp_queue(archive: &Scratch, broker: &Broker) {
+    let exchanges = json(archive, broker, &["amqp", "exchanges"]);
+    let is_events = |one: &Value| one["name"] == "events" && one["kind"] == "topic";
+    assert!(exchanges["exchanges"].as_array().unwrap().iter().any(is_events), "{exchanges}");
+    let bindings = json(archive, broker, &["amqp", "bindings"]);
+    let is_bound =
+        |one: &Value| one["source"] == "events" && one["destination"] == "mail" && one["routing_key"] == "mail.*";
+    assert!(bindings["bindings"].as_array().unwrap().iter().any(is_bound), "{bindings}");
+
+    // The later message has the higher priority.
+    for expected in ["second", "first"] {
+        assert_eq!(value(&json(archive, broker, &["queue", "take", "mail", "--max", "1", "--wait", "60"])), expected);
+    }
 }
 
 fn assert_quota(archive: &Scratch, broker: &Broker) {
