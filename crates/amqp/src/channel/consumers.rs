@@ -308,10 +308,10 @@ impl Consumers {
         }
     }
 
-    /// Sends the message that `basic.get` has leased.
+    /// Sends the message that `basic.get` has leased. A leader of 0.4.0 may lease more than one, and gets the others back.
     pub(super) fn got(&mut self, method: &BasicGet, pulled: &Pulled, cx: &mut Context) -> Result<(), Failure> {
-        for leased in cx.members.adopt(self.channel, pulled, cx.now.mono)? {
-            if cx.is_closing {
+        for (position, leased) in cx.members.adopt(self.channel, pulled, cx.now.mono)?.into_iter().enumerate() {
+            if cx.is_closing || position > 0 {
                 cx.members.settle(leased.lease, Disposition::Unseen);
                 continue;
             }

@@ -225,3 +225,20 @@ fn a_lease_request_waits_for_a_message_or_returns_empty() {
         q.brokers.assert_idle();
     }
 }
+
+#[test]
+fn a_settle_does_not_enlarge_a_waiting_lease_request() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[]);
+        q.publish(&["a", "b"]);
+        let worker = q.member(0);
+        let held = q.lease(&worker, 2);
+        let request = q.lease_request(&worker, 1, 3_000);
+        let id = q.brokers.send(&worker.client, &request, Bytes::new());
+        q.advance(10);
+        q.ack(&worker, &held);
+        q.publish(&["c", "d", "e"]);
+        q.advance(10);
+        assert_eq!(values(&leased(q.brokers.response(&worker.client, id).unwrap().unwrap())), ["c"]);
+    }
+}

@@ -201,9 +201,9 @@ impl Dispatcher {
         match request {
             WorkRequest::Subscribe(request) => self.subscribe(cx, origin, request, next_tag)?,
             WorkRequest::Lease { member, max_messages, max_bytes, max_wait_ms, pull } => {
-                let prefetch = (self.members.held(member).0 + max_messages as usize).min(MAX_PREFETCH as usize);
+                let (prefetch, until) = (MAX_PREFETCH as usize, cx.now().plus_ms(max_wait_ms.into()));
                 cx.outbox.waits(&mut origin);
-                let link = Link::Waiting { origin, until: cx.now().plus_ms(max_wait_ms.into()), max_bytes };
+                let link = Link::Waiting { origin, until, max_messages: max_messages as usize, max_bytes };
                 // The origin has released its mesh slot, which the caller's copy does not show.
                 if let Err(error) =
                     self.members.attach(cx.outbox, member, (link, Kind::Puller(pull)), (prefetch, u64::MAX))

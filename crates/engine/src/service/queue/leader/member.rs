@@ -19,7 +19,7 @@ pub(super) enum Link {
     /// Its connection broke, and it may return until then.
     Dormant(MonoTime),
     /// A Lease request is waiting.
-    Waiting { origin: Origin, until: MonoTime, max_bytes: usize },
+    Waiting { origin: Origin, until: MonoTime, max_messages: usize, max_bytes: usize },
 }
 
 #[derive(Clone, Copy, Default)]
@@ -78,9 +78,11 @@ pub(super) struct Lease {
 }
 
 impl Member {
-    /// The messages and bytes that its prefetch still allows.
+    /// The messages and bytes that its prefetch still allows. A lease that ends does not enlarge a waiting request.
     pub(super) fn capacity(&self) -> (usize, u64) {
-        (self.prefetch.saturating_sub(self.leases.len()), self.prefetch_bytes.saturating_sub(self.leased_bytes))
+        let requested = if let Link::Waiting { max_messages, .. } = self.link { max_messages } else { usize::MAX };
+        let messages = self.prefetch.saturating_sub(self.leases.len()).min(requested);
+        (messages, self.prefetch_bytes.saturating_sub(self.leased_bytes))
     }
 
     pub(super) fn is_cancelled(&self) -> bool {
