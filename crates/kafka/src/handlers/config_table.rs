@@ -20,7 +20,7 @@ pub(super) const RECORD: &str = "kafka_configs";
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 /// Has no effect. Its default is the majority that `acks=all` always needs.
 const MIN_IN_SYNC: &str = "min.insync.replicas";
-/// Has no effect: a local retention turns tiering on. The default says whether the topic has one.
+/// A local retention turns tiering on, unless this is set to `false`. It reads `true` on every tiered topic.
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 const LONG_MAX: &str = "9223372036854775807";
 const CENTURY_MS: u64 = 36_500 * 86_400_000;
@@ -191,6 +191,27 @@ fn given_limit(of: Type, given: &str) -> Option<String> {
     of.to_native(given).ok().filter(|native| native != "none")
 }
 
+fn is_tiered(settings: &[proto::Setting]) -> bool {
+    LOCAL_RETENTION.iter().any(|(_, native, _)| local_limit(settings, native).is_some())
+}
+
+/// While remote storage is disabled, a local retention is only recorded. It takes effect once that is enabled.
+fn switch_remote_storage(changes: &mut BTreeMap<String, String>, configs: &[Config], current: &[proto::Setting]) {
+    let record = recorded(value_of(current, RECORD));
+    let given = |name: &str| configs.iter().rfind(|config| config.0 == name).map(|config| config.1.as_deref());
+    let is = |flag: &str, value: Option<&str>| value.is_some_and(|value| value.trim().eq_ignore_ascii_case(flag));
+    let was_disabled = is("false", record.get(REMOTE_STORAGE).copied()) && !is_tiered(current);
+    for &(kafka, native, limit) in LOCAL_RETENTION {
+        if given(REMOTE_STORAGE).map_or(was_disabled, |value| is("false", value)) {
+            changes.remove(native);
+            changes.extend(local_limit(current, native).map(|_| (native.to_owned(), String::new())));
+        } else if is("true", given(REMOTE_STORAGE).flatten()) && !is_tiered(current) && given(kafka).is_none() {
+            let recorded = record.get(kafka).and_then(|value| given_limit(limit, value));
+            changes.extend(recorded.map(|value| (native.to_owned(), value)));
+        }
+    }
+}
+
 /// Keeps Kafka's local retention from tiering a compacted topic. A topic that is tiered already cannot be compacted, so
 /// its limit stays, and makes the change fail.
 fn untier_compacted(changes: &mut BTreeMap<String, String>, current: &[proto::Setting]) {
@@ -207,9 +228,8 @@ pub(super) fn untier_rejected(
     error: &Error,
 ) -> bool {
     // A tiered topic would keep its old limit, and report the new one.
-    let is_tiered = LOCAL_RETENTION.iter().any(|(_, native, _)| local_limit(current, native).is_some());
     let count = changes.len();
-    if !is_tiered
+    if !is_tiered(current)
         && matches!(error.kind, ErrorKind::InvalidRequest | ErrorKind::InvalidSetting | ErrorKind::NotSupported)
     {
         untier(changes);
@@ -258,6 +278,7 @@ pub(super) fn to_settings(configs: &[Config], current: &[proto::Setting]) -> Out
             None => record.remove(name.as_str()),
         };
     }
+    switch_remote_storage(&mut settings, configs, current);
     untier_compacted(&mut settings, current);
     // Spellings alone must not make a change fail.
     if record.values().map(|pair| pair.len() + 1).sum::<usize>() > MAX_SETTING_VALUE_BYTES {
@@ -320,7 +341,6 @@ pub(super) fn to_entries(settings: &[proto::Setting], replication_factor: u32) -
         Some(entry(name, spelling.map_or(value, |spelled| (*spelled).to_owned()), is_set, of))
     });
     let majority = (replication_factor / 2 + 1).to_string();
-    let is_tiered = LOCAL_RETENTION.iter().any(|(_, native, _)| local_limit(settings, native).is_some());
     let others = RECORDED.iter().map(|&(name, default, of)| {
         if let Some(&(_, native, limit)) = LOCAL_RETENTION.iter().find(|(kafka, ..)| *kafka == name) {
             let actual = local_limit(settings, native);
@@ -331,7 +351,7 @@ pub(super) fn to_entries(settings: &[proto::Setting], replication_factor: u32) -
         }
         let default = match name {
             MIN_IN_SYNC => majority.as_str(),
-            REMOTE_STORAGE if is_tiered => "true",
+            REMOTE_STORAGE if is_tiered(settings) => return entry(name, "true".into(), record.contains_key(name), of),
             _ => default,
         };
         entry(name, record.get(name).copied().unwrap_or(default).to_owned(), record.contains_key(name), of)
@@ -366,6 +386,24 @@ mod tests {
             let changes = to_settings(&[(KAFKA.to_owned(), given.map(str::to_owned))], &topic(current, "")).unwrap();
             assert_eq!(changes.get(NATIVE).map(String::as_str), sent, "{current} {given:?}");
         }
+    }
+
+    #[test]
+    fn disabled_remote_storage_prevents_tiering() {
+        let disabled = "local.retention.ms=5000;remote.storage.enable=false";
+        for (current, record, given, sent) in [
+            ("none", "", disabled, None),
+            ("none", disabled, "local.retention.ms=7000", None),
+            ("none", disabled, "remote.storage.enable=true", Some("5000")),
+            ("5s", "local.retention.ms=5000", "remote.storage.enable=false", Some("")),
+            ("1h", disabled, "retention.ms=7000", None),
+        ] {
+            let configs = recorded(given).into_iter().map(|(name, value)| (name.into(), Some(value.into())));
+            let changes = to_settings(&Vec::from_iter(configs), &topic(current, record)).unwrap();
+            assert_eq!(changes.get(NATIVE).map(String::as_str), sent, "{current} {record} {given}");
+        }
+        let entries = to_entries(&topic("1h", disabled), 1);
+        assert_eq!(entries.iter().find(|entry| entry.name == REMOTE_STORAGE).unwrap().value, "true");
     }
 
     #[test]
