@@ -41,7 +41,7 @@ declare namespace Api {
   type Node = {
     id: number;
     state: string;
-    state_since_ms: number | null;
+    state_since_ms: number;
     intent: string;
     heartbeat_age_ms: number | null;
     eligible: boolean;
@@ -128,12 +128,12 @@ declare namespace Api {
   type Partition = {
     partition: number;
     leader: number | null;
-    leader_epoch: number | null;
+    leader_epoch: number;
     replicas: number[];
     in_sync: number[];
     earliest_offset: number | null;
     high_watermark: number | null;
-    size_bytes: number | null;
+    size_bytes: number;
     error: string | null;
     last_possible_loss: { from_offset: number; found_ms: number } | null;
   };

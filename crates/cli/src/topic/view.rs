@@ -95,10 +95,10 @@ pub(super) fn describe_json(topic: &DescribeTopicOk) -> Value {
         let known = |value: u64| is_measured(partition).then_some(value);
         json!({
             "partition": partition.partition, "leader": leader(partition),
-            "leader_epoch": known(partition.leader_epoch.into()),
+            "leader_epoch": partition.leader_epoch,
             "replicas": partition.replica_nodes, "in_sync": partition.in_sync_nodes,
             "generation": partition.generation, "earliest_offset": known(partition.earliest_offset),
-            "high_watermark": known(partition.high_watermark), "size_bytes": known(partition.size_bytes),
+            "high_watermark": known(partition.high_watermark), "size_bytes": partition.size_bytes,
             "error": partition.error.as_ref().map(|error| json!({ "kind": error.kind, "message": error.message })),
             "last_possible_loss": partition.last_possible_loss.as_ref().map(|loss| {
                 json!({ "from_offset": loss.from_offset, "found_ms": loss.found_ms })

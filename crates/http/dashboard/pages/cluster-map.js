@@ -39,7 +39,7 @@ function nodeCard(node, rates, total) {
     h("small.muted", tags.join(" · ") || node.roles.join(" · ")),
     line("Leads", `${count(node.leads)} of ${count(node.holds)}`),
     isDown(node)
-      ? line("Down for", node.state_since_ms === null ? "unknown" : since(node.state_since_ms))
+      ? line("Down for", node.state_since_ms === 0 ? "unknown" : since(node.state_since_ms))
       : [
           line("Published", `${compact(rates?.published_records)}/s`),
           !node.is_private && line("Forwarded", `${compact(rates?.forwarded_requests)}/s`),

@@ -23,7 +23,7 @@ const nodeDetails = (node) =>
       "State",
       node.state === "unknown"
         ? "unknown until the catalog has a leader"
-        : node.state_since_ms === null
+        : node.state_since_ms === 0
           ? node.state
           : `${node.state} since ${time(node.state_since_ms)}`,
     ],

@@ -91,7 +91,7 @@ function partitionsTab(topic) {
       },
       { title: "Replicas", cell: replicaList },
       ...(isCache ? [] : offsets),
-      number("Size", (one) => one.size_bytes, bytes),
+      number("Size", (one) => (one.high_watermark === null ? null : one.size_bytes), bytes),
       {
         title: "State",
         cell: partitionState,

@@ -22,7 +22,7 @@ export function totals(topic) {
     records: sum(available, (one) => (one.high_watermark ?? 0) - (one.earliest_offset ?? 0)),
     // Offsets that compaction has removed count as records.
     isUpperBound: isCompacted(topic),
-    bytes: sum(available, (one) => one.size_bytes ?? 0),
+    bytes: sum(available, (one) => one.size_bytes),
     unavailable: partitions.length - available.length,
     lagging: available.filter((one) => one.in_sync.length < one.replicas.length).length,
   };

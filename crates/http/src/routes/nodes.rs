@@ -71,8 +71,8 @@ response! {
     Node {
         id: u32,
         state: NodeState,
-        /// Null if its state has not changed since the cluster was created.
-        state_since_ms: Option<i64>,
+        /// When its state last changed, or else when it joined. 0 for a founder that has never started.
+        state_since_ms: i64,
         intent: NodeIntent,
         /// The time since its last heartbeat, which may be overdue before its state changes.
         heartbeat_age_ms: Option<u64>,
@@ -126,7 +126,7 @@ pub(super) async fn describe(session: &Session) -> Result<Vec<Node>> {
         Node {
             id: node.node_id,
             state: NodeState::of(&node, &status),
-            state_since_ms: Some(node.state_since_ms).filter(|ms| *ms != 0),
+            state_since_ms: node.state_since_ms,
             intent: node.intent.into(),
             heartbeat_age_ms: status.heartbeat_age_ms,
             eligible: status.ineligible.is_empty(),

@@ -56,13 +56,15 @@ response! {
     Partition from one: proto::PartitionDescription {
         partition: u32,
         leader: Option<u32> = node_id(one.leader_node),
-        leader_epoch: Option<u32> = is_measured(&one).then_some(one.leader_epoch),
+        leader_epoch: u32,
         replicas: Vec<u32> = one.replica_nodes.clone(),
         in_sync: Vec<u32> = one.in_sync_nodes.clone(),
+        #[schema(required)]
         earliest_offset: Option<u64> = is_measured(&one).then_some(one.earliest_offset),
+        #[schema(required)]
         high_watermark: Option<u64> = is_measured(&one).then_some(one.high_watermark),
-        size_bytes: Option<u64> = is_measured(&one).then_some(one.size_bytes),
-        /// Why it is unavailable. Without a leader, the epoch, the offsets and the size are null.
+        size_bytes: u64,
+        /// Why it is unavailable. Without a leader, the offsets are null, and the epoch and the size are 0.
         error: Option<String> = one.error.map(|error| error.message),
         last_possible_loss: Option<PossibleLoss> = one.last_possible_loss.map(Into::into),
     }
