@@ -6,7 +6,6 @@ use lockgate_wire::typed::{Outcome, Push, Request};
 use lockgate_wire::{MonoTime, Now, OutFrame};
 
 use crate::Broker;
-use crate::calls::{Caller, METHOD_TIMEOUT_MS, Task};
 use crate::channel::Channels;
 use crate::codec::{ConnectionCloseOk, ConnectionUpdateSecret, ConnectionUpdateSecretOk, FRAME_MAX, Frame, Method};
 use crate::context::Context;
@@ -14,6 +13,7 @@ use crate::definitions::Definitions;
 use crate::failure::{Code, Failure};
 use crate::handshake::{Handshake, update_secret};
 use crate::liveness::Liveness;
+use crate::native::{Caller, METHOD_TIMEOUT_MS, Task};
 
 /// How far reading runs ahead of the frames that are processed.
 const READ_AHEAD_BYTES: usize = 2 * FRAME_MAX;
@@ -150,12 +150,12 @@ impl Connection {
 
     /// Whether it has a request for the engine.
     pub fn has_requests(&self) -> bool {
-        self.cx.calls.queued_bytes() > 0
+        self.cx.native.calls.has_requests()
     }
 
     /// The next request and its id. Take it only while the engine would read from this connection.
     pub fn next_request(&mut self) -> Option<(u64, Request)> {
-        self.cx.calls.next_request()
+        self.cx.native.calls.next_request()
     }
 
     /// The next bytes for the client.
@@ -170,7 +170,7 @@ impl Connection {
 
     /// When it has to be polled without another event.
     pub fn deadline(&self) -> Option<MonoTime> {
-        self.cx.calls.wake_at().filter(|_| self.end.is_none())
+        self.cx.native.clock.wake_at().filter(|_| self.end.is_none())
     }
 
     /// Advances everything. `limit` is the largest frame that the engine would accept from this connection.
@@ -179,7 +179,7 @@ impl Connection {
             return;
         }
         (self.cx.now, self.cx.request_limit) = (now, limit as usize);
-        self.cx.calls.start_poll(now.mono, &self.cx.broker.view);
+        self.cx.native.start_poll(now.mono, &self.cx.broker.view);
         if !self.may_read() || self.has_input_ended {
             self.liveness.heard_at = now.mono;
         }
@@ -220,18 +220,17 @@ impl Connection {
     fn dispatch(&mut self, event: Event) {
         let cx = &mut self.cx;
         match event {
-            Event::Response(id, outcome) => match cx.calls.take_caller(id) {
-                Caller::Nobody => {}
-                Caller::Task(slot) => *slot.borrow_mut() = Some(outcome),
-                Caller::Publisher(call) => cx.publisher.responded(&cx.calls, id, call, outcome),
-                Caller::Member(member, call) => {
+            Event::Response(id, outcome) => match cx.native.complete(id, outcome) {
+                None => {}
+                Some((Caller::Publisher(call), outcome)) => cx.publisher.responded(&cx.native, id, call, outcome),
+                Some((Caller::Member(member, call), outcome)) => {
                     cx.members.responded(member, call, outcome.err(), cx.now.mono, &cx.broker.view);
                 }
             },
             Event::Push(Push::Deliver(delivery)) => cx.members.delivered(delivery, cx.now.mono),
             Event::Push(Push::Closed(closed)) => cx.members.closed(closed, cx.now.mono, &cx.broker.view),
             Event::Push(Push::AmqpReply(reply, payload)) => self.channels.replied(&reply.token, payload, cx),
-            Event::Push(Push::GoingAway(_)) => cx.calls.go_away(),
+            Event::Push(Push::GoingAway(_)) => cx.native.go_away(),
             Event::Push(_) => {}
         }
     }
@@ -244,8 +243,8 @@ impl Connection {
             self.refresh_at = self.cx.now.mono.plus_ms(REFRESH_MS);
             self.channels.join_partitions(&mut self.cx);
         }
-        self.cx.calls.has_reached(self.refresh_at);
-        let is_late = !self.handshake.is_complete() && self.cx.calls.has_reached(self.handshake_deadline);
+        self.cx.native.clock.has_reached(self.refresh_at);
+        let is_late = !self.handshake.is_complete() && self.cx.native.clock.has_reached(self.handshake_deadline);
         let late = is_late.then(|| format!("the AMQP handshake took more than {HANDSHAKE_TIMEOUT_MS} ms"));
         if let Some(why) = late.or_else(|| self.liveness.check_heartbeats(&self.cx).err()) {
             self.close(End::Failed(why));
@@ -256,9 +255,9 @@ impl Connection {
     fn advance(&mut self) -> Result<bool, Failure> {
         self.read_frames()?;
         let cx = &mut self.cx;
-        let mut has_progressed = cx.publisher.run(&cx.calls, &cx.broker.view);
+        let mut has_progressed = cx.publisher.run(&cx.native, &cx.broker.view);
         // Before the channels' tasks, so that a method follows the settlements that precede it.
-        cx.members.run(&cx.calls);
+        cx.members.run(&cx.native);
         has_progressed |= self.channels.notify(cx)?;
         has_progressed |= self.channels.run(cx)?;
         if self.closing.is_none() {
@@ -272,7 +271,7 @@ impl Connection {
             }
         }
         // The publishes in flight still get their confirms.
-        if self.closing.is_none() && cx.calls.is_going_away() && !cx.publisher.has_requests_in_flight() {
+        if self.closing.is_none() && cx.native.is_going_away() && !cx.publisher.has_requests_in_flight() {
             return Err(Code::ConnectionForced.because("broker forced connection closure with reason 'shutdown'"));
         }
         if self.closing.is_some() && self.is_drained() && std::mem::take(&mut self.cx.has_exclusive_queues) {
@@ -287,8 +286,8 @@ impl Connection {
 
     /// Whether the broker cannot keep up with the client's input.
     fn is_stalled(&self) -> bool {
-        let Context { publisher, memory, calls, allowance, .. } = &self.cx;
-        let buffered = publisher.buffered_bytes().max(memory.commands.bytes()).max(calls.queued_bytes());
+        let Context { publisher, memory, native, allowance, .. } = &self.cx;
+        let buffered = publisher.buffered_bytes().max(memory.commands.bytes()).max(native.calls.queued_bytes());
         buffered >= MAX_BUFFERED_BYTES.min(*allowance)
     }
 
@@ -322,7 +321,7 @@ impl Connection {
             (0, Frame::Method(Method::ConnectionClose(_))) => self.close(End::Graceful).owes_close_ok = true,
             (0, Frame::Method(method)) if !is_open => self.handshake.receive(method, &mut self.cx)?,
             (0, Frame::Method(Method::ConnectionUpdateSecret(update))) => {
-                self.task = Some(Task::new(update_secret(self.cx.calls.clone(), update.secret)));
+                self.task = Some(Task::new(update_secret(self.cx.native.clone(), update.secret)));
             }
             (0, Frame::Method(method)) => {
                 return Err(Code::ChannelError
@@ -363,7 +362,7 @@ impl Connection {
     fn fail(&mut self, failure: &Failure) {
         self.channels.abort(&mut self.cx);
         self.cx.output.method(0, failure.to_connection_close());
-        let (due, is_shutdown) = (self.cx.now.mono.plus_ms(CLOSE_OK_TIMEOUT_MS), self.cx.calls.is_going_away());
+        let (due, is_shutdown) = (self.cx.now.mono.plus_ms(CLOSE_OK_TIMEOUT_MS), self.cx.native.is_going_away());
         let end = if is_shutdown { End::Graceful } else { End::Failed(format!("AMQP: {failure}")) };
         let closing = self.close(end.clone());
         (closing.end, closing.close_ok_due) = (end, Some(due));
@@ -378,15 +377,16 @@ impl Connection {
 
     fn finish_closing(&mut self) {
         let Some(closing) = &self.closing else { return };
-        let calls = &self.cx.calls;
-        let is_acknowledged = self.has_input_ended || closing.close_ok_due.is_none_or(|due| calls.has_reached(due));
+        let native = &self.cx.native;
+        let is_acknowledged =
+            self.has_input_ended || closing.close_ok_due.is_none_or(|due| native.clock.has_reached(due));
         let is_done = is_acknowledged && self.is_drained() && self.task.is_none() && !self.has_requests();
-        if !is_done && !calls.has_reached(closing.deadline) {
+        if !is_done && !native.clock.has_reached(closing.deadline) {
             return;
         }
         // The client takes close-ok as proof that its publishes are stored.
         let unstored = self.cx.publisher.buffered_bytes() + self.cx.memory.commands.bytes();
-        if unstored > 0 && !calls.is_going_away() {
+        if unstored > 0 && !native.is_going_away() {
             let why = format!("AMQP: closed with {unstored} bytes of publishes that no queue has confirmed");
             self.end = Some(End::Failed(why));
             return;

@@ -1,14 +1,16 @@
 //! What the channels of a connection share.
 
+use std::rc::Rc;
+
 use lockgate_wire::{Now, Uid};
 use ring::digest::{SHA256, digest};
 
 use crate::Broker;
-use crate::calls::Calls;
 use crate::codec::ShortStr;
 use crate::failure::{Code, Failure};
 use crate::gauge::Gauge;
 use crate::members::Members;
+use crate::native::Native;
 use crate::output::Output;
 use crate::publisher::Publisher;
 
@@ -99,7 +101,7 @@ pub(crate) struct Context {
     /// The connection's share of the broker's connection memory.
     pub(crate) allowance: usize,
     pub(crate) client: Client,
-    pub(crate) calls: Calls,
+    pub(crate) native: Rc<Native>,
     pub(crate) output: Output,
     pub(crate) publisher: Publisher,
     pub(crate) members: Members,
@@ -118,7 +120,7 @@ impl Context {
             request_limit: 0,
             allowance: usize::MAX,
             client: Client::default(),
-            calls: Calls::default(),
+            native: Rc::default(),
             output: Output::default(),
             publisher: Publisher::default(),
             members: Members::default(),

@@ -1,11 +1,13 @@
 //! The methods that declare, delete and inspect exchanges, queues and bindings. The engine applies the rules.
 
+use std::rc::Rc;
+
+use lockgate_tasks::{Backoff, body};
 use lockgate_wire::amqp::{NOT_FOUND, SERVER_NAMED_PREFIX};
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::proto::{self, AmqpBinding, AmqpExchange, AmqpQueue, ChangeAmqp};
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
 
-use crate::calls::{Backoff, Calls, body};
 use crate::codec::{
     ExchangeDeclare, ExchangeDelete, QueueDeclare, QueueDeclareOk, QueueDelete, QueueDeleteOk, QueuePurgeOk, ShortStr,
     Table,
@@ -14,6 +16,7 @@ use crate::context::Context;
 use crate::failure::{Code, Failure};
 use crate::members::Pulled;
 use crate::message::to_arguments;
+use crate::native::{Native, RETRY};
 
 /// RabbitMQ ignores line breaks in the names of queues and exchanges.
 pub(crate) fn name_of(name: &ShortStr) -> String {
@@ -41,17 +44,17 @@ struct Counts {
 
 /// A task's access to its connection's virtual host.
 pub(crate) struct Definitions {
-    calls: Calls,
+    native: Rc<Native>,
     namespace: String,
 }
 
 impl Definitions {
     pub(crate) fn of(cx: &Context) -> Self {
-        Self { calls: cx.calls.clone(), namespace: cx.client.namespace.clone() }
+        Self { native: cx.native.clone(), namespace: cx.client.namespace.clone() }
     }
 
     pub(crate) async fn change(&self, change: ChangeAmqp) -> Result<TopicId, Error> {
-        self.calls.call(change).await.map(|response: proto::ChangeAmqpOk| TopicId(response.topic_id))
+        self.native.call(change).await.map(|response: proto::ChangeAmqpOk| TopicId(response.topic_id))
     }
 
     pub(crate) fn exchange_declaration(&self, method: &ExchangeDeclare) -> ChangeAmqp {
@@ -112,7 +115,7 @@ impl Definitions {
                 // A publisher may declare a queue that it may not inspect.
                 Err(error) if error.kind == ErrorKind::Forbidden => break Counts::default(),
                 // The queue has expired or lost its last consumer. Once it is gone, the declaration is decided anew.
-                Err(error) if error.kind == NOT_FOUND => self.calls.pause(&mut backoff, error).await?,
+                Err(error) if error.kind == NOT_FOUND => backoff.pause(RETRY, &self.native.clock, error).await?,
                 Err(error) => return Err(error.into()),
             }
         };
@@ -121,9 +124,9 @@ impl Definitions {
 
     async fn count(&self, topic: TopicId, is_use: bool) -> Result<Counts, Error> {
         let mut counts = Counts::default();
-        for partition in 0..self.calls.partition_count(topic) {
+        for partition in 0..self.native.partition_count(topic) {
             let request = proto::DescribeWork { topic_id: topic.0, partition, is_use, ..Default::default() };
-            let work: proto::DescribeWorkOk = self.calls.call(request).await?;
+            let work: proto::DescribeWorkOk = self.native.call(request).await?;
             counts.messages += work.ready + work.blocked;
             counts.consumers = counts.consumers.max(work.consumers);
         }
@@ -133,9 +136,9 @@ impl Definitions {
     /// The message count for an unconditional deletion, which must not wait for an unavailable leader.
     async fn estimate(&self, topic: TopicId) -> u64 {
         let mut messages = 0;
-        for partition in 0..self.calls.partition_count(topic) {
+        for partition in 0..self.native.partition_count(topic) {
             let request = proto::DescribeWork { topic_id: topic.0, partition, ..Default::default() };
-            let work = body::<proto::DescribeWorkOk>(self.calls.attempt(request).await);
+            let work = body::<proto::DescribeWorkOk>(self.native.calls.call(request.into()).await);
             messages += work.map_or(0, |work| work.ready + work.blocked);
         }
         messages
@@ -168,9 +171,9 @@ impl Definitions {
 
     pub(crate) async fn purge(&self, queue: &ShortStr) -> Result<QueuePurgeOk, Failure> {
         let (topic, mut purged) = (self.find_queue(queue).await?, 0);
-        for partition in 0..self.calls.partition_count(topic) {
+        for partition in 0..self.native.partition_count(topic) {
             let request = proto::Discard { topic_id: topic.0, partition, ready: true, ..Default::default() };
-            purged += self.calls.call::<proto::DiscardOk>(request).await?.discarded;
+            purged += self.native.call::<proto::DiscardOk>(request).await?.discarded;
         }
         Ok(QueuePurgeOk { message_count: saturated(purged) })
     }
@@ -179,11 +182,11 @@ impl Definitions {
     /// to try.
     pub(crate) async fn pull(&self, queue: &ShortStr, secret: u64, turn: u64) -> Result<Option<Pulled>, Failure> {
         let topic = self.find_queue(queue).await?;
-        let count = u64::from(self.calls.partition_count(topic));
+        let count = u64::from(self.native.partition_count(topic));
         for partition in (turn..turn + count).map(|turn| (turn % count) as u32) {
             let member = (secret ^ topic.0.rotate_left(16) ^ u64::from(partition)).max(1);
             let request = proto::Lease { topic_id: topic.0, partition, member, max_messages: 1, ..Default::default() };
-            let (response, payload) = self.calls.retry(request).await?.into_body::<proto::LeaseOk>()?;
+            let (response, payload) = self.native.retry(request).await?.into_body::<proto::LeaseOk>()?;
             if let Some(leases) = response.leases.filter(|leases| !leases.offsets.is_empty()) {
                 let partition = PartitionId { topic, partition };
                 return Ok(Some(Pulled { member, partition, leases, payload, ready: response.ready }));

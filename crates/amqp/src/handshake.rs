@@ -1,5 +1,7 @@
 //! The start of a connection: the protocol header, the login, the limits and the virtual host.
 
+use std::rc::Rc;
+
 use bytes::{Buf, Bytes, BytesMut};
 use lockgate_wire::amqp::namespace_of;
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
@@ -8,13 +10,13 @@ use lockgate_wire::op::{ACCEPTS_GAPS, ALWAYS_FORWARD};
 use lockgate_wire::proto::auth::Credential;
 use lockgate_wire::{Error, ErrorKind, proto};
 
-use crate::calls::{Calls, Task};
 use crate::codec::{
     ConnectionOpen, ConnectionOpenOk, ConnectionStart, ConnectionStartOk, ConnectionTune, ConnectionTuneOk, FRAME_MAX,
     FRAME_MIN, Method, PROTOCOL_HEADER, Table, TableBuilder, Value,
 };
 use crate::context::Context;
 use crate::failure::{Code, Failure};
+use crate::native::{Native, Task};
 
 /// The header of AMQP 0-9, which some 0-9-1 clients send.
 const LEGACY_HEADER: &[u8; 8] = b"AMQP\x01\x01\0\x09";
@@ -172,9 +174,9 @@ fn start_login(start: &ConnectionStartOk, cx: &mut Context) -> Result<Task<Ident
         features: ALWAYS_FORWARD | ACCEPTS_GAPS,
         ..Default::default()
     };
-    let (calls, login, mechanism) = (cx.calls.clone(), read_login(start)?, start.mechanism.to_string());
+    let (native, login, mechanism) = (cx.native.clone(), read_login(start)?, start.mechanism.to_string());
     Ok(Task::new(async move {
-        log_in(&calls, hello, login).await.map_err(|error| match error.kind {
+        log_in(&native, hello, login).await.map_err(|error| match error.kind {
             ErrorKind::Unauthenticated => Code::AccessRefused
                 .because(format!("Login was refused using authentication mechanism {mechanism}: {}", error.message)),
             _ => Code::ConnectionForced.because(error.message),
@@ -202,11 +204,11 @@ fn read_login(start: &ConnectionStartOk) -> Result<Option<proto::Login>, Failure
     parsed.map(Some).ok_or_else(|| Code::AccessRefused.because(format!("malformed {} response", start.mechanism)))
 }
 
-async fn log_in(calls: &Calls, hello: proto::Hello, login: Option<proto::Login>) -> Result<Identity, Error> {
-    calls.attempt(hello).await?;
+async fn log_in(native: &Native, hello: proto::Hello, login: Option<proto::Login>) -> Result<Identity, Error> {
+    native.calls.call(hello.into()).await?;
     // Without credentials, the session may be anonymous or have its certificate's principal.
     if login.as_ref().is_none_or(|login| login.user == GUEST && login.password == GUEST)
-        && let Ok(identity) = calls.call::<proto::WhoAmIOk>(proto::WhoAmI {}).await
+        && let Ok(identity) = native.call::<proto::WhoAmIOk>(proto::WhoAmI {}).await
         && (login.is_some() || !identity.is_anonymous)
     {
         return Ok(identity_of(identity));
@@ -215,8 +217,8 @@ async fn log_in(calls: &Calls, hello: proto::Hello, login: Option<proto::Login>)
     let login = login.ok_or_else(missing)?;
     let is_key = matches!(login.user.as_str(), "" | "$key");
     let credential = Some(if is_key { Credential::ApiKey(login.password) } else { Credential::Login(login) });
-    calls.retry(proto::Auth { credential }).await?;
-    calls.call(proto::WhoAmI {}).await.map(identity_of)
+    native.retry(proto::Auth { credential }).await?;
+    native.call(proto::WhoAmI {}).await.map(identity_of)
 }
 
 fn identity_of(identity: proto::WhoAmIOk) -> Identity {
@@ -227,8 +229,8 @@ fn identity_of(identity: proto::WhoAmIOk) -> Identity {
 }
 
 /// Replaces the connection's token with a newer one.
-pub(crate) async fn update_secret(calls: Calls, secret: Bytes) -> Result<(), Failure> {
+pub(crate) async fn update_secret(native: Rc<Native>, secret: Bytes) -> Result<(), Failure> {
     let credential = Some(Credential::ApiKey(String::from_utf8_lossy(&secret).into_owned()));
-    let outcome = calls.retry(proto::Auth { credential }).await;
+    let outcome = native.retry(proto::Auth { credential }).await;
     outcome.map(drop).map_err(|error| Code::NotAllowed.because(format!("New secret was refused: {}", error.message)))
 }

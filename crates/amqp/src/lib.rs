@@ -7,7 +7,6 @@
 //! Publishes, deliveries and acknowledgements pass through state machines that batch them by partition. Other methods
 //! are `async` functions, only to express their steps: there is no runtime, and their channel polls them.
 
-mod calls;
 mod channel;
 pub mod codec;
 mod connection;
@@ -19,6 +18,7 @@ mod handshake;
 mod liveness;
 mod members;
 mod message;
+mod native;
 mod output;
 mod publisher;
 

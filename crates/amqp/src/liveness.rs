@@ -26,7 +26,7 @@ impl Liveness {
     /// Fails with the reason if the client is dead.
     pub(crate) fn check_heartbeats(&self, cx: &Context) -> Result<(), String> {
         let timeout_ms = MISSED_HEARTBEATS * cx.client.heartbeat_ms;
-        if timeout_ms > 0 && cx.calls.has_reached(self.heard_at.plus_ms(timeout_ms)) {
+        if timeout_ms > 0 && cx.native.clock.has_reached(self.heard_at.plus_ms(timeout_ms)) {
             return Err(format!("missed heartbeats from the client for {timeout_ms} ms"));
         }
         Ok(())
@@ -36,7 +36,7 @@ impl Liveness {
         let interval_ms = cx.client.heartbeat_ms / 2;
         if interval_ms > 0
             && cx.output.backlog_bytes() == 0
-            && cx.calls.has_reached(self.written_at.plus_ms(interval_ms))
+            && cx.native.clock.has_reached(self.written_at.plus_ms(interval_ms))
         {
             put_heartbeat(&mut cx.output.buffer);
         }
@@ -48,7 +48,7 @@ impl Liveness {
             self.stalled_since = None;
         }
         let since = is_stalled.then(|| *self.stalled_since.get_or_insert(cx.now.mono));
-        let is_blocked = since.is_some_and(|since| cx.calls.has_reached(since.plus_ms(BLOCKED_AFTER_MS)));
+        let is_blocked = since.is_some_and(|since| cx.native.clock.has_reached(since.plus_ms(BLOCKED_AFTER_MS)));
         if std::mem::replace(&mut self.is_blocked, is_blocked) == is_blocked || !cx.client.accepts_blocked {
             return;
         }

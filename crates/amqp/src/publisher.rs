@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::settings::ReadyOverflow;
 use lockgate_catalog::{ClusterView, TopicView};
+use lockgate_tasks::{Backoff, body};
 use lockgate_wire::batch::{BatchBuilder, Codec, HEADER_BYTES, Producer, Record, RecordHeader, sequence_after};
 use lockgate_wire::error::Advice;
 use lockgate_wire::partitioner::{ANY_PARTITIONING, partition_of_key};
@@ -18,10 +19,10 @@ use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, proto};
 use rustc_hash::FxHashMap;
 
-use crate::calls::{Backoff, Caller, Calls, body};
 use crate::context::ChannelId;
 use crate::gauge::{Charge, Gauge};
 use crate::message::record_bytes;
+use crate::native::{Caller, Native, RETRY};
 
 /// The unresolved batches of a lane. A partition recognizes the last five as duplicates.
 const WINDOW_BATCHES: usize = 4;
@@ -99,12 +100,12 @@ impl Shared {
     }
 
     /// The producer id for a lane that starts at sequence 0. `None` while it is requested.
-    fn producer(&mut self, calls: &Calls) -> Result<Option<proto::InitProducerOk>, Error> {
+    fn producer(&mut self, native: &Native) -> Result<Option<proto::InitProducerOk>, Error> {
         match &self.registration {
             Registration::Granted(producer) => return Ok(Some(*producer)),
             Registration::Refused(error) => return Err(error.clone()),
-            Registration::Missing if calls.has_reached(self.backoff.retry_at) => {
-                calls.send(proto::InitProducer {}, Caller::Publisher(Call::InitProducer));
+            Registration::Missing if native.clock.has_reached(self.backoff.retry_at()) => {
+                native.send(proto::InitProducer {}, Caller::Publisher(Call::InitProducer));
                 self.registration = Registration::Requested;
             }
             Registration::Missing | Registration::Requested => {}
@@ -145,7 +146,7 @@ impl Publisher {
         self.shared.release(message, &Verdict::Stored);
     }
 
-    pub(crate) fn responded(&mut self, calls: &Calls, request_id: u64, call: Call, outcome: Outcome) {
+    pub(crate) fn responded(&mut self, native: &Native, request_id: u64, call: Call, outcome: Outcome) {
         let shared = &mut self.shared;
         match call {
             Call::Publish(partition, bytes) => {
@@ -162,7 +163,7 @@ impl Publisher {
                     }
                     Err(error) if error.advice() == Advice::Terminal => Registration::Refused(error),
                     Err(_) => {
-                        shared.backoff.failed(calls.now());
+                        shared.backoff.failed(RETRY, native.clock.now());
                         Registration::Missing
                     }
                 };
@@ -171,12 +172,12 @@ impl Publisher {
     }
 
     /// Completes and sends what it can. Returns whether that has freed memory.
-    pub(crate) fn run(&mut self, calls: &Calls, view: &ClusterView) -> bool {
+    pub(crate) fn run(&mut self, native: &Native, view: &ClusterView) -> bool {
         let buffered = self.buffered_bytes();
         let Self { lanes, active, swept_lanes, shared } = self;
         active.retain(|partition| {
             lanes.get_mut(partition).is_some_and(|lane| {
-                lane.run(*partition, view.topic(partition.topic).map(Arc::as_ref), calls, shared);
+                lane.run(*partition, view.topic(partition.topic).map(Arc::as_ref), native, shared);
                 !lane.is_idle()
             })
         });
@@ -257,7 +258,7 @@ impl Lane {
         }
     }
 
-    fn run(&mut self, partition: PartitionId, queue: Option<&TopicView>, calls: &Calls, shared: &mut Shared) {
+    fn run(&mut self, partition: PartitionId, queue: Option<&TopicView>, native: &Native, shared: &mut Shared) {
         while let Some(batch) = self.batches.pop_front_if(|batch| matches!(batch.progress, Progress::Stored)) {
             self.singles = self.singles.saturating_sub(batch.messages.len());
             self.has_unknown_attempt &= !self.batches.is_empty();
@@ -271,22 +272,22 @@ impl Lane {
             if self.batches.iter().any(|batch| matches!(batch.progress, Progress::InFlight(_))) {
                 return;
             }
-            self.recover(queue, calls, shared);
+            self.recover(queue, native, shared);
         }
-        if self.is_idle() || calls.is_going_away() || !calls.has_reached(self.backoff.retry_at) {
+        if self.is_idle() || native.is_going_away() || !native.clock.has_reached(self.backoff.retry_at()) {
             return;
         }
         if self.producer.is_none() {
-            match shared.producer(calls) {
+            match shared.producer(native) {
                 Ok(producer) => self.producer = producer,
                 Err(error) => return self.complete(usize::MAX, &Verdict::Failed(error), shared),
             }
         }
-        self.send(partition, queue, calls, shared);
+        self.send(partition, queue, native, shared);
     }
 
     /// Acts on the first batch's error once nothing is in flight. The errors of later batches follow from it.
-    fn recover(&mut self, queue: &TopicView, calls: &Calls, shared: &mut Shared) {
+    fn recover(&mut self, queue: &TopicView, native: &Native, shared: &mut Shared) {
         let mut first = None;
         for batch in self.batches.iter_mut().rev() {
             if let Progress::Failed(error) = std::mem::replace(&mut batch.progress, Progress::Unsent) {
@@ -310,7 +311,7 @@ impl Lane {
             _ => error.advice() != Advice::Terminal && !is_overflow(&error),
         };
         if is_transient {
-            self.backoff.failed(calls.now());
+            self.backoff.failed(RETRY, native.clock.now());
             self.obstacle = Some(error.message);
             return;
         }
@@ -364,7 +365,7 @@ impl Lane {
         (self.producer, self.next_sequence, self.has_unknown_attempt) = (None, 0, false);
     }
 
-    fn send(&mut self, partition: PartitionId, queue: &TopicView, calls: &Calls, shared: &mut Shared) {
+    fn send(&mut self, partition: PartitionId, queue: &TopicView, native: &Native, shared: &mut Shared) {
         let Some(producer) = self.producer else { return };
         let (id, epoch) = (ProducerId(producer.producer_id), producer.producer_epoch as i16);
         for index in 0..WINDOW_BATCHES {
@@ -389,7 +390,7 @@ impl Lane {
             };
             shared.in_flight_bytes += payload.len();
             let caller = Caller::Publisher(Call::Publish(partition, payload.len()));
-            batch.progress = Progress::InFlight(calls.send(Request::Publish(request, payload), caller));
+            batch.progress = Progress::InFlight(native.send(Request::Publish(request, payload), caller));
             batch.was_first = index == 0;
         }
     }

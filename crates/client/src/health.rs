@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_wire::error::{Reason, received_reason};
 use lockgate_wire::proto::{self, DescribeClusterOk, InspectNodeOk, NodeIntent, NodeState, NodeSummary};
 
 /// Partitions that are named for each kind of problem.
@@ -32,6 +33,14 @@ pub struct Problem {
     pub node: Option<u32>,
     /// The full name of the topic that it concerns.
     pub topic: Option<String>,
+    /// Its cause, if that is one that programs can tell apart.
+    pub reason: Option<Reason>,
+}
+
+impl Problem {
+    fn new(severity: Severity, message: String) -> Self {
+        Self { severity, message, node: None, topic: None, reason: None }
+    }
 }
 
 /// The result of [`ClusterAdmin::health`](crate::ClusterAdmin::health).
@@ -60,12 +69,7 @@ impl Health {
             let (id, report) = (node.node_id, reports.get(&node.node_id));
             let found =
                 state_problem(node).into_iter().chain(report.into_iter().flat_map(|report| reported(id, report)));
-            problems.extend(found.map(|(severity, message)| Problem {
-                severity,
-                message,
-                node: Some(id),
-                topic: None,
-            }));
+            problems.extend(found.map(|problem| Problem { node: Some(id), ..problem }));
         }
         problems.extend(clock_problem(reports));
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
@@ -76,7 +80,7 @@ impl Health {
 fn cluster_problems(cluster: &DescribeClusterOk) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut add = |severity, topic: Option<&String>, message| {
-        problems.push(Problem { severity, message, node: None, topic: topic.cloned() });
+        problems.push(Problem { topic: topic.cloned(), ..Problem::new(severity, message) });
     };
     if cluster.catalog_leader == 0 {
         let needs = match cluster.has_database {
@@ -149,10 +153,14 @@ fn fragility(cluster: &DescribeClusterOk) -> Option<Problem> {
         if cluster.fragile == 1 { "topic has" } else { "topics have" }
     );
     let topic = named.first().filter(|_| cluster.fragile == 1).cloned();
-    (cluster.fragile > 0).then_some(Problem { severity: Severity::Notice, message, node: None, topic })
+    (cluster.fragile > 0).then_some(Problem {
+        topic,
+        reason: Some(Reason::TooFewReplicas),
+        ..Problem::new(Severity::Notice, message)
+    })
 }
 
-fn state_problem(node: &NodeSummary) -> Option<(Severity, String)> {
+fn state_problem(node: &NodeSummary) -> Option<Problem> {
     let (severity, state) = match node.state() {
         _ if node.is_state_unknown && node.is_reached => return None,
         NodeState::Dead => (Severity::Warning, "is dead; restart, replace or remove it".into()),
@@ -162,13 +170,15 @@ fn state_problem(node: &NodeSummary) -> Option<(Severity, String)> {
         NodeState::Draining => (Severity::Notice, "is draining".into()),
         NodeState::Live => return None,
     };
-    Some((severity, format!("node {} {state}", node.node_id)))
+    Some(Problem::new(severity, format!("node {} {state}", node.node_id)))
 }
 
-fn reported(node: u32, report: &Result<InspectNodeOk, (Severity, String)>) -> Vec<(Severity, String)> {
+fn reported(node: u32, report: &Result<InspectNodeOk, (Severity, String)>) -> Vec<Problem> {
     let report = match report {
         Ok(report) => report,
-        Err((severity, why)) => return vec![(*severity, format!("the health of node {node} is unknown: {why}"))],
+        Err((severity, why)) => {
+            return vec![Problem::new(*severity, format!("the health of node {node} is unknown: {why}"))];
+        }
     };
     let severity =
         |at: usize| match report.severities.get(at).and_then(|number| proto::Severity::try_from(*number).ok()) {
@@ -176,7 +186,11 @@ fn reported(node: u32, report: &Result<InspectNodeOk, (Severity, String)>) -> Ve
             Some(proto::Severity::Notice) => Severity::Notice,
             Some(proto::Severity::Warning) | None => Severity::Warning,
         };
-    report.impairments.iter().enumerate().map(|(at, text)| (severity(at), format!("node {node}: {text}"))).collect()
+    let problem = |(at, text): (usize, &String)| Problem {
+        reason: received_reason(report.reasons.get(at).map(String::as_str), text),
+        ..Problem::new(severity(at), format!("node {node}: {text}"))
+    };
+    report.impairments.iter().enumerate().map(problem).collect()
 }
 
 fn clock_problem(reports: &Reports) -> Option<Problem> {
@@ -188,7 +202,7 @@ fn clock_problem(reports: &Reports) -> Option<Problem> {
          schedules depend on them",
         skew_ms / 1_000
     );
-    Some(Problem { severity: Severity::Warning, message, node: None, topic: None })
+    Some(Problem::new(Severity::Warning, message))
 }
 
 #[cfg(test)]
@@ -217,6 +231,18 @@ mod tests {
         impaired.severities = vec![proto::Severity::Notice as i32, proto::Severity::Critical as i32];
         let health = assess(&nodes, Ok(impaired));
         assert_eq!((health.severity(), &*health.problems[0].message), (Some(Severity::Critical), "node 2: full"));
+    }
+
+    #[test]
+    fn wording_gives_a_reason_only_from_an_older_node() {
+        let (awaited, old) = (Some(Reason::AwaitedTopic), "a is waiting for topic t");
+        for (text, name, expected) in
+            [("reworded", Some("awaited_topic"), awaited), (old, Some(""), None), (old, None, awaited)]
+        {
+            let (impairments, reasons) = (vec![text.into()], Vec::from_iter(name.map(str::to_owned)));
+            let health = assess(&[node(1), node(2)], Ok(InspectNodeOk { impairments, reasons, ..report(2) }));
+            assert_eq!(health.problems[0].reason, expected, "{text}");
+        }
     }
 
     #[test]

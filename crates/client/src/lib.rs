@@ -14,7 +14,7 @@ mod shell;
 mod work;
 
 pub use lockgate_wire::batch::Codec;
-pub use lockgate_wire::{Error as BrokerError, ErrorKind, HostPort, Offset, TopicId, proto};
+pub use lockgate_wire::{Error as BrokerError, ErrorKind, HostPort, Offset, Reason, TopicId, proto};
 
 pub use crate::config::{
     Ack, ClientConfig, Credentials, DEFAULT_ADDRESS, MAX_BATCH_RECORDS, MAX_IDEMPOTENT_IN_FLIGHT, MAX_IN_FLIGHT,

@@ -37,7 +37,7 @@ pub(crate) fn run(bytes: &[u8]) {
 fn advance(connection: &mut Connection, now: &mut MonoTime) -> bool {
     connection.poll(*now);
     let has_requests = connection.has_requests();
-    while let Some(ToEngine::Request(id, request)) = connection.next_request() {
+    while let Some((id, ToEngine::Request(request))) = connection.next_request() {
         connection.responded(id, Ok(succeed(&request)));
     }
     while let Some(response) = connection.next_response() {

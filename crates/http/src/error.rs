@@ -28,6 +28,9 @@ pub(crate) struct ErrorDetails {
     code: u16,
     /// A stable name of the cause, such as `topic_not_found`.
     kind: &'static str,
+    /// A stable name of a cause within the kind, such as `queue_overflow`. Releases add new ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
     /// `terminal`: not applied, and would fail again. `retry`: not applied. `unknown`: possibly applied.
     advice: &'static str,
     /// What was wrong, and how to correct it.
@@ -122,6 +125,7 @@ impl From<Error> for ApiError {
         let error = ErrorDetails {
             code: kind.code(),
             kind: kind.name(),
+            reason: details.reason.map(lockgate_wire::Reason::name),
             advice,
             message,
             limit: details.limit,

@@ -3,11 +3,10 @@
 //! Produce requests overlap once they have queued their batches. Every other request runs alone, as in Kafka.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
-use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
+use lockgate_tasks::Task;
 use lockgate_wire::typed::{Outcome, Push, Response};
 use lockgate_wire::{ErrorKind, MonoTime, OutFrame, WallMs};
 
@@ -46,8 +45,8 @@ struct Large {
     deadline: MonoTime,
 }
 
-enum Task {
-    Running(Pin<Box<dyn Future<Output = Result<Option<OutFrame>>>>>),
+enum Handler {
+    Running(Task<Result<Option<OutFrame>>>),
     Done(Option<OutFrame>),
 }
 
@@ -59,7 +58,7 @@ pub struct Connection {
     large: Option<Large>,
     /// Why the login has ended. Earlier Produce requests still get their responses, or the client would resend them.
     logged_out: Option<String>,
-    tasks: VecDeque<Task>,
+    tasks: VecDeque<Handler>,
     responses: VecDeque<OutFrame>,
     unsent_bytes: usize,
     /// When a request last arrived or bytes were last written.
@@ -154,19 +153,19 @@ impl Connection {
         match &mut response {
             // Kafka clients authenticate again when they reconnect.
             Err(error) if error.kind == ErrorKind::Unauthenticated && self.cx.login.borrow().is_established() => {
-                if self.cx.abandon(request_id) {
+                if self.cx.calls.abandon(request_id) {
                     self.logged_out = Some(error.message.clone());
                 }
                 return;
             }
             Ok(Response::Fetch(_, payload))
-                if !payload.is_empty() && self.cx.held_bytes() >= MAX_HELD_BYTES.min(self.cx.allowance.get()) =>
+                if !payload.is_empty() && self.cx.calls.held_bytes() >= MAX_HELD_BYTES.min(self.cx.allowance.get()) =>
             {
                 payload.clear()
             }
             _ => {}
         }
-        self.cx.complete(request_id, response);
+        self.cx.calls.complete(request_id, response);
     }
 
     /// The kernel has accepted this many bytes of responses.
@@ -177,8 +176,7 @@ impl Connection {
 
     /// Advances the requests.
     pub fn poll(&mut self, now: MonoTime) {
-        self.cx.now.set(now);
-        self.cx.wake_at.set(None);
+        self.cx.clock.start_poll(now);
         if self.timeout().is_some_and(|at| at <= now) {
             let why = if self.unsent_bytes > 0 {
                 "it has not read a response for a minute"
@@ -190,7 +188,7 @@ impl Connection {
         self.poll_reservation(now);
         (0..self.tasks.len()).for_each(|at| self.advance(at));
         self.collect(now);
-        if self.end.is_none() && (self.tasks.is_empty() || !self.cx.is_released.get() || self.cx.calls_in_flight() == 0)
+        if self.end.is_none() && (self.tasks.is_empty() || !self.cx.is_released.get() || self.cx.calls.in_flight() == 0)
         {
             self.end = self.logged_out.take();
         }
@@ -201,7 +199,7 @@ impl Connection {
             && let Some(request) = self.waiting.take()
         {
             self.cx.is_released.set(false);
-            self.tasks.push_back(Task::Running(Box::pin(api::serve(self.cx.clone(), request))));
+            self.tasks.push_back(Handler::Running(Task::new(api::serve(self.cx.clone(), request))));
             self.advance(self.tasks.len() - 1);
             self.collect(now);
         }
@@ -218,19 +216,19 @@ impl Connection {
     }
 
     fn advance(&mut self, at: usize) {
-        if let Task::Running(future) = &mut self.tasks[at]
+        if let Handler::Running(task) = &mut self.tasks[at]
             && self.end.is_none()
         {
-            match future.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())) {
-                Poll::Ready(Ok(response)) => self.tasks[at] = Task::Done(response),
-                Poll::Ready(Err(Fatal(why))) => self.end = Some(why),
-                Poll::Pending => {}
+            match task.poll() {
+                Some(Ok(response)) => self.tasks[at] = Handler::Done(response),
+                Some(Err(Fatal(why))) => self.end = Some(why),
+                None => {}
             }
         }
     }
 
     fn collect(&mut self, now: MonoTime) {
-        while let Some(Task::Done(response)) = self.tasks.pop_front_if(|task| matches!(task, Task::Done(_))) {
+        while let Some(Handler::Done(response)) = self.tasks.pop_front_if(|task| matches!(task, Handler::Done(_))) {
             if self.unsent_bytes == 0 {
                 self.written_at = now;
             }
@@ -241,7 +239,7 @@ impl Connection {
 
     /// The memory that it holds or has reserved for responses.
     pub fn held_bytes(&self) -> usize {
-        self.unsent_bytes + self.cx.held_bytes() + self.cx.fetching_bytes.get()
+        self.unsent_bytes + self.cx.calls.held_bytes() + self.cx.fetching_bytes.get()
     }
 
     /// Sets how much it may hold.
@@ -251,12 +249,12 @@ impl Connection {
 
     /// Whether it has something for the engine.
     pub fn has_requests(&self) -> bool {
-        !self.cx.to_engine.borrow().is_empty()
+        self.cx.calls.has_requests()
     }
 
-    /// The next thing for the engine. Take it only while the engine would read from this connection.
-    pub fn next_request(&mut self) -> Option<ToEngine> {
-        self.cx.to_engine.borrow_mut().pop_front()
+    /// The next message for the engine, and its id. Take it only while the engine would read from this connection.
+    pub fn next_request(&mut self) -> Option<(u64, ToEngine)> {
+        self.cx.calls.next_request()
     }
 
     /// The next bytes for the client.
@@ -283,7 +281,7 @@ impl Connection {
         let large = self
             .large
             .as_ref()
-            .map(|large| if large.is_granted { large.deadline } else { self.cx.now.get().plus_ms(MEMORY_POLL_MS) });
-        self.cx.wake_at.get().into_iter().chain(large).chain(self.timeout()).min()
+            .map(|large| if large.is_granted { large.deadline } else { self.cx.clock.now().plus_ms(MEMORY_POLL_MS) });
+        self.cx.clock.wake_at().into_iter().chain(large).chain(self.timeout()).min()
     }
 }

@@ -95,11 +95,13 @@ pub struct Environment {
 /// What a connection has for the engine.
 #[derive(Debug)]
 pub enum ToEngine {
-    /// A request of the connection's session, with its id.
-    Request(u64, Request),
+    /// A request of the connection's session.
+    Request(Request),
     /// The client has proved that it knows this user's password.
     PasswordProved(Arc<Principal>),
 }
+
+impl lockgate_tasks::Weight for ToEngine {}
 
 #[cfg(test)]
 mod tests {

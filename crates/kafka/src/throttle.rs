@@ -10,10 +10,11 @@ use bytes::Bytes;
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_tasks::TypedCall;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::{MonoTime, TopicId, proto};
 
-use crate::context::{Call, Cx};
+use crate::context::Cx;
 use crate::delivery_credit::{ALLOWANCE_MS, DeliveryCredit};
 use crate::errors::{Fatal, Result};
 
@@ -154,14 +155,14 @@ impl Clearance {
             && name != self.tenant
         {
             self.wait(cx, name, id, bytes, batches).await?;
-            cx.backlog.borrow_mut().owe(cx.now.get(), bytes, rate);
+            cx.backlog.borrow_mut().owe(cx.clock.now(), bytes, rate);
         }
         self.has_submitted = true;
         Ok(())
     }
 
     async fn wait(&mut self, cx: &Cx, tenant: &str, topic_id: u64, bytes: u64, batches: &[(i32, Bytes)]) -> Result<()> {
-        let start = cx.now.get();
+        let start = cx.clock.now();
         let headers = || batches.iter().filter_map(|(_, batch)| BatchHeader::parse(batch).ok());
         let age_of = |time: Option<i64>| cx.wall.get().0.saturating_sub(time.unwrap_or(0)).try_into().unwrap_or(0);
         let newest_ms = age_of(headers().map(|header| header.max_timestamp).max());
@@ -172,9 +173,9 @@ impl Clearance {
         // The rest of the timeout is for replication.
         let hold_ms = self.timeout_ms.map_or(u32::MAX, |ms| (ms - ms / 6).saturating_sub(age_ms).min(due_ms) as u32);
         let check = proto::CheckQuota { topic_id, is_read: false, bytes: Some(bytes), hold_ms: Some(hold_ms) };
-        let call: Call<proto::CheckQuotaOk> = cx.call(check);
+        let call: TypedCall<proto::CheckQuotaOk> = cx.call(check);
         if let Some(ms) = self.timeout_ms.filter(|_| !self.has_submitted) {
-            cx.until(start.plus_ms((ms - ms / 15).saturating_sub(age_ms).max(STEP_MS)), || call.is_done()).await;
+            cx.clock.until(start.plus_ms((ms - ms / 15).saturating_sub(age_ms).max(STEP_MS)), || call.is_done()).await;
             if !call.is_done() {
                 return Err(Fatal(format!(
                     "tenant {tenant} is too far above its publish_rate quota to serve it within {ms} ms; slow its \
@@ -186,7 +187,7 @@ impl Clearance {
         if call.await.is_ok() {
             tenant.clone_into(&mut self.tenant);
         }
-        let now = cx.now.get();
+        let now = cx.clock.now();
         cx.backlog.borrow_mut().passed(now, bytes, now.ms_since(start), cx.throttle_ms.get() as u64);
         Ok(())
     }

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use lockgate_tasks::{Backoff, body};
 use lockgate_wire::cache::{MAX_WAIT_MS, stored_key};
 use lockgate_wire::proto::{AwaitKeys, AwaitKeysOk};
 use lockgate_wire::{Error, MonoTime};
 
 use crate::composite::{Composite, KeySpec, Wait};
-use crate::io::{Io, Retries, body};
+use crate::io::Io;
 use crate::reply::{Failure, Replies};
 use crate::transaction::Runner;
 
@@ -30,7 +31,7 @@ struct Lane {
     /// The position of each among the command's keys.
     positions: Vec<usize>,
     state: State,
-    retries: Retries,
+    backoff: Backoff,
 }
 
 enum Woken {
@@ -103,7 +104,7 @@ impl Waiter {
                 request: AwaitKeys { topic_id: topic.id, partition, value_type, ..AwaitKeys::default() },
                 positions: Vec::new(),
                 state: State::Done(None),
-                retries: Retries::default(),
+                backoff: Backoff::default(),
             });
             lane.request.keys.push(key);
             lane.positions.push(at);
@@ -138,11 +139,11 @@ impl Waiter {
             let Some(lane) = self.lanes.iter_mut().find(|lane| lane.state == State::Sent(id)) else { continue };
             lane.state = match body(outcome) {
                 Ok(AwaitKeysOk { ready }) => {
-                    (lane.retries, lane.request.waited_ms) = (Retries::default(), Some(waited_ms));
+                    (lane.backoff, lane.request.waited_ms) = (Backoff::default(), Some(waited_ms));
                     let ready = ready.and_then(|at| lane.positions.get(at as usize).copied());
                     if ready.is_some() || left_ms == 0 { State::Done(ready) } else { State::Due(now.plus_ms(PAUSE_MS)) }
                 }
-                Err(error) => State::Due(lane.retries.next(io, &error).ok_or(error)?),
+                Err(error) => State::Due(io.retry_at(&mut lane.backoff, &error).ok_or(error)?),
             };
         }
         let done =
@@ -152,7 +153,7 @@ impl Waiter {
             return Ok(Some(first.map_or(Woken::Empty, Woken::Ready)));
         }
         for lane in &mut self.lanes {
-            if matches!(lane.state, State::Due(at) if io.has_reached(at)) {
+            if matches!(lane.state, State::Due(at) if io.clock.has_reached(at)) {
                 // The leader's clock may end the wait a fraction of a millisecond early.
                 let max_wait_ms = (left_ms.min((MAX_WAIT_MS - 1).into()) + u64::from(left_ms > 0)) as u32;
                 let waited_ms = lane.request.waited_ms.map(|_| waited_ms);

@@ -1,12 +1,11 @@
 //! One Redis connection, as its shard drives it.
 
 use std::cell::RefCell;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use lockgate_tasks::Task;
 use lockgate_wire::typed::{Outcome, Push, Request};
 use lockgate_wire::{MonoTime, Now, OutFrame};
 
@@ -36,7 +35,7 @@ pub enum End {
 /// The state of one connection. After every event, [`poll`](Self::poll) it and take what it has produced.
 pub struct Connection {
     io: Shared,
-    session: Pin<Box<dyn Future<Output = End>>>,
+    session: Task<End>,
     end: Option<End>,
     /// When bytes last arrived or were written, or the client was last given something new to do.
     active_at: MonoTime,
@@ -49,7 +48,7 @@ impl Connection {
     pub fn new(environment: Environment, now: Now) -> Self {
         let io = Shared(Rc::new(RefCell::new(Io::new(now))));
         Self {
-            session: Box::pin(Session::new(io.clone(), environment).run()),
+            session: Task::new(Session::new(io.clone(), environment).run()),
             io,
             end: None,
             active_at: now.mono,
@@ -106,6 +105,7 @@ impl Connection {
     /// The engine has completed a request.
     pub fn responded(&mut self, request_id: u64, outcome: Outcome) {
         self.io.with(|io| {
+            let Some(outcome) = io.calls.complete(request_id, outcome) else { return };
             let unclaimed = match &mut io.subscriber {
                 Some(subscriber) => subscriber.take(request_id, outcome),
                 None => Some(outcome),
@@ -146,9 +146,12 @@ impl Connection {
         if self.timeout().is_none() {
             self.active_at = now.mono;
         }
-        self.io.with(|io| (io.now, io.wake_at, io.limit) = (now, None, limit as usize));
-        self.io.with(|io| io.throttle.tick(now.mono));
-        if let Poll::Ready(end) = self.session.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        self.io.with(|io| {
+            (io.now, io.limit) = (now, limit as usize);
+            io.clock.start_poll(now.mono);
+            io.throttle.tick(now.mono);
+        });
+        if let Some(end) = self.session.poll() {
             self.end = Some(end);
         } else {
             self.io.with(subscriber::advance);
@@ -171,12 +174,12 @@ impl Connection {
 
     /// Whether it has a request for the engine.
     pub fn has_requests(&self) -> bool {
-        self.io.with(|io| !io.requests.is_empty())
+        self.io.with(|io| io.calls.has_requests())
     }
 
     /// The next request and its id. Take it only while the engine would read from this connection.
     pub fn next_request(&mut self) -> Option<(u64, Request)> {
-        self.io.with(|io| io.requests.pop_front())
+        self.io.with(|io| io.calls.next_request())
     }
 
     /// The next bytes for the client.
@@ -202,7 +205,7 @@ impl Connection {
 
     /// When it has to be polled without another event.
     pub fn deadline(&self) -> Option<MonoTime> {
-        self.io.with(|io| io.wake_at).filter(|_| self.end.is_none()).into_iter().chain(self.timeout()).min()
+        self.io.with(|io| io.clock.wake_at()).filter(|_| self.end.is_none()).into_iter().chain(self.timeout()).min()
     }
 }
 

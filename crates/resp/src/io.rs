@@ -1,12 +1,10 @@
 //! What a session shares with the connection that polls it: input, replies, native calls and time.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::future::poll_fn;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::task::Poll;
 
 use bytes::Bytes;
+use lockgate_tasks::{Backoff, Call, Calls, Clock, RetryPolicy, body, poll_until};
 use lockgate_wire::error::Advice;
 use lockgate_wire::op::Body;
 use lockgate_wire::typed::{Outcome, Request};
@@ -18,9 +16,8 @@ use crate::pubsub::subscriber::Subscriber;
 use crate::reply::{Failure, Replies, is_connection_limit};
 use crate::throttle::Throttle;
 
-/// How long a request is retried, from its first failure. It covers an election and the detection of a dead node.
-const RETRY_FOR_MS: u64 = 10_000;
-const MAX_PAUSE_MS: u64 = 100;
+/// The timeout covers an election and the detection of a dead node.
+const RETRY: RetryPolicy = RetryPolicy { min_pause_ms: 2, max_pause_ms: 100, timeout_ms: 10_000 };
 /// Unread replies, as a multiple of the command limit, at which commands wait: 64 MiB by default. Many clients send a
 /// whole pipeline before they read, so as many bytes of commands are then buffered.
 const UNSENT_FACTOR: usize = 8;
@@ -34,8 +31,7 @@ pub(crate) enum Input {
 
 pub(crate) struct Io {
     pub(crate) now: Now,
-    /// The earliest time that the session waits for.
-    pub(crate) wake_at: Option<MonoTime>,
+    pub(crate) clock: Rc<Clock>,
     pub(crate) parser: Parser,
     /// The largest command that the engine allows at the moment.
     pub(crate) limit: usize,
@@ -51,7 +47,8 @@ pub(crate) struct Io {
     pub(crate) unsent_bytes: usize,
     /// The connection's share of the broker's memory for replies.
     pub(crate) allowance: usize,
-    pub(crate) requests: VecDeque<(u64, Request)>,
+    pub(crate) calls: Calls<Request, Outcome>,
+    /// The responses to [`Self::send`].
     pub(crate) responses: Vec<(u64, Outcome)>,
     pub(crate) throttle: Throttle,
     pub(crate) subscriber: Option<Box<Subscriber>>,
@@ -62,14 +59,13 @@ pub(crate) struct Io {
     /// The client's address and the broker's.
     pub(crate) addresses: [String; 2],
     pub(crate) errors: Reporter,
-    last_request_id: u64,
 }
 
 impl Io {
     pub(crate) fn new(now: Now) -> Self {
         Self {
             now,
-            wake_at: None,
+            clock: Rc::new(Clock::new(now.mono)),
             parser: Parser::default(),
             limit: 0,
             is_starved: false,
@@ -79,7 +75,7 @@ impl Io {
             replies: Replies::default(),
             unsent_bytes: 0,
             allowance: usize::MAX,
-            requests: VecDeque::new(),
+            calls: Calls::default(),
             responses: Vec::new(),
             throttle: Throttle::default(),
             subscriber: None,
@@ -87,7 +83,6 @@ impl Io {
             failure: None,
             addresses: Default::default(),
             errors: Reporter::default(),
-            last_request_id: 0,
         }
     }
 
@@ -145,40 +140,25 @@ impl Io {
 
     /// Queues a native request, and returns its id.
     pub(crate) fn send(&mut self, request: impl Into<Request>) -> u64 {
-        self.last_request_id += 1;
-        self.requests.push_back((self.last_request_id, self.throttle.stamp(self.now.mono, request.into())));
-        self.last_request_id
+        self.calls.send(self.throttle.stamp(self.now.mono, request.into()))
     }
 
-    /// Whether the time has come. If not, the session is polled again then.
-    pub(crate) fn has_reached(&mut self, at: MonoTime) -> bool {
-        if at > self.now.mono {
-            self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
-        }
-        at <= self.now.mono
+    /// The session does one thing at a time, so the responses that it has left behind are stale.
+    fn call(&mut self, request: impl Into<Request>) -> Call<Outcome> {
+        self.responses.clear();
+        self.calls.call(self.throttle.stamp(self.now.mono, request.into()))
     }
-}
 
-pub(crate) fn body<A: Body>(outcome: Outcome) -> Result<A, Error> {
-    Ok(outcome?.into_body()?.0)
-}
-
-/// The failures of one request.
-#[derive(Default)]
-pub(crate) struct Retries {
-    first_failure: Option<MonoTime>,
-}
-
-impl Retries {
-    /// When to try again. `None`: never. The caller must be able to repeat the request safely.
-    pub(crate) fn next(&mut self, io: &Io, error: &Error) -> Option<MonoTime> {
-        let now = io.now.mono;
-        let failing_ms = now.ms_since(*self.first_failure.get_or_insert(now));
+    fn is_transient(&self, error: &Error) -> bool {
         let is_final = error.advice() == Advice::Terminal
             || error.kind == ErrorKind::ResultForgotten
             || is_connection_limit(error);
-        (!is_final && !io.is_going_away && failing_ms < RETRY_FOR_MS)
-            .then(|| now.plus_ms((failing_ms / 4).clamp(2, MAX_PAUSE_MS)))
+        !is_final && !self.is_going_away
+    }
+
+    /// When to try again. `None`: never. The caller must be able to repeat the request safely.
+    pub(crate) fn retry_at(&self, backoff: &mut Backoff, error: &Error) -> Option<MonoTime> {
+        backoff.failed(RETRY, self.now.mono).filter(|_| self.is_transient(error))
     }
 }
 
@@ -196,28 +176,28 @@ impl Shared {
 
     /// Repeats a step after every event, until it has a result.
     pub(crate) async fn until<T>(&self, mut step: impl FnMut(&mut Io) -> Option<T>) -> T {
-        poll_fn(|_| self.with(&mut step).map_or(Poll::Pending, Poll::Ready)).await
+        poll_until(|| self.with(&mut step)).await
     }
 
-    /// Sends a request once, while no other is awaited.
+    pub(crate) fn clock(&self) -> Rc<Clock> {
+        self.with(|io| io.clock.clone())
+    }
+
+    /// Sends a request once.
     pub(crate) async fn attempt<A: Body>(&self, request: impl Into<Request>) -> Result<A, Error> {
-        let id = self.with(|io| io.send(request));
-        body(self.until(|io| io.responses.drain(..).find(|(request_id, _)| *request_id == id)).await.1)
+        body(self.with(|io| io.call(request)).await)
     }
 
     /// Sends requests together and once. Returns the successful responses that arrive by the deadline.
     pub(crate) async fn gather<A: Body>(&self, requests: Vec<impl Into<Request>>, deadline: MonoTime) -> Vec<A> {
-        let (earlier, mut missing, mut bodies) = (self.with(|io| io.last_request_id), requests.len(), Vec::new());
-        requests.into_iter().for_each(|request| _ = self.with(|io| io.send(request)));
-        let collect = |io: &mut Io| {
-            for (_, outcome) in io.responses.drain(..).filter(|(id, _)| *id > earlier) {
-                missing -= 1;
-                bodies.extend(body::<A>(outcome).ok());
-            }
-            (missing == 0 || io.has_reached(deadline))
-                .then(|| io.requests.retain(|(_, request)| matches!(request, Request::Listen(_))))
-        };
-        self.until(collect).await;
+        let (calls, clock) =
+            (Vec::from_iter(requests.into_iter().map(|one| self.with(|io| io.call(one)))), self.clock());
+        let mut bodies = Vec::new();
+        for call in calls {
+            clock.until(deadline, || call.is_done()).await;
+            bodies.extend(call.take().and_then(|outcome| body::<A>(outcome).ok()));
+            self.with(|io| io.calls.withdraw(call));
+        }
         bodies
     }
 
@@ -226,31 +206,21 @@ impl Shared {
         &self,
         request: impl Fn(Option<u32>) -> R,
     ) -> Result<A, Error> {
-        let (mut retries, first_sent, mut may_be_applied) = (Retries::default(), self.with(|io| io.now.mono), false);
-        loop {
-            let resent_after_ms = may_be_applied.then(|| self.with(|io| io.now.mono.ms_since(first_sent) as u32));
-            let error = match self.attempt(request(resent_after_ms)).await {
-                Ok(response) => return Ok(response),
-                Err(error) => error,
-            };
-            may_be_applied |= error.advice() == Advice::Unknown;
-            match self.with(|io| retries.next(io, &error)) {
-                Some(at) => self.until(|io| io.has_reached(at).then_some(())).await,
-                None if may_be_applied => return Err(Error::new(ErrorKind::OutcomeUnknown, error.message)),
-                None => return Err(error),
-            }
+        let (clock, may_be_applied) = (self.clock(), Cell::new(false));
+        let first_sent = clock.now();
+        let attempt = || self.attempt(request(may_be_applied.get().then(|| clock.now().ms_since(first_sent) as u32)));
+        let is_transient = |error: &Error| {
+            may_be_applied.set(may_be_applied.get() || error.advice() == Advice::Unknown);
+            self.with(|io| io.is_transient(error))
+        };
+        match RETRY.run(&clock, attempt, is_transient).await {
+            Err(error) if may_be_applied.get() => Err(Error::new(ErrorKind::OutcomeUnknown, error.message)),
+            result => result,
         }
     }
 
-    /// Makes a native call that is safe to repeat, while no other is in flight.
+    /// Makes a native call that is safe to repeat.
     pub(crate) async fn call<A: Body>(&self, request: impl Into<Request> + Clone) -> Result<A, Error> {
-        let mut retries = Retries::default();
-        loop {
-            let outcome = self.attempt(request.clone()).await;
-            match outcome.as_ref().err().and_then(|error| self.with(|io| retries.next(io, error))) {
-                Some(at) => self.until(|io| io.has_reached(at).then_some(())).await,
-                None => return outcome,
-            }
-        }
+        RETRY.run(&self.clock(), || self.attempt(request.clone()), |error| self.with(|io| io.is_transient(error))).await
     }
 }

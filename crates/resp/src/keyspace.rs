@@ -193,7 +193,7 @@ impl Scan {
     async fn selected_page(&mut self, io: &Shared, topic: Topic) -> Result<Vec<Bytes>, Failure> {
         if self.position > 0 {
             let at = io.with(|io| io.now.mono.plus_ms(PAGE_PAUSE_MS));
-            io.until(|io| io.has_reached(at).then_some(())).await;
+            io.clock().until(at, || false).await;
         }
         let page = self.page(io, topic).await?;
         self.selection.filter(page)

@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 use lockgate_wire::elements::MAX_RESULT_BYTES;
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{CacheFault, CacheResult, CacheStatus, ValueType};
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::{Error, ErrorKind, Reason};
 
 use crate::collections::Form;
 use crate::interpreter::format_number;
@@ -27,7 +27,7 @@ impl From<String> for Failure {
 
 /// Whether the tenant's quota has rejected the connection, which the engine then closes.
 pub(crate) fn is_connection_limit(error: &Error) -> bool {
-    error.kind == ErrorKind::LimitReached && error.message.contains("connections quota")
+    error.reason() == Some(Reason::ConnectionQuota)
 }
 
 impl From<Error> for Failure {

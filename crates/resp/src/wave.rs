@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use lockgate_tasks::{Backoff, body};
 use lockgate_wire::cache::MAX_OPS;
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{self, CacheAction, CacheOk, CacheOp, CacheResult, CacheWriter};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use crate::collections::missing_result;
-use crate::io::{Io, Retries, body};
+use crate::io::Io;
 use crate::keyspace::Topic;
 use crate::reply::{Failure, Shape};
 
@@ -51,7 +52,7 @@ struct Attempt {
     sequence: u64,
     first_sent: MonoTime,
     state: State,
-    retries: Retries,
+    backoff: Backoff,
     /// An earlier attempt had an unknown outcome.
     may_be_applied: bool,
 }
@@ -146,12 +147,12 @@ impl Wave {
             if lane.attempt.is_none() && is_needed && self.unrouted.is_empty() && io.may_reply() {
                 writer.sequence += 1;
                 let (ops, sequence, now) = (self.request_length(lane), writer.sequence, io.now.mono);
-                let (state, retries) = (State::Due(now), Retries::default());
-                lane.attempt = Some(Attempt { ops, sequence, first_sent: now, state, retries, may_be_applied: false });
+                let (state, backoff) = (State::Due(now), Backoff::default());
+                lane.attempt = Some(Attempt { ops, sequence, first_sent: now, state, backoff, may_be_applied: false });
             }
             if let Some(attempt @ Attempt { state: State::Due(_), .. }) = &mut lane.attempt
                 && let State::Due(at) = attempt.state
-                && io.has_reached(at)
+                && io.clock.has_reached(at)
             {
                 let ops: Vec<_> = (0..attempt.ops).map(|position| self.op_at(&lane.queue, position)).collect();
                 let resent_after_ms = attempt.may_be_applied.then(|| io.now.mono.ms_since(attempt.first_sent) as u32);
@@ -201,7 +202,7 @@ impl Wave {
         };
         let is_write = lane.queue.range(..attempt.ops).any(|at| self.ops[*at].is_write());
         attempt.may_be_applied |= is_write && error.advice() == Advice::Unknown;
-        if let Some(at) = attempt.retries.next(io, &error) {
+        if let Some(at) = io.retry_at(&mut attempt.backoff, &error) {
             lane.attempt = Some(Attempt { state: State::Due(at), ..attempt });
             return;
         }

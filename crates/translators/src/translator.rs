@@ -121,8 +121,8 @@ impl Translator for lockgate_kafka::Connection {
 
     fn next_input(&mut self, connection: ConnectionId) -> Option<Input> {
         Some(match self.next_request()? {
-            ToEngine::Request(request_id, request) => Input::Request { connection, request_id, request },
-            ToEngine::PasswordProved(user) => Input::PasswordProved { connection, user },
+            (request_id, ToEngine::Request(request)) => Input::Request { connection, request_id, request },
+            (_, ToEngine::PasswordProved(user)) => Input::PasswordProved { connection, user },
         })
     }
 

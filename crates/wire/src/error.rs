@@ -1,9 +1,12 @@
 //! Protocol errors: a message for people (the problem, the value, the limit) and a code, kind and
 //! advice for programs.
 //!
-//! There is one kind per cause. The kind determines the code and the advice, so a client may branch
-//! on any of them.
+//! The kind determines the code and the advice, so a client may branch on any of them. The set of kinds is closed, and
+//! a new cause gets a [`Reason`].
 
+mod reason;
+
+pub use self::reason::{Reason, received_reason};
 use crate::proto;
 
 /// How a client should react to an error.
@@ -166,6 +169,8 @@ pub struct Details {
     pub leader_address: Option<String>,
     /// The current version.
     pub version: Option<u64>,
+    /// The specific cause, where its kind has several.
+    pub reason: Option<Reason>,
 }
 
 impl Error {
@@ -177,6 +182,15 @@ impl Error {
     pub fn with_limit(mut self, limit: u64) -> Self {
         self.details.limit = Some(limit);
         self
+    }
+    /// Adds the specific cause.
+    pub fn with_reason(mut self, reason: Reason) -> Self {
+        self.details.reason = Some(reason);
+        self
+    }
+    /// The specific cause, where its kind has several.
+    pub fn reason(&self) -> Option<Reason> {
+        self.details.reason
     }
     /// How a client should react.
     pub fn advice(&self) -> Advice {
@@ -197,6 +211,7 @@ impl Error {
             expected_sequence: d.expected_sequence,
             leader_address: d.leader_address.clone(),
             version: d.version,
+            reason: d.reason.map(Reason::name).or(has_legacy_phrases(self.kind).then_some("")).map(str::to_owned),
         }
     }
     /// Converts from the protobuf message. An unknown kind maps to the nearest kind with the same
@@ -209,6 +224,7 @@ impl Error {
             Advice::Unknown => ErrorKind::OutcomeUnknown,
             Advice::Terminal => ErrorKind::InvalidRequest,
         });
+        let reason = received_reason(e.reason.as_deref(), if has_legacy_phrases(kind) { &e.message } else { "" });
         Self {
             kind,
             message: e.message,
@@ -220,9 +236,15 @@ impl Error {
                 expected_sequence: e.expected_sequence,
                 leader_address: e.leader_address,
                 version: e.version,
+                reason,
             }),
         }
     }
+}
+
+/// Whether an absent reason is inferred from the message, so that an error without one has to send an empty name.
+fn has_legacy_phrases(kind: ErrorKind) -> bool {
+    kind == ErrorKind::LimitReached
 }
 
 impl std::fmt::Display for Error {

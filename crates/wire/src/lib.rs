@@ -33,7 +33,7 @@ pub mod typed;
 pub mod value;
 
 pub use address::HostPort;
-pub use error::{Error, ErrorKind};
+pub use error::{Error, ErrorKind, Reason};
 pub use frame::{Frame, FrameKind, OutFrame};
 pub use ids::*;
 pub use name::TopicName;

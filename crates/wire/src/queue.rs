@@ -148,7 +148,7 @@ pub fn parse_priority(value: Option<&[u8]>) -> Result<u8, Error> {
 
 /// Whether a publish failed because the queue is at `max_ready_messages` or `max_ready_bytes`.
 pub fn is_overflow(error: &Error) -> bool {
-    error.kind == ErrorKind::LimitReached && error.message.contains(" is full, max_ready_")
+    error.reason() == Some(crate::Reason::QueueOverflow)
 }
 
 /// The part of an error text that a dead letter keeps.

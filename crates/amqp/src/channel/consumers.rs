@@ -49,7 +49,7 @@ impl Consumer {
 
     /// Subscribes to the partitions that have no member yet.
     fn join_partitions(&mut self, holder: Holder, global_prefetch: u16, cx: &mut Context) {
-        for partition in self.members.len() as u32..cx.calls.partition_count(self.topic) {
+        for partition in self.members.len() as u32..cx.native.partition_count(self.topic) {
             let (id, partition) = (cx.random.id(), PartitionId { topic: self.topic, partition });
             cx.members.subscribe(id, holder, partition, self.terms(global_prefetch));
             self.members.push(id);

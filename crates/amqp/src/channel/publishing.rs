@@ -11,7 +11,6 @@ use lockgate_wire::amqp::{REPLY_QUEUE, ReplyAddress};
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::typed::Request;
 
-use crate::calls::Caller;
 use crate::codec::{BasicAck, BasicNack, BasicReturn, ShortStr};
 use crate::context::{ChannelId, Context};
 use crate::failure::{Code, Failure};
@@ -74,7 +73,7 @@ pub(super) fn may_route(message: &Message, cx: &Context) -> bool {
     }
     let key = message.routing_key.text();
     let is_known = key.starts_with(REPLY_QUEUE) || find_queue(&cx.broker.view, &cx.client.namespace, &key).is_some();
-    (message.exchange.is_empty() && is_known) || cx.calls.has_reached(cx.now.mono.plus_ms(LEASE_POLL_MS))
+    (message.exchange.is_empty() && is_known) || cx.native.clock.has_reached(cx.now.mono.plus_ms(LEASE_POLL_MS))
 }
 
 impl Publishing {
@@ -194,7 +193,7 @@ impl Publishing {
             Destination::Reply(address) => {
                 let mut batch = BatchBuilder::new(Codec::None);
                 batch.push(&routed.record).expect("a message is bounded far below the format's limit");
-                cx.calls.send(Request::AmqpReply(address.to_request(), batch.build(None)), Caller::Nobody);
+                cx.native.calls.send(Request::AmqpReply(address.to_request(), batch.build(None)));
                 cx.publisher.submit(routed.record, &[], receipt, self.affinity);
             }
         }

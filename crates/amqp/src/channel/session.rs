@@ -8,12 +8,12 @@ use lockgate_wire::{MonoTime, TopicId};
 use super::assembly::Command;
 use super::consumers::{Consumers, Unacknowledged};
 use super::publishing::{Publishing, may_route};
-use crate::calls::{METHOD_TIMEOUT_MS, Task};
 use crate::codec::*;
 use crate::context::{ChannelId, Context};
 use crate::definitions::{Binding, Definitions, name_of};
 use crate::failure::{Code, Failure};
 use crate::members::{Disposition, Pulled};
+use crate::native::{METHOD_TIMEOUT_MS, Task};
 use crate::output::unless;
 
 /// How long a method waits for the channel's earlier publishes or settlements to become visible. It then proceeds, so
@@ -102,7 +102,7 @@ impl Session {
             // As in RabbitMQ, these see the channel's earlier publishes.
             Command::Method(BasicGet(_) | QueueDeclare(_) | QueueDelete(_) | QueuePurge(_)) => {
                 let since = *self.barrier_since.get_or_insert(cx.now.mono);
-                self.publishing.is_complete() || cx.calls.has_reached(since.plus_ms(BARRIER_MS))
+                self.publishing.is_complete() || cx.native.clock.has_reached(since.plus_ms(BARRIER_MS))
             }
             _ => true,
         }
@@ -321,7 +321,7 @@ impl Session {
     pub(super) fn advance(&mut self, cx: &mut Context) -> Result<bool, Failure> {
         let Some(step) = &mut self.step else { return Ok(false) };
         let started_at = self.started_at;
-        let has_waited = |cx: &Context, ms: u64| cx.calls.has_reached(started_at.plus_ms(ms));
+        let has_waited = |cx: &Context, ms: u64| cx.native.clock.has_reached(started_at.plus_ms(ms));
         let (next, reply) = match step {
             Step::Calling(task) => match task.poll().transpose()? {
                 None => return Ok(false),

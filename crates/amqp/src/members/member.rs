@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use lockgate_catalog::ClusterView;
+use lockgate_tasks::Backoff;
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode};
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{self, SettleAction};
@@ -12,8 +13,8 @@ use lockgate_wire::{Error, ErrorKind, MonoTime, PartitionId};
 
 use super::subscription::Subscription;
 use super::{Call, Disposition, Holder, Lease, Leased, SubscriptionIds};
-use crate::calls::{Backoff, Caller, Calls};
 use crate::message::record_bytes;
+use crate::native::{Caller, Native, RETRY};
 
 /// The requests in flight beyond which acknowledgements are gathered.
 const MAX_IN_FLIGHT: usize = 16;
@@ -130,7 +131,7 @@ impl Member {
             Call::Unsubscribe { .. } => {}
             Call::Settle(disposition, tags) if is_transient => {
                 self.settles[disposition as usize].extend(tags);
-                self.backoff.failed(now);
+                self.backoff.failed(RETRY, now);
             }
             // A tag that is stale was lost in a failover, and its message is delivered again.
             Call::Settle(..) => self.backoff.succeeded(),
@@ -160,32 +161,32 @@ impl Member {
             _ => error.advice() == Advice::Terminal,
         };
         if !self.is_closing {
-            self.backoff.failed(now);
+            self.backoff.failed(RETRY, now);
         }
         self.is_closing.then_some(error)
     }
 
     /// Sends what is due. Returns whether the member has finished.
-    pub(super) fn run(&mut self, calls: &Calls, ids: &mut SubscriptionIds) -> bool {
-        let now = calls.now();
+    pub(super) fn run(&mut self, native: &Native, ids: &mut SubscriptionIds) -> bool {
+        let now = native.clock.now();
         if self.extend_at.take_if(|at| *at <= now).is_some() && !self.held.is_empty() {
-            self.extend(calls);
+            self.extend(native);
         }
-        if now < self.backoff.retry_at {
+        if now < self.backoff.retry_at() {
             return false;
         }
-        self.send_settles(calls);
+        self.send_settles(native);
         let Some(subscription) = &mut self.subscription else {
-            return if self.is_closing { self.close(calls, ids) } else { self.held.is_empty() && self.is_settled() };
+            return if self.is_closing { self.close(native, ids) } else { self.held.is_empty() && self.is_settled() };
         };
         self.is_closing |= subscription.has_stopped() && self.held.is_empty();
         if self.is_closing {
-            return self.close(calls, ids);
+            return self.close(native, ids);
         }
-        if subscription.needs_request(self.shown_bytes) && !calls.is_going_away() {
+        if subscription.needs_request(self.shown_bytes) && !native.is_going_away() {
             let id = ids.allocate(self.id);
             let request = subscription.request(id, self.id, self.partition, self.shown_bytes);
-            calls.send(request, Caller::Member(self.id, Call::Subscribe(id)));
+            native.send(request, Caller::Member(self.id, Call::Subscribe(id)));
             self.in_flight += 1;
         }
         false
@@ -193,10 +194,10 @@ impl Member {
 
     /// When it has to run without an event.
     pub(super) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
-        self.extend_at.into_iter().chain(Some(self.backoff.retry_at).filter(|at| *at > now)).min()
+        self.extend_at.into_iter().chain(Some(self.backoff.retry_at()).filter(|at| *at > now)).min()
     }
 
-    fn extend(&mut self, calls: &Calls) {
+    fn extend(&mut self, native: &Native) {
         for tags in self.held.iter().copied().collect::<Vec<_>>().chunks(MAX_TAGS) {
             let request = proto::Extend {
                 topic_id: self.partition.topic.0,
@@ -206,12 +207,12 @@ impl Member {
                 lease_ms: self.lease_ms,
                 ..Default::default()
             };
-            calls.send(request, Caller::Member(self.id, Call::Extend));
+            native.send(request, Caller::Member(self.id, Call::Extend));
         }
-        self.extend_by(calls.now().plus_ms((u64::from(self.lease_ms) / EXTEND_DIVISOR).max(1)));
+        self.extend_by(native.clock.now().plus_ms((u64::from(self.lease_ms) / EXTEND_DIVISOR).max(1)));
     }
 
-    fn send_settles(&mut self, calls: &Calls) {
+    fn send_settles(&mut self, native: &Native) {
         if self.in_flight >= MAX_IN_FLIGHT {
             return;
         }
@@ -231,7 +232,7 @@ impl Member {
                     is_unstarted: disposition == Disposition::Unseen,
                     ..Default::default()
                 };
-                calls.send(request, Caller::Member(self.id, Call::Settle(disposition, tags.to_vec())));
+                native.send(request, Caller::Member(self.id, Call::Settle(disposition, tags.to_vec())));
                 self.in_flight += 1;
             }
         }
@@ -239,7 +240,7 @@ impl Member {
 
     /// Unsubscribe returns all leases at once, so the acknowledgements must be committed first. Returns whether nothing
     /// is left to do.
-    fn close(&mut self, calls: &Calls, ids: &mut SubscriptionIds) -> bool {
+    fn close(&mut self, native: &Native, ids: &mut SubscriptionIds) -> bool {
         if !self.is_settled() {
             return false;
         }
@@ -247,13 +248,13 @@ impl Member {
             for id in std::mem::take(&mut subscription.live) {
                 ids.members.remove(&id);
                 let call = Call::Unsubscribe { is_current: subscription.ended(id) };
-                calls.send(proto::Unsubscribe { subscription_id: id }, Caller::Member(self.id, call));
+                native.send(proto::Unsubscribe { subscription_id: id }, Caller::Member(self.id, call));
                 self.in_flight += 1;
             }
         }
         if self.in_flight == 0 {
             self.settles[Disposition::Requeue as usize].extend(std::mem::take(&mut self.held));
-            self.send_settles(calls);
+            self.send_settles(native);
         }
         self.in_flight == 0
     }

@@ -18,9 +18,9 @@ use rustc_hash::FxHashMap;
 use self::member::Member;
 use self::subscription::Subscription;
 pub(crate) use self::subscription::Terms;
-use crate::calls::Calls;
 use crate::context::ChannelId;
 use crate::failure::{Code, Failure};
+use crate::native::Native;
 
 /// The members of a connection, including those that are still closing.
 const MAX_MEMBERS: usize = 65_536;
@@ -228,12 +228,12 @@ impl Members {
     }
 
     /// Sends what is due.
-    pub(crate) fn run(&mut self, calls: &Calls) {
-        let now = calls.now();
+    pub(crate) fn run(&mut self, native: &Native) {
+        let now = native.clock.now();
         self.due.extend(self.timers.range(..=(now, u64::MAX)).map(|(_, id)| *id));
         while let Some(id) = self.due.pop_first() {
             let Some(member) = self.by_id.get_mut(&id) else { continue };
-            let has_finished = member.run(calls, &mut self.subscriptions);
+            let has_finished = member.run(native, &mut self.subscriptions);
             let timer = member.deadline(now).filter(|_| !has_finished);
             if timer != member.timer {
                 if let Some(at) = std::mem::replace(&mut member.timer, timer) {
@@ -247,7 +247,7 @@ impl Members {
             }
         }
         if let Some(&(at, _)) = self.timers.first() {
-            calls.has_reached(at);
+            native.clock.has_reached(at);
         }
     }
 }

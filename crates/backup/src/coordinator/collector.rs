@@ -26,7 +26,7 @@ const FIRST_PAUSE_MS: u64 = 300_000;
 pub(super) async fn run(port: Port) {
     let mut pause_ms = port.settings.grace_ms().min(FIRST_PAUSE_MS);
     loop {
-        port.sleep(pause_ms).await;
+        port.clock.sleep(pause_ms).await;
         let error = collect(&port).await.err();
         pause_ms = port.settings.grace_ms().min(if error.is_some() { FIRST_PAUSE_MS } else { u64::MAX });
         port.board().collection_error =

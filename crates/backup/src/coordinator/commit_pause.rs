@@ -7,10 +7,11 @@
 use std::cell::Cell;
 
 use lockgate_catalog::features::TRANSACTIONS;
+use lockgate_tasks::concurrently;
 use lockgate_wire::group::{GROUPS_PARTITIONS, GROUPS_TOPIC};
 use lockgate_wire::{Error, ErrorKind, PartitionId};
 
-use super::port::{Port, concurrently};
+use super::port::Port;
 use crate::step::{PauseCommits, Step};
 
 /// The longest pause. It doubles after a round for which it was too short.

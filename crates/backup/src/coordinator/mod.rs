@@ -13,12 +13,10 @@ mod restore;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
 
 use lockgate_catalog::{Catalog, TopicLimits};
+use lockgate_tasks::Task;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, proto};
 
 pub use self::board::status;
@@ -32,8 +30,6 @@ const RUNNING_JOBS_MAX: usize = 4;
 const FINISHED_JOBS_MAX: usize = 16;
 /// A job ends when it has not been polled for this long.
 const JOB_IDLE_MS: u64 = 15_000;
-
-type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// The coordinator's surroundings at one moment.
 pub struct Inputs<'a> {
@@ -75,8 +71,8 @@ impl Coordinator {
         let port = Port::new(settings, World { now, catalog, view, limits, avoided, ids });
         let mut periodic: Vec<Task<()>> = Vec::new();
         if settings.has_store {
-            periodic.push(Box::pin(points::run(port.clone())));
-            periodic.push(Box::pin(collector::run(port.clone())));
+            periodic.push(Task::new(points::run(port.clone())));
+            periodic.push(Task::new(collector::run(port.clone())));
         }
         Self { port, periodic, restore: None, jobs: BTreeMap::new(), is_woken: true }
     }
@@ -87,28 +83,26 @@ impl Coordinator {
             return Some(now);
         }
         let idle = self.jobs.values().map(|job| job.polled.plus_ms(JOB_IDLE_MS));
-        idle.chain(self.port.exchange.borrow().timer).min()
+        idle.chain(self.port.clock.wake_at()).min()
     }
 
     /// Advances the tasks, and returns what they wait for.
     pub fn poll(&mut self, inputs: Inputs<'_>) -> Vec<(Ticket, Effect)> {
         self.observe(inputs);
-        let (now, mut cx) = (self.port.now().mono, Context::from_waker(Waker::noop()));
+        let now = self.port.now().mono;
         self.jobs.retain(|_, job| now < job.polled.plus_ms(JOB_IDLE_MS));
         for job in self.jobs.values_mut().filter(|job| job.result.is_none()) {
-            if let Poll::Ready(result) = job.task.as_mut().poll(&mut cx) {
-                job.result = Some(result);
-            }
+            job.result = job.task.poll();
         }
-        self.periodic.retain_mut(|task| task.as_mut().poll(&mut cx).is_pending());
+        self.periodic.retain_mut(|task| task.poll().is_none());
         let view = self.port.view();
         let running = view.backups.running_restore();
         if self.restore.as_ref().map(|(id, _)| *id) != running.map(|restore| restore.id) {
-            let start = |one: &_| -> Task<()> { Box::pin(restore::run(self.port.clone(), Clone::clone(one))) };
+            let start = |one: &_| -> Task<()> { Task::new(restore::run(self.port.clone(), Clone::clone(one))) };
             self.restore = running.map(|one| (one.id, start(one)));
         }
-        self.restore.take_if(|(_, task)| task.as_mut().poll(&mut cx).is_ready());
-        std::mem::take(&mut self.port.exchange.borrow_mut().effects)
+        self.restore.take_if(|(_, task)| task.poll().is_some());
+        std::iter::from_fn(|| self.port.calls.next_request()).map(|(id, effect)| (Ticket(id), effect)).collect()
     }
 
     fn observe(&mut self, Inputs { now, catalog, limits, avoided }: Inputs<'_>) {
@@ -117,19 +111,18 @@ impl Coordinator {
             (world.view, world.catalog) = (Rc::new(catalog.view()), Rc::new(catalog.clone()));
         }
         (world.now, world.limits, world.avoided) = (now, limits, avoided);
-        (self.is_woken, self.port.exchange.borrow_mut().timer) = (false, None);
+        self.port.clock.start_poll(now.mono);
+        self.is_woken = false;
     }
 
     /// The lines to log since the last call.
     pub fn take_logs(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.port.exchange.borrow_mut().logs)
+        self.port.logs.take()
     }
 
     /// Delivers the result of an effect.
     pub fn complete(&mut self, ticket: Ticket, completion: Completion) {
-        if let Some(slot) = self.port.exchange.borrow_mut().completions.get_mut(&ticket) {
-            (*slot, self.is_woken) = (Some(completion), true);
-        }
+        self.is_woken |= self.port.calls.complete(ticket.0, completion).is_none();
     }
 
     /// Starts or polls an operator's job. The response lacks its status.
@@ -158,7 +151,7 @@ impl Coordinator {
             self.jobs.remove(&oldest);
         }
         let (id, response) = (request.job, jobs::Response::default());
-        let task = Box::pin(jobs::run(self.port.clone(), request, response.clone()));
+        let task = Task::new(jobs::run(self.port.clone(), request, response.clone()));
         self.jobs.insert(id, Job { task, result: None, response, polled: now });
         Ok(())
     }

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use lockgate_catalog::archive::{Archive, BackupAction, CompletedPoint};
 use lockgate_catalog::{Catalog, ClusterView};
+use lockgate_tasks::concurrently;
 use lockgate_wire::{Error, ErrorKind, PartitionId, WallMs};
 use prost::Message;
 
 use super::board::wants_points;
 use super::commit_pause::CommitPause;
-use super::port::{Port, concurrently};
+use super::port::Port;
 use super::reader::{Listed, Reader};
 use crate::format::{Part, PointName, Root, archive_directory, marker_key};
 use crate::step::{Cut, Step};
@@ -53,7 +54,7 @@ pub(super) async fn run(port: Port) {
             }
             next = port.now().mono.plus_ms(retry_ms);
             retry_ms = (2 * retry_ms).min(RETRY_MS_MAX);
-            port.sleep(RETRY_MS).await;
+            port.clock.sleep(RETRY_MS).await;
         } else {
             if let (true, Ok(Some(point))) = (is_manual, result) {
                 port.board().served = Some((request, Ok(point)));

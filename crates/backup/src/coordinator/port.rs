@@ -1,16 +1,14 @@
-//! How the coordinator's tasks wait for the engine: each call leaves an effect, and resolves with its completion.
+//! What the coordinator's tasks ask of the engine: requests to stores, steps in partitions and catalog commands.
 //!
-//! There are no wakers. The engine polls all tasks after a completion, a change of the catalog or a timer.
+//! The engine polls all tasks after a completion, a change of the catalog or a timer.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::{BTreeMap, BTreeSet};
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::task::Poll;
 
 use lockgate_catalog::archive::BackupAction;
 use lockgate_catalog::{Catalog, ClusterView, Command, TopicLimits};
+use lockgate_tasks::{Calls, Clock, RetryPolicy, Weight, poll_until};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, PartitionId};
 
 use super::board::Board;
@@ -23,11 +21,11 @@ const STEP_TIMEOUT_MS: u64 = 20_000;
 const STEP_RETRY_MS: u64 = 100;
 /// The attempts at a request while the store is unavailable. The server also retries each briefly.
 const STORE_ATTEMPTS: u32 = 3;
-const STORE_RETRY_MS: u64 = 200;
+const STORE_RETRY: RetryPolicy = RetryPolicy::every(200, u64::MAX);
 
 /// Ties a [`Completion`] to its [`Effect`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Ticket(u64);
+pub struct Ticket(pub(super) u64);
 
 /// What the engine has to do. Each gets exactly one completion, of its own kind.
 #[derive(Debug)]
@@ -51,6 +49,9 @@ pub enum Completion {
     Proposed(Result<(), Error>),
 }
 
+impl Weight for Effect {}
+impl Weight for Completion {}
+
 /// What the tasks know about their surroundings.
 pub(super) struct World {
     pub(super) now: Now,
@@ -62,32 +63,15 @@ pub(super) struct World {
     pub(super) ids: UniqueIds,
 }
 
-#[derive(Default)]
-pub(super) struct Exchange {
-    last_ticket: u64,
-    pub(super) effects: Vec<(Ticket, Effect)>,
-    /// The calls that a task still waits for.
-    pub(super) completions: BTreeMap<Ticket, Option<Completion>>,
-    pub(super) timer: Option<MonoTime>,
-    pub(super) logs: Vec<String>,
-}
-
 /// A task's handle. No borrow is held across an `await`.
 #[derive(Clone)]
 pub(super) struct Port {
     pub(super) settings: BackupSettings,
     pub(super) world: Rc<RefCell<World>>,
-    pub(super) exchange: Rc<RefCell<Exchange>>,
+    pub(super) clock: Rc<Clock>,
+    pub(super) calls: Rc<Calls<Effect, Completion>>,
+    pub(super) logs: Rc<RefCell<Vec<String>>>,
     board: Rc<RefCell<Board>>,
-}
-
-/// Forgets a call whose task has ended.
-struct Call<'a>(&'a Port, Ticket);
-
-impl Drop for Call<'_> {
-    fn drop(&mut self) {
-        self.0.exchange.borrow_mut().completions.remove(&self.1);
-    }
 }
 
 /// See [`Port::on_drop`].
@@ -101,7 +85,8 @@ impl<F: Fn(&mut Board)> Drop for Guard<'_, F> {
 
 impl Port {
     pub(super) fn new(settings: BackupSettings, world: World) -> Self {
-        Self { settings, world: Rc::new(RefCell::new(world)), exchange: Rc::default(), board: Rc::default() }
+        let (clock, world) = (Rc::new(Clock::new(world.now.mono)), Rc::new(RefCell::new(world)));
+        Self { settings, world, clock, calls: Rc::default(), logs: Rc::default(), board: Rc::default() }
     }
 
     pub(super) fn now(&self) -> Now {
@@ -130,37 +115,15 @@ impl Port {
     }
 
     pub(super) fn log(&self, message: String) {
-        self.exchange.borrow_mut().logs.push(message);
-    }
-
-    async fn call(&self, effect: Effect) -> Completion {
-        let call = {
-            let mut exchange = self.exchange.borrow_mut();
-            exchange.last_ticket += 1;
-            let ticket = Ticket(exchange.last_ticket);
-            exchange.effects.push((ticket, effect));
-            exchange.completions.insert(ticket, None);
-            Call(self, ticket)
-        };
-        let take = || self.exchange.borrow_mut().completions.get_mut(&call.1)?.take();
-        poll_fn(|_| take().map_or(Poll::Pending, Poll::Ready)).await
+        self.logs.borrow_mut().push(message);
     }
 
     /// Waits for the deadline, or until the condition holds.
     pub(super) async fn until(&self, deadline: Option<MonoTime>, holds: impl Fn() -> bool) {
-        poll_fn(|_| {
-            if holds() || deadline.is_some_and(|at| at <= self.now().mono) {
-                return Poll::Ready(());
-            }
-            let mut exchange = self.exchange.borrow_mut();
-            exchange.timer = exchange.timer.into_iter().chain(deadline).min();
-            Poll::Pending
-        })
-        .await;
-    }
-
-    pub(super) async fn sleep(&self, ms: u64) {
-        self.until(Some(self.now().mono.plus_ms(ms)), || false).await;
+        match deadline {
+            Some(deadline) => self.clock.until(deadline, holds).await,
+            None => poll_until(|| holds().then_some(())).await,
+        }
     }
 
     /// `source` is a store's URL, or empty for the cluster's own.
@@ -169,20 +132,21 @@ impl Port {
         // A failed page ends its listing.
         let mut attempts =
             if matches!(request.operation, Operation::List { cursor: Some(_), .. }) { 1 } else { STORE_ATTEMPTS };
-        loop {
-            let Completion::Store(outcome) = self.call(Effect::Store(request.clone())).await else {
+        let attempt = || async {
+            let Completion::Store(outcome) = self.calls.call(Effect::Store(request.clone())).await else {
                 unreachable!("a completion is of its effect's kind")
             };
+            outcome
+        };
+        let is_transient = |failure: &store::Failure| {
             attempts -= 1;
-            if attempts == 0 || !outcome.as_ref().is_err_and(store::Failure::is_transient) {
-                return outcome;
-            }
-            self.sleep(STORE_RETRY_MS).await;
-        }
+            attempts > 0 && failure.is_transient()
+        };
+        STORE_RETRY.run(&self.clock, attempt, is_transient).await
     }
 
     pub(super) async fn propose(&self, command: Command) -> Result<(), Error> {
-        let Completion::Proposed(result) = self.call(Effect::Propose(command)).await else {
+        let Completion::Proposed(result) = self.calls.call(Effect::Propose(command)).await else {
             unreachable!("a completion is of its effect's kind")
         };
         result
@@ -193,7 +157,7 @@ impl Port {
     }
 
     pub(super) async fn step_once(&self, partition: PartitionId, step: Step) -> Result<Report, Error> {
-        let Completion::Step(result) = self.call(Effect::Step(partition, step)).await else {
+        let Completion::Step(result) = self.calls.call(Effect::Step(partition, step)).await else {
             unreachable!("a completion is of its effect's kind")
         };
         result
@@ -227,29 +191,7 @@ impl Port {
             if kind == ErrorKind::StorageFailed {
                 self.board().step_errors.insert(partition, message);
             }
-            self.sleep(STEP_RETRY_MS).await;
+            self.clock.sleep(STEP_RETRY_MS).await;
         }
     }
-}
-
-/// Runs up to `limit` of the futures at a time, started in order. The first error ends them all.
-pub(super) async fn concurrently<F: Future<Output = Result<(), Error>>>(
-    limit: usize,
-    futures: impl IntoIterator<Item = F>,
-) -> Result<(), Error> {
-    let (mut waiting, mut running) = (futures.into_iter().fuse(), Vec::<Pin<Box<F>>>::new());
-    poll_fn(|cx| {
-        let mut at = 0;
-        loop {
-            running.extend(waiting.by_ref().take(limit - running.len()).map(Box::pin));
-            match running.get_mut(at).map(|future| future.as_mut().poll(cx)) {
-                None if running.is_empty() => return Poll::Ready(Ok(())),
-                None => return Poll::Pending,
-                Some(Poll::Pending) => at += 1,
-                Some(Poll::Ready(Ok(()))) => drop(running.remove(at)),
-                Some(failed) => return failed,
-            }
-        }
-    })
-    .await
 }

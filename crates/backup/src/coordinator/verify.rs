@@ -2,9 +2,9 @@
 
 use std::cell::RefCell;
 
+use lockgate_tasks::concurrently;
 use lockgate_wire::{Error, proto};
 
-use super::port::concurrently;
 use super::reader::Reader;
 use crate::format::{Extent, Part, PointName, split_frames};
 use crate::store::{Failure, FailureKind};

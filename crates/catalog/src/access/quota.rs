@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::name::shown;
-use lockgate_wire::{Error, ErrorKind, proto, value};
+use lockgate_wire::{Error, ErrorKind, Reason, proto, value};
 
 use super::tenant::tenant_of;
 use crate::ClusterView;
@@ -80,7 +80,8 @@ impl Quota {
             "tenant {tenant} uses {used} of its {name} quota of {limit}; {remedy}, or have an operator run \
              `lockgate tenant quota {tenant} {name}=…`"
         );
-        Error::new(kind, message).with_limit(limit)
+        let error = Error::new(kind, message).with_limit(limit);
+        if self == Self::Connections { error.with_reason(Reason::ConnectionQuota) } else { error }
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use super::outages::tls_mismatch;
 use super::shared::Shared;
 use super::tls::explained;
 use super::turn::Turn;
@@ -173,7 +174,9 @@ async fn read(shared: &Arc<Shared>, link: LinkId, mut stream: impl AsyncRead + U
         }
         match stream.read_buf(&mut buffer).await {
             // What is left is the alert of somebody who expected TLS.
-            Ok(0) if buffer.starts_with(&[0x15, 3]) => return "it requires TLS; connect with TLS (--tls)".into(),
+            Ok(0) if buffer.starts_with(&[0x15, 3]) => {
+                return tls_mismatch("it requires TLS; connect with TLS (--tls)");
+            }
             Ok(0) => return "the broker closed the connection".into(),
             Ok(bytes) => turn.charge(bytes),
             Err(error) => return explained(&error),

@@ -11,6 +11,8 @@ use crate::error::{ClientError, ConnectAttempt};
 
 /// The reason for a reconnect that the application has requested.
 pub(super) const REAUTHENTICATING: &str = "the credentials were replaced";
+/// A code instead of a field, because the released [`ConnectAttempt`] can carry only text.
+const TLS_MISMATCH: &str = "[tls_mismatch]";
 /// Unread events. A slower receiver misses the oldest.
 const MAX_EVENTS: usize = 16;
 const CONNECT_PAUSE: Duration = Duration::from_millis(250);
@@ -113,7 +115,11 @@ pub async fn wait_for_broker<T, F: Future<Output = Result<T, ClientError>>>(
     }
 }
 
-/// An attempt carries only the text of its failure.
+/// Marks a connection failure that waiting cannot fix.
+pub(super) fn tls_mismatch(explanation: &str) -> String {
+    format!("{explanation} {TLS_MISMATCH}")
+}
+
 fn is_transient(ConnectAttempt { reason, .. }: &ConnectAttempt) -> bool {
-    !["certificate", "alert", "requires TLS", "does not use TLS"].iter().any(|permanent| reason.contains(permanent))
+    !reason.ends_with(TLS_MISMATCH)
 }

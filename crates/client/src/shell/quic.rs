@@ -10,6 +10,7 @@ use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, Sen
 use rustls::{AlertDescription, CertificateError, Error};
 
 use super::connection::first_of;
+use super::outages::tls_mismatch;
 use super::tls::{Tls, in_words};
 
 /// What both sides must say they speak (ALPN).
@@ -55,14 +56,15 @@ pub(super) fn explained(error: &io::Error) -> Option<String> {
             Some(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
                 in_words(&Error::InvalidCertificate(CertificateError::UnknownIssuer))
             }
-            Some(AlertDescription::BadCertificate) => {
-                format!(
-                    "{}; connect to that name, or set the expected name (server_name, --tls-server-name)",
-                    found.reason
-                )
+            Some(AlertDescription::BadCertificate) => tls_mismatch(&format!(
+                "{}; connect to that name, or set the expected name (server_name, --tls-server-name)",
+                found.reason
+            )),
+            Some(AlertDescription::CertificateExpired) => {
+                tls_mismatch(&format!("{}; the broker needs a new one", found.reason))
             }
-            Some(AlertDescription::CertificateExpired) => format!("{}; the broker needs a new one", found.reason),
-            _ => format!("QUIC: {found}"),
+            Some(_) => tls_mismatch(&format!("QUIC: {found}")),
+            None => format!("QUIC: {found}"),
         },
         ConnectionError::ApplicationClosed(close) => format!("the broker closed the connection: {close}"),
         ConnectionError::TimedOut => "the broker was silent for too long".into(),

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::outages::tls_mismatch;
 use crate::config::TlsConfig;
 use crate::error::ClientError;
 
@@ -113,7 +114,7 @@ pub(super) fn explained(error: &io::Error) -> String {
 
 /// What went wrong with TLS, and what to do.
 pub(super) fn in_words(error: &Error) -> String {
-    match error {
+    let explanation: String = match error {
         Error::InvalidMessage(_) => "it does not use TLS; connect without TLS, or to a TLS port".into(),
         // The second: an authority of the same name, with another key.
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
@@ -141,8 +142,10 @@ pub(super) fn in_words(error: &Error) -> String {
         Error::AlertReceived(alert) => {
             format!("it closed the TLS connection with alert {alert:?}; see its log for details")
         }
-        other => format!("TLS: {other}"),
-    }
+        Error::NoCertificatesPresented => format!("TLS: {error}"),
+        other => return format!("TLS: {other}"),
+    };
+    tls_mismatch(&explanation)
 }
 
 /// *ring*, as in the broker.

@@ -139,7 +139,7 @@ impl Queries<'_> {
             Some(settings) if node == config.node => Some(settings.own_address(node)),
             _ => self.peers.and_then(|peers| peers.address_of(node)).map(ToString::to_string),
         };
-        let NodeView { profile, membership, .. } = &known.cloned().unwrap_or_default();
+        let NodeView { profile, membership, registered, .. } = &known.cloned().unwrap_or_default();
         let roles = [("controller", profile.lacks_controller_role), ("broker", profile.lacks_broker_role)];
         let mut summary = proto::NodeSummary {
             node_id: node.0,
@@ -152,7 +152,7 @@ impl Queries<'_> {
             is_private: known.is_some_and(|known| known.is_private),
             leads_catalog: self.peers.is_none() || self.leaders.of(CATALOG) == Some(node),
             state: membership.state,
-            state_since_ms: membership.since_ms,
+            state_since_ms: if membership.since_ms == 0 { registered.0 } else { membership.since_ms },
             intent: membership.intent,
             roles: roles.into_iter().filter(|(_, lacks)| !lacks).map(|(role, _)| role.to_owned()).collect(),
             is_voter: !membership.is_follower,

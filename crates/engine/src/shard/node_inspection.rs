@@ -7,7 +7,7 @@ use std::sync::Arc;
 use lockgate_catalog::access::Principal;
 use lockgate_catalog::features::{self, INSPECTION, MONITORING};
 use lockgate_wire::proto::{InspectNodeOk, Severity};
-use lockgate_wire::{Error, ErrorKind, NodeId};
+use lockgate_wire::{Error, ErrorKind, NodeId, Reason};
 use prost::Message as _;
 
 use crate::api::mesh::Message;
@@ -146,15 +146,16 @@ pub(crate) fn part(
     env: &Env,
     outbox: &Outbox,
     sessions: &Sessions,
-    impairments: Vec<(Severity, String)>,
+    impairments: impl Iterator<Item = (Severity, Option<Reason>, String)>,
     max_connections: usize,
 ) -> InspectNodeOk {
     let metrics = &outbox.metrics;
     let mut latencies = Latencies::default();
     [&metrics.publish_quorum, &metrics.publish_leader].into_iter().for_each(|part| latencies.add(part));
     let (connections, connection_count) = sessions.describe(env, max_connections);
-    let (severities, impairments) =
-        impairments.into_iter().map(|(severity, message)| (severity as i32, message)).unzip();
+    let (severities, reasons, impairments) = impairments
+        .map(|(severity, reason, message)| (severity as i32, reason.map_or("", Reason::name).to_owned(), message))
+        .collect();
     InspectNodeOk {
         node_id: env.node.node.0,
         incarnation: env.node.incarnation,
@@ -170,6 +171,7 @@ pub(crate) fn part(
         publish_latencies: latencies.buckets.into(),
         impairments,
         severities,
+        reasons,
         connection_count,
         connections,
         ..InspectNodeOk::default()
@@ -188,6 +190,7 @@ fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
     sum.publish_latencies.iter_mut().zip(other.publish_latencies).for_each(|(sum, other)| *sum += other);
     sum.impairments.extend(other.impairments);
     sum.severities.extend(other.severities);
+    sum.reasons.extend(other.reasons);
     sum.connections.extend(other.connections);
     sum.redis_errors.extend(other.redis_errors);
 }

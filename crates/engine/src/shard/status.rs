@@ -2,7 +2,7 @@
 
 use lockgate_catalog::view::{CATALOG, ClusterView};
 use lockgate_wire::proto::{self, Severity};
-use lockgate_wire::{MonoTime, NodeId, PartitionId};
+use lockgate_wire::{MonoTime, NodeId, PartitionId, Reason};
 
 use super::fitness::Fitness;
 use super::node_inspection::{self, NodeInspections};
@@ -134,7 +134,8 @@ impl HealthReport<'_> {
         let lag = self.status.lag_watch.describe(self.env, self.raft).into_iter().chain(catching_up);
         impairments.extend(lag.map(|message| (Severity::Warning, message)));
         let awaited = self.router.awaited.reports(self.env.now.mono, self.view);
-        impairments.extend(awaited.map(|message| (Severity::Notice, message)));
+        let awaited = awaited.map(|message| (Severity::Notice, Some(Reason::AwaitedTopic), message));
+        let impairments = impairments.into_iter().map(|(severity, message)| (severity, None, message)).chain(awaited);
         node_inspection::part(self.env, self.outbox, self.sessions, impairments, max_connections)
     }
 

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use futures_util::future::join_all;
 use lockgate_catalog::defaults::KAFKA_DEFAULTS;
 use lockgate_client::core::Resend;
-use lockgate_wire::proto;
+use lockgate_wire::{Reason, proto};
 use utoipa_axum::routes;
 
 use super::{PAGE, Routes};
@@ -245,17 +245,16 @@ response! {
 }
 
 /// These can last for good, and scripts for clusters from before 0.4.0 wait for `ok` after each restart.
-fn is_advice(severity: lockgate_client::Severity, message: &str) -> bool {
-    severity == lockgate_client::Severity::Notice
-        && ["cannot survive a node's loss", "is waiting for topic"].iter().any(|text| message.contains(text))
+fn is_advice(reason: Option<Reason>) -> bool {
+    matches!(reason, Some(Reason::TooFewReplicas | Reason::AwaitedTopic))
 }
 
 /// The status for these problems, of which the worst is first.
-fn status_of<'a>(
-    problems: impl IntoIterator<Item = (lockgate_client::Severity, &'a str)>,
+fn status_of(
+    problems: impl IntoIterator<Item = (lockgate_client::Severity, Option<Reason>)>,
     is_upgraded: bool,
 ) -> Severity {
-    let worst = problems.into_iter().find(|(severity, message)| !(is_upgraded && is_advice(*severity, message)));
+    let worst = problems.into_iter().find(|(_, reason)| !(is_upgraded && is_advice(*reason)));
     worst.map_or(Severity::Ok, |(severity, _)| severity.into())
 }
 
@@ -264,7 +263,7 @@ fn status_of<'a>(
 async fn get_health(session: Session) -> Result<Json<Health>> {
     let health = session.admin().cluster().health().await?;
     let is_upgraded = session.api.view().is_ok_and(|view| view.defaults_version < KAFKA_DEFAULTS);
-    let status = status_of(health.problems.iter().map(|one| (one.severity, one.message.as_str())), is_upgraded);
+    let status = status_of(health.problems.iter().map(|one| (one.severity, one.reason)), is_upgraded);
     let problem = |lockgate_client::Problem { severity, message, node, topic, .. }| Problem {
         severity: severity.into(),
         message,
@@ -278,15 +277,14 @@ async fn get_health(session: Session) -> Result<Json<Health>> {
 mod tests {
     use lockgate_client::Severity::Notice;
 
-    use super::{Severity, status_of};
+    use super::{Reason, Severity, status_of};
 
     #[test]
     fn advice_leaves_an_upgraded_cluster_ok() {
-        for advice in ["1 topic has fewer than 3 replicas and cannot survive a node's loss", "a is waiting for topic t"]
-        {
+        for advice in [Reason::TooFewReplicas, Reason::AwaitedTopic].map(Some) {
             assert!(matches!(status_of([(Notice, advice)], true), Severity::Ok));
             assert!(matches!(status_of([(Notice, advice)], false), Severity::Warning));
-            assert!(matches!(status_of([(Notice, advice), (Notice, "node 2 is draining")], true), Severity::Warning));
+            assert!(matches!(status_of([(Notice, advice), (Notice, None)], true), Severity::Warning));
         }
     }
 }

@@ -74,7 +74,7 @@ pub(crate) async fn heartbeat(cx: &Cx, request: &mut Reader, client_id: &str) ->
     };
     let outcome = send(cx, beat, assignor).await;
     if epoch == 0 && code(&outcome) == Code::CoordinatorLoadInProgress.code() {
-        cx.until(cx.now.get().plus_ms(JOIN_BACKOFF_MS), || false).await;
+        cx.clock.sleep(JOIN_BACKOFF_MS).await;
     }
     let mut response =
         ConsumerGroupHeartbeatResponse::default().with_error_code(code(&outcome)).with_error_message(message(&outcome));

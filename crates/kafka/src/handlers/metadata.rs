@@ -115,7 +115,7 @@ async fn describe_topics(
             listed.filter(|(_, id)| requested.is_none() || ids.remove(&topic_uuid(cx, *id))).map(|(name, _)| name),
         );
     }
-    let deadline = cx.now.get().plus_ms(LEADER_WAIT_MS);
+    let deadline = cx.clock.now().plus_ms(LEADER_WAIT_MS);
     let mut report_wait = replicas::REPORT_WAIT;
     let elected_by = election_deadline(cx, 0);
     for chunk in Vec::from_iter(names).chunks(TOPICS_AT_ONCE) {
@@ -152,7 +152,7 @@ async fn describe_topics(
 async fn with_leaders(cx: &Cx, request: proto::Topology, deadline: MonoTime) -> NativeResult<proto::TopologyOk> {
     loop {
         let response: proto::TopologyOk = cx.call(request.clone()).await?;
-        let now = cx.now.get();
+        let now = cx.clock.now();
         let has_leaders = response.topics.iter().flat_map(|topic| &topic.partitions).all(|one| one.leader_node != 0);
         if has_leaders || now < cx.awaits_leaders_from.get() {
             return Ok(response);
@@ -161,23 +161,27 @@ async fn with_leaders(cx: &Cx, request: proto::Topology, deadline: MonoTime) -> 
             cx.awaits_leaders_from.set(now.plus_ms(LEADER_WAIT_PAUSE_MS));
             return Ok(response);
         }
-        cx.until(now.plus_ms(LEADER_POLL_MS), || false).await;
+        cx.clock.sleep(LEADER_POLL_MS).await;
     }
 }
 
 /// Until when a request with this timeout waits for the leaders of its new partitions.
 pub(super) fn election_deadline(cx: &Cx, timeout_ms: i32) -> MonoTime {
-    cx.now.get().plus_ms(if timeout_ms > 0 { FIRST_ELECTION_MS.min(timeout_ms as u64 / 2) } else { FIRST_ELECTION_MS })
+    cx.clock.now().plus_ms(if timeout_ms > 0 {
+        FIRST_ELECTION_MS.min(timeout_ms as u64 / 2)
+    } else {
+        FIRST_ELECTION_MS
+    })
 }
 
 /// Looks a topic up once all of its partitions have leaders, or at the deadline.
 pub(super) async fn elected(cx: &Cx, name: &str, deadline: MonoTime) -> NativeResult<proto::TopicTopology> {
     loop {
         let topic = topics::look_up(cx, name).await?;
-        if cx.now.get() >= deadline || topic.partitions.iter().all(|one| one.leader_node != 0) {
+        if cx.clock.now() >= deadline || topic.partitions.iter().all(|one| one.leader_node != 0) {
             return Ok(topic);
         }
-        cx.until(cx.now.get().plus_ms(LEADER_POLL_MS), || false).await;
+        cx.clock.sleep(LEADER_POLL_MS).await;
     }
 }
 

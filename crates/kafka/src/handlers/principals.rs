@@ -1,6 +1,7 @@
 //! Listing and changing users and API keys, for the requests about ACLs and SCRAM credentials.
 
 use lockgate_catalog::access::Principal;
+use lockgate_tasks::RetryPolicy;
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{self, PrincipalKind};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
@@ -9,8 +10,7 @@ use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome};
 
 /// How long one request repeats changes that the catalog leader has deferred, and how often.
-const RETRY_FOR_MS: u64 = 10_000;
-const RETRY_EVERY_MS: u64 = 20;
+const RETRY: RetryPolicy = RetryPolicy::every(20, 10_000);
 
 /// An anonymous client would lock itself out by creating the first user.
 pub(super) async fn require_login(cx: &Cx) -> Outcome<()> {
@@ -50,20 +50,15 @@ pub(super) async fn each(
 }
 
 pub(super) fn retry_deadline(cx: &Cx) -> MonoTime {
-    cx.now.get().plus_ms(RETRY_FOR_MS)
+    cx.clock.now().plus_ms(RETRY.timeout_ms)
 }
 
 /// The catalog leader defers a change that races with another one. Tools send many at once, and few of them retry.
 pub(super) async fn provision(cx: &Cx, change: &proto::ProvisionPrincipal, deadline: MonoTime) -> Outcome<()> {
-    loop {
-        match cx.call::<_, proto::ProvisionPrincipalOk>(change.clone()).await {
-            Ok(_) => return Ok(()),
-            Err(error) if matches!(error.advice(), Advice::Retry | Advice::Redirect) && cx.now.get() < deadline => {
-                cx.until(cx.now.get().plus_ms(RETRY_EVERY_MS), || false).await;
-            }
-            Err(error) => return Err(failure(error, &change.name)),
-        }
-    }
+    let attempt = || cx.call::<_, proto::ProvisionPrincipalOk>(change.clone());
+    let is_deferred =
+        |error: &Error| matches!(error.advice(), Advice::Retry | Advice::Redirect) && cx.clock.now() < deadline;
+    RETRY.run(&cx.clock, attempt, is_deferred).await.map(drop).map_err(|error| failure(error, &change.name))
 }
 
 fn failure(error: Error, name: &str) -> Failure {

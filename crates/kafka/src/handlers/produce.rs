@@ -11,6 +11,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use lockgate_catalog::settings::{Timestamps, TopicConfig};
+use lockgate_tasks::TypedCall;
 use lockgate_wire::batch::{
     BatchError, BatchHeader, MAX_DECOMPRESSED_BYTES, Producer, find_record, repair_max_timestamp,
 };
@@ -23,7 +24,7 @@ use lockgate_wire::{Error, ErrorKind, TopicId};
 use super::config_table::recorded;
 use super::topic_ids::{Address, ByAddress, read_topics};
 use super::transactions::{Caller, authorize, enlist};
-use crate::context::{Call, Cx, has_compaction};
+use crate::context::{Cx, has_compaction};
 use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
 use crate::reader::Reader;
 use crate::response::{Body, encode, topic_name};
@@ -103,7 +104,7 @@ impl Pipelines {
 /// A batch on its way to its partition.
 struct Submitted {
     topic: Topic,
-    call: Call<proto::PublishOk>,
+    call: TypedCall<proto::PublishOk>,
     producer: Option<Producer>,
     is_first: bool,
     is_transactional: bool,
@@ -125,7 +126,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let bytes: usize = batches.iter().flat_map(|(_, batches)| batches).map(|(_, batch)| batch.len()).sum();
     let charge = cx.pacing.borrow_mut().started(batches.iter().map(|(_, batches)| batches.len()).sum(), bytes);
     let max_decompressed = (bytes * MAX_COMPRESSION_RATIO).clamp(MIN_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES);
-    let (mut submitted, mut checked_bytes, start) = (Vec::new(), 0, cx.now.get());
+    let (mut submitted, mut checked_bytes, start) = (Vec::new(), 0, cx.clock.now());
     let ack = join_transaction(cx, transactional_id, request.version, &mut batches).await.and(ack);
     let mut has_unresolved = ack.is_err();
     if has_unresolved {
@@ -153,8 +154,8 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
         let max_decompressed = max_decompressed.max(config.map_or(0, |config| config.max_batch_bytes as usize));
         for (index, batch) in batches {
             while checked_bytes >= YIELD_BYTES {
-                cx.until(cx.now.get().plus_ms(1), || false).await;
-                if cx.to_engine.borrow().is_empty() {
+                cx.clock.sleep(1).await;
+                if !cx.calls.has_requests() {
                     checked_bytes = 0;
                 }
             }
@@ -200,7 +201,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
         response.responses.push(topic.with_partition_responses(partitions));
     }
     cx.pacing.borrow_mut().finished(charge);
-    response.throttle_time_ms = cx.backlog.borrow().pause_ms(cx.now.get(), cx.throttle_ms.take() as u64) as i32;
+    response.throttle_time_ms = cx.backlog.borrow().pause_ms(cx.clock.now(), cx.throttle_ms.take() as u64) as i32;
     if acks == 0 { Ok(Body::new()) } else { encode(&response, version) }
 }
 
@@ -221,7 +222,7 @@ async fn join_transaction(cx: &Cx, id: String, version: i16, topics: &mut ByAddr
     if version < ENLISTING_VERSION {
         return Ok(());
     }
-    let (mut partitions, start) = (BTreeSet::new(), cx.now.get());
+    let (mut partitions, start) = (BTreeSet::new(), cx.clock.now());
     for (address, batches) in topics {
         // An unknown topic fails by itself.
         if let Ok(topic) = address.resolve(cx, start).await {

@@ -33,17 +33,17 @@ pub(super) async fn leader_reports(
     wait: &mut Duration,
 ) -> Vec<proto::PartitionDescription> {
     let is_replicated = cx.view().topic(TopicId(topic.topic_id)).is_some_and(|topic| topic.replication_factor > 1);
-    let start = cx.now.get();
+    let start = cx.clock.now();
     if !is_replicated || wait.is_zero() || start < cx.requests_reports_from.get() {
         return Vec::new();
     }
     let call = cx.call::<_, proto::DescribeTopicOk>(proto::DescribeTopic { name: topic.name.clone() });
-    cx.until(MonoTime(start.0 + wait.as_nanos() as u64), || call.is_done()).await;
-    *wait = wait.saturating_sub(Duration::from_nanos(cx.now.get().0.saturating_sub(start.0)));
+    cx.clock.until(MonoTime(start.0 + wait.as_nanos() as u64), || call.is_done()).await;
+    *wait = wait.saturating_sub(Duration::from_nanos(cx.clock.now().0.saturating_sub(start.0)));
     match call.take() {
-        Some(Ok((described, _))) if described.topic_id == topic.topic_id => return described.partitions,
+        Some(Ok(described)) if described.topic_id == topic.topic_id => return described.partitions,
         Some(_) => {}
-        None => cx.requests_reports_from.set(cx.now.get().plus_ms(REPORT_PAUSE_MS)),
+        None => cx.requests_reports_from.set(cx.clock.now().plus_ms(REPORT_PAUSE_MS)),
     }
     Vec::new()
 }

@@ -138,7 +138,7 @@ async fn advance(cx: &Cx, message: Bytes) -> Result<Outcome<Bytes>> {
         }
         Step::ScramFinal(exchange) => match exchange.finish(message) {
             Ok((user, response)) => {
-                cx.to_engine.borrow_mut().push_back(ToEngine::PasswordProved(user));
+                cx.calls.notify(ToEngine::PasswordProved(user));
                 return Ok(topics::namespace(cx)
                     .await
                     .map(|_| response.into())

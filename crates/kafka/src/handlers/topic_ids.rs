@@ -64,10 +64,10 @@ impl Address {
         self.name = loop {
             match cx.view().topic(TopicId(id)) {
                 Some(topic) => break namespace.own(&topic.name).unwrap_or(&topic.name).to_owned(),
-                None if cx.now.get() >= start.plus_ms(NEW_TOPIC_WAIT_MS) => return Err(unknown()),
+                None if cx.clock.now() >= start.plus_ms(NEW_TOPIC_WAIT_MS) => return Err(unknown()),
                 None => {}
             }
-            cx.until(cx.now.get().plus_ms(NEW_TOPIC_POLL_MS), || false).await;
+            cx.clock.sleep(NEW_TOPIC_POLL_MS).await;
         };
         let found = match topics::find(cx, &self.name).await {
             Ok(cached) if cached.id != id => topics::look_up(cx, &self.name).await.map(|topic| Topic::from(&topic)),

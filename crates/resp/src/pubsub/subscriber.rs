@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use lockgate_tasks::{Backoff, body};
 use lockgate_wire::MonoTime;
 use lockgate_wire::cache::MAX_WAIT_MS;
 use lockgate_wire::channel::HUB_PARTITION;
 use lockgate_wire::proto::{Channel, ChannelKind, Listen, ListenOk, ReceivedMessage};
 use lockgate_wire::typed::Outcome;
 
-use crate::io::{Io, Retries, body};
+use crate::io::Io;
 use crate::reply::Replies;
 
 /// No messages are fetched while this much is unsent. They wait on the leader, where all subscribers share them.
@@ -35,12 +36,12 @@ pub(crate) struct Subscriber {
     /// How many messages have been written. `None` until the leader knows the subscriber.
     pub(super) position: Option<u64>,
     pub(super) poll: Poll,
-    retries: Retries,
+    backoff: Backoff,
 }
 
 impl Subscriber {
     pub(super) fn new(topic_id: u64) -> Self {
-        Self { topic_id, channels: Default::default(), position: None, poll: Poll::Paused, retries: Retries::default() }
+        Self { topic_id, channels: Default::default(), position: None, poll: Poll::Paused, backoff: Backoff::default() }
     }
 
     pub(crate) fn count(&self, kind: ChannelKind) -> usize {
@@ -68,20 +69,20 @@ impl Subscriber {
                 Ok(ListenOk { messages, .. }) => {
                     messages.iter().for_each(|message| write(&mut io.replies, message));
                     self.position = self.position.map(|position| position + messages.len() as u64);
-                    self.retries = Retries::default();
+                    self.backoff = Backoff::default();
                     // A leader that is stopping ends every poll at once.
                     Poll::Due(now.plus_ms(messages.is_empty().into()))
                 }
-                Err(error) => Poll::Due(self.retries.next(io, &error).ok_or(error.message)?),
+                Err(error) => Poll::Due(io.retry_at(&mut self.backoff, &error).ok_or(error.message)?),
             },
             other => other,
         };
         let has_space = io.unsent_bytes + io.replies.bytes.len() < UNSENT_BYTES && io.may_reply();
-        if matches!(self.poll, Poll::Due(at) if has_space && io.has_reached(at)) {
+        if matches!(self.poll, Poll::Due(at) if has_space && io.clock.has_reached(at)) {
             self.poll = Poll::Sent { id: io.send(self.request()), at: now };
         }
         match self.poll {
-            Poll::Sent { at, .. } if io.has_reached(at.plus_ms(SILENCE_MS)) => {
+            Poll::Sent { at, .. } if io.clock.has_reached(at.plus_ms(SILENCE_MS)) => {
                 Err("the leader does not respond".into())
             }
             _ => Ok(()),

@@ -66,6 +66,7 @@ fn an_error_crosses_the_wire_whole() {
             expected_sequence: Some(0),
             leader_address: Some("b2.example:7400".into()),
             version: Some(3),
+            reason: Some(Reason::QueueOverflow),
         };
         let error = Error { kind: *kind, message: format!("{kind:?} happened"), details: Box::new(details) };
         assert_eq!(Error::from_proto(error.to_proto()), error);
@@ -92,4 +93,15 @@ fn an_advice_of_the_future_promises_nothing() {
 fn an_error_reads_as_message_code_and_name() {
     let error = Error::new(ErrorKind::StorageFull, "the disk has 12 MiB left, 64 MiB are kept in reserve");
     assert_eq!(error.to_string(), "the disk has 12 MiB left, 64 MiB are kept in reserve (507 storage_full)");
+}
+
+#[test]
+fn wording_counts_only_from_an_older_peer() {
+    let sent = Error::new(ErrorKind::LimitReached, "queue jobs is full, max_ready_messages = 2").to_proto();
+    let read =
+        |reason: Option<&str>| Error::from_proto(proto::Error { reason: reason.map(Into::into), ..sent.clone() });
+    assert_eq!(Error::from_proto(sent.clone()).reason(), None);
+    assert_eq!(read(None).reason(), Some(Reason::QueueOverflow));
+    assert_eq!(read(Some("connection_quota")).reason(), Some(Reason::ConnectionQuota));
+    assert_eq!(read(Some("of_the_future")).reason(), None);
 }

@@ -27,7 +27,7 @@ pub(super) async fn run(port: Port, restore: Restore) {
         let advice =
             if error.kind == ErrorKind::StorageFailed { "; `lockgate backup restore --cancel` gives up" } else { "" };
         port.board().restore.1.error = error.message + advice;
-        port.sleep(RETRY_MS).await;
+        port.clock.sleep(RETRY_MS).await;
     }
 }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use lockgate_catalog::archive::BackupAction;
 use lockgate_catalog::{ClusterView, TopicView};
+use lockgate_tasks::concurrently;
 use lockgate_wire::{Error, PartitionId, TopicId};
 
-use crate::coordinator::port::concurrently;
 use crate::coordinator::reader::Reader;
 use crate::format::{Part, Root, state_key};
 use crate::step::{LoadPiece, LoadRecords, Step};

@@ -11,7 +11,7 @@ use lockgate_catalog::settings::ReadyOverflow;
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::batch::find_record;
 use lockgate_wire::queue::header;
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::{Error, ErrorKind, Reason};
 
 use crate::admission::decompression_budget;
 use crate::log::Log;
@@ -118,7 +118,9 @@ impl Intake {
                 "queue {} is full, {setting} = {max}; publishes resume once workers have taken messages",
                 topic.name
             );
-            return Err(Error::new(ErrorKind::LimitReached, message).with_limit(max));
+            return Err(Error::new(ErrorKind::LimitReached, message)
+                .with_limit(max)
+                .with_reason(Reason::QueueOverflow));
         }
         self.batches.push_back((records, added));
         (self.records, self.load) = (self.records + records, self.load.plus(added));

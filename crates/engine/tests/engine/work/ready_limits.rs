@@ -53,6 +53,7 @@ fn a_full_queue_rejects_publishes_until_a_message_is_leased() {
         q.fail_over();
         let error = q.publish_records(&[record("x")]).unwrap_err();
         assert!(is_overflow(&error) && error.details.limit == Some(2), "{error}");
+        assert_eq!(lockgate_wire::error::received_reason(None, &error.message), error.reason(), "for a 0.4.0 gateway");
         let mut worker = q.worker(1);
         q.await_delivery(&mut worker);
         assert_eq!(q.publish_records(&[record("c")]), Ok(2));

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_tasks::TypedCall;
 use lockgate_wire::proto;
 
 use super::gather::{MAX_READS, Part, SLOW_PARTITION_MS};
 use super::slots::{Bounds, Key, Slots};
-use crate::context::{Call, Cx};
+use crate::context::Cx;
 
 /// How long a response waits for the bounds of the partitions that it has not reached.
 const UNREACHED_MS: u64 = 100;
@@ -14,7 +15,7 @@ const UNREACHED_MS: u64 = 100;
 #[derive(Default)]
 pub(super) struct Lookups {
     /// Calls that missed their deadline. They count towards the limit, so that they cannot fill the session.
-    late: BTreeMap<Key, Call<proto::ListOffsetsOk>>,
+    late: BTreeMap<Key, TypedCall<proto::ListOffsetsOk>>,
 }
 
 impl Lookups {
@@ -43,9 +44,9 @@ impl Lookups {
     /// Omits the partitions that fail or do not respond in time.
     async fn look_up(&mut self, cx: &Cx, slots: &Slots, keys: &[Key], wait_ms: u64) -> BTreeMap<Key, Bounds> {
         self.late.retain(|_, call| !call.is_done());
-        let (deadline, mut keys, mut found) = (cx.now.get().plus_ms(wait_ms), keys.iter(), BTreeMap::new());
-        let mut calls: BTreeMap<Key, Call<proto::ListOffsetsOk>> = BTreeMap::new();
-        while cx.now.get() < deadline {
+        let (deadline, mut keys, mut found) = (cx.clock.now().plus_ms(wait_ms), keys.iter(), BTreeMap::new());
+        let mut calls: BTreeMap<Key, TypedCall<proto::ListOffsetsOk>> = BTreeMap::new();
+        while cx.clock.now() < deadline {
             while calls.len() + self.late.len() < MAX_READS
                 && let Some(&key) = keys.next()
             {
@@ -64,9 +65,9 @@ impl Lookups {
             if calls.is_empty() {
                 break;
             }
-            cx.until(deadline, || calls.values().any(Call::is_done)).await;
+            cx.clock.until(deadline, || calls.values().any(TypedCall::is_done)).await;
             for (key, call) in calls.extract_if(.., |_, call| call.is_done()) {
-                if let Some(Ok((offsets, _))) = call.take() {
+                if let Some(Ok(offsets)) = call.take() {
                     let proto::ListOffsetsOk { earliest_offset, stable_offset, high_watermark, .. } = offsets;
                     found.insert(key, Bounds { earliest: earliest_offset, stable: stable_offset, high_watermark });
                 }

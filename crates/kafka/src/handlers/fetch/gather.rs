@@ -109,14 +109,14 @@ impl<'a> Gather<'a> {
     }
 
     async fn wait(&mut self, max_wait_ms: u64) {
-        let (start, is_empty) = (self.cx.now.get(), self.slots.lists_none());
+        let (start, is_empty) = (self.cx.clock.now(), self.slots.lists_none());
         let (deadline, mut slow_deadline) =
             (start.plus_ms(max_wait_ms), start.plus_ms(max_wait_ms.max(SLOW_PARTITION_MS)));
         self.max_bytes = self.max_bytes.min(self.cx.allowance.get());
         // Only a response's first batch may exceed its limit.
         if let Some(first) = self.slots.rewind_turn() {
             self.start_reads();
-            self.cx.until(start.plus_ms(SLOW_PARTITION_MS), || !self.slots.is_reading(first)).await;
+            self.cx.clock.until(start.plus_ms(SLOW_PARTITION_MS), || !self.slots.is_reading(first)).await;
             self.slots.take_completed(first).into_iter().for_each(|completed| self.collect(completed));
         }
         loop {
@@ -124,7 +124,7 @@ impl<'a> Gather<'a> {
                 self.collect(completed);
             }
             self.max_bytes = self.max_bytes.min(self.cx.allowance.get());
-            let (is_reading, now) = (self.start_reads(), self.cx.now.get());
+            let (is_reading, now) = (self.start_reads(), self.cx.clock.now());
             let has_enough = self.bytes >= self.min_bytes.min(self.max_bytes)
                 || self.slots.overflowed.is_some()
                 || self.has_failed
@@ -136,7 +136,7 @@ impl<'a> Gather<'a> {
             if now >= until || (!is_reading && has_enough) {
                 return;
             }
-            self.cx.until(until, || self.cx.has_completed_fetch()).await;
+            self.cx.clock.until(until, || self.cx.calls.has_completed()).await;
         }
     }
 
@@ -187,7 +187,7 @@ impl<'a> Gather<'a> {
     fn park_unvisited(&mut self) {
         let is_sparse = (1..self.max_bytes / REMAINDER_DIVISOR).contains(&self.bytes);
         if is_sparse && self.max_bytes >= SPARSE_LIMIT_MIN && !self.has_failed && self.slots.overflowed.is_none() {
-            while self.polls.bytes(self.cx.calls_in_flight(), self.slots.calls()).is_some()
+            while self.polls.bytes(self.cx.calls.in_flight(), self.slots.calls()).is_some()
                 && let Some(key) = self.slots.next_due()
             {
                 self.park(key);
@@ -199,7 +199,7 @@ impl<'a> Gather<'a> {
         let part = self.parts.entry(key).or_default();
         // A poll that returns at once, as during a shutdown, must not be repeated without end.
         if let Some(bytes) =
-            self.polls.bytes(self.cx.calls_in_flight(), self.slots.calls()).filter(|_| part.polls < MAX_POLLS)
+            self.polls.bytes(self.cx.calls.in_flight(), self.slots.calls()).filter(|_| part.polls < MAX_POLLS)
         {
             let bytes = bytes.min(self.slots.slot(key).max_bytes as u32);
             let wait_ms = PARKED_WAIT_MS + (key.1 as u32).wrapping_mul(5) % (PARKED_WAIT_MS / 2);

@@ -87,7 +87,7 @@ impl Fetcher {
                 self.slots.forget(&address, &indexes);
             }
         }
-        self.read_ahead.requested(cx.now.get(), &mut self.slots);
+        self.read_ahead.requested(cx.clock.now(), &mut self.slots);
         self.slots.prepare(cx).await;
         // What is held for a streaming client is as recent as its own prefetch, and is not worth a round trip.
         if !self.read_ahead.is_streaming() {

@@ -52,7 +52,7 @@ impl ReadAhead {
 
     /// Starts reads for a next response of up to `max_bytes`.
     pub(super) fn responded(&mut self, cx: &Cx, slots: &mut Slots, max_bytes: usize) {
-        self.responded_at = cx.now.get();
+        self.responded_at = cx.clock.now();
         let is_wanted = self.missing_streak == 0 && slots.overflowed.is_none() && slots.reading().0 == 0;
         if is_wanted && cx.allowance.get() >= 2 * max_bytes {
             slots.read_ahead(cx, MAX_READS, max_bytes);

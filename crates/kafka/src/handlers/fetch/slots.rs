@@ -7,9 +7,13 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use lockgate_tasks::Call;
 use lockgate_wire::proto::{self, Isolation};
+use lockgate_wire::typed::{Outcome, Response};
+use rustc_hash::FxHashMap;
 
-use crate::context::{Call, Cx};
+use crate::ToEngine;
+use crate::context::Cx;
 use crate::errors::{Code, NativeResult};
 use crate::handlers::topic_ids::Address;
 use crate::topics::Topic;
@@ -55,7 +59,7 @@ pub(super) struct Slot {
     pub(super) bounds: Option<Bounds>,
     /// As last sent to the client.
     pub(super) reported: Option<Bounds>,
-    read: Option<Call<proto::FetchOk>>,
+    read: Option<Call<Outcome>>,
     /// Clients leave out partitions whose records they still hold. Those are kept while their read is in flight.
     is_listed: bool,
 }
@@ -72,7 +76,7 @@ pub(super) struct Slots {
     pub(super) isolation: Isolation,
     sources: Sources,
     slots: BTreeMap<Key, Slot>,
-    by_call: BTreeMap<u64, Key>,
+    by_call: FxHashMap<u64, Key>,
     /// The reads that are not long polls, with the bytes that they may return.
     reserved: BTreeMap<Key, usize>,
     /// Partitions that may have records and wait for a read.
@@ -183,7 +187,7 @@ impl Slots {
 
     /// Looks up the topics, and positions the partitions, that this request or the last response has changed.
     pub(super) async fn prepare(&mut self, cx: &Cx) {
-        let start = cx.now.get();
+        let start = cx.clock.now();
         while let Some(number) = self.sources.unresolved.pop_first() {
             let Some(source) = self.sources.by_number.get_mut(&number) else { continue };
             let (mut address, before) = (source.address.clone(), source.topic.map(|topic| topic.id));
@@ -256,7 +260,7 @@ impl Slots {
 
     /// The listed partitions whose read has returned records that no request has collected.
     pub(super) fn holding_records(&self, cx: &Cx) -> Vec<Key> {
-        let keys = cx.fetches_with_records().into_iter().filter_map(|id| self.by_call.get(&id).copied());
+        let keys = cx.calls.completed_with_data().into_iter().filter_map(|id| self.by_call.get(&id).copied());
         keys.filter(|key| self.slots[key].is_listed).collect()
     }
 
@@ -277,7 +281,7 @@ impl Slots {
         let (partition, offset) = (key.1 as u32, slot.offset);
         let fetch = proto::Fetch { topic_id, partition, offset, max_bytes, max_wait_ms, isolation };
         assert!(slot.read.is_none(), "a partition has one read at a time");
-        let id = slot.read.insert(cx.call(fetch)).id();
+        let id = slot.read.insert(cx.calls.watch(ToEngine::Request(fetch.into()))).id();
         self.by_call.insert(id, key);
         if max_wait_ms == 0 {
             self.reserved.insert(key, max_bytes as usize);
@@ -323,7 +327,7 @@ impl Slots {
     /// What a read of an unlisted partition has returned is dropped, and read again later.
     pub(super) fn next_completed(&mut self, cx: &Cx) -> Option<Completed> {
         loop {
-            let Some(&key) = self.by_call.get(&cx.next_completed_fetch()?) else { continue };
+            let Some(&key) = self.by_call.get(&cx.calls.next_completed()?) else { continue };
             if self.slots[&key].is_listed {
                 return self.take_completed(key);
             }
@@ -332,7 +336,7 @@ impl Slots {
     }
 
     pub(super) fn take_completed(&mut self, key: Key) -> Option<Completed> {
-        let response = self.slot(key).read.as_ref()?.take()?;
+        let response = self.slot(key).read.as_ref()?.take()?.and_then(Response::into_body);
         let was_long_poll = self.is_long_poll(key);
         self.cancel(key);
         Some(Completed { key, was_long_poll, response })

@@ -30,13 +30,13 @@ impl Enlistment {
 /// A native write does not name its transactional id, so the grant on that is checked here.
 pub(crate) async fn authorize(cx: &Cx, id: &str) -> Outcome<()> {
     const VALID_MS: u64 = 1_000;
-    if cx.enlistment.borrow().authorized.as_ref().is_some_and(|(known, until)| known == id && cx.now.get() < *until) {
+    if cx.enlistment.borrow().authorized.as_ref().is_some_and(|(known, until)| known == id && cx.clock.now() < *until) {
         return Ok(());
     }
     let full = full_id(&topics::namespace(cx).await.map_err(failure)?, id).map_err(failure)?;
     match Authorized::load_if(cx, true).await {
         Some(grants) if grants.may_use_transaction(&full) => {
-            cx.enlistment.borrow_mut().authorized = Some((id.to_owned(), cx.now.get().plus_ms(VALID_MS)));
+            cx.enlistment.borrow_mut().authorized = Some((id.to_owned(), cx.clock.now().plus_ms(VALID_MS)));
             Ok(())
         }
         Some(_) => Err(Failure::new(

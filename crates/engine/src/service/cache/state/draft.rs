@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use lockgate_cache::{Item, NEVER, Table};
 use lockgate_wire::cache::split_database;
 use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, ElementOp};
 
 use super::elements::{self, Edited};
 use super::rules::{self, Rules, Verdict};
-use super::table::{Item, NEVER, Table};
 
 /// A block's effect on one key. It is applied unconditionally.
 #[derive(Clone, PartialEq, prost::Message)]

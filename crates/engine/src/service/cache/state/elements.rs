@@ -1,11 +1,11 @@
 //! What an operation on elements does to its key. A collection exists only while it has elements.
 
+use lockgate_cache::collection::{self, Collection, Outcome, Refusal};
+use lockgate_cache::{ITEM_OVERHEAD_BYTES, Item};
 use lockgate_wire::elements::Unpack;
 use lockgate_wire::proto::{CacheFault, CacheOp, CacheResult, CacheStatus, ElementAction, ElementOp, ValueType};
 
-use super::collection::{self, Collection, Outcome, Refusal};
 use super::rules::{Rules, about, with_fault};
-use super::table::{ITEM_OVERHEAD_BYTES, Item};
 
 const FULL: Refusal = Refusal::Status(CacheStatus::Full);
 const CONDITION_FAILED: Refusal = Refusal::Status(CacheStatus::ConditionFailed);
@@ -92,7 +92,7 @@ impl Edit<'_> {
         let is_changed = outcome.as_ref().is_ok_and(|outcome| outcome.is_changed);
         if is_changed {
             item.set_version(version);
-            about.version = if item.collection().is_some_and(|collection| collection.len() == 0) { 0 } else { version };
+            about.version = if item.collection().is_some_and(|collection| collection.is_empty()) { 0 } else { version };
         }
         Edited { result: completed(about, outcome), is_changed, created: None }
     }

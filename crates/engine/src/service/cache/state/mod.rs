@@ -1,20 +1,19 @@
 //! The replicated state of a cache partition. Conditions, increments, expiry and capacity are all evaluated when an
 //! entry is applied, against the time and the settings that the entry carries.
 
-mod collection;
-mod decimal;
 mod draft;
 mod elements;
-mod item_bytes;
 mod large_results;
 mod rules;
 mod stored;
-mod table;
 mod writers;
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
+use lockgate_cache::ITEM_OVERHEAD_BYTES;
+use lockgate_cache::number::MAX_NUMBER_BYTES;
+pub(crate) use lockgate_cache::{Item, NEVER, Table};
 use lockgate_wire::Error;
 use lockgate_wire::cache::RESPONSE_BYTES;
 use lockgate_wire::elements::pack;
@@ -26,10 +25,8 @@ use lockgate_wire::proto::{
 
 pub(crate) use self::draft::{Draft, Write};
 use self::elements::Edited;
-use self::rules::{MAX_NUMBER_BYTES, Rules, Verdict};
+use self::rules::{Rules, Verdict};
 pub(crate) use self::stored::CacheItem;
-use self::table::ITEM_OVERHEAD_BYTES;
-pub(crate) use self::table::{Item, NEVER, Table};
 use self::writers::Writers;
 pub(crate) use self::writers::remembered;
 use crate::api::metrics::CacheMetrics;

@@ -1,14 +1,12 @@
 //! What an operation does to its key. Applying an entry and drafting a transaction share these rules.
 
+use lockgate_cache::number::add;
+use lockgate_cache::{ITEM_OVERHEAD_BYTES, Item, NEVER, Table, decimal};
 use lockgate_wire::cache::parse_integer;
 use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::proto::{CacheAction, CacheFault, CacheOp, CacheResult, CacheStatus};
 
-use super::table::{ITEM_OVERHEAD_BYTES, Item, NEVER, Table};
-use super::{decimal, elements};
-
-/// More than the length of any sum.
-pub(super) const MAX_NUMBER_BYTES: u64 = 64;
+use super::elements;
 
 /// The time and the settings of an entry.
 #[derive(Clone, Copy)]
@@ -151,9 +149,4 @@ impl Rules {
             }
         }
     }
-}
-
-pub(super) fn add<T>(numbers: [Option<T>; 2], checked_add: fn(T, T) -> Option<T>) -> Result<T, CacheStatus> {
-    let [Some(one), Some(other)] = numbers else { return Err(CacheStatus::NotANumber) };
-    checked_add(one, other).ok_or(CacheStatus::Overflow)
 }

@@ -7,14 +7,14 @@
 use std::iter::{from_fn, once};
 
 use bytes::{Buf, Bytes, BytesMut};
+use lockgate_cache::collection::{self, Collection};
+use lockgate_cache::{Item, NEVER};
 use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_KEY_BYTES};
 use lockgate_wire::elements::Unpack;
 use lockgate_wire::proto::{ElementAction, ElementOp, ValueType};
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::Cache;
-use super::collection::{self, Collection};
-use super::table::{Item, NEVER};
 use super::writers::LastWrite;
 
 /// Leaves space in a chunk for the field headers.

@@ -62,7 +62,8 @@ pub(super) fn random_ranks(op: &ElementOp, len: usize) -> Result<Vec<usize>, Ref
     Ok(ranks.into_iter().collect())
 }
 
-pub(in super::super) fn read(from: &Collection, op: &ElementOp, mut arguments: Unpack<'_>) -> Result<Outcome, Refusal> {
+/// Executes a validated operation that changes nothing.
+pub fn read(from: &Collection, op: &ElementOp, mut arguments: Unpack<'_>) -> Result<Outcome, Refusal> {
     let len = from.len();
     match op.action() {
         ElementAction::Range => listed(from, op, from.pairs_from(ranks(from, op, arguments), op.reverse)),

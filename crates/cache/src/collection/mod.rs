@@ -13,12 +13,12 @@ use lockgate_wire::elements::{Unpack, push};
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::{CacheFault, CacheStatus, ValueType};
 
-pub(super) use self::read::read;
+pub use self::read::read;
 use self::tree::Tree;
-pub(super) use self::write::{growth_bytes, write};
+pub use self::write::{growth_bytes, write};
 
 /// What a collection counts against `max_bytes` beyond its key and entries. Replicas must agree on it.
-pub(super) const OVERHEAD_BYTES: u64 = 112;
+const OVERHEAD_BYTES: u64 = 112;
 /// Up to these sizes, a hash keeps the order of insertion and a scan has one page, as in Redis.
 const SMALL_LEN: usize = 128;
 const SMALL_BYTES: u64 = 64 << 10;
@@ -26,24 +26,30 @@ const HASH_BYTES: usize = 4;
 const SCORE_BYTES: usize = 8;
 
 /// An element, and its value or score. That is empty in sets and lists.
-pub(super) type Pair<'a> = (&'a [u8], &'a [u8]);
+pub type Pair<'a> = (&'a [u8], &'a [u8]);
 
 /// What an operation returns.
 #[derive(Default)]
-pub(super) struct Outcome {
-    pub(super) number: i64,
-    pub(super) packed: Vec<u8>,
-    pub(super) is_changed: bool,
+pub struct Outcome {
+    /// A count, a rank or a cursor, depending on the action.
+    pub number: i64,
+    /// The returned entries.
+    pub packed: Vec<u8>,
+    /// Whether the collection was modified.
+    pub is_changed: bool,
 }
 
 /// Why an operation has no effect.
-pub(super) enum Refusal {
+pub enum Refusal {
+    /// A cause that operations on strings have too.
     Status(CacheStatus),
+    /// A cause that is specific to collections.
     Fault(CacheFault),
 }
 
+/// A hash, set, sorted set or list. Clones share their nodes.
 #[derive(Clone)]
-pub(crate) struct Collection {
+pub struct Collection {
     value_type: ValueType,
     is_in_insertion_order: bool,
     entries: Tree,
@@ -87,7 +93,8 @@ struct Slot {
 }
 
 impl Collection {
-    pub(super) fn new(value_type: ValueType) -> Self {
+    /// An empty collection. Panics for the type `String`.
+    pub fn new(value_type: ValueType) -> Self {
         assert!(value_type != ValueType::String);
         Self {
             value_type,
@@ -98,16 +105,23 @@ impl Collection {
         }
     }
 
-    pub(crate) fn value_type(&self) -> ValueType {
+    /// Never `String`.
+    pub fn value_type(&self) -> ValueType {
         self.value_type
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// The number of entries.
+    pub fn len(&self) -> usize {
         self.entries.len()
     }
 
+    /// Whether there is no entry.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// What it counts against `max_bytes`. It depends only on the contents.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
@@ -127,7 +141,8 @@ impl Collection {
         }
     }
 
-    pub(super) fn pairs(&self, ranks: Range<usize>) -> impl Iterator<Item = Pair<'_>> {
+    /// The entries at these ranks.
+    pub fn pairs(&self, ranks: Range<usize>) -> impl Iterator<Item = Pair<'_>> {
         self.ranked().range(ranks).map(|entry| self.pair(entry))
     }
 
@@ -217,7 +232,7 @@ impl Collection {
     }
 
     /// Appends an entry as the arguments of an addition have it.
-    pub(super) fn pack(&self, (element, value): Pair<'_>, with_value: bool, packed: &mut Vec<u8>) {
+    pub fn pack(&self, (element, value): Pair<'_>, with_value: bool, packed: &mut Vec<u8>) {
         push(packed, &[element]);
         if with_value && self.value_type.has_values() {
             push(packed, &[value]);

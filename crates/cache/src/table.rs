@@ -18,9 +18,9 @@ use super::collection::Collection;
 use super::item_bytes::ItemBytes;
 
 /// The expiry of an item that has none.
-pub(crate) const NEVER: i64 = i64::MAX;
+pub const NEVER: i64 = i64::MAX;
 /// What an item counts against `max_bytes` beyond its key and value. Replicas must agree on it.
-pub(crate) const ITEM_OVERHEAD_BYTES: u64 = 80;
+pub const ITEM_OVERHEAD_BYTES: u64 = 80;
 /// Set in the version that an item is created with if its expiry comes from the topic's `ttl_ms`.
 const DEFAULT_TTL_MARK: u64 = 1 << 48;
 /// Leaves 48 bits for versions: nearly 9 years of a million changes per second in one partition.
@@ -44,23 +44,28 @@ impl Clone for Recency {
     }
 }
 
+/// A key with its value, version and expiry. Clones share the data.
 #[derive(Clone)]
-pub(crate) struct Item {
-    pub(crate) hash: u32,
+pub struct Item {
+    /// The key's hash, which orders the table.
+    pub hash: u32,
     /// The version, above the key's length. Sharing a word saves eight bytes per key.
     version_and_length: u64,
-    pub(crate) expires: i64,
+    /// A partition time in milliseconds, or [`NEVER`].
+    pub expires: i64,
     used: Recency,
     /// The key, then the value. That of a collection is empty.
     data: ItemBytes,
 }
 
 impl Item {
-    pub(crate) fn new(key: &[u8], value: &[u8], version: u64, expires: i64) -> Self {
+    /// An item with a string.
+    pub fn new(key: &[u8], value: &[u8], version: u64, expires: i64) -> Self {
         Self::with_data(key, ItemBytes::concat(key, value), version, expires)
     }
 
-    pub(super) fn of_collection(key: &[u8], collection: Collection, version: u64, expires: i64) -> Self {
+    /// An item with a collection.
+    pub fn of_collection(key: &[u8], collection: Collection, version: u64, expires: i64) -> Self {
         Self::with_data(key, ItemBytes::of_collection(key, collection), version, expires)
     }
 
@@ -70,52 +75,59 @@ impl Item {
     }
 
     /// The same value with another version and expiry.
-    pub(crate) fn touched(&self, version: u64, expires: i64) -> Self {
+    pub fn touched(&self, version: u64, expires: i64) -> Self {
         Self { version_and_length: version << LENGTH_BITS | self.key_bytes() as u64, expires, ..self.clone() }
     }
 
-    pub(super) fn set_value(&mut self, value: &[u8]) {
+    /// Replaces the value with a string.
+    pub fn set_value(&mut self, value: &[u8]) {
         self.data = ItemBytes::concat(self.key(), value);
     }
 
-    pub(super) fn set_version(&mut self, version: u64) {
+    /// Keeps the mark of a default TTL.
+    pub fn set_version(&mut self, version: u64) {
         let mark = self.marked_version() & DEFAULT_TTL_MARK;
         self.version_and_length = (version | mark) << LENGTH_BITS | self.key_bytes() as u64;
     }
 
-    pub(crate) fn collection(&self) -> Option<&Collection> {
+    /// `None` for a string.
+    pub fn collection(&self) -> Option<&Collection> {
         self.data.collection()
     }
 
-    pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
+    /// Copies the root of a shared collection first. `None` for a string.
+    pub fn collection_mut(&mut self) -> Option<&mut Collection> {
         self.data.collection_mut()
     }
 
-    pub(crate) fn value_type(&self) -> ValueType {
+    /// The type of the value.
+    pub fn value_type(&self) -> ValueType {
         self.collection().map_or(ValueType::String, Collection::value_type)
     }
 
     /// The size of a string, or what a collection counts against `max_bytes`.
-    pub(crate) fn value_bytes(&self) -> u32 {
+    pub fn value_bytes(&self) -> u32 {
         self.collection().map_or(self.value().len() as u32, |one| one.bytes().try_into().unwrap_or(u32::MAX))
     }
 
     /// Records whether a new item's expiry comes from the topic's `ttl_ms`.
-    pub(crate) fn marked(mut self, has_default_ttl: bool) -> Self {
+    pub fn marked(mut self, has_default_ttl: bool) -> Self {
         self.version_and_length |= if has_default_ttl { DEFAULT_TTL_MARK << LENGTH_BITS } else { 0 };
         self
     }
 
-    pub(crate) fn has_default_ttl(&self) -> bool {
+    /// See [`Self::marked`].
+    pub fn has_default_ttl(&self) -> bool {
         self.marked_version() & DEFAULT_TTL_MARK != 0
     }
 
-    pub(crate) fn version(&self) -> u64 {
+    /// The number of the key's last change.
+    pub fn version(&self) -> u64 {
         self.marked_version() & !DEFAULT_TTL_MARK
     }
 
     /// The version as a snapshot stores it.
-    pub(crate) fn marked_version(&self) -> u64 {
+    pub fn marked_version(&self) -> u64 {
         self.version_and_length >> LENGTH_BITS
     }
 
@@ -123,15 +135,18 @@ impl Item {
         (self.version_and_length % (1 << LENGTH_BITS)) as usize
     }
 
-    pub(crate) fn key(&self) -> &[u8] {
+    /// The key, with its database prefix.
+    pub fn key(&self) -> &[u8] {
         &self.data.as_ref()[..self.key_bytes()]
     }
 
-    pub(crate) fn value(&self) -> &[u8] {
+    /// The string. It is empty for a collection.
+    pub fn value(&self) -> &[u8] {
         &self.data.as_ref()[self.key_bytes()..]
     }
 
-    pub(crate) fn shared_value(&self) -> Bytes {
+    /// The string, copied only if it is short.
+    pub fn shared_value(&self) -> Bytes {
         match self.value() {
             value if value.len() < SHARED_FROM_BYTES => Bytes::copy_from_slice(value),
             _ => Bytes::from_owner(self.data.clone()).slice(self.key_bytes()..),
@@ -139,12 +154,12 @@ impl Item {
     }
 
     /// What it counts against `max_bytes`.
-    pub(crate) fn size(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         self.data.as_ref().len() as u64 + ITEM_OVERHEAD_BYTES + self.collection().map_or(0, Collection::bytes)
     }
 
     /// `None`: it does not expire.
-    pub(crate) fn ttl_ms(&self, time: i64) -> Option<u64> {
+    pub fn ttl_ms(&self, time: i64) -> Option<u64> {
         (self.expires != NEVER).then(|| self.expires.saturating_sub(time).max(0).cast_unsigned())
     }
 
@@ -155,11 +170,12 @@ impl Item {
 
 /// Never empty.
 #[derive(Clone)]
-pub(crate) struct Page {
+pub struct Page {
     first_hash: u32,
     /// The earliest expiry in it. Finding expired keys needs no other index.
-    pub(crate) earliest: i64,
-    pub(crate) items: Arc<Vec<Item>>,
+    pub earliest: i64,
+    /// Sorted by hash and key.
+    pub items: Arc<Vec<Item>>,
 }
 
 impl Page {
@@ -207,8 +223,9 @@ fn count(databases: &mut Vec<CacheDatabase>, item: &Item, change: i64) {
     *expiring_keys = expiring_keys.wrapping_add_signed(if item.expires == NEVER { 0 } else { change });
 }
 
+/// The items of one partition, with their counts and their order of use.
 #[derive(Default)]
-pub(crate) struct Table {
+pub struct Table {
     databases: Vec<CacheDatabase>,
     pages: Vec<Page>,
     len: u64,
@@ -217,21 +234,28 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    pub(crate) fn len(&self) -> u64 {
+    /// The number of keys, including expired ones that are not removed yet.
+    pub fn len(&self) -> u64 {
         self.len
     }
 
+    /// Whether there is no key.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
     /// The sum of the items' sizes.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// The numbers of keys, by Redis database.
-    pub(crate) fn databases(&self) -> &[CacheDatabase] {
+    pub fn databases(&self) -> &[CacheDatabase] {
         &self.databases
     }
 
-    pub(crate) fn pages(&self) -> &[Page] {
+    /// A copy of these is a snapshot.
+    pub fn pages(&self) -> &[Page] {
         &self.pages
     }
 
@@ -253,30 +277,32 @@ impl Table {
         (number, if is_found { Ok(at) } else { Err(at) })
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
+    /// Ignores expiry, and does not count as a use.
+    pub fn get(&self, key: &[u8]) -> Option<&Item> {
         let (page, at) = self.locate(murmur2(key), key);
         at.ok().map(|at| &self.pages[page].items[at])
     }
 
-    pub(crate) fn mark_used(&self, item: &Item) {
+    /// Makes an item the last to be evicted.
+    pub fn mark_used(&self, item: &Item) {
         let now = self.clock.0.load(Relaxed).wrapping_add(1);
         self.clock.0.store(now, Relaxed);
         item.used.0.store(now, Relaxed);
     }
 
     /// The accesses since an item was last used.
-    pub(crate) fn age(&self, item: &Item) -> u32 {
+    pub fn age(&self, item: &Item) -> u32 {
         self.clock.0.load(Relaxed).wrapping_sub(item.used.0.load(Relaxed))
     }
 
     /// Inserts or replaces an item as the most recently used one.
-    pub(crate) fn put(&mut self, item: Item) {
+    pub fn put(&mut self, item: Item) {
         self.mark_used(&item);
         self.insert(item);
     }
 
     /// Changes an item in place, but neither its key nor its expiry. `None`: there is none.
-    pub(super) fn modify<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Item) -> T) -> Option<T> {
+    pub fn modify<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Item) -> T) -> Option<T> {
         let (page, at) = self.locate(murmur2(key), key);
         let at = at.ok()?;
         self.mark_used(&self.pages[page].items[at]);
@@ -289,7 +315,7 @@ impl Table {
     }
 
     /// Inserts an item of a snapshot, where the order of writes stands in for the order of use.
-    pub(crate) fn restore(&mut self, item: Item, newest_version: u64) {
+    pub fn restore(&mut self, item: Item, newest_version: u64) {
         item.used.0.store(item.version() as u32, Relaxed);
         self.clock.0.store(newest_version as u32, Relaxed);
         self.insert(item);
@@ -324,7 +350,8 @@ impl Table {
         self.pages.insert(number + 1, Page::new(upper));
     }
 
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
+    /// Returns the removed item.
+    pub fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let (number, at) = self.locate(murmur2(key), key);
         let (at, page) = (at.ok()?, &mut self.pages[number]);
         let items = Arc::make_mut(&mut page.items);
@@ -343,7 +370,7 @@ impl Table {
     }
 
     /// The items from this hash on.
-    pub(crate) fn items_from(&self, hash: u32) -> impl Iterator<Item = &Item> {
+    pub fn items_from(&self, hash: u32) -> impl Iterator<Item = &Item> {
         let (page, Ok(at) | Err(at)) = self.locate(hash, &[]);
         self.pages[page..].iter().flat_map(|page| page.items.iter()).skip(at)
     }

@@ -8,10 +8,10 @@ use lockgate_wire::cache::parse_integer;
 use lockgate_wire::elements::{Unpack, decode_score, encode_score};
 use lockgate_wire::proto::{CacheStatus, ElementAction, ElementOp, ValueType};
 
-use super::super::decimal;
-use super::super::rules::{MAX_NUMBER_BYTES, add as checked_sum};
 use super::read::{limit, listed, number, positions, random_ranks, ranks};
 use super::{Collection, Outcome, Pair, Refusal, entry_bytes};
+use crate::decimal;
+use crate::number::{MAX_NUMBER_BYTES, add as checked_sum};
 
 /// The entries in the arguments of an addition.
 fn entries(value_type: ValueType, mut arguments: Unpack<'_>) -> impl Iterator<Item = Pair<'_>> {
@@ -19,7 +19,7 @@ fn entries(value_type: ValueType, mut arguments: Unpack<'_>) -> impl Iterator<It
 }
 
 /// The most that an operation can add to a collection's size.
-pub(in super::super) fn growth_bytes(op: &ElementOp, arguments: Unpack<'_>) -> u64 {
+pub fn growth_bytes(op: &ElementOp, arguments: Unpack<'_>) -> u64 {
     let value_type = op.value_type();
     let sum = if op.action() == ElementAction::Add { 0 } else { 2 * MAX_NUMBER_BYTES };
     entries(value_type, arguments).map(|pair| entry_bytes(value_type, pair)).sum::<u64>() + sum
@@ -29,11 +29,8 @@ fn changed(count: usize, outcome: Outcome) -> Outcome {
     Outcome { is_changed: count > 0, ..outcome }
 }
 
-pub(in super::super) fn write(
-    to: &mut Collection,
-    op: &ElementOp,
-    mut arguments: Unpack<'_>,
-) -> Result<Outcome, Refusal> {
+/// Executes a validated write. The caller has checked the capacity.
+pub fn write(to: &mut Collection, op: &ElementOp, mut arguments: Unpack<'_>) -> Result<Outcome, Refusal> {
     let (len, is_list) = (to.len(), to.value_type == ValueType::List);
     Ok(match op.action() {
         ElementAction::Add if is_list => {

@@ -6,7 +6,7 @@ const ONE: u128 = 10_u128.pow(PLACES);
 const MAX_DIGITS: isize = 170;
 
 /// Parses forms like `-1.5`, `.5` and `2e3`. Places beyond the 17th are dropped. `None` if it is invalid or too large.
-pub(super) fn parse(text: &[u8]) -> Option<i128> {
+pub fn parse(text: &[u8]) -> Option<i128> {
     let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= 128)?;
     let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let unsigned = number.strip_prefix(['-', '+']).unwrap_or(number);
@@ -22,7 +22,7 @@ pub(super) fn parse(text: &[u8]) -> Option<i128> {
 }
 
 /// The shortest form, without an exponent.
-pub(super) fn format(number: i128) -> String {
+pub fn format(number: i128) -> String {
     let (sign, magnitude) = (if number < 0 { "-" } else { "" }, number.unsigned_abs());
     let text = format!("{sign}{}.{:017}", magnitude / ONE, magnitude % ONE);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
