@@ -12,7 +12,7 @@ use lockgate_wire::{MonoTime, Now, OutFrame};
 use crate::io::{Io, Shared};
 use crate::pubsub::subscriber;
 use crate::session::Session;
-use crate::{Environment, ErrorStats};
+use crate::{Environment, ErrorStats, Microclock};
 
 /// How far reading runs ahead of the commands that are executing.
 const READ_AHEAD_BYTES: usize = 256 << 10;
@@ -59,6 +59,12 @@ impl Connection {
     /// Sets the client's address and the broker's, for CLIENT INFO.
     pub fn with_addresses(self, peer: String, local: String) -> Self {
         self.io.with(|io| io.addresses = [peer, local]);
+        self
+    }
+
+    /// Shares the broker's source of `TIME`.
+    pub fn with_microclock(self, microclock: Arc<Microclock>) -> Self {
+        self.io.with(|io| io.microclock = microclock);
         self
     }
 

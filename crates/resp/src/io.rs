@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_tasks::{Backoff, Call, Calls, Clock, RetryPolicy, body, poll_until};
@@ -10,6 +11,7 @@ use lockgate_wire::op::Body;
 use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 
+use crate::Microclock;
 use crate::errors::Reporter;
 use crate::parser::Parser;
 use crate::pubsub::subscriber::Subscriber;
@@ -32,6 +34,7 @@ pub(crate) enum Input {
 pub(crate) struct Io {
     pub(crate) now: Now,
     pub(crate) clock: Rc<Clock>,
+    pub(crate) microclock: Arc<Microclock>,
     pub(crate) parser: Parser,
     /// The largest command that the engine allows at the moment.
     pub(crate) limit: usize,
@@ -66,6 +69,7 @@ impl Io {
         Self {
             now,
             clock: Rc::new(Clock::new(now.mono)),
+            microclock: Arc::default(),
             parser: Parser::default(),
             limit: 0,
             is_starved: false,

@@ -26,6 +26,7 @@ mod reply;
 mod scripts;
 mod session;
 mod throttle;
+mod time;
 mod transaction;
 mod wave;
 
@@ -36,6 +37,7 @@ pub use crate::errors::ErrorStats;
 pub use crate::interpreter::Interpreter;
 pub use crate::parser::is_resp;
 pub use crate::scripts::Scripts;
+pub use crate::time::Microclock;
 
 /// What a connection knows of its surroundings.
 pub struct Environment {

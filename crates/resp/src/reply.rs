@@ -168,8 +168,8 @@ impl Replies {
         strings.iter().for_each(|string| self.bulk(string));
     }
 
-    pub(crate) fn time(&mut self, wall_ms: i64) {
-        self.strings(&[wall_ms / 1000, wall_ms % 1000 * 1000].map(|part| part.to_string()));
+    pub(crate) fn time(&mut self, time_us: i64) {
+        self.strings(&[time_us / 1_000_000, time_us % 1_000_000].map(|part| part.to_string()));
     }
 
     pub(crate) fn set(&mut self, length: usize) {

@@ -226,7 +226,7 @@ impl Session {
             (SessionCommand::Ping, []) => io.reply(|replies| replies.status("PONG")),
             (SessionCommand::Ping | SessionCommand::Echo, [text]) => io.reply(|replies| replies.bulk(text)),
             (SessionCommand::Ping | SessionCommand::Echo, _) => return Err(wrong_arity("ping")),
-            (SessionCommand::Time, _) => io.with(|io| io.replies.time(io.now.wall.0)),
+            (SessionCommand::Time, _) => io.with(|io| io.replies.time(io.microclock.read(None, io.now.wall.0))),
             (SessionCommand::Scan, _) => {
                 keyspace::scan(&io, self.find_topic().await?, Scan::parse(database, arguments)?).await?
             }

@@ -201,6 +201,7 @@ impl Translated {
         let held = self.connection.held_bytes();
         self.connection.set_allowance(engine.shard.hold(connection, held));
         self.connection.poll(engine.now, engine.shard.frame_limit(connection));
+        engine.shard.count_unroutable(self.connection.take_unroutable());
         if self.connection.held_bytes() != held {
             engine.shard.hold(connection, self.connection.held_bytes());
         }

@@ -36,6 +36,10 @@ pub trait Translator {
     fn take_delivery_receipt(&mut self) -> bool {
         false
     }
+    /// The publishes that it has dropped for lack of a queue since the last call.
+    fn take_unroutable(&mut self) -> u64 {
+        0
+    }
     /// Lets it read the shard's state before a poll.
     fn observe(&mut self, _shard: &Shard, _connection: ConnectionId) {}
     /// `limit` is the connection's frame limit.
@@ -162,6 +166,10 @@ impl Translator for lockgate_amqp::Connection {
 
     fn take_delivery_receipt(&mut self) -> bool {
         Self::take_delivery_receipt(self)
+    }
+
+    fn take_unroutable(&mut self) -> u64 {
+        Self::take_unroutable(self)
     }
 
     fn observe(&mut self, shard: &Shard, connection: ConnectionId) {

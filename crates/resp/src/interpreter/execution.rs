@@ -45,6 +45,8 @@ pub(super) fn check_reply_size(bytes: usize) -> Result<(), Error> {
 
 pub(crate) struct Execution<'a> {
     pub(super) keys: &'a mut dyn Keyspace,
+    /// Refines the keyspace's milliseconds for `TIME`.
+    pub(super) time_us: &'a dyn Fn(i64) -> i64,
     pub(crate) database: u32,
 }
 
@@ -79,7 +81,7 @@ impl Execution<'_> {
             (Session(SessionCommand::Ping), []) => replies.status("PONG"),
             (Session(SessionCommand::Ping | SessionCommand::Echo), [text]) => replies.bulk(text),
             (Session(SessionCommand::Ping), _) => return Err(wrong_arity("ping").into()),
-            (Session(SessionCommand::Time), _) => replies.time(self.keys.wall_ms()),
+            (Session(SessionCommand::Time), _) => replies.time((self.time_us)(self.keys.wall_ms())),
             (Session(SessionCommand::Unwatch), _) => replies.status("OK"),
             (Session(SessionCommand::Keys), [pattern]) => {
                 replies.strings(&names(&self.list(&Selection::matching(self.database, pattern.clone()))?));

@@ -30,6 +30,7 @@ pub(crate) use self::execution::{Execution, Stop};
 use self::meter::Meter;
 pub(crate) use self::sandbox::COMPILE_ERROR;
 use self::sandbox::Sandbox;
+use crate::Microclock;
 use crate::commands::{self, AtomicCommand, Handler, SessionCommand, is, script_arguments};
 use crate::parser::commands_of;
 use crate::reply::{Failure, Replies};
@@ -44,6 +45,7 @@ const MAX_BLOCK_TIME: Duration = Duration::from_millis(200);
 pub struct Interpreter {
     meter: Rc<Meter>,
     scripts: Arc<Scripts>,
+    microclock: Arc<Microclock>,
     /// By topic id, the most recently used last. Caches share no Lua state.
     sandboxes: Vec<(u64, Sandbox)>,
     last_cost: Duration,
@@ -56,6 +58,7 @@ impl Interpreter {
         Self {
             meter: Rc::new(Meter::new(cpu_time)),
             scripts: Arc::default(),
+            microclock: Arc::default(),
             sandboxes: Vec::new(),
             last_cost: Duration::ZERO,
         }
@@ -66,13 +69,20 @@ impl Interpreter {
         Self { scripts, ..self }
     }
 
+    /// Shares the broker's source of `TIME`.
+    pub fn with_microclock(self, microclock: Arc<Microclock>) -> Self {
+        Self { microclock, ..self }
+    }
+
     fn block(
         &mut self,
         request: &CacheTransaction,
         block: &Bytes,
         keys: &mut dyn Keyspace,
     ) -> Result<Vec<Bytes>, Error> {
-        let mut execution = Execution { keys, database: request.database };
+        let microclock = self.microclock.clone();
+        let time_us = &|wall_ms| microclock.read(Some((request.topic_id, request.partition)), wall_ms);
+        let mut execution = Execution { keys, time_us, database: request.database };
         let (mut replies, mut lengths) = (Replies { is_resp3: request.resp3, ..Replies::default() }, Vec::new());
         for words in commands_of(block.clone()) {
             let words =
@@ -114,7 +124,7 @@ impl Interpreter {
                     return Err(Failure("NOSCRIPT No matching script. Please use EVAL.".into()).into());
                 }
                 // A script's SELECT ends with it.
-                let mut execution = Execution { keys: &mut *execution.keys, database: execution.database };
+                let mut execution = Execution { keys: &mut *execution.keys, ..*execution };
                 self.with_sandbox(request.topic_id, |sandbox| {
                     sandbox.eval(&words[1], arguments, is_read_only, &mut execution, replies)
                 })

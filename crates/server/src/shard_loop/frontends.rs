@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
+use std::time::UNIX_EPOCH;
 
-use lockgate_resp::{Interpreter, Scripts};
+use lockgate_resp::{Interpreter, Microclock, Scripts};
 use lockgate_translators::{Sockets, Translator};
 use lockgate_wire::{ConnectionId, HostPort, Now, OutFrame};
 
@@ -17,10 +18,12 @@ use crate::status::NodeStatus;
 static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
 /// Shared by all shards, because a client may load a script on one connection and call it on another.
 static SCRIPTS: LazyLock<Arc<Scripts>> = LazyLock::new(Arc::default);
+static MICROCLOCK: LazyLock<Arc<Microclock>> =
+    LazyLock::new(|| Arc::new(Microclock::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros())));
 
 /// What runs Redis transactions in the partitions that a shard leads.
 pub(super) fn interpreter() -> Interpreter {
-    Interpreter::new(thread_cpu_time).with_scripts(SCRIPTS.clone())
+    Interpreter::new(thread_cpu_time).with_scripts(SCRIPTS.clone()).with_microclock(MICROCLOCK.clone())
 }
 
 /// The state kept for a connection until its protocol is detected.
@@ -46,6 +49,7 @@ impl Candidate {
             let environment = lockgate_resp::Environment { topic, writer_id, scripts: SCRIPTS.clone() };
             let connection = lockgate_resp::Connection::new(environment, now)
                 .with_addresses(peer.to_string(), local.map(|local| local.to_string()).unwrap_or_default())
+                .with_microclock(MICROCLOCK.clone())
                 .with_errors(status.redis_errors.clone(), |line| tracing::warn!("{line}"));
             return Some(Box::new(connection));
         }

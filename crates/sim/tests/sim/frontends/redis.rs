@@ -147,3 +147,14 @@ fn without_a_majority_an_error_says_whether_the_write_may_apply() {
     fixture.brokers.cluster.heal();
     assert_eq!(run(&mut fixture, client, "GET b"), "nil");
 }
+
+#[test]
+fn time_never_repeats() {
+    for mut fixture in layouts() {
+        let client = cache(&mut fixture, 1);
+        let script = "EVAL return(redis.call('sadd',KEYS[1],table.concat(redis.call('time'),':'))) 1 times";
+        assert_eq!(run(&mut fixture, client, &[script; 3].join("; ")), "1; 1; 1");
+        let times = run(&mut fixture, client, "TIME; TIME");
+        assert!(times.split_once("; ").is_some_and(|(first, second)| first != second), "{times}");
+    }
+}
