@@ -3,6 +3,7 @@
 import json
 import socket
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 import pytest
@@ -141,3 +142,15 @@ def test_a_wrong_source_fails_before_the_cache_is_created(single, source, tmp_pa
         stalled = run(single, topic, f"redis://{HOST}:{silent.getsockname()[1]}", "--timeout", "200ms")
         assert (stalled.returncode, "no response" in stalled.stderr) == (1, True)
     assert topic not in single.topics()
+
+
+@pytest.mark.parametrize("rights", ["+watch", "-watch"])
+def test_a_list_that_changes_is_copied_whole_or_reported(single, source, rights):
+    cache, count = create_cache(single), 20_000
+    with source.connect() as theirs, cache.connect() as ours, ThreadPoolExecutor() as pool:
+        theirs.pipeline([("RPUSH", "jobs", *range(count)), ("ACL", "SETUSER", "default", rights)])
+        running = pool.submit(imported, single, cache.topic, source.url())
+        while not running.done():
+            theirs.call("LMOVE", "jobs", "jobs", "LEFT", "RIGHT")
+        copied = len(set(ours.call("LRANGE", "jobs", 0, -1)))
+        assert (running.result(), copied) in [((1, {}), count), ((0, {"jobs": "busy"}), 0)]

@@ -11,10 +11,13 @@ use lockgate_wire::proto::{CacheAction, CacheOp, CacheStatus, ValueType};
 use super::report::{Report, Skip};
 use super::source::{Command, Reply, Source, scanned};
 use super::target::{Group, REQUEST_BYTES, STAGING_KEY_BYTES, Target, delete, stage};
+use super::watch::Watch;
 use crate::failure::Failure;
 
 const SCAN_KEYS: usize = 1000;
 const PAGE_ELEMENTS: usize = 1000;
+/// How often a large collection is read before it is reported as changing.
+const ATTEMPTS: usize = 3;
 /// The estimated size of the values that are read together.
 const BATCH_BYTES: usize = 16 << 20;
 /// Redis does not tell the size of a collection's elements.
@@ -38,12 +41,14 @@ struct Key {
     /// In the cache.
     stored: Bytes,
     value_type: ValueType,
+    length_command: &'static str,
     read_command: &'static str,
     expires: Option<Instant>,
     /// Bytes of a string, or elements of a collection.
     length: usize,
     /// The temporary key of a collection, once it has entries.
     staging: Option<Bytes>,
+    staged_bytes: u64,
     /// The position of a scan, and that in a list.
     cursor: Bytes,
     offset: usize,
@@ -71,6 +76,13 @@ impl Key {
         [vec![self.read_command.into(), self.name.clone()], arguments].concat()
     }
 
+    /// Commands whose replies change with most changes of the collection.
+    fn probes(&self) -> Vec<Command> {
+        let head = vec!["LRANGE".into(), self.name.clone(), number(0), number(PAGE_ELEMENTS - 1)];
+        let length = vec![self.length_command.into(), self.name.clone()];
+        [length].into_iter().chain((self.value_type == ValueType::List).then_some(head)).collect()
+    }
+
     fn estimated_page_bytes(&self) -> usize {
         match self.value_type {
             ValueType::String => self.length,
@@ -95,8 +107,8 @@ impl Key {
             (ValueType::String, Reply::Text(_) | Reply::Oversized) => return Ok(Err(Skip::TooLarge(max_bytes))),
             (ValueType::List, Reply::Array(items)) => {
                 self.offset += items.len();
-                // A list that grows is not followed forever.
-                let is_last = items.len() < PAGE_ELEMENTS || self.offset >= self.length;
+                // A list that grows is not followed forever, but a full first page never counts as all of it.
+                let is_last = items.len() < PAGE_ELEMENTS || self.offset > self.length.max(PAGE_ELEMENTS);
                 (items, is_last)
             }
             (_, reply) => {
@@ -235,10 +247,12 @@ impl Copier<'_, '_> {
                                 stored: stored_key(self.database, name.clone()),
                                 name,
                                 value_type,
+                                length_command,
                                 read_command,
                                 expires: ttl.and_then(|ttl| asked_at.checked_add(ttl)),
                                 length: 0,
                                 staging: None,
+                                staged_bytes: 0,
                                 cursor: "0".into(),
                                 offset: 0,
                                 state: State::Reading,
@@ -264,17 +278,38 @@ impl Copier<'_, '_> {
         Ok(keys)
     }
 
-    /// Reads a page of every key at a time, and publishes each key once it is complete.
+    /// Reads the first page of every key. Redis returns a page atomically, so a key that fits one is whole.
     async fn copy(&mut self, mut keys: Vec<Key>) -> Result<(), Failure> {
-        while !keys.is_empty() {
-            self.stage_pages(&mut keys).await?;
-            let (reading, finished): (Vec<Key>, Vec<Key>) =
-                keys.into_iter().partition(|key| matches!(key.state, State::Reading));
-            keys = reading;
-            self.publish(finished).await?;
-            self.report.progress();
+        self.stage_pages(&mut keys).await?;
+        let (large, finished): (Vec<Key>, Vec<Key>) =
+            keys.into_iter().partition(|key| matches!(key.state, State::Reading));
+        self.publish(finished).await?;
+        self.report.progress();
+        for key in large {
+            self.copy_large(key).await?;
         }
         Ok(())
+    }
+
+    /// Reads a collection again from its start, under a watch.
+    async fn copy_large(&mut self, mut key: Key) -> Result<(), Failure> {
+        for _ in 0..ATTEMPTS {
+            self.target.apply(key.staging.iter().map(|staging| vec![delete(staging)]).collect()).await?;
+            self.report.bytes -= key.staged_bytes;
+            let watch = Watch::start(self.source, &key.name, key.probes()).await?;
+            let mut keys = self.describe(vec![key.name]).await?;
+            while keys.iter().any(|key| matches!(key.state, State::Reading)) {
+                self.stage_pages(&mut keys).await?;
+                self.report.progress();
+            }
+            let (is_watching, has_changed) = (watch.is_watching, watch.has_changed(self.source).await?);
+            keys.iter().filter(|_| !is_watching && !has_changed).for_each(|key| self.report.warn_unwatched(&key.name));
+            match keys.pop_if(|_| has_changed) {
+                Some(changed) => key = changed,
+                None => return self.publish(keys).await,
+            }
+        }
+        self.publish(vec![Key { state: State::Skipped(Skip::Busy), ..key }]).await
     }
 
     async fn stage_pages(&mut self, keys: &mut [Key]) -> Result<(), Failure> {
@@ -289,6 +324,7 @@ impl Copier<'_, '_> {
                         let is_first = key.staging.is_none();
                         let staging = key.staging.get_or_insert_with(|| self.target.staging_key(&key.stored));
                         self.report.bytes += chunk.len() as u64;
+                        key.staged_bytes += chunk.len() as u64;
                         groups.push(stage(staging, key.value_type, chunk, is_first));
                         owners.push(at);
                     }

@@ -5,6 +5,7 @@ mod report;
 mod source;
 mod target;
 mod url;
+mod watch;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;

@@ -17,8 +17,10 @@ const MAX_LISTED_EXISTING: u64 = 10;
 /// Why a key is not copied.
 pub(super) enum Skip {
     Exists,
-    /// It expired, was deleted or changed its type.
+    /// It expired, was deleted, or changed its type.
     Changed,
+    /// It changed whenever it was read.
+    Busy,
     /// With the name of the type.
     Unsupported(String),
     /// With the limit.
@@ -36,6 +38,7 @@ impl Skip {
         match self {
             Self::Exists => ("exists", "it exists in the cache; --replace overwrites it".into()),
             Self::Changed => ("changed", "it expired, was deleted or changed its type during the import".into()),
+            Self::Busy => ("busy", "it changed whenever it was read; stop its writers and repeat the import".into()),
             Self::Unsupported(name) => ("unsupported_type", format!("Lockgate has no type {}", escape::quoted(name))),
             Self::TooLarge(limit) => (
                 "too_large",
@@ -87,6 +90,14 @@ impl<'a> Report<'a> {
             || format!("skipped database {database} with {}: {message}", output::count(keys, "key")),
             || json!({ "database": database, "reason": reason, "message": message, "keys": keys }),
         )
+    }
+
+    pub(super) fn warn_unwatched(&self, key: &[u8]) {
+        let key = escape::quoted(key);
+        let text = format_args!(
+            "warning: Redis refused WATCH, so a change of key {key} may have gone unnoticed; allow that command"
+        );
+        output::note(self.global, text);
     }
 
     pub(super) fn progress(&mut self) {

@@ -24,6 +24,7 @@ const MAX_ARRAY_LENGTH: i64 = 4 << 20;
 
 pub(super) type Command = Vec<Bytes>;
 
+#[derive(PartialEq)]
 pub(super) enum Reply {
     Null,
     Integer(i64),
