@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{BackoffConfig, ClientConfigKey, ObjectStore, RetryConfig};
@@ -29,6 +29,11 @@ pub(super) fn client(provider: Provider, bucket: &str, config: &ObjectStoreConfi
         Provider::Google => google(bucket, config),
         Provider::Azure => azure(bucket, config),
     }
+}
+
+/// A client whose uploads carry a checksum, which a bucket with Object Lock requires.
+pub(super) fn s3_with_checksums(builder: AmazonS3Builder, bucket: &str, config: &ObjectStoreConfig) -> Built {
+    s3(builder.with_checksum_algorithm(Checksum::SHA256), bucket, config)
 }
 
 pub(super) fn s3(mut builder: AmazonS3Builder, bucket: &str, config: &ObjectStoreConfig) -> Built {

@@ -35,6 +35,14 @@ pub(super) fn classify(action: &str, error: &object_store::Error) -> Failure {
     Failure { kind, message: format!("cannot {action}: {why}") }
 }
 
+/// Whether the store has responded with HTTP 400.
+pub(super) fn is_bad_request(error: &object_store::Error) -> bool {
+    chain(error)
+        .iter()
+        .find_map(|error| error.downcast_ref::<RetryError>()?.status())
+        .is_some_and(|status| status == 400)
+}
+
 fn diagnose(error: &object_store::Error) -> (FailureKind, String) {
     use FailureKind::{Misconfigured, Missing, Unavailable};
     let chain = chain(error);

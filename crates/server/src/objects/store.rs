@@ -1,21 +1,23 @@
 //! One object store: its requests, with names relative to its URL, on objects that are already encrypted.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use lockgate_engine::object_store::{Entry, Failure, FailureKind, LISTED_MAX, OBJECT_BYTES_MAX};
 use lockgate_wire::WallMs;
+use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload};
 
 use super::cloud;
-use super::failures::{CHECK_ADDRESS, classify, damaged, misconfigured, root_cause, unavailable};
+use super::failures::{CHECK_ADDRESS, classify, damaged, is_bad_request, misconfigured, root_cause, unavailable};
 use super::key::OVERHEAD_BYTES;
 use crate::config::ObjectStoreConfig;
-use crate::config::store_url::StoreUrl;
+use crate::config::store_url::{Provider, StoreUrl};
 
 const STORED_BYTES_MAX: u64 = (OBJECT_BYTES_MAX + OVERHEAD_BYTES) as u64;
 
@@ -25,6 +27,10 @@ pub(super) type Listing = BoxStream<'static, object_store::Result<ObjectMeta>>;
 pub(super) struct Store {
     pub(super) url: StoreUrl,
     client: Box<dyn ObjectStore>,
+    /// Takes over the uploads once it succeeds where the other is rejected. Checksums cost CPU time, and some
+    /// S3-compatible stores reject them.
+    pub(super) checksumming: Option<Box<dyn ObjectStore>>,
+    needs_checksums: AtomicBool,
     /// Empty, or ends with a slash.
     prefix: String,
     /// The canonical path of a directory.
@@ -43,7 +49,10 @@ impl Store {
         match &url {
             StoreUrl::Bucket { provider, name, .. } => {
                 let client = cloud::client(*provider, name, config).map_err(unusable)?;
-                Ok(Self::with_client(url.clone(), client))
+                let with_checksums = || cloud::s3_with_checksums(AmazonS3Builder::from_env(), name, config);
+                let checksumming =
+                    matches!(provider, Provider::S3).then(with_checksums).transpose().map_err(unusable)?;
+                Ok(Self { checksumming, ..Self::with_client(url.clone(), client) })
             }
             StoreUrl::Directory(path) => {
                 let root = existing_directory(path).map_err(|error| no_directory(&url, &error))?;
@@ -59,7 +68,7 @@ impl Store {
             StoreUrl::Bucket { prefix, .. } => prefix.clone(),
             StoreUrl::Directory(_) => String::new(),
         };
-        Self { url, client, prefix, root: None }
+        Self { url, client, checksumming: None, needs_checksums: AtomicBool::new(false), prefix, root: None }
     }
 
     fn path(&self, key: &str) -> Result<Path, Failure> {
@@ -90,8 +99,20 @@ impl Store {
     pub(super) async fn put(&self, key: &str, object: Vec<u8>) -> Result<(), Failure> {
         let path = self.path(key)?;
         self.check_root().await?;
-        let stored = self.client.put(&path, PutPayload::from(object)).await;
-        stored.map(drop).map_err(|error| self.failure(&format!("write object {key}"), &error))
+        self.upload(&path, object.into()).await.map_err(|error| self.failure(&format!("write object {key}"), &error))
+    }
+
+    async fn upload(&self, path: &object_store::path::Path, payload: PutPayload) -> object_store::Result<()> {
+        let Some(checksumming) = &self.checksumming else { return self.client.put(path, payload).await.map(drop) };
+        if !self.needs_checksums.load(Ordering::Relaxed) {
+            match self.client.put(path, payload.clone()).await {
+                Err(error) if is_bad_request(&error) => {}
+                stored => return stored.map(drop),
+            }
+        }
+        checksumming.put(path, payload).await?;
+        self.needs_checksums.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     pub(super) async fn get(&self, key: &str) -> Result<Vec<u8>, Failure> {

@@ -166,3 +166,29 @@ async fn s3_errors_are_classified_and_hold_no_credential() {
         assert!(!failure.message.contains("create"), "{failure:?}");
     }
 }
+
+#[tokio::test]
+async fn uploads_get_checksums_once_a_bucket_requires_them() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let bucket = std::thread::spawn(move || {
+        [(); 3].map(|()| {
+            let (mut stream, _) = listener.accept().unwrap();
+            let head = BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
+            let has_checksum = head.filter(|line| line.starts_with("x-amz-checksum-")).count() > 0;
+            let status = if has_checksum { 200 } else { 400 };
+            write!(stream, "HTTP/1.1 {status} S\r\netag: 1\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").unwrap();
+            has_checksum
+        })
+    });
+    let builder = AmazonS3Builder::new().with_access_key_id("id").with_secret_access_key("secret");
+    let builder = builder.with_proxy_url(endpoint.as_str());
+    let config = ObjectStoreConfig { endpoint: Some(endpoint), ..ObjectStoreConfig::default() };
+    let client = cloud::s3(builder.clone(), "bucket", &config).unwrap();
+    let mut store = Store::with_client(StoreUrl::parse("s3://bucket").unwrap(), client);
+    store.checksumming = Some(cloud::s3_with_checksums(builder, "bucket", &config).unwrap());
+    for key in ["a/1", "a/2"] {
+        store.put(key, Vec::new()).await.unwrap();
+    }
+    assert_eq!(bucket.join().unwrap(), [false, true, true]);
+}
