@@ -43,6 +43,7 @@ services:
 
   broker-1:
     <<: *broker
+    hostname: broker-1
     environment:
       <<: *settings
       LOCKGATE_NODE_ID: "1"
@@ -53,6 +54,7 @@ services:
 
   broker-2:
     <<: *broker
+    hostname: broker-2
     environment:
       <<: *settings
       LOCKGATE_NODE_ID: "2"
@@ -61,6 +63,7 @@ services:
 
   broker-3:
     <<: *broker
+    hostname: broker-3
     environment:
       <<: *settings
       LOCKGATE_NODE_ID: "3"

@@ -91,3 +91,13 @@ def test_a_virtual_host_is_a_namespace(secured, ann, queue):
         assert not exists(peer, queue)
         peer.channel().declare("orders")
     assert "default/shop/orders" in secured.topics()
+
+
+def test_a_virtual_host_without_a_grant_is_refused(secured, ann):
+    key = secured.cli("key", "create", unique("key"), "--grant=publish:topic:default/shop/orders").strip()
+    checkout = replace(ann, user="$key", password=key)
+    with Peer(replace(checkout, vhost="shop")) as peer:
+        peer.channel()
+    for vhost in ("shpo", "/"):
+        with closes(530, "no grant"):
+            Peer(replace(checkout, vhost=vhost))

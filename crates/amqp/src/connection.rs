@@ -130,6 +130,11 @@ impl Connection {
         std::mem::take(&mut self.has_deliveries)
     }
 
+    /// The publishes that it has dropped for lack of a queue since the last call.
+    pub fn take_unroutable(&mut self) -> u64 {
+        std::mem::take(&mut self.cx.unroutable)
+    }
+
     /// The kernel has accepted this many bytes of output.
     pub fn written(&mut self, bytes: usize, now: MonoTime) {
         self.liveness.written_at = now;

@@ -108,6 +108,8 @@ pub(crate) struct Context {
     pub(crate) memory: Memory,
     pub(crate) random: Random,
     pub(crate) has_exclusive_queues: bool,
+    /// The dropped publishes that the shard has not counted yet.
+    pub(crate) unroutable: u64,
     /// The client would discard further deliveries.
     pub(crate) is_closing: bool,
 }
@@ -127,6 +129,7 @@ impl Context {
             memory: Memory::default(),
             random: Random::new(seed),
             has_exclusive_queues: false,
+            unroutable: 0,
             is_closing: false,
         }
     }

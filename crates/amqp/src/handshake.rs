@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::{Buf, Bytes, BytesMut};
+use lockgate_catalog::access::Grant;
 use lockgate_wire::amqp::namespace_of;
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::name::{DEFAULT_PART, check_client_id};
@@ -37,8 +38,11 @@ const HEARTBEAT_SECONDS: u16 = 60;
 /// The user name and the password that clients send if they have none.
 const GUEST: &str = "guest";
 
+#[derive(Default)]
 struct Identity {
     user: String,
+    /// `None`: everything is allowed.
+    grants: Option<Vec<Grant>>,
     /// Empty for a principal of the cluster.
     tenant: String,
 }
@@ -58,7 +62,7 @@ enum Step {
 #[derive(Default)]
 pub(crate) struct Handshake {
     step: Step,
-    tenant: String,
+    identity: Identity,
 }
 
 impl Handshake {
@@ -122,8 +126,8 @@ impl Handshake {
         let Step::Login(task) = &mut self.step else { return Ok(false) };
         let Some(result) = task.poll() else { return Ok(false) };
         self.step = Step::TuneOk;
-        let Identity { user, tenant } = result?;
-        (cx.client.user, self.tenant) = (user, tenant);
+        self.identity = result?;
+        cx.client.user.clone_from(&self.identity.user);
         let limits =
             ConnectionTune { channel_max: CHANNEL_MAX, frame_max: FRAME_MAX as u32, heartbeat: HEARTBEAT_SECONDS };
         cx.output.method(0, limits);
@@ -131,11 +135,18 @@ impl Handshake {
     }
 
     fn open(&self, open: &ConnectionOpen, cx: &mut Context) -> Result<(), String> {
-        let tenant = if self.tenant.is_empty() { DEFAULT_PART } else { self.tenant.as_str() };
+        let tenant = if self.identity.tenant.is_empty() { DEFAULT_PART } else { self.identity.tenant.as_str() };
         let namespace = namespace_of(&open.virtual_host.text(), tenant).map_err(|error| error.message)?;
         // Returns and routing errors would reveal another tenant's names.
-        if !self.tenant.is_empty() && namespace.split('/').next() != Some(tenant) {
+        if !self.identity.tenant.is_empty() && namespace.split('/').next() != Some(tenant) {
             return Err(format!("access to vhost '{}' refused for user '{}'", open.virtual_host, cx.client.user));
+        }
+        // No queue could take its publishes, which would be confirmed and dropped.
+        if self.identity.grants.as_ref().is_some_and(|grants| !grants.iter().any(|one| one.reaches(&namespace))) {
+            return Err(format!(
+                "access to vhost '{}' refused for user '{}', who has no grant on topics in {namespace}; check the name",
+                open.virtual_host, cx.client.user
+            ));
         }
         cx.client.namespace = namespace;
         cx.output.method(0, ConnectionOpenOk::default());
@@ -225,7 +236,8 @@ fn identity_of(identity: proto::WhoAmIOk) -> Identity {
     let description = identity.description.as_str();
     let name = ["user ", "API key "].into_iter().find_map(|kind| description.strip_prefix(kind));
     let user = if identity.is_anonymous { GUEST } else { name.unwrap_or(description) }.to_owned();
-    Identity { user, tenant: identity.tenant }
+    let grants = identity.grants.iter().filter_map(|grant| Grant::parse(grant).ok());
+    Identity { user, grants: (!identity.is_anonymous).then(|| grants.collect()), tenant: identity.tenant }
 }
 
 /// Replaces the connection's token with a newer one.

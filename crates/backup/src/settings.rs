@@ -1,5 +1,7 @@
 //! A node's settings for its object store.
 
+use lockgate_catalog::archive::Site;
+
 const MINUTE_MS: u64 = 60_000;
 
 /// See the module.
@@ -19,6 +21,8 @@ pub struct BackupSettings {
     pub object_bytes: usize,
     /// The extents in one page of a manifest.
     pub page_extents: usize,
+    /// Where this node runs, by which a copy of its data directory is recognized.
+    pub site: Option<Site>,
 }
 
 impl Default for BackupSettings {
@@ -31,6 +35,7 @@ impl Default for BackupSettings {
             cache_bytes: 256 << 20,
             object_bytes: 4 << 20,
             page_extents: 64,
+            site: None,
         }
     }
 }

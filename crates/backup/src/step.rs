@@ -5,9 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_catalog::archive::Site;
 use prost::{Message, Oneof};
 
 use crate::format::{Part, SavedOffsets};
+
+/// As the start in [`Step::Finish`], this discards the state that was loaded, too. It needs the feature "staged restores".
+pub const DISCARD_ALL: u64 = u64::MAX;
 
 /// The longest time that a leader holds a request.
 pub const HOLD_MS: u64 = 2_000;
@@ -147,4 +151,7 @@ pub struct Report {
     /// The transactions that the coordinator has ever committed. Absent if a pause ended before all had finished.
     #[prost(uint64, optional, tag = "8")]
     pub commits: Option<u64>,
+    /// Of a freeze: where the leader runs, by its node id.
+    #[prost(btree_map = "uint32, message", tag = "9")]
+    pub sites: BTreeMap<u32, Site>,
 }

@@ -2,15 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_wire::{TopicId, WallMs};
+use lockgate_wire::group::GROUPS_TOPIC;
+use lockgate_wire::{Error, ErrorKind, TopicId, WallMs};
 use prost::{Message, Oneof};
 
 use crate::change::ClusterChange;
+use crate::features::STAGED_RESTORES;
 use crate::work_group::WorkGroup;
 use crate::{ClusterView, Command, TopicView};
 
 /// The most notes of one restore.
 pub const MAX_NOTES: usize = 100;
+/// The most objects that one restore skips.
+pub const MAX_SKIPPED: usize = 1_000;
 /// The ids of restored work groups start here. No catalog index gets this far.
 const RESTORED_GROUP_IDS: u64 = 1 << 52;
 
@@ -35,6 +39,12 @@ pub struct Backups {
     /// The catalog index of each topic's last release. Topic 0 stands for all.
     #[prost(btree_map = "uint64, uint64", tag = "6")]
     pub releases: BTreeMap<u64, u64>,
+    /// When that clone was put on hold; 0: unknown. This and the rest need [`STAGED_RESTORES`].
+    #[prost(int64, tag = "7")]
+    pub cloned_ms: i64,
+    /// The held topics that were restored under another name.
+    #[prost(uint64, repeated, tag = "8")]
+    pub copies: Vec<u64>,
 }
 
 /// A cluster's directory in its object store.
@@ -49,6 +59,42 @@ pub struct Archive {
     /// This cluster has written no point with a higher number.
     #[prost(uint64, tag = "3")]
     pub reserved: u64,
+    /// Where each node ran when it last took part in a point. This and the rest need [`STAGED_RESTORES`].
+    #[prost(btree_map = "uint32, message", tag = "4")]
+    pub sites: BTreeMap<u32, Site>,
+    /// The points up to this number were written elsewhere, perhaps by a cluster of which this one is a copy.
+    #[prost(uint64, optional, tag = "5")]
+    pub inherited: Option<u64>,
+}
+
+/// Hashes of what a copy of a data directory does not take along.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Site {
+    /// The directory's identity in its file system. A copy of the files changes it, but a snapshot does not.
+    #[prost(fixed64, tag = "1")]
+    pub directory: u64,
+    /// The host and the directory's path.
+    #[prost(fixed64, tag = "2")]
+    pub location: u64,
+}
+
+/// See [`BackupAction::Locate`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Sites {
+    /// By node id.
+    #[prost(btree_map = "uint32, message", tag = "1")]
+    pub nodes: BTreeMap<u32, Site>,
+}
+
+/// See [`BackupAction::Skip`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SkippedObject {
+    /// Its key.
+    #[prost(string, tag = "1")]
+    pub key: String,
+    /// What is lost with it.
+    #[prost(string, tag = "2")]
+    pub note: String,
 }
 
 /// A point that is whole in the store.
@@ -101,13 +147,19 @@ pub struct Restore {
     /// What differs from the source.
     #[prost(string, repeated, tag = "9")]
     pub notes: Vec<String>,
+    /// Whether all its names and definitions exist. Absent, like the rest, without [`STAGED_RESTORES`].
+    #[prost(bool, optional, tag = "10")]
+    pub is_defined: Option<bool>,
+    /// The keys of the lost objects that the operator has given up.
+    #[prost(string, repeated, tag = "11")]
+    pub skipped: Vec<String>,
 }
 
 /// Requires [`BACKUPS`](crate::features::BACKUPS).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupChange {
     /// Always present in a decoded command.
-    #[prost(oneof = "BackupAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "BackupAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     pub action: Option<BackupAction>,
 }
 
@@ -148,6 +200,21 @@ pub enum BackupAction {
     /// elected before it was proposed.
     #[prost(uint64, tag = "11")]
     CheckReserved(u64),
+    /// All names and definitions of the restore with this id exist. This and the rest need [`STAGED_RESTORES`].
+    #[prost(fixed64, tag = "12")]
+    Defined(u64),
+    /// Takes over the source's [defaults](crate::defaults), on which its clients rely.
+    #[prost(uint32, tag = "13")]
+    AdoptDefaults(u32),
+    /// The restore goes on without this object, and ends as incomplete.
+    #[prost(message, tag = "14")]
+    Skip(SkippedObject),
+    /// Records where these nodes run. If some have moved and none has stayed, the archive's points become inherited.
+    #[prost(message, tag = "15")]
+    Locate(Sites),
+    /// The operator confirms that no other cluster needs the earlier points. The next point records the sites anew.
+    #[prost(message, tag = "16")]
+    Claim(()),
 }
 
 impl BackupAction {
@@ -194,6 +261,29 @@ impl Backups {
         self.restore.as_ref().filter(|restore| !restore.is_done)
     }
 
+    fn defining_restore(&self) -> Option<&Restore> {
+        self.running_restore().filter(|restore| restore.is_defined == Some(false))
+    }
+
+    /// Whether a restore of the whole cluster has yet to create some topic, binding or group offset.
+    pub fn is_defining(&self) -> bool {
+        self.defining_restore().is_some_and(|restore| restore.topic.is_empty())
+    }
+
+    /// Fails with a transient error while that is so.
+    pub fn check_defined(&self) -> Result<(), Error> {
+        if self.is_defining() { Err(undefined("the cluster")) } else { Ok(()) }
+    }
+
+    /// The same if a restore may yet create a topic with this full name.
+    pub fn check_unreserved(&self, name: &str) -> Result<(), Error> {
+        match self.defining_restore() {
+            Some(restore) if restore.name == name => Err(undefined(&format!("topic {name}"))),
+            _ if name == GROUPS_TOPIC => Ok(()),
+            _ => self.check_defined(),
+        }
+    }
+
     /// Whether this topic's data is still being restored.
     pub fn is_restoring(&self, topic: TopicId) -> bool {
         self.holds.get(&topic.0) == Some(&true)
@@ -205,7 +295,19 @@ impl Backups {
     }
 }
 
+fn undefined(what: &str) -> Error {
+    Error::new(
+        ErrorKind::Recovering,
+        format!("{what} is being restored; retry shortly, or see `lockgate backup status`"),
+    )
+}
+
 impl ClusterView {
+    /// Whether every node knows [`STAGED_RESTORES`]. A standalone broker finalizes no features, and uses all.
+    pub fn stages_restores(&self) -> bool {
+        self.has_features(STAGED_RESTORES) || (self.features == 0 && self.nodes.len() <= 1)
+    }
+
     /// The archive that this cluster writes to.
     pub fn archive(&self) -> Option<&Archive> {
         self.backups.archive.as_ref().filter(|archive| archive.cluster == self.cluster_id.0)

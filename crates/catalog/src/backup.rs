@@ -7,6 +7,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, WallMs};
 use sha2::{Digest, Sha256};
 
 use crate::amqp::{self, AmqpChange};
+use crate::archive::BackupAction;
 use crate::change::ClusterChange;
 use crate::features::AMQP;
 use crate::plan::{self, NewTopic};
@@ -45,7 +46,14 @@ pub fn plan(into: &Catalog, backup: &Catalog, limits: &TopicLimits, time: WallMs
         draft.push(command)?;
     }
     draft.push(Command::ChangeSettings { set: backup.view.settings.values.clone(), if_version: None, time })?;
+    adopt_defaults(&into.view, &backup.view, time).into_iter().try_for_each(|command| draft.push(command))?;
     Ok(draft.commands)
+}
+
+/// The command that gives a cluster its source's defaults. Among other things, they determine Kafka groups' names.
+pub fn adopt_defaults(into: &ClusterView, backup: &ClusterView, time: WallMs) -> Option<Command> {
+    let is_needed = into.stages_restores() && into.defaults_version != backup.defaults_version;
+    is_needed.then(|| BackupAction::AdoptDefaults(backup.defaults_version).at(time))
 }
 
 /// Refuses a backup with AMQP definitions while another node may be unable to read their commands.

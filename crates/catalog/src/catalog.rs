@@ -129,7 +129,10 @@ impl Catalog {
             Command::ChangeCluster { change, time } => {
                 self.change_cluster(change, *time).map(|()| Outcome::ClusterChanged)
             }
-            Command::CreateTopic { .. } => self.create_topic(command),
+            Command::CreateTopic { name, .. } => {
+                self.view.backups.check_unreserved(name)?;
+                self.create_topic(command)
+            }
             Command::AlterTopic { name, set, if_version, .. } => self.alter_topic(name, set, *if_version),
             Command::ChangeWorkGroup { change, .. } => self.change_work_group(change),
             Command::ChangeAmqp { change, .. } => self.change_amqp(change),

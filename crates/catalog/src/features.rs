@@ -75,6 +75,8 @@ pub const AMQP: u64 = 1 << 32;
 pub const QUEUE_POLICIES: u64 = 1 << 33;
 /// Hashes, sets, sorted sets and lists in caches, and the requests of blocking pops and Pub/Sub.
 pub const COLLECTIONS: u64 = 1 << 34;
+/// The definition phase of a restore, skipped objects, the extent of holds, and the sites of an archive.
+pub const STAGED_RESTORES: u64 = 1 << 35;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -102,6 +104,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | NEGATIVE_OFFSETS
     | LEASE_RESERVATIONS
     | BACKUPS
+    | STAGED_RESTORES
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -151,6 +154,7 @@ pub fn names(features: u64) -> String {
         (AMQP, "amqp"),
         (QUEUE_POLICIES, "queue policies"),
         (CONSUMER_PROTOCOL, "consumer protocol"),
+        (STAGED_RESTORES, "staged restores"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

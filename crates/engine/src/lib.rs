@@ -53,6 +53,8 @@ pub use lockgate_backup::store as object_store;
 pub use lockgate_catalog::access;
 /// AMQP's definitions and routing.
 pub use lockgate_catalog::amqp;
+/// Tells a data directory from its copies.
+pub use lockgate_catalog::archive::Site;
 /// The bounds of the catalog.
 pub use lockgate_catalog::limits as catalog_limits;
 /// The longest name of a node's zone.

@@ -1,6 +1,6 @@
 //! What clients and brokers agree on about work groups: limits and reserved record headers.
 
-use crate::batch::{BatchBuilder, Codec, Record, RecordHeader};
+use crate::batch::{BatchBuilder, BatchHeader, Codec, Record, RecordHeader};
 use crate::error::{Error, ErrorKind};
 use crate::name::shown;
 
@@ -144,6 +144,13 @@ pub fn parse_priority(value: Option<&[u8]>) -> Result<u8, Error> {
         let message = format!("header {} is `{}`; expected a number from 0 to 255", header::PRIORITY, shown(&text));
         Error::new(ErrorKind::BadBatch, message).with_limit(u8::MAX.into())
     })
+}
+
+/// Whether a batch may have a record with a delay. Far cheaper than decoding it.
+pub fn may_have_delays(batch: &[u8]) -> bool {
+    let is_plain = matches!(BatchHeader::parse(batch).and_then(|header| header.codec()), Ok(Codec::None));
+    !is_plain
+        || [header::DELAY, header::NOT_BEFORE].iter().any(|name| memchr::memmem::find(batch, name.as_bytes()).is_some())
 }
 
 /// Whether a publish failed because the queue is at `max_ready_messages` or `max_ready_bytes`.

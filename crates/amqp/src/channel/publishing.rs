@@ -38,6 +38,12 @@ enum Destination {
     Reply(ReplyAddress),
 }
 
+impl Destination {
+    fn is_empty(&self) -> bool {
+        matches!(self, Self::Queues(queues) if queues.is_empty())
+    }
+}
+
 struct Routed {
     record: Record,
     destination: Destination,
@@ -136,7 +142,7 @@ impl Publishing {
             )));
         }
         let destination = self.route(&message, &publication, cx)?;
-        let is_returned = is_mandatory && matches!(&destination, Destination::Queues(queues) if queues.is_empty());
+        let is_returned = is_mandatory && destination.is_empty();
         let returned = is_returned.then_some(Message { properties: publication.properties, ..message });
         let routed = Routed { record: publication.record, destination, returned };
         if self.is_transactional() {
@@ -183,6 +189,8 @@ impl Publishing {
             let method = BasicReturn { code: NO_ROUTE, text: "NO_ROUTE".into(), exchange, routing_key };
             cx.output.method(self.channel.number, method);
             cx.output.content(self.channel.number, &properties, &body);
+        } else if routed.destination.is_empty() {
+            cx.unroutable += 1;
         }
         self.last_number += 1;
         self.incomplete.insert(self.last_number);

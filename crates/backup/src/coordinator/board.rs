@@ -32,6 +32,10 @@ pub(super) struct Board {
     pub(super) step_errors: BTreeMap<PartitionId, String>,
     /// The archive in which the last verification has found a problem, and a description.
     pub(super) damage: Option<(u64, String)>,
+    /// The point that lacked an object in the last collection, and a description.
+    pub(super) missing: Option<(PointName, String)>,
+    /// Whether the archive's sites could be checked in this term. `None` before its first point.
+    pub(super) is_located: Option<bool>,
     /// The progress of the restore with this id.
     pub(super) restore: (u64, proto::RestoreStatus),
 }
@@ -60,8 +64,10 @@ impl Board {
 
     /// A problem of the store that does not keep points from completing.
     pub(super) fn lasting_error(&self, view: &ClusterView) -> Option<String> {
-        let damage = self.damage.as_ref().filter(|(archive, _)| view.archive().is_some_and(|own| own.id == *archive));
-        damage.map(|(_, message)| message.clone()).or_else(|| self.collection_error.clone())
+        let missing = self.missing.clone().map(|(point, message)| (point.archive, message));
+        let is_own = |(archive, _): &(u64, String)| view.archive().is_some_and(|own| own.id == *archive);
+        let damage = self.damage.clone().into_iter().chain(missing).find(is_own);
+        damage.map(|(_, message)| message).or_else(|| self.collection_error.clone())
     }
 }
 
@@ -80,9 +86,26 @@ fn describe(restore: &Restore, progress: proto::RestoreStatus) -> proto::Restore
 
 /// Whether a point is of any use. A new cluster's would hide those that it is about to be restored from.
 pub(super) fn wants_points(view: &ClusterView) -> bool {
-    let has_topic = || view.topics().any(|topic| !topic.is_system() && !view.backups.is_restoring(topic.id));
-    view.backups.running_restore().is_none_or(|restore| !restore.topic.is_empty())
-        && (view.backups.last_point.is_some() || has_topic())
+    !is_being_restored(view) && (view.backups.last_point.is_some() || has_open_topic(view))
+}
+
+fn is_being_restored(view: &ClusterView) -> bool {
+    view.backups.running_restore().is_some_and(|restore| restore.topic.is_empty())
+}
+
+fn has_open_topic(view: &ClusterView) -> bool {
+    view.topics().any(|topic| !topic.is_system() && !view.backups.is_restoring(topic.id))
+}
+
+fn notices(view: &ClusterView) -> Vec<String> {
+    let unprotected = "topics take writes, but are not backed up until the cluster's restore has ended";
+    let inherited = "this cluster runs on other hosts or paths than before and may be a copy, so it keeps its earlier \
+                     backups; run `lockgate backup create --claim` if it has only moved, or `--full` if it is a copy";
+    let all = [
+        (is_being_restored(view) && has_open_topic(view), unprotected),
+        (view.archive().is_some_and(|archive| archive.inherited.is_some()), inherited),
+    ];
+    all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
 
 /// What any node knows from its view. `uptime_ms` is that node's.
@@ -108,8 +131,11 @@ pub fn status(view: &ClusterView, settings: &BackupSettings, now: WallMs, uptime
         }),
         age_ms: last.map(|point| age_ms(point.time_ms)),
         cache_age_ms: last.filter(|point| point.cache_time_ms < point.time_ms).map(|point| age_ms(point.cache_time_ms)),
-        is_overdue: settings.has_store && wants_points(view) && unprotected_ms() > settings.overdue_ms(),
+        is_overdue: settings.has_store
+            && (wants_points(view) || has_open_topic(view))
+            && unprotected_ms() > settings.overdue_ms(),
         restore: backups.restore.as_ref().map(|restore| describe(restore, Default::default())),
+        notices: if settings.has_store { notices(view) } else { Vec::new() },
         held: held.count() as u32,
         held_topics: names.take(NAMED_MAX).collect(),
         ..Default::default()

@@ -9,6 +9,8 @@ use std::ops::Range;
 use lockgate_catalog::ClusterView;
 use lockgate_wire::{Error, PartitionId};
 
+use super::inventory::Inventory;
+use super::ownership::{check_located, inherited_until_ms};
 use super::points::is_forked;
 use super::port::Port;
 use super::reader::{Listed, Reader};
@@ -27,6 +29,7 @@ pub(super) async fn run(port: Port) {
     let mut pause_ms = port.settings.grace_ms().min(FIRST_PAUSE_MS);
     loop {
         port.clock.sleep(pause_ms).await;
+        port.until(None, || port.board().is_located.is_some()).await;
         let error = collect(&port).await.err();
         pause_ms = port.settings.grace_ms().min(if error.is_some() { FIRST_PAUSE_MS } else { u64::MAX });
         port.board().collection_error =
@@ -35,34 +38,39 @@ pub(super) async fn run(port: Port) {
 }
 
 async fn collect(port: &Port) -> Result<(), Error> {
+    check_located(port)?;
     let reader = Reader::own(port);
     let (listing, view) = (reader.listing().await?, port.view());
     let Some(archive) = view.archive().filter(|archive| !is_forked(archive, &listing.roots())) else { return Ok(()) };
     let mut points = listing.complete();
     points.retain(|(point, _)| point.archive == archive.id);
-    let [.., (_, previous), (newest, _)] = points[..] else { return Ok(()) };
-    let before_ms = previous.0.saturating_sub_unsigned(port.settings.grace_ms());
+    let Some(((newest, _), earlier)) = points.split_last() else { return Ok(()) };
+    let before_ms =
+        earlier.last().map_or(i64::MIN, |(_, stored)| stored.0.saturating_sub_unsigned(port.settings.grace_ms()));
+    let (inherited_ms, mut inventory) = (inherited_until_ms(port, archive, &points), Inventory::default());
     let is_in_use = |point: &PointName| {
         let root = point.key();
         port.view().backups.running_restore().is_some_and(|restore| restore.root == root)
             || port.board().verified.contains(&root)
     };
     let (mut references, mut expired, mut later_topics) = (References::default(), Vec::new(), BTreeSet::new());
-    for ((point, _), fate) in points.iter().zip(fates(&points, port.settings.retention_ms)).rev() {
-        let fate = if is_in_use(point) { Fate::Kept } else { fate };
+    for ((point, stored), fate) in points.iter().zip(fates(&points, port.settings.retention_ms)).rev() {
+        let fate = if is_in_use(point) || stored.0 <= inherited_ms { Fate::Kept } else { fate };
         let root = if fate == Fate::Expired { None } else { Some(reader.root(point).await?) };
         // The last point with a deleted topic is the way to get that back.
         match root.filter(|root| fate == Fate::Kept || !root.topics().is_subset(&later_topics)) {
             Some(root) => {
                 later_topics.extend(root.topics());
                 references.add(&root);
+                inventory.expect(*point, &root);
             }
             None => expired.push(*point),
         }
     }
+    let is_old = |stored_ms: i64| inherited_ms < stored_ms && stored_ms < before_ms;
     // A confirmation may arrive at any time, so an unconfirmed root keeps its objects until it is deleted.
     for (point, stored) in listing.incomplete().into_iter().filter(|(point, _)| point.archive == archive.id) {
-        if point.number < newest.number && stored.0 < before_ms {
+        if point.number < newest.number && is_old(stored.0) {
             expired.push(point);
         } else if listing.has_root(&point) {
             references.add(&reader.root(&point).await?);
@@ -78,16 +86,20 @@ async fn collect(port: &Port) -> Result<(), Error> {
     let mut cursor = None;
     loop {
         let (entries, next) = reader.list(&archive_directory(archive.id), cursor).await?;
-        let old = entries.into_iter().filter(|entry| entry.modified.0 < before_ms).map(|entry| entry.key);
+        entries.iter().for_each(|entry| inventory.found(&entry.key));
+        let old = entries.into_iter().filter(|entry| is_old(entry.modified.0)).map(|entry| entry.key);
         let keys: Vec<_> = old.filter(|key| references.is_garbage(&view, key)).collect();
         if !keys.is_empty() {
             port.store("", Operation::Delete { keys }).await?;
         }
         cursor = next;
         if cursor.is_none() {
-            return Ok(());
+            break;
         }
     }
+    let missing = inventory.check(reader).await?;
+    port.board().missing = missing;
+    Ok(())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,14 +3,14 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use lockgate_catalog::archive::{BackupAction, Restore};
+use lockgate_catalog::archive::{BackupAction, MAX_NOTES, Restore};
 use lockgate_catalog::{Catalog, backup, plan};
 use lockgate_wire::name::{TopicName, shown};
 use lockgate_wire::{Error, ErrorKind, proto};
 
 use super::port::Port;
 use super::reader::Reader;
-use super::{invalid, restore, verify};
+use super::{contents, invalid, restore, verify};
 use crate::format::{PointName, Root, marker_key};
 use crate::store::FailureKind;
 
@@ -28,7 +28,18 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
     let topic = Some(&request.topic).filter(|name| !name.is_empty()).map(|name| TopicName::parse(name)).transpose()?;
     let points = match request.action() {
         proto::BackupAction::Status => Vec::new(),
-        proto::BackupAction::Create => vec![describe(&port, &create(&port, request.is_full).await?)],
+        proto::BackupAction::Create => {
+            if request.claims {
+                port.change(BackupAction::Claim(())).await?;
+            }
+            vec![describe(&port, &create(&port, request.is_full).await?)]
+        }
+        proto::BackupAction::List if request.topics_after.is_some() => {
+            let point = choose(reader, &request, None).await?;
+            let page = contents::page(reader, &point, request.topics_after()).await?;
+            response.borrow_mut().contents = Some(page);
+            vec![describe(&port, &point)]
+        }
         proto::BackupAction::List => list(reader, topic.as_ref()).await?,
         proto::BackupAction::Verify => {
             let point = choose(reader, &request, None).await?;
@@ -40,6 +51,7 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
             verify::run(reader, &point, &response).await?;
             if port.view().backups.last_point.is_some_and(|last| last.archive == point.archive) {
                 let problem = response.borrow().problems.first().cloned();
+                port.board().missing.take_if(|(damaged, _)| *damaged == point && problem.is_none());
                 let described =
                     |first| format!("`lockgate backup verify` has found point {} damaged: {first}", point.id());
                 port.board().damage = problem.map(|first| (point.archive, described(first)));
@@ -131,7 +143,7 @@ async fn choose(reader: Reader<'_>, request: &proto::Backup, topic: Option<&Topi
         return points.into_iter().find(|point| point.id() == request.point).ok_or_else(unknown);
     }
     let own = reader.port.view().archive().map(|archive| archive.id);
-    let prefers_own = topic.is_some() || request.action() == proto::BackupAction::Verify;
+    let prefers_own = topic.is_some() || request.action() != proto::BackupAction::Restore;
     let (first, second): (Vec<_>, Vec<_>) = points
         .chunk_by(|one, next| one.archive == next.archive)
         .partition(|all| (Some(all[0].archive) == own) == prefers_own);
@@ -194,14 +206,22 @@ async fn start_restore(
         let is_same = (&latest.source, &latest.topic, &latest.name) == (&wanted.source, &wanted.topic, &wanted.name);
         let point =
             PointName::parse(&latest.root).filter(|point| request.point.is_empty() || point.id() == request.point);
-        return point.filter(|_| is_same).ok_or_else(|| {
+        let point = point.filter(|_| is_same).ok_or_else(|| {
             invalid("another restore is running; see `lockgate backup status`, or end it with `--cancel`".into())
-        });
+        })?;
+        for object in restore::lost_objects(reader, &point, &latest, &request.skipped).await? {
+            port.change(BackupAction::Skip(object)).await?;
+        }
+        return Ok(point);
     }
     let point = choose(reader, request, topic).await?;
     let (root, catalog) = reader.contents(&point).await?;
-    wanted.root = point.key();
+    (wanted.root, wanted.is_defined) = (point.key(), port.view().stages_restores().then_some(false));
     check_restore(port, &wanted, &root, &catalog)?;
+    let lost = restore::lost_objects(reader, &point, &wanted, &request.skipped).await?;
+    wanted.has_failed = !lost.is_empty();
+    (wanted.skipped, wanted.notes) = lost.into_iter().map(|object| (object.key, object.note)).unzip();
+    wanted.notes.truncate(MAX_NOTES);
     port.change(BackupAction::StartRestore(Box::new(wanted))).await?;
     Ok(point)
 }

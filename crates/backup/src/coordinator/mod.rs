@@ -5,7 +5,10 @@
 mod board;
 mod collector;
 mod commit_pause;
+mod contents;
+mod inventory;
 mod jobs;
+mod ownership;
 mod points;
 mod port;
 mod reader;
@@ -35,6 +38,8 @@ const JOB_IDLE_MS: u64 = 15_000;
 pub struct Inputs<'a> {
     /// The time.
     pub now: Now,
+    /// The leader.
+    pub node: NodeId,
     /// The leader's catalog.
     pub catalog: &'a Catalog,
     /// The leader's limits for new topics.
@@ -66,9 +71,9 @@ pub struct Coordinator {
 impl Coordinator {
     /// Starts a term.
     pub fn new(settings: BackupSettings, ids: UniqueIds, inputs: Inputs<'_>) -> Self {
-        let Inputs { now, catalog, limits, avoided } = inputs;
+        let Inputs { now, node, catalog, limits, avoided } = inputs;
         let (view, catalog) = (Rc::new(catalog.view()), Rc::new(catalog.clone()));
-        let port = Port::new(settings, World { now, catalog, view, limits, avoided, ids });
+        let port = Port::new(settings, World { now, node, catalog, view, limits, avoided, ids });
         let mut periodic: Vec<Task<()>> = Vec::new();
         if settings.has_store {
             periodic.push(Task::new(points::run(port.clone())));
@@ -105,7 +110,7 @@ impl Coordinator {
         std::iter::from_fn(|| self.port.calls.next_request()).map(|(id, effect)| (Ticket(id), effect)).collect()
     }
 
-    fn observe(&mut self, Inputs { now, catalog, limits, avoided }: Inputs<'_>) {
+    fn observe(&mut self, Inputs { now, catalog, limits, avoided, .. }: Inputs<'_>) {
         let mut world = self.port.world.borrow_mut();
         if world.view.version != catalog.version() {
             (world.view, world.catalog) = (Rc::new(catalog.view()), Rc::new(catalog.clone()));

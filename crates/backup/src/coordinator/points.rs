@@ -15,6 +15,7 @@ use prost::Message;
 
 use super::board::wants_points;
 use super::commit_pause::CommitPause;
+use super::ownership;
 use super::port::Port;
 use super::reader::{Listed, Reader};
 use crate::format::{Part, PointName, Root, archive_directory, marker_key};
@@ -139,10 +140,10 @@ impl Rounds<'_> {
                 }
                 failure
             })?;
-            if !is_forked(&archive, &reader.listing().await?.roots()) {
+            if !ownership::is_copy(port, &archive) && !is_forked(&archive, &reader.listing().await?.roots()) {
                 return Ok(archive.id);
             }
-            port.log(format!("archive {directory} has points of another copy of this cluster, and is left to that"));
+            port.log(format!("archive {directory} has points from another copy of the data, and is left to that"));
         }
         let id = port.unique_id();
         port.store("", Operation::Put { key: marker_key(id), pieces: vec![Bytes::from_static(TOKEN_CONTENT)] }).await?;
@@ -153,10 +154,11 @@ impl Rounds<'_> {
     }
 
     async fn capture(&mut self, round: &Round) -> Result<PointName, Error> {
-        let port = self.port;
+        let (port, sites) = (self.port, RefCell::new(BTreeMap::new()));
         let freeze = async |id| {
-            let is_frozen = port.step(id, Step::Freeze(round.id)).await?.is_some_and(|report| report.is_frozen);
-            round.frozen.borrow_mut().extend(is_frozen.then_some(id));
+            let report = port.step(id, Step::Freeze(round.id)).await?.unwrap_or_default();
+            round.frozen.borrow_mut().extend(report.is_frozen.then_some(id));
+            sites.borrow_mut().extend(report.sites);
             Ok(())
         };
         let mut at_freeze = port.view();
@@ -167,6 +169,7 @@ impl Rounds<'_> {
             concurrently(FREEZES_IN_FLIGHT, partitions(&at_freeze)?.into_iter().map(&freeze)).await
         };
         self.commits.around(port, round.id, freeze_all).await?;
+        ownership::locate(port, sites.take()).await?;
         // Its commit also proves that this catalog has every topic that the frozen consumers wrote to.
         let number = port.view().archive().map_or(0, |archive| archive.reserved) + 1;
         port.change(BackupAction::Reserve(number)).await?;

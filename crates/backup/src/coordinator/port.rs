@@ -55,6 +55,7 @@ impl Weight for Completion {}
 /// What the tasks know about their surroundings.
 pub(super) struct World {
     pub(super) now: Now,
+    pub(super) node: NodeId,
     pub(super) catalog: Rc<Catalog>,
     pub(super) view: Rc<ClusterView>,
     pub(super) limits: TopicLimits,

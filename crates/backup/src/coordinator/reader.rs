@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
             manifest = found.ok_or_else(|| Failure::malformed(&state_key(archive, part.id(), part.snapshot, 0)))?;
         }
         let extents = std::mem::take(&mut manifest.extents);
-        let mut walk = Walk { reader: self, manifest, from, end: part.end, stack: Vec::new() };
+        let mut walk = Walk { reader: self, manifest, from, end: part.end, stack: Vec::new(), skipped: &[] };
         walk.push(extents);
         Ok(walk)
     }
@@ -142,6 +142,8 @@ pub(super) struct Walk<'a> {
     end: u64,
     /// The next extent is the last.
     stack: Vec<Extent>,
+    /// A page with one of these keys is returned like an object of records.
+    pub(super) skipped: &'a [String],
 }
 
 impl Walk<'_> {
@@ -153,6 +155,9 @@ impl Walk<'_> {
     pub(super) async fn next(&mut self) -> Result<Vec<(String, Extent)>, Failure> {
         while let Some(page) = self.stack.pop_if(|extent| extent.level > 0) {
             let key = self.manifest.key(&page);
+            if self.skipped.contains(&key) {
+                return Ok(vec![(key, page)]);
+            }
             let children = Page::children(&page, &self.reader.get(&key).await?);
             self.push(children.ok_or_else(|| Failure::malformed(&key))?);
         }

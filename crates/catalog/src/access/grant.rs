@@ -207,6 +207,11 @@ impl Grant {
         matches!(&self.object, Object::Group(pattern) if self.action.implies(action) && covers(pattern, name))
     }
 
+    /// Whether it allows anything with some topic, existing or not, in `TENANT/NAMESPACE`.
+    pub fn reaches(&self, namespace: &str) -> bool {
+        self.pattern().is_some_and(|pattern| patterns_meet(&pattern, &format!("{namespace}/*")))
+    }
+
     /// The topics that it covers, if any.
     fn pattern(&self) -> Option<String> {
         match &self.object {

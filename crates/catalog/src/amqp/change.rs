@@ -131,6 +131,17 @@ impl AmqpChange {
 
     /// What it does to this view.
     pub fn effect(&self, view: &ClusterView) -> Result<Effect<'_>, Error> {
+        match &self.request.change {
+            Some(Change::DeclareQueue(queue)) => {
+                view.backups.check_unreserved(&topic_name(&queue.namespace, &queue.name))?
+            }
+            _ => view.backups.check_defined()?,
+        }
+        self.effect_in_restore(view)
+    }
+
+    /// The same for a restore's own changes, which do not wait for it.
+    pub(crate) fn effect_in_restore(&self, view: &ClusterView) -> Result<Effect<'_>, Error> {
         let effect = match &self.request.change {
             None => return Err(invalid("the request names no change".into())),
             Some(Change::DeclareExchange(exchange)) => self.declare_exchange(view, exchange)?,

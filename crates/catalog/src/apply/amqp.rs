@@ -11,8 +11,12 @@ use crate::{Catalog, Command, NodeView, Outcome, TopicKind, TopicView};
 
 impl Catalog {
     pub(crate) fn change_amqp(&mut self, change: &AmqpChange) -> Result<Outcome, Error> {
+        self.apply_effect(change, change.effect(&self.view)?)
+    }
+
+    fn apply_effect(&mut self, change: &AmqpChange, effect: Effect<'_>) -> Result<Outcome, Error> {
         let version = self.applied.0;
-        match change.effect(&self.view)? {
+        match effect {
             Effect::Unchanged { .. } => {}
             Effect::CreateExchange(exchange) => self.view.amqp.add_exchange(exchange.clone(), version),
             Effect::DeleteExchange(exchange) => self.view.amqp.delete_exchange(&exchange.namespace, &exchange.name),
@@ -30,7 +34,9 @@ impl Catalog {
 
     /// Skips what this catalog refuses, such as an exchange that it has with another type.
     pub(crate) fn restore_amqp(&mut self, definitions: &StoredDefinitions) -> Outcome {
-        definitions.changes().for_each(|change| drop(self.change_amqp(&change)));
+        for change in definitions.changes() {
+            drop(change.effect_in_restore(&self.view).and_then(|effect| self.apply_effect(&change, effect)));
+        }
         Outcome::AmqpChanged
     }
 

@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
-use lockgate_wire::{Error, Offset, TopicId};
+use lockgate_wire::{Error, NodeId, Offset, TopicId, WallMs};
 
 use super::membership::invalid;
-use crate::archive::{Archive, BackupAction, Backups, MAX_NOTES, Restore, RestoredTopic};
+use crate::archive::{
+    Archive, BackupAction, Backups, MAX_NOTES, MAX_SKIPPED, Restore, RestoredTopic, Sites, SkippedObject,
+};
 use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_WORK_GROUPS};
 use crate::{Catalog, Command, Growth, Outcome, TopicView, work_group};
 
 impl Catalog {
-    pub(super) fn change_backups(&mut self, action: &BackupAction) -> Result<(), Error> {
+    pub(super) fn change_backups(&mut self, action: &BackupAction, time: WallMs) -> Result<(), Error> {
         match action {
             BackupAction::Open(id) => {
                 let cluster = self.view.cluster_id.0.to_vec();
-                self.backups().archive = Some(Archive { id: *id, cluster, reserved: 0 });
+                self.backups().archive = Some(Archive { id: *id, cluster, ..Archive::default() });
             }
             BackupAction::Reserve(number) => {
                 let archive = self.view.archive().filter(|archive| archive.reserved < *number);
@@ -30,7 +32,31 @@ impl Catalog {
             BackupAction::StartRestore(_) if self.view.backups.running_restore().is_some() => {
                 return Err(invalid("another restore is running; wait for it, or cancel it".into()));
             }
-            BackupAction::StartRestore(restore) => self.backups().restore = Some(Restore::clone(restore)),
+            BackupAction::StartRestore(restore) => {
+                // A client may have created a topic since the coordinator's check.
+                let is_exclusive = restore.is_defined.is_some() && restore.topic.is_empty();
+                if let Some(topic) = self.view.topics().find(|topic| is_exclusive && !topic.is_system()) {
+                    return Err(invalid(format!(
+                        "this cluster is in use: it has the topic {}; delete that",
+                        topic.name
+                    )));
+                }
+                self.backups().restore = Some(Restore::clone(restore));
+            }
+            BackupAction::Defined(id) => {
+                if let Some(restore) = self.backups().restore.as_mut().filter(|restore| restore.id == *id) {
+                    restore.is_defined = Some(true);
+                }
+            }
+            BackupAction::AdoptDefaults(version) => self.view.defaults_version = *version,
+            BackupAction::Skip(object) => self.skip(object)?,
+            BackupAction::Locate(sites) => self.locate(sites),
+            BackupAction::Claim(()) => {
+                if let Some(archive) = &mut self.backups().archive {
+                    archive.inherited = None;
+                    archive.sites.clear();
+                }
+            }
             BackupAction::CreateTopic(topic) => self.create_restored(topic)?,
             BackupAction::FinishTopic(topic) => {
                 self.backups().holds.entry(*topic).and_modify(|is_restoring| *is_restoring = false);
@@ -40,13 +66,16 @@ impl Catalog {
             BackupAction::HoldClone(cluster) if *cluster == self.view.backups.held_clone => {}
             BackupAction::HoldClone(cluster) => {
                 let topics: Vec<u64> = self.view.topics().filter(|one| !one.is_system()).map(|one| one.id.0).collect();
+                let cloned_ms = if self.view.stages_restores() { time.0 } else { 0 };
                 let backups = self.backups();
+                backups.cloned_ms = cloned_ms;
                 topics.into_iter().for_each(|topic| _ = backups.holds.entry(topic).or_default());
                 backups.held_clone.clone_from(cluster);
             }
             BackupAction::Release(topic) => {
                 let (index, backups) = (self.applied.0, self.backups());
                 backups.holds.retain(|id, is_restoring| *is_restoring || ![0, *id].contains(topic));
+                backups.copies.retain(|id| backups.holds.contains_key(id));
                 backups.releases.retain(|_, _| *topic != 0);
                 backups.releases.insert(*topic, index);
             }
@@ -62,6 +91,36 @@ impl Catalog {
         self.view.backups.running_restore().ok_or_else(|| invalid("no restore is running".into()))
     }
 
+    fn skip(&mut self, SkippedObject { key, note }: &SkippedObject) -> Result<(), Error> {
+        let skipped = &self.running_restore()?.skipped;
+        if skipped.contains(key) {
+            return Ok(());
+        }
+        if skipped.len() >= MAX_SKIPPED {
+            return Err(invalid(format!(
+                "a restore skips at most {MAX_SKIPPED} objects; restore topics one at a time"
+            )));
+        }
+        let restore = self.backups().restore.as_mut().expect("it is running");
+        restore.skipped.push(key.clone());
+        restore.has_failed = true;
+        restore.notes.insert(0, note.clone());
+        restore.notes.truncate(MAX_NOTES);
+        Ok(())
+    }
+
+    fn locate(&mut self, Sites { nodes }: &Sites) {
+        let members = self.view.nodes.clone();
+        if let Some(archive) = &mut self.backups().archive {
+            let has_stayed = nodes.iter().filter_map(|(node, site)| Some(archive.sites.get(node)? == site));
+            if has_stayed.max() == Some(false) {
+                archive.inherited = Some(archive.reserved);
+            }
+            archive.sites.extend(nodes);
+            archive.sites.retain(|node, _| members.contains_key(&NodeId(*node)));
+        }
+    }
+
     fn create_restored(&mut self, restored: &RestoredTopic) -> Result<(), Error> {
         if self.running_restore()?.topics.contains_key(&restored.source) {
             return Ok(());
@@ -70,9 +129,18 @@ impl Catalog {
         if !restored.creation.is_empty() {
             // A rejected command must leave no topic behind.
             let mut draft = self.clone();
+            // A tenant may have been above its quota of partitions in the source.
+            if self.running_restore()?.is_defined.is_some() {
+                draft.view.access = Arc::default();
+            }
             id = draft.create_as_restored(restored)?.0;
+            draft.view.access = self.view.access.clone();
             *self = draft;
-            self.backups().holds.insert(id, true);
+            let Restore { is_defined, topic, name, .. } = self.running_restore()?;
+            let (is_copy, backups) = (is_defined.is_some() && topic != name, self.backups());
+            backups.holds.insert(id, true);
+            backups.copies.retain(|id| backups.holds.contains_key(id));
+            backups.copies.extend(is_copy.then_some(id));
         }
         let restore = self.backups().restore.as_mut().expect("it is running");
         restore.topics.insert(restored.source, id);
@@ -123,6 +191,7 @@ impl Catalog {
         restore.notes.splice(..0, failure.map(str::to_owned));
         restore.notes.truncate(MAX_NOTES);
         restore.topics.clear();
+        restore.skipped.clear();
         Ok(())
     }
 }

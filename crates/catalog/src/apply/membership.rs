@@ -27,7 +27,9 @@ impl Catalog {
             }
             ClusterChange::RestoreAccess(snapshot) => self.restore_access(snapshot),
             ClusterChange::Separate(cluster_id) => self.separate(cluster_id),
-            ClusterChange::Backup(change) => change.action.iter().try_for_each(|action| self.change_backups(action)),
+            ClusterChange::Backup(change) => {
+                change.action.iter().try_for_each(|action| self.change_backups(action, time))
+            }
             _ if !self.view.has_features(MEMBERSHIP) => {
                 Err(invalid("the feature \"membership\" is not enabled".into()))
             }

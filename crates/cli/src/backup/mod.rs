@@ -42,6 +42,14 @@ pub(crate) enum BackupCommand {
         #[arg(long, value_name = "T", value_parser = NonEmptyStringValueParser::new())]
         topic: Option<String>,
     },
+    /// List the topics in a backup point
+    Show {
+        #[command(flatten)]
+        source: Source,
+        /// The point; defaults to the newest
+        #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+        point: Option<String>,
+    },
     /// Download and check every object of a backup point
     Verify {
         #[command(flatten)]
@@ -65,6 +73,9 @@ pub(crate) struct Create {
     /// Start a new archive, and upload everything again
     #[arg(long)]
     full: bool,
+    /// Confirm that this cluster has moved and is no copy, so that its earlier points expire again
+    #[arg(long, conflicts_with = "full")]
+    claim: bool,
     /// How long to wait; the backup continues afterwards
     #[arg(long, value_name = "D", default_value = "1h", value_parser = units::duration(1..=MAX_SECONDS * 1_000))]
     timeout: Duration,
@@ -90,6 +101,7 @@ pub(crate) fn run(command: BackupCommand, global: &Global) -> Result<(), Failure
         BackupCommand::Status => connect::run(global, status(global)),
         BackupCommand::Create(args) => connect::run(global, create(&args, global)),
         BackupCommand::List { source, topic } => connect::run(global, list(&source, topic, global)),
+        BackupCommand::Show { source, point } => connect::run(global, show(&source, point, global)),
         BackupCommand::Verify { source, point } => connect::run(global, verify(&source, point, global)),
         BackupCommand::Restore(args) => connect::run(global, restore::run(&args, global)),
         BackupCommand::Release { topic } => connect::run(global, release(topic, global)),
@@ -130,7 +142,7 @@ async fn status(global: &Global) -> Result<(), Failure> {
 async fn create(args: &Create, global: &Global) -> Result<(), Failure> {
     let client = connect(global).await?;
     let (mut job, mut errors) = (Job::new(&client, global), Changes::default());
-    let request = proto::Backup { is_full: args.full, ..request(BackupAction::Create) };
+    let request = proto::Backup { is_full: args.full, claims: args.claim, ..request(BackupAction::Create) };
     let report = |response: &BackupOk| {
         errors.note(global, "waiting", response.status.as_ref().map_or("", |status| status.error.as_str()));
     };
@@ -152,6 +164,27 @@ async fn list(source: &Source, topic: Option<String>, global: &Global) -> Result
     let request = proto::Backup { topic: topic.unwrap_or_default(), ..source.request(BackupAction::List) };
     let points = execute(request, global).await?.points;
     output::print(global, || view::points_text(&points), || view::points_json(&points))
+}
+
+async fn show(source: &Source, point: Option<String>, global: &Global) -> Result<(), Failure> {
+    let client = connect(global).await?;
+    let (mut id, mut topics) = (point.unwrap_or_default(), Vec::<proto::BackupTopic>::new());
+    loop {
+        let topics_after = Some(topics.last().map(|topic| topic.name.clone()).unwrap_or_default());
+        let request = proto::Backup { point: id, topics_after, ..source.request(BackupAction::List) };
+        let mut response = Job::new(&client, global).run(request, |_| ()).await?;
+        let unsupported = || ClientError::Protocol("the brokers cannot list a point's topics; upgrade them".into());
+        let (page, point) = (response.contents.take().ok_or_else(unsupported)?, point_of(&response)?);
+        topics.extend(page.topics);
+        if !page.more {
+            return output::print(
+                global,
+                || view::contents_text(point, &topics),
+                || view::contents_json(point, &topics),
+            );
+        }
+        id = point.id.clone();
+    }
 }
 
 async fn verify(source: &Source, point: Option<String>, global: &Global) -> Result<(), Failure> {

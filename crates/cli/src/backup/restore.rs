@@ -35,11 +35,14 @@ pub(crate) struct Restore {
     /// Give the topic this name
     #[arg(long = "as", value_name = "NAME", requires = "topic", value_parser = NonEmptyStringValueParser::new())]
     name: Option<String>,
+    /// Go on without this lost object and its data; repeatable, and also for a restore in progress
+    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
+    skip_object: Vec<String>,
     /// Return once the restore has started
     #[arg(long)]
     no_wait: bool,
     /// End the restore in progress, and delete its unfinished topics
-    #[arg(long, conflicts_with_all = ["from", "point", "topic", "name", "no_wait"])]
+    #[arg(long, conflicts_with_all = ["from", "point", "topic", "name", "skip_object", "no_wait"])]
     cancel: bool,
 }
 
@@ -71,6 +74,7 @@ async fn follow(args: &Restore, job: &mut Job<'_>, global: &Global) -> Result<Re
         point: args.point.clone().unwrap_or_default(),
         topic: args.topic.clone().unwrap_or_default(),
         name: args.name.clone().unwrap_or_default(),
+        skipped: args.skip_object.clone(),
         ..args.source.request(BackupAction::Restore)
     };
     let started = job.run(request, |_| ()).await?.status.and_then(|status| status.restore);

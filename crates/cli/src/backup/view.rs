@@ -1,12 +1,13 @@
 //! Backups and restores, as text and as JSON.
 
-use lockgate_wire::proto::{BackupOk, BackupPoint, BackupStatus, RestoreStatus};
+use lockgate_wire::proto::{BackupOk, BackupPoint, BackupStatus, BackupTopic, RestoreStatus};
 use serde_json::{Value, json};
 
 use crate::cluster::short;
 use crate::escape;
 use crate::output::{self, count};
 use crate::time::{duration, time_text};
+use crate::topic::view::kind;
 
 /// The held topics that the text names.
 const NAMED_MAX: usize = 10;
@@ -18,6 +19,7 @@ pub(crate) fn status_text(status: &BackupStatus) -> String {
         lines.push(format!("  the next point waits for {}", count(status.pending_partitions.into(), "partition")));
     }
     lines.extend(present(&status.error).map(|error| format!("  error: {error}")));
+    lines.extend(status.notices.iter().map(|notice| format!("  notice: {notice}")));
     if let Some(restore) = &status.restore {
         let state = match (restore.is_done, restore.has_failed) {
             (true, true) => "incomplete".to_owned(),
@@ -56,7 +58,7 @@ pub(crate) fn status_json(status: &BackupStatus) -> Value {
         "last_point_ms": point.map(|point| point.time_ms), "age_ms": status.age_ms,
         "cache_age_ms": status.cache_age_ms, "overdue": status.is_overdue, "error": present(&status.error),
         "pending_partitions": status.pending_partitions, "held": status.held, "held_topics": status.held_topics,
-        "restore": status.restore.as_ref().map(restore_json),
+        "restore": status.restore.as_ref().map(restore_json), "notices": status.notices,
     })
 }
 
@@ -120,6 +122,26 @@ pub(super) fn points_json(points: &[BackupPoint]) -> Value {
         })
     });
     json!({ "points": points.collect::<Value>() })
+}
+
+pub(super) fn contents_text(point: &BackupPoint, topics: &[BackupTopic]) -> String {
+    let rows = topics.iter().map(|topic| {
+        let [id, partitions, offsets] =
+            [topic.topic_id, topic.partitions.into(), topic.offsets].map(|one| one.to_string());
+        [short(&topic.name), id, kind(topic.kind()).to_owned(), partitions, offsets, output::bytes(topic.bytes as f64)]
+    });
+    let table = output::table(["TOPIC", "ID", "KIND", "PARTITIONS", "OFFSETS", "SIZE"], rows);
+    format!("point {} at {}\n{table}", point.id, time_text(point.time_ms))
+}
+
+pub(super) fn contents_json(point: &BackupPoint, topics: &[BackupTopic]) -> Value {
+    let topics = topics.iter().map(|topic| {
+        json!({
+            "name": topic.name, "id": topic.topic_id, "kind": kind(topic.kind()), "partitions": topic.partitions,
+            "offsets": topic.offsets, "bytes": topic.bytes,
+        })
+    });
+    json!({ "id": point.id, "time_ms": point.time_ms, "topics": topics.collect::<Value>() })
 }
 
 pub(super) fn verified_text(id: &str, response: &BackupOk) -> String {

@@ -6,7 +6,7 @@ mod delete;
 mod describe;
 mod list;
 mod purge;
-mod view;
+pub(crate) mod view;
 
 use clap::Subcommand;
 

@@ -113,7 +113,7 @@ pub(super) fn describe_json(topic: &DescribeTopicOk) -> Value {
     })
 }
 
-fn kind(kind: TopicKind) -> &'static str {
+pub(crate) fn kind(kind: TopicKind) -> &'static str {
     match kind {
         TopicKind::Stream => "stream",
         TopicKind::Queue => "queue",

@@ -28,10 +28,12 @@ use crate::config::limits::{
 /// The topic with this name, in its short or full form.
 pub(crate) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Arc<TopicView>, Error> {
     let name = TopicName::parse(name)?.to_string();
-    view.topic_by_name(&name).ok_or_else(|| {
-        let message = format!("topic {name} does not exist; create it with: lockgate topic create {name}");
-        Error::new(ErrorKind::TopicNotFound, message)
-    })
+    if let Some(topic) = view.topic_by_name(&name) {
+        return Ok(topic);
+    }
+    view.backups.check_unreserved(&name)?;
+    let message = format!("topic {name} does not exist; create it with: lockgate topic create {name}");
+    Err(Error::new(ErrorKind::TopicNotFound, message))
 }
 
 /// The payload of a fetch that names no limit.

@@ -124,7 +124,8 @@ pub(crate) enum GroupOp {
         /// The transaction that they belong to.
         producer: Option<TransactionalProducer>,
     },
-    Describe,
+    /// With the offsets from this one on.
+    Describe(lockgate_wire::proto::OffsetKey),
     List {
         limit: usize,
     },

@@ -51,6 +51,8 @@ pub(crate) struct Log {
     last_append_time: WallMs,
     /// Queues are compacted without being asked to, so their readers must not need to know sparse batches.
     pub(crate) serves_dense_batches: bool,
+    /// The compaction passes that this process has completed.
+    pub(crate) compactions: u64,
     /// The bytes appended and read since the last measurement.
     traffic_bytes: Cell<u64>,
 }
@@ -99,6 +101,7 @@ impl Log {
             flush: None,
             ahead: None,
             serves_dense_batches: false,
+            compactions: 0,
             traffic_bytes: Cell::new(0),
             last_append_time,
         }

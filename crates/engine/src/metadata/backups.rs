@@ -172,7 +172,9 @@ impl Backups {
             format!("retention is on hold for restored or cloned topics ({count} in all: {names}); end that with `lockgate backup release`")
         });
         let warnings = warnings.into_iter().map(|message| (proto::Severity::Warning, message));
-        warnings.chain(held.map(|message| (proto::Severity::Notice, message))).collect()
+        warnings
+            .chain(held.into_iter().chain(status.notices).map(|message| (proto::Severity::Notice, message)))
+            .collect()
     }
 
     /// Why the coordinator cannot use the store.
@@ -191,7 +193,7 @@ impl Backups {
 
 fn inputs<'a>(cx: &Context<'_>, controller: &'a Controller) -> Inputs<'a> {
     let limits = cx.env.node.topic_limits(cx.env.has_large_values());
-    Inputs { now: cx.env.now, catalog: controller.catalog(), limits, avoided: cx.unusable() }
+    Inputs { now: cx.env.now, node: cx.env.node.node, catalog: controller.catalog(), limits, avoided: cx.unusable() }
 }
 
 fn leading_view(cx: &Context<'_>, controller: &Controller) -> ClusterView {

@@ -34,6 +34,7 @@ use self::retention_rules::RetentionRules;
 use self::schedule::MaintenanceSchedule;
 use self::snapshot_transfer::{Receiver, Sender};
 use self::staging::Staging;
+use crate::api::metrics::DropReason;
 use crate::api::output::{About, EventKind, Level};
 use crate::log::readers::Readers;
 use crate::log::{Damaged, Log};
@@ -304,6 +305,13 @@ impl Partition {
     pub(crate) fn deleted(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         let error = Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {} was deleted", self.id));
         self.replica.phase = Phase::Failed(error.clone());
+        if let Some(queue) =
+            self.replica.topic().filter(|topic| topic.kind == TopicKind::Queue && self.service.is_some())
+        {
+            let unsettled = |id| self.state.work.of(id).unsettled(self.log.start().0, self.state.next_offset.0);
+            let dropped = queue.work_groups.values().map(|group| unsettled(group.id)).sum();
+            outbox.metrics.work.count_drops(DropReason::QueueDeleted, dropped);
+        }
         // Before it steps down, which sends readers to another leader.
         self.readers.end_all(outbox, CloseReason::TopicDeleted, &error);
         self.stop_service(outbox, CloseReason::TopicDeleted, &error);

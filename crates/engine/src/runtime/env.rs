@@ -17,7 +17,7 @@ use super::handicaps::Handicaps;
 use super::objects::Uploads;
 use crate::api::{SessionKey, SessionRef};
 use crate::config::NodeConfig;
-use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS};
+use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS, VIEW_LEASE_MS};
 
 /// See the module.
 pub(crate) struct Env {
@@ -99,9 +99,17 @@ impl Env {
         !self.is_behind && (self.now.mono < self.view_lease_end || !self.needs_view_lease())
     }
 
+    /// Whether a heartbeat that was sent at this time or later found no newer catalog than the view.
+    pub(crate) fn has_view_of(&self, time: MonoTime) -> bool {
+        time.plus_ms(VIEW_LEASE_MS) <= self.view_lease_end || !self.needs_view_lease()
+    }
+
     /// Until then, the view has every confirmed change of AMQP's definitions. The controller does not wait for a node
     /// that it has given up, so that one must register again first.
     pub(crate) fn routing_lease_end(&self) -> MonoTime {
+        if self.view.backups.is_defining() {
+            return MonoTime(0);
+        }
         if self.node.peers.is_none() {
             return MonoTime(u64::MAX);
         }

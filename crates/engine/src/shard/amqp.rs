@@ -9,6 +9,7 @@ use lockgate_wire::{ConnectionId, MonoTime, Op, ShardId, proto};
 
 use super::Shard;
 use crate::api::mesh::Message;
+use crate::api::metrics::DropReason;
 use crate::api::{ControllerRequest, Origin, ReplyTo, Request};
 use crate::config::placement::METADATA_SHARD;
 use crate::metadata::Metadata;
@@ -27,6 +28,16 @@ impl Shard {
     /// Identifies a connection of this shard in the cluster.
     pub fn connection_address(&self, connection: ConnectionId) -> proto::AmqpConnection {
         self.env.connection_address(connection)
+    }
+
+    /// Counts publishes that a frontend has dropped for lack of a queue.
+    pub fn count_unroutable(&mut self, messages: u64) {
+        self.outbox.metrics.work.count_drops(DropReason::Unroutable, messages);
+    }
+
+    /// The messages that this shard has dropped, by [`DropReason`].
+    pub fn dropped_messages(&self) -> [u64; DropReason::ALL.len()] {
+        self.outbox.metrics.work.drops
     }
 
     /// Responds from the view if the request changes nothing that any broker lacks. Everything else goes to the

@@ -102,8 +102,16 @@ pub(crate) async fn list(cx: &Cx, request: &mut Reader) -> Result<Body> {
 
 /// `None`: the group does not exist.
 pub(super) async fn description(cx: &Cx, name: &str) -> NativeResult<Option<proto::DescribeGroupOk>> {
+    description_from(cx, name, None).await
+}
+
+pub(super) async fn description_from(
+    cx: &Cx,
+    name: &str,
+    offsets_from: Option<proto::OffsetKey>,
+) -> NativeResult<Option<proto::DescribeGroupOk>> {
     let Group { name: group, topic_id, partition } = topics::group(cx, name).await?;
-    match cx.call(proto::DescribeGroup { topic_id, partition, group }).await {
+    match cx.call(proto::DescribeGroup { topic_id, partition, group, offsets_from }).await {
         Err(error) if error.kind == ErrorKind::GroupNotFound => Ok(None),
         described => described.map(Some),
     }

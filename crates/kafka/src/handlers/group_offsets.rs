@@ -14,7 +14,7 @@ use lockgate_wire::group::MAX_METADATA_BYTES;
 use lockgate_wire::{ErrorKind, proto};
 
 use super::consumer_protocol::check_member;
-use super::group_admin::description;
+use super::group_admin::description_from;
 use super::membership::check_instance;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, NativeResult, Outcome, Result, code};
@@ -153,20 +153,52 @@ pub(super) async fn commit_offsets(cx: &Cx, committer: Committer, requested: ByT
 /// The id and epoch of the member that sends an OffsetFetch, from version 9 on.
 type Requester = Option<(String, i32)>;
 
+/// Reads a group in as many pages as the metadata of the wanted offsets needs. `is_wanted` gets a topic's full name.
+async fn with_metadata(cx: &Cx, name: &str, is_wanted: impl Fn(&str, u32) -> bool) -> Outcome<proto::DescribeGroupOk> {
+    let (mut whole, mut from) = (proto::DescribeGroupOk::default(), None);
+    loop {
+        let page = description_from(cx, name, from).await.map_err(Failure::of_group)?.unwrap_or_default();
+        let mut incomplete = BTreeSet::new();
+        for offset in page.offsets.into_iter().chain(page.negative_offsets) {
+            let key = (offset.topic_id, offset.partition);
+            if !page.topic_names.get(&key.0).is_some_and(|topic| is_wanted(topic, key.1)) {
+                continue;
+            }
+            match page.metadata_end {
+                Some(end) if key >= (end.topic_id, end.partition) => _ = incomplete.insert(key),
+                _ => whole.offsets.push(offset),
+            }
+        }
+        (whole.summary, whole.members) = (page.summary, page.members);
+        whole.topic_names.extend(page.topic_names);
+        whole.unstable.extend(page.unstable);
+        let Some(&(topic_id, partition)) = incomplete.first() else { return Ok(whole) };
+        from = Some(proto::OffsetKey { topic_id, partition });
+    }
+}
+
 /// A group's offsets by Kafka's topic name and partition. With `requires_stable`, one that a transaction may change is
 /// `None`.
 async fn committed(
     cx: &Cx,
     group: &str,
     member: Requester,
+    requested: Option<&[(String, Vec<i32>)]>,
     requires_stable: bool,
 ) -> Outcome<BTreeMap<String, BTreeMap<i32, Option<proto::GroupOffset>>>> {
     let namespace = topics::namespace(cx).await.map_err(Failure::of_group)?;
-    let group = description(cx, group).await.map_err(Failure::of_group)?.unwrap_or_default();
+    let mut wanted = BTreeMap::<&str, BTreeSet<i32>>::new();
+    for (name, partitions) in requested.unwrap_or_default() {
+        wanted.entry(namespace.own(name).unwrap_or(name)).or_default().extend(partitions);
+    }
+    let is_wanted = |topic: &str, partition: u32| {
+        let partitions = wanted.get(namespace.own(topic).unwrap_or(topic));
+        requested.is_none() || partitions.is_some_and(|all| all.contains(&(partition as i32)))
+    };
+    let group = with_metadata(cx, group, is_wanted).await?;
     member.map_or(Ok(()), |(id, epoch)| check_member(&group, &id, epoch))?;
     let mut by_topic = BTreeMap::<String, BTreeMap<_, _>>::new();
-    let offsets =
-        group.offsets.into_iter().chain(group.negative_offsets).map(|one| (one.topic_id, one.partition, Some(one)));
+    let offsets = group.offsets.into_iter().map(|one| (one.topic_id, one.partition, Some(one)));
     let unstable = group.unstable.iter().filter(|_| requires_stable);
     let unstable =
         unstable.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition, None)));
@@ -223,7 +255,7 @@ async fn fetch_group(
     requested: Option<Vec<(String, Vec<i32>)>>,
     requires_stable: bool,
 ) -> (i16, Vec<OffsetFetchResponseTopic>) {
-    let outcome = committed(cx, group, member, requires_stable).await;
+    let outcome = committed(cx, group, member, requested.as_deref(), requires_stable).await;
     let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     match requested {
         Some(topics) => {

@@ -9,6 +9,7 @@ mod lock;
 mod reading;
 mod removal;
 mod resume_key;
+pub(crate) mod site;
 #[cfg(test)]
 mod tests;
 

@@ -13,6 +13,7 @@ use super::supervise::{Event, Node};
 use super::{Failure, ServerError, panic_text, resharding};
 use crate::clock::{Clock, boot};
 use crate::config::{Backend, Config, IoDriver};
+use crate::data_dir::site::site;
 use crate::disk::copy_on_write;
 use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
@@ -70,6 +71,7 @@ impl Node {
             drivers.iter().map(|driver| inbox(driver.wake_handle(), config.inbox_capacity)).unzip();
         self.inboxes = inboxes.into();
         let mut node = config.for_node(&self.data.identity, self.data.resume_key.clone());
+        node.limits.backup.site = site(&config.data_dir);
         node.access.admin_key.clone_from(&self.data.admin_key);
         node.boot = boot();
         let (peers, dialler) =

@@ -20,8 +20,12 @@ pub(super) async fn restore(loader: &Loader<'_>) -> Result<(), Error> {
     for part in loader.root.parts_of(system.id) {
         let mut offsets = SavedOffsets::default();
         for number in 0..part.pieces {
+            let key = state_key(loader.archive, part.id(), part.snapshot, number);
+            if loader.restore.skipped.contains(&key) {
+                continue;
+            }
             for chunk in loader.reader.piece(loader.archive, part, number).await?.chunks {
-                let malformed = |_| Failure::malformed(&state_key(loader.archive, part.id(), part.snapshot, number));
+                let malformed = |_| Failure::malformed(&key);
                 for mut group in SavedOffsets::decode(chunk).map_err(malformed)?.groups {
                     group.offsets.retain_mut(|offset| renumber(loader, &group.name, offset));
                     offsets.groups.extend(Some(group).filter(|group| !group.offsets.is_empty()));
@@ -41,7 +45,8 @@ pub(super) async fn restore(loader: &Loader<'_>) -> Result<(), Error> {
 /// Gives an offset its topic's new id. Returns false if the topic is not being restored in the group's namespace.
 fn renumber(loader: &Loader<'_>, group: &str, offset: &mut GroupOffset) -> bool {
     let view = loader.reader.port.view();
-    let id = loader.ids.get(&offset.topic_id).copied().map(TopicId).filter(|id| view.backups.is_restoring(*id));
+    let id =
+        loader.restore.topics.get(&offset.topic_id).copied().map(TopicId).filter(|id| view.backups.is_restoring(*id));
     let Some(topic) = id.and_then(|id| view.topic(id)) else { return false };
     offset.topic_id = topic.id.0;
     let [own, others] = [group, &topic.name].map(|name| name.rsplit_once('/').map(|(namespace, _)| namespace));

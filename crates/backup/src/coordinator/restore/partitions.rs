@@ -3,14 +3,15 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use lockgate_catalog::archive::BackupAction;
+use lockgate_catalog::archive::{BackupAction, Restore};
 use lockgate_catalog::{ClusterView, TopicView};
 use lockgate_tasks::concurrently;
 use lockgate_wire::{Error, PartitionId, TopicId};
 
+use super::lost::lacks_state;
 use crate::coordinator::reader::Reader;
 use crate::format::{Part, Root, state_key};
-use crate::step::{LoadPiece, LoadRecords, Step};
+use crate::step::{DISCARD_ALL, LoadPiece, LoadRecords, Step};
 
 /// With the objects per partition, this bounds the memory of a restore.
 const PARTITIONS_IN_FLIGHT: usize = 6;
@@ -22,8 +23,8 @@ pub(super) struct Loader<'a> {
     pub(super) archive: u64,
     pub(super) root: &'a Root,
     pub(super) source: &'a ClusterView,
-    /// The topics' new ids.
-    pub(super) ids: BTreeMap<u64, u64>,
+    /// As the catalog has it once the topics are created.
+    pub(super) restore: Restore,
 }
 
 /// A topic that is being loaded.
@@ -39,7 +40,7 @@ impl Loader<'_> {
         let (port, view, first_error) = (self.reader.port, self.reader.port.view(), RefCell::new(None));
         let (mut targets, mut progress) = (Vec::new(), lockgate_wire::proto::RestoreStatus::default());
         for (source, id) in
-            self.ids.iter().filter_map(|(old, new)| Some((self.source.topic(TopicId(*old))?, TopicId(*new))))
+            self.restore.topics.iter().filter_map(|(old, new)| Some((self.source.topic(TopicId(*old))?, TopicId(*new))))
         {
             let parts = self.root.parts_of(source.id);
             let bytes: u64 = parts.iter().map(|part| part.bytes).sum();
@@ -78,6 +79,8 @@ impl Loader<'_> {
             counted.set(counted.get() + bytes);
             port.board().restore.1.restored_bytes += bytes;
         };
+        let is_lost = lacks_state(self.archive, part, &self.restore.skipped);
+        let part = &if is_lost { Part { pieces: 0, start: part.end, ..*part } } else { *part };
         self.records(id, part, reached.next_offset, &count).await?;
         let (old, new) = (target.source.work_groups.values(), target.source.restored_groups().into_values());
         let work_groups: BTreeMap<_, _> = old.zip(new).map(|(old, new)| (old.id, new.id)).collect();
@@ -88,11 +91,15 @@ impl Loader<'_> {
             Ok(())
         };
         concurrently(OBJECTS_IN_FLIGHT, (reached.pieces..part.pieces).map(&piece)).await?;
-        port.step(id, Step::Finish(*part)).await?;
+        port.step(id, Step::Finish(Part { start: if is_lost { DISCARD_ALL } else { part.start }, ..*part })).await?;
         count(part.bytes);
         port.board().restore.1.restored_partitions += 1;
         target.unfinished.set(target.unfinished.get() - 1);
         if target.unfinished.get() == 0 {
+            // Only now, or a live exchange's publishers would wait for the whole download.
+            if !self.restore.topic.is_empty() {
+                super::bind(self).await?;
+            }
             port.change(BackupAction::FinishTopic(target.id.0)).await?;
         }
         Ok(())
@@ -100,7 +107,11 @@ impl Loader<'_> {
 
     async fn records(&self, id: PartitionId, part: &Part, from: u64, count: &impl Fn(u64)) -> Result<(), Error> {
         let (port, mut walk) = (self.reader.port, self.reader.walk(self.archive, part, from).await?);
-        let load = |key, from, end| Step::Records(LoadRecords { source: self.reader.source.into(), key, from, end });
+        walk.skipped = &self.restore.skipped;
+        let load = |key, from, end| {
+            let key = if self.restore.skipped.contains(&key) { String::new() } else { key };
+            Step::Records(LoadRecords { source: self.reader.source.into(), key, from, end })
+        };
         let mut objects = walk.next().await?;
         let first = objects.first().map_or(part.end, |(_, extent)| extent.base);
         if from < first {

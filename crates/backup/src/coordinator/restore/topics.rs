@@ -1,15 +1,25 @@
 //! Creates a point's topics, fitted to this cluster's brokers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_catalog::archive::{BackupAction, Fences, Restore, RestoredTopic};
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::plan::{self, NewTopic};
+use lockgate_catalog::work_group::WorkGroup;
 use lockgate_catalog::{ClusterView, Command, TopicView};
 use lockgate_wire::{Error, ErrorKind};
 
 use crate::coordinator::port::Port;
 use crate::format::Root;
+
+/// The settings by which a copy would publish to the live topics.
+const DEAD_LETTER_SETTINGS: [&str; 3] = ["dead_letter", "dead_letter_exchange", "dead_letter_routing_key"];
+
+/// Returns whether there were any.
+fn remove_dead_letters(settings: &mut BTreeMap<String, String>) -> bool {
+    DEAD_LETTER_SETTINGS.iter().filter_map(|name| settings.remove(*name)).count() > 0
+}
 
 /// The topics of the point that a restore is for.
 pub(in crate::coordinator) fn topics<'a>(
@@ -51,6 +61,9 @@ pub(in crate::coordinator) fn creation(
         settings.retain(|setting, _| !setting.starts_with("local_retention_"));
         notes.push(format!("topic {name}: all records are local, because this cluster has no object store"));
     }
+    if name != topic.name && remove_dead_letters(&mut settings) {
+        notes.push(format!("topic {name}: dropped its dead-letter settings, so that the copy feeds no live topic"));
+    }
     let (kind, partitions) = (topic.kind, topic.partitions.len() as u32);
     let new = NewTopic { name: name.into(), kind, partitions, replication_factor, settings };
     Ok((plan::create_topic(&view, &world.limits, new, world.now.wall)?, notes))
@@ -71,13 +84,19 @@ pub(super) async fn create(
             notes.extend(
                 (stale_ms > 0).then(|| format!("cache {name} is {seconds} s older than the rest of the point")),
             );
+            let mut work_groups = topic.restored_groups();
+            for (group, WorkGroup { overrides, .. }) in &mut work_groups {
+                if name != topic.name && remove_dead_letters(overrides) {
+                    notes.push(format!("topic {name}: dropped the dead-letter topic of work group {group}"));
+                }
+            }
             let fences = topic.growths.iter().map(|growth| growth.fences.iter().map(|fence| fence.0).collect());
             let (creation, expansions) = (command.encode().into(), fences.map(|offsets| Fences { offsets }).collect());
             propose(RestoredTopic {
                 source: topic.id.0,
                 creation,
                 expansions,
-                work_groups: topic.restored_groups(),
+                work_groups,
                 // Under another name it is an ordinary queue.
                 amqp: topic.amqp.as_deref().filter(|_| name == topic.name).cloned(),
                 notes,

@@ -446,7 +446,12 @@ impl Membership {
     pub(crate) fn describe(&self) -> Option<proto::DescribeGroup> {
         let Identity { coordinator, group, .. } = &self.identity;
         let (topic_id, partition) = (coordinator.topic.0, coordinator.partition);
-        (self.progress == Progress::Drained).then(|| proto::DescribeGroup { topic_id, partition, group: group.clone() })
+        (self.progress == Progress::Drained).then(|| proto::DescribeGroup {
+            topic_id,
+            partition,
+            group: group.clone(),
+            offsets_from: None,
+        })
     }
 
     pub(crate) fn described(&mut self, result: Result<proto::DescribeGroupOk, ClientError>) {

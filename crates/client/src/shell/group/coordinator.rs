@@ -39,7 +39,9 @@ pub(super) async fn describe(
     group: &TopicName,
 ) -> Result<proto::DescribeGroupOk, ClientError> {
     let (topic_id, partition) = (coordinator.topic.0, coordinator.partition);
-    client.call(&proto::DescribeGroup { topic_id, partition, group: group.to_string() }, Resend::Safe).await
+    client
+        .call(&proto::DescribeGroup { topic_id, partition, group: group.to_string(), offsets_from: None }, Resend::Safe)
+        .await
 }
 
 /// Looks up a topic that must be a stream.

@@ -2,6 +2,7 @@
 
 mod backup;
 mod cluster;
+mod drops;
 mod latencies;
 mod sample;
 mod transactions;
@@ -15,6 +16,7 @@ use lockgate_wire::{ErrorKind, MonoTime, Op};
 
 pub use self::backup::BackupMetrics;
 pub use self::cluster::{ClusterMetrics, DatabaseMetrics};
+pub use self::drops::DropReason;
 pub use self::latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
 pub(crate) use self::sample::Traffic;
 pub use self::sample::{GroupTopic, Lag, OwnerMetrics, QueueDepth, Resources, Sample};
@@ -257,6 +259,14 @@ pub struct WorkMetrics {
     pub deaths: [u64; 5],
     /// Dead messages that their dead-letter topic has committed.
     pub dead_lettered: u64,
+    /// Dropped messages, by [`DropReason`]. A leader counts when it decides, so its successor may count one again.
+    pub drops: [u64; DropReason::ALL.len()],
+}
+
+impl WorkMetrics {
+    pub(crate) fn count_drops(&mut self, reason: DropReason, messages: u64) {
+        self.drops[reason as usize] += messages;
+    }
 }
 
 /// Unsettled messages by state, and members. A message counts once per work group, and a member once per partition.

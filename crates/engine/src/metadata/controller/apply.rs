@@ -1,6 +1,8 @@
 //! Applying committed commands, and responding to the requests that they came from.
 
 use lockgate_catalog::access::tenant::TenancyChange;
+use lockgate_catalog::archive::BackupAction;
+use lockgate_catalog::change::ClusterChange;
 use lockgate_catalog::{Command, Outcome};
 use lockgate_consensus::{Entry, EntryKind};
 use lockgate_wire::group::GROUPS_TOPIC;
@@ -79,6 +81,12 @@ impl Controller {
                 self.wait(env, origin, Ok(proto::OpenGroupsOk {}.into()), false);
             }
             (Some(Wanted::Request(origin)), Ok(outcome)) => self.respond_when_applied(env, origin, outcome, command),
+            (Some(Wanted::Response(origin, response)), Ok(_))
+                if origin.op == Op::Backup.number() && changes_routing(command) =>
+            {
+                let audience = self.propagation.routing_audience(&self.catalog.view());
+                self.propagation.hold(env.now.mono, audience, origin, Ok(*response));
+            }
             (Some(Wanted::Response(origin, response)), Ok(_)) => self.wait(env, origin, Ok(*response), false),
             (Some(Wanted::Request(origin) | Wanted::ApiKey(origin, _) | Wanted::Response(origin, _)), Err(error)) => {
                 self.reject_when_applied(env, outbox, origin, &error)
@@ -156,5 +164,15 @@ impl Controller {
     fn created(&self, topic: TopicId) -> proto::CreateTopicOk {
         let name = self.catalog.view().topic(topic).map(|topic| topic.name.clone()).unwrap_or_default();
         proto::CreateTopicOk { topic_id: topic.0, name }
+    }
+}
+
+/// Whether a broker that lacks this command of a restore would confirm publishes and drop them as unroutable.
+fn changes_routing(command: &Command) -> bool {
+    match command {
+        Command::ChangeCluster { change: ClusterChange::Backup(change), .. } => {
+            matches!(&change.action, Some(BackupAction::StartRestore(restore)) if restore.topic.is_empty())
+        }
+        _ => matches!(command, Command::RestoreAmqp { .. }),
     }
 }

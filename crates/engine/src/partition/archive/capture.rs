@@ -71,7 +71,8 @@ impl Capture {
             let stage = if is_needed { Stage::Frozen(progress, version) } else { Stage::Idle };
             *self = Self { round, stage, expires: cx.now().plus_ms(FROZEN_MS) };
         }
-        Report { is_frozen: !matches!(self.stage, Stage::Idle), ..Report::default() }
+        let sites = cx.env.node.limits.backup.site.map(|site| (cx.env.node.node.0, site)).into_iter().collect();
+        Report { is_frozen: !matches!(self.stage, Stage::Idle), sites, ..Report::default() }
     }
 
     pub(super) fn thaw(&mut self, round: u64) {

@@ -10,7 +10,7 @@ use lockgate_backup::step::{LoadPiece, LoadRecords};
 use lockgate_backup::store::Failure;
 use lockgate_storage::journal::Sequence;
 use lockgate_wire::batch;
-use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, WallMs};
+use lockgate_wire::{Error, ErrorKind, MonoTime, Offset};
 use prost::Message;
 
 use super::transfer::{Io, Transfer};
@@ -85,6 +85,10 @@ impl Loader {
         }
         self.check_turn(cx, self.next.0 >= step.from)?;
         let mut frames = if step.key.is_empty() {
+            // Append times never fall, so a gap takes that of the last applied batch.
+            if cx.state.next_offset.0 < step.from {
+                return Ok(false);
+            }
             gaps(cx, self.next..end)
         } else {
             let Some((download, object)) = self.download(cx, io, &step.source, &step.key)? else { return Ok(false) };
@@ -224,12 +228,19 @@ fn next_entry(frames: &VecDeque<Frame>, end: Offset, max_bytes: usize) -> Vec<(S
     frames.iter().take(frames.iter().take_while(is_shared).count().max(1)).cloned().map(stamped).collect()
 }
 
-/// Frames without records for the first of these offsets. A log cannot start later than 0 by any other entry.
+/// Frames without records for the first of these offsets. They stand for a lost object, and for the offsets before the
+/// log's start, since no other entry can make a log start later than 0.
 fn gaps(cx: &Leader<'_>, offsets: std::ops::Range<Offset>) -> VecDeque<Frame> {
     const FRAMES_MAX: usize = 1_000;
     let gap = |base: u64| {
         let count = (offsets.end.0 - base).min(u32::MAX.into()) as u32;
-        Frame { base_offset: Offset(base), append_time: WallMs(0), term: cx.term, count, batch: batch::empty() }
+        Frame {
+            base_offset: Offset(base),
+            append_time: cx.log.last_append_time(),
+            term: cx.term,
+            count,
+            batch: batch::empty(),
+        }
     };
     (offsets.start.0..offsets.end.0).step_by(u32::MAX as usize).take(FRAMES_MAX).map(gap).collect()
 }

@@ -189,6 +189,7 @@ impl Compactor {
         }
         if let Some(is_complete) = stepped.ended {
             outbox.metrics.compactions += u64::from(is_complete);
+            log.compactions += 1;
             self.error.take_if(|_| is_complete);
             (self.pass, self.next) =
                 (None, now.plus_ms(if self.error.is_some() { PAUSE_AFTER_FAILURE_MS } else { PAUSE_MS }));

@@ -3,6 +3,7 @@
 //! A backup has no leases, members or producers. Their clients belong to the source cluster, and so do their ids.
 
 use lockgate_backup::format::{SavedGroup, SavedOffsets};
+use lockgate_backup::step::DISCARD_ALL;
 use lockgate_consensus::Base;
 use prost::Message;
 
@@ -43,6 +44,9 @@ impl State {
             Action::Finish(start) if self.archive.is_restoring() => {
                 self.stream.purged = self.stream.purged.max(at.end.min((*start).into()));
                 self.stream.transactions.finish_restore(at.end);
+                if *start == DISCARD_ALL {
+                    (self.work, self.cache) = Default::default();
+                }
             }
             _ => {}
         }

@@ -101,6 +101,9 @@ pub(crate) struct Loaded {
     /// A chunk could not be decoded.
     #[prost(bool, tag = "4")]
     pub(crate) has_failed: bool,
+    /// The offset after the restored records, once it is finished. 0.4.0 neither sets nor reads it.
+    #[prost(uint64, optional, tag = "5")]
+    pub(crate) end: Option<u64>,
 }
 
 /// See the module.
@@ -156,7 +159,7 @@ impl Machine for Archived {
     type Effects = ();
     type Item = ArchivedItem;
 
-    fn apply(&mut self, action: &Action, _: Applying) {
+    fn apply(&mut self, action: &Action, at: Applying) {
         match action {
             Action::Reset(manifest) => {
                 self.inherited = self.remote().map(|remote| remote.manifest);
@@ -177,7 +180,10 @@ impl Machine for Archived {
                     if chunk.is_last { (chunk.piece + 1, 0) } else { (chunk.piece, chunk.number + 1) };
                 self.loaded = Some(Loaded { pieces, chunks, ..Loaded::default() });
             }
-            Action::Finish(_) => self.loaded.get_or_insert_default().is_finished = true,
+            Action::Finish(_) => {
+                let loaded = self.loaded.get_or_insert_default();
+                (loaded.is_finished, loaded.end) = (true, loaded.end.or(Some(at.end.0)));
+            }
             Action::Chunk(_) | Action::Offsets(_) => {}
         }
         self.inherited.take_if(|old| self.current.as_ref().is_some_and(|new| new.end >= old.end));

@@ -46,7 +46,7 @@ fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: G
         return Err(Error::new(ErrorKind::Forbidden, message));
     }
     let action = match op {
-        GroupOp::Describe | GroupOp::Leave { .. } => Action::View,
+        GroupOp::Describe(_) | GroupOp::Leave { .. } => Action::View,
         GroupOp::Delete | GroupOp::DeleteOffsets(_) => Action::Delete,
         _ => Action::Read,
     };
@@ -161,7 +161,8 @@ pub(crate) fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets)
 }
 
 pub(crate) fn describe(admission: &Admission<'_>, body: &proto::DescribeGroup) -> Result {
-    admit_for(admission, (body.topic_id, body.partition), &group_name(&body.group)?, GroupOp::Describe)
+    let op = GroupOp::Describe(body.offsets_from.unwrap_or_default());
+    admit_for(admission, (body.topic_id, body.partition), &group_name(&body.group)?, op)
 }
 
 pub(crate) fn delete(admission: &Admission<'_>, body: &proto::DeleteGroup) -> Result {

@@ -2,7 +2,8 @@
 
 use lockgate_backup::step::{Step, StepRequest};
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::BACKUPS;
+use lockgate_catalog::archive::MAX_SKIPPED;
+use lockgate_catalog::features::{BACKUPS, STAGED_RESTORES};
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId, proto};
 use prost::Message;
 
@@ -17,10 +18,16 @@ pub(super) fn operate(admission: &Admission<'_>, body: &proto::Backup) -> Result
     admission.identity.check_cluster(if is_status { Action::View } else { Action::Manage })?;
     proto::BackupAction::try_from(body.action)
         .map_err(|_| invalid(format!("unknown backup action {}; upgrade the brokers", body.action)))?;
-    for text in [&body.from, &body.point, &body.topic, &body.name] {
+    for text in
+        [&body.from, &body.point, &body.topic, &body.name].into_iter().chain(&body.topics_after).chain(&body.skipped)
+    {
         at_most("bytes in a URL, id or name", text.len() as u64, TEXT_BYTES_MAX)?;
     }
+    at_most("skipped objects", body.skipped.len() as u64, MAX_SKIPPED as u64)?;
     check_feature(admission, BACKUPS)?;
+    if body.claims || body.topics_after.is_some() || !body.skipped.is_empty() {
+        check_feature(admission, STAGED_RESTORES)?;
+    }
     Ok(Admitted::Controller(ControllerRequest::Backup(body.clone())))
 }
 

@@ -2,7 +2,10 @@
 //!
 //! `work::backup` and `groups::backup` cover queues and consumer groups.
 
+mod copies;
+mod definitions;
 mod holds;
+mod lost_objects;
 mod points;
 mod restore;
 mod tiering;

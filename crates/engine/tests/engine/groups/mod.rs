@@ -182,7 +182,12 @@ impl Group {
     }
 
     fn describe_request(&self) -> proto::DescribeGroup {
-        proto::DescribeGroup { topic_id: self.coordinator.0, partition: self.coordinator.1, group: GROUP.into() }
+        proto::DescribeGroup {
+            topic_id: self.coordinator.0,
+            partition: self.coordinator.1,
+            group: GROUP.into(),
+            offsets_from: None,
+        }
     }
 
     fn describe(&mut self) -> proto::DescribeGroupOk {

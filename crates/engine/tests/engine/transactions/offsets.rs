@@ -30,8 +30,12 @@ impl Orders {
 
     /// The committed offset, and whether a transaction may change it.
     pub(super) fn group_offset(&mut self) -> (Option<u64>, bool) {
-        let request =
-            proto::DescribeGroup { topic_id: self.system, partition: group_coordinator(), group: GROUP.into() };
+        let request = proto::DescribeGroup {
+            topic_id: self.system,
+            partition: group_coordinator(),
+            group: GROUP.into(),
+            offsets_from: None,
+        };
         let group: proto::DescribeGroupOk = match self.brokers.call((GROUPS_TOPIC, request.partition), &request) {
             Err(error) if error.kind == ErrorKind::GroupNotFound => return (None, false),
             described => described.unwrap(),

@@ -137,3 +137,39 @@ fn a_work_group_gets_the_evicted_records_of_a_stream() {
         q.assert_drained(20);
     }
 }
+
+#[test]
+fn new_messages_expire_behind_held_ones() {
+    for held in [0, 12_000] {
+        let settings = [("message_ttl_ms", "20s"), ("dead_letter", "due")];
+        let mut q = Queue::on(with_store(Layout::Standalone), TopicKind::Queue, &settings);
+        q.brokers.create("due", TopicKind::Queue, 1, &[]);
+        q.publish_numbers(held, 10);
+        let point = q.brokers.back_up();
+        let mut q = restored(q, &point, Layout::Direct);
+        for letters in 1..=2 {
+            q.publish(&["new"]);
+            assert_eq!(q.until(|work| work.dead_lettered == letters).ready, held as u64);
+            q.fail_over();
+        }
+    }
+}
+
+#[test]
+fn a_copy_keeps_its_messages_and_feeds_no_live_queue() {
+    let mut q = Queue::on(with_store(Layout::Standalone), TopicKind::Queue, &[("dead_letter", "due")]);
+    // In the point, the first is dead and the second is not.
+    q.publish_records(&[1, 20_000].map(|ms| with_header(record("job"), header::EXPIRATION, ms))).unwrap();
+    q.until(|work| work.dead == 1);
+    q.brokers.back_up();
+    let due = q.brokers.create("due", TopicKind::Queue, 1, &[]);
+    q.until(|work| work.dead_lettered == 2);
+    q.brokers.restore_topic("jobs", "copy").unwrap();
+    q.topic = q.brokers.topology("copy").topic_id;
+    q.advance(30_000);
+    assert_eq!(q.counts(), [1, 0, 0, 0, 1]);
+    q.brokers.release_holds();
+    q.until(|work| work.dropped == 2);
+    q.topic = due;
+    assert_eq!(q.describe().high_watermark, 2);
+}

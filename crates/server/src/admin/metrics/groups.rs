@@ -1,9 +1,16 @@
 //! The metrics of work groups and consumer groups.
 
+use lockgate_engine::DropReason;
 use lockgate_wire::proto::SettleAction;
 
 use super::table::{counter, gauge, topic};
 use super::{Metric, MetricKind, Source};
+
+/// A series for each of these indexes of [`DropReason::ALL`].
+macro_rules! drops {
+    ($($index:literal),+) => { [$((DropReason::ALL[$index].name(), |p| p.engine.work.drops[$index])),+] };
+}
+const _: () = assert!(DropReason::ALL.len() == 10, "each reason needs its series below");
 
 pub(super) const GROUP_METRICS: &[Metric] = &[
     Metric {
@@ -54,6 +61,13 @@ pub(super) const GROUP_METRICS: &[Metric] = &[
             ("malformed", |p| p.engine.work.deaths[3]),
             ("overflow", |p| p.engine.work.deaths[4]),
         ]),
+    },
+    Metric {
+        name: "lockgate_dropped_messages_total",
+        kind: MetricKind::Counter,
+        label: Some("reason"),
+        help: "Accepted messages that a work group or an exchange gave up without an acknowledgement or a dead letter.",
+        source: Source::Labelled(&drops![0, 1, 2, 3, 4, 5, 6, 7, 8, 9]),
     },
     counter("lockgate_work_dead_lettered_total", "Dead messages committed to a dead-letter topic.", |p| {
         p.engine.work.dead_lettered

@@ -158,7 +158,7 @@ impl Member {
 
     fn describe(&mut self, io: &mut Io<'_>) {
         let (topic_id, partition) = coordinator(io);
-        let request = proto::DescribeGroup { topic_id, partition, group: GROUP.into() };
+        let request = proto::DescribeGroup { topic_id, partition, group: GROUP.into(), offsets_from: None };
         self.in_flight.insert(io.request(&request), (Request::Describe, io.now));
     }
 

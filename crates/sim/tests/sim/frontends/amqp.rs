@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 use lockgate_amqp::codec::client::{Received, Receiver, handshake, put_publish};
 use lockgate_amqp::codec::*;
+use lockgate_engine::DropReason;
 use lockgate_sim::frontends::Protocol;
 use lockgate_wire::amqp::REPLY_QUEUE;
 
@@ -286,4 +287,18 @@ fn missed_heartbeats_requeue_a_consumers_deliveries() {
     fixture.advance(3_000);
     assert!(fixture.is_closed(silent.client));
     assert_eq!(peer.deliveries(fixture), "a*");
+}
+
+#[test]
+fn unroutable_publishes_are_counted_unless_they_are_returned() {
+    let (mut fixture, peer) = standalone(Table::default());
+    let mut out = BytesMut::new();
+    for (key, mandatory) in [("typo", false), ("typo", false), ("typo", true), ("q", false)] {
+        let method = BasicPublish { routing_key: key.into(), mandatory, ..Default::default() };
+        put_publish(&mut out, 1, method, &Properties::default(), b"x");
+    }
+    fixture.write(peer.client, &out);
+    fixture.advance(100);
+    let shards = fixture.brokers.cluster.node(0).shards.iter();
+    assert_eq!(shards.map(|shard| shard.dropped_messages()[DropReason::Unroutable as usize]).sum::<u64>(), 2);
 }

@@ -140,3 +140,26 @@ fn lag_counts_only_the_partitions_with_a_commit() {
     let lags = (0..2).flat_map(|shard| node.metrics(shard).sample.lags.clone().into_values());
     assert_eq!(lags.map(|lag| lag.records).collect::<Vec<_>>(), [1]);
 }
+
+#[test]
+fn offset_metadata_beyond_one_response_reads_back() {
+    const COUNT: i32 = 300;
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let (client, _) = fixture.kafka_topic(COUNT, &[]);
+    fixture.call(client, &Member::new("g", "t").find_coordinator());
+    fixture.advance(2_000);
+    let mut consumer = Consumer::new(&mut fixture);
+    rebalance(&mut fixture, [&mut consumer]);
+    let metadata = |partition: i32| Some(format!("{partition:4000}").into());
+    for partition in 0..COUNT {
+        let mut commit = consumer.member.commit(&[(partition, 1)].into());
+        commit.topics[0].partitions[0].committed_metadata = metadata(partition);
+        assert_eq!(fixture.call(consumer.client, &commit).topics[0].partitions[0].error_code, 0);
+    }
+    for wanted in [0..COUNT, COUNT - 1..COUNT] {
+        let response = fixture.call(client, &consumer.member.fetch_offsets(wanted.clone().collect()));
+        assert!(
+            response.groups[0].topics[0].partitions.iter().map(|one| one.metadata.clone()).eq(wanted.map(metadata))
+        );
+    }
+}

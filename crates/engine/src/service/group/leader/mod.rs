@@ -74,8 +74,8 @@ impl Coordinator {
             access.check_subscribe(&name, queries::topics_of(group))?;
         }
         let action = match request.op {
-            GroupOp::Describe => {
-                let mut body = queries::describe(&access, groups, &name)?;
+            GroupOp::Describe(from) => {
+                let mut body = queries::describe(&access, groups, &name, from)?;
                 body.summary.iter_mut().for_each(|group| self.mark_rebalancing(group));
                 if let Some(group) = self.rosters.get(&name) {
                     body.members.iter_mut().for_each(|member| group.describe(member));

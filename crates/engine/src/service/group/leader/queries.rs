@@ -97,7 +97,14 @@ pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usi
     proto::ListGroupsOk { groups: page, more: visible.next().is_some() }
 }
 
-pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Result<proto::DescribeGroupOk, Error> {
+pub(super) fn describe(
+    access: &Access<'_>,
+    groups: &Groups,
+    name: &str,
+    from: proto::OffsetKey,
+) -> Result<proto::DescribeGroupOk, Error> {
+    // A consumer that finds no offset would reset its position.
+    access.view.backups.check_defined()?;
     // A reader has to learn of a transaction's offsets even if they are the group's first.
     let (unstable, unborn) = (Vec::from_iter(groups.pending.partitions_of(name)), Group::default());
     let group = groups.get(name).or((!unstable.is_empty()).then_some(&unborn)).ok_or_else(|| not_found(name))?;
@@ -117,11 +124,16 @@ pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Resu
         epoch: if member.consumer.is_some() { member.epoch } else { 0 },
         target: Vec::new(),
     };
-    let mut metadata_bytes = 0;
-    let offsets = group.offsets.iter().filter(|(id, _)| topic_names.contains_key(&id.topic.0)).map(|(_, offset)| {
+    let (mut metadata_bytes, mut metadata_end) = (0, None);
+    let offsets =
+        group.offsets.iter().skip_while(|(id, _)| (id.topic.0, id.partition) < (from.topic_id, from.partition));
+    let offsets = offsets.filter(|(id, _)| topic_names.contains_key(&id.topic.0)).map(|(_, offset)| {
         metadata_bytes += offset.metadata.len();
-        let metadata = if metadata_bytes <= DESCRIBED_METADATA_BYTES { offset.metadata.clone() } else { String::new() };
-        proto::GroupOffset { metadata, ..*offset }
+        if metadata_bytes <= DESCRIBED_METADATA_BYTES {
+            return offset.clone();
+        }
+        metadata_end.get_or_insert(proto::OffsetKey { topic_id: offset.topic_id, partition: offset.partition });
+        proto::GroupOffset { metadata: String::new(), ..*offset }
     });
     let (offsets, negative_offsets) = offsets.partition(|offset| offset.negative == 0);
     Ok(proto::DescribeGroupOk {
@@ -129,6 +141,7 @@ pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Resu
         members: group.members.iter().map(|(id, one)| member((id, one))).collect(),
         offsets,
         negative_offsets,
+        metadata_end,
         topic_names,
         unstable: topic_partitions(&unstable),
     })

@@ -19,7 +19,10 @@ pub(super) struct Backlog {
     pub(super) start: u64,
     /// Messages from here on have not been indexed.
     pub(super) indexed: u64,
+    /// The index has reached a limit, and waits for deliveries.
+    pub(super) is_index_full: bool,
     pub(super) ready: Ready,
+    /// It includes messages beyond the index, only so that they do not count as ready.
     pub(super) delayed: RoaringTreemap,
     /// Waiting for an earlier message with the same key.
     pub(super) blocked: RoaringTreemap,
@@ -134,7 +137,7 @@ impl Backlog {
         }
         for _ in 0..max {
             let Some(((_, offset), ())) = self.timers.pop_first_if(|(due, _)| *due <= time) else { return };
-            if self.delayed.remove(offset) {
+            if self.delayed.remove(offset) && offset < self.indexed {
                 self.ready.insert(offset);
             }
         }
@@ -144,7 +147,7 @@ impl Backlog {
     pub(super) fn release_delayed(&mut self, offsets: Range<u64>) {
         let mut released = self.delayed.clone();
         released.remove_range(..offsets.start);
-        released.remove_range(offsets.end..);
+        released.remove_range(offsets.end.min(self.indexed)..);
         self.delayed -= &released;
         released.into_iter().for_each(|offset| self.ready.insert(offset));
     }

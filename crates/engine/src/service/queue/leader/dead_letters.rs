@@ -10,14 +10,17 @@ use lockgate_catalog::view::TopicView;
 use lockgate_wire::MonoTime;
 use lockgate_wire::batch::{Record, RecordHeader};
 use lockgate_wire::queue::{header, parse_priority};
+use roaring::RoaringTreemap;
 
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::delivery::STEP_MESSAGES;
 use super::exchange::{Exchange, Unsent};
+use super::hold;
 use super::records::{Records, Stage};
 use super::republish::Batches;
 use crate::api::Outcome;
+use crate::api::metrics::DropReason;
 use crate::api::output::{About, Level};
 use crate::config::limits::REPEAT_WARNING_MS;
 use crate::runtime::Ticket;
@@ -41,6 +44,8 @@ pub(super) struct DeadLetters {
     /// The messages dropped since the last log line about that, with the first of them.
     dropped: Option<(u64, u64, Death)>,
     next_drop_warning: MonoTime,
+    /// Restored messages that have no destination in the view of this version. A hold keeps them.
+    parked: (u64, RoaringTreemap),
 }
 
 impl DeadLetters {
@@ -59,7 +64,7 @@ impl DeadLetters {
         self.dropped.take_if(|_| cx.topic.config.is_temporary());
         if let Some((count, offset, death)) = self.dropped.take_if(|_| self.next_drop_warning <= cx.now()) {
             self.next_drop_warning = cx.now().plus_ms(REPEAT_WARNING_MS);
-            let (topic, partition, reason) = (&cx.topic.name, cx.id.partition, reason(death));
+            let (topic, partition, reason) = (&cx.topic.name, cx.id.partition, drop_reason(death).name());
             let remedy = match cx.topic.config.dead_letter_exchange {
                 Some(_) => "the dead-letter exchange routes them to no queue, or in a cycle",
                 None => "set dead_letter to keep them",
@@ -88,23 +93,41 @@ impl DeadLetters {
             return Some(self.retry_at);
         }
         let (view, mut dropped) = (cx.env.view.clone(), Vec::new());
+        if self.parked.0 != view.version {
+            self.parked = (view.version, RoaringTreemap::new());
+        }
+        let dead = if self.parked.1.is_empty() { &backlog.dead } else { &(&backlog.dead - &self.parked.1) };
+        if dead.is_empty() {
+            return Some(cx.now().plus_ms(hold::RECHECK_MS));
+        }
         match config.dead_letter.as_ref().map(|name| (name, view.topic_by_name(name))) {
             Some((_, Some(target))) => self.publish(cx, group, target, backlog, records),
             Some((name, None)) => self.failed(cx, group.1, format!("topic {name} does not exist; create it")),
             // The setting may be newer than this node's view.
             None if !cx.env.may_delete() => self.retry_at = cx.now().plus_ms(RETRY_MS),
-            None if config.dead_letter_exchange.is_none() => dropped.extend(backlog.dead.iter().take(STEP_MESSAGES)),
+            None if config.dead_letter_exchange.is_none() => dropped.extend(dead.iter().take(STEP_MESSAGES)),
             // So may a binding.
             None if cx.env.routing_lease_end() <= cx.now() => self.retry_at = cx.now().plus_ms(RETRY_MS),
             None => {
-                let Unsent { unroutable, error } = self.exchange.publish(cx, group, &backlog.dead, records);
+                let Unsent { unroutable, error } = self.exchange.publish(cx, group, dead, records);
                 error.into_iter().for_each(|why| self.failed(cx, group.1, why));
                 dropped = unroutable;
             }
         }
-        for offset in dropped {
+        let (held, dropped) = dropped.split_at(dropped.partition_point(|offset| *offset < hold::restored_end(cx)));
+        for &offset in dropped {
+            let death = cx.state.work.of(group.0).failure(offset).death();
+            let reason =
+                config.dead_letter_exchange.as_ref().map_or(drop_reason(death), |_| DropReason::UnroutableLetter);
+            cx.outbox.metrics.work.count_drops(reason, 1);
             backlog.withdraw(offset);
-            self.drop_message(changes, offset, cx.state.work.of(group.0).failure(offset).death());
+            self.drop_message(changes, offset, death);
+        }
+        if !held.is_empty() {
+            self.parked.1.extend(held);
+            self.error =
+                Some("restored dead messages have no destination; `lockgate backup release` drops them".into());
+            return Some(cx.now());
         }
         Some(self.retry_at).filter(|at| *at > cx.now())
     }
@@ -158,13 +181,13 @@ impl DeadLetters {
     }
 }
 
-fn reason(death: Death) -> &'static str {
+pub(super) fn drop_reason(death: Death) -> DropReason {
     match death {
-        Death::Rejected => "rejected",
-        Death::MaxAttempts => "max_attempts",
-        Death::Expired => "expired",
-        Death::Malformed => "malformed",
-        Death::Overflow => "overflow",
+        Death::Rejected => DropReason::Rejected,
+        Death::MaxAttempts => DropReason::MaxAttempts,
+        Death::Expired => DropReason::Expired,
+        Death::Malformed => DropReason::Malformed,
+        Death::Overflow => DropReason::Overflow,
     }
 }
 
@@ -173,7 +196,7 @@ pub(super) fn dead_letter(mut record: Record, cx: &Leader<'_>, (id, group): (u64
     let failure = ledger.failure(offset);
     let error = ledger.errors.get(&offset).map(|text| (header::DEAD_ERROR, text.to_string()));
     let added = [
-        (header::DEAD_REASON, reason(failure.death()).to_owned()),
+        (header::DEAD_REASON, drop_reason(failure.death()).name().to_owned()),
         (header::DEAD_TOPIC, cx.topic.name.clone()),
         (header::DEAD_PARTITION, cx.id.partition.to_string()),
         (header::DEAD_OFFSET, offset.to_string()),

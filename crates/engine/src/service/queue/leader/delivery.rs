@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use lockgate_catalog::TopicKind;
 use lockgate_catalog::features::{DURABLE_LEASES, LEASE_RESERVATIONS};
 use lockgate_catalog::settings::Ordering;
 use lockgate_wire::batch::Record;
@@ -12,23 +11,25 @@ use super::changes::Decision;
 use super::dispatcher::{Dispatcher, Head};
 use super::expansion::expansions_before;
 use super::grant::Grant;
+use super::hold::{HeldHead, is_held};
 use super::member::Link;
 use super::message::{
-    builder_for, held_until, is_for_another, is_rejected, key_hash, limited_bytes, priority, record_bytes, schedule,
+    builder_for, is_for_another, is_rejected, key_hash, limited_bytes, priority, record_bytes, schedule,
 };
 use super::records::{Batch, Records, Stage};
 use super::report::gauges;
+use super::survey::remove_gap;
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Death, Ledger};
 
 /// How long an expired message waits for a current view.
-const EXPIRY_RECHECK_MS: i64 = 1_000;
+pub(super) const EXPIRY_RECHECK_MS: i64 = 1_000;
 /// The messages that one round examines for a group, and the bytes that it decodes.
 pub(super) const STEP_MESSAGES: usize = 8_192;
-const STEP_BYTES: usize = 4 << 20;
+pub(super) const STEP_BYTES: usize = 4 << 20;
 /// Covers everything around a single message in its frame.
 const FRAMING_BYTES: u32 = 4 << 10;
-/// Ready messages at which indexing pauses. Up to this backlog, the count of delayed messages is exact.
+/// Ready messages at which indexing pauses.
 const READY_AHEAD: usize = 10_000;
 /// The same for a group that [indexes its whole backlog](Dispatcher::indexes_all). Each message costs up to 4 bytes, or
 /// about 20 with `max_ready_bytes`.
@@ -102,6 +103,7 @@ impl<'a, 'b> Round<'a, 'b> {
             // Deliveries come first, so that a long run of delayed messages does not hold up a redelivery.
             while self.deliver().is_some() {}
             self.index();
+            self.expire_behind_hold();
             if self.is_spent() || self.examined == before {
                 return is_behind || self.is_spent();
             }
@@ -136,8 +138,14 @@ impl<'a, 'b> Round<'a, 'b> {
             group.backlog.indexed = offset;
             // What is indexed should still be in the cache when it is delivered.
             let cached = (cache / 4 / group.message_bytes.max(1)).clamp(1, READY_AHEAD) as u64;
-            let ahead = if group.indexes_all() { MAX_INDEXED } else { cached };
+            // A held backlog must not keep later messages from becoming dead letters.
+            let ahead = if group.indexes_all() || (group.held_head.next > 0 && group.has_dead_letters()) {
+                MAX_INDEXED
+            } else {
+                cached
+            };
             let is_full = ready >= ahead || blocked >= group.config.lookahead || group.backlog.timers() >= MAX_DELAYED;
+            group.backlog.is_index_full = is_full || offset >= limit;
             if offset >= end || is_full {
                 return;
             }
@@ -156,6 +164,11 @@ impl<'a, 'b> Round<'a, 'b> {
         let group = &mut *self.group;
         let record = batch.record(offset);
         group.arrivals.note(self.ledger, offset, batch.append_time);
+        // The survey may have been here first.
+        group.backlog.delayed.remove(offset);
+        if is_held(self.cx, offset, batch.append_time.saturating_sub(self.cx.state.stream.clock_offsets.at(offset))) {
+            group.held_head = HeldHead { next: offset + 1, expires: None };
+        }
         if let Some(record) = record.filter(|_| group.config.max_bytes.is_some()) {
             group.usage.add(offset, batch.share_of(record));
         }
@@ -175,12 +188,7 @@ impl<'a, 'b> Round<'a, 'b> {
         }
         let Some(record) = record else {
             match batch.gap_end(offset) {
-                Some(end) => {
-                    // Inherited leases and dead messages in the gap end as usual.
-                    let busy = [&group.backlog.taken, &group.backlog.dead].map(|set| set.select(set.rank(offset)));
-                    group.backlog.indexed = busy.into_iter().flatten().fold(end, u64::min);
-                    group.changes.push(Decision::Removed(group.backlog.indexed), offset);
-                }
+                Some(end) => group.backlog.indexed = remove_gap(group, offset..end),
                 None => group.kill(self.cx, offset, Death::Malformed),
             }
             return Placed::Elsewhere;
@@ -213,9 +221,7 @@ impl<'a, 'b> Round<'a, 'b> {
             backlog.fence(offset);
             return None;
         }
-        let arrival = (append_time, self.cx.state.stream.clock_offsets.at(offset));
-        let is_queue = self.cx.topic.kind == TopicKind::Queue;
-        let schedule = schedule(record, arrival, (&self.group.config, is_queue), held_until(self.cx));
+        let schedule = schedule(self.cx, &self.group.config, record, offset, append_time);
         let failure = self.ledger.failure(offset);
         let (due, is_exhausted) = (schedule.not_before.max(failure.retry_at), self.group.is_exhausted(failure));
         let is_expired = schedule.expires <= self.cx.time
@@ -236,6 +242,43 @@ impl<'a, 'b> Round<'a, 'b> {
             return Some(Head { offset, due: due.max(append_time), expires: schedule.expires });
         }
         None
+    }
+
+    /// See [`HeldHead`].
+    fn expire_behind_hold(&mut self) {
+        if self.group.held_head.next == 0 || !self.cx.env.holds_retention(self.cx.id.topic) {
+            self.group.held_head = HeldHead::default();
+            return;
+        }
+        self.group.held_head.expires.take_if(|time| *time <= self.cx.time);
+        while self.group.held_head.expires.is_none() && !self.is_spent() {
+            let offset = self.ledger.next_unsettled(self.group.held_head.next.max(self.group.backlog.start));
+            // Without a current view, an expired message would be postponed and passed over.
+            if offset >= self.group.backlog.indexed || !self.cx.env.may_delete() {
+                let recheck = self.cx.time.saturating_add(EXPIRY_RECHECK_MS);
+                self.group.held_head.expires = (offset < self.group.backlog.indexed).then_some(recheck);
+                return;
+            }
+            let mut expires = None;
+            if self.group.backlog.ready.contains(offset) || self.group.backlog.delayed.contains(offset) {
+                let Some(batch) = self.batch(Stage::Hold, offset) else { return };
+                expires = batch.record(offset).and_then(|record| self.next_expiry(offset, record, batch.append_time));
+            }
+            self.examined += 1;
+            self.group.held_head = HeldHead { next: offset + u64::from(expires.is_none()), expires };
+        }
+    }
+
+    /// Lets a ready message die if it has expired. Returns when to check it again, if it remains and can expire.
+    fn next_expiry(&mut self, offset: u64, record: &Record, append_time: i64) -> Option<i64> {
+        if self.group.backlog.ready.contains(offset) {
+            self.check_schedule(offset, record, append_time);
+        }
+        match schedule(self.cx, &self.group.config, record, offset, append_time).expires {
+            expires if expires == i64::MAX || self.group.backlog.taken.contains(offset) => None,
+            expires if expires > self.cx.time => Some(expires),
+            _ => Some(self.cx.time.saturating_add(EXPIRY_RECHECK_MS)),
+        }
     }
 
     /// Whether an expired message stays ready, because it has just arrived and a worker can take it. Otherwise a time

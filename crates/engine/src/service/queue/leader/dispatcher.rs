@@ -1,7 +1,5 @@
 //! One work group in one partition: its requests, and what happens to a message that fails.
 
-use std::collections::BTreeSet;
-
 use lockgate_catalog::features::DURABLE_LEASES;
 use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_catalog::settings::Ordering;
@@ -16,27 +14,28 @@ use super::TAG_COUNTER_BITS;
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::consumers::Consumers;
-use super::dead_letters::DeadLetters;
+use super::dead_letters::{DeadLetters, drop_reason};
 use super::delivery::{Round, STEP_MESSAGES};
 use super::drop_head::drop_head;
 use super::expansion::Expansion;
 use super::fencing::Fencing;
+use super::hold::HeldHead;
 use super::horizon::Horizon;
 use super::lease_log::{LeaseLog, TRANSFER_POLL_MS, log_ended};
 use super::member::{Kind, Link};
 use super::members::{Members, Overdue};
 use super::message::backoff_ms;
-use super::purge::purge;
 use super::records::Records;
 use super::redrive::Redrives;
-use super::report::{self, Arrivals};
+use super::removal;
+use super::report::{self, Arrivals, Descriptions};
 use super::reservations::Reservations;
 use super::returns::Returns;
-use super::survey::Survey;
-use crate::api::{Discard, Origin, Outcome, Settle, WorkRequest, WorkSubscription};
+use super::survey::{self, Survey};
+use crate::api::{Origin, Outcome, Settle, WorkRequest, WorkSubscription};
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::Leader;
-use crate::service::queue::capacity::{self, Usage};
+use crate::service::queue::capacity::Usage;
 use crate::service::queue::state::{Death, Failure, RESTORED_FENCING_STEP, WorkChange};
 
 /// How much longer a Lease request waits while messages are being read from disk.
@@ -81,7 +80,9 @@ pub(super) struct Dispatcher {
     pub(super) message_bytes: usize,
     /// Since when its ready messages have exceeded their limits.
     pub(super) over_limit_since: Option<MonoTime>,
-    survey: Survey,
+    pub(super) survey: Survey,
+    pub(super) descriptions: Descriptions,
+    pub(super) held_head: HeldHead,
     started: MonoTime,
 }
 
@@ -115,10 +116,17 @@ impl Dispatcher {
             head: None,
             message_bytes: 0,
             over_limit_since: None,
-            survey: Survey::new(ledger),
+            survey: Survey::new(cx, ledger),
+            descriptions: Descriptions::default(),
+            held_head: HeldHead::default(),
             started: cx.now(),
         };
         this.backlog.dead.extend(ledger.failures.iter().filter(|(_, one)| one.is_dead()).map(|(offset, _)| *offset));
+        for (&offset, failure) in ledger.failures.iter().filter(|(_, one)| one.retry_at > cx.time) {
+            if !this.backlog.taken.contains(offset) {
+                this.backlog.delay(offset, failure.retry_at);
+            }
+        }
         let start = cx.log.start().0;
         // Its ledger keeps a later leader, whose view may lack the group, from deleting the group's messages.
         let retains = group.id > 0 && cx.topic.kind == TopicKind::Queue;
@@ -136,13 +144,18 @@ impl Dispatcher {
         };
         if indexed(&config) != indexed(&self.config) {
             self.backlog.reindex();
-            (self.usage, self.expansion) = Default::default();
+            self.survey.restart();
+            (self.usage, self.expansion, self.held_head) = Default::default();
         }
         (self.config, self.is_paused, self.head) = (config, group.is_paused, None);
     }
 
     pub(super) fn is_ordered(&self) -> bool {
         self.config.ordering == Ordering::Key || self.config.exclusive
+    }
+
+    pub(super) fn has_dead_letters(&self) -> bool {
+        self.config.dead_letter.is_some() || self.config.dead_letter_exchange.is_some()
     }
 
     /// Priorities and limits on ready messages concern the whole backlog, not only its head.
@@ -197,7 +210,7 @@ impl Dispatcher {
         request: WorkRequest,
         next_tag: u64,
     ) -> Result<(), Error> {
-        self.trim(cx);
+        removal::trim(self, cx);
         match request {
             WorkRequest::Subscribe(request) => self.subscribe(cx, origin, request, next_tag)?,
             WorkRequest::Lease { member, max_messages, max_bytes, max_wait_ms, pull } => {
@@ -216,13 +229,20 @@ impl Dispatcher {
                 self.heard_from(cx, member, state);
                 self.extend(cx, origin, (member, tags), lease_ms);
             }
+            WorkRequest::Describe(request) if request.keys.is_empty() && survey::is_awaited(self, cx) => {
+                self.descriptions.defer(origin)
+            }
             WorkRequest::Describe(request) => cx.outbox.respond(origin, report::describe(self, cx, request.keys)),
             WorkRequest::List { from, limit } => cx.outbox.respond(origin, report::list(self, cx, from, limit)),
             WorkRequest::Redrive { source, offsets } => {
                 cx.check_space()?;
                 self.redrives.start(cx.outbox, origin, source, offsets)?;
             }
-            WorkRequest::Discard(messages) => self.discard(cx, origin, messages)?,
+            WorkRequest::Discard(messages) => {
+                cx.check_space()?;
+                let discarded = removal::discard(self, cx, messages);
+                self.changes.respond_when_committed(cx.outbox, origin, proto::DiscardOk { discarded });
+            }
         }
         Ok(())
     }
@@ -354,61 +374,14 @@ impl Dispatcher {
         self.failed += u64::from(!matches!(death, Death::Expired | Death::Overflow));
         self.backlog.take(offset);
         // A stale view may lack the dead-letter topic.
-        if self.config.dead_letter.is_none() && self.config.dead_letter_exchange.is_none() && cx.env.may_delete() {
+        if !self.has_dead_letters() && cx.env.may_delete() {
+            cx.outbox.metrics.work.count_drops(drop_reason(death), 1);
             return self.dead_letters.drop_message(&mut self.changes, offset, death);
         }
         let failure = cx.state.work.of(self.id).failure(offset);
         let has_failed = matches!(death, Death::Rejected | Death::MaxAttempts) && !self.is_exhausted(failure);
         let count = failure.count.saturating_add(has_failed.into());
         self.changes.push(Decision::Failed(Failure { count, death: death as i32, ..Failure::default() }), offset);
-    }
-
-    fn discard(&mut self, cx: &mut Leader<'_>, origin: Origin, messages: Discard) -> Result<(), Error> {
-        cx.check_space()?;
-        let (ledger, start, end) = (cx.state.work.of(self.id), self.backlog.start, cx.stable_end());
-        let discarded = match messages {
-            Discard::Offsets(offsets) => self.drop_messages(cx, offsets),
-            Discard::Ready => purge(ledger, end, &mut self.backlog, &mut self.changes),
-            Discard::All => {
-                self.drop_below(end);
-                ledger.unsettled(start, end)
-            }
-        };
-        self.changes.respond_when_committed(cx.outbox, origin, proto::DiscardOk { discarded });
-        Ok(())
-    }
-
-    /// Returns how many were unsettled.
-    fn drop_messages(&mut self, cx: &Leader<'_>, mut offsets: BTreeSet<u64>) -> u64 {
-        offsets.retain(|offset| {
-            (self.backlog.start..cx.stable_end()).contains(offset) && cx.state.work.of(self.id).is_unsettled(*offset)
-        });
-        self.members.revoke(|offset| offsets.contains(&offset));
-        for offset in &offsets {
-            self.backlog.withdraw(*offset);
-            self.changes.push(Decision::Dropped, *offset);
-        }
-        offsets.len() as u64
-    }
-
-    fn drop_below(&mut self, end: u64) {
-        if self.backlog.taken.min().is_some_and(|offset| offset < end) {
-            self.members.revoke(|offset| offset < end);
-        }
-        self.backlog.remove_below(end);
-        self.usage.remove_below(end);
-        self.changes.push(Decision::DropBelow, end);
-    }
-
-    /// Drops the messages that retention or a purge has removed, and those that overflow the queue.
-    fn trim(&mut self, cx: &Leader<'_>) {
-        let ledger = cx.state.work.of(self.id);
-        let first = ledger.next_unsettled(self.backlog.start);
-        let start =
-            cx.log.start().0.max(capacity::overflow_start(cx, ledger, first, (&self.usage, self.backlog.indexed)));
-        if start > first {
-            self.drop_below(start);
-        }
     }
 
     /// An entry of this group is applied. Only now is a failed message retried, and a settled one's key released.
@@ -422,7 +395,7 @@ impl Dispatcher {
                 self.backlog.dead.insert(offset);
             } else {
                 self.backlog.requeue([offset]);
-                if failure.retry_at > cx.time && offset < self.backlog.indexed {
+                if failure.retry_at > cx.time {
                     self.backlog.delay(offset, failure.retry_at);
                 }
             }
@@ -475,7 +448,7 @@ impl Dispatcher {
 
     /// Does a bounded amount of work, and returns when more is due.
     pub(super) fn run(&mut self, cx: &mut Leader<'_>, records: &mut Records, next_tag: &mut u64) -> Option<MonoTime> {
-        self.trim(cx);
+        removal::trim(self, cx);
         // Before a loss can start the next period.
         if self.backlog.isolation.end_if_due(cx.now()) {
             self.members.end_reservations();
@@ -490,7 +463,7 @@ impl Dispatcher {
         self.members.departed.drain(..).for_each(|member| self.reservations.close(&mut self.changes, member));
         let reservations = self.reservations.run(cx.now(), &mut self.changes, &mut self.backlog);
         let has_more = Round::new(self, cx, records, next_tag).run();
-        let is_surveying = self.survey.run(cx, self.id, (&self.backlog, &mut self.changes), records);
+        let is_surveying = survey::run(self, cx, records);
         let overflow = drop_head(self, cx);
         let (has_members, is_ranking) = (self.members.len() > 0, self.is_ranking(cx));
         let next = self.next_position().filter(|_| !is_ranking);
@@ -509,6 +482,7 @@ impl Dispatcher {
             || records.is_reading(self.id);
         let expiry = self.head().map(|head| head.expires).filter(|expires| *expires > cx.time && *expires < i64::MAX);
         let consumers = self.review_consumers(cx.now());
+        let counted = report::respond_deferred(self, cx, false);
         let group = (self.id, self.name.as_str());
         let deadlines = [
             (is_suspended && has_members).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
@@ -516,12 +490,19 @@ impl Dispatcher {
             is_ranking.then(|| self.started.plus_ms(RANKING_MS)),
             overflow,
             consumers,
+            counted,
             horizon,
             reservations,
             self.members.deadline(),
             self.backlog.isolation.ends_at,
             self.members.end_waits(cx.env, cx.outbox, if is_loading { READ_GRACE_MS } else { 0 }),
-            self.backlog.next_due().into_iter().chain(expiry).min().map(|time| cx.when(time)),
+            self.backlog
+                .next_due()
+                .into_iter()
+                .chain(expiry)
+                .chain(self.held_head.expires)
+                .min()
+                .map(|time| cx.when(time)),
             if self.is_ordered() { self.expansion.run(cx, &self.name, &self.backlog) } else { None },
             self.dead_letters.run(cx, (group, &self.config), (&mut self.backlog, &mut self.changes), records),
             self.dead_letters.log_dropped(cx, &self.name),
@@ -536,7 +517,7 @@ impl Dispatcher {
     pub(super) fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {
         self.expansion.rpc_done(cx, ticket, outcome, &mut self.backlog);
         if let Some(offsets) = self.redrives.rpc_done(cx.now(), ticket, outcome) {
-            self.drop_messages(cx, offsets);
+            removal::drop_messages(self, cx, offsets);
         }
         for offset in self.dead_letters.rpc_done(cx, &self.name, ticket, outcome) {
             if self.backlog.dead.contains(offset) {
@@ -551,6 +532,7 @@ impl Dispatcher {
         self.changes.end(outbox, error);
         self.lease_log.end(outbox, error);
         self.redrives.end(outbox);
+        self.descriptions.end(outbox, error);
     }
 
     pub(super) fn has_requests(&self) -> bool {

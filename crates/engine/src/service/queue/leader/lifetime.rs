@@ -1,12 +1,13 @@
 //! Deleting a queue after its last consumer has left (`auto_delete`), or when it has been unused (`idle_expiry_ms`).
 //!
 //! The leader decides, and the controller deletes the topic by its id. Between the two, the queue takes no new
-//! consumer, who would otherwise lose it at once.
+//! consumer, who would otherwise lose it at once. The decision waits until the dead letters are delivered.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
+use super::delivery::EXPIRY_RECHECK_MS;
 use super::dispatcher::Dispatcher;
 use crate::service::leader::Leader;
 
@@ -17,6 +18,8 @@ const RETRY_MS: u64 = 1_000;
 pub(super) struct Lifetime {
     /// Each leader measures from its own start, so a leader change only prolongs the life.
     idle_since: Option<MonoTime>,
+    /// The log's end when the deletion became due. Later messages do not postpone it, or publishers could for ever.
+    end: Option<u64>,
     /// Set once the deletion is decided.
     next_request: Option<MonoTime>,
 }
@@ -28,7 +31,7 @@ impl Lifetime {
             let message = format!("queue {} was unused and is being deleted; create it again", cx.topic.name);
             return Err(Error::new(ErrorKind::TopicNotFound, message));
         }
-        self.idle_since = None;
+        (self.idle_since, self.end) = (None, None);
         Ok(())
     }
 
@@ -40,11 +43,14 @@ impl Lifetime {
         }
         let now = cx.now();
         if self.next_request.is_none() {
-            let due = self.due(cx, groups)?;
-            if now < due {
-                return Some(due);
+            let due = self.due(cx, groups);
+            if due.is_none_or(|due| now < due) {
+                self.end = None;
+                return due;
             }
-            if !cx.env.may_delete() || cx.env.holds_retention(cx.id.topic) {
+            let is_allowed = cx.env.may_delete() && !cx.env.holds_retention(cx.id.topic);
+            self.end = is_allowed.then(|| self.end.unwrap_or(cx.stable_end()));
+            if self.end.is_none_or(|end| groups.values().any(|group| owes_letters(group, cx, end))) {
                 return Some(now.plus_ms(RETRY_MS));
             }
         }
@@ -67,4 +73,23 @@ impl Lifetime {
         }
         Some(self.idle_since.get_or_insert(cx.now()).plus_ms(cx.topic.config.idle_expiry_ms?))
     }
+}
+
+/// Whether a message below `end` is on its way to becoming a dead letter.
+fn owes_letters(group: &Dispatcher, cx: &Leader<'_>, end: u64) -> bool {
+    let Dispatcher { backlog, config, members, .. } = group;
+    if !group.has_dead_letters() || cx.state.work.of(group.id).next_unsettled(backlog.start) >= end {
+        return false;
+    }
+    // In a delay queue, every message is meant to expire first, however late its publish was committed.
+    let is_delay_queue = config.message_ttl_ms.zip(config.idle_expiry_ms).is_some_and(|(ttl, idle)| ttl < idle);
+    let is_below = |offset: Option<u64>| offset.is_some_and(|offset| offset < end);
+    let is_settling = is_below(backlog.taken.min()) && backlog.taken.len() > members.leases() as u64;
+    let is_postponed = is_below(backlog.delayed.min())
+        && (is_delay_queue || backlog.next_due().is_some_and(|due| due <= cx.time.saturating_add(EXPIRY_RECHECK_MS)));
+    let may_expire = match backlog.ready.first() {
+        Some(_) => is_delay_queue || group.head().is_none_or(|head| head.expires <= cx.time),
+        None => backlog.indexed < end && !backlog.is_index_full,
+    };
+    is_below(backlog.dead.min()) || is_settling || is_postponed || may_expire
 }

@@ -2,12 +2,13 @@
 
 use std::hash::{DefaultHasher, Hasher};
 
-use lockgate_catalog::TopicConfig;
 use lockgate_catalog::settings::ReadyOverflow;
+use lockgate_catalog::{TopicConfig, TopicKind};
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::partitioner::fingerprint;
 use lockgate_wire::queue::{Schedule, header, parse_priority};
 
+use super::hold;
 use crate::service::Leader;
 use crate::service::queue::state::Failure;
 
@@ -59,30 +60,31 @@ pub(super) fn is_for_another(record: &Record, group: &str) -> bool {
 }
 
 /// When a message may be delivered, in partition time. Only a queue's records carry a schedule of their own.
-/// `clock_offset_ms` converts its absolute times. The topic's time to live ends no earlier than `held_until`.
 pub(super) fn schedule(
+    cx: &Leader<'_>,
+    config: &TopicConfig,
     record: &Record,
-    (append_time, clock_offset_ms): (i64, i64),
-    (config, is_queue): (&TopicConfig, bool),
-    held_until: i64,
+    offset: u64,
+    append_time: i64,
 ) -> Schedule {
     // The headers are read in wall-clock time, as of the record's arrival.
+    let clock_offset_ms = cx.state.stream.clock_offsets.at(offset);
     let (append_time, mut schedule) = (append_time.saturating_sub(clock_offset_ms), Schedule::default());
+    let held_until = hold::is_held(cx, offset, append_time)
+        .then(|| cx.time.saturating_add_unsigned(hold::RECHECK_MS).saturating_sub(clock_offset_ms));
     if let Some(ttl_ms) = config.message_ttl_ms {
-        schedule.expires = append_time.saturating_add_unsigned(ttl_ms).max(held_until.saturating_sub(clock_offset_ms));
+        schedule.expires = append_time.saturating_add_unsigned(ttl_ms).max(held_until.unwrap_or(i64::MIN));
     }
-    for header in record.headers.iter().filter(|_| is_queue) {
+    for header in record.headers.iter().filter(|_| cx.topic.kind == TopicKind::Queue) {
         // Admission rejects an invalid value, unless the batch is too highly compressed to check. It is ignored then.
         drop(schedule.read(&header.name, header.value.as_deref(), append_time));
     }
+    // A message's own deadline applies during a hold, except in a copy for inspection.
+    if let Some(until) = held_until.filter(|_| cx.env.view.backups.copies.contains(&cx.id.topic.0)) {
+        schedule.expires = schedule.expires.max(until);
+    }
     let convert = |time: i64, unset: i64| if time == unset { time } else { time.saturating_add(clock_offset_ms) };
     Schedule { not_before: convert(schedule.not_before, i64::MIN), expires: convert(schedule.expires, i64::MAX) }
-}
-
-/// See [`schedule`]. A hold may be released at any time, so it lasts only until the next check.
-pub(super) fn held_until(cx: &Leader<'_>) -> i64 {
-    const RECHECK_MS: i64 = 5_000;
-    if cx.env.holds_retention(cx.id.topic) { cx.time.saturating_add(RECHECK_MS) } else { i64::MIN }
 }
 
 /// The delay before the retry that follows a failure. The jitter is derived from the message, and only adds to it.

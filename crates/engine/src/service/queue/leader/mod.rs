@@ -14,6 +14,7 @@ mod exchange;
 mod expansion;
 mod fencing;
 mod grant;
+mod hold;
 mod horizon;
 mod isolation;
 mod lease_log;
@@ -21,10 +22,10 @@ mod lifetime;
 mod member;
 mod members;
 mod message;
-mod purge;
 mod ready;
 mod records;
 mod redrive;
+mod removal;
 mod report;
 mod republish;
 mod reservations;
@@ -43,7 +44,7 @@ use self::records::Records;
 use super::capacity::Retention;
 use super::intake::Waiting;
 use super::state::WorkChange;
-use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
+use crate::api::metrics::{DropReason, Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
 use crate::assertions::impossible;
@@ -93,6 +94,8 @@ impl WorkGroups {
             |id: &u64| topic.has_seen_group(*id) && topic.work_groups.values().all(|group| group.id != *id);
         for (id, dispatcher) in self.dispatchers.extract_if(.., |id, _| is_deleted(id)) {
             let error = Error::new(ErrorKind::GroupNotFound, format!("work group {} was deleted", dispatcher.name));
+            let unsettled = cx.state.work.of(id).unsettled(dispatcher.backlog.start, cx.stable_end());
+            cx.outbox.metrics.work.count_drops(DropReason::QueueDeleted, unsettled);
             dispatcher.end(cx.outbox, CloseReason::Error, &error);
             self.deleted.insert(id);
         }
@@ -140,6 +143,7 @@ impl WorkGroups {
         self.stop_waiting(cx.outbox, &|_| true);
         for one in self.dispatchers.values_mut() {
             one.redrives.end(cx.outbox);
+            report::respond_deferred(one, cx, true);
             one.log_leases(cx, true);
         }
         self.deadline = self.dispatchers.values().filter_map(|one| one.changes.deadline()).min();
@@ -231,6 +235,7 @@ impl Service for WorkGroups {
 
     fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
         for dispatcher in self.dispatchers.values_mut() {
+            self.is_runnable |= dispatcher.survey.is_outdated(cx);
             let key = (dispatcher.name.as_str().into(), cx.id.topic);
             sample.queues.entry(key).or_default().add(&report::sample(dispatcher, cx));
         }

@@ -31,6 +31,7 @@ pub(super) enum Stage {
     DeadLetters,
     Redrive,
     Survey,
+    Hold,
 }
 
 pub(super) struct Batch {
@@ -41,7 +42,7 @@ pub(super) struct Batch {
     is_malformed: bool,
     /// Its size in the log, and the sum of its records' sizes.
     stored_bytes: (usize, usize),
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Batch {
@@ -69,7 +70,7 @@ impl Batch {
         (record_bytes(record) * self.stored_bytes.0).div_ceil(self.stored_bytes.1) as u32
     }
 
-    fn decode(stored: StoredBatch) -> Self {
+    pub(super) fn decode(stored: StoredBatch) -> Self {
         let (base, end, append_time) = (stored.base_offset.0, stored.end_offset().0, stored.append_time.0);
         let (is_gap, stored_bytes) = (stored.is_gap(), stored.batch.len());
         // The stored prefix is the producer's, and may hold any base offset.
@@ -208,7 +209,7 @@ impl Records {
         cursor.scan.arrived(log, result).map_err(|error| {
             cursor.retry_at = Some(now.plus_ms(RETRY_FILE_MS));
             // Workers are not interrupted for a failure that they have not reached.
-            (if stage == Stage::Survey { NO_GROUP } else { group }, error)
+            (if matches!(stage, Stage::Survey | Stage::Hold) { NO_GROUP } else { group }, error)
         })
     }
 

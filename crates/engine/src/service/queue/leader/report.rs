@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use lockgate_wire::proto;
+use lockgate_wire::{Error, MonoTime, proto};
 
 use super::backlog::Backlog;
 use super::dispatcher::Dispatcher;
 use super::expansion::unsettled_keys;
+use super::survey;
+use crate::api::Origin;
 use crate::api::metrics::{QueueDepth, WorkGauges};
+use crate::runtime::Outbox;
 use crate::service::State;
 use crate::service::leader::Leader;
 use crate::service::queue::intake::Waiting;
@@ -38,6 +41,31 @@ impl Arrivals {
         self.times.insert(offset, time);
         self.last = Some((offset, time));
     }
+}
+
+/// The requests for counts that wait for a new leader's survey. Each holds its mesh slot, which bounds them.
+#[derive(Default)]
+pub(super) struct Descriptions(Vec<Origin>);
+
+impl Descriptions {
+    pub(super) fn defer(&mut self, origin: Origin) {
+        self.0.push(origin);
+    }
+
+    pub(super) fn end(self, outbox: &mut Outbox, error: &Error) {
+        self.0.into_iter().for_each(|origin| outbox.reject(origin, error));
+    }
+}
+
+/// Returns when the requests that still wait are due.
+pub(super) fn respond_deferred(group: &mut Dispatcher, cx: &mut Leader<'_>, is_stopping: bool) -> Option<MonoTime> {
+    group.descriptions.0.first()?;
+    if !is_stopping && survey::is_awaited(group, cx) {
+        return Some(group.survey.awaited_until);
+    }
+    let description = describe(group, cx, 0..0);
+    group.descriptions.0.drain(..).for_each(|origin| cx.outbox.respond(origin, description.clone()));
+    None
 }
 
 pub(super) fn gauges(group: &Dispatcher, state: &State) -> WorkGauges {
@@ -107,6 +135,7 @@ fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
     let is_unserved = first.is_some() && !is_paused && members.next(config.exclusive, is_isolated, None).is_none();
     let is_stopped = has_unindexed && group.is_ordered() && backlog.indexed >= group.expansion.limit(cx);
     let reasons = [
+        (group.survey.is_counting(cx, backlog), "the leader has not read the whole backlog, so fewer may be ready"),
         (first.is_some() && *is_paused, "the group is paused"),
         (first.is_some() && cx.check_space().is_err(), "the leader has no disk space to record progress"),
         (is_unserved && !has_workers, "no worker is connected"),

@@ -1,0 +1,104 @@
+//! Noticing a lost object, and restoring without it.
+
+use super::*;
+
+fn lose(brokers: &Brokers, part: &str) -> String {
+    let key = key_with(&brokers.cluster.store, part);
+    brokers.cluster.store.state().memory.objects.remove(&key);
+    key
+}
+
+fn skipping(key: &str) -> proto::Backup {
+    proto::Backup { skipped: vec![key.into()], ..job(BackupAction::Restore) }
+}
+
+#[test]
+fn the_collector_reports_a_lost_object() {
+    // Records within a page, that page, and the state.
+    for part in ["-1-2-", "-0-4-", "/state-"] {
+        let mut brokers = with_orders(Layout::Standalone, &[], 6);
+        brokers.back_up();
+        let key = lose(&brokers, part);
+        brokers.advance(300_000);
+        brokers.eventually(|brokers| brokers.health().concat().contains(&key));
+        brokers.back_up_fully();
+        brokers.eventually(|brokers| brokers.health().is_empty());
+    }
+}
+
+#[test]
+fn a_restore_goes_on_without_a_skipped_object() {
+    for (part, note, kept) in [
+        ("-1-2-", "lacks offsets 1 to 1", &[0, 2, 3, 4, 5, 6][..]),
+        ("-0-4-", "lacks offsets 0 to 3", &[4, 5, 6]),
+        ("/state-", "lacks all its data", &[6]),
+    ] {
+        for is_running in [false, true] {
+            let mut brokers = with_orders(Layout::Standalone, &[], 6);
+            brokers.back_up();
+            let (key, mut brokers) = (lose(&brokers, part), brokers.successor(Layout::Direct));
+            if is_running {
+                brokers.run_job(&job(BackupAction::Restore)).unwrap();
+                brokers.eventually(|brokers| brokers.backup_status().restore.unwrap().error.contains(&key));
+            }
+            brokers.run_job(&skipping(&key)).unwrap();
+            brokers.eventually(|brokers| brokers.backup_status().restore.unwrap().is_done);
+            let restore = brokers.backup_status().restore.unwrap();
+            assert!(restore.has_failed && restore.notes[0].contains(note), "{restore:?}");
+            brokers.fill(ORDERS, 6..7);
+            assert_eq!(offsets(&brokers.fetch_all(ORDERS)), kept);
+            brokers.restart_gracefully();
+            assert_eq!(offsets(&brokers.fetch_all(ORDERS)), kept);
+        }
+    }
+}
+
+#[test]
+fn only_a_lost_object_of_the_point_is_skipped() {
+    let mut brokers = with_orders(Layout::Standalone, &[], 3);
+    brokers.back_up();
+    let mut brokers = brokers.successor(Layout::Standalone);
+    for key in [key_with(&brokers.cluster.store, "-1-2-"), "no/such/key".into()] {
+        assert_eq!(brokers.run_job(&skipping(&key)).unwrap_err().kind, ErrorKind::InvalidRequest);
+    }
+    assert_eq!(brokers.backup_status().restore, None);
+}
+
+#[test]
+fn a_point_lists_its_topics() {
+    let mut brokers = with_orders(Layout::Standalone, &[], 3);
+    brokers.create("jobs", TopicKind::Queue, 2, &[]);
+    brokers.back_up();
+    let mut list = |after: &str| {
+        let request = proto::Backup { topics_after: Some(after.into()), ..job(BackupAction::List) };
+        let topics = brokers.run_job(&request).unwrap().contents.unwrap().topics;
+        Vec::from_iter(topics.iter().map(|topic| (topic.kind(), topic.partitions, topic.offsets)))
+    };
+    assert_eq!(list(""), [(TopicKind::Queue, 2, 0), (TopicKind::Stream, 1, 3)]);
+    assert_eq!(list("default/default/jobs"), [(TopicKind::Stream, 1, 3)]);
+}
+
+#[test]
+fn a_partition_serves_no_part_of_a_state_that_lacks_a_piece() {
+    let run = |brokers: &mut Brokers, op: proto::CacheOp| {
+        let request =
+            proto::Cache { topic_id: brokers.topology("cache").topic_id, ops: vec![op], ..Default::default() };
+        brokers.call::<_, proto::CacheOk>(("cache", 0), &request).unwrap().results.remove(0).status()
+    };
+    let op = |action, key: u8| proto::CacheOp::new(action, vec![key].into());
+    let mut brokers = with_store(Layout::Standalone);
+    brokers.create("cache", TopicKind::Cache, 1, &[]);
+    for key in 0..20 {
+        run(&mut brokers, proto::CacheOp { value: vec![key; 200_000].into(), ..op(proto::CacheAction::Put, key) });
+    }
+    brokers.back_up();
+    let key = brokers.cluster.store.keys().into_iter().find(|key| key.contains("/state-") && key.ends_with("-6"));
+    let (key, mut brokers) = (lose(&brokers, &key.unwrap()), brokers.successor(Layout::Direct));
+    brokers.run_job(&job(BackupAction::Restore)).unwrap();
+    brokers.eventually(|brokers| brokers.backup_status().restore.unwrap().error.contains(&key));
+    brokers.run_job(&skipping(&key)).unwrap();
+    brokers.eventually(|brokers| brokers.backup_status().restore.unwrap().is_done);
+    for key in 0..20 {
+        assert_eq!(run(&mut brokers, op(proto::CacheAction::Get, key)), proto::CacheStatus::NotFound);
+    }
+}

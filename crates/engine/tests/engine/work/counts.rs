@@ -1,0 +1,41 @@
+//! The ready count leaves out what no worker can get.
+
+use lockgate_wire::queue::header;
+
+use super::*;
+
+#[test]
+fn delayed_messages_behind_a_backlog_are_never_ready() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[]);
+        q.publish_numbers(12_000, 10);
+        let delayed = vec![with_header(record("later"), header::DELAY, 120_000); 5];
+        [Codec::None, Codec::Lz4].into_iter().for_each(|codec| _ = q.publish_batch(encode(codec, &delayed)).unwrap());
+        q.until(|work| work.delayed == 10);
+        q.fail_over();
+        assert_eq!(q.counts(), [12_000, 10, 0, 0, 0]);
+        q.advance(120_000);
+        q.until(|work| work.ready == 12_010);
+        let mut worker = q.worker(5_000);
+        assert!(q.drain(&mut worker).iter().map(|message| message.offset).eq(0..12_010));
+    }
+}
+
+#[test]
+fn compacted_records_are_not_ready() {
+    let settings = [("cleanup", "compact"), ("segment_ms", "1s")];
+    let mut q = Queue::on(Brokers::new(Layout::Standalone), TopicKind::Stream, &settings);
+    q.create_group("early", &[]);
+    q.describe();
+    // More keys than the index takes, each with a superseded record before its last.
+    let records = (0..24_000).map(|number| Record { key: Some((number / 2).to_string().into()), ..record("v") });
+    Vec::from_iter(records).chunks(2_000).for_each(|batch| _ = q.publish_records(batch).unwrap());
+    q.until(|work| work.ready == 12_000);
+    q.create_group("late", &[]);
+    assert_eq!(q.describe().ready, 12_000);
+    for group in ["early", "late"] {
+        q.group = group;
+        let mut worker = q.worker(5_000);
+        assert!(q.drain(&mut worker).iter().map(|message| message.offset).eq((1..24_000).step_by(2)));
+    }
+}
