@@ -47,6 +47,11 @@ impl Counts {
         *self.0.entry(name).or_default() += 1;
     }
 
+    /// Whether this was counted.
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     /// The sum of all counts.
     pub fn total(&self) -> u64 {
         self.0.values().sum()

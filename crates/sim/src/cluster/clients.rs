@@ -89,6 +89,13 @@ impl Cluster {
         self.schedule_wake(client);
     }
 
+    /// Shows a client what a frontend writes to one of its connections.
+    pub(super) fn show_write(&self, link: LinkNo, bytes: &[u8]) {
+        if let Some(Endpoint::Client(client, handle)) = self.links.get(&link).and_then(|link| link.sides[0].endpoint) {
+            self.clients[client].actor.observe_write(handle, bytes);
+        }
+    }
+
     pub(super) fn schedule_wake(&mut self, client: usize) {
         let slot = &mut self.clients[client];
         let at = slot.actor.next_wake().max(self.now);

@@ -11,7 +11,7 @@ use super::elastic::Duty;
 use super::plan::SHARDS_MAX;
 use super::rounds::Slot;
 use super::stages::Stage;
-use super::{Cluster, ShardRef, SimEvent};
+use super::{Cluster, ShardRef, SimEvent, protocols};
 use crate::disk::{DiskSpeed, SimDisk};
 use crate::frontends::{Frontends, Process};
 use crate::history::Observation;
@@ -328,6 +328,7 @@ impl Cluster {
 
     fn end_process(&mut self, node: usize, is_silent: bool, down: Time) {
         self.check_logs_of(node);
+        protocols::record_drops(self, node);
         self.lose_links_of(node, is_silent);
         let machine = &mut self.machines[node];
         machine.state = State::Down;

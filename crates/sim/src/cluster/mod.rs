@@ -193,6 +193,8 @@ struct Cluster {
     clients: Vec<ClientSlot>,
     /// The clients that work during the chaos stage, which a reduction may omit.
     workload_clients: Range<usize>,
+    /// They include the accounting workload.
+    has_accounting: bool,
     board: Board,
     events: Vec<Event>,
     /// The events checked so far, kept to be checked again after a disaster recovery.
@@ -269,6 +271,7 @@ impl Cluster {
             spike: None,
             clients,
             workload_clients: 0..0,
+            has_accounting: false,
             board,
             events: Vec::new(),
             history: Vec::new(),

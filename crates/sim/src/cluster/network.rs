@@ -122,7 +122,7 @@ impl Cluster {
         let speed = self.plan.link.unwrap_or_else(|| LinkSpeed::draw(&mut self.rng));
         let at = self.now + speed.delay(&mut self.rng);
         let protocol = match by {
-            Endpoint::Client(client, _) => self.clients[client].actor.protocol(),
+            Endpoint::Client(client, handle) => self.clients[client].actor.protocol(handle),
             Endpoint::Shard(_) => None,
         };
         self.links.insert(

@@ -29,6 +29,7 @@ impl Cluster {
                 let ((link, side), bytes) = (side_of(*connection), frame.to_bytes());
                 let text = format_args!("c{connection}: {} bytes", bytes.len());
                 self.trace.step(self.now, shard_ref.origin(), "> foreign", &[fingerprint(&bytes)], text);
+                self.show_write(link, &bytes);
                 self.send(link, side, bytes);
                 continue;
             }

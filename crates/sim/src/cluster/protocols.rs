@@ -1,13 +1,19 @@
-//! Starts, ends and counts the workloads of AMQP and of Redis collections.
+//! Starts, ends and counts the workloads of AMQP, of Redis collections and of message accounting.
 
+use lockgate_engine::DropReason;
+
+use super::elastic::Scenario;
 use super::{Cluster, SimEvent};
 use crate::frontends::Protocol;
 use crate::history::{
-    AmqpEvent, AmqpQueue, ChannelEvent, ClientNo, CounterEvent, KafkaTransactionEvent, ListEvent, Observation,
-    RedisEvent,
+    AccountingEvent, AmqpEvent, AmqpQueue, ChannelEvent, ClientNo, CounterEvent, KafkaTransactionEvent, ListEvent,
+    MessageStep, Observation, RedisEvent,
 };
 use crate::invariants::{Verdict, no_temporary_queue_is_left};
-use crate::oracle::{AMQP_WORKLOAD, COLLECTIONS_WORKLOAD, amqp_oracles, collection_oracles, has_amqp, has_collections};
+use crate::oracle::{
+    AMQP_WORKLOAD, AccountingScope, COLLECTIONS_WORKLOAD, accounting_oracles, amqp_oracles, collection_oracles,
+    has_amqp, has_collections,
+};
 use crate::time::{SECOND, Time};
 
 /// How long TCP takes to find that an idle cluster's connection has no client.
@@ -24,7 +30,44 @@ pub(super) fn add_oracles(cluster: &mut Cluster) {
         cluster.faults.count(COLLECTIONS_WORKLOAD);
         oracles.extend(collection_oracles(seed, first + oracles.len() as ClientNo));
     }
+    // A recovery may lose any message.
+    if cluster.scenario() != Some(Scenario::Disaster) {
+        let (has_store, has_slow_paths) = (cluster.store.is_some(), cluster.plan.slow_paths.is_some());
+        let first = first + oracles.len() as ClientNo;
+        let accounting = accounting_oracles(seed, first, AccountingScope { has_store, has_slow_paths });
+        cluster.has_accounting = !accounting.is_empty();
+        oracles.extend(accounting);
+    }
     oracles.into_iter().for_each(|actor| cluster.add_client(actor));
+}
+
+/// Records the drops that a process has counted, before it ends.
+pub(super) fn record_drops(cluster: &mut Cluster, node: usize) {
+    if !cluster.has_accounting {
+        return;
+    }
+    for shard in 0..cluster.machines[node].shards.len() {
+        let drops = cluster.machines[node].shards[shard].shard.dropped_messages();
+        cluster.record(Observation::Accounting(AccountingEvent::Counted(drops)));
+        for reason in DropReason::ALL {
+            (0..drops[reason as usize]).for_each(|_| cluster.faults.count(drop_counted_as(reason)));
+        }
+    }
+}
+
+fn drop_counted_as(reason: DropReason) -> &'static str {
+    match reason {
+        DropReason::Rejected => "drops by rejection",
+        DropReason::MaxAttempts => "drops by delivery limit",
+        DropReason::Expired => "drops by expiry",
+        DropReason::Overflow => "drops by overflow",
+        DropReason::Discarded => "drops by discard",
+        DropReason::Retention => "drops by retention",
+        DropReason::QueueDeleted => "drops by queue deletion",
+        DropReason::Unroutable => "drops of unroutable publishes",
+        DropReason::UnroutableLetter => "drops of unroutable letters",
+        _ => "other drops",
+    }
 }
 
 /// Ends the Redis connections that have died silently, once the clients are retired. The protocol has no heartbeats, so
@@ -59,6 +102,12 @@ pub(super) fn counted_as(observation: &Observation) -> Option<&'static str> {
         Observation::Redis(RedisEvent::List(ListEvent::Popped(Some(_)))) => "list pops",
         Observation::Redis(RedisEvent::List(ListEvent::Drained)) => "list drains",
         Observation::Redis(RedisEvent::Channel(ChannelEvent::Received(..))) => "channel messages",
+        Observation::Accounting(AccountingEvent::Message(_, _, MessageStep::Confirmed)) => "accounted confirms",
+        Observation::Accounting(AccountingEvent::Message(_, _, MessageStep::DeadLettered)) => "accounted dead letters",
+        Observation::Accounting(AccountingEvent::Message(_, _, MessageStep::Restored)) => "accounted restored messages",
+        Observation::Accounting(AccountingEvent::Drained(..)) => "accounted queues",
+        Observation::Accounting(AccountingEvent::Purged(_)) => "queue purges",
+        Observation::Accounting(AccountingEvent::Covered(variant)) => variant,
         _ => return None,
     })
 }

@@ -205,6 +205,8 @@ impl Cluster {
     fn bound(&self) -> Time {
         let had_spike = self.spike.is_some();
         let takes_longer = match self.stage {
+            // After a lost disk, every quorum may need a snapshot transfer to the same slow disk.
+            Stage::Healing if self.plan.faults.loses_disk.is_some() && self.faults.contains("slow disks") => true,
             Stage::Healing => had_spike || !self.plan.replicas.is_empty() || self.plan.elastic.is_some(),
             Stage::Settling | Stage::Auditing => had_spike || self.store.is_some(),
             _ => false,

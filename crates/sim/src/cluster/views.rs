@@ -80,6 +80,7 @@ impl Cluster {
 
     fn catalog_advances(&mut self, view: &Arc<ClusterView>) {
         let before = std::mem::replace(&mut self.catalog, view.clone());
+        self.board.catalog = view.clone();
         self.views.appeared.push((view.version, self.now));
         self.enforce(partitions_stay_within_quotas::NAME, partitions_stay_within_quotas::check(view));
         if view.epoch == before.epoch {

@@ -76,6 +76,7 @@ impl Losses {
             | Observation::Counter(..)
             | Observation::Redis(_)
             | Observation::Amqp(_)
+            | Observation::Accounting(_)
             | Observation::Table(_) => false,
             _ => true,
         };

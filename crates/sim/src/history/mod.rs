@@ -2,6 +2,7 @@
 //!
 //! A request without a response has an *unknown* outcome: it counts as neither failed nor applied.
 
+mod accounting;
 mod amqp;
 mod backups;
 mod cache;
@@ -18,6 +19,7 @@ use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, 
 
 use crate::time::Time;
 
+pub use accounting::{AccountingEvent, Drops, LetterRoute, MessageStep, QueueNo, QueueRules, QueueTotals};
 pub use amqp::{AmqpEvent, AmqpQueue};
 pub use backups::{BackupEvent, BackupLog};
 pub use cache::{CacheCall, CacheEvent, TransferEvent};
@@ -309,6 +311,8 @@ pub enum Observation {
     Redis(RedisEvent),
     /// An event of the AMQP workload.
     Amqp(AmqpEvent),
+    /// An event of the accounting workload.
+    Accounting(AccountingEvent),
     /// An event of the queue and its work groups.
     Work(WorkEvent),
     /// An event of the consumer group.

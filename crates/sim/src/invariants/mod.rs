@@ -21,6 +21,7 @@ mod cursors_are_durable;
 mod dedup_ids_are_stored_once;
 mod delays_are_lower_bounds;
 pub mod deletions_follow_confirmed_settings;
+mod every_message_is_accounted_for;
 mod expired_keys_never_return;
 pub mod fenced_replicas_stay_out;
 mod fences_keep_versions_apart;
@@ -217,6 +218,7 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<amqp_confirms_are_delivered::AmqpConfirmsAreDelivered>::default(),
         Box::<amqp_consumers_are_never_cancelled::AmqpConsumersAreNeverCancelled>::default(),
         Box::<amqp_messages_are_stored_once::AmqpMessagesAreStoredOnce>::default(),
+        Box::<every_message_is_accounted_for::EveryMessageIsAccountedFor>::default(),
         Box::<list_elements_are_popped_once::ListElementsArePoppedOnce>::default(),
         Box::<redis_collections_are_linearizable::RedisCollectionsAreLinearizable>::default(),
         Box::<subscribers_miss_no_message::SubscribersMissNoMessage>::default(),

@@ -2,7 +2,9 @@
 //! batches.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use lockgate_engine::ClusterView;
 use lockgate_wire::{Frame, NodeId, Offset, PartitionId, TopicId};
 
 use super::grants::GrantHistory;
@@ -71,6 +73,10 @@ pub struct Board {
     pub topics: Vec<TopicInfo>,
     /// There are several nodes, and requests must go to the partition's leader.
     pub is_cluster: bool,
+    /// In a cluster, the newest catalog that any node has published.
+    pub catalog: Arc<ClusterView>,
+    /// A client restores a stream, and has not seen the end of that yet.
+    pub is_restore_pending: bool,
     /// Nodes join and leave.
     pub is_elastic: bool,
     /// No partitions are added to topics.

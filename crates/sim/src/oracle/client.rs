@@ -107,10 +107,12 @@ pub trait Actor {
     fn uses_library(&self) -> bool {
         false
     }
-    /// The protocol of its connections, unless it is the native one.
-    fn protocol(&self) -> Option<Protocol> {
+    /// The protocol of a connection, unless it is the native one.
+    fn protocol(&self, _handle: ConnectionHandle) -> Option<Protocol> {
         None
     }
+    /// A frontend has written these bytes to a connection. They may never arrive.
+    fn observe_write(&self, _handle: ConnectionHandle, _bytes: &[u8]) {}
     /// How much longer than a native client it may need to settle, because of its own timeouts.
     fn settling_allowance(&self) -> Time {
         0

@@ -1,6 +1,7 @@
 //! Oracles: the clients of the simulated broker. Each performs one kind of work and records its requests and responses.
 //! It validates what it can on receipt, and leaves the rest to the invariants.
 
+mod accounting;
 mod admin_request;
 mod amqp;
 mod auditor;
@@ -38,6 +39,7 @@ mod topic_creator;
 mod topics;
 mod transactions;
 
+pub use accounting::{AccountingScope, accounting_oracles};
 pub use amqp::{AMQP_WORKLOAD, AmqpProgress, amqp_oracles, amqp_probe, has_amqp};
 pub use board::{Board, TopicInfo};
 pub use cache::{CACHE_WORKLOAD, cache_oracles};

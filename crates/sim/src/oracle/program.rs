@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
+use lockgate_engine::ClusterView;
 use lockgate_wire::NodeId;
 
 use super::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase};
@@ -15,22 +17,29 @@ use crate::frontends::Protocol;
 use crate::history::{ClientNo, Event, Observation};
 use crate::time::Time;
 
+/// What a broker has written to a connection, whether or not it has arrived.
+pub(super) type Tap = Rc<RefCell<BytesMut>>;
+
 #[derive(Default)]
 struct State {
     now: Time,
     wake_at: Time,
     is_settling: bool,
     is_cache_created: bool,
+    is_restore_pending: bool,
+    catalog: Arc<ClusterView>,
     /// The last failure, for the report of a run that does not settle.
     status: String,
     last_handle: ConnectionHandle,
     sockets: BTreeMap<ConnectionHandle, SocketState>,
+    taps: BTreeMap<ConnectionHandle, Tap>,
     commands: Vec<(ConnectionHandle, ConnectionCommand)>,
     observations: Vec<Observation>,
 }
 
 #[derive(Default)]
 struct SocketState {
+    is_native: bool,
     is_connected: bool,
     is_lost: bool,
     received: BytesMut,
@@ -55,6 +64,16 @@ impl Host {
         self.0.borrow().is_cache_created
     }
 
+    /// Whether the restore of a stream has yet to end.
+    pub(super) fn is_restore_pending(&self) -> bool {
+        self.0.borrow().is_restore_pending
+    }
+
+    /// The newest catalog that any node has published.
+    pub(super) fn catalog(&self) -> Arc<ClusterView> {
+        self.0.borrow().catalog.clone()
+    }
+
     pub(super) fn set_status(&self, status: String) {
         self.0.borrow_mut().status = status;
     }
@@ -69,10 +88,19 @@ impl Host {
 
     /// Connects to this node, or to any. `None`: that has failed or timed out.
     pub(super) async fn connect(&self, node: Option<NodeId>, timeout: Time) -> Option<Socket> {
+        self.open(node, timeout, SocketState::default()).await
+    }
+
+    /// The same with the native protocol, instead of the program's.
+    pub(super) async fn connect_native(&self, node: Option<NodeId>, timeout: Time) -> Option<Socket> {
+        self.open(node, timeout, SocketState { is_native: true, ..SocketState::default() }).await
+    }
+
+    async fn open(&self, node: Option<NodeId>, timeout: Time, initial: SocketState) -> Option<Socket> {
         let socket = {
             let state = &mut *self.0.borrow_mut();
             state.last_handle += 1;
-            state.sockets.insert(state.last_handle, SocketState::default());
+            state.sockets.insert(state.last_handle, initial);
             state.commands.push((state.last_handle, ConnectionCommand::Connect(node)));
             Socket { host: self.clone(), handle: state.last_handle }
         };
@@ -101,6 +129,11 @@ pub(super) struct Socket {
 }
 
 impl Socket {
+    /// Records the broker's writes from now on, even after the socket is dropped.
+    pub(super) fn tap(&self) -> Tap {
+        self.host.0.borrow_mut().taps.entry(self.handle).or_default().clone()
+    }
+
     pub(super) fn send(&self, bytes: Bytes) {
         self.host.0.borrow_mut().commands.push((self.handle, ConnectionCommand::Send(bytes)));
     }
@@ -152,6 +185,8 @@ impl State {
     fn accept(&mut self, input: ClientInput, environment: &Environment<'_>) {
         (self.now, self.wake_at, self.is_settling) = (environment.now, Time::MAX, environment.phase == Phase::Settle);
         self.is_cache_created = environment.board.cache.is_some();
+        self.is_restore_pending = environment.board.is_restore_pending;
+        self.catalog = environment.board.catalog.clone();
         match input {
             ClientInput::Connected { handle, .. } => {
                 self.sockets.entry(handle).and_modify(|socket| socket.is_connected = true);
@@ -187,8 +222,15 @@ impl Actor for Program {
         self.future.as_ref().map(|_| format!("{:?} client {}, last failure: {status}", self.protocol, self.number))
     }
 
-    fn protocol(&self) -> Option<Protocol> {
-        Some(self.protocol)
+    fn protocol(&self, handle: ConnectionHandle) -> Option<Protocol> {
+        let is_native = self.host.0.borrow().sockets.get(&handle).is_some_and(|socket| socket.is_native);
+        (!is_native).then_some(self.protocol)
+    }
+
+    fn observe_write(&self, handle: ConnectionHandle, bytes: &[u8]) {
+        if let Some(tap) = self.host.0.borrow().taps.get(&handle) {
+            tap.borrow_mut().extend_from_slice(bytes);
+        }
     }
 
     fn settling_allowance(&self) -> Time {

@@ -177,6 +177,7 @@ impl Role for Restorer {
             Ok(step) => self.step = step,
             Err(text) => return io.unexpected(format!("the restore, at {:?}: {text}", self.step)),
         }
+        io.board.is_restore_pending = matches!(self.step, Step::Start { .. } | Step::Await);
         if is_read { self.act(io) } else { io.act_in(PAUSE) }
     }
 

@@ -17,6 +17,7 @@ use crate::history::ClientNo;
 use crate::invariants::backups_resume::Completions;
 use crate::invariants::points_refer_to_stored_objects::References;
 use crate::oracle::restorer;
+use crate::reduction::Source;
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 pub(super) use requests::{Arrival, StoreFault};
@@ -105,6 +106,7 @@ impl Cluster {
             let (at, number) = (self.now + rng.within(3 * SECOND..=self.plan.chaos), self.clients.len() as ClientNo);
             // The first topic has the default replication factor, which the checks of replicas expect of its copy.
             let actor = restorer(number, self.board.topics[0].clone(), rng.fork(), at);
+            self.board.is_restore_pending = self.reduction.has(Source::Client(number));
             self.add_client(actor);
         }
     }

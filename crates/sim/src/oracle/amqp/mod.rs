@@ -4,7 +4,7 @@
 //! One exchange routes to two queues. The consumers reject some messages of the second into a dead-letter exchange.
 
 mod consumer;
-mod peer;
+pub(super) mod peer;
 mod probe;
 mod publisher;
 mod temporary;

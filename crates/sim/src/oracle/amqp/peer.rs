@@ -12,7 +12,7 @@ use lockgate_amqp::codec::{
 
 use crate::history::{AmqpEvent, Observation};
 use crate::oracle::admin_key;
-use crate::oracle::program::{Host, Socket};
+use crate::oracle::program::{Host, Socket, Tap};
 use crate::time::{SECOND, Time};
 
 const CHANNEL: u16 = 1;
@@ -27,7 +27,7 @@ const NOT_FOUND: u16 = 404;
 /// It fits the smallest frame limit of any node.
 const MAX_BATCH_BYTES: i64 = 8 << 10;
 
-pub(super) struct Peer {
+pub(in crate::oracle) struct Peer {
     host: Host,
     socket: Socket,
     /// The time limit of a method.
@@ -39,11 +39,11 @@ pub(super) struct Peer {
     heard_at: Time,
     sent_at: Time,
     /// The delivery tag of the last publish.
-    pub(super) last_tag: u64,
+    pub(in crate::oracle) last_tag: u64,
     /// It consumes from durable queues.
     pub(super) is_consuming: bool,
-    /// It has an exclusive queue, which is deleted if its broker is declared dead.
-    pub(super) may_lose_queue: bool,
+    /// Its queue may be deleted, as an exclusive one is if its broker is declared dead.
+    pub(in crate::oracle) may_lose_queue: bool,
 }
 
 /// The declaration of a durable queue.
@@ -54,7 +54,7 @@ pub(super) fn declaration(queue: &str, arguments: &mut TableBuilder) -> QueueDec
 
 impl Peer {
     /// Connects to any public broker, and opens the channel.
-    pub(super) async fn open(host: &Host, timeout: Time) -> Option<Self> {
+    pub(in crate::oracle) async fn open(host: &Host, timeout: Time) -> Option<Self> {
         let deadline = host.now() + timeout;
         let socket = host.connect(None, timeout).await?;
         let mut peer = Self {
@@ -75,12 +75,17 @@ impl Peer {
         Some(peer)
     }
 
+    /// See [`Socket::tap`].
+    pub(in crate::oracle) fn tap(&self) -> Tap {
+        self.socket.tap()
+    }
+
     fn write(&mut self, bytes: BytesMut) {
         self.sent_at = self.host.now();
         self.socket.send(bytes.freeze());
     }
 
-    pub(super) fn send(&mut self, method: impl Into<Method>) {
+    pub(in crate::oracle) fn send(&mut self, method: impl Into<Method>) {
         let method: Method = method.into();
         let channel = if method.id() == ConnectionClose::ID { 0 } else { CHANNEL };
         let mut out = BytesMut::new();
@@ -93,14 +98,18 @@ impl Peer {
         let method =
             BasicPublish { exchange: exchange.into(), routing_key: key.into(), mandatory: true, ..Default::default() };
         let properties = Properties { priority: Some(priority), ..Default::default() };
+        self.publish_with(method, &properties, message.to_string().as_bytes());
+    }
+
+    pub(in crate::oracle) fn publish_with(&mut self, method: BasicPublish, properties: &Properties, body: &[u8]) {
         let mut out = BytesMut::new();
-        put_publish(&mut out, CHANNEL, method, &properties, message.to_string().as_bytes());
+        put_publish(&mut out, CHANNEL, method, properties, body);
         self.last_tag += 1;
         self.write(out);
     }
 
     /// Sends a method and returns its response. No confirm may be outstanding.
-    pub(super) async fn call(&mut self, method: impl Into<Method>) -> Option<Method> {
+    pub(in crate::oracle) async fn call(&mut self, method: impl Into<Method>) -> Option<Method> {
         let deadline = self.host.now() + self.timeout;
         self.send(method);
         loop {
@@ -112,7 +121,7 @@ impl Peer {
         }
     }
 
-    pub(super) async fn bind(&mut self, queue: &str, exchange: &str, key: &str) -> Option<()> {
+    pub(in crate::oracle) async fn bind(&mut self, queue: &str, exchange: &str, key: &str) -> Option<()> {
         let (queue, exchange, routing_key) = (queue.into(), exchange.into(), key.into());
         self.call(QueueBind { queue, exchange, routing_key, ..Default::default() }).await.map(drop)
     }
@@ -124,7 +133,7 @@ impl Peer {
     }
 
     /// The next method. `Some(None)`: none has arrived by the deadline. `None`: the connection has failed.
-    pub(super) async fn receive(&mut self, deadline: Time) -> Option<Option<Received>> {
+    pub(in crate::oracle) async fn receive(&mut self, deadline: Time) -> Option<Option<Received>> {
         match self.deferred.pop_front() {
             Some(received) => Some(Some(received)),
             None => self.read(deadline).await,
