@@ -4,7 +4,7 @@
 source scripts/lib.sh
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/lockgate
-export PYTHONPATH=$PWD/tests/shared PYTEST_PLUGINS=scheduling PATH=$PATH:/usr/sbin:/sbin
+export PYTHONPATH=$PWD/tests/shared PYTEST_PLUGINS=gate,scheduling PATH=$PATH:/usr/sbin:/sbin
 # Modules are compiled on first use, outside the checkout. Without this cache, every pytest process would rewrite the
 # assertions of all tests and plugins again.
 export PYTHONPYCACHEPREFIX=$cache/bytecode
