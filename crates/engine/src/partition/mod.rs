@@ -248,7 +248,7 @@ impl Partition {
         if term.leader_epoch().is_none() {
             return self.fail(env, outbox, raft, format!("term {term} does not fit the leader epoch of a batch"));
         }
-        self.replica.serve(raft, term);
+        self.replica.serve(env.now.mono, raft, term);
         self.with_stream(env, outbox, raft, StreamService::lead);
     }
 
@@ -305,10 +305,11 @@ impl Partition {
     pub(crate) fn deleted(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         let error = Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {} was deleted", self.id));
         self.replica.phase = Phase::Failed(error.clone());
-        if let Some(queue) =
-            self.replica.topic().filter(|topic| topic.kind == TopicKind::Queue && self.service.is_some())
+        if let Some((queue, service)) =
+            self.replica.topic().filter(|topic| topic.kind == TopicKind::Queue).zip(self.service.as_ref())
         {
-            let unsettled = |id| self.state.work.of(id).unsettled(self.log.start().0, self.state.next_offset.0);
+            let start = self.log.start().0.max(service.dropped_until());
+            let unsettled = |id| self.state.work.of(id).unsettled(start, self.state.next_offset.0);
             let dropped = queue.work_groups.values().map(|group| unsettled(group.id)).sum();
             outbox.metrics.work.count_drops(DropReason::QueueDeleted, dropped);
         }

@@ -70,6 +70,9 @@ impl Replica {
         // A damaged log must not become the only copy.
         let is_needed = is_damaged && wanted.len() == 1;
         let next = next.filter(|(voters, _)| !is_stale && (!is_needed || voters.len() >= members.voters.len()));
+        // A view from before the election could bring back a replica that an earlier leader has removed.
+        let may_add = env.has_view_of(self.mover.elected_at);
+        let next = next.filter(|(_, learners)| may_add || learners.len() <= members.learners.len());
         let is_joint = members.is_joint();
         let has_to_leave = members.voters.iter().any(|voter| !is_placed(&wanted, *voter));
         let is_held_up = has_to_leave && next.is_none() && !is_joint;

@@ -220,13 +220,13 @@ impl Replica {
     }
 
     /// Its first entry of this term is applied.
-    pub(crate) fn serve(&mut self, raft: &mut Raft, term: Term) {
+    pub(crate) fn serve(&mut self, now: MonoTime, raft: &mut Raft, term: Term) {
         // Followers serve no clients, and the next leader applies everything first.
         raft.host.skip_commit_broadcast(self.group);
         // The previous leader may have been changing the membership.
         (self.is_changing, self.held_up_since) = (true, None);
         self.phase = Phase::Serving(term);
-        self.mover.elected();
+        self.mover.elected(now);
     }
 
     pub(crate) fn step_down(&mut self, raft: &Raft) {

@@ -23,6 +23,8 @@ pub(crate) struct Mover {
     hurries_until: MonoTime,
     /// The time of the last transfer to it.
     last_transfer: Option<MonoTime>,
+    /// When this replica last became the leader.
+    pub(super) elected_at: MonoTime,
 }
 
 impl Mover {
@@ -39,7 +41,8 @@ impl Mover {
     }
 
     /// After a failed transfer to a new preferred leader, a third replica may be elected. It has to try in turn.
-    pub(crate) fn elected(&mut self) {
+    pub(crate) fn elected(&mut self, now: MonoTime) {
+        self.elected_at = now;
         if self.hurries_until > MonoTime(0) {
             self.next_step = Some(MonoTime(0));
         }

@@ -82,6 +82,11 @@ pub(crate) trait Service: Send {
         None
     }
 
+    /// The offset up to which it has counted the messages of a queue that is being deleted.
+    fn dropped_until(&self) -> u64 {
+        0
+    }
+
     /// What waits for its work groups in a log that ends here, once it has started them.
     fn waiting(&self, _state: &State, _end: u64) -> Option<Waiting> {
         None

@@ -122,6 +122,32 @@ fn a_replica_whose_disk_is_slow_is_told_once_that_it_lags() {
 }
 
 #[test]
+fn partitions_whose_quorum_needs_a_snapshot_transfer_to_a_slow_disk_all_recover() {
+    const PARTITIONS: u32 = 20;
+    let mut rig = Rig::new(reading_from_disks(), PARTITIONS);
+    rig.cluster.kill(2);
+    (0..PARTITIONS).for_each(|partition| rig.publish(0, partition, "first"));
+    rig.cluster.advance(5_000);
+    rig.cluster.stop(0);
+    rig.cluster.kill(1);
+    rig.cluster.wipe(1);
+    (0..3).for_each(|node| rig.cluster.restart(node));
+    rig.cluster.node(2).hold_upkeep = true;
+    // Each of a partition's file operations waits behind those of all the others.
+    for _ in 0..40 {
+        rig.cluster.advance(3_000);
+        rig.cluster.node(2).release_upkeep();
+    }
+    let copies = copied_bytes(&mut rig, 0) / PARTITIONS as usize / batch(&["first"]).len();
+    assert_eq!(copies, 1, "the transfers do not start over");
+    [0, 2].into_iter().for_each(|node| rig.connections[node] = rig.cluster.node(node).connect(0));
+    for partition in 0..PARTITIONS {
+        rig.publish(0, partition, "more");
+        assert_eq!(rig.read(0, partition), ["first", "more"]);
+    }
+}
+
+#[test]
 fn however_many_partitions_lag_they_get_their_logs_in_turn() {
     let mut rig = with_lost_disk(40);
     // Every piece is read from the disk of who leads.

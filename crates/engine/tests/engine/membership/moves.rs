@@ -1,20 +1,22 @@
 //! The pacing of replica moves.
 
 use lockgate_engine::limits::TRANSFER_CHUNK_BYTES;
+use lockgate_wire::GroupId;
 
 use super::*;
 
+const CATALOG: GroupId = GroupId(0);
 const RATE: u64 = TRANSFER_CHUNK_BYTES as u64 / 2;
 const STORED: u64 = 8 * RATE;
 
-/// A partition with one replica, and the node to which its second one is about to be copied at [`RATE`].
-fn copying() -> (Cluster, usize) {
+/// A partition with so many replicas, and the node to which one more is about to be copied at [`RATE`].
+fn copying(replicas: u32) -> (Cluster, usize) {
     let mut cluster = founders();
     cluster.set("placement.move_bytes_per_second", &RATE.to_string());
-    let topic = cluster.create(0, TOPIC, 1);
+    let topic = cluster.create(0, TOPIC, replicas);
     (0..64).for_each(|_| cluster.append(0, topic, &"x".repeat(STORED as usize / 64)));
     let _: proto::ChangeReplicationOk =
-        cluster.call(0, &proto::ChangeReplication { name: TOPIC.into(), replication_factor: 2 });
+        cluster.call(0, &proto::ChangeReplication { name: TOPIC.into(), replication_factor: replicas + 1 });
     cluster.until(|cluster| cluster.status(0).moves.len() == 1);
     let target = cluster.status(0).moves[0].to_node as usize - 1;
     (cluster, target)
@@ -22,7 +24,7 @@ fn copying() -> (Cluster, usize) {
 
 #[test]
 fn a_move_copies_at_the_configured_rate() {
-    let (mut cluster, target) = copying();
+    let (mut cluster, target) = copying(1);
     for second in 1..=4 {
         cluster.advance(1_000);
         let copied = cluster.counts(target).moved_bytes;
@@ -35,7 +37,7 @@ fn a_move_copies_at_the_configured_rate() {
 
 #[test]
 fn a_paused_move_copies_nothing_and_a_cancelled_one_leaves_nothing() {
-    let (mut cluster, target) = copying();
+    let (mut cluster, target) = copying(1);
     cluster.advance(1_000);
     cluster.set("placement.moves", "paused");
     cluster.advance(1_000);
@@ -55,7 +57,7 @@ fn a_paused_move_copies_nothing_and_a_cancelled_one_leaves_nothing() {
 #[test]
 fn the_learner_of_a_cancelled_move_reports_a_stall_and_survives_with_a_complete_copy() {
     for copied in [RATE, STORED] {
-        let (mut cluster, target) = copying();
+        let (mut cluster, target) = copying(1);
         let holder = cluster.partition(0).leader_node as usize - 1;
         cluster.until(|cluster| cluster.counts(target).moved_bytes >= copied);
         cluster.kill(holder);
@@ -72,4 +74,46 @@ fn the_learner_of_a_cancelled_move_reports_a_stall_and_survives_with_a_complete_
         cluster.advance(5_000);
         assert_eq!(cluster.partition(target).high_watermark, if give_up { 0 } else { 64 });
     }
+}
+
+#[test]
+fn a_new_leader_with_a_stale_view_does_not_add_the_replica_of_a_cancelled_move_again() {
+    let (mut cluster, target) = copying(2);
+    cluster.until(|cluster| cluster.counts(target).moved_bytes > 0);
+    cluster.set("placement.moves", "paused");
+    let leader = cluster.partition(0).leader_node as usize - 1;
+    let stale = 3 - leader - target;
+    let connection = cluster.node(target).connect(0);
+    while let other = cluster.catalogs_leader(target, connection)
+        && other != target
+    {
+        cluster.stop(other);
+        cluster.restart(other);
+        cluster.until_ready();
+        cluster.advance(2_000);
+    }
+    let (leader, stale) =
+        if cluster.partition(0).leader_node as usize - 1 == leader { (leader, stale) } else { (stale, leader) };
+
+    cluster.loses = Some((stale, |sent| sent.group == CATALOG));
+    let cancelled: proto::CancelMovesOk = cluster.call(target, &proto::CancelMoves::default());
+    assert_eq!(cancelled.cancelled, 1);
+    cluster.until(|cluster| cluster.node(target).disk.files("partitions/").is_empty());
+    assert!(cluster.version(stale) < cluster.version(target));
+
+    cluster.change_on_the_way(stale, Some(target), |sent| {
+        assert_eq!(sent.group, CATALOG, "the deleted replica is a member again");
+        false
+    });
+    // A node that has just started stands for election without a view lease.
+    let has_led = (0..20).any(|_| {
+        [leader, stale].into_iter().for_each(|node| cluster.kill(node));
+        [stale, leader].into_iter().for_each(|node| cluster.restart(node));
+        (0..50).any(|_| {
+            cluster.advance(100);
+            cluster.node(stale).metrics(0).partitions_serving == 1
+        })
+    });
+    assert!(has_led);
+    cluster.advance(3_000);
 }

@@ -49,6 +49,8 @@ pub struct Cluster {
     delayed: VecDeque<(MonoTime, usize, Wish)>,
     /// A message from one node to another, or to any, is changed on its way.
     change: Option<(usize, Option<usize>, Change)>,
+    /// Frames to this node are lost if they contain a matching message.
+    pub loses: Option<(usize, Change)>,
     /// A node is cut off from all others once a message that is meant has got from it to this other one.
     pub cut_behind: Option<(usize, usize, Change)>,
     /// A node whose wall clock is ahead of the others', by so many milliseconds.
@@ -121,6 +123,7 @@ impl Cluster {
             slow_links: (Vec::new(), 0),
             delayed: VecDeque::new(),
             change: None,
+            loses: None,
             cut_behind: None,
             wrong_clock: None,
             closed: None,
@@ -207,6 +210,9 @@ impl Cluster {
                 let Some(node) = &mut self.nodes[other] else { return };
                 let mut frame = Frame::decode(&mut bytes.into(), u32::MAX).unwrap().expect("a whole frame");
                 self.peer_ops.insert(frame.op);
+                if self.loses.is_some_and(|(to, matches)| to == other && change_one(&mut frame, matches)) {
+                    return;
+                }
                 let is_way = |from: usize, to: Option<usize>| from == number && to.is_none_or(|to| to == other);
                 self.change.take_if(|(from, to, change)| is_way(*from, *to) && change_one(&mut frame, *change));
                 let last = self

@@ -9,6 +9,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::delivery::EXPIRY_RECHECK_MS;
 use super::dispatcher::Dispatcher;
+use crate::api::metrics::DropReason;
 use crate::service::leader::Leader;
 
 /// How often the request to the controller is repeated, or a postponed decision is reviewed.
@@ -22,6 +23,8 @@ pub(super) struct Lifetime {
     end: Option<u64>,
     /// Set once the deletion is decided.
     next_request: Option<MonoTime>,
+    /// The messages below are counted as dropped. When the deletion arrives, the queue may have no leader to count them.
+    pub(super) dropped_until: u64,
 }
 
 impl Lifetime {
@@ -54,6 +57,11 @@ impl Lifetime {
                 return Some(now.plus_ms(RETRY_MS));
             }
         }
+        let (counted, end) = (self.dropped_until, cx.state.next_offset.0);
+        let unsettled =
+            |group: &Dispatcher| cx.state.work.of(group.id).unsettled(group.backlog.start.max(counted), end);
+        cx.outbox.metrics.work.count_drops(DropReason::QueueDeleted, groups.values().map(unsettled).sum());
+        self.dropped_until = end;
         if self.next_request.is_none_or(|at| at <= now) {
             cx.outbox.unused_queues.push(cx.id.topic);
             self.next_request = Some(now.plus_ms(RETRY_MS));

@@ -209,6 +209,10 @@ impl Service for WorkGroups {
         self.dispatchers.values().any(Dispatcher::has_requests)
     }
 
+    fn dropped_until(&self) -> u64 {
+        self.lifetime.dropped_until
+    }
+
     fn unsettled_bytes(&self, log: &Log) -> Option<u64> {
         let tracked =
             |one: &Dispatcher| one.config.max_bytes.map_or(u64::MAX, |_| one.usage.total(log, one.backlog.indexed));

@@ -87,9 +87,9 @@ fn is_queue(cx: &Leader<'_>) -> bool {
     cx.topic.kind == TopicKind::Queue
 }
 
-/// A queue's compaction removes only settled messages.
+/// A queue's compaction removes only what its groups have settled. A later group finds those gaps in its first pass.
 fn is_compacted(cx: &Leader<'_>) -> bool {
-    !is_queue(cx) && (cx.topic.config.compacts() || cx.log.compactions > 0)
+    !is_queue(cx) && (cx.topic.config.compacts() || cx.log.compactions > 0 || cx.state.stream.tombstones.compacted > 0)
 }
 
 fn has_gaps(cx: &Leader<'_>) -> bool {
