@@ -132,7 +132,7 @@ impl Connection {
 
     /// The publishes that it has dropped for lack of a queue since the last call.
     pub fn take_unroutable(&mut self) -> u64 {
-        std::mem::take(&mut self.cx.unroutable)
+        std::mem::take(&mut self.cx.unroutable) + self.cx.publisher.take_dropped()
     }
 
     /// The kernel has accepted this many bytes of output.

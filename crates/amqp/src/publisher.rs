@@ -80,6 +80,7 @@ struct Shared {
     buffered: Gauge,
     in_flight_bytes: usize,
     completed: Vec<(Receipt, Verdict)>,
+    dropped: u64,
 }
 
 impl Shared {
@@ -195,6 +196,11 @@ impl Publisher {
         std::mem::take(&mut self.shared.completed)
     }
 
+    /// The number of messages whose queue was deleted before it confirmed them, since the last call.
+    pub(crate) fn take_dropped(&mut self) -> u64 {
+        std::mem::take(&mut self.shared.dropped)
+    }
+
     /// The memory of the messages that are not complete.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.shared.buffered.bytes()
@@ -267,7 +273,11 @@ impl Lane {
             batch.messages.into_iter().for_each(|message| shared.release(message, &Verdict::Stored));
         }
         // The messages of a deleted queue share the fate of those that it held.
-        let Some(queue) = queue else { return self.complete(usize::MAX, &Verdict::Stored, shared) };
+        let Some(queue) = queue else {
+            self.dissolve_batches();
+            shared.dropped += self.waiting.len() as u64;
+            return self.complete(usize::MAX, &Verdict::Stored, shared);
+        };
         if self.batches.iter().any(|batch| matches!(batch.progress, Progress::Failed(_))) {
             if self.batches.iter().any(|batch| matches!(batch.progress, Progress::InFlight(_))) {
                 return;

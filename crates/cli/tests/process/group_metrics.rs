@@ -160,3 +160,14 @@ fn consumer_group_metrics_show_a_partition_that_its_owner_does_not_release() {
         ],
     );
 }
+
+#[test]
+fn the_messages_of_a_deleted_queue_are_counted() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker_with(&[]);
+    let raw = &mut Raw::hello(&broker.client);
+    let jobs = create(raw, "jobs", proto::TopicKind::Queue, &[]);
+    publish(raw, jobs, &batch(Codec::None, "a", &[]));
+    raw.ask::<_, proto::DeleteTopicOk>(&proto::DeleteTopic { name: "jobs".into() }).unwrap();
+    expect(&broker, &[("lockgate_dropped_messages_total{reason=\"queue_deleted\"}", 1)]);
+}

@@ -84,6 +84,7 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_work_settles_total", "process/group_metrics.rs"),
     ("lockgate_work_stale_settles_total", "process/group_metrics.rs"),
     ("lockgate_work_expired_leases_total", "process/group_metrics.rs"),
+    ("lockgate_dropped_messages_total", "process/group_metrics.rs"),
     ("lockgate_work_dead_total", "process/group_metrics.rs"),
     ("lockgate_work_dead_lettered_total", "process/group_metrics.rs"),
     ("lockgate_topic_work_ready", "process/group_metrics.rs"),
