@@ -51,7 +51,7 @@ pub(crate) struct Log {
     last_append_time: WallMs,
     /// Queues are compacted without being asked to, so their readers must not need to know sparse batches.
     pub(crate) serves_dense_batches: bool,
-    /// The compaction passes that this process has completed.
+    /// Grows when compaction changes what readers get: after a pass, and when the tail releases what that has replaced.
     pub(crate) compactions: u64,
     /// The bytes appended and read since the last measurement.
     traffic_bytes: Cell<u64>,
@@ -387,6 +387,7 @@ impl Log {
         while self.tail_bytes > keep_bytes || self.tail_start() < clean {
             let Some(batch) = self.tail.pop_front_if(|batch| batch.end_offset() <= written) else { break };
             self.tail_bytes -= batch.batch.len() as u64;
+            self.compactions += u64::from(batch.base_offset < clean);
         }
     }
 

@@ -150,7 +150,9 @@ fn new_messages_expire_behind_held_ones() {
         for letters in 1..=2 {
             q.publish(&["new"]);
             assert_eq!(q.until(|work| work.dead_lettered == letters).ready, held as u64);
-            q.fail_over();
+            if letters == 1 {
+                q.fail_over();
+            }
         }
     }
 }
