@@ -6,8 +6,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use lockgate_tasks::concurrently;
 use lockgate_wire::{Error, PartitionId};
 
+use super::invalid;
+use super::port::Port;
 use super::reader::Reader;
-use crate::format::{Part, PointName, Root, state_key};
+use crate::format::{Part, PointName, Root, archive_directory, state_key};
 use crate::store::{Failure, FailureKind};
 
 const PARTS_IN_FLIGHT: usize = 8;
@@ -25,6 +27,23 @@ pub(super) struct Inventory {
 
 fn hash(key: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(key)
+}
+
+/// Fails if a new point depends on a missing object. It lists the archive only once one is known to be damaged.
+pub(super) async fn check_new_point(port: &Port, point: PointName) -> Result<(), Error> {
+    if port.board().missing.is_none() && port.board().damage.is_none() {
+        return Ok(());
+    }
+    let (reader, mut inventory, mut cursor) = (Reader::own(port), Inventory::default(), None);
+    inventory.expect(point, &reader.root(&point).await?);
+    loop {
+        let (entries, next) = reader.list(&archive_directory(point.archive), cursor).await?;
+        entries.iter().for_each(|entry| inventory.found(&entry.key));
+        cursor = next;
+        if cursor.is_none() {
+            return inventory.check(reader).await?.map_or(Ok(()), |(_, message)| Err(invalid(message)));
+        }
+    }
 }
 
 impl Inventory {

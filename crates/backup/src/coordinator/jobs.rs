@@ -10,7 +10,7 @@ use lockgate_wire::{Error, ErrorKind, proto};
 
 use super::port::Port;
 use super::reader::Reader;
-use super::{contents, invalid, restore, verify};
+use super::{contents, invalid, inventory, restore, verify};
 use crate::format::{PointName, Root, marker_key};
 use crate::store::FailureKind;
 
@@ -49,7 +49,10 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
                 board.verified.swap_remove(at.expect("it was pinned"));
             });
             verify::run(reader, &point, &response).await?;
-            if port.view().backups.last_point.is_some_and(|last| last.archive == point.archive) {
+            // Another store may hold a copy of this archive.
+            if request.from.is_empty()
+                && port.view().backups.last_point.is_some_and(|last| last.archive == point.archive)
+            {
                 let problem = response.borrow().problems.first().cloned();
                 port.board().missing.take_if(|(damaged, _)| *damaged == point && problem.is_none());
                 let described =
@@ -95,7 +98,9 @@ async fn create(port: &Port, is_full: bool) -> Result<PointName, Error> {
     });
     port.until(None, || port.board().is_served(request)).await;
     let (_, result) = port.board().served.clone().expect("it was waited for");
-    result
+    let point = result?;
+    inventory::check_new_point(port, point).await?;
+    Ok(point)
 }
 
 async fn list(reader: Reader<'_>, topic: Option<&TopicName>) -> Result<Vec<proto::BackupPoint>, Error> {

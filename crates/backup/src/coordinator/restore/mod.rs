@@ -21,14 +21,18 @@ use crate::format::PointName;
 use crate::store::Failure;
 
 const RETRY_MS: u64 = 2_000;
-const STORAGE_ADVICE: &str = "; repeat the command with `--skip-object KEY` to go on without a lost object, or give up \
-     with `lockgate backup restore --cancel`";
+const STORAGE_ADVICE: &str = "; `lockgate backup verify` names all lost objects; repeat the command with `--skip-object KEY` \
+     to go on without one, or give up with `lockgate backup restore --cancel`";
 
 /// Runs until the restore has ended.
 pub(super) async fn run(port: Port, restore: Restore) {
     port.board().restore = (restore.id, Default::default());
     while let Err(error) = attempt(&port, &restore).await {
-        let advice = if error.kind == ErrorKind::StorageFailed { STORAGE_ADVICE } else { "" };
+        let advice = if matches!(error.kind, ErrorKind::StorageFailed | ErrorKind::InvalidRequest) {
+            STORAGE_ADVICE
+        } else {
+            ""
+        };
         port.board().restore.1.error = error.message + advice;
         port.clock.sleep(RETRY_MS).await;
     }

@@ -129,7 +129,11 @@ fn a_restored_catalog_equals_its_source_even_above_a_quota() {
     let Access { is_required, tenants, roles, certificate_rules, .. } = &*source.access;
     assert_eq!((&access.is_required, &access.tenants), (is_required, tenants));
     assert_eq!((&access.roles, &access.certificate_rules), (roles, certificate_rules));
-    let unversioned = |principal: &Arc<Principal>| Principal { credential_version: 0, ..Principal::clone(principal) };
+    let unversioned = |principal: &Arc<Principal>| {
+        let mut principal = Principal::clone(principal);
+        principal.credential_version = 0;
+        principal
+    };
     assert!(access.principals().map(unversioned).eq(source.access.principals().map(unversioned)));
     assert_eq!(restored.topics().count(), source.topics().count());
     for original in source.topics() {

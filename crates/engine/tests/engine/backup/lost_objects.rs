@@ -21,6 +21,10 @@ fn the_collector_reports_a_lost_object() {
         let key = lose(&brokers, part);
         brokers.advance(300_000);
         brokers.eventually(|brokers| brokers.health().concat().contains(&key));
+        // The next point has a state of its own, but shares the records.
+        brokers.fill(ORDERS, 6..7);
+        let failure = brokers.run_job(&job(BackupAction::Create)).err();
+        assert_eq!(failure.map(|error| error.message.contains(&key)), (part != "/state-").then_some(true));
         brokers.back_up_fully();
         brokers.eventually(|brokers| brokers.health().is_empty());
     }
@@ -92,7 +96,7 @@ fn a_partition_serves_no_part_of_a_state_that_lacks_a_piece() {
         run(&mut brokers, proto::CacheOp { value: vec![key; 200_000].into(), ..op(proto::CacheAction::Put, key) });
     }
     brokers.back_up();
-    let key = brokers.cluster.store.keys().into_iter().find(|key| key.contains("/state-") && key.ends_with("-6"));
+    let key = brokers.cluster.store.keys().into_iter().find(|key| key.contains("/state-") && key.ends_with("-16"));
     let (key, mut brokers) = (lose(&brokers, &key.unwrap()), brokers.successor(Layout::Direct));
     brokers.run_job(&job(BackupAction::Restore)).unwrap();
     brokers.eventually(|brokers| brokers.backup_status().restore.unwrap().error.contains(&key));
