@@ -28,7 +28,7 @@ pub(crate) struct ErrorDetails {
     code: u16,
     /// A stable name of the cause, such as `topic_not_found`.
     kind: &'static str,
-    /// A stable name of a cause within the kind, such as `queue_overflow`. Releases add new ones.
+    /// A stable name of a cause within the kind. Releases add new ones. `unavailable`, which ends retries, has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     /// `terminal`: not applied, and would fail again. `retry`: not applied. `unknown`: possibly applied.

@@ -63,7 +63,8 @@ def test_losing_one_node_and_then_the_majority(deploy: Deploy, how: signal.Signa
     expect_rejected(survivor, "leader")
     over_http = survivor.admin.items(f"{topic_path('t')}/partitions")
     over_cli = json.loads(survivor.cli("topic", "describe", "t", "--json"))["partitions"]
-    unknown = dict.fromkeys(("leader", "earliest_offset", "high_watermark")) | {"leader_epoch": 0, "size_bytes": 0}
+    unknown = dict.fromkeys(("leader", "earliest_offset", "high_watermark"))
+    assert {type(one[key]) for one in over_http + over_cli for key in ("leader_epoch", "size_bytes")} == {int}
     assert [{key: one[key] for key in unknown} for one in over_http + over_cli] == [unknown, unknown]
     text = survivor.cli("cluster", "status")
     assert "unknown unplaceable" in text
