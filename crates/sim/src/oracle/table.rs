@@ -23,12 +23,14 @@ const SETTINGS: [(&str, &str); 5] = [
     ("min_dirty_ratio", "0"),
     ("max_batch_bytes", "8KiB"),
 ];
+/// For odd seeds.
+const LAGS: [(&str, &str); 2] = [("min_compaction_lag_ms", "500ms"), ("max_compaction_lag_ms", "2s")];
 
 /// The workload's oracle, for a third of the seeds.
 pub fn table_oracle(seed: u64, number: ClientNo, now: Time) -> Option<Box<dyn Actor>> {
     let mut rng = Rng::new(seed ^ STREAM);
-    rng.per_mille(333)
-        .then(|| Box::new(Client::new(number, Box::<User>::default(), rng.fork(), now).self_contained()) as _)
+    let user = Box::new(User { has_lags: seed % 2 == 1, ..User::default() });
+    rng.per_mille(333).then(|| Box::new(Client::new(number, user, rng.fork(), now).self_contained()) as _)
 }
 
 enum Request {
@@ -40,6 +42,7 @@ enum Request {
 
 #[derive(Default)]
 struct User {
+    has_lags: bool,
     is_created: bool,
     topic: Option<u64>,
     in_flight: Option<Request>,
@@ -118,7 +121,8 @@ impl Role for User {
                 Request::Topology
             }
             None => {
-                let settings = SETTINGS.map(|(name, value)| (name.into(), value.into())).into();
+                let settings = SETTINGS.into_iter().chain(LAGS.into_iter().filter(|_| self.has_lags));
+                let settings = settings.map(|(name, value)| (name.into(), value.into())).collect();
                 io.request(&proto::CreateTopic {
                     name: TOPIC.into(),
                     kind: proto::TopicKind::Stream as i32,

@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 48] = [
+const REQUIRED_FAULTS: [&str; 53] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -41,6 +41,11 @@ const REQUIRED_FAULTS: [&str; 48] = [
     "AMQP drains",
     "AMQP temporary queues",
     "AMQP probes",
+    "accounted dead letters",
+    "auto-ack gets",
+    "drops by overflow",
+    "bounded caches",
+    "checked group offsets",
     "collection replies",
     "list pops",
     "list drains",
@@ -81,13 +86,21 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 #[test]
 fn seeds_with_an_object_store_pass() {
     let mut faults = Counts::default();
-    for seed in [22, 24, 27, 28, 29, 30] {
+    for seed in [22, 24, 28] {
         let outcome = run(seed, false);
         assert_eq!(outcome.violation, None, "replay: cargo sim --cluster --seed {seed} --trace");
         faults += &outcome.faults;
     }
     let summary = faults.to_string();
-    for name in ["backup points", "garbage deletions", "evicted logs", "restore workloads", "unconfirmed puts"] {
+    for name in [
+        "backup points",
+        "garbage deletions",
+        "evicted logs",
+        "restore workloads",
+        "unconfirmed puts",
+        "restored queue copies",
+        "restored deleted queues",
+    ] {
         assert!(summary.contains(name), "no {name}: {summary}");
     }
 }

@@ -67,7 +67,9 @@ impl Store {
         for topic in &mut plan.topics {
             if rng.per_mille(TIERED_PER_MILLE) {
                 topic.facts.is_tiered = true;
-                topic.settings.insert("local_retention_ms".to_owned(), format!("{}s", rng.within(1..=3)));
+                let seconds = rng.within(1..=3);
+                topic.settings.insert("local_retention_ms".to_owned(), format!("{seconds}s"));
+                topic.settings.extend((seconds == 3).then(|| ("local_retention_bytes".to_owned(), "1MiB".to_owned())));
                 topic.settings.insert("segment_ms".to_owned(), format!("{}s", rng.within(1..=3)));
             }
         }

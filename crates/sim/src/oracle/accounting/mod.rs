@@ -10,6 +10,7 @@ mod owner;
 mod plan;
 mod publisher;
 mod queue;
+mod removals;
 mod restore;
 mod worker;
 
@@ -70,7 +71,12 @@ pub fn accounting_oracles(seed: u64, first: ClientNo, scope: AccountingScope) ->
             owner.delete_queues().await;
         })
     };
-    (first..first + CLIENTS + ClientNo::from(scope.has_store)).map(start).collect()
+    let next = first + CLIENTS + ClientNo::from(scope.has_store);
+    let mut oracles: Vec<_> = (first..next).map(start).collect();
+    oracles
+        .push(Program::start(next, Protocol::Amqp, SETTLING_ALLOWANCE, |host| removals::use_cache(host, rng, scope)));
+    oracles.push(Program::start(next + 1, Protocol::Amqp, SETTLING_ALLOWANCE, removals::use_groups));
+    oracles
 }
 
 async fn use_queues(owner: &mut Owner, scope: AccountingScope) {

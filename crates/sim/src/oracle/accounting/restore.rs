@@ -52,6 +52,23 @@ pub(super) async fn run(owner: &mut Owner) {
             owner.host.sleep(PAUSE).await;
         }
     }
+    // Last, because a late request would cancel a later restore.
+    cancel(owner).await;
+}
+
+/// Cancels the restore of a copy, which must leave the live queue alone.
+async fn cancel(owner: &mut Owner) {
+    let plan = Plan::for_restore(&mut owner.rng, TTL_MS);
+    let Some(live) = owner.create(plan).await else { return };
+    publish(&live, owner).await;
+    let job = |action: BackupAction| proto::Backup { action: action as i32, ..Default::default() };
+    let (topic, name) = (live.name.clone(), name_of(owner.next_queue()));
+    run_job(owner, job(BackupAction::Create)).await;
+    run_job(owner, proto::Backup { topic, name, ..job(BackupAction::Restore) }).await;
+    if run_job(owner, job(BackupAction::Cancel)).await.is_some() {
+        live.cover("cancelled restores");
+    }
+    owner.audit(slice::from_ref(&live)).await;
 }
 
 async fn back_up(owner: &mut Owner) -> Option<Backup> {
