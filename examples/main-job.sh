@@ -31,8 +31,8 @@ readonly host=127.$((1 + RANDOM % 250)).$((RANDOM % 250)).$((1 + RANDOM % 250))
 if [[ -z $lockgate ]]; then
     echo "building (takes a few minutes the first time)"
     source scripts/lib.sh
-    cargo build --quiet --profile fast
-    lockgate=$(target_directory)/fast/lockgate
+    cargo build --quiet --release
+    lockgate=$(target_directory)/release/lockgate
 fi
 unset "${!LOCKGATE_@}"
 work=$(mktemp -d)
