@@ -51,9 +51,10 @@ async fn check_nodes_restarted(secret_id: u64, global: &Global) -> Result<(), Fa
     let cluster = global.client.get().expect("reading the catalog has connected").admin().cluster();
     let deadline = Instant::now() + REPORT_TIMEOUT;
     loop {
-        let nodes = cluster.describe().await?.nodes;
-        if nodes.iter().all(|node| !node.secret_ids.is_empty()) || Instant::now() >= deadline {
-            return check_reports(&nodes, secret_id).map_err(Failure::Usage);
+        // Until a restarted node's first heartbeat, the controller has the report of its previous process.
+        let result = check_reports(&cluster.describe().await?.nodes, secret_id);
+        if result.is_ok() || Instant::now() >= deadline {
+            return result.map_err(Failure::Usage);
         }
         tokio::time::sleep(REPORT_POLL_INTERVAL).await;
     }
