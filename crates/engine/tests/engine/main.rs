@@ -68,3 +68,7 @@ mod transactions;
 mod typed;
 mod withdrawn;
 mod work;
+
+/// Much of these tests' time goes to allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
