@@ -3,7 +3,7 @@
 //! A failed batch is resent with the same sequence and records, so a leader change neither repeats nor loses one.
 //! Batches are encoded only when they are sent, so a message that fans out is held once.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,6 +37,8 @@ const MIN_SWEPT_LANES: usize = 64;
 pub(crate) struct Receipt {
     pub(crate) channel: ChannelId,
     pub(crate) number: u64,
+    /// Whether it is refused if all its queues are deleted before they store it.
+    pub(crate) needs_queue: bool,
 }
 
 #[derive(Clone)]
@@ -45,6 +47,8 @@ pub(crate) enum Verdict {
     Stored,
     /// A queue is at its length limit.
     Overflow,
+    /// See [`Receipt::needs_queue`].
+    QueuesDeleted,
     Failed(Error),
 }
 
@@ -60,7 +64,18 @@ struct Pending {
     bytes: usize,
     receipt: Option<Receipt>,
     verdict: RefCell<Verdict>,
+    /// Its queues, without those that were deleted before they stored it.
+    queues: Cell<usize>,
     _charge: Charge,
+}
+
+impl Pending {
+    fn lose_queue(&self) {
+        self.queues.set(self.queues.get() - 1);
+        if self.queues.get() == 0 && self.receipt.is_some_and(|receipt| receipt.needs_queue) {
+            self.verdict.replace(Verdict::QueuesDeleted);
+        }
+    }
 }
 
 #[derive(Default)]
@@ -88,7 +103,14 @@ impl Shared {
         let bytes = record_bytes(&record);
         let overhead = size_of::<Pending>() + record.headers.len() * size_of::<RecordHeader>();
         let charge = self.buffered.charge(bytes + overhead + lanes * size_of::<Rc<Pending>>());
-        Rc::new(Pending { record, bytes, receipt, verdict: RefCell::new(Verdict::Stored), _charge: charge })
+        Rc::new(Pending {
+            record,
+            bytes,
+            receipt,
+            verdict: RefCell::new(Verdict::Stored),
+            queues: lanes.into(),
+            _charge: charge,
+        })
     }
 
     fn release(&mut self, message: Rc<Pending>, verdict: &Verdict) {
@@ -275,6 +297,7 @@ impl Lane {
         // The messages of a deleted queue share the fate of those that it held.
         let Some(queue) = queue else {
             self.dissolve_batches();
+            self.waiting.iter().for_each(|message| message.lose_queue());
             shared.dropped += self.waiting.len() as u64;
             return self.complete(usize::MAX, &Verdict::Stored, shared);
         };

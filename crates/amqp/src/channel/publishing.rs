@@ -49,6 +49,8 @@ struct Routed {
     destination: Destination,
     /// Set if it is mandatory and has no queue.
     returned: Option<Message>,
+    /// See [`Receipt::needs_queue`].
+    needs_queue: bool,
 }
 
 /// The latest route that depends only on these values.
@@ -144,7 +146,9 @@ impl Publishing {
         let destination = self.route(&message, &publication, cx)?;
         let is_returned = is_mandatory && destination.is_empty();
         let returned = is_returned.then_some(Message { properties: publication.properties, ..message });
-        let routed = Routed { record: publication.record, destination, returned };
+        // Without a routing lease, the queue may have been deleted and declared again before this publish.
+        let needs_queue = is_mandatory || cx.now.mono >= cx.broker.routing_lease_end;
+        let routed = Routed { record: publication.record, destination, returned, needs_queue };
         if self.is_transactional() {
             self.uncommitted.push((routed, cx.memory.unfinished.charge(bytes)));
             return cx.memory.check_unfinished();
@@ -194,7 +198,7 @@ impl Publishing {
         }
         self.last_number += 1;
         self.incomplete.insert(self.last_number);
-        let receipt = Receipt { channel: self.channel, number: self.last_number };
+        let receipt = Receipt { channel: self.channel, number: self.last_number, needs_queue: routed.needs_queue };
         match routed.destination {
             Destination::Queues(queues) => cx.publisher.submit(routed.record, &queues, receipt, self.affinity),
             // It is delivered at most once, so its confirm waits for nothing.
@@ -222,12 +226,15 @@ impl Publishing {
             // It stays incomplete, so that no confirm of later publishes covers it.
             (Verdict::Failed(error), _) => return Err(error.into()),
             (Verdict::Stored, Mode::Confirm(base)) if number > base => self.stored.push(number),
-            (Verdict::Overflow, Mode::Confirm(base)) if number > base => {
+            (Verdict::Overflow | Verdict::QueuesDeleted, Mode::Confirm(base)) if number > base => {
                 let nack = BasicNack { delivery_tag: number - base, multiple: false, requeue: false };
                 cx.output.method(self.channel.number, nack);
             }
             (Verdict::Overflow, Mode::Transactional) => {
                 return Err(Code::PreconditionFailed.because("partial tx completion: a queue is at its length limit"));
+            }
+            (Verdict::QueuesDeleted, Mode::Transactional) => {
+                return Err(Code::PreconditionFailed.because("partial tx completion: a message's queues were deleted"));
             }
             _ => {}
         }

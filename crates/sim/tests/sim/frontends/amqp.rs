@@ -302,3 +302,19 @@ fn unroutable_publishes_are_counted_unless_they_are_returned() {
     let shards = fixture.brokers.cluster.node(0).shards.iter();
     assert_eq!(shards.map(|shard| shard.dropped_messages()[DropReason::Unroutable as usize]).sum::<u64>(), 2);
 }
+
+#[test]
+fn a_mandatory_publish_is_refused_if_its_queue_is_deleted_in_flight() {
+    let (mut fixture, mut peer) = standalone(Table::default());
+    let fixture = &mut fixture;
+    peer.call(fixture, ConfirmSelect::default());
+    let mut other = Peer::open(fixture, 0);
+    fixture.brokers.cluster.node(0).hold_journal = true;
+    other.send(fixture, QueueDelete { queue: "q".into(), ..Default::default() });
+    fixture.advance(100);
+    peer.enqueue(fixture, &["a"]);
+    fixture.advance(100);
+    fixture.brokers.cluster.node(0).release();
+    assert_eq!(other.receive(fixture).method.id(), QueueDeleteOk::ID);
+    assert_eq!(peer.receive(fixture).method.id(), BasicNack::ID);
+}
