@@ -59,3 +59,22 @@ fn a_new_group_does_not_count_what_a_queue_has_compacted() {
     let worker = q.member(0);
     assert_eq!(Vec::from_iter(q.lease(&worker, 100).iter().map(|message| message.offset)), [501]);
 }
+
+#[test]
+fn the_ready_metric_leaves_out_what_a_new_group_has_not_read() {
+    let ready = |q: &mut Queue| -> u64 {
+        q.brokers.cluster.node(0).shards.iter_mut().map(|shard| shard.metrics().work.gauges.ready).sum()
+    };
+    let mut q = Queue::standalone(&[]);
+    q.publish_records(&vec![with_header(record("later"), header::DELAY, 3_600_000); 5]).unwrap();
+    q.publish(&["now"]);
+    q.brokers.stop(0);
+    q.brokers.start(0);
+    q.describe();
+    q.advance(120_000);
+    q.brokers.cluster.node(0).hold_reads = true;
+    q.create_group("late", &[]);
+    assert_eq!((q.describe().ready, ready(&mut q)), (6, 1));
+    q.brokers.cluster.node(0).release();
+    assert_eq!((q.describe().ready, ready(&mut q)), (1, 2));
+}

@@ -232,7 +232,7 @@ impl Service for WorkGroups {
     }
 
     fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
-        for gauges in self.dispatchers.values().map(|dispatcher| report::gauges(dispatcher, state)) {
+        for gauges in self.dispatchers.values().map(|dispatcher| report::examined(dispatcher, state)) {
             (shard.work.gauges, topic.work) = (shard.work.gauges.plus(gauges), topic.work.plus(gauges));
         }
     }

@@ -77,6 +77,12 @@ pub(super) fn gauges(group: &Dispatcher, state: &State) -> WorkGauges {
     WorkGauges { ready, delayed, leased: taken.len(), blocked, dead, members: group.members.len() as u64 }
 }
 
+/// The gauges for metrics, which cannot wait for a survey as a description does. Autoscalers must see no false spike.
+pub(super) fn examined(group: &Dispatcher, state: &State) -> WorkGauges {
+    let (all, unexamined) = (gauges(group, state), group.survey.unexamined(state.work.of(group.id), &group.backlog));
+    WorkGauges { ready: all.ready.saturating_sub(unexamined), ..all }
+}
+
 pub(super) fn waiting(group: &Dispatcher, state: &State, end: u64) -> Waiting {
     let spare = if group.is_paused { 0 } else { group.members.spare(group.config.exclusive).sum::<usize>() as u64 };
     let unindexed = state.work.of(group.id).unsettled(group.backlog.indexed, end);
@@ -117,7 +123,7 @@ pub(super) fn sample(group: &mut Dispatcher, cx: &Leader<'_>) -> QueueDepth {
     let now = describe(group, cx, 0..0);
     let before = std::mem::replace(&mut group.sampled_dead_letters, now.dead_lettered);
     QueueDepth {
-        ready: now.ready,
+        ready: examined(group, cx.state).ready,
         unsettled: now.ready + now.delayed + now.leased + now.blocked + now.dead,
         oldest_age_ms: now.oldest_age_ms.unwrap_or(0),
         ready_age_ms: now.ready_age_ms.unwrap_or(0),

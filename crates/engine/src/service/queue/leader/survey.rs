@@ -32,6 +32,8 @@ pub(super) struct Survey {
     next: u64,
     /// The end of the backlog that this pass has found.
     end: u64,
+    /// The same for the first pass, or 0 once that has ended or cannot go on.
+    first_end: u64,
     /// The number of its last decision. It waits for that, so it never congests the group's other decisions.
     last_decision: u64,
     /// The same, with the gaps that the index has found.
@@ -50,6 +52,7 @@ impl Survey {
         Self {
             next: if is_queue(cx) || is_compacted(cx) { ledger.next_unsettled(0) } else { ledger.progress.next },
             end: cx.stable_end(),
+            first_end: if is_queue(cx) || has_gaps(cx) { cx.stable_end() } else { 0 },
             last_decision: 0,
             last_removal: 0,
             compactions: cx.log.compactions,
@@ -65,6 +68,12 @@ impl Survey {
 
     fn position(&self, backlog: &Backlog) -> u64 {
         self.next.max(if self.includes_index { backlog.start } else { backlog.indexed })
+    }
+
+    /// The messages that the first pass has yet to find ready, delayed or gone.
+    pub(super) fn unexamined(&self, ledger: &Ledger, backlog: &Backlog) -> u64 {
+        let from = |offset: u64| ledger.unsettled(offset.min(self.first_end), self.first_end);
+        from(self.position(backlog)) - from(self.first_end)
     }
 
     pub(super) fn is_outdated(&self, cx: &Leader<'_>) -> bool {
@@ -100,6 +109,9 @@ fn has_gaps(cx: &Leader<'_>) -> bool {
 pub(super) fn run(group: &mut Dispatcher, cx: &mut Leader<'_>, records: &mut Records) -> bool {
     let Dispatcher { survey, backlog, changes, .. } = group;
     let is_needed = if has_gaps(cx) { cx.check_space().is_ok() } else { is_queue(cx) && backlog.is_index_full };
+    if survey.position(backlog) >= survey.first_end || (has_gaps(cx) && !is_needed) {
+        survey.first_end = 0;
+    }
     if !is_needed || !changes.is_committed(survey.last_decision) {
         return false;
     }
@@ -109,7 +121,7 @@ pub(super) fn run(group: &mut Dispatcher, cx: &mut Leader<'_>, records: &mut Rec
     if is_outdated && (survey.next >= survey.end || ahead >= MAX_AHEAD) {
         (survey.next, survey.end, survey.compactions, survey.includes_index) = (0, end, cx.log.compactions, true);
     } else if ahead >= MAX_AHEAD {
-        survey.end = end;
+        (survey.end, survey.first_end) = (end, 0);
         return false;
     }
     let (decided, mut bytes) = (changes.decided(), 0);
