@@ -1,5 +1,6 @@
 //! Decides what a replica may delete by age and size: the topic's settings, holds, and for a tiered stream its uploads.
 
+use lockgate_catalog::archive::Backups;
 use lockgate_catalog::settings::{Cleanup, TopicConfig};
 use lockgate_catalog::{TopicKind, TopicView};
 use lockgate_storage::journal::Sequence;
@@ -55,13 +56,13 @@ impl RetentionRules {
     }
 
     /// The limits of the whole log.
-    pub(super) fn of_log(&self, env: &Env, topic: &TopicView, log: &Log) -> Retention {
+    pub(super) fn of_log(&self, env: &Env, topic: &TopicView, log: &Log, state: &State) -> Retention {
         let purged = Retention { purged: log.purged(), ..Retention::default() };
         // The limits may have been raised. Until the view is current, only purged records are removed.
         if !env.may_delete() || !has_limits(topic) {
             return purged;
         }
-        let may_expire = self.hold == StartupHold::Over && !env.holds_retention(topic.id);
+        let may_expire = self.hold == StartupHold::Over && !has_held_records(env, topic, log, state);
         Retention {
             max_age_ms: topic.config.retention_ms.filter(|_| may_expire),
             max_bytes: topic.config.retention_bytes,
@@ -79,7 +80,7 @@ impl RetentionRules {
         state: &State,
     ) -> (Retention, Offset) {
         if !state.archive.is_tiered() {
-            return (self.of_log(env, topic, log), Offset(u64::MAX));
+            return (self.of_log(env, topic, log, state), Offset(u64::MAX));
         }
         let manifest = state.archive.current.as_ref().filter(|manifest| Some(manifest.archive) == env.archive());
         let end = Offset(manifest.map_or(0, |manifest| manifest.end));
@@ -115,6 +116,15 @@ impl RetentionRules {
             _ => StartupHold::Over,
         };
     }
+}
+
+/// A log is trimmed from its start, so later records wait for the restored ones.
+fn has_held_records(env: &Env, topic: &TopicView, log: &Log, state: &State) -> bool {
+    let Backups { held_clone, cloned_ms, .. } = &*env.view.backups;
+    let is_cloned =
+        env.is_unheld_clone() || (!held_clone.is_empty() && (*cloned_ms == 0 || *cloned_ms > topic.created.0));
+    let restored_end = state.archive.loaded.and_then(|loaded| loaded.end).filter(|_| !is_cloned);
+    env.holds_retention(topic.id) && restored_end.is_none_or(|end| log.start().0 < end)
 }
 
 /// A queue keeps its messages until they are settled.

@@ -44,7 +44,8 @@ impl Partition {
         let (archive, topic) = (&self.state.archive, self.replica.topic().filter(|_| self.replica.is_serving()));
         let is_needed =
             self.archiver.is_some() || env.archive().is_some() || archive.is_tiered() || archive.is_restoring();
-        let Some(retention) = topic.filter(|_| is_needed).map(|topic| self.retention.of_log(env, topic, &self.log))
+        let Some(retention) =
+            topic.filter(|_| is_needed).map(|topic| self.retention.of_log(env, topic, &self.log, &self.state))
         else {
             return;
         };

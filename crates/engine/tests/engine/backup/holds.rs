@@ -39,3 +39,12 @@ fn only_a_long_stop_holds_retention() {
         assert!(!brokers.reports(HELD));
     }
 }
+
+#[test]
+fn later_records_expire_once_no_restored_one_precedes_them() {
+    let mut brokers = with_orders(Layout::Standalone, &EXPIRING, 3).restored_into(Layout::Standalone);
+    brokers.fill(ORDERS, 3..6);
+    brokers.purge_before(ORDERS, 3);
+    brokers.eventually(|brokers| brokers.bounds(ORDERS).start == 6);
+    assert_eq!(brokers.backup_status().held, 1);
+}
