@@ -15,6 +15,8 @@ use crate::{ClusterView, Command, TopicView};
 pub const MAX_NOTES: usize = 100;
 /// The most objects that one restore skips.
 pub const MAX_SKIPPED: usize = 1_000;
+/// The most lost objects that an archive records.
+pub const MAX_LOSSES: usize = 100;
 /// The ids of restored work groups start here. No catalog index gets this far.
 const RESTORED_GROUP_IDS: u64 = 1 << 52;
 
@@ -65,6 +67,34 @@ pub struct Archive {
     /// The points up to this number were written elsewhere, perhaps by a cluster of which this one is a copy.
     #[prost(uint64, optional, tag = "5")]
     pub inherited: Option<u64>,
+    /// The objects that retained points need, and that could not be read.
+    #[prost(message, optional, tag = "6")]
+    pub losses: Option<Losses>,
+}
+
+/// See [`Archive::losses`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Losses {
+    /// Their archive.
+    #[prost(fixed64, tag = "1")]
+    pub archive: u64,
+    /// At most [`MAX_LOSSES`], the latest findings first.
+    #[prost(message, repeated, tag = "2")]
+    pub objects: Vec<LostObject>,
+}
+
+/// See [`Losses`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LostObject {
+    /// Its key.
+    #[prost(string, tag = "1")]
+    pub key: String,
+    /// Otherwise it is damaged, which a listing does not show.
+    #[prost(bool, tag = "2")]
+    pub is_missing: bool,
+    /// The store's error.
+    #[prost(string, tag = "3")]
+    pub message: String,
 }
 
 /// Hashes of what a copy of a data directory does not take along.
@@ -159,7 +189,7 @@ pub struct Restore {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupChange {
     /// Always present in a decoded command.
-    #[prost(oneof = "BackupAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
+    #[prost(oneof = "BackupAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17")]
     pub action: Option<BackupAction>,
 }
 
@@ -209,12 +239,15 @@ pub enum BackupAction {
     /// The restore goes on without this object, and ends as incomplete.
     #[prost(message, tag = "14")]
     Skip(SkippedObject),
-    /// Records where these nodes run. If some have moved and none has stayed, the archive's points become inherited.
+    /// Records where these nodes run. Unless one of them is known to have stayed, the archive's points become inherited.
     #[prost(message, tag = "15")]
     Locate(Sites),
-    /// The operator confirms that no other cluster needs the earlier points. The next point records the sites anew.
+    /// The operator confirms that no other cluster needs the earlier points. These sites replace the recorded ones.
     #[prost(message, tag = "16")]
-    Claim(()),
+    Claim(Sites),
+    /// Replaces [`Archive::losses`], unless the cluster has left that archive.
+    #[prost(message, tag = "17")]
+    RecordLosses(Losses),
 }
 
 impl BackupAction {

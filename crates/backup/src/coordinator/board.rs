@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_catalog::ClusterView;
-use lockgate_catalog::archive::Restore;
+use lockgate_catalog::archive::{Losses, Restore};
 use lockgate_wire::{Error, PartitionId, TopicId, WallMs, proto};
 
 use crate::BackupSettings;
@@ -30,10 +30,8 @@ pub(super) struct Board {
     pub(super) collection_error: Option<String>,
     /// What the steps that are still being repeated have reported.
     pub(super) step_errors: BTreeMap<PartitionId, String>,
-    /// The archive in which the last verification has found a problem, and a description.
-    pub(super) damage: Option<(u64, String)>,
-    /// The point that lacked an object in the last collection, and a description.
-    pub(super) missing: Option<(PointName, String)>,
+    /// The latest in this term. The catalog lacks them until its feature is finalized.
+    pub(super) losses: Option<Losses>,
     /// Whether the archive's sites could be checked in this term. `None` before its first point.
     pub(super) is_located: Option<bool>,
     /// The progress of the restore with this id.
@@ -64,10 +62,7 @@ impl Board {
 
     /// A problem of the store that does not keep points from completing.
     pub(super) fn lasting_error(&self, view: &ClusterView) -> Option<String> {
-        let missing = self.missing.clone().map(|(point, message)| (point.archive, message));
-        let is_own = |(archive, _): &(u64, String)| view.archive().is_some_and(|own| own.id == *archive);
-        let damage = self.damage.clone().into_iter().chain(missing).find(is_own);
-        damage.map(|(_, message)| message).or_else(|| self.collection_error.clone())
+        super::losses::warning(self, view).or_else(|| self.collection_error.clone())
     }
 }
 
@@ -99,9 +94,12 @@ fn has_open_topic(view: &ClusterView) -> bool {
 
 fn notices(view: &ClusterView) -> Vec<String> {
     let unprotected = "topics take writes, but are not backed up until the cluster's restore has ended";
-    let inherited = "this cluster runs on other hosts or paths than before and may be a copy, so it keeps its earlier \
-                     backups; run `lockgate backup create --claim` if it has only moved, or `--full` if it is a copy";
+    let inherited = "this cluster may be a copy, because its earlier backups are from other hosts or paths, or from 0.4.0, \
+                     so it deletes none of them; run `lockgate backup create --claim` if it has only moved or been \
+                     upgraded, or `--full` if it is a copy";
+    let unlocated = "expired backups are kept until the cluster feature \"staged restores\" is finalized";
     let all = [
+        (view.archive().is_some() && !view.stages_restores(), unlocated),
         (is_being_restored(view) && has_open_topic(view), unprotected),
         (view.archive().is_some_and(|archive| archive.inherited.is_some()), inherited),
     ];

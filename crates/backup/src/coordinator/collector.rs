@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use lockgate_catalog::ClusterView;
+use lockgate_catalog::archive::LostObject;
 use lockgate_wire::{Error, PartitionId};
 
 use super::inventory::Inventory;
+use super::losses::Review;
 use super::ownership::{check_located, inherited_until_ms};
 use super::points::is_forked;
 use super::port::Port;
@@ -62,7 +64,7 @@ async fn collect(port: &Port) -> Result<(), Error> {
             Some(root) => {
                 later_topics.extend(root.topics());
                 references.add(&root);
-                inventory.expect(*point, &root);
+                inventory.expect(&root);
             }
             None => expired.push(*point),
         }
@@ -97,9 +99,13 @@ async fn collect(port: &Port) -> Result<(), Error> {
             break;
         }
     }
-    let missing = inventory.check(reader).await?;
-    port.board().missing = missing;
-    Ok(())
+    let review = |object: &LostObject| match object.is_missing {
+        // The roots of all retained points have just been read.
+        _ if PointName::parse(&object.key).is_some() || references.is_garbage(&view, &object.key) => Review::Forget,
+        true => Review::Read,
+        false => Review::Keep,
+    };
+    inventory.check(reader, archive.id).await?.record(port, archive.id, review).await
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,7 +10,7 @@ use lockgate_wire::{Error, ErrorKind, proto};
 
 use super::port::Port;
 use super::reader::Reader;
-use super::{contents, invalid, inventory, restore, verify};
+use super::{contents, invalid, losses, ownership, restore, verify};
 use crate::format::{PointName, Root, marker_key};
 use crate::store::FailureKind;
 
@@ -30,7 +30,7 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
         proto::BackupAction::Status => Vec::new(),
         proto::BackupAction::Create => {
             if request.claims {
-                port.change(BackupAction::Claim(())).await?;
+                ownership::claim(&port).await?;
             }
             vec![describe(&port, &create(&port, request.is_full).await?)]
         }
@@ -49,16 +49,6 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
                 board.verified.swap_remove(at.expect("it was pinned"));
             });
             verify::run(reader, &point, &response).await?;
-            // Another store may hold a copy of this archive.
-            if request.from.is_empty()
-                && port.view().backups.last_point.is_some_and(|last| last.archive == point.archive)
-            {
-                let problem = response.borrow().problems.first().cloned();
-                port.board().missing.take_if(|(damaged, _)| *damaged == point && problem.is_none());
-                let described =
-                    |first| format!("`lockgate backup verify` has found point {} damaged: {first}", point.id());
-                port.board().damage = problem.map(|first| (point.archive, described(first)));
-            }
             vec![describe(&port, &point)]
         }
         proto::BackupAction::Restore => vec![describe(&port, &start_restore(reader, &request, topic.as_ref()).await?)],
@@ -99,7 +89,7 @@ async fn create(port: &Port, is_full: bool) -> Result<PointName, Error> {
     port.until(None, || port.board().is_served(request)).await;
     let (_, result) = port.board().served.clone().expect("it was waited for");
     let point = result?;
-    inventory::check_new_point(port, point).await?;
+    losses::check_new_point(port, &point).await?;
     Ok(point)
 }
 
@@ -122,6 +112,7 @@ async fn list(reader: Reader<'_>, topic: Option<&TopicName>) -> Result<Vec<proto
             let Some((id, bytes)) = find_topic(reader, point, topic).await? else { continue };
             (described.topic_id, described.topic_bytes) = (Some(id), Some(bytes));
         }
+        described.is_damaged = reader.source.is_empty() && losses::is_damaged(reader.port, point).await?;
         listed.push(described);
     }
     Ok(listed)

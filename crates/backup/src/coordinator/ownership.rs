@@ -21,7 +21,7 @@ pub(super) fn is_copy(port: &Port, archive: &Archive) -> bool {
 
 /// Records the sites of this node and of the partitions' leaders. Nothing is deleted in a term before that.
 pub(super) async fn locate(port: &Port, mut nodes: BTreeMap<u32, Site>) -> Result<(), Error> {
-    nodes.extend(port.settings.site.map(|site| (port.world.borrow().node.0, site)));
+    nodes.extend(own_site(port));
     let view = port.view();
     // Only a node with a recorded site can tell whether the cluster has moved.
     let recorded = view.archive().into_iter().flat_map(|archive| archive.sites.keys());
@@ -36,6 +36,15 @@ pub(super) async fn locate(port: &Port, mut nodes: BTreeMap<u32, Site>) -> Resul
     }
     port.board().is_located = Some(true);
     Ok(())
+}
+
+fn own_site(port: &Port) -> Option<(u32, Site)> {
+    port.settings.site.map(|site| (port.world.borrow().node.0, site))
+}
+
+/// Makes the earlier points this cluster's own.
+pub(super) async fn claim(port: &Port) -> Result<(), Error> {
+    port.change(BackupAction::Claim(Sites { nodes: own_site(port).into_iter().collect() })).await
 }
 
 /// Fails while no point of this term could tell whether the cluster has moved.
@@ -53,6 +62,9 @@ pub(super) fn check_located(port: &Port) -> Result<(), Error> {
 /// The time, by the store's clock, up to which objects and points may be another cluster's. An original that is still
 /// running uploads until its next point shows it the fork.
 pub(super) fn inherited_until_ms(port: &Port, archive: &Archive, points: &[Listed]) -> i64 {
+    if !port.view().stages_restores() {
+        return i64::MAX;
+    }
     let Some(last) = archive.inherited else { return i64::MIN };
     let first_own = points.iter().find(|(point, _)| point.number > last);
     first_own.map_or(i64::MAX, |(_, stored)| stored.0.saturating_add_unsigned(port.settings.overdue_ms()))

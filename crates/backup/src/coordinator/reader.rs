@@ -128,7 +128,15 @@ impl<'a> Reader<'a> {
             manifest = found.ok_or_else(|| Failure::malformed(&state_key(archive, part.id(), part.snapshot, 0)))?;
         }
         let extents = std::mem::take(&mut manifest.extents);
-        let mut walk = Walk { reader: self, manifest, from, end: part.end, stack: Vec::new(), skipped: &[] };
+        let mut walk = Walk {
+            reader: self,
+            manifest,
+            from,
+            end: part.end,
+            stack: Vec::new(),
+            skipped: &[],
+            last_page: String::new(),
+        };
         walk.push(extents);
         Ok(walk)
     }
@@ -144,6 +152,8 @@ pub(super) struct Walk<'a> {
     stack: Vec<Extent>,
     /// A page with one of these keys is returned like an object of records.
     pub(super) skipped: &'a [String],
+    /// The key of the page that it has last tried to read.
+    pub(super) last_page: String,
 }
 
 impl Walk<'_> {
@@ -158,6 +168,7 @@ impl Walk<'_> {
             if self.skipped.contains(&key) {
                 return Ok(vec![(key, page)]);
             }
+            self.last_page.clone_from(&key);
             let children = Page::children(&page, &self.reader.get(&key).await?);
             self.push(children.ok_or_else(|| Failure::malformed(&key))?);
         }

@@ -2,12 +2,14 @@
 
 use std::cell::RefCell;
 
+use lockgate_catalog::archive::LostObject;
 use lockgate_tasks::concurrently;
 use lockgate_wire::{Error, proto};
 
+use super::losses::{Findings, Review, part_with};
 use super::reader::Reader;
-use crate::format::{Extent, Part, PointName, split_frames};
-use crate::store::{Failure, FailureKind};
+use crate::format::{Extent, Part, PointName, split_frames, state_key};
+use crate::store::Failure;
 
 const PARTS_IN_FLIGHT: usize = 4;
 const OBJECTS_IN_FLIGHT: usize = 3;
@@ -20,31 +22,42 @@ pub(super) async fn run(
     point: &PointName,
     response: &RefCell<proto::BackupOk>,
 ) -> Result<(), Error> {
-    let check = Check { reader, archive: point.archive, response };
-    let Some((root, _)) = check.count(reader.contents(point).await, |(root, _)| root.catalog.len() as u64)? else {
-        return Ok(());
-    };
-    concurrently(PARTS_IN_FLIGHT, root.parts.iter().map(|part| check.part(part))).await
+    let check = Check { reader, archive: point.archive, response, findings: RefCell::default() };
+    let contents = check.count(&point.key(), reader.contents(point).await, |(root, _)| root.catalog.len() as u64)?;
+    let root = contents.map(|(root, _)| root).unwrap_or_default();
+    concurrently(PARTS_IN_FLIGHT, root.parts.iter().map(|part| check.part(part))).await?;
+    // Another store may hold a copy of this archive.
+    if reader.source.is_empty() {
+        let is_checked = |key: &str| key == point.key() || part_with(&root, key).is_some();
+        let review = |object: &LostObject| if is_checked(&object.key) { Review::Read } else { Review::Keep };
+        check.findings.take().record(reader.port, point.archive, review).await?;
+    }
+    Ok(())
 }
 
 struct Check<'a> {
     reader: Reader<'a>,
     archive: u64,
     response: &'a RefCell<proto::BackupOk>,
+    findings: RefCell<Findings>,
 }
 
 impl Check<'_> {
     async fn part(&self, part: &Part) -> Result<(), Error> {
+        let key = |number| state_key(self.archive, part.id(), part.snapshot, number);
         for number in 0..part.pieces {
             let piece = self.reader.piece(self.archive, part, number).await;
             // The first piece has the manifest.
-            if self.count(piece, |piece| prost::Message::encoded_len(piece) as u64)?.is_none() && number == 0 {
+            if self.count(&key(number), piece, |piece| prost::Message::encoded_len(piece) as u64)?.is_none()
+                && number == 0
+            {
                 return Ok(());
             }
         }
-        let Some(mut walk) = self.judge(self.reader.walk(self.archive, part, 0).await)? else { return Ok(()) };
+        let Some(mut walk) = self.judge(&key(0), self.reader.walk(self.archive, part, 0).await)? else { return Ok(()) };
         loop {
-            match self.judge(walk.next().await)? {
+            let next = walk.next().await;
+            match self.judge(&walk.last_page, next)? {
                 Some(objects) if objects.is_empty() => return Ok(()),
                 objects => {
                     let checks = objects.iter().flatten().map(|(key, extent)| self.records(key, extent));
@@ -60,11 +73,16 @@ impl Check<'_> {
             let range = frames.first().zip(frames.last()).map(|(first, last)| first.base_offset.0..last.end().0);
             if range == Some(extent.base..extent.end) { Ok(()) } else { Err(Failure::malformed(key)) }
         });
-        self.count(result, |()| extent.bytes).map(drop)
+        self.count(key, result, |()| extent.bytes).map(drop)
     }
 
-    fn count<T>(&self, result: Result<T, Failure>, bytes: impl FnOnce(&T) -> u64) -> Result<Option<T>, Error> {
-        let found = self.judge(result)?;
+    fn count<T>(
+        &self,
+        key: &str,
+        result: Result<T, Failure>,
+        bytes: impl FnOnce(&T) -> u64,
+    ) -> Result<Option<T>, Error> {
+        let found = self.judge(key, result)?;
         let mut response = self.response.borrow_mut();
         response.verified_objects += 1;
         response.verified_bytes += found.as_ref().map_or(0, bytes);
@@ -72,16 +90,18 @@ impl Check<'_> {
     }
 
     /// Records a missing or damaged object.
-    fn judge<T>(&self, result: Result<T, Failure>) -> Result<Option<T>, Error> {
+    fn judge<T>(&self, key: &str, result: Result<T, Failure>) -> Result<Option<T>, Error> {
         match result {
-            Err(Failure { kind: FailureKind::Missing | FailureKind::Damaged, message }) => {
+            Err(failure) => {
+                let message = failure.message.clone();
+                self.findings.borrow_mut().add(key, failure)?;
                 let mut response = self.response.borrow_mut();
                 response.problem_count += 1;
                 response.problems.push(message);
                 response.problems.truncate(PROBLEMS_MAX);
                 Ok(None)
             }
-            result => Ok(Some(result?)),
+            Ok(found) => Ok(Some(found)),
         }
     }
 }

@@ -51,10 +51,15 @@ impl Catalog {
             BackupAction::AdoptDefaults(version) => self.view.defaults_version = *version,
             BackupAction::Skip(object) => self.skip(object)?,
             BackupAction::Locate(sites) => self.locate(sites),
-            BackupAction::Claim(()) => {
+            BackupAction::Claim(sites) => {
                 if let Some(archive) = &mut self.backups().archive {
                     archive.inherited = None;
-                    archive.sites.clear();
+                    archive.sites.clone_from(&sites.nodes);
+                }
+            }
+            BackupAction::RecordLosses(losses) => {
+                if let Some(archive) = self.backups().archive.as_mut().filter(|archive| archive.id == losses.archive) {
+                    archive.losses = Some(losses.clone());
                 }
             }
             BackupAction::CreateTopic(topic) => self.create_restored(topic)?,
@@ -112,8 +117,9 @@ impl Catalog {
     fn locate(&mut self, Sites { nodes }: &Sites) {
         let members = self.view.nodes.clone();
         if let Some(archive) = &mut self.backups().archive {
-            let has_stayed = nodes.iter().filter_map(|(node, site)| Some(archive.sites.get(node)? == site));
-            if has_stayed.max() == Some(false) {
+            // 0.4.0 recorded no sites, so its points are always inherited.
+            let has_stayed = nodes.iter().any(|(node, site)| archive.sites.get(node) == Some(site));
+            if !has_stayed && archive.reserved > 0 {
                 archive.inherited = Some(archive.reserved);
             }
             archive.sites.extend(nodes);

@@ -1,5 +1,6 @@
 //! The polling protocol of `message Backup`, continued across leader changes and broker restarts.
 
+use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
@@ -22,20 +23,26 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// A shorter outage is not reported.
 const OUTAGE_NOTICE: Duration = Duration::from_secs(2);
 
-/// Reports a recurring message when it changes.
+/// The messages that [`Changes`] remembers.
+const RECENT_MESSAGES_MAX: usize = 100;
+
+/// Reports each recurring message once, even if several alternate.
 #[derive(Default)]
 pub(super) struct Changes {
     /// Empty if there is none now.
     pub(super) last: String,
+    recent: VecDeque<String>,
 }
 
 impl Changes {
     pub(super) fn note(&mut self, global: &Global, label: &str, message: &str) {
-        if message != self.last {
-            message.clone_into(&mut self.last);
-            if !message.is_empty() {
-                output::note(global, format!("{label}: {}", escape::message(message)));
-            }
+        message.clone_into(&mut self.last);
+        if message.is_empty() {
+            self.recent.clear();
+        } else if !self.recent.contains(&self.last) {
+            self.recent.push_front(message.to_owned());
+            self.recent.truncate(RECENT_MESSAGES_MAX);
+            output::note(global, format!("{label}: {}", escape::message(message)));
         }
     }
 }

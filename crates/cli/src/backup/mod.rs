@@ -73,7 +73,7 @@ pub(crate) struct Create {
     /// Start a new archive, and upload everything again
     #[arg(long)]
     full: bool,
-    /// Confirm that this cluster has moved and is no copy, so that its earlier points expire again
+    /// Confirm that this cluster has only moved or been upgraded, so that its earlier points expire again
     #[arg(long, conflicts_with = "full")]
     claim: bool,
     /// How long to wait; the backup continues afterwards

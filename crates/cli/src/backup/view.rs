@@ -101,7 +101,8 @@ pub(super) fn points_text(points: &[BackupPoint]) -> String {
     let row = |point: &BackupPoint| {
         let kind = if point.is_manual { "manual" } else { "automatic" };
         let archive = if point.is_own { "own" } else { "other" };
-        [point.id.clone(), time_text(point.time_ms), kind.to_owned(), archive.to_owned()]
+        let damage = if point.is_damaged { ", DAMAGED" } else { "" };
+        [point.id.clone(), time_text(point.time_ms), kind.to_owned(), format!("{archive}{damage}")]
     };
     if points.iter().all(|point| point.topic_id.is_none()) {
         return output::table(["POINT", "TIME", "KIND", "ARCHIVE"], points.iter().map(row));
@@ -118,7 +119,7 @@ pub(super) fn points_json(points: &[BackupPoint]) -> Value {
     let points = points.iter().map(|point| {
         json!({
             "id": point.id, "time_ms": point.time_ms, "manual": point.is_manual, "own": point.is_own,
-            "topic_id": point.topic_id, "topic_bytes": point.topic_bytes,
+            "topic_id": point.topic_id, "topic_bytes": point.topic_bytes, "damaged": point.is_damaged,
         })
     });
     json!({ "points": points.collect::<Value>() })

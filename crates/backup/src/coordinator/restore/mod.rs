@@ -28,14 +28,14 @@ const STORAGE_ADVICE: &str = "; `lockgate backup verify` names all lost objects;
 pub(super) async fn run(port: Port, restore: Restore) {
     port.board().restore = (restore.id, Default::default());
     while let Err(error) = attempt(&port, &restore).await {
-        let advice = if matches!(error.kind, ErrorKind::StorageFailed | ErrorKind::InvalidRequest) {
-            STORAGE_ADVICE
-        } else {
-            ""
-        };
-        port.board().restore.1.error = error.message + advice;
+        report(&port, &error);
         port.clock.sleep(RETRY_MS).await;
     }
+}
+
+fn report(port: &Port, error: &Error) {
+    let is_of_store = matches!(error.kind, ErrorKind::StorageFailed | ErrorKind::InvalidRequest);
+    port.board().restore.1.error = format!("{}{}", error.message, if is_of_store { STORAGE_ADVICE } else { "" });
 }
 
 async fn attempt(port: &Port, restore: &Restore) -> Result<(), Error> {

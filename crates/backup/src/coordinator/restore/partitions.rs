@@ -61,8 +61,7 @@ impl Loader<'_> {
         let first_error = &first_error;
         let loads = parts.map(|(target, part)| async move {
             if let Err(error) = self.partition(target, part).await {
-                port.board().restore.1.error.clone_from(&error.message);
-                first_error.borrow_mut().get_or_insert(error);
+                super::report(port, first_error.borrow_mut().get_or_insert(error));
             }
             Ok(())
         });

@@ -7,7 +7,11 @@ use super::*;
 const ORIGINAL: Site = Site { directory: 1, location: 1 };
 
 fn original(layout: Layout) -> Brokers {
-    let settings = BackupSettings { retention_ms: 10_000, interval_ms: 5_000, site: Some(ORIGINAL), ..settings() };
+    original_at(layout, Some(ORIGINAL))
+}
+
+fn original_at(layout: Layout, site: Option<Site>) -> Brokers {
+    let settings = BackupSettings { retention_ms: 10_000, interval_ms: 5_000, site, ..settings() };
     let mut brokers = brokers_with(layout, settings);
     brokers.create("orders", TopicKind::Stream, 3, &[]);
     brokers.fill(ORDERS, 0..3);
@@ -40,15 +44,18 @@ fn a_copied_directory_starts_its_own_archive() {
 
 #[test]
 fn a_possible_copy_keeps_earlier_objects_until_the_claim() {
-    for layout in [Layout::Standalone, Layout::Direct] {
-        let mut brokers = original(layout);
+    // 0.4.0 recorded no site.
+    for (layout, site) in
+        [(Layout::Standalone, Some(ORIGINAL)), (Layout::Direct, Some(ORIGINAL)), (Layout::Standalone, None)]
+    {
+        let mut brokers = original_at(layout, site);
         let (point, record) = (brokers.back_up(), key_with(&brokers.cluster.store, "-1-2-"));
         restart_at(&mut brokers, Site { location: 2, ..ORIGINAL }, 3);
         assert_eq!(brokers.back_up()[..16], point[..16]);
         delete_orders(&mut brokers);
         brokers.advance(60_000);
         brokers.assert_intact(&point);
-        assert!(brokers.reports("this cluster runs on other hosts"), "{:?}", brokers.health());
+        assert!(brokers.reports("this cluster may be a copy"), "{:?}", brokers.health());
         brokers.run_job(&proto::Backup { claims: true, ..job(BackupAction::Create) }).unwrap();
         brokers.eventually(|brokers| !brokers.cluster.store.keys().contains(&record) && brokers.health().is_empty());
     }
@@ -60,4 +67,24 @@ fn a_restart_in_place_keeps_the_archive() {
     let point = brokers.back_up();
     restart_at(&mut brokers, ORIGINAL, 1);
     assert_eq!((&brokers.back_up()[..16], brokers.backup_status().notices), (&point[..16], vec![]));
+}
+
+#[test]
+fn nothing_is_deleted_while_no_recorded_node_leads() {
+    let settings = BackupSettings { retention_ms: 10_000, interval_ms: 5_000, site: Some(ORIGINAL), ..settings() };
+    // Only the first node records its site.
+    let mut brokers = Brokers::with(Layout::Direct, |config| {
+        config.limits.backup = BackupSettings { site: settings.site.filter(|_| config.node.0 == 1), ..settings };
+    });
+    brokers.create("orders", TopicKind::Stream, 3, &[]);
+    brokers.fill(ORDERS, 0..3);
+    brokers.eventually(|brokers| (0..3).any(|partition| brokers.leader(("orders", partition)) == 0));
+    let point = brokers.back_up();
+    restart_at(&mut brokers, Site { location: 2, ..ORIGINAL }, 3);
+    brokers.kill(0);
+    brokers.advance(40_000);
+    brokers.assert_intact(&point);
+    assert!(brokers.health().concat().contains("--claim"), "{:?}", brokers.health());
+    brokers.run_job(&proto::Backup { claims: true, ..job(BackupAction::Create) }).unwrap();
+    brokers.eventually(|brokers| !brokers.health().concat().contains("--claim"));
 }

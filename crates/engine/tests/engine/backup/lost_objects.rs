@@ -106,3 +106,42 @@ fn a_partition_serves_no_part_of_a_state_that_lacks_a_piece() {
         assert_eq!(run(&mut brokers, op(proto::CacheAction::Get, key)), proto::CacheStatus::NotFound);
     }
 }
+
+fn damage(brokers: &mut Brokers) -> Vec<bool> {
+    let points = brokers.run_job(&job(BackupAction::List)).unwrap().points;
+    points.iter().filter(|point| point.is_manual).map(|point| point.is_damaged).collect()
+}
+
+#[test]
+fn a_loss_marks_its_points_across_leaders_until_the_object_is_back() {
+    // The first point has one of the page's records, but not the page.
+    for (layout, part) in Layout::ALL.into_iter().zip(["-0-4-", "-1-2-", "-0-4-"]) {
+        let mut brokers = with_orders(layout, &[], 1);
+        let intact = brokers.back_up();
+        brokers.fill(ORDERS, 1..6);
+        let (point, objects) = (brokers.back_up(), brokers.cluster.store.state().memory.objects.clone());
+        let key = lose(&brokers, part);
+        assert_eq!(brokers.verify(&point).problem_count, 1);
+        brokers.assert_intact(&intact);
+        brokers.crash_all(0);
+        assert_eq!(damage(&mut brokers), [false, true]);
+        assert!(brokers.health().concat().contains(&key), "{:?}", brokers.health());
+        assert!(brokers.run_job(&job(BackupAction::Create)).unwrap_err().message.contains(&key));
+        brokers.cluster.store.state().memory.objects.extend(objects);
+        brokers.assert_intact(&point);
+        assert_eq!((damage(&mut brokers), brokers.backup_status().error), (vec![false; 3], String::new()));
+    }
+}
+
+#[test]
+fn a_loss_in_a_copy_of_the_store_is_no_warning() {
+    let mut brokers = with_orders(Layout::Standalone, &[], 3);
+    brokers.back_up();
+    let copy = Store::default();
+    copy.state().memory.objects = brokers.cluster.store.state().memory.objects.clone();
+    copy.state().memory.objects.retain(|key, _| !key.contains("-1-2-"));
+    brokers.cluster.store.state().source = Some(copy);
+    let verified =
+        brokers.run_job(&proto::Backup { from: "file:///copy".into(), ..job(BackupAction::Verify) }).unwrap();
+    assert_eq!((verified.problem_count, damage(&mut brokers), brokers.health()), (1, vec![false], vec![]));
+}
