@@ -178,6 +178,7 @@ impl Cluster {
         machine.wall_skew_ms = if self.rng.per_mille(100) { self.rng.below(20_000) as i64 - 10_000 } else { 0 };
         let mut config = NodeConfig { incarnation: u64::from(machine.process), ..(*machine.config).clone() };
         self.configure(node, &mut config);
+        config.limits.backup.site = self.next_site();
         config.peers.iter_mut().for_each(|peers| peers.starts.insert(0, config.incarnation));
         let machine = &mut self.machines[node];
         machine.config = Arc::new(config);

@@ -21,6 +21,8 @@ enum Step {
     Start {
         is_poll: bool,
     },
+    /// Tries to take the copy's name, as a returning client would.
+    Compete,
     /// Polls the status until the restore is done.
     Await,
     Describe,
@@ -71,6 +73,7 @@ impl Restorer {
         let text = |error: Error| error.to_string();
         match self.step {
             Step::Start { .. } | Step::Await => self.follow(frame.message().map_err(text)?),
+            Step::Compete => Err("a client has taken the name".into()),
             Step::Describe => {
                 let response: proto::DescribeTopicOk = frame.message().map_err(text)?;
                 (self.topic_id, self.partitions) = (response.topic_id, response.partitions.len() as u32);
@@ -108,7 +111,11 @@ impl Restorer {
             return Err(format!("{restore:?}"));
         }
         (self.point, self.last_error) = (restore.point, restore.error);
-        Ok(if restore.is_done { Step::Describe } else { Step::Await })
+        Ok(match self.step {
+            _ if restore.is_done => Step::Describe,
+            Step::Start { .. } => Step::Compete,
+            _ => Step::Await,
+        })
     }
 
     /// Returns the step to retry.
@@ -117,6 +124,7 @@ impl Restorer {
         // There may be no point with the topic yet, or the feature is not finalized.
         let is_early = matches!(error.kind, ErrorKind::InvalidRequest | ErrorKind::NotSupported);
         match self.step {
+            Step::Compete => Ok(Step::Await),
             Step::Start { .. } if error.kind == ErrorKind::TopicExists => Ok(Step::Await),
             Step::Start { .. } if io.lacks_capacity(error) && io.phase == Phase::Settle => Ok(Step::Done),
             Step::Start { .. } if is_early || is_transient(error) || io.lacks_capacity(error) => {
@@ -148,6 +156,7 @@ impl Role for Restorer {
                 name: NAME.to_owned(),
                 ..Default::default()
             }),
+            Step::Compete => io.request(&proto::CreateTopic { name: NAME.to_owned(), ..Default::default() }),
             Step::Await => io.request(&proto::Backup::default()),
             Step::Describe => io.request(&proto::DescribeTopic { name: NAME.to_owned() }),
             Step::Locate { partition } => {
@@ -177,8 +186,13 @@ impl Role for Restorer {
             Ok(step) => self.step = step,
             Err(text) => return io.unexpected(format!("the restore, at {:?}: {text}", self.step)),
         }
-        io.board.is_restore_pending = matches!(self.step, Step::Start { .. } | Step::Await);
-        if is_read { self.act(io) } else { io.act_in(PAUSE) }
+        io.board.is_restore_pending = matches!(self.step, Step::Start { .. } | Step::Compete | Step::Await);
+        match self.step {
+            // Often enough to come between the start of the restore and its topic.
+            Step::Start { is_poll: true } => io.act_in(PAUSE / 100),
+            step if is_read || step == Step::Compete => self.act(io),
+            _ => io.act_in(PAUSE),
+        }
     }
 
     fn on_disconnect(&mut self, _io: &mut Io<'_>) {

@@ -86,7 +86,8 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 #[test]
 fn seeds_with_an_object_store_pass() {
     let mut faults = Counts::default();
-    for seed in [22, 24, 28] {
+    // In seed 45, a client competes for a name that is only reserved.
+    for seed in [22, 24, 28, 45, 93] {
         let outcome = run(seed, false);
         assert_eq!(outcome.violation, None, "replay: cargo sim --cluster --seed {seed} --trace");
         faults += &outcome.faults;
@@ -96,6 +97,7 @@ fn seeds_with_an_object_store_pass() {
         "backup points",
         "garbage deletions",
         "evicted logs",
+        "moved clusters",
         "restore workloads",
         "unconfirmed puts",
         "restored queue copies",

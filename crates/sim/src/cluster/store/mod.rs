@@ -3,6 +3,7 @@
 
 mod points;
 mod requests;
+mod sites;
 
 use std::collections::BTreeSet;
 
@@ -39,6 +40,7 @@ pub(super) struct Store {
     /// The latest fault, and its end.
     fault: Option<(StoreFault, Time)>,
     references: References,
+    location: sites::Location,
     /// The objects of records that have been decoded.
     decoded: BTreeSet<String>,
     completions: Completions,
@@ -79,6 +81,7 @@ impl Store {
             rng,
             fault: None,
             references: References::default(),
+            location: sites::Location::default(),
             decoded: BTreeSet::new(),
             completions: Completions::default(),
             clock_jumps: BTreeSet::new(),

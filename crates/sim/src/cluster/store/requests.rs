@@ -8,7 +8,7 @@ use lockgate_wire::WallMs;
 
 use crate::cluster::stages::Stage;
 use crate::cluster::{Cluster, ShardRef, SimEvent};
-use crate::invariants::points_refer_to_stored_objects;
+use crate::invariants::{copies_keep_inherited_objects, points_refer_to_stored_objects};
 use crate::reduction::Source;
 use crate::time::{MS, SECOND, Time, WALL_START_MS};
 use crate::trace::Origin;
@@ -66,6 +66,10 @@ impl Cluster {
     }
 
     pub(in crate::cluster) fn send_to_store(&mut self, from: ShardRef, token: ObjectToken, request: Request) {
+        if let (Operation::Delete { keys }, Some(store)) = (&request.operation, &self.store) {
+            let verdict = copies_keep_inherited_objects::check(&store.location.inherited, keys);
+            self.enforce(copies_keep_inherited_objects::NAME, verdict);
+        }
         let store = self.store.as_mut().expect("only a node with a store sends requests");
         let fault = store.fault.filter(|(_, until)| self.stage == Stage::Chaos && self.now < *until);
         let (fault, rng) = (fault.map(|(fault, _)| fault), &mut store.rng);
