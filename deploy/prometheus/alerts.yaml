@@ -334,6 +334,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no recent backup"
           description: "`lockgate backup status` shows the last backup point, and what delays the next."
+      - alert: LockgateBackupDamaged
+        expr: max by (job) (lockgate_backup_lost_objects) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has backup points that cannot be restored whole"
+          description: "`lockgate backup list` marks them, and `lockgate backup status` names a lost object."
 
   - name: lockgate-info
     rules:

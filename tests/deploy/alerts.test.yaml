@@ -60,6 +60,7 @@ tests:
       - { series: 'lockgate_metadata_database_unavailable{job="MetadataDatabaseUnavailable"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_backup_overdue{job="BackupOverdue",instance="a"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_backup_overdue{job="BackupOverdue",instance="b"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_backup_lost_objects{job="BackupDamaged",instance="b"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_internal_errors_total{job="InternalErrors"}', values: 0x9 1x70 }
       - { series: 'lockgate_group_lag_seconds{job="GroupFallingBehind"}', values: 1x9 400x29 1x40 }
       - { series: 'lockgate_transactions_overdue{job="TransactionsOverdue"}', values: 0x9 1x29 0x40 }
@@ -113,6 +114,7 @@ tests:
           - { labels: '{alertname="LockgateDeadLetterBacklog",job="DeadLetterBacklog"}', value: 1 }
           - { labels: '{alertname="LockgateMetadataDatabaseUnavailable",job="MetadataDatabaseUnavailable"}', value: 1 }
           - { labels: '{alertname="LockgateBackupOverdue",job="BackupOverdue"}', value: 1 }
+          - { labels: '{alertname="LockgateBackupDamaged",job="BackupDamaged"}', value: 1 }
       - expr: *new
         eval_time: 12m
         exp_samples:

@@ -3,16 +3,16 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use lockgate_catalog::archive::{BackupAction, MAX_NOTES, Restore};
+use lockgate_catalog::archive::{BackupAction, CompletedPoint, MAX_NOTES, Restore};
 use lockgate_catalog::{Catalog, backup, plan};
 use lockgate_wire::name::{TopicName, shown};
-use lockgate_wire::{Error, ErrorKind, proto};
+use lockgate_wire::{Error, ErrorKind, WallMs, proto};
 
 use super::port::Port;
 use super::reader::Reader;
 use super::{contents, invalid, losses, ownership, restore, verify};
 use crate::format::{PointName, Root, marker_key};
-use crate::store::FailureKind;
+use crate::store::{Failure, FailureKind};
 
 /// The points in one response.
 const LISTED_POINTS_MAX: usize = 5_000;
@@ -42,7 +42,11 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
         }
         proto::BackupAction::List => list(reader, topic.as_ref()).await?,
         proto::BackupAction::Verify => {
-            let point = choose(reader, &request, None).await?;
+            // The listing would hide that its root is lost.
+            let point = match last_point(&port).filter(|_| request.from.is_empty() && request.point.is_empty()) {
+                Some(point) => point,
+                None => choose(reader, &request, None).await?,
+            };
             port.board().verified.push(point.key());
             let _pin = port.on_drop(|board| {
                 let at = board.verified.iter().position(|root| *root == point.key());
@@ -57,6 +61,13 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
     };
     response.borrow_mut().points = points;
     Ok(())
+}
+
+/// The point that the status names, if it is in the current archive.
+fn last_point(port: &Port) -> Option<PointName> {
+    let view = port.view();
+    let CompletedPoint { archive, number, time_ms, is_manual, .. } = view.backups.last_point?;
+    (view.archive()?.id == archive).then_some(PointName { archive, number, time: WallMs(time_ms), is_manual })
 }
 
 fn describe(port: &Port, point: &PointName) -> proto::BackupPoint {
@@ -109,17 +120,20 @@ async fn list(reader: Reader<'_>, topic: Option<&TopicName>) -> Result<Vec<proto
     for point in &points {
         let mut described = describe(reader.port, point);
         if let Some(topic) = topic {
-            let Some((id, bytes)) = find_topic(reader, point, topic).await? else { continue };
-            (described.topic_id, described.topic_bytes) = (Some(id), Some(bytes));
+            match find_topic(reader, point, topic).await {
+                Ok(None) => continue,
+                Err(failure) if failure.kind == FailureKind::Damaged => described.is_damaged = true,
+                found => (described.topic_id, described.topic_bytes) = found?.unzip(),
+            }
         }
-        described.is_damaged = reader.source.is_empty() && losses::is_damaged(reader.port, point).await?;
+        described.is_damaged |= reader.source.is_empty() && losses::is_damaged(reader.port, point).await?;
         listed.push(described);
     }
     Ok(listed)
 }
 
 /// A topic's id and size in a point.
-async fn find_topic(reader: Reader<'_>, point: &PointName, name: &TopicName) -> Result<Option<(u64, u64)>, Error> {
+async fn find_topic(reader: Reader<'_>, point: &PointName, name: &TopicName) -> Result<Option<(u64, u64)>, Failure> {
     let (root, catalog) = match reader.contents(point).await {
         // It has expired since it was listed.
         Err(failure) if failure.kind == FailureKind::Missing => return Ok(None),
@@ -175,7 +189,14 @@ async fn newest(
 ) -> Result<Option<PointName>, Error> {
     let Some(topic) = topic else { return Ok(archive.last().copied()) };
     for point in archive.iter().rev() {
-        if find_topic(reader, point, topic).await?.is_some() {
+        // An earlier point would silently lack data.
+        let advise = |failure: Failure| match failure.kind {
+            FailureKind::Damaged => {
+                Failure { message: failure.message + "; or choose another with --point", ..failure }
+            }
+            _ => failure,
+        };
+        if find_topic(reader, point, topic).await.map_err(advise)?.is_some() {
             return Ok(Some(*point));
         }
     }

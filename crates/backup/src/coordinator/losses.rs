@@ -65,8 +65,11 @@ impl Findings {
             // A check does not reach the objects behind a lost page.
             match review(&object) {
                 Review::Forget => ended.push(object),
-                Review::Read if Reader::own(port).get(&object.key).await.is_ok() => ended.push(object),
-                Review::Read | Review::Keep => {}
+                Review::Read => match Reader::own(port).get(&object.key).await {
+                    Ok(_) => ended.push(object),
+                    Err(failure) => self.add(&object.key, failure)?,
+                },
+                Review::Keep => {}
             }
         }
         // Another check may have added some meanwhile.
@@ -87,7 +90,7 @@ fn known(board: &Board, view: &ClusterView) -> Vec<LostObject> {
 
 pub(super) fn warning(board: &Board, view: &ClusterView) -> Option<String> {
     Some(format!(
-        "`lockgate backup list` shows damaged points: {}; put the object back and run `lockgate backup verify --point \
+        "backup points are damaged (see `lockgate backup list`): {}; put the object back and run `lockgate backup verify --point \
          ID`, or run `lockgate backup create --full`",
         known(board, view).first()?.message
     ))

@@ -134,6 +134,7 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
 /// What stays as it is in a broker that does what it should, and why.
 const NOT_MOVED: &[(&str, &str)] = &[
     ("lockgate_cache_paced_total", "it needs a slow disk or follower; the engine's tests move it"),
+    ("lockgate_backup_lost_objects", "it needs a damaged store, as in the engine's tests"),
     ("lockgate_backup_overdue", "it takes more than three minutes without a backup"),
     ("lockgate_transactions_overdue", "it takes more than a minute without the coordinator"),
     ("lockgate_transactions_stuck", "it takes more than a minute without a partition; the engine's tests move it"),

@@ -150,7 +150,9 @@ impl Backups {
 
     pub(super) fn gauge(&self, env: &Env, metrics: &mut BackupMetrics) {
         let proto::BackupStatus { is_enabled, age_ms, is_overdue, held, .. } = self.status(env, &env.view);
-        *metrics = BackupMetrics { is_enabled, age_ms, is_overdue, held_topics: held.into(), ..*metrics };
+        let losses = env.view.archive().and_then(|archive| archive.losses.as_ref());
+        let lost_objects = losses.map_or(0, |losses| losses.objects.len() as u64);
+        *metrics = BackupMetrics { lost_objects, is_enabled, age_ms, is_overdue, held_topics: held.into(), ..*metrics };
     }
 
     pub(crate) fn impairments(&self, env: &Env) -> Vec<(proto::Severity, String)> {

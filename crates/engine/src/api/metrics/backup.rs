@@ -17,6 +17,8 @@ pub struct BackupMetrics {
     pub age_ms: Option<u64>,
     /// Gauge: that point is too old, or the first is too late.
     pub is_overdue: bool,
+    /// Gauge: missing or damaged objects that retained points need.
+    pub lost_objects: u64,
     /// Gauge: restored and cloned topics whose retention is on hold.
     pub held_topics: u64,
 }

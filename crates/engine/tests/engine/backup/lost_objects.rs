@@ -125,6 +125,7 @@ fn a_loss_marks_its_points_across_leaders_until_the_object_is_back() {
         brokers.assert_intact(&intact);
         brokers.crash_all(0);
         assert_eq!(damage(&mut brokers), [false, true]);
+        assert_eq!(brokers.cluster.node(0).metrics(0).backup.lost_objects, 1);
         assert!(brokers.health().concat().contains(&key), "{:?}", brokers.health());
         assert!(brokers.run_job(&job(BackupAction::Create)).unwrap_err().message.contains(&key));
         brokers.cluster.store.state().memory.objects.extend(objects);
@@ -144,4 +145,18 @@ fn a_loss_in_a_copy_of_the_store_is_no_warning() {
     let verified =
         brokers.run_job(&proto::Backup { from: "file:///copy".into(), ..job(BackupAction::Verify) }).unwrap();
     assert_eq!((verified.problem_count, damage(&mut brokers), brokers.health()), (1, vec![false], vec![]));
+}
+
+#[test]
+fn a_lost_root_is_reported_and_hides_no_other_point() {
+    let mut brokers = with_orders(Layout::Standalone, &[], 1);
+    let (_, last) = (brokers.back_up(), brokers.back_up());
+    let root = brokers.cluster.store.keys().into_iter().rfind(|key| key.ends_with("-m")).unwrap();
+    brokers.cluster.store.state().memory.objects.get_mut(&root).unwrap().0 = Bytes::from_static(&[0xff]);
+    let listed = brokers.run_job(&proto::Backup { topic: "orders".into(), ..job(BackupAction::List) }).unwrap();
+    assert_eq!(Vec::from_iter(listed.points.iter().map(|point| point.is_damaged)), [false, true]);
+    assert!(brokers.restore_topic("orders", "copy").unwrap_err().message.contains("--point"));
+    brokers.cluster.store.state().memory.objects.remove(&root);
+    let verified = brokers.verify("");
+    assert_eq!((&verified.points[0].id, verified.problem_count), (&last, 1));
 }

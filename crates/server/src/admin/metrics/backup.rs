@@ -15,6 +15,9 @@ pub(super) const BACKUP_METRICS: &[Metric] = &[
     gauge("lockgate_backup_overdue", "1 if no backup has completed for twice backup.interval plus 3 minutes.", |p| {
         p.engine.backup.is_overdue.into()
     }),
+    gauge("lockgate_backup_lost_objects", "Missing or damaged objects that backup points need, up to 100.", |p| {
+        p.engine.backup.lost_objects
+    }),
     gauge("lockgate_retention_held_topics", "Topics whose retention is on hold.", |p| p.engine.backup.held_topics),
     counter("lockgate_object_store_requests_total", "Requests to object stores.", |p| p.engine.backup.requests),
     counter("lockgate_object_store_failures_total", "Failed requests to object stores.", |p| p.engine.backup.failures),
