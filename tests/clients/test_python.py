@@ -89,7 +89,12 @@ def test_administration(client, create):
     assert lockgate.TopicSummary(topic.name, "queue", 2, 1) in client.list_topics()
     receipt, _ = (client.publish(queue, "later", delay=600) for _ in range(2))
     assert client.cancel_message(queue, receipt.partition, receipt.offset)
+    assert not client.delete_queue_if_empty(queue)
     assert client.purge_queue(queue) == 1
+    assert client.delete_queue_if_empty(queue)
+    with pytest.raises(ValueError, match="not a queue"):
+        client.delete_queue_if_empty(create("stream"))
+    assert client.create_topic(queue, exist_ok=True)
 
 
 def test_a_recreated_topic_is_opened_again(client, create):

@@ -63,6 +63,11 @@ def purge_queue(self: Session, topic: str, *, group: str = "default") -> Request
     return self._handle(), "queue.purge", encode(topic=topic, group=group), int
 
 
+def delete_queue_if_empty(self: Session, topic: str, *, group: str = "default") -> Request[bool]:
+    """Deletes a queue unless this work group has an unsettled message, and returns whether it did."""
+    return self._handle(), "queue.delete_if_empty", encode(topic=topic, group=group), bool
+
+
 def cancel_message(self: Session, topic: str, partition: int, offset: int, *, group: str = "default") -> Request[bool]:
     """Removes a message, and returns whether it was unsettled. Its worker loses the lease."""
     return self._handle(), "queue.cancel", encode(topic=topic, partition=partition, offset=offset, group=group), bool

@@ -76,6 +76,7 @@ class Client(Session):
     add_partitions = blocking(_admin.add_partitions)
     queue_stats = blocking(_admin.queue_stats)
     purge_queue = blocking(_admin.purge_queue)
+    delete_queue_if_empty = blocking(_admin.delete_queue_if_empty)
     cancel_message = blocking(_admin.cancel_message)
 
     @blocking
@@ -138,6 +139,7 @@ class AsyncClient(Session):
     add_partitions = awaitable(_admin.add_partitions)
     queue_stats = awaitable(_admin.queue_stats)
     purge_queue = awaitable(_admin.purge_queue)
+    delete_queue_if_empty = awaitable(_admin.delete_queue_if_empty)
     cancel_message = awaitable(_admin.cancel_message)
 
     @awaitable

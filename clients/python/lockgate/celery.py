@@ -153,10 +153,13 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             self.lockgate.delete_topic(self._topic(queue))
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
-        if not (if_empty and self._size(queue)):
-            self._delete(queue)
-            for binding in list(self.state.queue_bindings(queue)):
-                self.queue_unbind(queue, *binding)
+        with contextlib.suppress(NotFoundError):
+            if not if_empty:
+                self._delete(queue)
+            elif not self.lockgate.delete_queue_if_empty(self._topic(queue)):
+                return
+        for binding in list(self.state.queue_bindings(queue)):
+            self.queue_unbind(queue, *binding)
 
     def encode_body(self, body: Any, encoding: str | None = None) -> Any:
         is_large_text = isinstance(body, str) and len(body) > LARGE_BODY_LENGTH and body.isascii()

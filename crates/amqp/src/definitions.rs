@@ -40,6 +40,10 @@ pub(crate) struct Binding<'a> {
 struct Counts {
     messages: u64,
     consumers: u32,
+    /// Delayed messages, and dead letters that are not delivered yet.
+    postponed: u64,
+    /// The lowest of the partitions' seals, and of this broker's view, which may lack new partitions.
+    sealed_version: u64,
 }
 
 /// A task's access to its connection's virtual host.
@@ -110,7 +114,7 @@ impl Definitions {
             if is_new {
                 break Counts::default();
             }
-            match self.count(topic, true).await {
+            match self.count(topic, proto::DescribeWork { is_use: true, ..Default::default() }).await {
                 Ok(counts) => break counts,
                 // A publisher may declare a queue that it may not inspect.
                 Err(error) if error.kind == ErrorKind::Forbidden => break Counts::default(),
@@ -122,12 +126,14 @@ impl Definitions {
         Ok(QueueDeclareOk { queue: name, message_count: saturated(counts.messages), consumer_count: counts.consumers })
     }
 
-    async fn count(&self, topic: TopicId, is_use: bool) -> Result<Counts, Error> {
-        let mut counts = Counts::default();
+    async fn count(&self, topic: TopicId, options: proto::DescribeWork) -> Result<Counts, Error> {
+        let mut counts = Counts { sealed_version: self.native.topic_version(topic), ..Counts::default() };
         for partition in 0..self.native.partition_count(topic) {
-            let request = proto::DescribeWork { topic_id: topic.0, partition, is_use, ..Default::default() };
+            let request = proto::DescribeWork { topic_id: topic.0, partition, ..options.clone() };
             let work: proto::DescribeWorkOk = self.native.call(request).await?;
             counts.messages += work.ready + work.blocked;
+            counts.postponed += work.delayed + work.dead;
+            counts.sealed_version = counts.sealed_version.min(work.sealed_version);
             counts.consumers = counts.consumers.max(work.consumers);
         }
         Ok(counts)
@@ -149,24 +155,46 @@ impl Definitions {
             Err(error) if error.kind == NOT_FOUND => return Ok(QueueDeleteOk::default()),
             found => found?,
         };
-        let counts = if method.if_empty || method.if_unused {
-            match self.count(topic, false).await {
-                Err(error) if error.kind == NOT_FOUND => return Ok(QueueDeleteOk::default()),
-                counts => counts?,
+        let deletion = ChangeAmqp { topic_id: topic.0, ..Change::DeleteQueue(self.queue(&method.queue)).into() };
+        let mut backoff = Backoff::default();
+        loop {
+            let Some(counts) = self.check_deletion(topic, &method).await? else { return Ok(QueueDeleteOk::default()) };
+            let if_version = if method.if_empty { counts.sealed_version } else { 0 };
+            match self.change(ChangeAmqp { if_version, ..deletion.clone() }).await {
+                Ok(_) => return Ok(QueueDeleteOk { message_count: saturated(counts.messages) }),
+                Err(error) if error.kind == ErrorKind::VersionMismatch => {
+                    backoff.pause(RETRY, &self.native.clock, error).await?
+                }
+                Err(error) => return Err(error.into()),
             }
-        } else {
-            Counts { messages: self.estimate(topic).await, consumers: 0 }
-        };
+        }
+    }
+
+    /// `None`: the queue is gone.
+    async fn check_deletion(&self, topic: TopicId, method: &QueueDelete) -> Result<Option<Counts>, Failure> {
+        if !method.if_empty && !method.if_unused {
+            return Ok(Some(Counts { messages: self.estimate(topic).await, ..Counts::default() }));
+        }
         let refusal =
             |why| Code::PreconditionFailed.because(format!("{} {why}", describe(&method.queue, &self.namespace)));
-        if method.if_empty && counts.messages > 0 {
-            return Err(refusal("not empty"));
+        // A seal delays publishers, so only a queue that seems empty gets one.
+        let mut seals = false;
+        loop {
+            let counts = match self.count(topic, proto::DescribeWork { seals, ..Default::default() }).await {
+                Err(error) if error.kind == NOT_FOUND => return Ok(None),
+                counts => counts?,
+            };
+            if method.if_empty && counts.messages + counts.postponed > 0 {
+                return Err(refusal("not empty"));
+            }
+            if method.if_unused && counts.consumers > 0 {
+                return Err(refusal("in use"));
+            }
+            if seals || !method.if_empty {
+                return Ok(Some(counts));
+            }
+            seals = true;
         }
-        if method.if_unused && counts.consumers > 0 {
-            return Err(refusal("in use"));
-        }
-        self.change(ChangeAmqp { topic_id: topic.0, ..Change::DeleteQueue(self.queue(&method.queue)).into() }).await?;
-        Ok(QueueDeleteOk { message_count: saturated(counts.messages) })
     }
 
     pub(crate) async fn purge(&self, queue: &ShortStr) -> Result<QueuePurgeOk, Failure> {

@@ -48,6 +48,11 @@ impl Native {
         self.view.borrow().topic(topic).map_or(1, |topic| topic.partitions.len() as u32)
     }
 
+    /// The version that has [`Self::partition_count`] partitions. For an unknown topic, it is lower than any real one.
+    pub(crate) fn topic_version(&self, topic: TopicId) -> u64 {
+        self.view.borrow().topic(topic).map_or(1, |topic| topic.version)
+    }
+
     pub(crate) fn go_away(&self) {
         self.is_going_away.set(true);
     }

@@ -71,6 +71,7 @@ pub(crate) async fn queue(client: &Client, action: &str, mut arguments: Argument
             Value::list(partitions.iter().map(counts).fold([0; 8], add))
         }
         "purge" => groups.purge(&group(arguments)?).await?.into(),
+        "delete_if_empty" => groups.delete_queue_if_empty(&group(arguments)?).await?.into(),
         "cancel" => {
             let (partition, offset) = (arguments.take("partition")?, Offset(arguments.take("offset")?));
             groups.cancel(&group(arguments)?, partition, offset).await?.into()

@@ -243,8 +243,18 @@ impl AmqpChange {
 
     fn delete_queue(&self, view: &ClusterView, queue: &AmqpQueue) -> Result<Effect<'static>, Error> {
         check_name("queue name", &queue.namespace, &queue.name)?;
-        Ok(match self.accessible_queue(view, &queue.namespace, &queue.name)? {
-            Some(topic) if [0, topic.id.0].contains(&self.request.topic_id) => Effect::DeleteQueues(vec![topic.id]),
+        // A native client knows only the topic's name.
+        let sealed =
+            view.topic_by_name(&topic_name(&queue.namespace, &queue.name)).filter(|_| self.request.if_version != 0);
+        let name = sealed.map_or(queue.name.as_str(), |topic| topic.amqp_name());
+        Ok(match self.accessible_queue(view, &queue.namespace, name)? {
+            Some(topic) if [0, topic.id.0].contains(&self.request.topic_id) => {
+                if ![0, topic.version].contains(&self.request.if_version) {
+                    let message = format!("queue {} has changed since it was found empty; try again", topic.name);
+                    return Err(Error::new(ErrorKind::VersionMismatch, message));
+                }
+                Effect::DeleteQueues(vec![topic.id])
+            }
             _ => Effect::Unchanged { since: view.version },
         })
     }

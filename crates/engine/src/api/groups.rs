@@ -33,6 +33,10 @@ pub(crate) enum WorkRequest {
 }
 
 impl WorkRequest {
+    pub(crate) fn seals(&self) -> bool {
+        matches!(self, Self::Describe(DescribeWork { seals: true, .. }))
+    }
+
     /// Whether it keeps a queue with `idle_expiry_ms` alive.
     pub(crate) fn is_use(&self) -> bool {
         match self {
@@ -51,6 +55,7 @@ pub(crate) struct DescribeWork {
     /// Requests the keys of the unsettled messages in this range, unless it is empty.
     pub(crate) keys: Range<u64>,
     pub(crate) is_use: bool,
+    pub(crate) seals: bool,
 }
 
 /// The messages to drop.

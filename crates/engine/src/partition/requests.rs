@@ -10,7 +10,9 @@ use super::snapshot_transfer::Source;
 use super::staging::check_stage;
 use crate::api::mesh::AccessChanges;
 use crate::api::output::{FileToken, ObjectToken};
-use crate::api::{Departures, Origin, Outcome, PartitionRequest, ReaderId, Resubscribe, SessionRef, StreamRequest};
+use crate::api::{
+    Departures, Origin, Outcome, PartitionRequest, ReaderId, Resubscribe, ServiceRequest, SessionRef, StreamRequest,
+};
 use crate::assertions::impossible;
 use crate::log::{Fetched, ReadFailure};
 use crate::replica::Phase;
@@ -52,6 +54,11 @@ impl Partition {
             PartitionRequest::Service(request) => {
                 if needs.stores_data
                     && let Err(error) = self.with_stream(env, outbox, raft, |_, cx| StreamService::check_space(cx))
+                {
+                    return outbox.reject(origin, &error);
+                }
+                if matches!(&request, ServiceRequest::Work(_, request) if request.seals())
+                    && let Err(error) = self.with_stream(env, outbox, raft, |stream, cx| stream.check_drained(cx))
                 {
                     return outbox.reject(origin, &error);
                 }

@@ -35,6 +35,8 @@ pub(crate) struct Outbox {
     pub(crate) reports: Vec<Command>,
     /// The queues that their leaders want deleted. A request may be lost, so a leader repeats it.
     pub(crate) unused_queues: Vec<TopicId>,
+    /// Likewise those whose seal should end.
+    pub(crate) sealed_queues: Vec<TopicId>,
     pub(crate) leader_rpc: LeaderRpc,
     pub(crate) metrics: ShardMetrics,
     /// Since the last sample.

@@ -58,7 +58,7 @@ impl Shard {
         self.controller_request(origin, ControllerRequest::Amqp(change));
     }
 
-    /// Shares the routed version, and asks the controller to delete unused and orphaned queues.
+    /// Shares the routed version, and asks the controller to delete unused and orphaned queues, and to end seals.
     pub(super) fn tick_amqp(&mut self) {
         let routed = self.metadata.as_ref().map_or(0, Metadata::routed_version);
         if routed > self.env.routed_version {
@@ -70,13 +70,18 @@ impl Shard {
         while let Some(owner) = self.sessions.exclusive.next_release(&self.env) {
             changes.push(AmqpChange::release(owner));
         }
+        let deletions = changes.into_iter().map(|change| (Op::ChangeAmqp, ControllerRequest::Amqp(Box::new(change))));
+        let unsealings = self.outbox.sealed_queues.drain(..).filter_map(|id| self.view.topic(id)).map(|topic| {
+            let (name, if_version) = (topic.name.clone(), Some(topic.version));
+            (Op::AlterTopic, ControllerRequest::AlterTopic { name, set: Default::default(), if_version })
+        });
+        let requests: Vec<_> = deletions.chain(unsealings).collect();
         if self.shutdown.has_begun() {
             return;
         }
         // The result shows in the view, so no response is needed.
-        let origin = Origin::new(self.env.shard, ReplyTo::LeaderRpc, 0, Op::ChangeAmqp.number());
-        for change in changes {
-            let request = ControllerRequest::Amqp(Box::new(change));
+        for (op, request) in requests {
+            let origin = Origin::new(self.env.shard, ReplyTo::LeaderRpc, 0, op.number());
             self.notify(METADATA_SHARD, Message::Controller { origin, request });
         }
     }

@@ -313,7 +313,7 @@ impl Shard {
         let has_work =
             self.router.updates.has_next(&self.sessions) || self.replicas.has_publishes() || !outbox.reports.is_empty();
         [
-            (has_work || !outbox.unused_queues.is_empty()).then_some(now),
+            (has_work || !outbox.unused_queues.is_empty() || !outbox.sealed_queues.is_empty()).then_some(now),
             raft.host.next_tick(),
             self.replicas.inspection.deadline(),
             outbox.leader_rpc.deadline(now),

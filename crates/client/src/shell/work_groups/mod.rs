@@ -6,6 +6,7 @@ mod redrive;
 use std::collections::BTreeMap;
 
 use lockgate_wire::name::check_work_group_name;
+use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::{Offset, proto};
 
 pub use self::peek::{Peek, PeekedMessage};
@@ -77,13 +78,45 @@ impl WorkGroups {
 
     /// Returns a group's message counts, indexed by partition.
     pub async fn stats(&self, group: &str) -> Result<Vec<proto::DescribeWorkOk>, ClientError> {
-        let (topic_id, group) = (self.client.id_of(&self.topic)?, checked(group)?);
-        let mut partitions = Vec::new();
+        self.count(checked(group)?, false).await
+    }
+
+    async fn count(&self, group: String, seals: bool) -> Result<Vec<proto::DescribeWorkOk>, ClientError> {
+        let (topic_id, mut partitions) = (self.client.id_of(&self.topic)?, Vec::new());
         for partition in 0..self.topic.partitions {
-            let describe = proto::DescribeWork { topic_id, partition, group: group.clone(), ..Default::default() };
+            let describe =
+                proto::DescribeWork { topic_id, partition, group: group.clone(), seals, ..Default::default() };
             partitions.push(self.client.call(&describe, Resend::Safe).await?);
         }
         Ok(partitions)
+    }
+
+    /// Deletes the queue unless this group has an unsettled message, and returns whether it did. In a cluster that has finalized 0.5.0,
+    /// no publish can come between the check and the deletion; it fails with `version_mismatch` if the queue changes meanwhile.
+    pub async fn delete_queue_if_empty(&self, group: &str) -> Result<bool, ClientError> {
+        let queue = self.client.admin().describe_topic(&self.topic.name).await?;
+        if queue.kind() != proto::TopicKind::Queue {
+            return Err(ClientError::InvalidArgument(format!("topic {} is not a queue", self.topic.name)));
+        }
+        // The handle may predate an expansion.
+        let mut current = self.clone();
+        current.topic.partitions = queue.partitions.len() as u32;
+        let mut if_version = 0;
+        // A seal delays publishers, so only a queue that seems empty gets one.
+        for seals in [false, true] {
+            let partitions = current.count(checked(group)?, seals).await?;
+            if partitions.iter().any(|work| work.first_unsettled < work.high_watermark) {
+                return Ok(false);
+            }
+            if_version = partitions.iter().map(|work| work.sealed_version).fold(queue.version, u64::min);
+        }
+        if if_version == 0 {
+            return self.client.admin().delete_topic(&self.topic.name).await.map(|()| true);
+        }
+        let (namespace, name) = self.topic.name.rsplit_once('/').unwrap_or(("", &self.topic.name));
+        let queue = proto::AmqpQueue { namespace: namespace.into(), name: name.into(), ..Default::default() };
+        let request = proto::ChangeAmqp { topic_id: self.topic.id.0, if_version, ..Change::DeleteQueue(queue).into() };
+        self.client.call(&request, Resend::Repeatable).await.map(|_: proto::ChangeAmqpOk| true)
     }
 
     /// Iterates over a group's unsettled messages without leasing them. Messages published later are not included.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
 use lockgate_catalog::features::{DURABLE_LEASES, QUEUE_POLICIES};
 use lockgate_catalog::settings::needed_features;
@@ -14,7 +15,7 @@ use lockgate_wire::queue::{
     DEFAULT_GROUP, DEFAULT_PREFETCH_BYTES, MAX_DELAY_MS, MAX_LEASE_MS, MAX_PREFETCH, MAX_TAGS, UNLIMITED_PREFETCH,
     error_text,
 };
-use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId};
+use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId, TopicId};
 
 use crate::admission::{
     Admission, Admitted, Source, at_most, check_feature, find_partition, find_topic, invalid, page, with_records,
@@ -162,8 +163,18 @@ pub(crate) fn extend(admission: &mut Admission<'_>, body: &proto::Extend) -> Res
 
 pub(crate) fn describe(admission: &mut Admission<'_>, body: &proto::DescribeWork) -> Result {
     let keys = if admission.source == Source::Broker { body.keys_from..body.keys_below } else { 0..0 };
-    let request = WorkRequest::Describe(DescribeWork { keys, is_use: body.is_use });
-    admit(admission, (body.topic_id, body.partition, &body.group), Action::View, request)
+    let queue = admission.view.topic(TopicId(body.topic_id)).filter(|topic| topic.kind == TopicKind::Queue);
+    let sealed = queue.filter(|_| body.seals && admission.view.stages_restores());
+    let actions: &[Action] = match sealed {
+        None => &[Action::View],
+        // The owner of an exclusive queue deletes it with the grant that has declared it.
+        Some(queue) if queue.owner().is_some() => &[Action::Subscribe, Action::Create],
+        Some(_) => &[Action::Delete],
+    };
+    let is_granted = |action: &&Action| admission.identity.topic(admission.view, body.topic_id, **action).is_ok();
+    let action = *actions[1..].iter().find(is_granted).unwrap_or(&actions[0]);
+    let request = WorkRequest::Describe(DescribeWork { keys, is_use: body.is_use, seals: sealed.is_some() });
+    admit(admission, (body.topic_id, body.partition, &body.group), action, request)
 }
 
 pub(crate) fn list(admission: &mut Admission<'_>, body: &proto::ListMessages) -> Result {

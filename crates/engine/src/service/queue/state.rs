@@ -148,6 +148,9 @@ pub(crate) struct WorkChange {
     pub(crate) dropped_ranges: BTreeMap<u64, u64>,
     #[prost(message, optional, tag = "20")]
     pub(crate) presence: Option<Presence>,
+    /// See [`Progress::sealed_version`]. Needs the feature "staged restores".
+    #[prost(uint64, tag = "21")]
+    pub(crate) sealed_version: u64,
 }
 
 impl WorkChange {
@@ -178,6 +181,9 @@ pub(crate) struct Progress {
     /// No fencing number from here on has been used.
     #[prost(uint64, tag = "7")]
     pub(crate) fencing: u64,
+    /// The partition takes no messages until its topic has a higher version.
+    #[prost(uint64, tag = "8")]
+    pub(crate) sealed_version: u64,
 }
 
 /// One work group in one partition.
@@ -290,6 +296,10 @@ impl Ledgers {
         self.by_id.contains_key(&group)
     }
 
+    pub(crate) fn is_sealed(&self, topic_version: u64) -> bool {
+        self.by_id.values().any(|ledger| ledger.progress.sealed_version >= topic_version.max(1))
+    }
+
     pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
         self.by_id.keys().copied()
     }
@@ -297,7 +307,11 @@ impl Ledgers {
     /// Its items in a backup, which has no leases and no consumers.
     pub(crate) fn export(&self) -> impl Iterator<Item = LedgerItem> + use<> {
         self.by_id.clone().into_iter().flat_map(|(group, ledger)| {
-            let progress = Progress { fencing: ledger.progress.fencing + RESTORED_FENCING_STEP, ..ledger.progress };
+            let progress = Progress {
+                fencing: ledger.progress.fencing + RESTORED_FENCING_STEP,
+                sealed_version: 0,
+                ..ledger.progress
+            };
             let (leases, reservations, presence) = Default::default();
             ledger_items(group, Ledger { progress, leases, reservations, presence, ..ledger })
         })
@@ -344,6 +358,7 @@ impl Machine for Ledgers {
         change.removed.iter().for_each(|(start, end)| _ = ledger.settle_range(*start..*end));
         ledger.progress.lease_clock_ms = ledger.progress.lease_clock_ms.max(change.lease_clock_ms);
         ledger.progress.fencing = ledger.progress.fencing.max(change.fencing);
+        ledger.progress.sealed_version = ledger.progress.sealed_version.max(change.sealed_version);
         ledger.progress.acked += ledger.settle(&change.acked);
         ledger.progress.dead_lettered += ledger.settle(&change.dead_lettered);
         ledger.settle(&change.skipped);

@@ -219,6 +219,19 @@ impl StreamService {
         self.pipeline.has_waiting() && self.pipeline.has_proposed() && is_little && raft.is_writing(replica.journal())
     }
 
+    /// Fails while a publish that has preceded a seal is not applied or in an open transaction, and so not counted.
+    pub(crate) fn check_drained(&self, cx: &StreamContext<'_>) -> Result<(), Error> {
+        let is_sealed = cx.replica.topic().is_some_and(|topic| cx.state.work.is_sealed(topic.version));
+        if is_sealed
+            && (self.pipeline.has_waiting()
+                || self.pipeline.has_proposed()
+                || cx.state.stream.transactions.first_open().is_some())
+        {
+            return Err(Error::new(ErrorKind::Recovering, "publishes to the queue are in flight; retry shortly"));
+        }
+        Ok(())
+    }
+
     /// Checks that a service may store data now, as for a publish.
     pub(crate) fn check_space(cx: &mut StreamContext<'_>) -> Result<(), Error> {
         if let Some(error) = cx.storage_refusal(Purpose::Publish) {
@@ -262,6 +275,11 @@ impl StreamService {
         }
         if let Some(error) = quota::refusal(cx.env, cx.replica.topic(), origin, &publish.batch) {
             cx.outbox.metrics.quotas.rejected_publishes += 1;
+            publish.header.producer().into_iter().for_each(|producer| cx.state.stream.producers.rejected(&producer));
+            return cx.refuse_by_log(origin, &error);
+        }
+        if cx.replica.topic().is_some_and(|topic| cx.state.work.is_sealed(topic.version)) {
+            let error = Error::new(ErrorKind::Recovering, "the queue is being deleted if it is empty; retry shortly");
             publish.header.producer().into_iter().for_each(|producer| cx.state.stream.producers.rejected(&producer));
             return cx.refuse_by_log(origin, &error);
         }

@@ -5,7 +5,7 @@
 
 use lockgate_catalog::access::Action::{self, Configure, Create, Delete, Publish, Subscribe, View};
 use lockgate_catalog::amqp::{AmqpChange, topic_name};
-use lockgate_catalog::features::{AMQP, FORWARDING, QUEUE_POLICIES};
+use lockgate_catalog::features::{AMQP, FORWARDING, QUEUE_POLICIES, STAGED_RESTORES};
 use lockgate_wire::amqp::full_namespace;
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::{Error, ErrorKind, TopicName, proto};
@@ -15,6 +15,9 @@ use crate::api::not_enabled;
 
 pub(super) fn change(admission: &Admission<'_>, body: &proto::ChangeAmqp) -> Result<Admitted<'static>, Error> {
     check_enabled(admission)?;
+    if body.if_version != 0 && !admission.view.stages_restores() {
+        return Err(not_enabled(STAGED_RESTORES, ErrorKind::NotSupported));
+    }
     let mut change = AmqpChange::new(body.clone())?;
     let Some(requested) = &change.request.change else { return Err(invalid("the request names no change")) };
     let identity = &*admission.identity;

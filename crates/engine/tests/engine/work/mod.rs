@@ -22,6 +22,7 @@ mod ready_limits;
 mod redrive;
 mod retries;
 mod schedules;
+mod seals;
 mod sessions;
 mod storage;
 mod validation;

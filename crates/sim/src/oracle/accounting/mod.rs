@@ -18,10 +18,12 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
+use lockgate_amqp::codec::{QueueDeclare, QueueDelete};
+
 use self::owner::Owner;
 use self::plan::{Consumption, Plan};
 use self::publisher::Publisher;
-use self::queue::Queue;
+use self::queue::{Queue, connect};
 use super::Actor;
 use super::program::Program;
 use crate::frontends::Protocol;
@@ -87,10 +89,26 @@ async fn use_queues(owner: &mut Owner, scope: AccountingScope) {
         use_queue(&queue, owner).await;
         queues.push(queue);
     }
+    if let Some(queue) = owner.create(Plan::default()).await {
+        race_with_deletion(&queue, owner.rng.fork()).await;
+        queues.push(queue);
+    }
     while !owner.host.is_settling() {
         owner.host.sleep(SECOND).await;
     }
     owner.audit(&queues).await;
+}
+
+/// Publishes to an empty queue during its deletion with `if-empty`. At most one of them may succeed.
+async fn race_with_deletion(queue: &Queue, mut rng: Rng) -> Option<()> {
+    let (mut peer, name) = (connect(&queue.host).await?, queue.name.as_str());
+    // It waits for the queue's leader.
+    peer.call(QueueDeclare { queue: name.into(), passive: true, ..Default::default() }).await?;
+    peer.send(QueueDelete { queue: name.into(), if_empty: true, ..Default::default() });
+    queue.host.sleep(rng.magnitude(MS / 10..=20 * MS)).await;
+    Publisher::new(queue, rng).publish_natively().await;
+    queue.cover("conditional deletions");
+    peer.receive(queue.host.now() + TIMEOUT).await.map(drop)
 }
 
 /// Runs the queue's publisher, operator and consumers concurrently.

@@ -140,7 +140,7 @@ impl<'a> Publisher<'a> {
         Some(())
     }
 
-    async fn publish_natively(&mut self) {
+    pub(super) async fn publish_natively(&mut self) {
         let (queue, first, mut batch) = (self.queue, self.queue.published.get() + 1, BatchBuilder::new(Codec::None));
         for _ in 0..self.rng.within(1..=5) {
             let Message { number, ttl_ms, priority } = self.next_message();

@@ -318,3 +318,24 @@ fn a_mandatory_publish_is_refused_if_its_queue_is_deleted_in_flight() {
     assert_eq!(other.receive(fixture).method.id(), QueueDeleteOk::ID);
     assert_eq!(peer.receive(fixture).method.id(), BasicNack::ID);
 }
+
+#[test]
+fn a_deletion_if_empty_spares_a_publish_in_flight() {
+    let (mut fixture, mut peer) = standalone(Table::default());
+    let (fixture, deletion) = (&mut fixture, QueueDelete { queue: "q".into(), if_empty: true, ..Default::default() });
+    let purge = QueuePurge { queue: "q".into(), ..Default::default() };
+    peer.call(fixture, ConfirmSelect::default());
+    peer.enqueue(fixture, &["registers the producer"]);
+    peer.await_confirm(fixture, 1);
+    peer.call(fixture, purge.clone());
+    let mut other = Peer::open(fixture, 0);
+    fixture.brokers.cluster.node(0).hold_journal = true;
+    peer.enqueue(fixture, &["a"]);
+    other.send(fixture, deletion.clone());
+    fixture.advance(100);
+    fixture.brokers.cluster.node(0).release();
+    peer.await_confirm(fixture, 2);
+    assert_eq!((other.receive(fixture).method.id(), peer.ready(fixture)), (ChannelClose::ID, 1));
+    peer.call(fixture, purge);
+    assert_eq!(peer.call(fixture, deletion).id(), QueueDeleteOk::ID);
+}

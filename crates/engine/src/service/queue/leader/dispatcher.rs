@@ -229,7 +229,9 @@ impl Dispatcher {
                 self.heard_from(cx, member, state);
                 self.extend(cx, origin, (member, tags), lease_ms);
             }
-            WorkRequest::Describe(request) if request.keys.is_empty() && survey::is_awaited(self, cx) => {
+            WorkRequest::Describe(request)
+                if request.keys.is_empty() && !request.seals && survey::is_awaited(self, cx) =>
+            {
                 self.descriptions.defer(origin)
             }
             WorkRequest::Describe(request) => cx.outbox.respond(origin, report::describe(self, cx, request.keys)),

@@ -92,7 +92,7 @@ impl Expansion {
             group: group.to_owned(),
             keys_from,
             keys_below,
-            is_use: false,
+            ..Default::default()
         };
         let route = (cx.id, PartitionId { topic: cx.id.topic, partition });
         self.poll = Some(cx.outbox.leader_rpc.send(cx.env.now.mono, route, Request::DescribeWork(request)));

@@ -30,6 +30,7 @@ mod report;
 mod republish;
 mod reservations;
 mod returns;
+mod seal;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, SubscriptionId};
 use self::dispatcher::Dispatcher;
 use self::lifetime::Lifetime;
 use self::records::Records;
+use self::seal::Seal;
 use super::capacity::Retention;
 use super::intake::Waiting;
 use super::state::WorkChange;
@@ -68,6 +70,7 @@ pub(crate) struct WorkGroups {
     records: Records,
     retention: Retention,
     lifetime: Lifetime,
+    seal: Seal,
     /// 0 before the first request.
     next_tag: u64,
     /// Whether the next round has something to do.
@@ -87,7 +90,7 @@ impl WorkGroups {
             return;
         }
         self.next_tag = self.next_tag.max(cx.term.0 << TAG_COUNTER_BITS | 1);
-        self.lifetime = Lifetime::default();
+        (self.lifetime, self.seal) = Default::default();
         let topic = cx.topic;
         // A higher id belongs to a group that this node's view does not have yet.
         let is_deleted =
@@ -117,10 +120,11 @@ impl WorkGroups {
         let dispatchers = self.dispatchers.values_mut();
         let deadline = dispatchers.filter_map(|one| one.run(cx, &mut self.records, &mut self.next_tag)).min();
         let lifetime = self.lifetime.review(cx, &self.dispatchers);
-        self.deadline = [deadline, lifetime, self.records.expire(cx.now()), self.retention.deadline(cx)]
-            .into_iter()
-            .flatten()
-            .min();
+        self.deadline =
+            [deadline, lifetime, self.seal.review(cx), self.records.expire(cx.now()), self.retention.deadline(cx)]
+                .into_iter()
+                .flatten()
+                .min();
         self.is_runnable = self.deadline.is_some_and(|at| at <= cx.now());
         self.defer_transfer(cx);
     }
@@ -168,7 +172,8 @@ impl Service for WorkGroups {
         };
         let dispatcher =
             self.dispatchers.entry(definition.id).or_insert_with(|| Dispatcher::new(cx, &group, definition));
-        if let Err(error) = dispatcher.handle(cx, origin, request, self.next_tag) {
+        let sealed = if request.seals() { self.seal.request(cx, dispatcher) } else { Ok(()) };
+        if let Err(error) = sealed.and_then(|()| dispatcher.handle(cx, origin, request, self.next_tag)) {
             cx.outbox.reject(origin, &error);
         }
     }
@@ -188,7 +193,9 @@ impl Service for WorkGroups {
         let Change::Work(change) = change else {
             return impossible("a queue's leader got another machine's command");
         };
-        if let Some(dispatcher) = self.dispatchers.get_mut(&change.group) {
+        if change.sealed_version > 0 {
+            self.is_runnable = true;
+        } else if let Some(dispatcher) = self.dispatchers.get_mut(&change.group) {
             dispatcher.applied(cx, index, change);
         }
     }

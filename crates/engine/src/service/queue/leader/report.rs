@@ -106,6 +106,7 @@ pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) ->
         high_watermark: cx.stable_end(),
         members: members as u32,
         consumers: group.consumers.count(&group.members) as u32,
+        sealed_version: ledger.progress.sealed_version,
         acked: ledger.progress.acked,
         dead_lettered: ledger.progress.dead_lettered,
         dropped: ledger.progress.dropped,
