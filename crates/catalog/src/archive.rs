@@ -17,6 +17,8 @@ pub const MAX_NOTES: usize = 100;
 pub const MAX_SKIPPED: usize = 1_000;
 /// The most lost objects that an archive records.
 pub const MAX_LOSSES: usize = 100;
+/// The most earlier archives whose losses are recorded.
+const MAX_DAMAGED_ARCHIVES: usize = 16;
 /// The ids of restored work groups start here. No catalog index gets this far.
 const RESTORED_GROUP_IDS: u64 = 1 << 52;
 
@@ -70,6 +72,28 @@ pub struct Archive {
     /// The objects that retained points need, and that could not be read.
     #[prost(message, optional, tag = "6")]
     pub losses: Option<Losses>,
+    /// Those of the cluster's earlier archives, whose points are still listed. The newest is first.
+    #[prost(message, repeated, tag = "7")]
+    pub earlier_losses: Vec<Losses>,
+}
+
+impl Archive {
+    /// The losses of this archive and of earlier ones.
+    pub fn all_losses(&self) -> impl Iterator<Item = &Losses> {
+        self.losses.iter().chain(&self.earlier_losses)
+    }
+
+    pub(crate) fn record_losses(&mut self, losses: &Losses) {
+        if losses.archive == self.id {
+            self.losses = Some(losses.clone());
+            return;
+        }
+        self.earlier_losses.retain(|other| other.archive != losses.archive);
+        if !losses.objects.is_empty() {
+            self.earlier_losses.insert(0, losses.clone());
+            self.earlier_losses.truncate(MAX_DAMAGED_ARCHIVES);
+        }
+    }
 }
 
 /// See [`Archive::losses`].
@@ -245,7 +269,7 @@ pub enum BackupAction {
     /// The operator confirms that no other cluster needs the earlier points. These sites replace the recorded ones.
     #[prost(message, tag = "16")]
     Claim(Sites),
-    /// Replaces [`Archive::losses`], unless the cluster has left that archive.
+    /// Replaces the losses of an archive.
     #[prost(message, tag = "17")]
     RecordLosses(Losses),
 }

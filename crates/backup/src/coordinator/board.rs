@@ -94,6 +94,8 @@ fn has_open_topic(view: &ClusterView) -> bool {
 
 fn notices(view: &ClusterView) -> Vec<String> {
     let unprotected = "topics take writes, but are not backed up until the cluster's restore has ended";
+    let first_point = "topics take writes, but are not backed up until the restored cluster's first point is complete";
+    let is_restored = view.backups.restore.as_ref().is_some_and(|restore| restore.is_done && restore.topic.is_empty());
     let inherited = "this cluster may be a copy, because its earlier backups are from other hosts or paths, or from 0.4.0, \
                      so it deletes none of them; run `lockgate backup create --claim` if it has only moved or been \
                      upgraded, or `--full` if it is a copy";
@@ -101,6 +103,7 @@ fn notices(view: &ClusterView) -> Vec<String> {
     let all = [
         (view.archive().is_some() && !view.stages_restores(), unlocated),
         (is_being_restored(view) && has_open_topic(view), unprotected),
+        (is_restored && has_open_topic(view) && view.backups.last_point.is_none(), first_point),
         (view.archive().is_some_and(|archive| archive.inherited.is_some()), inherited),
     ];
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()

@@ -1,7 +1,7 @@
 //! The objects that the collector or a verification could not read. The catalog records them for later leaders.
 
 use lockgate_catalog::ClusterView;
-use lockgate_catalog::archive::{BackupAction, Losses, LostObject, MAX_LOSSES};
+use lockgate_catalog::archive::{Archive, BackupAction, Losses, LostObject, MAX_LOSSES};
 use lockgate_wire::Error;
 
 use super::board::Board;
@@ -56,8 +56,10 @@ impl Findings {
         review: impl Fn(&LostObject) -> Review,
     ) -> Result<(), Error> {
         let view = port.view();
-        let before = known(&port.board(), &view);
-        if view.archive().is_none_or(|own| own.id != archive) || (self.0.is_empty() && before.is_empty()) {
+        let before = known(&port.board(), &view, archive);
+        if view.archive().is_none_or(|own| own.id != archive && !view.stages_restores())
+            || (self.0.is_empty() && before.is_empty())
+        {
             return Ok(());
         }
         let mut ended = Vec::new();
@@ -73,7 +75,7 @@ impl Findings {
             }
         }
         // Another check may have added some meanwhile.
-        let latest = known(&port.board(), &view);
+        let latest = known(&port.board(), &view, archive);
         latest.into_iter().filter(|object| !ended.contains(object)).for_each(|object| self.push(object));
         let losses = Losses { archive, objects: self.0 };
         port.board().losses = Some(losses.clone());
@@ -81,10 +83,9 @@ impl Findings {
     }
 }
 
-/// Those of the current archive.
-fn known(board: &Board, view: &ClusterView) -> Vec<LostObject> {
-    let Some(archive) = view.archive() else { return Vec::new() };
-    let latest = board.losses.iter().chain(&archive.losses).find(|losses| losses.archive == archive.id);
+fn known(board: &Board, view: &ClusterView, archive: u64) -> Vec<LostObject> {
+    let recorded = view.archive().into_iter().flat_map(Archive::all_losses);
+    let latest = board.losses.iter().chain(recorded).find(|losses| losses.archive == archive);
     latest.map(|losses| losses.objects.clone()).unwrap_or_default()
 }
 
@@ -92,7 +93,7 @@ pub(super) fn warning(board: &Board, view: &ClusterView) -> Option<String> {
     Some(format!(
         "backup points are damaged (see `lockgate backup list`): {}; put the object back and run `lockgate backup verify --point \
          ID`, or run `lockgate backup create --full`",
-        known(board, view).first()?.message
+        known(board, view, view.archive()?.id).first()?.message
     ))
 }
 
@@ -110,8 +111,8 @@ pub(super) fn part_with<'a>(root: &'a Root, key: &str) -> Option<&'a Part> {
 /// Whether a point in the cluster's own store needs a lost object. Without a known loss, it makes no request.
 pub(super) async fn is_damaged(port: &Port, point: &PointName) -> Result<bool, Error> {
     let view = port.view();
-    let keys = Vec::from_iter(known(&port.board(), &view).into_iter().map(|object| object.key));
-    if keys.is_empty() || view.archive().is_none_or(|archive| archive.id != point.archive) {
+    let keys = Vec::from_iter(known(&port.board(), &view, point.archive).into_iter().map(|object| object.key));
+    if keys.is_empty() {
         return Ok(false);
     }
     match needs_any(Reader::own(port), point, &keys).await {
@@ -135,7 +136,7 @@ async fn needs_any(reader: Reader<'_>, point: &PointName, keys: &[String]) -> Re
 
 /// Fails if a new point needs a lost object. It lists the archive only once one is known.
 pub(super) async fn check_new_point(port: &Port, point: &PointName) -> Result<(), Error> {
-    let lost = known(&port.board(), &port.view());
+    let lost = known(&port.board(), &port.view(), point.archive);
     if lost.is_empty() {
         return Ok(());
     }

@@ -16,7 +16,10 @@ impl Catalog {
         match action {
             BackupAction::Open(id) => {
                 let cluster = self.view.cluster_id.0.to_vec();
-                self.backups().archive = Some(Archive { id: *id, cluster, ..Archive::default() });
+                let Archive { losses, earlier_losses, .. } = self.backups().archive.take().unwrap_or_default();
+                let mut archive = Archive { id: *id, cluster, earlier_losses, ..Archive::default() };
+                losses.iter().for_each(|losses| archive.record_losses(losses));
+                self.backups().archive = Some(archive);
             }
             BackupAction::Reserve(number) => {
                 let archive = self.view.archive().filter(|archive| archive.reserved < *number);
@@ -58,8 +61,8 @@ impl Catalog {
                 }
             }
             BackupAction::RecordLosses(losses) => {
-                if let Some(archive) = self.backups().archive.as_mut().filter(|archive| archive.id == losses.archive) {
-                    archive.losses = Some(losses.clone());
+                if let Some(archive) = &mut self.backups().archive {
+                    archive.record_losses(losses);
                 }
             }
             BackupAction::CreateTopic(topic) => self.create_restored(topic)?,

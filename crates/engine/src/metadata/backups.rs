@@ -118,7 +118,10 @@ impl Backups {
     ) {
         let env = cx.env;
         if request.action() == proto::BackupAction::Status {
-            let status = Some(self.status(env, &leading_view(cx, controller)));
+            let mut status = self.status(env, &leading_view(cx, controller));
+            let outdated = "this status may be outdated, because the node cannot reach the catalog leader";
+            status.notices.extend(controller.leads_in().is_none().then(|| outdated.into()));
+            let status = Some(status);
             return cx.outbox.respond(origin, proto::BackupOk { is_done: true, status, ..Default::default() });
         }
         let starting =

@@ -40,7 +40,7 @@ use crate::log::readers::Readers;
 use crate::log::{Damaged, Log};
 use crate::recovery::segment_config;
 use crate::replica::{Phase, Replica};
-use crate::runtime::{Env, Outbox, Raft};
+use crate::runtime::{Env, Outbox, Raft, complete_replicas};
 use crate::service::stream::{StreamContext, StreamService, TombstoneRelease};
 use crate::service::{AppendClock, Leader, Service, State, start_service};
 
@@ -304,15 +304,16 @@ impl Partition {
     /// The topic was deleted: fails all pending requests and readers.
     pub(crate) fn deleted(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         let error = Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {} was deleted", self.id));
-        self.replica.phase = Phase::Failed(error.clone());
-        if let Some((queue, service)) =
-            self.replica.topic().filter(|topic| topic.kind == TopicKind::Queue).zip(self.service.as_ref())
+        if let Some((assignment, queue)) = &self.replica.placed
+            && queue.kind == TopicKind::Queue
+            && (self.service.is_some() || first_of_minority(env, assignment) == Some(self.replica.id))
         {
-            let start = self.log.start().0.max(service.dropped_until());
+            let start = self.log.start().0.max(self.service.as_ref().map_or(0, |service| service.dropped_until()));
             let unsettled = |id| self.state.work.of(id).unsettled(start, self.state.next_offset.0);
             let dropped = queue.work_groups.values().map(|group| unsettled(group.id)).sum();
             outbox.metrics.work.count_drops(DropReason::QueueDeleted, dropped);
         }
+        self.replica.phase = Phase::Failed(error.clone());
         // Before it steps down, which sends readers to another leader.
         self.readers.end_all(outbox, CloseReason::TopicDeleted, &error);
         self.stop_service(outbox, CloseReason::TopicDeleted, &error);
@@ -352,4 +353,11 @@ impl Partition {
         self.give_way(env, outbox, raft);
         self.replica.placed = placed;
     }
+}
+
+/// The replica that reports for a partition whose running replicas are too few to elect a leader.
+fn first_of_minority(env: &Env, assignment: &Assignment) -> Option<ReplicaId> {
+    let is_running = |node| env.view.nodes.get(&node).is_some_and(|node| node.is_running());
+    let has_majority = 2 * complete_replicas(assignment, is_running) > complete_replicas(assignment, |_| true);
+    assignment.wanted().find(|placed| !has_majority && is_running(placed.node)).map(|placed| placed.replica)
 }

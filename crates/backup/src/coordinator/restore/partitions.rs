@@ -73,10 +73,12 @@ impl Loader<'_> {
         let (port, id) = (self.reader.port, PartitionId { topic: target.id, partition: part.partition });
         let Some(reached) = port.step(id, Step::Begin(())).await? else { return Ok(()) };
         let counted = Cell::new(0);
-        let count = |bytes: u64| {
+        // A skipped object lowers the total instead.
+        let count = |bytes: u64, is_skipped: bool| {
             let bytes = bytes.min(part.bytes - counted.get());
             counted.set(counted.get() + bytes);
-            port.board().restore.1.restored_bytes += bytes;
+            let progress = &mut port.board().restore.1;
+            if is_skipped { progress.bytes -= bytes } else { progress.restored_bytes += bytes }
         };
         let is_lost = lacks_state(self.archive, part, &self.restore.skipped);
         let part = &if is_lost { Part { pieces: 0, start: part.end, ..*part } } else { *part };
@@ -86,12 +88,12 @@ impl Loader<'_> {
         let piece = async |number| {
             let (source, key) = (self.reader.source.into(), state_key(self.archive, part.id(), part.snapshot, number));
             port.step(id, Step::Piece(LoadPiece { source, key, number, work_groups: work_groups.clone() })).await?;
-            count(port.settings.object_bytes as u64);
+            count(port.settings.object_bytes as u64, false);
             Ok(())
         };
         concurrently(OBJECTS_IN_FLIGHT, (reached.pieces..part.pieces).map(&piece)).await?;
         port.step(id, Step::Finish(Part { start: if is_lost { DISCARD_ALL } else { part.start }, ..*part })).await?;
-        count(part.bytes);
+        count(part.bytes, is_lost);
         port.board().restore.1.restored_partitions += 1;
         target.unfinished.set(target.unfinished.get() - 1);
         if target.unfinished.get() == 0 {
@@ -104,7 +106,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    async fn records(&self, id: PartitionId, part: &Part, from: u64, count: &impl Fn(u64)) -> Result<(), Error> {
+    async fn records(&self, id: PartitionId, part: &Part, from: u64, count: &impl Fn(u64, bool)) -> Result<(), Error> {
         let (port, mut walk) = (self.reader.port, self.reader.walk(self.archive, part, from).await?);
         walk.skipped = &self.restore.skipped;
         let load = |key, from, end| {
@@ -116,12 +118,16 @@ impl Loader<'_> {
         if from < first {
             port.step(id, load(String::new(), from, first)).await?;
         } else if from > part.start && part.end > part.start {
-            count((u128::from(part.bytes) * u128::from(from - part.start) / u128::from(part.end - part.start)) as u64);
+            count(
+                (u128::from(part.bytes) * u128::from(from - part.start) / u128::from(part.end - part.start)) as u64,
+                false,
+            );
         }
         while !objects.is_empty() && port.view().topic(id.topic).is_some() {
             let loads = objects.into_iter().map(|(key, extent)| {
+                let is_skipped = self.restore.skipped.contains(&key);
                 let step = load(key, extent.base, extent.end.min(part.end));
-                async move { port.step(id, step).await.map(|_| count(extent.bytes)) }
+                async move { port.step(id, step).await.map(|_| count(extent.bytes, is_skipped)) }
             });
             concurrently(OBJECTS_IN_FLIGHT, loads).await?;
             objects = walk.next().await?;

@@ -71,6 +71,21 @@ fn an_open_queue_has_its_bindings_while_another_topic_loads() {
     brokers.eventually(|brokers| brokers.reports("topics take writes, but are not backed up"));
     assert_eq!(definitions(&mut brokers).1.len(), 1);
     assert!(!brokers.backup_status().restore.unwrap().is_done);
+    brokers.cluster.store.state().frozen_keys = None;
+    brokers.eventually(|brokers| {
+        let status = brokers.backup_status();
+        assert_eq!(status.notices.is_empty(), status.last_point.is_some());
+        status.last_point.is_some()
+    });
+}
+
+#[test]
+fn an_isolated_node_marks_its_status_as_outdated() {
+    let mut brokers = with_store(Layout::Direct);
+    assert!(brokers.backup_status().notices.is_empty());
+    [1, 2].into_iter().for_each(|node| brokers.kill(node));
+    brokers.advance(10_000);
+    assert!(brokers.backup_status().notices[0].contains("outdated"));
 }
 
 fn definitions(brokers: &mut Brokers) -> (Vec<proto::AmqpExchange>, Vec<proto::AmqpBinding>) {

@@ -49,6 +49,7 @@ fn a_restore_goes_on_without_a_skipped_object() {
             brokers.eventually(|brokers| brokers.backup_status().restore.unwrap().is_done);
             let restore = brokers.backup_status().restore.unwrap();
             assert!(restore.has_failed && restore.notes[0].contains(note), "{restore:?}");
+            assert_eq!(restore.restored_bytes == 0, part == "/state-", "{restore:?}");
             brokers.fill(ORDERS, 6..7);
             assert_eq!(offsets(&brokers.fetch_all(ORDERS)), kept);
             brokers.restart_gracefully();
@@ -159,4 +160,15 @@ fn a_lost_root_is_reported_and_hides_no_other_point() {
     brokers.cluster.store.state().memory.objects.remove(&root);
     let verified = brokers.verify("");
     assert_eq!((&verified.points[0].id, verified.problem_count), (&last, 1));
+}
+
+#[test]
+fn a_point_stays_damaged_beside_a_new_archive() {
+    let mut brokers = with_orders(Layout::Standalone, &[], 3);
+    let point = brokers.back_up();
+    lose(&brokers, "-1-2-");
+    assert_eq!(brokers.verify(&point).problem_count, 1);
+    brokers.back_up_fully();
+    brokers.crash_all(0);
+    assert_eq!((damage(&mut brokers), brokers.health()), (vec![true, false], vec![]));
 }

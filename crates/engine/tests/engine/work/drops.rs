@@ -51,3 +51,21 @@ fn an_unused_queue_delivers_its_dead_letters_first() {
         assert_eq!(Vec::from_iter(letters.iter().map(|letter| text(&letter.value))), ["job"]);
     }
 }
+
+#[test]
+fn the_deletion_of_a_queue_without_a_majority_is_counted() {
+    let mut q = Queue::new(Layout::Direct, &[]);
+    let (name, kind) = ("pair".to_owned(), TopicKind::Queue as i32);
+    let create =
+        proto::CreateTopic { name: name.clone(), kind, partitions: 1, replication_factor: 2, ..Default::default() };
+    let topic_id = q.brokers.manage::<_, proto::CreateTopicOk>(&create).unwrap().topic_id;
+    let publish = proto::Publish { topic_id, ack: proto::Ack::Quorum as i32, partitioning_version: 1, partition: 0 };
+    q.brokers.call_with((&name, 0), &publish, encode(Codec::None, &[record("job")])).unwrap();
+    q.advance(2_000);
+    let leader = q.brokers.leader((&name, 0));
+    q.brokers.kill(leader);
+    q.advance(40_000);
+    q.brokers.manage::<_, proto::DeleteTopicOk>(&proto::DeleteTopic { name, ..Default::default() }).unwrap();
+    let shards = q.brokers.cluster.nodes.iter().flatten().flat_map(|node| &node.shards);
+    assert_eq!(shards.map(|shard| shard.dropped_messages()[DropReason::QueueDeleted as usize]).sum::<u64>(), 1);
+}
