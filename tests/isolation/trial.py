@@ -1,0 +1,164 @@
+"""Runs one offender beside the victims, and compares the measurements with the baseline."""
+
+import math
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from benchmark import wait_until
+from brokers import MEMORY_BYTES, MIB, TIMEOUT, Brokers, memory_bytes, reset_peak_memory, series
+from children import child, summary
+from offenders import Offender
+from victims import TOPICS, WORKLOADS, Victim
+
+P99_RATIO_MAX = 5
+UNPOOLED_GROWTH_BYTES_MAX = 256 * MIB
+# The measuring window includes the offender's disconnection, and the followers' share of its last command.
+AFTERMATH_SECONDS = 2
+ROW = "{:17} {:>6} {:>9} {:>7} {:>15} {:>15} {:>15} {:>7} {:>12} {:>4}  {}"
+HEADER = ROW.format(
+    "offender",
+    "errors",
+    "elections",
+    "RSS MiB",
+    *(f"{one.__name__} p99 ms" for one in WORKLOADS),
+    "max ms",
+    "unpooled MiB",
+    "s",
+    "result",
+)
+
+
+def unpooled_bytes(brokers: Brokers) -> list[float]:
+    """By node; NaN if the gauge is absent."""
+    return [series(node, "memory_unpooled_bytes").get("", math.nan) for node in brokers.nodes]
+
+
+class Baseline:
+    def __init__(self, brokers: Brokers, victims: list[Victim], seconds: float) -> None:
+        start = time.monotonic()
+        time.sleep(seconds)
+        errors = [one.error for victim in victims for one in victim.between(start) if one.error]
+        assert not errors, f"a victim failed without an offender: {errors[0]}"
+        self.p99_ms = {victim: victim.latency_ms(start, start + seconds) for victim in victims}
+        assert math.inf not in self.p99_ms.values(), "a victim stalled without an offender"
+        self.unpooled_bytes = unpooled_bytes(brokers)
+        self.peak_bytes = max(memory_bytes(node, "VmHWM") for node in brokers.nodes)
+
+    def row(self) -> str:
+        latencies = (f"{p99:.1f}" for p99 in self.p99_ms.values())
+        unpooled = f"{max(self.unpooled_bytes) / MIB:.0f}"
+        return ROW.format("baseline", 0, "", self.peak_bytes // MIB, *latencies, "", unpooled, "", "")
+
+
+class Trial:
+    def __init__(self, brokers: Brokers, baseline: Baseline, offender: Offender) -> None:
+        self.brokers, self.baseline, self.offender = brokers, baseline, offender
+        self.failures: list[str] = []
+        self.created = self.start = self.end = time.monotonic()
+        self.elections = self.peak_bytes = self.unpooled_growth_bytes = math.nan
+        # The pools of the node with the highest sampled resident memory.
+        self.pools: dict[str, float] = {}
+        self.sampled_bytes = 0
+
+    @contextmanager
+    def step(self, name: str) -> Iterator[None]:
+        """Records a failure, so that the later steps and offenders still run."""
+        try:
+            yield
+        except Exception as error:
+            self.failures.append(f"{name}: {summary(error).removeprefix('AssertionError: ')}")
+
+    def run(self, seconds: float) -> bool:
+        with self.step("cluster"):
+            self.measure(seconds)
+        with self.step("clean-up"):
+            for topic in self.offender.topics:
+                self.brokers.query("topic", "delete", topic, "--if-exists")
+            self.brokers.wait_for_free_space()
+        with self.step("memory"):
+            self.peak_bytes = max(memory_bytes(node, "VmHWM") for node in self.brokers.nodes)
+            assert self.peak_bytes <= MEMORY_BYTES, f"peak RSS exceeds {MEMORY_BYTES // MIB} MiB"
+        with self.step("memory"):
+            wait_until("unpooled memory is near its baseline", self.is_memory_released, TIMEOUT)
+        cleaned = time.monotonic()
+        for victim in self.baseline.p99_ms:
+            with self.step("recovery"):
+                victim.wait_for_success(cleaned)
+        self.report()
+        return not self.failures
+
+    def measure(self, seconds: float) -> None:
+        for node in self.brokers.nodes:
+            reset_peak_memory(node)
+        self.brokers.create_all(self.offender.topics)
+        before = self.brokers.epochs([*TOPICS, *self.offender.topics])
+        self.start = time.monotonic()
+        with self.step("offender"):
+            self.offend(seconds)
+        time.sleep(AFTERMATH_SECONDS)
+        self.end = time.monotonic()
+        after = self.brokers.epochs(list(before))
+        changes = {topic: after[topic] - epoch for topic, epoch in before.items() if after[topic] != epoch}
+        self.elections = sum(changes.values())
+        hint = "" if self.brokers.has_preferred_leaders else "; possibly a return to a preferred leader"
+        assert not changes, f"new leader epochs: {changes}{hint}"
+
+    def offend(self, seconds: float) -> None:
+        failure = self.brokers.run.directory / f"{self.offender.name}.error"
+
+        def work() -> None:
+            os.nice(10)
+            try:
+                self.offender.load(self.brokers, seconds)
+            except Exception as error:
+                failure.write_text(summary(error))
+                raise
+
+        with child(work, failure.with_suffix(".log")) as process:
+
+            def has_ended() -> bool:
+                self.sample_pools()
+                return not process.is_alive()
+
+            wait_until("the offender ends", has_ended, seconds + 4 * TIMEOUT)
+        if process.exitcode:
+            self.failures.append(f"offender: {failure.read_text() if failure.exists() else process}")
+
+    def sample_pools(self) -> None:
+        for node in self.brokers.nodes:
+            if (resident := memory_bytes(node, "VmRSS")) > self.sampled_bytes:
+                self.sampled_bytes, self.pools = resident, series(node, "memory_pool_bytes")
+
+    def is_memory_released(self) -> bool:
+        pairs = zip(unpooled_bytes(self.brokers), self.baseline.unpooled_bytes, strict=True)
+        self.unpooled_growth_bytes = max(now - before for now, before in pairs)
+        assert not math.isnan(self.unpooled_growth_bytes), "lockgate_memory_unpooled_bytes is absent"
+        return self.unpooled_growth_bytes <= UNPOOLED_GROWTH_BYTES_MAX
+
+    def report(self) -> None:
+        error_count, latencies = 0, []
+        for victim, normal in self.baseline.p99_ms.items():
+            if errors := [one.error for one in victim.between(self.created) if one.error]:
+                error_count += len(errors)
+                self.failures.append(f"{victim.name}: {len(errors)} errors, first {errors[0]}")
+            p99 = victim.latency_ms(self.start, self.end)
+            latencies.append(f"{p99:.1f} ({p99 / normal:.1f}x)")
+            if p99 > P99_RATIO_MAX * normal:
+                self.failures.append(f"{victim.name}: p99 exceeds {P99_RATIO_MAX}x the baseline")
+        longest = max(victim.latency_ms(self.start, self.end, 1) for victim in self.baseline.p99_ms)
+        row = ROW.format(
+            self.offender.name,
+            error_count,
+            self.elections,
+            f"{self.peak_bytes / MIB:.0f}",
+            *latencies,
+            f"{longest:.0f}",
+            f"{self.unpooled_growth_bytes / MIB:+.0f}",
+            round(time.monotonic() - self.created),
+            "FAILED" if self.failures else "ok",
+        )
+        largest = sorted(self.pools.items(), key=lambda pool: -pool[1])[:4]
+        pools = ", ".join("{} {:.0f} MiB".format(labels.split('"')[1], size / MIB) for labels, size in largest)
+        print(row, *([f"pools at the peak: {pools}"] if pools else []), *self.failures, sep="\n    ", flush=True)
