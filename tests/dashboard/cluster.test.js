@@ -24,6 +24,16 @@ test("a forwarded session names its gateway and its principal", async (t) => {
   assert.doesNotMatch(await page.getByRole("table").innerText(), /direct/);
 });
 
+test("a private broker's memory expands to its pools", async (t) => {
+  const { items } = await fixture.server.api("GET", "traffic");
+  const page = await open(t, "cluster");
+  await click(page, "Details of the memory of node 2");
+  await shown(page, "Memory pools");
+  const pools = await page.getByLabel("Disk and memory").locator("dl").innerText();
+  assert.match(pools, /^Caches\s+0 B of /);
+  assert.equal(pools.match(/\w+\s+[\d.,]+ \w+ of [\d.,]+ .iB/g).length, items[0].memory_pools.length);
+});
+
 test("the map separates private brokers, and shows a drained and a dead node", async (t) => {
   const intent = async () => (await fixture.server.api("GET", "nodes/2")).intent;
   const page = await open(t, "cluster");

@@ -82,6 +82,7 @@ declare namespace Api {
     | "forwarded_requests"
     | "forwarded_bytes"
     | "rejected_requests";
+  type MemoryPool = { name: string; used_bytes: number; limit_bytes: number };
   type NodeTraffic = Record<Counter, number> & {
     node: number;
     incarnation: number;
@@ -93,6 +94,7 @@ declare namespace Api {
     memory_limit_bytes: number;
     volume_bytes: number;
     volume_free_bytes: number;
+    memory_pools: MemoryPool[];
   };
   type Rates = Record<"published_records" | "published_bytes" | "delivered_records" | "delivered_bytes", number>;
   type TopicActivity = { name: string; size_bytes: number; replica_bytes: number; rates: Rates; ready: number };

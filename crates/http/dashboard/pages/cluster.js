@@ -81,6 +81,22 @@ const nodeTable = (refresh) =>
 
 const NEARLY_FULL = 0.85;
 
+/** @param {number} used @param {number} total */
+function usage(used, total) {
+  const bar = meter(used / total, used / total >= NEARLY_FULL ? "bad" : "info");
+  return total ? h("div.usage", h("span", `${bytes(used)} `, h("span.nowrap", `of ${bytes(total)}`)), bar) : NONE;
+}
+
+/** @param {Api.NodeTraffic} node */
+const memoryPools = ({ memory_pools: pools }) =>
+  pools.length === 0
+    ? "Brokers before 0.5.0 report no memory pools."
+    : h(
+        "div.stack",
+        h("p", "Memory pools borrow from one budget, so their limits overlap. A setting may cap a pool further."),
+        facts(pools.map((pool) => [sentence(pool.name), usage(pool.used_bytes, pool.limit_bytes)])),
+      );
+
 /**
  * @param {string} title @param {(node: Api.NodeTraffic) => [used: number, total: number]} read
  * @returns {import("../ui/table.js").Column<Api.NodeTraffic>}
@@ -88,18 +104,15 @@ const NEARLY_FULL = 0.85;
 const usageColumn = (title, read) => ({
   title,
   sort: (node) => read(node)[0] / read(node)[1] || 0,
-  cell(node) {
-    const [used, total] = read(node);
-    const bar = meter(used / total, used / total >= NEARLY_FULL ? "bad" : "info");
-    return total ? h("div.usage", h("span", `${bytes(used)} `, h("span.nowrap", `of ${bytes(total)}`)), bar) : NONE;
-  },
+  cell: (node) => usage(...read(node)),
 });
 
 /** @returns {Table<Api.NodeTraffic>} */
 const resourceTable = () =>
   new Table({
     noun: "responding nodes",
-    key: ({ node }) => String(node),
+    key: ({ node }) => `the memory of node ${node}`,
+    expand: memoryPools,
     columns: [
       { title: "Node", class: "nowrap", cell: ({ node }) => h("strong", `Node ${node}`) },
       usageColumn("Disk", (node) => [node.volume_bytes - node.volume_free_bytes, node.volume_bytes]),
