@@ -21,6 +21,12 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is full
           description: Shorten retention, delete a topic or enlarge the disk.
+      - alert: LockgateGrowthStopped
+        expr: lockgate_disk_growth_stopped > 0
+        labels: { severity: critical }
+        annotations:
+          summary: The disk of {{ $labels.instance }} has no space for any topic to grow
+          description: "`lockgate cluster status` names the largest topics. Delete data or enlarge the disk."
       - alert: LockgateJournalAtLimit
         expr: lockgate_journal_at_bound > 0
         for: 1m
@@ -237,12 +243,18 @@ groups:
         annotations:
           summary: The lag and queue metrics of {{ $labels.instance }} leave out some groups
           description: Delete unused groups, or raise metrics.max_series.
+      - alert: LockgateTopicsStopped
+        expr: lockgate_disk_stopped_topics > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of {{ $labels.instance }} has no space for {{ $value }} topics to grow
+          description: "`lockgate cluster status` names them. Consume or delete their data, or enlarge the disk."
       - alert: LockgateDiskFilling
-        expr: lockgate_volume_free_bytes < 0.1 * lockgate_volume_bytes
+        expr: lockgate_volume_free_bytes < 0.15 * lockgate_volume_bytes
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The data volume of {{ $labels.instance }} is more than 90% full
+          summary: The data volume of {{ $labels.instance }} is more than 85% full
           description: Shorten retention or enlarge the disk.
       - alert: LockgateSegmentSyncFailed
         expr: lockgate_partitions_unsynced > 0

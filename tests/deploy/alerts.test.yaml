@@ -10,6 +10,8 @@ tests:
       - { series: 'lockgate_journal_poisoned{job="JournalFailed"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_journal_stalled{job="JournalStalled"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_disk_full{job="DiskFull"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_disk_stopped_topics{job="TopicsStopped"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_disk_growth_stopped{job="GrowthStopped"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_journal_at_bound{job="JournalAtLimit"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_partitions_failed{job="ReplicasFailed"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_partitions_leaderless{job="PartitionsLeaderless"}', values: 0x9 1x29 0x40 }
@@ -69,7 +71,7 @@ tests:
       - { series: 'lockgate_queue_dead_letters_total{job="DeadLetters"}', values: 0x9 1x70 }
       - { series: 'lockgate_queue_failed_total{job="JobsFailed"}', values: 0x9 1x70 }
       - { series: 'lockgate_metrics_omitted_series{job="SeriesOmitted"}', values: 0x9 1x29 0x40 }
-      - { series: 'lockgate_volume_free_bytes{job="DiskFilling"}', values: 50x9 5x29 50x40 }
+      - { series: 'lockgate_volume_free_bytes{job="DiskFilling"}', values: 16x9 14x29 16x40 }
       - { series: 'lockgate_volume_bytes{job="DiskFilling"}', values: 100x80 }
     promql_expr_test:
       - expr: &firing count by (alertname, job) (ALERTS{alertstate="firing"})
@@ -82,6 +84,8 @@ tests:
           - { labels: '{alertname="LockgateJournalFailed",job="JournalFailed"}', value: 1 }
           - { labels: '{alertname="LockgateJournalStalled",job="JournalStalled"}', value: 1 }
           - { labels: '{alertname="LockgateDiskFull",job="DiskFull"}', value: 1 }
+          - { labels: '{alertname="LockgateTopicsStopped",job="TopicsStopped"}', value: 1 }
+          - { labels: '{alertname="LockgateGrowthStopped",job="GrowthStopped"}', value: 1 }
           - labels: '{alertname="LockgateMetadataDatabaseInconsistent",job="MetadataDatabaseInconsistent"}'
             value: 1
           - { labels: '{alertname="LockgateNodeFailed",job="NodeFailed"}', value: 1 }
