@@ -28,14 +28,14 @@ from timeouts import bound
 from harness.caches import Cache, default_cache
 from harness.reference import redis_server
 from harness.resp import code, encode
-from harness.runaways import RUNAWAYS
+from harness.runaways import RUNAWAYS, SCRIPT_TIMEOUT
 from support import brokers
 
 # Lockgate's throughput as a multiple of Redis's.
 TARGETS = {"SET": 1.5, "GET": 0.8}
 MAX_OVERHEAD_BYTES = 100
-# Scripts are stopped after 150 ms of CPU time.
-MAX_RUNAWAY_MS = 200
+# Scripts are stopped after SCRIPT_TIMEOUT of CPU time.
+MAX_RUNAWAY_MS = 1200
 MIN_COLLECTION_RATIO = 0.9
 MAX_MEMORY_RATIO = 1.5
 # The time of a ZADD to a million members, as a multiple of that to a thousand.
@@ -135,7 +135,9 @@ class Server:
 def start_servers(shards: int, partitions: int) -> Iterator[dict[str, Server]]:
     with (
         tempfile.TemporaryDirectory() as path,
-        brokers.single(Path(path), shards_count=shards, journal_file_bytes="64MiB") as cluster,
+        brokers.single(
+            Path(path), shards_count=shards, journal_file_bytes="64MiB", cache_script_timeout=SCRIPT_TIMEOUT
+        ) as cluster,
         redis_server(Path(path, "redis"), appendonly="yes", appendfsync="always") as (reference, process),
     ):
         lockgate = Server(default_cache(cluster, partitions), cluster.nodes[1].process.pid)

@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 from harness.caches import create_cache, default_cache
+from harness.runaways import SCRIPT_TIMEOUT
 from support import brokers
 
 
@@ -29,7 +30,7 @@ def shared(layout, tmp_path_factory, **settings):
 
 @pytest.fixture(scope="session")
 def single(tmp_path_factory):
-    with shared("single", tmp_path_factory, shards_count=2) as cluster:
+    with shared("single", tmp_path_factory, shards_count=2, cache_script_timeout=SCRIPT_TIMEOUT) as cluster:
         yield cluster
 
 

@@ -94,19 +94,18 @@ def test_a_large_transaction(single, cache, resp):
     alter(single, cache, max_batch_bytes="8MiB")
     value = bytes(3600 * KIB)
     writes, reads = [("SET", key, value) for key in TAGGED], [("GET", key) for key in TAGGED]
-    *_, last, ended = resp.pipeline([("MULTI",), *writes[:5], ("EXEC",)])
+    *_, last, ended = resp.pipeline([("MULTI",), *writes, *writes[:6], ("EXEC",)])
     advises(last, "split it")
     advises(ended, "EXECABORT")
-    advises(resp.transaction(*writes[:4]), "split")
     assert resp.call("DBSIZE") == 0
-    assert [resp.transaction(*writes[at : at + 2]) for at in (0, 2, 4)] == [["OK", "OK"]] * 3
+    assert resp.transaction(*writes) == ["OK"] * 8
     advises(resp.transaction(*reads), "read less")
     assert resp.transaction(*reads[:2]) == [value] * 2
 
 
 def test_a_long_transaction(resp):
-    advises(resp.pipeline([("MULTI",), *[("GET", "k")] * 32_769, ("EXEC",)])[-2], "split it")
-    advises(resp.transaction(("EXISTS", *["k"] * 32_769)), "split it")
+    advises(resp.pipeline([("MULTI",), *[("GET", "k")] * 262_145, ("EXEC",)])[-2], "split it")
+    assert resp.transaction(("EXISTS", *["k"] * 40_000)) == [0]
     assert resp.transaction(*[("GET", "k")] * 100) == [None] * 100
 
 
@@ -129,6 +128,15 @@ def test_scripts_beyond_the_limits(resp):
     advises(resp.call("EVAL", loop, 0, 10**9), "do less in one call")
     advises(resp.call("EVAL", f"redis.setresp(3) {loop}", 0, 100), "remove redis.setresp")
     assert resp.call("EVAL", loop, 0, 100) == 1
+
+
+@pytest.mark.full
+def test_a_script_beyond_the_timeout(tmp_path):
+    command = ("EVAL", "for _ = 1, 11e6 do end return 1", 0)
+    with brokers.single(tmp_path, cache_script_timeout="1s") as cluster, default_cache(cluster).connect() as connection:
+        advises(connection.call(*command), "raise cache.script_timeout")
+        cluster.cli("settings", "set", "cache.script_timeout=20s")
+        until(lambda: connection.call(*command) == 1)
 
 
 def test_listings_beyond_the_limits(resp):

@@ -7,7 +7,7 @@ import pytest
 from harness.caches import Cache, create_cache, default_cache, wait_served
 from harness.reference import redis_server
 from harness.resp import code
-from harness.runaways import RUNAWAYS
+from harness.runaways import RUNAWAYS, SCRIPT_TIMEOUT
 from support import brokers
 from support.waiting import until
 
@@ -116,11 +116,14 @@ def test_a_runaway_script_fails_and_changes_nothing(resp):
 
 @pytest.mark.full
 def test_runaway_scripts_cause_no_election(tmp_path):
-    with brokers.direct(tmp_path, placement_balance="off") as cluster, default_cache(cluster).connect() as connection:
+    with (
+        brokers.direct(tmp_path, placement_balance="off", cache_script_timeout=SCRIPT_TIMEOUT) as cluster,
+        default_cache(cluster).connect() as connection,
+    ):
         until(lambda: len(cluster.partitions("cache")[0]["in_sync"]) == 3)
         [before] = cluster.partitions("cache")
         stop_runaways(connection)
         # Together they take longer than an election timeout.
-        assert set(map(code, connection.pipeline([("EVAL", RUNAWAYS["endless"], 1, "k")] * 30))) == {"ERR"}
+        assert set(map(code, connection.pipeline([("EVAL", RUNAWAYS["endless"], 1, "k")] * 10))) == {"ERR"}
         [after] = cluster.partitions("cache")
         assert (after["leader"], after["leader_epoch"]) == (before["leader"], before["leader_epoch"])

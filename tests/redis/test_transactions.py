@@ -4,6 +4,7 @@ import pytest
 
 from harness.caches import create_cache
 from harness.resp import code, pairs
+from support import brokers
 from support.waiting import concurrently, until
 
 KIB, MIB = 1 << 10, 1 << 20
@@ -78,10 +79,17 @@ def test_the_command_line_finds_tagged_keys(single, cache, resp):
 
 
 @pytest.mark.parametrize("count", [3, 20])
-def test_an_mset_beyond_the_limits_of_a_transaction_is_stored(single, count):
+def test_an_mset_beyond_max_batch_bytes_is_stored(single, count):
     with create_cache(single, max_batch_bytes="1MiB").connect() as connection:
         assert connection.call("MSET", *pairs(list(range(count)), bytes(900 * KIB))) == "OK"
         assert connection.call("DBSIZE") == count
+
+
+@pytest.mark.full
+def test_an_mset_beyond_the_limits_of_a_transaction_is_stored(tmp_path):
+    with brokers.single(tmp_path, limits_frame_bytes="64MiB") as cluster, create_cache(cluster).connect() as connection:
+        assert connection.call("MSET", *pairs(list(range(60)), bytes(900 * KIB))) == "OK"
+        assert connection.call("DBSIZE") == 60
 
 
 @pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=pytest.mark.full)])
@@ -96,5 +104,5 @@ def test_a_transaction_writes_renames_and_reads_16_mib(cluster):
 def test_bitfield_bounds_the_copies_of_a_large_string(resp):
     assert resp.call("SETRANGE", "bits", 999_999, "x") == 1_000_000
     increment = ("INCRBY", "u16", 0, 1)
-    assert "had no effect" in resp.call("BITFIELD", "bits", *increment * 1000).text
+    assert "had no effect" in resp.call("BITFIELD", "bits", *increment * 10_000).text
     assert resp.call("BITFIELD", "bits", *increment * 2) == [1, 2]

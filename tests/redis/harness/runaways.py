@@ -1,5 +1,7 @@
 """Scripts that exceed a bound, each after it has changed KEYS[1]."""
 
+# The lowest cache.script_timeout.
+SCRIPT_TIMEOUT = "1s"
 BODIES = {
     "endless": "while true do end",
     "endless-pcall": "while true do pcall(function() while true do end end) end",
