@@ -3,6 +3,8 @@
 //!
 //! Only the lines that begin with `$ ` are run (and those that a `\` continues); what else stands in a block is an example
 //! of what may be printed. Loopback's usual address is replaced by one that nobody else uses.
+//!
+//! A page that links to the quick start's "Start a broker" runs that section's commands before its own.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,6 +15,9 @@ use crate::support::{LOCKGATE, Scratch, bound, shown};
 
 /// What a newcomer reads first, in this order.
 const FIRST: [&str; 3] = ["README.md", "docs/guide/quick-start.md", "docs/operations/cluster.md"];
+
+/// The link by which a page tells its reader to start a broker.
+const BROKER_LINK: &str = "quick-start.md#start-a-broker)";
 
 /// Ends what a page left running, and stops at the first command that fails.
 const PROLOGUE: &str = "set -eu -o pipefail -m\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n";
@@ -42,6 +47,18 @@ fn commands(page: &str) -> Vec<String> {
         }
     }
     commands
+}
+
+/// The commands of a page, after those that start a broker if the page links to them.
+fn commands_with_broker(page: &str) -> Vec<String> {
+    let mut all = Vec::new();
+    if page.contains(BROKER_LINK) {
+        let quick_start = fs::read_to_string(root().join("docs/guide/quick-start.md")).unwrap();
+        let section = quick_start.split("\n## ").find(|section| section.starts_with("Start a broker\n"));
+        all = commands(section.expect("the quick start has the section"));
+    }
+    all.extend(commands(page));
+    all
 }
 
 /// All pages, those together that share a shell.
@@ -86,7 +103,7 @@ fn the_commands_of_every_page_work_as_written() {
     let mut count = 0;
     for pages in tours() {
         let commands: Vec<String> =
-            pages.iter().flat_map(|page| commands(&fs::read_to_string(page).unwrap())).collect();
+            pages.iter().flat_map(|page| commands_with_broker(&fs::read_to_string(page).unwrap())).collect();
         count += commands.len();
         if !commands.is_empty() {
             failures.extend(run(&pages, &commands).err());
@@ -107,4 +124,13 @@ fn a_command_that_fails_is_found() {
 fn commands_are_taken_from_console_blocks_alone() {
     let page = "$ not this\n```sh\n$ nor this\n```\n```console\n$ one \\\n  more\nprinted\n$ two\n```\n";
     assert_eq!(commands(page), ["one \\\nmore", "two"]);
+}
+
+#[test]
+fn a_link_to_the_quick_start_starts_a_broker() {
+    let block = "```console\n$ own\n```\n";
+    assert_eq!(commands_with_broker(block), ["own"]);
+    let all = commands_with_broker(&format!("A [broker](../guide/quick-start.md#start-a-broker):\n{block}"));
+    assert!(all[0].starts_with("lockgate server "), "{all:?}");
+    assert_eq!(all[2..], ["own"]);
 }
