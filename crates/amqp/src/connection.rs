@@ -262,7 +262,7 @@ impl Connection {
         let cx = &mut self.cx;
         let mut has_progressed = cx.publisher.run(&cx.native, &cx.broker.view);
         // Before the channels' tasks, so that a method follows the settlements that precede it.
-        cx.members.run(&cx.native);
+        cx.members.run(&cx.native, cx.allowance.saturating_sub(cx.memory.deliveries.bytes()));
         has_progressed |= self.channels.notify(cx)?;
         has_progressed |= self.channels.run(cx)?;
         if self.closing.is_none() {

@@ -48,13 +48,17 @@ impl Liveness {
             self.stalled_since = None;
         }
         let since = is_stalled.then(|| *self.stalled_since.get_or_insert(cx.now.mono));
-        let is_blocked = since.is_some_and(|since| cx.native.clock.has_reached(since.plus_ms(BLOCKED_AFTER_MS)));
+        let alarm = cx.publisher.disk_alarm();
+        let is_blocked =
+            alarm.is_some() || since.is_some_and(|since| cx.native.clock.has_reached(since.plus_ms(BLOCKED_AFTER_MS)));
         if std::mem::replace(&mut self.is_blocked, is_blocked) == is_blocked || !cx.client.accepts_blocked {
             return;
         }
         if is_blocked {
-            let reason =
-                cx.publisher.obstacle().unwrap_or("earlier publishes are waiting for a queue or a quota").into();
+            let reason = alarm
+                .or(cx.publisher.obstacle())
+                .unwrap_or("earlier publishes are waiting for a queue or a quota")
+                .into();
             cx.output.method(0, ConnectionBlocked { reason });
         } else {
             cx.output.method(0, ConnectionUnblocked {});

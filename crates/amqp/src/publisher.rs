@@ -234,7 +234,17 @@ impl Publisher {
 
     /// The error with which some queue keeps messages waiting.
     pub(crate) fn obstacle(&self) -> Option<&str> {
-        self.active.iter().find_map(|partition| self.lanes.get(partition)?.obstacle.as_deref())
+        self.active
+            .iter()
+            .find_map(|partition| self.lanes.get(partition)?.obstacle.as_ref())
+            .map(|error| &*error.message)
+    }
+
+    /// The same for a full disk. An error with a limit is about `journal.max_bytes`, which is ordinary backpressure.
+    pub(crate) fn disk_alarm(&self) -> Option<&str> {
+        let mut errors = self.active.iter().filter_map(|partition| self.lanes.get(partition)?.obstacle.as_ref());
+        let is_alarm = |error: &&Error| error.kind == ErrorKind::StorageFull && error.details.limit.is_none();
+        errors.find(is_alarm).map(|error| &*error.message)
     }
 }
 
@@ -265,7 +275,7 @@ struct Lane {
     /// An attempt with an unknown outcome may still arrive, so its sequence must not be given to other records.
     has_unknown_attempt: bool,
     backoff: Backoff,
-    obstacle: Option<String>,
+    obstacle: Option<Error>,
 }
 
 impl Lane {
@@ -345,9 +355,10 @@ impl Lane {
         };
         if is_transient {
             self.backoff.failed(RETRY, native.clock.now());
-            self.obstacle = Some(error.message);
+            self.obstacle = Some(error);
             return;
         }
+        self.obstacle = None;
         self.dissolve_batches();
         if self.has_unknown_attempt {
             self.change_producer(shared);

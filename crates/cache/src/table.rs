@@ -223,14 +223,15 @@ fn count(databases: &mut Vec<CacheDatabase>, item: &Item, change: i64) {
     *expiring_keys = expiring_keys.wrapping_add_signed(if item.expires == NEVER { 0 } else { change });
 }
 
-/// The items of one partition, with their counts and their order of use.
-#[derive(Default)]
+/// The items of one partition, with their counts and their order of use. Clones share their pages, and the clock
+/// by which those record a use.
+#[derive(Clone, Default)]
 pub struct Table {
     databases: Vec<CacheDatabase>,
     pages: Vec<Page>,
     len: u64,
     bytes: u64,
-    clock: Recency,
+    clock: Arc<Recency>,
 }
 
 impl Table {
@@ -285,9 +286,7 @@ impl Table {
 
     /// Makes an item the last to be evicted.
     pub fn mark_used(&self, item: &Item) {
-        let now = self.clock.0.load(Relaxed).wrapping_add(1);
-        self.clock.0.store(now, Relaxed);
-        item.used.0.store(now, Relaxed);
+        item.used.0.store(self.clock.0.fetch_add(1, Relaxed).wrapping_add(1), Relaxed);
     }
 
     /// The accesses since an item was last used.
@@ -295,10 +294,10 @@ impl Table {
         self.clock.0.load(Relaxed).wrapping_sub(item.used.0.load(Relaxed))
     }
 
-    /// Inserts or replaces an item as the most recently used one.
-    pub fn put(&mut self, item: Item) {
+    /// Inserts or replaces an item as the most recently used one. Returns the replaced one.
+    pub fn put(&mut self, item: Item) -> Option<Item> {
         self.mark_used(&item);
-        self.insert(item);
+        self.insert(item)
     }
 
     /// Changes an item in place, but neither its key nor its expiry. `None`: there is none.
@@ -321,11 +320,14 @@ impl Table {
         self.insert(item);
     }
 
-    fn insert(&mut self, item: Item) {
+    fn insert(&mut self, item: Item) -> Option<Item> {
         count(&mut self.databases, &item, 1);
         let (number, position) = self.locate(item.hash, item.key());
         (self.len, self.bytes) = (self.len + u64::from(position.is_err()), self.bytes + item.size());
-        let Some(page) = self.pages.get_mut(number) else { return self.pages.push(Page::new(vec![item])) };
+        let Some(page) = self.pages.get_mut(number) else {
+            self.pages.push(Page::new(vec![item]));
+            return None;
+        };
         page.earliest = page.earliest.min(item.expires);
         let items = Arc::make_mut(&mut page.items);
         let replaced = match position {
@@ -341,13 +343,15 @@ impl Table {
         self.bytes -= replaced.as_ref().map_or(0, Item::size);
         replaced.iter().for_each(|item| count(&mut self.databases, item, -1));
         if items.len() < PAGE_ITEMS {
-            return page.changed(replaced.as_ref());
+            page.changed(replaced.as_ref());
+            return replaced;
         }
         let upper = items.split_off(PAGE_ITEMS / 2);
         let mut lower = Vec::with_capacity(items.len());
         lower.append(items);
         *page = Page::new(lower);
         self.pages.insert(number + 1, Page::new(upper));
+        replaced
     }
 
     /// Returns the removed item.

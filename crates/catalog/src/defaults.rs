@@ -9,5 +9,8 @@ pub const KAFKA_DEFAULTS: u32 = 1;
 /// A full tenant's queues delete settled messages behind an unsettled one, without `segment_ms`.
 pub const QUOTA_GAPS: u32 = 1;
 
-/// The version of a cluster that this build creates. Releases before 0.4.0 created version 0.
-pub const DEFAULTS_VERSION: u32 = KAFKA_DEFAULTS;
+/// Disk watermarks stop topics, and every large queue deletes the settled messages behind an unsettled one.
+pub const DISK_DEFAULTS: u32 = 2;
+
+/// The version of a cluster that this build creates. Releases before 0.4.0 created version 0, and 0.4.0 version 1.
+pub const DEFAULTS_VERSION: u32 = DISK_DEFAULTS;

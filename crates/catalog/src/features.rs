@@ -77,6 +77,8 @@ pub const QUEUE_POLICIES: u64 = 1 << 33;
 pub const COLLECTIONS: u64 = 1 << 34;
 /// The definition phase of a restore, skipped objects, the extent of holds, and the sites of an archive.
 pub const STAGED_RESTORES: u64 = 1 << 35;
+/// Transactions that span log entries, reports of disk shortages, and shared Pub/Sub payloads on forward links.
+pub const ISOLATION: u64 = 1 << 36;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -105,6 +107,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | LEASE_RESERVATIONS
     | BACKUPS
     | STAGED_RESTORES
+    | ISOLATION
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -155,6 +158,7 @@ pub fn names(features: u64) -> String {
         (QUEUE_POLICIES, "queue policies"),
         (CONSUMER_PROTOCOL, "consumer protocol"),
         (STAGED_RESTORES, "staged restores"),
+        (ISOLATION, "isolation"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -98,6 +98,7 @@ pub struct Host {
     sending: BTreeMap<NodeId, MonoTime>,
     outgoing: Outgoing,
     space: Space,
+    retention: replicas::Retention,
 }
 
 impl Host {
@@ -110,6 +111,7 @@ impl Host {
             groups: FxHashMap::default(),
             scheduled: Vec::new(),
             held: BTreeMap::new(),
+            retention: Default::default(),
             suspects: BTreeSet::new(),
             removed: Vec::new(),
             waiting_synced: VecDeque::new(),

@@ -28,6 +28,7 @@ mod store;
 
 pub use api::database;
 pub use api::input::Input;
+pub use api::jobs::{Job, JobLane, JobResult};
 pub use api::mesh::MeshFrame;
 pub use api::metrics::*;
 pub use api::output::{About, EventKind, FileToken, Lane, Level, ObjectToken, Output, PeerLink, Standing};
@@ -35,9 +36,11 @@ pub use api::progress::Progress;
 pub use api::secrets::{Password, SecretJob, SecretResult, SecretToken};
 pub use config::connection_memory::{ConnectionMemory, MemoryCharge};
 pub use config::credential::{NodeCredential, PeerSecret};
-pub use config::limits::{ClusterLimits, Limits, RoutingLimits};
+pub use config::limits::{ClusterLimits, Limits, RoutingLimits, WorkLimits};
 pub use config::memory_budget::MemoryBudget;
+pub use config::memory_pools::MemoryPools;
 pub use config::placement::shard_of;
+pub use config::reservation::{QuicReservation, RequestReservation};
 pub use config::resume_key::ResumeKey;
 pub use config::{
     AccessSettings, ClusterSecret, DEFAULT_LISTENER, Exposure, FOLLOWER_DIRECTORY, Features, HTTP_LISTENER,

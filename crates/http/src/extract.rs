@@ -14,8 +14,8 @@ use axum::middleware::Next;
 use axum::response::Response;
 use lockgate_wire::{Error, ErrorKind};
 use serde::de::DeserializeOwned;
-use tokio::sync::OwnedSemaphorePermit;
 
+use crate::body_memory::BodyMemory;
 use crate::counts::{MAX_ITEMS, MAX_TOTAL_ITEMS, count_items};
 use crate::error::{ApiError, Result, malformed, too_many};
 use crate::{Api, BODY_BYTES_IN_FLIGHT};
@@ -64,7 +64,7 @@ impl<T: DeserializeOwned> FromRequestParts<Api> for Query<T> {
 /// handler keeps the second field, which is the body's share of the node's memory, until it is done.
 pub(crate) struct Body<T, const MAX: usize = BODY_BYTES, const ITEMS: usize = MAX_ITEMS>(
     pub(crate) T,
-    pub(crate) [Option<OwnedSemaphorePermit>; 2],
+    pub(crate) BodyMemory,
 );
 
 impl<T: DeserializeOwned, const MAX: usize, const ITEMS: usize> FromRequest<Api> for Body<T, MAX, ITEMS> {
@@ -77,7 +77,7 @@ impl<T: DeserializeOwned, const MAX: usize, const ITEMS: usize> FromRequest<Api>
             return Err(too_large(&format!("has {bytes} bytes"), MAX));
         }
         let slow = |_| ApiError::http(408, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
-        let (body, for_text) = tokio::time::timeout(BODY_TIMEOUT, read(api, body, MAX)).await.map_err(slow)??;
+        let (body, mut memory) = tokio::time::timeout(BODY_TIMEOUT, read(api, body, MAX)).await.map_err(slow)??;
         parts.extensions.get::<IsRead>().inspect(|is_read| is_read.0.store(true, Ordering::Relaxed));
         // A page of another origin can send other media types without a preflight request.
         let media_type =
@@ -92,11 +92,13 @@ impl<T: DeserializeOwned, const MAX: usize, const ITEMS: usize> FromRequest<Api>
         let text = if text.is_empty() { b"{}" } else { text };
         // An item takes at least two bytes, so a tiny body is within every bound.
         let is_tiny = text.len() / 2 <= ITEMS.min(BODY_BYTES / ITEM_BYTES);
-        let for_items = if is_tiny { None } else { reserve(api, count_items(text, ITEMS)? * ITEM_BYTES)? };
+        if !is_tiny {
+            memory.add(api, count_items(text, ITEMS)? * ITEM_BYTES)?;
+        }
         let mut json = serde_json::Deserializer::from_slice(text);
         let value = serde_path_to_error::deserialize(&mut json).map_err(|error| malformed("body", error))?;
         json.end().map_err(|error| malformed("body", error))?;
-        Ok(Self(value, [for_text, for_items]))
+        Ok(Self(value, memory))
     }
 }
 
@@ -115,9 +117,10 @@ pub async fn close_after_unread_body(mut request: Request, next: Next) -> Respon
 }
 
 /// Reads a body of at most `max` bytes. Without a declared length, its share of the memory grows as it arrives.
-async fn read(api: &Api, mut body: axum::body::Body, max: usize) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>)> {
+async fn read(api: &Api, mut body: axum::body::Body, max: usize) -> Result<(Vec<u8>, BodyMemory)> {
     let mut reserved = body.size_hint().exact().unwrap_or(0) as usize;
-    let mut permit = reserve(api, reserved)?;
+    let mut memory = BodyMemory::default();
+    memory.add(api, reserved)?;
     let mut text: Vec<u8> = Vec::with_capacity(reserved);
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
         let frame = frame.map_err(|_| too_large("is incomplete or too long", max))?;
@@ -127,20 +130,13 @@ async fn read(api: &Api, mut body: axum::body::Body, max: usize) -> Result<(Vec<
             return Err(too_large("is too long", max));
         }
         if bytes > reserved {
-            reserved = bytes.next_power_of_two().min(max);
-            drop(permit.take());
-            permit = reserve(api, reserved)?;
+            let before = std::mem::replace(&mut reserved, bytes.next_power_of_two().min(max));
+            memory.add(api, reserved - before)?;
             text.reserve_exact(reserved - text.len());
         }
         text.extend_from_slice(&data);
     }
-    Ok((text, permit))
-}
-
-/// Takes a share of the node's memory for request bodies. A small one needs none.
-fn reserve(api: &Api, bytes: usize) -> Result<Option<OwnedSemaphorePermit>> {
-    let permit = (bytes > BODY_BYTES).then(|| api.0.body_bytes.clone().try_acquire_many_owned(bytes as u32));
-    permit.transpose().map_err(|_| ApiError::new(ErrorKind::Overloaded, "too many large requests; retry shortly"))
+    Ok((text, memory))
 }
 
 fn too_large(problem: &str, max: usize) -> ApiError {

@@ -7,6 +7,7 @@
 #[macro_use]
 mod json;
 
+mod body_memory;
 mod counts;
 mod dashboard;
 mod data_routes;
@@ -41,6 +42,7 @@ use tokio::sync::{Semaphore, watch};
 pub use extract::close_after_unread_body;
 pub use lockgate_client::{LocalConnection, Transport};
 
+pub use crate::body_memory::Reserve;
 pub use crate::history::History;
 pub use crate::session::is_local_host;
 
@@ -69,6 +71,9 @@ pub trait Node: Send + Sync + 'static {
 
     /// Becomes true when the node starts to shut down.
     fn draining(&self) -> watch::Receiver<bool>;
+
+    /// An empty reservation for a request's body.
+    fn request_memory(&self) -> Reserve;
 
     /// A new response's share of the memory for unread responses.
     fn response_allowance(&self) -> usize;

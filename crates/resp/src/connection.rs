@@ -1,6 +1,7 @@
 //! One Redis connection, as its shard drives it.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use lockgate_wire::{MonoTime, Now, OutFrame};
 use crate::io::{Io, Shared};
 use crate::pubsub::subscriber;
 use crate::session::Session;
-use crate::{Environment, ErrorStats, Microclock};
+use crate::{Environment, ErrorStats, Fanout, Microclock};
 
 /// How far reading runs ahead of the commands that are executing.
 const READ_AHEAD_BYTES: usize = 256 << 10;
@@ -22,6 +23,8 @@ const STALL_TIMEOUT_MS: u64 = 60_000;
 const DEADLOCK_TIMEOUT_MS: u64 = 5_000;
 /// A throttled client that closes after this much silence has timed out. One that half-closes does so at once.
 const ABANDONED_AFTER_MS: u64 = 500;
+/// How often a connection with shared payloads updates its part of them.
+const RECOUNT_MS: u64 = 500;
 
 /// Why a connection has to be closed, after its replies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,6 +44,8 @@ pub struct Connection {
     active_at: MonoTime,
     /// When bytes last arrived or were written.
     transferred_at: MonoTime,
+    /// Their sizes, by request id.
+    large_requests: BTreeMap<u64, usize>,
 }
 
 impl Connection {
@@ -53,6 +58,7 @@ impl Connection {
             end: None,
             active_at: now.mono,
             transferred_at: now.mono,
+            large_requests: BTreeMap::new(),
         }
     }
 
@@ -65,6 +71,12 @@ impl Connection {
     /// Shares the broker's source of `TIME`.
     pub fn with_microclock(self, microclock: Arc<Microclock>) -> Self {
         self.io.with(|io| io.microclock = microclock);
+        self
+    }
+
+    /// Shares the memory of Pub/Sub payloads with the broker's other connections.
+    pub fn with_fanout(self, fanout: Arc<Fanout>) -> Self {
+        self.io.with(|io| io.shares.fanout = fanout);
         self
     }
 
@@ -110,6 +122,7 @@ impl Connection {
 
     /// The engine has completed a request.
     pub fn responded(&mut self, request_id: u64, outcome: Outcome) {
+        self.large_requests.remove(&request_id);
         self.io.with(|io| {
             let Some(outcome) = io.calls.complete(request_id, outcome) else { return };
             let unclaimed = match &mut io.subscriber {
@@ -132,7 +145,10 @@ impl Connection {
     /// The kernel has accepted this many bytes of replies.
     pub fn written(&mut self, bytes: usize, now: MonoTime) {
         (self.active_at, self.transferred_at) = (now, now);
-        self.io.with(|io| io.unsent_bytes = io.unsent_bytes.saturating_sub(bytes));
+        self.io.with(|io| {
+            io.unsent_bytes = io.unsent_bytes.saturating_sub(bytes);
+            io.shares.written(bytes);
+        });
     }
 
     /// Advances the commands. `limit` is the largest frame that the engine would accept from this connection.
@@ -162,14 +178,16 @@ impl Connection {
         } else {
             self.io.with(subscriber::advance);
         }
+        self.io.with(|io| io.shares.others_bytes() > 0 && io.clock.has_reached(now.mono.plus_ms(RECOUNT_MS)));
         self.end = self.io.with(|io| io.failure.take()).map(End::Failed).or(self.end.take());
     }
 
-    /// Its unread replies, and the commands that have piled up behind them, a rate or a blocking pop.
+    /// Its unread replies, and its commands from their first byte to their responses.
     pub fn held_bytes(&self) -> usize {
+        let in_flight: usize = self.large_requests.values().sum();
         self.io.with(|io| {
-            let is_flowing = io.may_reply() && !io.throttle.is_active() && !io.is_blocked;
-            io.unsent_bytes + io.replies.bytes.len() + if is_flowing { 0 } else { io.parser.buffered_bytes() }
+            let replies = io.unsent_bytes - io.shares.others_bytes() + io.replies.bytes.len();
+            replies + io.queued_bytes + io.parser.buffered_bytes() + in_flight
         })
     }
 
@@ -185,16 +203,24 @@ impl Connection {
 
     /// The next request and its id. Take it only while the engine would read from this connection.
     pub fn next_request(&mut self) -> Option<(u64, Request)> {
-        self.io.with(|io| io.calls.next_request())
+        let (id, request) = self.io.with(|io| io.calls.next_request())?;
+        let bytes = match &request {
+            Request::Cache(body) => body.ops.iter().map(|op| op.item_bytes()).sum(),
+            Request::CacheTransaction(body) => body.blocks.iter().map(Bytes::len).sum(),
+            _ => 0,
+        };
+        self.large_requests.extend((bytes > READ_AHEAD_BYTES).then_some((id, bytes)));
+        Some((id, request))
     }
 
     /// The next bytes for the client.
     pub fn next_response(&mut self) -> Option<OutFrame> {
         self.io.with(|io| {
-            let head = Some(std::mem::take(&mut io.replies.bytes)).filter(|bytes| !bytes.is_empty())?.freeze();
-            io.unsent_bytes += head.len();
+            let last = Some(std::mem::take(&mut io.replies.bytes)).filter(|bytes| !bytes.is_empty())?.freeze();
+            io.unsent_bytes += last.len();
             io.throttle.progressed(io.now.mono);
-            Some(OutFrame { head, payload: Vec::new() })
+            let mut pieces = std::mem::take(&mut io.pieces).into_iter().chain([last]);
+            Some(OutFrame { head: pieces.next()?, payload: pieces.collect() })
         })
     }
 
@@ -281,6 +307,13 @@ mod tests {
             assert_eq!(std::mem::discriminant(&replacement), std::mem::discriminant(&poll), "{command}");
             assert!(!waits(&replacement), "{command}");
         }
+    }
+
+    #[test]
+    fn a_large_command_limit_does_not_raise_the_backlog() {
+        let mut io = Io::new(Now { mono: MonoTime::default(), wall: WallMs(0) });
+        io.limit = 48 << 20;
+        assert_eq!(io.max_backlog(), 64 << 20);
     }
 
     #[test]

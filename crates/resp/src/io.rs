@@ -14,15 +14,21 @@ use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 use crate::Microclock;
 use crate::errors::Reporter;
 use crate::parser::Parser;
+use crate::pubsub::fanout::Shares;
 use crate::pubsub::subscriber::Subscriber;
 use crate::reply::{Failure, Replies, is_connection_limit};
 use crate::throttle::Throttle;
 
 /// The timeout covers an election and the detection of a dead node.
 const RETRY: RetryPolicy = RetryPolicy { min_pause_ms: 2, max_pause_ms: 100, timeout_ms: 10_000 };
-/// Unread replies, as a multiple of the command limit, at which commands wait: 64 MiB by default. Many clients send a
+/// Unread replies, as a multiple of the command limit, at which commands wait. Many clients send a
 /// whole pipeline before they read, so as many bytes of commands are then buffered.
 const UNSENT_FACTOR: usize = 8;
+const MAX_BACKLOG_BYTES: usize = 64 << 20;
+/// A leader with a full disk gives way to another replica within this time.
+const FULL_DISK_RETRY_MS: u64 = 2_000;
+/// A shorter Pub/Sub payload is copied for each subscriber.
+const SHARED_PAYLOAD_BYTES: usize = 16 << 10;
 
 /// What the client has sent next.
 pub(crate) enum Input {
@@ -48,6 +54,13 @@ pub(crate) struct Io {
     pub(crate) replies: Replies,
     /// Bytes that the connection has taken from `replies` and the kernel has not accepted yet.
     pub(crate) unsent_bytes: usize,
+    /// Output that precedes `replies`, and counts as unsent.
+    pub(crate) pieces: Vec<Bytes>,
+    pub(crate) shares: Shares,
+    /// The commands since MULTI.
+    pub(crate) queued_bytes: usize,
+    /// The first and the last of a series of errors for a full disk.
+    full_disk: Cell<Option<(MonoTime, MonoTime)>>,
     /// The connection's share of the broker's memory for replies.
     pub(crate) allowance: usize,
     pub(crate) calls: Calls<Request, Outcome>,
@@ -78,6 +91,10 @@ impl Io {
             is_going_away: false,
             replies: Replies::default(),
             unsent_bytes: 0,
+            pieces: Vec::new(),
+            shares: Shares::default(),
+            queued_bytes: 0,
+            full_disk: Cell::default(),
             allowance: usize::MAX,
             calls: Calls::default(),
             responses: Vec::new(),
@@ -109,12 +126,24 @@ impl Io {
         self.replies.bytes.extend_from_slice(reply);
     }
 
+    /// Writes a bulk string that other subscribers get too.
+    pub(crate) fn shared_bulk(&mut self, payload: &Bytes) {
+        if payload.len() < SHARED_PAYLOAD_BYTES {
+            return self.replies.bulk(payload);
+        }
+        self.replies.line(b'$', payload.len().to_string().as_bytes());
+        self.unsent_bytes += self.replies.bytes.len() + payload.len();
+        self.shares.add(payload, self.unsent_bytes);
+        self.pieces.extend([std::mem::take(&mut self.replies.bytes).freeze(), payload.clone()]);
+        self.replies.bytes.extend_from_slice(b"\r\n");
+    }
+
     pub(crate) fn may_reply(&self) -> bool {
         self.unsent_bytes + self.replies.bytes.len() < self.max_backlog().min(self.allowance)
     }
 
     pub(crate) fn max_backlog(&self) -> usize {
-        UNSENT_FACTOR * self.limit
+        (UNSENT_FACTOR * self.limit).min(MAX_BACKLOG_BYTES)
     }
 
     /// Whether both the unread replies and the commands behind them are at their limit.
@@ -156,8 +185,21 @@ impl Io {
     fn is_transient(&self, error: &Error) -> bool {
         let is_final = error.advice() == Advice::Terminal
             || error.kind == ErrorKind::ResultForgotten
-            || is_connection_limit(error);
+            || is_connection_limit(error)
+            || self.is_disk_still_full(error);
         !is_final && !self.is_going_away
+    }
+
+    /// An error with a limit is about `journal.max_bytes`, and passes by itself.
+    fn is_disk_still_full(&self, error: &Error) -> bool {
+        if error.kind != ErrorKind::StorageFull || error.details.limit.is_some() {
+            return false;
+        }
+        let now = self.now.mono;
+        let series = self.full_disk.get().filter(|(_, last)| now.ms_since(*last) < FULL_DISK_RETRY_MS);
+        let first = series.map_or(now, |(first, _)| first);
+        self.full_disk.set(Some((first, now)));
+        now.ms_since(first) >= FULL_DISK_RETRY_MS
     }
 
     /// When to try again. `None`: never. The caller must be able to repeat the request safely.

@@ -36,6 +36,7 @@ pub use crate::connection::{Connection, End};
 pub use crate::errors::ErrorStats;
 pub use crate::interpreter::Interpreter;
 pub use crate::parser::is_resp;
+pub use crate::pubsub::fanout::Fanout;
 pub use crate::scripts::Scripts;
 pub use crate::time::Microclock;
 

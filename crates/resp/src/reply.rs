@@ -40,7 +40,7 @@ impl From<Error> for Failure {
             (ErrorKind::Unauthenticated, _) => {
                 "NOAUTH Authentication required. Send AUTH with an API key, or with a user and a password.".into()
             }
-            (ErrorKind::CacheFull, _) => format!("OOM {message}"),
+            (ErrorKind::CacheFull | ErrorKind::StorageFull, _) => format!("OOM {message}"),
             (ErrorKind::Forbidden, _) => format!("NOPERM {message}"),
             (_, Advice::Retry | Advice::Redirect) => format!("TRYAGAIN {message}"),
             (_, Advice::Unknown) => format!("ERR outcome unknown: {message}"),
@@ -246,7 +246,7 @@ pub(crate) fn failure_of(shape: Shape, result: &CacheResult) -> Option<Failure> 
         (CacheStatus::Overflow, _) => "increment or decrement would overflow".into(),
         (CacheStatus::Full, _) => Failure(
             "OOM the cache partition is at its max_bytes, a broker's cache.max_memory_bytes or its tenant's \
-             stored_bytes quota; delete keys, raise the limit, or set eviction=evict_lru"
+             stored_bytes quota, or the disk is full; delete keys, raise the limit, or set eviction=evict_lru"
                 .into(),
         ),
     })

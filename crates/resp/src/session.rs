@@ -99,6 +99,7 @@ impl Session {
         let found = commands::find(words);
         let is_immediate =
             |command: &&Command| matches!(command.handler, Handler::Session(Discard | Exec | Multi | Quit | Watch));
+        self.io.with(|io| io.queued_bytes = 0);
         if let Some(queue) = self.queue.as_mut().filter(|_| !found.as_ref().is_ok_and(is_immediate)) {
             let queued = found.and_then(|command| match command.may_be_queued() {
                 true => queue.push(words),
@@ -107,6 +108,7 @@ impl Session {
                 }
             });
             queue.has_failed |= queued.is_err();
+            self.io.with(|io| io.queued_bytes = queue.bytes());
             return queued.map(|()| self.io.reply(|replies| replies.status("QUEUED")));
         }
         if found.is_err() && self.topic_name.is_none() {

@@ -68,6 +68,7 @@ pub(crate) enum Message {
         token: SecretToken,
         result: SecretResult,
     },
+    JobDone(lockgate_engine::JobResult),
     DatabaseDone(Result<database::Response, database::Failure>),
     ObjectDone {
         token: ObjectToken,

@@ -24,6 +24,10 @@ pub trait Sockets {
     fn send(&mut self, id: ConnectionId, bytes: OutFrame);
     /// Continues to read a connection for which [`Translators::may_read`] was false.
     fn resume(&mut self, id: ConnectionId);
+    /// Whether further connections may be advanced now. The others continue later, in turn.
+    fn has_time(&self) -> bool {
+        true
+    }
 }
 
 /// A shard during a round.
@@ -56,6 +60,8 @@ pub struct Translators {
     connections: FxHashMap<ConnectionId, Translated>,
     /// The connections with pending events.
     due: BTreeSet<ConnectionId>,
+    /// The connection at which the last run was out of time.
+    interrupted_at: Option<ConnectionId>,
     deadlines: BTreeSet<(MonoTime, ConnectionId)>,
     /// The engine has been given a request since it last wrote.
     pub has_fed: bool,
@@ -150,7 +156,7 @@ impl Translators {
             self.connections.entry(id).and_modify(|one| one.deadline = None);
             self.due.insert(id);
         }
-        while let Some(id) = self.due.pop_first() {
+        while let Some(id) = self.next_due() {
             let Some(one) = self.connections.get_mut(&id).filter(|one| !one.is_closing) else { continue };
             self.has_fed |= one.advance(id, engine);
             one.send(id, sockets);
@@ -169,7 +175,17 @@ impl Translators {
                 one.deadline.replace(at).into_iter().for_each(|listed| _ = self.deadlines.remove(&(listed, id)));
                 self.deadlines.insert((at, id));
             }
+            if !sockets.has_time() {
+                self.interrupted_at = Some(id);
+                return;
+            }
         }
+    }
+
+    fn next_due(&mut self) -> Option<ConnectionId> {
+        let later = self.interrupted_at.and_then(|last| self.due.range(last..).copied().find(|id| *id != last));
+        self.interrupted_at = later;
+        later.and_then(|id| self.due.take(&id)).or_else(|| self.due.pop_first())
     }
 
     /// Whether [`Self::run`] has something to do.

@@ -10,11 +10,11 @@ use crate::proto::{CacheAction, CacheOp};
 pub const MAX_KEY_BYTES: usize = 16 << 10;
 /// The largest key and value together, whatever the topic's `max_batch_bytes`.
 pub const MAX_ITEM_BYTES: usize = 48 << 20;
-/// The most bytes of commands, and of replies, in a transaction.
+/// The most bytes of replies, and of published messages, in a transaction.
 pub const MAX_TRANSACTION_BYTES: usize = 17 << 20;
 /// The most operations in a request.
 pub const MAX_OPS: usize = 1024;
-/// The largest request body of a transaction.
+/// The largest request body of Pub/Sub and of blocking pops.
 pub const MAX_TRANSACTION_REQUEST_BYTES: usize = MAX_TRANSACTION_BYTES + (64 << 10);
 /// The largest body of any other request.
 pub const MAX_REQUEST_BYTES: usize = MAX_ITEM_BYTES + (64 << 10);

@@ -32,8 +32,8 @@ macro_rules! ops {
             /// The largest body of a request. Only a cache request has values in its body.
             pub fn max_request_body_bytes(self) -> usize {
                 match self {
-                    Op::Cache => crate::cache::MAX_REQUEST_BYTES,
-                    Op::CacheTransaction | Op::Broadcast | Op::Listen | Op::AwaitKeys | Op::ListChannels => {
+                    Op::Cache | Op::CacheTransaction => crate::cache::MAX_REQUEST_BYTES,
+                    Op::Broadcast | Op::Listen | Op::AwaitKeys | Op::ListChannels => {
                         crate::cache::MAX_TRANSACTION_REQUEST_BYTES
                     }
                     _ => crate::frame::MAX_REQUEST_BODY_BYTES,

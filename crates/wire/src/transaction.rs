@@ -9,8 +9,31 @@ use crate::proto::{CacheOp, CacheResult, CacheTransaction, ChannelMessage, ScanC
 pub const MAX_BLOCKS: usize = 64;
 /// The most watched keys in a request.
 pub const MAX_WATCHES: usize = 1024;
-/// The most operations on keys in a block.
-pub const MAX_BLOCK_OPS: usize = 32_768;
+/// The most commands in a block.
+pub const MAX_BLOCK_OPS: usize = 262_144;
+
+/// What one block may use. Beyond it, the block fails with [`RequestTooLarge`](crate::ErrorKind::RequestTooLarge).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Budget {
+    /// CPU time in microseconds.
+    pub time_us: u64,
+    /// The interpreter's memory.
+    pub memory_bytes: usize,
+}
+
+impl Budget {
+    /// A budget with these limits.
+    pub const fn new(time_us: u64, memory_bytes: usize) -> Self {
+        Self { time_us, memory_bytes }
+    }
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self::new(1_000_000, 16 << 20)
+    }
+}
 
 /// A partition's keys, as one block sees them. Any error must end the block.
 pub trait Keyspace {
@@ -31,6 +54,11 @@ pub trait Keyspace {
 
     /// The Unix time, which does not advance during a block.
     fn wall_ms(&self) -> i64;
+
+    /// The limits of the block.
+    fn budget(&self) -> Budget {
+        Budget::default()
+    }
 }
 
 /// Runs Redis commands and scripts. Only their effects are replicated, so it need not be deterministic.

@@ -167,7 +167,7 @@ impl Member {
     }
 
     /// Sends what is due. Returns whether the member has finished.
-    pub(super) fn run(&mut self, native: &Native, ids: &mut SubscriptionIds) -> bool {
+    pub(super) fn run(&mut self, native: &Native, ids: &mut SubscriptionIds, window_bytes: u64) -> bool {
         let now = native.clock.now();
         if self.extend_at.take_if(|at| *at <= now).is_some() && !self.held.is_empty() {
             self.extend(native);
@@ -183,9 +183,9 @@ impl Member {
         if self.is_closing {
             return self.close(native, ids);
         }
-        if subscription.needs_request(self.shown_bytes) && !native.is_going_away() {
+        if subscription.needs_request(self.shown_bytes, window_bytes) && !native.is_going_away() {
             let id = ids.allocate(self.id);
-            let request = subscription.request(id, self.id, self.partition, self.shown_bytes);
+            let request = subscription.request(id, self.id, self.partition, self.shown_bytes + window_bytes);
             native.send(request, Caller::Member(self.id, Call::Subscribe(id)));
             self.in_flight += 1;
         }

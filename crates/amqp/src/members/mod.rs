@@ -228,12 +228,13 @@ impl Members {
     }
 
     /// Sends what is due.
-    pub(crate) fn run(&mut self, native: &Native) {
+    pub(crate) fn run(&mut self, native: &Native, free_bytes: usize) {
+        let window_bytes = subscription::window_bytes(free_bytes);
         let now = native.clock.now();
         self.due.extend(self.timers.range(..=(now, u64::MAX)).map(|(_, id)| *id));
         while let Some(id) = self.due.pop_first() {
             let Some(member) = self.by_id.get_mut(&id) else { continue };
-            let has_finished = member.run(native, &mut self.subscriptions);
+            let has_finished = member.run(native, &mut self.subscriptions, window_bytes);
             let timer = member.deadline(now).filter(|_| !has_finished);
             if timer != member.timer {
                 if let Some(at) = std::mem::replace(&mut member.timer, timer) {

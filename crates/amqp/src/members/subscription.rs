@@ -7,6 +7,12 @@ use lockgate_wire::{PartitionId, proto};
 /// The bytes that may be leased beyond those that the client has been sent. It bounds what waits for a slow socket, but
 /// not what a client may leave unacknowledged.
 const WINDOW_BYTES: u64 = 8 << 20;
+const MIN_WINDOW_BYTES: u64 = 256 << 10;
+
+/// The window for each of a connection's subscriptions, within what is left of its share of the broker's memory.
+pub(super) fn window_bytes(free_bytes: usize) -> u64 {
+    (free_bytes as u64 / 4).clamp(MIN_WINDOW_BYTES, WINDOW_BYTES)
+}
 
 /// What a consumer asks of a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,8 +64,8 @@ impl Subscription {
     }
 
     /// `shown_bytes`: the size of the unsettled messages that the client has been sent.
-    pub(super) fn needs_request(&self, shown_bytes: u64) -> bool {
-        let window = shown_bytes + WINDOW_BYTES / 2..=shown_bytes + 4 * WINDOW_BYTES;
+    pub(super) fn needs_request(&self, shown_bytes: u64, window_bytes: u64) -> bool {
+        let window = shown_bytes + window_bytes / 2..=shown_bytes + 4 * window_bytes;
         let is_adequate = |current: Attachment| current.terms == self.terms && window.contains(&current.prefetch_bytes);
         !self.is_requesting && !self.current.is_some_and(is_adequate)
     }
@@ -70,9 +76,9 @@ impl Subscription {
         id: u64,
         member: u64,
         partition: PartitionId,
-        shown_bytes: u64,
+        prefetch_bytes: u64,
     ) -> proto::Subscribe {
-        let (terms, prefetch_bytes) = (self.terms, shown_bytes + WINDOW_BYTES);
+        let terms = self.terms;
         self.current = Some(Attachment { id, terms, prefetch_bytes });
         self.live.push(id);
         self.is_requesting = true;

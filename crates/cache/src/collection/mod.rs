@@ -3,6 +3,7 @@
 //! A list's tree has its elements. The others' has `hash, packed element, value`, sorted, so a scan cursor is a hash
 //! that is valid on every replica. A sorted set has a second tree of `score, element`, which gives the ranks.
 
+mod cost;
 mod read;
 mod tree;
 mod write;
@@ -13,6 +14,7 @@ use lockgate_wire::elements::{Unpack, push};
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::{CacheFault, CacheStatus, ValueType};
 
+pub use self::cost::cost_ns;
 pub use self::read::read;
 use self::tree::Tree;
 pub use self::write::{growth_bytes, write};

@@ -11,7 +11,7 @@ use lockgate_wire::proto::{CacheFault, ElementAction, ElementOp, RangeKind};
 use super::{Collection, HASH_BYTES, Outcome, Pair, Refusal, SCORE_BYTES, split_entry};
 
 /// The most entries that one page of a scan examines.
-const MAX_SCANNED: u64 = 10_000;
+pub(super) const MAX_SCANNED: u64 = 10_000;
 /// Steps of pattern matching per page, a few milliseconds' worth.
 const MATCH_STEPS: usize = 8 << 20;
 /// The most random elements in a result.
@@ -63,10 +63,18 @@ pub(super) fn random_ranks(op: &ElementOp, len: usize) -> Result<Vec<usize>, Ref
 }
 
 /// Executes a validated operation that changes nothing.
-pub fn read(from: &Collection, op: &ElementOp, mut arguments: Unpack<'_>) -> Result<Outcome, Refusal> {
+/// A range may have `max_bytes`.
+pub fn read(
+    from: &Collection,
+    op: &ElementOp,
+    mut arguments: Unpack<'_>,
+    max_bytes: usize,
+) -> Result<Outcome, Refusal> {
     let len = from.len();
     match op.action() {
-        ElementAction::Range => listed(from, op, from.pairs_from(ranks(from, op, arguments), op.reverse)),
+        ElementAction::Range => {
+            listed_within(from, op, from.pairs_from(ranks(from, op, arguments), op.reverse), max_bytes)
+        }
         ElementAction::Get => {
             let mut outcome = Outcome::default();
             for element in arguments {
@@ -109,10 +117,21 @@ pub(super) fn listed<'a>(
     op: &ElementOp,
     pairs: impl Iterator<Item = Pair<'a>>,
 ) -> Result<Outcome, Refusal> {
+    listed_within(from, op, pairs, MAX_RESULT_BYTES)
+}
+
+fn listed_within<'a>(
+    from: &Collection,
+    op: &ElementOp,
+    pairs: impl Iterator<Item = Pair<'a>>,
+    max_bytes: usize,
+) -> Result<Outcome, Refusal> {
     let mut outcome = Outcome::default();
     for pair in pairs {
         from.pack(pair, op.with_values, &mut outcome.packed);
-        bounded(&outcome.packed)?;
+        if outcome.packed.len() > max_bytes {
+            return Err(TOO_LARGE);
+        }
         outcome.number += 1;
     }
     Ok(outcome)

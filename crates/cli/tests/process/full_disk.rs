@@ -142,3 +142,20 @@ fn starts_on_a_full_disk_one_after_another_serve_what_is_there_and_take_more_onc
     resumes(&mut publisher, &broker);
     publisher.check(&small.scratch, &broker);
 }
+
+#[test]
+fn a_stopped_broker_starts_on_a_full_disk() {
+    if !may_mount("a start on a full disk") {
+        return;
+    }
+    let (small, settings) = (Small::new(), &[("LOCKGATE_SHARDS_COUNT", "2")]);
+    small.disk.resize(160 * MIB);
+    let mut broker = small.scratch.broker_with(settings);
+    small.scratch.run(&broker, &["topic", "create", "t", "--partitions", "2"]);
+    wait_until("each shard has its ballast", || small.scratch.file("data/ballast/1").exists());
+    broker.signal(rustix::process::Signal::TERM);
+    wait_until("it has stopped", || broker.ended().is_some());
+    small.fill();
+    let broker = small.scratch.broker_with(settings);
+    small.scratch.run(&broker, &["topic", "delete", "t"]);
+}

@@ -134,6 +134,8 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
 /// What stays as it is in a broker that does what it should, and why.
 const NOT_MOVED: &[(&str, &str)] = &[
     ("lockgate_cache_paced_total", "it needs a slow disk or follower; the engine's tests move it"),
+    ("lockgate_disk_stopped_topics", "it needs a filling volume, as in the isolation suite"),
+    ("lockgate_disk_growth_stopped", "it needs a nearly full volume"),
     ("lockgate_backup_lost_objects", "it needs a damaged store, as in the engine's tests"),
     ("lockgate_backup_overdue", "it takes more than three minutes without a backup"),
     ("lockgate_transactions_overdue", "it takes more than a minute without the coordinator"),
@@ -157,6 +159,8 @@ const NOT_MOVED: &[(&str, &str)] = &[
 
 /// Gauges that move only if a thread or the disk happens to fall behind, and the tests that force that.
 const MOVED_UNDER_LOAD: &[(&str, &str)] = &[
+    ("lockgate_memory_pool_bytes", "the engine's tests"),
+    ("lockgate_worker_jobs_total", "the frontends' tests"),
     ("lockgate_mesh_requests_parked", "the engine's tests"),
     ("lockgate_mesh_frames_waiting", "the shard loop's tests"),
     ("lockgate_file_ops_waiting", "the file workers' tests"),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lockgate_wire::error::Advice;
 use lockgate_wire::op::Body;
-use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op, OutFrame, PartitionId};
+use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op, OutFrame, PartitionId, Reason};
 
 use super::context::{Context, Owner, is_about_leader};
 use super::ids::{CallId, ProducerKey, ReaderKey, Way};
@@ -49,6 +49,10 @@ impl Resend {
 pub(crate) fn advice_for(op: Op, error: &Error) -> Advice {
     // The result of a backup job: it has failed, or a new leader does not know it. The same poll would not help.
     if op == Op::Backup && matches!(error.kind, ErrorKind::StorageFailed | ErrorKind::Recovering) {
+        return Advice::Terminal;
+    }
+    // A watermark lasts until an operator or a consumer acts.
+    if error.reason() == Some(Reason::DiskWatermark) {
         return Advice::Terminal;
     }
     // A queue drains by itself. The counts of topics, grants, cursors and the like stay until they are reduced.

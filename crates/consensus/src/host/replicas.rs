@@ -21,6 +21,19 @@ use crate::{ChangeError, Configuration, ConsensusError, Eligibility, Follower, P
 /// How often the host enforces its limit on retained entries: once a second.
 const SHARE_TICKS: u64 = 1_000 / TICK_MS;
 
+/// The applied entries that all groups retain for their followers.
+#[derive(Debug)]
+pub(super) struct Retention {
+    bytes: usize,
+    max_bytes: usize,
+}
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self { bytes: 0, max_bytes: HOST_RETAINED_BYTES_MAX }
+    }
+}
+
 /// The node of each replica.
 pub type Nodes = BTreeMap<ReplicaId, NodeId>;
 
@@ -218,13 +231,20 @@ impl Host {
         }
     }
 
+    /// Lowers the limit on the entries that are retained for followers. Returns their size at the last check.
+    pub fn limit_retained(&mut self, max_bytes: usize) -> usize {
+        self.retention.max_bytes = max_bytes.min(HOST_RETAINED_BYTES_MAX);
+        self.retention.bytes
+    }
+
     /// Limits each group to an equal share if all groups together retain too much. A follower that needs more gets a
     /// snapshot transfer.
     fn share_retained(&mut self) {
         let kept = self.groups.values().map(Group::retained_bytes).filter(|bytes| *bytes > 0);
         let (groups, bytes) = kept.fold((0_usize, 0_usize), |(groups, all), bytes| (groups + 1, all + bytes));
-        if bytes > HOST_RETAINED_BYTES_MAX {
-            let share = HOST_RETAINED_BYTES_MAX / groups;
+        self.retention.bytes = bytes.min(self.retention.max_bytes);
+        if bytes > self.retention.max_bytes {
+            let share = self.retention.max_bytes / groups;
             self.groups.values_mut().for_each(|state| state.retain_at_most(share));
         }
     }

@@ -159,10 +159,12 @@ pub enum Input {
         /// The result.
         outcome: lockgate_backup::store::Outcome,
     },
+    /// A worker thread has run an [`Output::Job`](crate::Output::Job).
+    JobDone(super::jobs::JobResult),
     /// A newer view of the cluster, from the shard that follows the metadata.
     View(Arc<ClusterView>),
-    /// A measurement of the data directory's volume. Every shard of a cluster member gets one at its start and then
-    /// about every second, and measures its replicas at the same time. Without any, placement goes by counts.
+    /// A measurement of the data directory's volume. Every shard gets one at its start and then
+    /// at least every second, and measures its replicas at the same time. Without any, placement goes by counts.
     DiskSpace {
         /// 0 if the file system reports none.
         capacity_bytes: u64,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lockgate_catalog::Command;
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{MonoTime, NodeId, PartitionId, ReplicaId, ShardId, SubscriptionId, Term, proto};
+use lockgate_wire::{MonoTime, NodeId, PartitionId, ReplicaId, ShardId, SubscriptionId, Term, TopicId, proto};
 
 use super::admitted::{ControllerRequest, Fence, NodeRequest, PartitionRequest, Resubscribe};
 use super::origin::{Departure, Origin, Serial, SessionKey, Subscriptions};
@@ -103,6 +103,10 @@ pub(crate) enum Message {
     },
     /// This peer has reported a lasting fault.
     Handicap(NodeId, proto::Handicap),
+    /// For shard 0, with each measurement of the disk.
+    Volume(VolumeUse),
+    /// What a node, which may be this one, has no space for.
+    DiskShortage(NodeId, Arc<proto::DiskShortage>),
     /// The sender's measurements of its replicas and the disk.
     Usage(proto::NodeUsage),
     /// Raft messages from another node for replicas of the target.
@@ -171,6 +175,13 @@ pub(crate) enum Resume {
     Released { serial: Serial, key: SessionKey, subscriptions: Option<Subscriptions> },
 }
 
+/// A node's volume, and the bytes that one shard's topics retain on it.
+pub(crate) struct VolumeUse {
+    pub(crate) capacity_bytes: u64,
+    pub(crate) free_bytes: u64,
+    pub(crate) topics: BTreeMap<TopicId, u64>,
+}
+
 /// One line without payloads or secrets.
 impl fmt::Debug for MeshFrame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -207,6 +218,8 @@ impl fmt::Debug for MeshFrame {
             }
             Message::OfNode(command) => write!(f, "for the controller: {command:?}"),
             Message::Usage(usage) => write!(f, "usage of {} replicas", usage.replicas.len()),
+            Message::Volume(volume) => write!(f, "{} bytes are free", volume.free_bytes),
+            Message::DiskShortage(node, shortage) => write!(f, "node {node} has {shortage:?}"),
             Message::Handicap(node, handicap) => write!(f, "node {node} has {handicap:?}"),
             Message::Subscription { partition, key, subscription, event } => {
                 write!(f, "{key} {subscription} of {partition}: {event:?}")

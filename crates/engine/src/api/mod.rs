@@ -7,6 +7,7 @@ mod admitted;
 pub mod database;
 mod groups;
 pub(crate) mod input;
+pub(crate) mod jobs;
 pub(crate) mod mesh;
 pub(crate) mod metrics;
 pub(crate) mod native;
@@ -18,6 +19,7 @@ mod relayed;
 mod request;
 mod response;
 pub(crate) mod secrets;
+pub(crate) mod shared_payloads;
 mod snapshot_request;
 mod transactions;
 

@@ -139,6 +139,8 @@ pub struct PeerLink {
 /// One thing to be done.
 #[derive(Debug)]
 pub enum Output {
+    /// Run this on a worker thread.
+    Job(super::jobs::Job),
     /// Send a frame. In order per connection; the bytes come back as [`Written`](crate::Input::Written).
     Send {
         /// The connection; one that is gone by now is no error.

@@ -56,6 +56,7 @@ pub(crate) enum PeerEvent {
         partitions: Vec<(PartitionId, Term)>,
         resigned: Vec<(PartitionId, Term)>,
         handicap: Option<proto::Handicap>,
+        disk: Option<proto::DiskShortage>,
     },
     /// A request to describe a partition that this node leads.
     Describe { by: ConnectionId, request_id: u64, partition: PartitionId },

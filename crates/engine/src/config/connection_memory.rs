@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::limits::Limits;
+use super::memory_pools::{Pool, Registry};
 
 const DEFAULT_BYTES: u64 = 512 << 20;
 /// The default is at most this part of the process's memory.
@@ -33,6 +34,11 @@ impl ConnectionMemory {
     pub fn new(max_bytes: u64) -> Self {
         Self { max_bytes, ..Self::default() }
     }
+
+    /// What this node's own connections hold.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.direct.load(Ordering::Relaxed) as u64
+    }
 }
 
 impl Clone for ConnectionMemory {
@@ -53,7 +59,10 @@ impl Eq for ConnectionMemory {}
 #[derive(Default, Debug)]
 pub struct MemoryCharge {
     total: Arc<AtomicUsize>,
+    /// The setting, which caps the pool.
     max_bytes: usize,
+    /// `None`: the memory is that of gateways.
+    pools: Option<Arc<Registry>>,
     bytes: usize,
 }
 
@@ -63,18 +72,24 @@ impl MemoryCharge {
             0 => DEFAULT_BYTES.min(limits.cache_memory.process_bytes() / PROCESS_PART),
             bytes => bytes,
         };
-        Self { total: limits.connection_memory.direct.clone(), max_bytes: max_bytes as usize, bytes: 0 }
+        Self {
+            total: limits.connection_memory.direct.clone(),
+            max_bytes: max_bytes as usize,
+            pools: Some(Arc::clone(&limits.memory)),
+            bytes: 0,
+        }
     }
 
     /// All `owners` together must not send a gateway more than one budget.
     pub(crate) fn forwarded(limits: &Limits, owners: usize) -> Self {
         let max_bytes = Self::direct(limits).max_bytes / owners.max(1);
-        Self { total: limits.connection_memory.forwarded.clone(), max_bytes, bytes: 0 }
+        Self { total: limits.connection_memory.forwarded.clone(), max_bytes, pools: None, bytes: 0 }
     }
 
     /// Another charge against the same budget.
     pub fn another(&self, bytes: usize) -> Self {
-        let mut charge = Self { total: self.total.clone(), max_bytes: self.max_bytes, bytes: 0 };
+        let mut charge =
+            Self { total: self.total.clone(), max_bytes: self.max_bytes, pools: self.pools.clone(), bytes: 0 };
         charge.set(bytes);
         charge
     }
@@ -97,12 +112,16 @@ impl MemoryCharge {
 
     /// The whole budget.
     pub fn max_bytes(&self) -> usize {
-        self.max_bytes
+        self.pools.as_ref().map_or(self.max_bytes, |pools| self.max_bytes.min(pools.limit(Pool::Connections) as usize))
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.total_bytes() > self.max_bytes()
     }
 
     /// What its connection may hold now.
     pub fn allowance(&self) -> usize {
-        let free = (self.max_bytes / 2 + self.bytes).saturating_sub(self.total_bytes());
+        let free = (self.max_bytes() / 2 + self.bytes).saturating_sub(self.total_bytes());
         (free / FREE_PART).max(MIN_ALLOWANCE_BYTES)
     }
 

@@ -5,14 +5,42 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use lockgate_wire::{ConnectionId, OutFrame};
+use lockgate_wire::{ConnectionId, FrameKind, OutFrame, proto};
+use prost::Message;
 
+use crate::api::native;
 use crate::api::output::Output;
+use crate::api::shared_payloads::{Encoder, Payloads};
 use crate::config::limits::FORWARD_UNWRITTEN_BYTES;
 use crate::runtime::Outbox;
 
 /// A forward link and the gateway's id for a session on it.
 pub(super) type Address = (ConnectionId, u64);
+
+pub(super) enum Envelope {
+    Encoded(OutFrame),
+    /// Its encoding depends on what the link has sent before it.
+    Messages(Box<Messages>),
+}
+
+/// A response to Listen.
+pub(super) struct Messages {
+    pub(super) session: u64,
+    pub(super) request_id: u64,
+    pub(super) response: proto::ListenOk,
+    pub(super) payloads: Payloads,
+}
+
+impl Envelope {
+    fn size(&self) -> usize {
+        match self {
+            Self::Encoded(frame) => frame.size(),
+            Self::Messages(one) => {
+                one.response.encoded_len() + one.payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>()
+            }
+        }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Egress {
@@ -23,19 +51,33 @@ pub(super) struct Egress {
 struct Link {
     unwritten_bytes: usize,
     /// By session. Each is bounded by its session's credit.
-    queues: BTreeMap<u64, VecDeque<OutFrame>>,
+    queues: BTreeMap<u64, VecDeque<Envelope>>,
     /// Sessions by the virtual time at which their first frame would be complete.
     schedule: BTreeSet<(u64, u64)>,
     virtual_time: u64,
+    shared: Encoder,
 }
 
 impl Link {
-    fn transmit(&mut self, outbox: &mut Outbox, connection: ConnectionId, frame: OutFrame) {
+    fn transmit(&mut self, outbox: &mut Outbox, connection: ConnectionId, envelope: Envelope) {
+        let frame = match envelope {
+            Envelope::Encoded(frame) => frame,
+            Envelope::Messages(messages) => {
+                let Messages { session, request_id, response, payloads } = *messages;
+                let frame = OutFrame::new(
+                    FrameKind::Response,
+                    request_id,
+                    &response,
+                    vec![self.shared.encode(payloads, response.messages.is_empty())],
+                );
+                native::envelope(&proto::Forward { session, ..Default::default() }, Some(frame))
+            }
+        };
         self.unwritten_bytes += frame.size();
         outbox.outputs.push(Output::Send { connection, frame });
     }
 
-    fn next(&mut self) -> Option<OutFrame> {
+    fn next(&mut self) -> Option<Envelope> {
         loop {
             let (finish, session) = self.schedule.pop_first()?;
             self.virtual_time = finish;
@@ -53,7 +95,7 @@ impl Link {
 
 impl Egress {
     /// Sends an envelope, or queues it. Returns whether it was queued.
-    pub(super) fn send(&mut self, outbox: &mut Outbox, (connection, session): Address, envelope: OutFrame) -> bool {
+    pub(super) fn send(&mut self, outbox: &mut Outbox, (connection, session): Address, envelope: Envelope) -> bool {
         let link = self.links.entry(connection).or_default();
         if link.schedule.is_empty() && link.unwritten_bytes < FORWARD_UNWRITTEN_BYTES {
             link.transmit(outbox, connection, envelope);

@@ -22,9 +22,10 @@ impl Eviction {
     /// Closes the connections with the most unread bytes. Those that have read most of a response finish it.
     pub(super) fn run(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
         let (now, memory) = (env.now.mono, MemoryCharge::direct(&env.own.limits));
-        let is_exceeded = || memory.total_bytes() > memory.max_bytes();
+        let is_exceeded = || memory.is_exceeded();
         self.exceeded_since = is_exceeded().then(|| self.exceeded_since.unwrap_or(now));
-        if self.exceeded_since.is_none_or(|since| now.ms_since(since) < EXCEEDED_MS) {
+        if self.exceeded_since.is_none_or(|since| now.ms_since(since) < EXCEEDED_MS && !env.memory().is_overcommitted())
+        {
             return;
         }
         let mut holders: Vec<_> = sessions
@@ -36,8 +37,8 @@ impl Eviction {
         if !holders.is_empty() && self.next_warning <= now {
             self.next_warning = now.plus_ms(REPEAT_WARNING_MS);
             let message = format!(
-                "closing slow connections: clients have {} bytes of unread responses, and limits.connection_memory_bytes \
-                 is {}; raise it, or add a public broker",
+                "closing slow connections: clients have {} bytes of unread responses, and their limit is {}; \
+                 raise limits.connection_memory_bytes or the memory, or add a public broker",
                 memory.total_bytes(),
                 memory.max_bytes()
             );

@@ -9,13 +9,14 @@ mod eviction;
 mod rejections;
 mod tunnels;
 
+use lockgate_catalog::features::ISOLATION;
 use lockgate_wire::{Error, ErrorKind, FrameKind, MonoTime, Op};
 
 use self::connections::Connections;
 use self::tunnels::Tunnels;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Output;
-use crate::api::{SessionKey, native};
+use crate::api::{Response, SessionKey, native};
 use crate::runtime::{Env, Outbox};
 use crate::session::{Outgoing, Phase, Sessions};
 
@@ -42,6 +43,14 @@ impl Frontend {
                 }
                 Outgoing::Push(push) if let Some(connection) = typed => {
                     outbox.outputs.push(Output::Push { connection, push });
+                    continue;
+                }
+                Outgoing::Response { request_id, outcome: Ok(Response::Listen(response)), .. }
+                    if key.is_forwarded() && env.has_features(ISOLATION) =>
+                {
+                    if let Some(session) = session {
+                        self.tunnels.send_messages(outbox, key, session, request_id, response);
+                    }
                     continue;
                 }
                 Outgoing::Response { op, request_id, outcome } => native::encode_response(op, request_id, outcome),

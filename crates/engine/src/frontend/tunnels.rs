@@ -6,16 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
+use lockgate_wire::frame::{HARD_MAX_FRAME_BYTES, HEADER_BYTES};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{self, ForwardEnd};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, MonoTime, NodeId, Op, OutFrame};
+use prost::Message;
 
-use super::egress::{Address, Egress};
+use super::egress::{Address, Egress, Envelope, Messages};
 use crate::api::Departure;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Level;
-use crate::api::{Origin, ReplyTo, SessionKey, native};
+use crate::api::{Origin, ReplyTo, SessionKey, native, shared_payloads};
 use crate::config::limits::{FORWARD_SEND_WINDOW_BYTES, FORWARD_UNWRITTEN_BYTES, TUNNELS_MAX};
 use crate::runtime::{Env, Outbox};
 use crate::session::{Listener, Session, Sessions, VIA_NODE};
@@ -179,13 +180,31 @@ impl Tunnels {
 
     fn transmit(&mut self, outbox: &mut Outbox, address: Address, end: ForwardEnd, frame: Option<OutFrame>) -> bool {
         let header = proto::Forward { session: address.1, end: end as i32, ..Default::default() };
-        self.egress.send(outbox, address, native::envelope(&header, frame))
+        self.egress.send(outbox, address, Envelope::Encoded(native::envelope(&header, frame)))
     }
 
     pub(super) fn send(&mut self, outbox: &mut Outbox, key: SessionKey, session: &mut Session, frame: OutFrame) {
         if let Some(tunnel) = self.open.get(&key) {
             session.credit.queued(frame.size());
             session.credit.is_congested = self.transmit(outbox, tunnel.address, ForwardEnd::None, Some(frame));
+        }
+    }
+
+    /// Sends Pub/Sub messages. Their shared payloads take no credit on either side.
+    pub(super) fn send_messages(
+        &mut self,
+        outbox: &mut Outbox,
+        key: SessionKey,
+        session: &mut Session,
+        request_id: u64,
+        mut response: proto::ListenOk,
+    ) {
+        if let Some(&Tunnel { address, .. }) = self.open.get(&key) {
+            session.transferred.sent_bytes += response.encoded_len() as u64;
+            let payloads = shared_payloads::detach(&mut response);
+            session.credit.queued(HEADER_BYTES + response.encoded_len());
+            let messages = Box::new(Messages { session: address.1, request_id, response, payloads });
+            session.credit.is_congested = self.egress.send(outbox, address, Envelope::Messages(messages));
         }
     }
 

@@ -15,6 +15,7 @@ use super::{Context, Released};
 use crate::api::Departure;
 use crate::api::Properties;
 use crate::api::metrics::ForwardLimit;
+use crate::api::shared_payloads::{self, Payloads};
 use crate::api::{Origin, Outcome, Request, Response, SessionKey, native};
 use crate::assertions::impossible;
 use crate::config::limits::FIRST_FORWARDED_SUBSCRIPTION;
@@ -162,10 +163,11 @@ impl Client {
         pool: &mut Pool,
         owner: NodeId,
         (header, frame): (proto::Forward, Option<Frame>),
+        payloads: Result<Payloads, Error>,
     ) {
         let Some(at) = self.position(owner) else { return };
         if let Some(frame) = frame
-            && let Err(error) = self.frame(cx, pool, at, frame)
+            && let Err(error) = payloads.and_then(|payloads| self.frame(cx, pool, at, frame, payloads))
         {
             pool.warn(cx.env, cx.outbox, owner, &error.message);
             return self.abandon(cx, pool, at, "sent an invalid frame");
@@ -175,7 +177,14 @@ impl Client {
         }
     }
 
-    fn frame(&mut self, cx: &mut Context<'_>, pool: &mut Pool, at: usize, frame: Frame) -> Result<(), Error> {
+    fn frame(
+        &mut self,
+        cx: &mut Context<'_>,
+        pool: &mut Pool,
+        at: usize,
+        frame: Frame,
+        payloads: Payloads,
+    ) -> Result<(), Error> {
         let (upstream, request_id) = (&mut self.upstreams[at], frame.request_id);
         upstream.unreturned_bytes += frame.size();
         upstream.last_used = cx.env.now.mono;
@@ -193,7 +202,10 @@ impl Client {
             (OPEN, Err(error)) => self.open_failed(cx, pool, at, error),
             (RECONCILE, outcome) => upstream.reconciled(cx, outcome),
             (FIRST_FORWARDED_SUBSCRIPTION.., _) => upstream.relays.credited(request_id),
-            (_, outcome) => {
+            (_, mut outcome) => {
+                if let Ok(Response::Listen(response)) = &mut outcome {
+                    shared_payloads::attach(response, payloads)?;
+                }
                 // A cancelled read is no longer in flight.
                 if let Some(sent) = upstream.take(pool, request_id) {
                     self.responded(cx.env, cx.outbox, at, sent, outcome);

@@ -134,18 +134,22 @@ impl Gateway {
         &mut self,
         cx: &mut Context<'_>,
         owner: NodeId,
-        (header, frame): (proto::Forward, Option<Frame>),
+        (header, mut frame): (proto::Forward, Option<Frame>),
     ) {
+        let payloads = frame.as_mut().map_or(Ok(Vec::new()), |frame| self.pool.take_payloads(cx.outbox, owner, frame));
         // An unknown session was closed here while the envelope was in flight.
         let Some(key) = self.pool.client_of(header.session, owner) else { return };
         if let Some(client) = self.clients.get_mut(&key) {
-            client.receive(cx, &mut self.pool, owner, (header, frame));
+            client.receive(cx, &mut self.pool, owner, (header, frame), payloads);
             self.runnable.insert(key);
         }
     }
 
     /// The forward link to an owner is up, or is lost.
     pub(crate) fn link_changed(&mut self, cx: &mut Context<'_>, owner: NodeId, is_up: bool) {
+        if !is_up {
+            self.pool.link_lost(owner);
+        }
         for (key, client) in &mut self.clients {
             if !is_up {
                 client.link_lost(cx, &mut self.pool, owner);

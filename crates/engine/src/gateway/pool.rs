@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_wire::{Error, MonoTime, NodeId};
+use lockgate_wire::{Error, Frame, MonoTime, NodeId, Op};
 use rustc_hash::FxHashMap;
 
 use super::Context;
@@ -10,6 +10,7 @@ use super::errors::{at_limit, unavailable};
 use crate::api::SessionKey;
 use crate::api::metrics::{ForwardLimit, ShardMetrics};
 use crate::api::output::Level;
+use crate::api::shared_payloads::{Decoder, Payloads};
 use crate::assertions::impossible;
 use crate::config::limits::{FORWARD_FAIL_FAST_MS, REPEAT_WARNING_MS};
 use crate::runtime::{Env, Outbox};
@@ -33,6 +34,7 @@ struct Owner {
     /// After a connect timeout, requests fail at once until then.
     fail_fast_until: MonoTime,
     next_warning: MonoTime,
+    shared: Decoder,
 }
 
 /// A shard's share of a broker-wide limit. Shards share no memory, and clients are spread evenly over them.
@@ -47,6 +49,26 @@ impl Pool {
 
     pub(super) fn client_of(&self, id: u64, owner: NodeId) -> Option<SessionKey> {
         self.sessions.get(&id).filter(|(_, of)| *of == owner).map(|(key, _)| *key)
+    }
+
+    /// Takes the shared payloads off a frame.
+    pub(super) fn take_payloads(
+        &mut self,
+        outbox: &mut Outbox,
+        node: NodeId,
+        frame: &mut Frame,
+    ) -> Result<Payloads, Error> {
+        let Some(owner) = self.owners.get_mut(&node).filter(|_| frame.op == Op::Listen.number()) else {
+            return Ok(Vec::new());
+        };
+        let (encoded, metrics) = (std::mem::take(&mut frame.payload), &mut outbox.metrics.forward);
+        metrics.bytes_received += encoded.len() as u64;
+        metrics.owners.entry(node.0).or_default().bytes_received += encoded.len() as u64;
+        owner.shared.decode(&encoded)
+    }
+
+    pub(super) fn link_lost(&mut self, node: NodeId) {
+        self.owners.entry(node).and_modify(|owner| owner.shared = Decoder::default());
     }
 
     /// An error if waiting for a link to this owner is pointless.

@@ -38,7 +38,11 @@ impl Period {
         period.topics = traffic.into_iter().map(|(id, traffic)| (id, (traffic, Lag::default()))).collect();
         for ((_, id), depth) in sample.queues.iter().filter(|(_, depth)| depth.ready > 0) {
             let (_, backlog) = period.topics.entry(*id).or_default();
-            *backlog = Lag { records: backlog.records + depth.ready, age_ms: backlog.age_ms.max(depth.ready_age_ms) };
+            *backlog = Lag {
+                records: backlog.records + depth.ready,
+                age_ms: backlog.age_ms.max(depth.ready_age_ms),
+                idle_ms: None,
+            };
         }
         period
     }
@@ -54,9 +58,10 @@ impl Period {
             total: self.total,
             is_truncated: self.is_truncated || topics.len() > max_series,
             topics: largest(topics, max_series, |(traffic, backlog)| {
-                traffic.published_records + traffic.delivered_records + backlog.records
+                let records = traffic.published_records + traffic.delivered_records;
+                (records > 0, records + backlog.records)
             }),
-            groups: largest(next.groups.clone(), max_series, |lag| lag.records),
+            groups: Lag::select(next.groups.clone(), max_series).into_iter().collect(),
             leaderless: next.leaderless.clone(),
             nodes: self.nodes.max(next.nodes),
         }
@@ -100,7 +105,7 @@ impl Period {
     }
 }
 
-fn largest<K: Ord, V>(all: BTreeMap<K, V>, max: usize, size: impl Fn(&V) -> u64) -> BTreeMap<K, V> {
+fn largest<K: Ord, V, R: Ord>(all: BTreeMap<K, V>, max: usize, size: impl Fn(&V) -> R) -> BTreeMap<K, V> {
     if all.len() <= max {
         return all;
     }
@@ -112,6 +117,13 @@ fn largest<K: Ord, V>(all: BTreeMap<K, V>, max: usize, size: impl Fn(&V) -> u64)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn abandoned_groups_do_not_displace_live_ones() {
+        let lags = [(0, None), (2, Some(30_000)), (9_000, Some(3_600_000))];
+        let lags = lags.map(|(records, idle_ms)| (records, Lag { records, age_ms: 0, idle_ms }));
+        assert!(Lag::select(lags, 2).into_iter().map(|(key, _)| key).eq([0, 2]));
+    }
 
     #[test]
     fn the_backlog_of_a_topic_with_a_leaderless_partition_is_partial() {

@@ -9,6 +9,7 @@ use lockgate_backup::store::{Failure, Operation, Outcome, Request};
 use lockgate_wire::MonoTime;
 
 use crate::api::output::ObjectToken;
+use crate::config::memory_pools::{Footprint, Pool};
 use crate::runtime::{Env, ObjectOwner, Outbox};
 
 /// How long an unused object stays.
@@ -22,6 +23,7 @@ const DOWNLOADS_MAX: usize = 16;
 pub(super) struct Cache {
     entries: BTreeMap<String, Entry>,
     downloads: BTreeMap<ObjectToken, String>,
+    footprint: Footprint,
 }
 
 pub(super) enum Content {
@@ -96,7 +98,15 @@ impl Cache {
 
     /// Call it after the waiting reads have used the new objects.
     pub(super) fn shrink(&mut self, env: &Env) {
-        let mut excess = self.entries.values().map(Entry::bytes).sum::<u64>().saturating_sub(capacity(env));
+        self.evict(self.bytes().saturating_sub(capacity(env)));
+        self.footprint.set(env.memory(), Pool::Objects, self.bytes());
+    }
+
+    fn bytes(&self) -> u64 {
+        self.entries.values().map(Entry::bytes).sum()
+    }
+
+    fn evict(&mut self, mut excess: u64) {
         while excess > 0 {
             let loaded = self
                 .entries
@@ -118,5 +128,5 @@ impl Cache {
 }
 
 fn capacity(env: &Env) -> u64 {
-    env.node.limits.backup.cache_bytes / u64::from(env.node.shards)
+    (env.node.limits.backup.cache_bytes / u64::from(env.node.shards)).min(env.memory_share(Pool::Objects))
 }

@@ -4,6 +4,7 @@
 //! `Partition` only connects its components, none of which knows it. The replicated state changes only by applying
 //! committed entries, or by a snapshot transfer.
 
+mod apply_queue;
 mod archive;
 mod files;
 mod memory;
@@ -27,6 +28,7 @@ use lockgate_storage::segment::Segments;
 use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, GroupId, PartitionId, ReplicaId, Term};
 
+use self::apply_queue::ApplyQueue;
 use self::archive::Archiver;
 use self::files::Files;
 use self::memory::MemoryShare;
@@ -36,6 +38,7 @@ use self::snapshot_transfer::{Receiver, Sender};
 use self::staging::Staging;
 use crate::api::metrics::DropReason;
 use crate::api::output::{About, EventKind, Level};
+use crate::config::memory_pools::{Footprint, Pool, Usage};
 use crate::log::readers::Readers;
 use crate::log::{Damaged, Log};
 use crate::recovery::segment_config;
@@ -52,6 +55,7 @@ pub(crate) struct Partition {
     pub(crate) damaged: Damaged,
     readers: Readers,
     state: State,
+    pub(crate) unapplied: ApplyQueue,
     clock: AppendClock,
     pub(crate) stream: StreamService,
     /// Only on the serving leader.
@@ -62,6 +66,7 @@ pub(crate) struct Partition {
     pub(crate) files: Files,
     pub(crate) tombstones: TombstoneRelease,
     pub(crate) memory: MemoryShare,
+    footprint: Footprint,
     staging: Staging,
     sender: Sender,
     receiver: Receiver,
@@ -88,6 +93,8 @@ impl Partition {
             damaged: Damaged::default(),
             readers: Readers::default(),
             state,
+            unapplied: ApplyQueue::default(),
+            footprint: Footprint::default(),
             service: None,
             archiver: None,
             retention: RetentionRules::default(),
@@ -245,6 +252,10 @@ impl Partition {
         if self.replica.is_failed() {
             return;
         }
+        if !self.unapplied.is_empty() {
+            self.unapplied.serving = Some(term);
+            return;
+        }
         if term.leader_epoch().is_none() {
             return self.fail(env, outbox, raft, format!("term {term} does not fit the leader epoch of a batch"));
         }
@@ -252,8 +263,14 @@ impl Partition {
         self.with_stream(env, outbox, raft, StreamService::lead);
     }
 
+    /// Also set while a new leader applies its last entries, since it has announced itself by then.
+    pub(crate) fn leads_in(&self) -> Option<Term> {
+        self.replica.leads_in().or(self.unapplied.serving)
+    }
+
     /// The leadership has ended. Proposed requests have an unknown outcome, and queued ones are rejected.
     pub(crate) fn stepped_down(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        self.unapplied.serving = None;
         self.replica.step_down(raft);
         let refusal = self.replica.refusal();
         self.with_stream(env, outbox, raft, |stream, cx| stream.step_down(cx, &refusal));
@@ -273,12 +290,21 @@ impl Partition {
         self.memory.record(env, &self.replica, self.state.data_bytes(), self.receiver.incoming_bytes());
     }
 
+    fn record_footprint(&mut self, env: &Env) {
+        let mut usage = Usage::default();
+        usage[Pool::Logs] = self.log.tail_bytes() + self.unapplied.bytes();
+        usage[Pool::Compaction] = self.files.compactor.memory_bytes();
+        self.state.measure_memory(&mut usage);
+        self.service.iter().for_each(|service| service.measure_memory(&mut usage));
+        self.footprint.set_all(env.memory(), &usage);
+    }
+
     /// Fails the replica to save the process. Its files and journal records remain for a start with more memory.
     fn unload(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         self.fail(env, outbox, raft, env.node.limits.cache_memory.shortage());
         self.files.checkpoints.abandon();
         self.receiver.end();
-        self.state.drop_data();
+        self.state.take_data();
         self.memory.unloaded();
     }
 
@@ -318,6 +344,9 @@ impl Partition {
         self.readers.end_all(outbox, CloseReason::TopicDeleted, &error);
         self.stop_service(outbox, CloseReason::TopicDeleted, &error);
         self.stepped_down(env, outbox, raft);
+        if self.state.has_data() {
+            outbox.discard(self.state.take_data());
+        }
     }
 
     /// This replica cannot flush, and so keeps the journal full for every partition of the shard. That may never end,

@@ -1,4 +1,4 @@
-//! Frees dead data early when a tenant runs out of stored bytes.
+//! Frees dead data early when a tenant runs out of stored bytes, or a disk watermark stops a topic.
 //!
 //! Retention and compaction work on closed segments, and wait until they are worth their cost. A full tenant cannot
 //! write the records that would get them that far.
@@ -31,6 +31,9 @@ pub(super) enum Pressure {
 
 impl Pressure {
     pub(super) fn on(env: &Env, topic: &TopicView) -> Option<Self> {
+        if env.disks.stops(env.now.mono, env.node.node, topic.id) && !topic.is_system() {
+            return Some(Self::Full);
+        }
         if env.nearly_full_tenants.is_empty() || topic.is_system() {
             return None;
         }

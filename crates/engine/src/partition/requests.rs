@@ -6,8 +6,10 @@ use lockgate_consensus::{Entry, EntryKind};
 use lockgate_wire::{Error, LogIndex, ShardId, SubscriptionId, Term};
 
 use super::Partition;
+use super::apply_queue::Pending;
 use super::snapshot_transfer::Source;
 use super::staging::check_stage;
+use crate::api::jobs::JobResult;
 use crate::api::mesh::AccessChanges;
 use crate::api::output::{FileToken, ObjectToken};
 use crate::api::{
@@ -99,24 +101,38 @@ impl Partition {
 
     /// Applies committed entries.
     pub(crate) fn committed(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, entries: Vec<Entry>) {
-        let Some(last) = entries.last().map(|entry| entry.index) else {
+        if entries.is_empty() {
             return impossible("a commit has no entries");
-        };
-        self.archiver.iter_mut().for_each(|archiver| archiver.committed(entries[0].index));
-        for entry in entries {
+        }
+        self.unapplied.extend(entries);
+        self.apply_queued(env, outbox, raft);
+    }
+
+    pub(crate) fn job_done(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, result: &mut JobResult) {
+        self.unapplied.job_done(result, &self.state);
+        self.apply_queued(env, outbox, raft);
+        self.with_service(env, outbox, raft, |service, leader| service.job_done(leader, result));
+    }
+
+    pub(super) fn apply_queued(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        let Some(first) = self.unapplied.first().map(|entry| entry.index) else { return };
+        self.archiver.iter_mut().for_each(|archiver| archiver.committed(first));
+        let mut last = None;
+        while let Some(entry) = self.unapplied.first().cloned() {
             if matches!(self.replica.phase, Phase::Failed(_)) {
+                self.unapplied = Default::default();
                 return;
             }
             let (index, term, data_bytes) = (entry.index, entry.term, self.state.data_bytes());
-            if let Err(why) = self.apply(env, outbox, raft, entry) {
-                self.fail_permanently(
-                    env,
-                    outbox,
-                    raft,
-                    format!("entry {index} of term {term} does not fit the log: {why}"),
-                );
-                return;
+            match self.apply(env, outbox, raft, entry) {
+                Ok(true) => self.unapplied.pop(),
+                Ok(false) => break,
+                Err(why) => {
+                    let why = format!("entry {index} of term {term} does not fit the log: {why}");
+                    return self.fail_permanently(env, outbox, raft, why);
+                }
             }
+            last = Some(index);
             // A serving leader has checked the budget. Other entries may have been written for a larger node.
             if self.state.data_bytes() > data_bytes && !self.replica.is_serving() {
                 self.record_memory(env);
@@ -128,15 +144,18 @@ impl Partition {
             self.stream.pipeline.applied(outbox, Destination { id: self.id, log_start: self.log.start() }, index, term);
         }
         // Not the state's index: a checkpoint may have it beyond what the log has handed out since the start.
-        raft.host.applied(self.replica.group, last);
-        self.memory.replayed();
+        last.into_iter().for_each(|last| raft.host.applied(self.replica.group, last));
+        if self.unapplied.is_empty() {
+            self.memory.replayed();
+            self.unapplied.serving.take().into_iter().for_each(|term| self.serving(env, outbox, raft, term));
+        }
         self.readers.wake_all();
         self.deliveries().into_iter().for_each(Deliveries::wake);
     }
 
     /// Applies one entry. Log and state each skip it if they already have it: after a restart they may be at different
-    /// indexes.
-    fn apply(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, entry: Entry) -> Result<(), String> {
+    /// indexes. Returns false if it has to wait.
+    fn apply(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, entry: Entry) -> Result<bool, String> {
         check_stage(&mut self.log, entry.index, entry.term);
         let is_new = entry.index > self.state.index;
         // The bytes that recovery must replay from the journal unless a newer checkpoint is written.
@@ -163,6 +182,11 @@ impl Partition {
                 }
                 Content::Command(change) => {
                     if is_new {
+                        let pending =
+                            Pending { state: &self.state, change: &change, wants_events: self.wants_events() };
+                        if !self.unapplied.admits(env, outbox, self.id, pending) {
+                            return Ok(false);
+                        }
                         self.apply_change(env, outbox, raft, entry.index, entry.term, &change);
                     }
                 }
@@ -177,7 +201,11 @@ impl Partition {
                 self.sender.applied(self.state.index, bytes);
             }
         }
-        Ok(())
+        Ok(true)
+    }
+
+    fn wants_events(&self) -> bool {
+        self.service.as_ref().is_some_and(|service| service.wants_events())
     }
 
     fn append(&mut self, env: &Env, stamp: Stamp, batch: Bytes, index: LogIndex, term: Term) -> Result<(), String> {
@@ -204,9 +232,22 @@ impl Partition {
         change: &Change,
     ) {
         self.with_stream(env, outbox, raft, |_, cx| StreamService::applying(cx, change));
-        let wants_events = self.service.as_ref().is_some_and(|service| service.wants_events());
+        let wants_events = self.wants_events();
         let was_restoring = self.state.archive.is_restoring();
-        match self.state.apply(term, change, wants_events) {
+        let mut effects = match self.unapplied.prepared.take() {
+            Some(prepared) => {
+                let (effects, replaced) = self.state.adopt(change, *prepared, wants_events);
+                outbox.discard(replaced);
+                effects
+            }
+            None => self.state.apply(term, change, wants_events),
+        };
+        if let Effects::Cache(effects) = &mut effects
+            && !effects.garbage.is_empty()
+        {
+            outbox.discard(std::mem::take(&mut effects.garbage));
+        }
+        match effects {
             Effects::Archive(verdict) => {
                 self.log.remote = self.state.archive.remote();
                 self.archiver.iter_mut().zip([verdict]).for_each(|(one, verdict)| one.applied(outbox, index, verdict));

@@ -13,6 +13,7 @@ use super::write_ahead::{Ahead, rides_along, write_ahead};
 use super::{Partition, pressure};
 use crate::api::output::Level;
 use crate::config::limits::FLUSH_BYTES;
+use crate::config::memory_pools::Pool;
 use crate::log::readers::Inspection;
 use crate::runtime::{Env, Outbox, Raft};
 use crate::service::Round;
@@ -21,13 +22,14 @@ use crate::service::stream::{StreamService, expire_ids, refresh_clock_offset};
 impl Partition {
     /// Proposes the requests that arrived in this round.
     pub(crate) fn begin_round(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        self.apply_queued(env, outbox, raft);
         self.with_stream(env, outbox, raft, StreamService::begin_round);
         self.start_service(env, false);
         self.record_memory(env);
         let (now, is_storing) = (env.now.mono, self.is_storing());
         let is_paced = is_storing && (self.files.checkpoints.is_outpaced(now) || self.sender.is_outpaced(now));
         outbox.metrics.cache.paced += u64::from(is_paced && !self.is_paced);
-        self.is_paced = is_paced;
+        self.is_paced = is_paced || (is_storing && !self.unapplied.is_empty());
         if is_storing {
             self.with_stream(env, outbox, raft, |stream, cx| stream.loss.record(cx));
         }
@@ -105,13 +107,16 @@ impl Partition {
         self.files.check_mark(raft, &self.replica);
         self.staging.maintain(env, raft, &self.replica, &mut self.log, &mut self.files);
         // Less than that is flushed late in any case.
-        let rides_along = self.log.unflushed_bytes() >= FLUSH_BYTES && self.rides_along(env, raft);
+        let rides_along = self.log.unflushed_bytes() >= FLUSH_BYTES
+            && !env.memory().is_exhausted(Pool::Logs)
+            && self.rides_along(env, raft);
         // A move's small chunks are written as they arrive, so that they do not add up to a burst.
         let flushes_all = is_stopping || (self.receiver.is_unfinished() && self.replica.is_moving_here());
         let may_close = !self.replica.is_failed() && !self.receiver.is_unfinished();
         let is_closing = may_close && self.files.compactor.early_close.run(env.now.mono, &mut self.log);
         self.files.flush(env, &mut self.log, flushes_all || is_closing, rides_along);
-        self.log.trim(tail_bytes);
+        // That brings the tails well within the pool's floor.
+        self.log.trim(if env.memory().is_exhausted(Pool::Logs) { tail_bytes / 4 } else { tail_bytes });
         if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
             self.run_periodic_tasks(env, outbox, raft, is_stopping);
         } else if self.replica.durability.is_choice_urgent() {
@@ -132,6 +137,7 @@ impl Partition {
             self.files.checkpoints.bound_replay(raft, &self.replica, &self.state, bytes);
         }
         self.files.run(env, outbox, raft, &self.replica, &mut self.log, &self.state);
+        self.record_footprint(env);
     }
 
     fn run_periodic_tasks(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {
@@ -216,6 +222,7 @@ impl Partition {
             && !self.is_held_up(env, raft);
         if can_wait {
             self.log.trim(tail_bytes);
+            self.footprint.set(env.memory(), Pool::Logs, self.log.tail_bytes());
         }
         can_wait
     }
@@ -272,6 +279,7 @@ impl Partition {
     pub(crate) fn start_transfer(&mut self, env: &Env, raft: &mut Raft, node: NodeId, replica: ReplicaId) -> bool {
         // The leader repeats its message, so the transfer starts once the stage is empty.
         let starts = self.receiver.should_start(&self.replica, node, replica)
+            && self.unapplied.is_empty()
             && !self.memory.postpones_transfer()
             && self.staging.empty(env, raft, &self.replica, &mut self.log, &mut self.files);
         if starts {

@@ -54,6 +54,7 @@ impl Partition {
             self.files.deadline(&self.log),
             self.receiver.deadline(),
             self.memory.deadline(),
+            self.unapplied.deadline(now),
             self.is_paced.then(|| now.plus_ms(PACE_AGAIN_MS)),
             self.stream.fencing.deadline(&self.replica),
             self.replica.mover.deadline(),
@@ -104,7 +105,7 @@ impl Partition {
 
     /// For how long publishes have waited because the segments are not written.
     pub(crate) fn segment_wait_ms(&self, env: &Env) -> u64 {
-        let is_behind = self.log.unflushed_bytes() >= env.node.limits.unflushed_bytes_per_partition;
+        let is_behind = self.log.unflushed_bytes() >= env.unflushed_limit();
         self.replica.out_of_space_since.filter(|_| is_behind).map_or(0, |since| env.now.mono.ms_since(since))
     }
 
@@ -130,6 +131,9 @@ impl Partition {
         let bound = env.node.limits.unflushed_bytes_per_partition;
         self.damaged.is_of_log(&self.log)
             || self.log.unflushed_bytes() >= bound
+            || (self.unapplied.is_behind(env.now.mono)
+                && !self.replica.is_serving()
+                && self.unapplied.serving.is_none())
             || self.replica.is_leaving()
             || (self.state.has_data() && self.files.is_out_of_space())
     }

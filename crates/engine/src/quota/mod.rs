@@ -30,6 +30,7 @@ use crate::api::{Cost, Delivery, Incoming, Metered, Origin, Outcome, Priority, P
 use crate::assertions::impossible;
 use crate::cluster::Peers;
 use crate::config::limits::READ_RATE_PART;
+use crate::config::memory_pools::Pool;
 use crate::partition::replicas::Replicas;
 use crate::runtime::{Env, Outbox};
 use crate::session::{Sessions, admit};
@@ -156,7 +157,7 @@ impl Quotas {
         }
         let counts = &mut cx.outbox.metrics.quotas;
         *if cost.publish.is_some() { &mut counts.throttled_publishes } else { &mut counts.throttled_reads } += 1;
-        let max = env.node.limits.publish_bytes_per_shard;
+        let max = env.node.limits.publish_bytes_per_shard.min(env.memory_share(Pool::Publishes));
         // The frontends hold their clients' bytes in any case, and those clients take a rejection for a failure.
         let may_reject = !session.is_typed && (cost.priority == Priority::Bulk || session.credit.is_throttled());
         if cost.publish.is_some() && may_reject && !self.lanes.has_memory(&tenant, max) {

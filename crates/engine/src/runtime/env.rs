@@ -12,12 +12,14 @@ use lockgate_wire::WallMs;
 use lockgate_wire::proto::AmqpConnection;
 use lockgate_wire::{ConnectionId, Error, MonoTime, NodeId, Now, ShardId, TopicId};
 
+use super::disks::Disks;
 use super::executor::Executor;
 use super::handicaps::Handicaps;
 use super::objects::Uploads;
 use crate::api::{SessionKey, SessionRef};
 use crate::config::NodeConfig;
-use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS, VIEW_LEASE_MS};
+use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS, FLUSH_BYTES, VIEW_LEASE_MS};
+use crate::config::memory_pools::{Pool, Registry};
 
 /// See the module.
 pub(crate) struct Env {
@@ -44,6 +46,7 @@ pub(crate) struct Env {
     /// The operator has drained this node, or is removing it.
     pub(crate) is_drained: bool,
     pub(crate) handicaps: Handicaps,
+    pub(crate) disks: Disks,
     /// The tenants that have reached their quota of stored bytes, each with the error for its publishes.
     pub(crate) full_tenants: BTreeMap<Arc<str>, Error>,
     /// Those, and the tenants that are close to that quota.
@@ -63,6 +66,7 @@ pub(crate) struct Env {
 
 impl Env {
     pub(crate) fn new(node: Arc<NodeConfig>, shard: ShardId, now: Now) -> Self {
+        node.limits.memory.divide(node.limits.cache_memory.process_bytes(), node.limits.cache_memory.bytes());
         Self {
             own: node.clone(),
             node,
@@ -75,6 +79,7 @@ impl Env {
             now,
             started: now,
             is_drained: false,
+            disks: Disks::default(),
             handicaps: Handicaps::default(),
             full_tenants: BTreeMap::new(),
             nearly_full_tenants: BTreeSet::new(),
@@ -172,10 +177,26 @@ impl Env {
         self.has_features(lockgate_catalog::features::LARGE_VALUES)
     }
 
+    pub(crate) fn memory(&self) -> &Arc<Registry> {
+        &self.own.limits.memory
+    }
+
+    /// This shard's part of a pool's current limit.
+    pub(crate) fn memory_share(&self, pool: Pool) -> u64 {
+        self.memory().limit(pool) / u64::from(self.node.shards)
+    }
+
+    /// The unflushed bytes of a partition at which its publishes wait.
+    pub(crate) fn unflushed_limit(&self) -> u64 {
+        let max = self.node.limits.unflushed_bytes_per_partition;
+        if self.memory().is_exhausted(Pool::Logs) { max.min(FLUSH_BYTES) } else { max }
+    }
+
     /// The read size for each subscription that reads from segments.
     pub(crate) fn catch_up_share(&self) -> usize {
         let readers = Arc::strong_count(&self.catching_up);
-        let share = self.node.limits.catch_up_bytes_per_shard as usize / (CATCH_UP_READS * readers);
+        let all = u64::from(self.node.limits.catch_up_bytes_per_shard).min(self.memory_share(Pool::Reads) / 2);
+        let share = all as usize / (CATCH_UP_READS * readers);
         share.clamp(CATCH_UP_BYTES_MIN, CATCH_UP_BYTES_MAX)
     }
 

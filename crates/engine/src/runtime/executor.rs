@@ -1,6 +1,6 @@
-//! A shard's interpreter for cache transactions, and the share of time that it gets.
+//! A shard's interpreter for cache transactions, and the share of time that caches get.
 //!
-//! The interpreter bounds each block. This bounds their sum, so that many slow scripts cannot delay Raft's heartbeats.
+//! Long work goes to a worker thread. This bounds the sum of the rest, so that it cannot delay Raft's heartbeats.
 
 use std::collections::VecDeque;
 
@@ -9,12 +9,52 @@ use lockgate_wire::proto::CacheTransaction;
 use lockgate_wire::transaction::{Interpreter, Keyspace};
 use lockgate_wire::{Error, ErrorKind, MonoTime, PartitionId};
 
+use super::Env;
+
 /// A block is charged this multiple of its CPU time, which leaves half of the time to other work.
 const CHARGE_FACTOR: u64 = 2;
 /// The unused time that can be saved up.
-const BURST_US: u64 = 10_000;
+const BURST_US: u64 = 4_000;
 /// After this much unused time, the first partition in the queue loses its turn. It may have stopped leading.
-const TURN_US: u64 = 2 * BURST_US;
+const TURN_US: u64 = BURST_US + 2_000;
+/// Work below this part of the inline limit never waits, and is not charged.
+const TRIVIAL_PART: u64 = 50;
+
+/// Where work of a known cost is done.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Venue {
+    Shard,
+    /// On the shard, once it has time.
+    Later,
+    Worker,
+}
+
+impl Venue {
+    /// Charges the shard for work that it may do now. Work without a partition does not queue for a turn.
+    pub(crate) fn choose(env: &Env, partition: Option<PartitionId>, cost_ns: u64) -> Self {
+        let (cost_us, inline_us, now) = (cost_ns.div_ceil(1_000), env.node.limits.work.inline_us, env.now.mono);
+        if cost_us <= inline_us / TRIVIAL_PART {
+            return Self::Shard;
+        }
+        if cost_us > inline_us {
+            return Self::Worker;
+        }
+        let mut executor = env.executor.borrow_mut();
+        let has_turn = match partition {
+            Some(id) => executor.take_turn(id, now),
+            None => executor.is_free(now),
+        };
+        if !has_turn {
+            return Self::Later;
+        }
+        executor.charge(now, cost_us);
+        Self::Shard
+    }
+}
+
+pub(crate) fn no_interpreter() -> Error {
+    Error::new(ErrorKind::NotSupported, "this broker has no interpreter for transactions")
+}
 
 #[derive(Default)]
 pub(crate) struct Executor {
@@ -23,6 +63,8 @@ pub(crate) struct Executor {
     charged_us: u64,
     /// The partitions that wait for a turn, each at most once.
     queue: VecDeque<PartitionId>,
+    /// The last turn. It lasts for its round, while there is time.
+    holder: Option<(PartitionId, MonoTime)>,
 }
 
 fn microseconds(time: MonoTime) -> u64 {
@@ -34,11 +76,27 @@ impl Executor {
         self.charged_us <= microseconds(now)
     }
 
+    fn has_idled(&self, now: MonoTime) -> bool {
+        self.charged_us + TURN_US <= microseconds(now)
+    }
+
+    /// Whether there is time that no partition waits for.
+    fn is_free(&mut self, now: MonoTime) -> bool {
+        if self.has_idled(now) {
+            self.queue.pop_front();
+        }
+        self.has_time(now) && self.queue.is_empty()
+    }
+
     /// Whether a partition may run blocks now. If not, it is queued and has to try again.
     pub(crate) fn take_turn(&mut self, id: PartitionId, now: MonoTime) -> bool {
+        if self.holder == Some((id, now)) && self.has_time(now) {
+            return true;
+        }
         let is_next = self.queue.front().is_none_or(|first| *first == id);
-        let is_granted = self.has_time(now) && (is_next || self.charged_us + TURN_US <= microseconds(now));
+        let is_granted = self.has_time(now) && (is_next || self.has_idled(now));
         if is_granted {
+            self.holder = Some((id, now));
             self.queue.pop_front();
             self.queue.retain(|other| *other != id);
         } else if !self.queue.contains(&id) {
@@ -53,9 +111,7 @@ impl Executor {
         (request, block): (&CacheTransaction, &Bytes),
         keys: &mut dyn Keyspace,
     ) -> Result<Vec<Bytes>, Error> {
-        let Some(interpreter) = &mut self.interpreter else {
-            return Err(Error::new(ErrorKind::NotSupported, "this broker has no interpreter for transactions"));
-        };
+        let interpreter = self.interpreter.as_mut().ok_or_else(no_interpreter)?;
         let (outcome, cost_us) = (interpreter.run(request, block, keys), interpreter.last_cost_us());
         self.charge(now, cost_us);
         outcome

@@ -6,6 +6,7 @@ use lockgate_backup::store::{self, Operation};
 use lockgate_catalog::Command;
 use lockgate_storage::disk::{DiskError, FileOp};
 use lockgate_storage::journal::JournalKind;
+use lockgate_wire::transaction::Interpreter;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId, TopicId};
 use rustc_hash::FxHashMap;
 
@@ -13,6 +14,7 @@ use super::Env;
 use super::leader_rpc::LeaderRpc;
 use super::objects::{ObjectOwner, ObjectRequests};
 use super::reads::{Read, RemoteRead};
+use crate::api::jobs::{Job, JobLane, JobToken};
 use crate::api::mesh::{MeshFrame, Message};
 use crate::api::metrics::{ShardMetrics, Traffic};
 use crate::api::output::{About, FileToken, Lane, Level, ObjectToken, Output};
@@ -139,6 +141,27 @@ impl Outbox {
         self.files.insert(token, owner);
         self.outputs.push(Output::File { lane, token, op });
         token
+    }
+
+    /// Starts a job for a partition.
+    pub(crate) fn job<T: Send + 'static>(
+        &mut self,
+        lane: JobLane,
+        partition: PartitionId,
+        work: impl FnOnce(Option<&mut dyn Interpreter>) -> T + Send + 'static,
+    ) -> JobToken {
+        self.next_token += 1;
+        self.metrics.worker_jobs += 1;
+        let token = JobToken(self.next_token);
+        let job =
+            Job { lane, owner: Some((partition, token)), work: Box::new(|interpreter| Box::new(work(interpreter))) };
+        self.outputs.push(Output::Job(job));
+        token
+    }
+
+    /// Frees a large value on a worker thread.
+    pub(crate) fn discard(&mut self, value: impl Send + 'static) {
+        self.outputs.push(Output::Job(Job { lane: JobLane::Data, owner: None, work: Box::new(|_| Box::new(value)) }));
     }
 
     /// Starts a read of a log.

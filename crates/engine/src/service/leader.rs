@@ -10,11 +10,13 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, PartitionId, S
 use super::clock::offset_ms;
 use super::entry::Stamp;
 use super::queue::intake::Waiting;
-use super::stream::storage_refusal;
+use super::stream::{disk_refusal, storage_refusal};
 use super::{Change, Effects, State, entry};
+use crate::api::jobs::JobResult;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
+use crate::config::memory_pools::Usage;
 use crate::log::{Fetched, Log, ReadFailure};
 use crate::replica::Replica;
 use crate::runtime::{Env, Outbox, Raft, Ticket, journal_slot};
@@ -96,6 +98,12 @@ pub(crate) trait Service: Send {
     fn is_runnable(&self) -> bool {
         false
     }
+
+    /// A job of this partition has ended. It may be that of an earlier leadership.
+    fn job_done(&mut self, _cx: &mut Leader<'_>, _result: &mut JobResult) {}
+
+    /// Adds its memory. It is called in every round of the partition.
+    fn measure_memory(&self, _usage: &mut Usage) {}
 
     /// A request that it sent to another partition's leader has its outcome.
     fn rpc_done(&mut self, _cx: &mut Leader<'_>, _ticket: Ticket, _outcome: &Outcome) {}
@@ -225,8 +233,13 @@ impl Leader<'_> {
 
     /// Checks that the partition can take data now, as for a publish.
     pub(crate) fn check_capacity(&self) -> Result<(), Error> {
+        disk_refusal(self.env, self.replica).map_or_else(|| self.check_journal(), Err)
+    }
+
+    /// The same without the disk watermarks.
+    pub(crate) fn check_journal(&self) -> Result<(), Error> {
         storage_refusal(self.env, self.raft.0, self.replica, self.log, None, Purpose::Publish).map_or(Ok(()), Err)?;
-        let is_behind = self.log.unflushed_bytes() >= self.env.node.limits.unflushed_bytes_per_partition;
+        let is_behind = self.log.unflushed_bytes() >= self.env.unflushed_limit();
         if is_behind || self.holds_proposals() { Err(self.overloaded()) } else { Ok(()) }
     }
 

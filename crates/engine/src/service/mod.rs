@@ -43,6 +43,7 @@ use self::stream::{
     Stream, Tombstones,
 };
 use self::transaction::{TransactionChange, TransactionItem, Transactions};
+use crate::config::memory_pools::{Pool, Usage};
 
 optional_machines!(Ledgers, Groups, Cache, Archived, Transactions);
 
@@ -135,6 +136,13 @@ pub(crate) enum Effects {
     Archive(Verdict),
 }
 
+/// A cache after an entry that a worker thread has applied to its copy.
+pub(crate) struct Prepared {
+    cache: Cache,
+    time: WallMs,
+    effects: <Cache as Machine>::Effects,
+}
+
 /// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9, 13 to 15 and 17.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Chunk {
@@ -206,6 +214,38 @@ impl State {
         }
     }
 
+    /// The estimated time to apply a cache's entry.
+    pub(crate) fn cost_ns(&self, change: &CacheChange) -> u64 {
+        cache::cost::of_entry(&self.cache.table, change)
+    }
+
+    /// The work of [`Self::apply`], for another thread.
+    pub(crate) fn prepare(&self, change: CacheChange, wants_events: bool) -> impl FnOnce() -> Prepared + use<> {
+        let (mut cache, time) = (Cache::clone(&self.cache), self.stream.append_time.max(WallMs(change.time_ms)));
+        move || {
+            let effects = cache.apply(&change, Applying { time, wants_events, ..Applying::default() });
+            Prepared { cache, time, effects }
+        }
+    }
+
+    /// Completes that work. Also returns the replaced cache.
+    pub(crate) fn adopt(&mut self, change: &Change, prepared: Prepared, wants_events: bool) -> (Effects, Cache) {
+        let Prepared { cache, time, mut effects } = prepared;
+        self.stream.append_time = time;
+        self.check_manifest(change);
+        effects.events.take_if(|_| !wants_events);
+        (Effects::Cache(effects), std::mem::replace(self.cache.get_mut(), cache))
+    }
+
+    /// Adds the memory that grows with clients' behavior, except for a cache's keys.
+    pub(crate) fn measure_memory(&self, usage: &mut Usage) {
+        usage[Pool::Producers] += self.stream.producers.memory_bytes();
+        usage[Pool::Results] += self.cache.writers.large.bytes() as u64;
+        usage[Pool::State] +=
+            (self.cache.writers.memory_bytes() + self.groups.offset_bytes + self.stream.dedup.memory_bytes()) as u64;
+        usage[Pool::Scripts] += self.cache.staged.bytes();
+    }
+
     pub(crate) fn snapshot(&self) -> Snapshot {
         self.snapshot_with(self.cache.snapshot())
     }
@@ -252,9 +292,9 @@ impl State {
         self.cache.table.bytes()
     }
 
-    /// Frees that data. The state is useless afterwards.
-    pub(crate) fn drop_data(&mut self) {
-        self.cache = Slot::default();
+    /// Takes that data, in order to free it. The state is useless afterwards.
+    pub(crate) fn take_data(&mut self) -> Slot<Cache> {
+        std::mem::take(&mut self.cache)
     }
 
     /// Whether it has ever held such data.

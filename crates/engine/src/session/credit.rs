@@ -8,9 +8,13 @@ use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, SessionKey};
 use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::Limits;
+use crate::config::memory_pools::Pool;
+use crate::runtime::Env;
 
 /// A session is not read while this much waits for quotas. Below that, its other requests overtake.
 const MAX_THROTTLED_BYTES: u64 = 256 << 10;
+/// A session with less in flight is a light publisher.
+const LIGHT_BYTES: u64 = 64 << 10;
 
 /// What one session holds.
 #[derive(Default)]
@@ -42,6 +46,10 @@ impl Credit {
     pub(super) fn sent(&mut self, bytes: usize) {
         self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
         self.memory.set(self.unsent_bytes);
+    }
+
+    pub(super) fn is_light(&self) -> bool {
+        self.charged_bytes < LIGHT_BYTES
     }
 
     pub(crate) fn is_throttled(&self) -> bool {
@@ -86,7 +94,7 @@ impl Credit {
 pub(super) struct Totals {
     pub(super) requests: u64,
     charged_bytes: u64,
-    publish_bytes: u64,
+    pub(super) publish_bytes: u64,
     /// The part of `publish_bytes` that came from gateways.
     forwarded_publish_bytes: u64,
 }
@@ -110,9 +118,12 @@ impl Totals {
 
     /// Two brokers may each have filled their publish memory with requests that they forward to the other. One
     /// forwarded publish is therefore always admitted, which rules out that deadlock.
-    pub(super) fn bound(&self, limits: &Limits, key: SessionKey) -> Option<Bound> {
+    ///
+    /// A light publisher may go beyond the pool's limit, so that it does not wait for those that have filled the pool.
+    pub(super) fn bound(&self, env: &Env, key: SessionKey, is_light: bool) -> Option<Bound> {
         let is_exempt = key.is_forwarded() && self.forwarded_publish_bytes == 0;
-        let max = limits.publish_bytes_per_shard;
+        let share = env.memory_share(Pool::Publishes);
+        let max = env.node.limits.publish_bytes_per_shard.min(if is_light { share + share / 4 } else { share });
         (self.publish_bytes >= max && !is_exempt).then_some(Bound::PublishBytes(max))
     }
 

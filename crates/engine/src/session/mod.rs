@@ -353,6 +353,10 @@ impl Sessions {
         self.attached.values().all(|session| session.credit.requests == 0)
     }
 
+    pub(crate) fn publish_bytes(&self) -> u64 {
+        self.totals.publish_bytes
+    }
+
     /// Requests in flight, including those of detached sessions.
     pub(crate) fn requests_in_flight(&self) -> u64 {
         self.totals.requests
@@ -366,7 +370,7 @@ impl Sessions {
     /// Whether the shard can take a request that the session is already charged for.
     pub(crate) fn has_capacity(&self, env: &Env, key: SessionKey, op: u16) -> bool {
         self.get(key).is_none_or(|session| session.parked.is_empty() && session.refreshing.is_none())
-            && (op != Op::Publish.number() || self.totals.bound(&env.node.limits, key).is_none())
+            && (op != Op::Publish.number() || self.totals.bound(env, key, false).is_none())
     }
 
     /// The bound at which the session has to wait, if any.
@@ -379,7 +383,10 @@ impl Sessions {
         if session.credit.memory.is_spent() && !session.is_typed && session.subscriptions.len() == 0 {
             return Some(Bound::ConnectionMemory);
         }
-        session.credit.bound(limits).or_else(|| self.totals.bound(limits, key).filter(|_| session.credit.publishes))
+        session
+            .credit
+            .bound(limits)
+            .or_else(|| session.credit.publishes.then(|| self.totals.bound(env, key, session.credit.is_light()))?)
     }
 
     pub(crate) fn uses(&self) -> impl Iterator<Item = ConnectionUse> + '_ {

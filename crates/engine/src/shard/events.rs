@@ -264,6 +264,7 @@ impl Shard {
                 let Resources { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes } =
                     self.monitor.sample.resources;
                 let mut part = self.health().inspection(body.max_connections as usize);
+                part.memory_pools = self.env.memory().describe();
                 part.redis_errors.clone_from(&self.monitor.redis_errors);
                 proto::InspectNodeOk { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes, ..part }
                     .into()
@@ -307,15 +308,6 @@ impl Shard {
             self.replicas.health().check_clock(&self.env, &mut self.outbox);
             self.status.catch_up.start(&self.env, &self.raft, &self.replicas);
             self.outbox.outputs.push(Output::Ready);
-        }
-    }
-
-    /// Measures the replicas together with the disk, so that the difference is the space that other files take.
-    pub(super) fn measure(&mut self, disk_capacity_bytes: u64, disk_free_bytes: u64) {
-        if !self.shutdown.has_begun() {
-            let replicas = self.status.usage_meter.measure(self.env.now.mono, &self.replicas);
-            let usage = proto::NodeUsage { is_omitted: false, disk_capacity_bytes, disk_free_bytes, replicas };
-            self.notify(METADATA_SHARD, Message::Usage(usage));
         }
     }
 

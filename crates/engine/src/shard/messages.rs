@@ -61,6 +61,8 @@ impl Shard {
             }
             Message::OfNode(command) => self.with_metadata(|metadata, cx| metadata.report(cx, &command)),
             Message::Usage(usage) => self.with_metadata(|metadata, _| metadata.set_usage(from, usage)),
+            Message::Volume(volume) => self.volume_measured(from, volume),
+            Message::DiskShortage(node, shortage) => self.env.disks.reported(self.env.now.mono, node, shortage),
             Message::Handicap(node, handicap) => self.env.handicaps.reported(self.env.now.mono, node, handicap),
             Message::Subscription { partition, key, subscription, event } => {
                 let session = SessionRef { shard: from, key };
@@ -190,7 +192,7 @@ impl Shard {
             PeerEvent::Inspected { request_id, outcome } => {
                 self.status.node_inspections.responded(env, outbox, request_id, outcome);
             }
-            PeerEvent::Led { by, partitions, resigned, handicap } => {
+            PeerEvent::Led { by, partitions, resigned, handicap, disk } => {
                 if let Some(handicap) = handicap {
                     outbox.broadcast(|| Message::Handicap(by, handicap));
                     self.env.handicaps.reported(self.env.now.mono, by, handicap);
@@ -199,6 +201,7 @@ impl Shard {
                     .into_iter()
                     .for_each(|(partition, term)| self.router.resigned(outbox, partition, term, by, true));
                 partitions.into_iter().for_each(|(partition, term)| self.leader_is(partition, (term, by), true));
+                disk.into_iter().for_each(|shortage| self.share_shortage(by, shortage));
             }
             PeerEvent::Describe { by, request_id, partition } => {
                 let origin = origin(by, request_id, Op::DescribePartition);

@@ -12,16 +12,17 @@ mod node_inspection;
 mod objects;
 mod readiness;
 mod requests;
+mod resources;
 mod rpc;
 mod shutdown;
 mod status;
+mod watermarks;
 
 use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::{GroupStatus, Host};
 use lockgate_storage::journal::{JournalKind, JournalWriter, Journals};
-use lockgate_wire::transaction::Interpreter;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, GroupId, MonoTime, Now, ReplicaId, ShardId, Term};
 
 use self::shutdown::{Action, Parts, Shutdown};
@@ -33,7 +34,7 @@ use crate::api::progress::Progress;
 use crate::api::{Incoming, SessionKey};
 use crate::cluster::Peers;
 use crate::config::NodeConfig;
-use crate::config::connection_memory::MemoryCharge;
+use crate::config::memory_pools::Pool;
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::frontend::Frontend;
 use crate::gateway::{self, Gateway};
@@ -139,12 +140,6 @@ impl Shard {
         shard
     }
 
-    /// Enables transactions and scripts in caches.
-    pub fn with_interpreter(mut self, interpreter: impl Interpreter + 'static) -> Self {
-        self.env.executor.get_mut().interpreter = Some(Box::new(interpreter));
-        self
-    }
-
     /// Handles one input. Its immediate effects are in `out`; the rest comes with [`Shard::finish_round`].
     pub fn handle(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
         self.env.now = now;
@@ -216,6 +211,7 @@ impl Shard {
             Input::SecretDone { token, result } => self.secret_done(token, result),
             Input::DatabaseDone(result) => self.with_metadata(|metadata, cx| metadata.database_done(cx, result)),
             Input::ObjectDone { token, outcome } => self.object_done(token, outcome),
+            Input::JobDone(result) => self.replicas.job_done(env, outbox, raft, result),
             Input::View(view) => self.apply_view(view),
             Input::DiskSpace { capacity_bytes, free_bytes } => self.measure(capacity_bytes, free_bytes),
             Input::Tick => {}
@@ -236,6 +232,7 @@ impl Shard {
     /// second phase, the device works during the rest of the round.
     pub fn write(&mut self, now: Now, out: &mut Vec<Output>) {
         self.env.now = now;
+        self.divide_memory();
         self.replicas.inspection.begin_round();
         self.frontend.connections.sweep(&self.env, &mut self.outbox, &mut self.sessions);
         self.sessions.tick(&self.env, &mut self.outbox);
@@ -354,19 +351,6 @@ impl Shard {
             Some(session) if session.was_authenticated => limits.max_frame_bytes,
             _ => limits.max_frame_bytes_before_hello,
         }
-    }
-
-    /// Records the response memory of a translated connection, and returns what it may hold.
-    pub fn hold(&mut self, connection: ConnectionId, bytes: usize) -> usize {
-        self.sessions.get_mut(SessionKey::direct(connection)).map_or(0, |session| {
-            session.credit.memory.set(bytes);
-            session.credit.memory.allowance()
-        })
-    }
-
-    /// An empty charge against the node's connection memory, for responses outside the shards.
-    pub fn connection_memory(&self) -> MemoryCharge {
-        MemoryCharge::direct(&self.env.own.limits)
     }
 
     fn is_peer(&self, connection: ConnectionId) -> bool {
@@ -491,7 +475,8 @@ impl Shard {
         if self.metadata.is_some() {
             metrics.forward.public_brokers = if self.peers.is_some() { self.router.public_brokers() as u64 } else { 1 };
         }
-        metrics.publish_in_flight_max_bytes = self.env.node.limits.publish_bytes_per_shard;
+        metrics.publish_in_flight_max_bytes =
+            self.env.node.limits.publish_bytes_per_shard.min(self.env.memory_share(Pool::Publishes));
         metrics.sample = self.monitor.sample.clone();
         metrics.view_version = self.view.version;
         metrics.damaged_places = self.replicas.partitions.values().map(|one| one.damaged_places().0 as u64).sum();

@@ -140,7 +140,7 @@ impl Shutdown {
 
     /// Returns whether nothing is left that another node could take over.
     fn transfer_leaderships(&self, raft: &mut Raft, parts: &Parts<'_>) -> bool {
-        let led = parts.replicas.partitions.values().filter(|partition| partition.replica.leads_in().is_some());
+        let led = parts.replicas.partitions.values().filter(|partition| partition.leads_in().is_some());
         let catalog =
             parts.metadata.as_ref().and_then(|metadata| metadata.controller.leads_in()).map(|_| METADATA_GROUP);
         let groups = led.map(|partition| partition.replica.group).chain(catalog);

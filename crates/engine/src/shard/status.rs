@@ -33,6 +33,7 @@ pub(super) struct Status {
     pub(super) catch_up: CatchUp,
     /// What shard 0 was last told for the heartbeats.
     pub(super) health: ShardHealth,
+    pub(super) resources: super::resources::Resources,
     pub(super) usage_meter: UsageMeter,
     pub(super) node_inspections: NodeInspections,
 }
@@ -96,6 +97,7 @@ impl HealthReport<'_> {
         warnings
             .extend(self.metadata.iter().flat_map(|metadata| metadata.controller.blocked_expansions()).take(NAMED_MAX));
         warnings.extend(self.replicas.health().impairments(env));
+        warnings.extend(self.status.resources.watermarks.warning(env));
         let mut all: Vec<_> = warnings.into_iter().map(|message| (Severity::Warning, message)).collect();
         let full = env.full_tenants.values().filter(|_| self.metadata.is_some()).take(NAMED_MAX);
         all.extend(full.map(|error| (Severity::Notice, error.message.clone())));

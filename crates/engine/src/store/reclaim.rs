@@ -176,6 +176,9 @@ impl Reclaimer {
         let [for_batches, for_changes, for_deletions] =
             purposes.map(|purpose| journal.capacity_for(purpose).unwrap_or(0));
         let known = raft.host.known_entries(group, after.index, entries);
+        if replicas.is_congested(group) {
+            entries.truncate(known);
+        }
         let is_too_large = |entry: &LogEntry| raft.exceeds_reserve(JournalKind::Synced, body_bytes(entry));
         if let Some(at) = entries.iter().skip(known).position(is_too_large) {
             entries.truncate(known + at);

@@ -18,6 +18,7 @@ use utoipa_axum::routes;
 use super::quotas::{check_rate, check_rate_for};
 use super::record::{MAX_RESPONSE_BYTES, decode, encode};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
+use crate::body_memory::BodyMemory;
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::{BODY_BYTES, Body, Path, Query};
 use crate::session::Session;
@@ -311,7 +312,7 @@ async fn get_cache_entry(
     Query(query): Query<KeyQuery>,
 ) -> Result<Json<CacheItem>> {
     let key = required("key", query.key, query.key_base64)?;
-    check_rate_for(&session, &path.name(), Quota::ReadRate, Some(key.len()), &[]).await?;
+    check_rate_for(&session, &path.name(), Quota::ReadRate, Some(key.len()), &BodyMemory::default()).await?;
     let entry = session.cache(&path.name()).await?.get(&key).await?.ok_or_else(|| not_found(&key))?;
     Ok(Json(CacheItem::new(&key, entry)))
 }
@@ -411,7 +412,7 @@ async fn increment_cache_entry(
     Body(incr, _): Body<CacheIncrement>,
 ) -> Result<Json<CacheSum>> {
     let (key, ttl) = (required("key", incr.key, incr.key_base64)?, ttl(incr.ttl_ms)?);
-    check_rate_for(&session, &path.name(), Quota::PublishRate, Some(key.len()), &[]).await?;
+    check_rate_for(&session, &path.name(), Quota::PublishRate, Some(key.len()), &BodyMemory::default()).await?;
     let (value, version) = session.cache(&path.name()).await?.incr(key, incr.by.unwrap_or(1), ttl).await?;
     Ok(Json(CacheSum { value, version }))
 }

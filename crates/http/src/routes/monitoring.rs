@@ -72,6 +72,17 @@ response! {
         /// The capacity of the data directory's volume.
         volume_bytes: u64,
         volume_free_bytes: u64,
+        /// Empty for a broker before 0.5.0.
+        memory_pools: Vec<MemoryPool> = crate::json::all(report.memory_pools),
+    }
+}
+response! {
+    /// A part of a node's memory budget.
+    MemoryPool from pool: proto::MemoryPool {
+        name: String,
+        used_bytes: u64,
+        /// Its floor, and what it may borrow at the moment.
+        limit_bytes: u64,
     }
 }
 response! { Traffic { items: Vec<NodeTraffic>, unavailable_nodes: Vec<u32>, } }

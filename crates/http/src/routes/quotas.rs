@@ -8,11 +8,11 @@ use axum::http::StatusCode;
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_wire::{ErrorKind, proto};
-use tokio::sync::OwnedSemaphorePermit;
 use utoipa_axum::routes;
 
 use super::{Routes, TenantPath};
 use crate::BODY_BYTES_IN_FLIGHT;
+use crate::body_memory::BodyMemory;
 use crate::error::Result;
 use crate::extract::{Body, Path};
 use crate::json::all;
@@ -66,7 +66,7 @@ async fn change_quotas(
 /// Delays a whole request, before any part of it is applied, while this rate of the topic's tenant is exhausted. It is
 /// rejected if that would take too long.
 pub(super) async fn check_rate(session: &Session, topic: &str, rate: Quota) -> Result<()> {
-    check_rate_for(session, topic, rate, None, &[]).await
+    check_rate_for(session, topic, rate, None, &BodyMemory::default()).await
 }
 
 /// The same for a request whose size may be known, with its share of the memory for bodies.
@@ -75,13 +75,12 @@ pub(super) async fn check_rate_for(
     topic: &str,
     rate: Quota,
     bytes: Option<usize>,
-    memory: &[Option<OwnedSemaphorePermit>],
+    memory: &BodyMemory,
 ) -> Result<()> {
     let started = Instant::now();
     while let Err(error) = probe_rate(session, topic, rate, bytes).await {
         // Large bodies must leave memory for other tenants.
-        let has_memory = memory.iter().all(Option::is_none)
-            || session.api.0.body_bytes.available_permits() >= BODY_BYTES_IN_FLIGHT / 2;
+        let has_memory = memory.is_small() || session.api.0.body_bytes.available_permits() >= BODY_BYTES_IN_FLIGHT / 2;
         match error.error.retry_after_ms.map(|ms| Duration::from_millis(ms.into())) {
             Some(wait) if started.elapsed() + wait <= MAX_WAIT && has_memory => {
                 tokio::time::sleep(wait.min(RECHECK)).await

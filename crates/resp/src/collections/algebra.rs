@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lockgate_wire::elements::{Unpack, decode_score, encode_score, pack, push};
 use lockgate_wire::proto::{ElementAction, ElementOp, ValueType};
+use lockgate_wire::{Error, ErrorKind};
 
 use super::count;
 use super::sorted_set::score;
@@ -13,8 +14,8 @@ use crate::composite::Ran;
 use crate::interpreter::{Execution, Stop};
 use crate::reply::{Failure, Replies, wrong_type};
 
-/// The most elements that one command reads or looks up, which takes about 100 ms.
-const MAX_ELEMENTS: usize = 300_000;
+/// The memory of an element during a combination, without its bytes.
+const ELEMENT_BYTES: usize = 100;
 /// The arguments of one operation, unless a single element is larger.
 const OP_BYTES: usize = 256 << 10;
 
@@ -115,14 +116,14 @@ impl<'a> Combination<'a> {
         if self.operator != Operator::Difference {
             operands.sort_by_key(|operand| operand.len);
         }
-        let work = match self.operator {
+        let held = match self.operator {
             Operator::Union => operands.iter().map(|operand| operand.len).sum(),
-            _ => operands[0].len * operands.len(),
+            _ => operands[0].len,
         };
-        if work > MAX_ELEMENTS {
-            let message =
-                format!("the command would read {work} elements, at most {MAX_ELEMENTS} are allowed; use a scan");
-            return Err(Stop::Fail(message.into()));
+        let max = run.memory_bytes() / ELEMENT_BYTES;
+        if held > max {
+            let message = format!("the command would read {held} elements, and there is memory for {max}; use a scan");
+            return Err(Error::new(ErrorKind::RequestTooLarge, message).into());
         }
         let mut members = operands[0].members(run)?;
         if self.operator == Operator::Union {

@@ -58,7 +58,10 @@ impl Execution<'_> {
             for op in ops {
                 let result = self.keys.execute(op)?;
                 bytes += result.value.len();
-                check_reply_size(bytes)?;
+                // A script may read more than it can return.
+                if bytes > self.memory_bytes() {
+                    check_reply_size(bytes)?;
+                }
                 results.push(result);
             }
             replies.results(shape, &results);
@@ -105,6 +108,11 @@ impl Execution<'_> {
             _ => return Err(Stop::Fail("This Redis command is not allowed from script".into())),
         }
         Ok(())
+    }
+
+    /// What one command may hold.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.keys.budget().memory_bytes
     }
 
     fn list(&mut self, selection: &Selection) -> Result<Vec<Bytes>, Stop> {

@@ -6,18 +6,17 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use lockgate_wire::transaction::Budget;
 use lockgate_wire::{Error, ErrorKind};
 
 use super::execution::Stop;
 
-/// Lua instructions, and comparable work in library functions.
-const MAX_STEPS: usize = 10_000_000;
-/// Far above what Redis does in 10 ms, and far below an election timeout.
-const MAX_TIME: Duration = Duration::from_millis(150);
-pub(super) const MAX_MEMORY_BYTES: usize = 16 << 20;
+/// Lua instructions, and comparable work in library functions, per microsecond of the budget.
+const STEPS_PER_US: u64 = 10;
 
 pub(super) struct Meter {
     cpu_time: fn() -> Duration,
+    budget: Cell<Budget>,
     started: Cell<Duration>,
     steps: Cell<usize>,
     /// Once set, every further step fails, so a script cannot catch it and continue.
@@ -25,12 +24,19 @@ pub(super) struct Meter {
 }
 
 fn exceeded(limit: String) -> Error {
-    let message = format!("the script exceeded its limit of {limit}, and had no effect; do less in one call");
+    let message =
+        format!("the transaction or script exceeded its limit of {limit}, and had no effect; do less in one call");
     Error::new(ErrorKind::RequestTooLarge, message)
 }
 
+fn out_of_time(limit: String) -> Error {
+    let mut error = exceeded(limit);
+    error.message.push_str(", or raise cache.script_timeout");
+    error
+}
+
 pub(super) fn out_of_memory() -> Error {
-    exceeded(format!("{MAX_MEMORY_BYTES} bytes of memory"))
+    exceeded("memory".into())
 }
 
 /// The error beneath the callbacks that it has passed through.
@@ -56,13 +62,29 @@ impl From<mlua::Error> for Stop {
 
 impl Meter {
     pub(super) fn new(cpu_time: fn() -> Duration) -> Self {
-        Self { cpu_time, started: Cell::default(), steps: Cell::default(), aborted: RefCell::default() }
+        Self {
+            cpu_time,
+            budget: Cell::default(),
+            started: Cell::default(),
+            steps: Cell::default(),
+            aborted: RefCell::default(),
+        }
     }
 
-    pub(super) fn restart(&self) {
+    pub(super) fn restart(&self, budget: Budget) {
+        self.budget.set(budget);
         self.started.set((self.cpu_time)());
         self.steps.set(0);
         self.aborted.take();
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.budget.get().memory_bytes
+    }
+
+    pub(super) fn check_time(&self) -> Result<(), Error> {
+        let max = Duration::from_micros(self.budget.get().time_us);
+        if self.elapsed() > max { Err(out_of_time(format!("{} ms of CPU time", max.as_millis()))) } else { Ok(()) }
     }
 
     pub(super) fn elapsed(&self) -> Duration {
@@ -71,18 +93,16 @@ impl Meter {
 
     pub(super) fn charge(&self, steps: usize) -> mlua::Result<()> {
         self.steps.set(self.steps.get().saturating_add(steps));
-        if self.steps.get() > MAX_STEPS {
-            Err(self.abort(exceeded(format!("{MAX_STEPS} steps"))))
-        } else if self.elapsed() > MAX_TIME {
-            Err(self.abort(exceeded(format!("{} ms of CPU time", MAX_TIME.as_millis()))))
-        } else {
-            Ok(())
+        let max = self.budget.get().time_us * STEPS_PER_US;
+        if self.steps.get() as u64 > max {
+            return Err(self.abort(out_of_time(format!("{max} steps"))));
         }
+        self.check_time().map_err(|error| self.abort(error))
     }
 
     /// Bounds a buffer that Lua's allocator does not see.
     pub(super) fn check_size(&self, bytes: usize) -> mlua::Result<()> {
-        if bytes > MAX_MEMORY_BYTES / 2 { Err(self.abort(out_of_memory())) } else { Ok(()) }
+        if bytes > self.memory_bytes() / 2 { Err(self.abort(out_of_memory())) } else { Ok(()) }
     }
 
     /// Ends the block. Returns the error that unwinds the script.

@@ -38,10 +38,8 @@ use crate::scripts::Scripts;
 
 /// The caches whose Lua states a shard keeps.
 const MAX_SANDBOXES: usize = 8;
-/// Other limits bound most blocks far below this. It ends those that list the keys again and again.
-const MAX_BLOCK_TIME: Duration = Duration::from_millis(200);
 
-/// One shard's interpreter.
+/// One thread's interpreter.
 pub struct Interpreter {
     meter: Rc<Meter>,
     scripts: Arc<Scripts>,
@@ -87,11 +85,7 @@ impl Interpreter {
         for words in commands_of(block.clone()) {
             let words =
                 words.map_err(|why| Error::new(ErrorKind::InvalidRequest, format!("malformed block: {why}")))?;
-            if self.meter.elapsed() > MAX_BLOCK_TIME {
-                let ms = MAX_BLOCK_TIME.as_millis();
-                let message = format!("the transaction exceeded {ms} ms of CPU time, and had no effect; split it");
-                return Err(Error::new(ErrorKind::RequestTooLarge, message));
-            }
+            self.meter.check_time()?;
             let start = replies.bytes.len();
             match self.command(request, &mut execution, &words, &mut replies) {
                 Ok(()) => {}
@@ -161,19 +155,25 @@ impl Interpreter {
         };
         // mlua panics if it cannot allocate a reference at the memory limit. The state and the block are then discarded.
         let outcome = catch_unwind(AssertUnwindSafe(|| act(&mut sandbox))).map_err(|_| meter::out_of_memory())?;
-        self.meter.verdict()?;
         if sandbox.is_reusable() {
             self.sandboxes.push((topic_id, sandbox));
             self.sandboxes.drain(..self.sandboxes.len().saturating_sub(MAX_SANDBOXES));
         }
+        self.meter.verdict()?;
         outcome
     }
 }
 
 impl transaction::Interpreter for Interpreter {
     fn run(&mut self, request: &CacheTransaction, block: &Bytes, keys: &mut dyn Keyspace) -> Result<Vec<Bytes>, Error> {
-        self.meter.restart();
-        let outcome = self.block(request, block, keys);
+        self.meter.restart(keys.budget());
+        let outcome = self.block(request, block, keys).map_err(|mut error| {
+            // Lua's errors do not know the limit.
+            if error == meter::out_of_memory() {
+                error.message += &format!(" (the limit is {} bytes), or add memory", self.meter.memory_bytes());
+            }
+            error
+        });
         self.last_cost = self.meter.elapsed();
         outcome
     }

@@ -11,7 +11,7 @@ use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState}
 
 use super::execution::{Execution, Stop};
 use super::header::Script;
-use super::meter::{MAX_MEMORY_BYTES, Meter, cause, message, out_of_memory};
+use super::meter::{Meter, cause, message, out_of_memory};
 use super::{convert, json, library, msgpack, strings, structs};
 use crate::commands::{self, Handler, quoted};
 use crate::composite::{Composite, KeySpec};
@@ -54,7 +54,6 @@ impl Sandbox {
         };
         host.set("locate", lua.create_function(locate)?)?;
         let (environment, run) = lua.load(include_str!("prelude.lua")).set_name("=library").call(host)?;
-        lua.set_memory_limit(MAX_MEMORY_BYTES)?;
         let (hooked, triggers) = (meter.clone(), HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK));
         lua.set_global_hook(triggers, move |_, _| {
             hooked.charge(INSTRUCTIONS_PER_CHECK as usize).map(|()| VmState::Continue)
@@ -69,6 +68,7 @@ impl Sandbox {
     }
 
     fn compile(&mut self, source: &[u8]) -> Result<Function, Stop> {
+        self.lua.set_memory_limit(self.meter.memory_bytes())?;
         if let Some(function) = self.compiled.get(source) {
             return Ok(function.clone());
         }
@@ -84,11 +84,11 @@ impl Sandbox {
         let chunk = self.lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
         let compiled = chunk.set_environment(self.environment.clone()).into_function();
         self.lua.gc_restart();
-        self.meter.charge(0)?;
         let function =
             compiled.map_err(|error| Failure::from(format!("{COMPILE_ERROR} (new function): {}", message(&error))))?;
         self.source_bytes += source.len();
         self.compiled.insert(source.to_vec(), function.clone());
+        self.meter.charge(0)?;
         Ok(function)
     }
 

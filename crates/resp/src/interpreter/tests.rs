@@ -1,7 +1,7 @@
 use std::cell::Cell;
 
 use lockgate_wire::proto::{self, CacheOp, CacheResult};
-use lockgate_wire::transaction::Interpreter as _;
+use lockgate_wire::transaction::{Budget, Interpreter as _};
 
 use super::*;
 
@@ -31,6 +31,10 @@ impl Keyspace for Mirror {
 
     fn publish(&mut self, _: proto::ChannelMessage) -> Result<u32, Error> {
         Ok(0)
+    }
+
+    fn budget(&self) -> Budget {
+        Budget::new(100_000, 16 << 20)
     }
 
     fn wall_ms(&self) -> i64 {
@@ -122,7 +126,7 @@ fn no_script_outlasts_its_bounds_or_catches_them() {
 fn slow_instructions_are_bounded_by_cpu_time() {
     thread_local!(static READINGS: Cell<u64> = const { Cell::new(0) });
     let mut interpreter = Interpreter::new(|| Duration::from_millis(READINGS.replace(READINGS.get() + 1)));
-    assert!(eval(&mut interpreter, "for i = 1, 10000 do end").unwrap_err().contains("CPU time"));
+    assert!(eval(&mut interpreter, "for i = 1, 100000 do end").unwrap_err().contains("CPU time"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The Pub/Sub commands. The leader of the cache's first partition relays the messages.
 
+pub(crate) mod fanout;
 pub(crate) mod subscriber;
 
 use bytes::Bytes;

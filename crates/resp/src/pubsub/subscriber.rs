@@ -11,7 +11,6 @@ use lockgate_wire::proto::{Channel, ChannelKind, Listen, ListenOk, ReceivedMessa
 use lockgate_wire::typed::Outcome;
 
 use crate::io::Io;
-use crate::reply::Replies;
 
 /// No messages are fetched while this much is unsent. They wait on the leader, where all subscribers share them.
 const UNSENT_BYTES: usize = 256 << 10;
@@ -67,7 +66,7 @@ impl Subscriber {
         self.poll = match std::mem::replace(&mut self.poll, Poll::Paused) {
             Poll::Responded(outcome) if !io.is_within_reply => match body(outcome) {
                 Ok(ListenOk { messages, .. }) => {
-                    messages.iter().for_each(|message| write(&mut io.replies, message));
+                    messages.iter().for_each(|message| write(io, message));
                     self.position = self.position.map(|position| position + messages.len() as u64);
                     self.backoff = Backoff::default();
                     // A leader that is stopping ends every poll at once.
@@ -108,13 +107,15 @@ pub(crate) fn close(io: &mut Io) {
     }
 }
 
-fn write(replies: &mut Replies, ReceivedMessage { message, pattern }: &ReceivedMessage) {
+fn write(io: &mut Io, ReceivedMessage { message, pattern }: &ReceivedMessage) {
     let Some(message) = message else { return };
+    let replies = &mut io.replies;
     replies.push(3 + usize::from(pattern.is_some()));
     replies.bytes.extend_from_slice(match pattern {
         Some(_) => b"$8\r\npmessage\r\n",
         None if message.is_sharded => b"$8\r\nsmessage\r\n",
         None => b"$7\r\nmessage\r\n",
     });
-    pattern.iter().chain([&message.channel, &message.payload]).for_each(|part| replies.bulk(part));
+    pattern.iter().chain([&message.channel]).for_each(|part| replies.bulk(part));
+    io.shared_bulk(&message.payload);
 }

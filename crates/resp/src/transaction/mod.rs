@@ -42,6 +42,10 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
+    pub(crate) fn bytes(&self) -> usize {
+        self.commands.bytes.len()
+    }
+
     pub(crate) fn push(&mut self, words: &[Bytes]) -> Result<(), Failure> {
         if self.has_failed {
             return Ok(());
@@ -207,10 +211,15 @@ impl Runner<'_> {
             self.io.reply(Replies::null_array);
             return Ok(None);
         }
-        let commands = commands_of(queue.commands.bytes.freeze()).collect::<Result<Vec<_>, _>>()?;
+        let mut commands = Vec::with_capacity(queue.count);
+        for words in commands_of(queue.commands.bytes.freeze()) {
+            self.pause_after(commands.len()).await;
+            commands.push(words?);
+        }
         self.fetch_scripts(digests(&commands)).await;
         let (mut statements, mut executed) = (Vec::new(), Executed { steps: Vec::new(), database: target.database });
         for words in commands {
+            self.pause_after(executed.steps.len()).await;
             if !commands::find(&words)?.runs_in_block(&words) {
                 executed.steps.push(Step::Pending(words));
                 continue;
@@ -260,6 +269,14 @@ impl Runner<'_> {
             rest = &rest[count..];
         }
         Ok(Some(executed))
+    }
+
+    /// Leaves the shard to other connections while a long transaction is prepared.
+    async fn pause_after(&self, commands: usize) {
+        const COMMANDS_PER_POLL: usize = 4_096;
+        if commands % COMMANDS_PER_POLL == COMMANDS_PER_POLL - 1 {
+            self.io.clock().sleep(1).await;
+        }
     }
 
     /// An older leader would fail a SELECT, and run the rest in the wrong database. These empty requests need the cluster

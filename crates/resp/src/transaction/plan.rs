@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use lockgate_wire::cache::{MAX_TRANSACTION_BYTES, parse_integer, stored_key};
+use lockgate_wire::cache::{MAX_ITEM_BYTES, parse_integer, stored_key};
 use lockgate_wire::proto::CacheOp;
 
 use crate::commands::{self, AtomicCommand, Handler, SessionCommand, is, script_arguments};
@@ -12,7 +12,7 @@ use crate::reply::{Failure, Replies};
 use crate::scripts::Scripts;
 
 /// The most bytes of commands in a block, with the sources of its scripts.
-pub(super) const MAX_BLOCK_BYTES: usize = MAX_TRANSACTION_BYTES;
+pub(super) const MAX_BLOCK_BYTES: usize = MAX_ITEM_BYTES;
 
 pub(super) fn too_large() -> Failure {
     format!("the transaction exceeds the limit of {MAX_BLOCK_BYTES} bytes of commands; split it").into()

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use lockgate_engine::MemoryCharge;
-use lockgate_http::{History, LocalConnection, Node};
+use lockgate_engine::{MemoryCharge, RequestReservation};
+use lockgate_http::{History, LocalConnection, Node, Reserve};
 use tokio::sync::watch;
 
 use crate::accept::Admission;
@@ -32,6 +32,11 @@ impl Node for ApiNode {
     ) -> io::Result<Box<dyn LocalConnection>> {
         let admission = self.admission.get().ok_or_else(|| io::Error::other("the node is starting"))?;
         Ok(Box::new(admission.admit_local(client, certificate)?))
+    }
+
+    fn request_memory(&self) -> Reserve {
+        let mut reservation = self.status.node.get().map(|node| RequestReservation::new(&node.limits.memory));
+        Box::new(move |bytes| reservation.as_mut().is_none_or(|reservation| reservation.admits(bytes, bytes)))
     }
 
     fn response_allowance(&self) -> usize {

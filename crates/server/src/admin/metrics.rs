@@ -7,6 +7,7 @@ mod caches;
 mod cluster;
 mod groups;
 mod quotas;
+mod resources;
 mod table;
 mod transactions;
 
@@ -29,6 +30,7 @@ use self::caches::CACHE_METRICS;
 use self::cluster::CLUSTER_METRICS;
 use self::groups::GROUP_METRICS;
 use self::quotas::QUOTA_METRICS;
+use self::resources::RESOURCE_METRICS;
 use self::table::BROKER_METRICS;
 use self::transactions::TRANSACTION_METRICS;
 use super::process::Process;
@@ -46,6 +48,7 @@ pub const METRICS: &[Metric] = &{
         CLUSTER_METRICS,
         BACKUP_METRICS,
         BREAKDOWN_METRICS,
+        RESOURCE_METRICS,
     ];
     const fn count(parts: &[&[Metric]]) -> usize {
         if let [first, rest @ ..] = parts { first.len() + count(rest) } else { 0 }

@@ -32,11 +32,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lockgate_engine::ConnectionMemory;
 use lockgate_engine::{
     AccessSettings, ClusterLimits, JournalSettings, Limits, MemoryBudget, NodeConfig, ResumeKey, RoutingLimits,
     ScrubSettings,
 };
+use lockgate_engine::{ConnectionMemory, WorkLimits};
 use lockgate_wire::{HostPort, NodeId};
 
 use crate::cpus::{Cpu, Placement, Topology};
@@ -397,6 +397,8 @@ impl Config {
             limits: Limits {
                 connection_memory: ConnectionMemory::new(values.number("limits.connection_memory_bytes")),
                 cache_memory: MemoryBudget::new(values.number("cache.max_memory_bytes"), machine.memory_bytes),
+                work: WorkLimits { script_timeout_ms: values.number("cache.script_timeout"), ..WorkLimits::default() },
+                disk_min_free_bytes: values.number("disk.min_free_bytes"),
                 compaction_bytes_per_second: values.number("compaction.bytes_per_second"),
                 compaction_memory_bytes: values.number("compaction.memory_bytes"),
                 connections_per_shard: values.number("limits.connections_per_shard") as u32,

@@ -533,6 +533,8 @@ pub const SETTINGS: &[Setting] = &[
         "Memory per shard for caching the tails of partition logs, which serves tailing readers.",
     ),
     runtime("cache.max_memory_bytes"),
+    runtime("cache.script_timeout"),
+    runtime("disk.min_free_bytes"),
     runtime("compaction.bytes_per_second"),
     runtime("compaction.memory_bytes"),
     runtime("groups.expire_after"),

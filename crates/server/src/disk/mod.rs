@@ -4,6 +4,7 @@
 //! or another thread could keep writing through a handle whose path now names a different file.
 
 pub(crate) mod aligned;
+pub(crate) mod ballast;
 mod cold_read;
 pub(crate) mod copy_on_write;
 mod direct;

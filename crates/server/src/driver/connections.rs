@@ -8,6 +8,7 @@
 mod connection;
 mod ready_queue;
 mod receiving;
+mod starved;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,12 +27,13 @@ use crate::net::Listener;
 use connection::{Connection, State};
 use ready_queue::ReadyQueue;
 pub(super) use receiving::MAX_CONNECTION_BYTES;
+use starved::Starved;
 
 /// The maximum bytes read from all clients in one round.
 const MAX_ROUND_BYTES: usize = 8 * 1024 * 1024;
 /// The time budget of a round for reading from clients, and again for writing to them: small frames may be expensive to
 /// handle, and large ones to encrypt. The next round starts with the connections that were skipped.
-pub(super) const MAX_ROUND: Duration = Duration::from_millis(50);
+pub(super) const MAX_ROUND: Duration = Duration::from_millis(5);
 /// How long a connection lingers for its peer to close too.
 const LINGER_MS: u64 = 1_000;
 
@@ -54,6 +56,7 @@ pub(crate) struct Connections<S> {
     deadlines: BTreeSet<(MonoTime, ConnectionId)>,
     /// When to check connections with a partial frame for a stall ([`Connection::stall_check_at`]).
     stall_checks: BTreeSet<(MonoTime, ConnectionId)>,
+    starved: Starved,
     shared: Vec<u8>,
     cut_off: u64,
     transports: Transports,
@@ -82,6 +85,7 @@ impl<S: Socket> Connections<S> {
             released: Vec::new(),
             deadlines: BTreeSet::new(),
             stall_checks: BTreeSet::new(),
+            starved: Starved::default(),
             shared: Vec::with_capacity(SHARED_BUFFER_BYTES),
             cut_off: 0,
             transports: Transports::default(),
@@ -302,6 +306,12 @@ impl<S: Socket> Connections<S> {
             self.receive_next(id, now, handler);
             self.submit_io(id, &mut submit);
         }
+        for id in self.starved.take_due(now) {
+            if self.connections.get(&id).is_some_and(|connection| connection.state == State::Open) {
+                handler.progressed(id);
+                self.queue_read(id);
+            }
+        }
         let (mut unread, mut round_bytes, began) = (self.readable.clients.len(), 0, Instant::now());
         while unread > 0 && round_bytes < MAX_ROUND_BYTES && began.elapsed() < MAX_ROUND {
             let Some(id) = self.readable.clients.pop_front() else { break };
@@ -339,7 +349,7 @@ impl<S: Socket> Connections<S> {
 
     pub(super) fn next_deadline(&self) -> Option<MonoTime> {
         let firsts = [self.deadlines.first(), self.stall_checks.first()];
-        firsts.into_iter().flatten().map(|(at, _)| *at).min()
+        firsts.into_iter().flatten().map(|(at, _)| *at).chain(self.starved.deadline()).min()
     }
 
     pub(super) fn is_closing(&self) -> bool {

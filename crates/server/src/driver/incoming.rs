@@ -8,6 +8,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use lockgate_engine::{MemoryPools, RequestReservation};
 use lockgate_kafka::framing;
 use lockgate_wire::Frame;
 use lockgate_wire::frame::FrameError;
@@ -36,6 +37,8 @@ pub(super) struct Incoming {
     previous_bytes: usize,
     /// Set if the bytes are not frames.
     pub(super) foreign: Option<Protocol>,
+    /// For a client's large frame. It lasts until the handler takes the next frame, since it may hold this one so long.
+    reservation: Option<RequestReservation>,
 }
 
 /// A unit of input from a connection.
@@ -108,6 +111,34 @@ impl Incoming {
         Some(self.bytes.len() + framing::missing(&self.bytes, limit).ok()?)
     }
 
+    /// Returns whether there is memory to read further.
+    pub(super) fn reserve(&mut self, pools: &MemoryPools, limit: u32) -> bool {
+        self.large_frame(limit).is_none_or(|(size, received)| {
+            self.reservation.get_or_insert_with(|| RequestReservation::new(pools)).admits(size, received)
+        })
+    }
+
+    /// Releases the reservation of a frame that the handler has passed on.
+    pub(super) fn release(&mut self) {
+        if self.reservation.is_some() && !self.has_partial_frame() {
+            self.reservation = None;
+        }
+    }
+
+    /// The size and the received bytes of a partial frame that has, or is about to get, its own allocation.
+    fn large_frame(&self, limit: u32) -> Option<(usize, usize)> {
+        if self.large_bytes > 0 {
+            return Some((self.large_bytes, self.large.len()));
+        }
+        if self.bytes.is_empty() {
+            return None;
+        }
+        // `next` has already rejected invalid input.
+        let missing = if self.foreign.is_some() { framing::missing } else { Frame::missing };
+        let missing = missing(&self.bytes, limit).unwrap_or(0);
+        (missing > OWN_ALLOCATION_BYTES).then_some((self.bytes.len() + missing, self.bytes.len()))
+    }
+
     /// The bytes received before the first frame was decoded.
     pub(super) fn first_bytes(&self) -> &[u8] {
         &self.bytes
@@ -123,14 +154,10 @@ impl Incoming {
 
     /// Moves the current partial frame to its own allocation if it is large.
     fn prepare(&mut self, limit: u32) {
-        if self.bytes.is_empty() {
-            return;
-        }
-        // `next` has already rejected invalid input.
-        let missing = if self.foreign.is_some() { framing::missing } else { Frame::missing };
-        let missing = missing(&self.bytes, limit).unwrap_or(0);
-        if missing > OWN_ALLOCATION_BYTES {
-            self.large_bytes = self.bytes.len() + missing;
+        if self.large_bytes == 0
+            && let Some((size, _)) = self.large_frame(limit)
+        {
+            self.large_bytes = size;
             self.large = Vec::with_capacity(self.allocation_for(self.bytes.len()));
             self.large.extend_from_slice(&self.bytes);
             self.bytes = BytesMut::new();

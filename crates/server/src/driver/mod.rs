@@ -51,6 +51,10 @@ pub(crate) trait Handler {
     fn reserve(&mut self, _connection: ConnectionId, _bytes: usize) -> bool {
         true
     }
+    /// The pools in which clients' large frames reserve memory.
+    fn memory(&self) -> Option<&lockgate_engine::MemoryPools> {
+        None
+    }
     /// Whether the handler wants this unread connection's socket if it starts with a RESP command.
     fn takes_resp(&self, _connection: ConnectionId) -> bool {
         false

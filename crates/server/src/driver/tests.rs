@@ -1,5 +1,6 @@
 mod closes;
 mod fairness;
+mod feed;
 mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,12 +17,11 @@ use super::epoll::EpollDriver;
 use super::sockets::{Kernel, SocketDriver};
 use super::uring::UringDriver;
 use super::*;
-use crate::feed::{Feed, FeedDriver, FeedError, FeedResult};
 use crate::not_run::not_run;
 use crate::timeouts::bound;
 use closes::unread_input_does_not_destroy_the_last_response;
 use fairness::{
-    a_deferred_client_counts_as_alive, expensive_frames_are_spread_over_rounds,
+    a_deferred_client_counts_as_alive, expensive_frames_are_spread_over_rounds, large_frames_take_turns_for_memory,
     many_that_send_much_at_once_are_all_read, peers_are_read_before_clients, reported_writes_cause_no_extra_round,
 };
 use nodes::{
@@ -80,6 +80,7 @@ every_driver_keeps! {
     expensive_frames_are_spread_over_rounds
     peers_are_read_before_clients
     a_deferred_client_counts_as_alive
+    large_frames_take_turns_for_memory
     reported_writes_cause_no_extra_round
     a_connection_that_is_cut_ends_for_its_peer_too
     dropping_the_driver_aborts_in_flight_io
@@ -103,9 +104,13 @@ struct Recorder {
     /// The time spent on each frame.
     busy: Duration,
     limit: u32,
+    memory: Option<lockgate_engine::MemoryPools>,
 }
 
 impl Handler for Recorder {
+    fn memory(&self) -> Option<&lockgate_engine::MemoryPools> {
+        self.memory.as_ref()
+    }
     fn received_foreign(&mut self, _: ConnectionId, _: crate::config::Protocol, _: bytes::Bytes) {
         panic!("these tests send only native frames");
     }
@@ -548,53 +553,4 @@ fn dropping_the_driver_aborts_in_flight_io<K: Kernel>(mut world: World<K>) {
     stuck.read_to_end(&mut got).unwrap();
     assert!(got.len() < 30_000_000 && frame(1, 30_000_000).to_bytes().starts_with(&got));
     assert_eq!(idle.read(&mut [0]).unwrap(), 0);
-}
-
-/// Plays the engine for a feed client until it ends. `responses` supplies the response to each publish.
-fn feed_with(mut responses: impl FnMut() -> OutFrame) -> Result<FeedResult, FeedError> {
-    let feed = Feed {
-        batch: Bytes::from_static(b"a batch"),
-        in_flight: 2,
-        duration: Duration::from_millis(50),
-        settings: Vec::new(),
-    };
-    let (ended, result) = crossbeam_channel::bounded(1);
-    let mut driver = FeedDriver::new(feed, ended).unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    driver.open(ConnectionId(1), TcpStream::connect(listener.local_addr().unwrap()).unwrap(), Arc::default()).unwrap();
-    let (mut recorder, begin) = (Recorder::default(), Instant::now());
-    loop {
-        assert!(begin.elapsed() < max_wait(), "the client never ended");
-        driver.wait(Some(Duration::from_millis(5))).unwrap();
-        driver.receive(MonoTime::default(), &mut recorder);
-        for (id, frame) in recorder.frames.drain(..) {
-            let response = match frame.op() {
-                Some(Op::Hello) => OutFrame::response(1, &proto::HelloOk::default()),
-                Some(Op::CreateTopic) => OutFrame::response(1, &proto::CreateTopicOk::default()),
-                _ => responses(),
-            };
-            driver.send(id, response);
-        }
-        if let Ok(result) = result.try_recv() {
-            return result;
-        }
-    }
-}
-
-fn refusal(kind: ErrorKind) -> OutFrame {
-    OutFrame::error(Op::Publish.number(), 1, &Error::new(kind, "no"))
-}
-
-#[test]
-fn a_fed_publish_that_is_refused_for_the_moment_is_counted_and_sent_again() {
-    let mut refusals = [refusal(ErrorKind::StorageFull), refusal(ErrorKind::StorageFull)].into_iter();
-    let fed = feed_with(|| refusals.next().unwrap_or_else(|| OutFrame::response(1, &proto::PublishOk::default())));
-    let fed = fed.unwrap();
-    assert!(fed.refused == 2 && fed.batches > 2, "{fed:?}");
-}
-
-#[test]
-fn a_fed_publish_that_is_refused_for_good_ends_it() {
-    let error = feed_with(|| refusal(ErrorKind::TopicNotFound)).unwrap_err();
-    assert!(matches!(&error, FeedError::Refused(error) if error.kind == ErrorKind::TopicNotFound), "{error}");
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use lockgate_engine::QuicReservation;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connecting, Endpoint, EndpointConfig, Incoming, ServerConfig, TokioRuntime, TransportConfig, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -26,6 +27,8 @@ const STREAMS: u32 = 100;
 const STREAM_BYTES: u32 = 1024 * 1024;
 /// The receive window and the send window of a connection.
 const CONNECTION_BYTES: u32 = 2 * 1024 * 1024;
+/// The same while memory is short.
+const SMALL_CONNECTION_BYTES: u32 = 64 * 1024;
 /// The idle timeout of a connection.
 const IDLE_TIMEOUT_MS: u32 = 15_000;
 /// The keep-alive interval.
@@ -56,7 +59,7 @@ impl QuicEndpoint {
     pub(super) fn new(sockets: QuicSocket, shared: Arc<Shared>) -> io::Result<Self> {
         let QuicSocket { socket, certificate, listener } = sockets;
         let mut config = ServerConfig::with_crypto(tls_of(&certificate)?);
-        config.transport_config(Arc::new(transport()));
+        config.transport_config(Arc::new(transport(CONNECTION_BYTES)));
         let runtime = Arc::new(TokioRuntime);
         let endpoint = Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, runtime)?;
         Ok(Self { endpoint, config, certificate, listener, shared })
@@ -109,7 +112,7 @@ impl QuicEndpoint {
     }
 
     /// Admits or refuses a connection attempt. No state is kept until the client's address has been validated.
-    fn admit(&self, incoming: Incoming) -> Option<(Connecting, CountGuard)> {
+    fn admit(&self, incoming: Incoming) -> Option<(Connecting, (CountGuard, Option<QuicReservation>))> {
         let peer = incoming.remote_address();
         if !incoming.remote_address_validated() {
             // Fails only for an attempt that was already retried, which is then refused.
@@ -125,14 +128,20 @@ impl QuicEndpoint {
             return None;
         }
         let counted = CountGuard::new(&self.shared, |shared| &shared.status.quic_connections);
+        let [wanted, least] = [CONNECTION_BYTES, SMALL_CONNECTION_BYTES].map(|bytes| 2 * u64::from(bytes));
+        let windows =
+            self.shared.status.node.get().map(|node| QuicReservation::new(&node.limits.memory, wanted, least));
         let connecting = tls_of(&self.certificate).and_then(|crypto| {
             let mut config = self.config.clone();
             // New connections use the current certificate.
             config.crypto = crypto;
+            if windows.as_ref().is_some_and(|windows| windows.bytes() < wanted) {
+                config.transport_config(Arc::new(transport(SMALL_CONNECTION_BYTES)));
+            }
             Ok(incoming.accept_with(Arc::new(config))?)
         });
         match connecting {
-            Ok(connecting) => Some((connecting, counted)),
+            Ok(connecting) => Some((connecting, (counted, windows))),
             Err(error) => {
                 tracing::info!("QUIC connection from {peer} closed: {error}");
                 None
@@ -199,15 +208,15 @@ fn tls_of(certificate: &Certificate) -> io::Result<Arc<QuicServerConfig>> {
     QuicServerConfig::try_from(config).map(Arc::new).map_err(io::Error::other)
 }
 
-fn transport() -> TransportConfig {
+fn transport(window_bytes: u32) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(STREAMS.into())
         .max_concurrent_uni_streams(0u32.into())
         .datagram_receive_buffer_size(None)
         .stream_receive_window(STREAM_BYTES.into())
-        .receive_window(CONNECTION_BYTES.into())
-        .send_window(CONNECTION_BYTES.into())
+        .receive_window(window_bytes.into())
+        .send_window(window_bytes.into())
         .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT_MS).into()))
         .keep_alive_interval(Some(KEEP_ALIVE));
     transport

@@ -1,24 +1,49 @@
-//! Measures the data directory's volume for the shards. It has its own thread, because a file system can hang.
+//! Measures the data directory's volume for the shards, and keeps its ballast. It has its own thread, because a file
+//! system can hang.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
+use crate::disk::RealDisk;
+use crate::disk::ballast::Ballast;
 use crate::inbox::{InboxSender, Message};
 
-const MEASURE_EVERY: Duration = Duration::from_secs(1);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// With less free space, a fast writer could pass both watermarks between two reports…
+const WATCHED_BYTES: u64 = 16 << 30;
+/// …so it is measured more often, and reported once it has changed by this part.
+const WATCH_EVERY: Duration = Duration::from_millis(50);
+const REPORTED_PART: u64 = 32;
 
 /// Starts the thread, which ends when the result is dropped.
-pub(super) fn start(directory: PathBuf, inboxes: Arc<[InboxSender]>) -> io::Result<Sender<()>> {
+pub(super) fn start(
+    directory: PathBuf,
+    disk: Arc<RealDisk>,
+    ballast: Ballast,
+    inboxes: Arc<[InboxSender]>,
+) -> io::Result<Sender<()>> {
     let (guard, dropped) = bounded(0);
     std::thread::Builder::new().name("disk-space".into()).spawn(move || {
+        let mut reported: Option<(Instant, u64)> = None;
         loop {
             let [capacity_bytes, free_bytes] = crate::disk::volume_space(&directory);
-            inboxes.iter().for_each(|inbox| drop(inbox.try_send(Message::DiskSpace { capacity_bytes, free_bytes })));
-            if dropped.recv_timeout(MEASURE_EVERY) != Err(RecvTimeoutError::Timeout) {
+            if reported.is_none_or(|(at, free)| {
+                at.elapsed() >= REPORT_EVERY || free.abs_diff(free_bytes) > free / REPORTED_PART
+            }) {
+                reported = Some((Instant::now(), free_bytes));
+                inboxes
+                    .iter()
+                    .for_each(|inbox| drop(inbox.try_send(Message::DiskSpace { capacity_bytes, free_bytes })));
+                if let Err(error) = ballast.replenish(&disk, free_bytes) {
+                    tracing::debug!("cannot create the ballast: {error}");
+                }
+            }
+            let pause = if free_bytes < WATCHED_BYTES { WATCH_EVERY } else { REPORT_EVERY };
+            if dropped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                 return;
             }
         }

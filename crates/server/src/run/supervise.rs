@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, select};
 use lockgate_engine::Level;
+use lockgate_storage::journal::BLOCK_BYTES;
 use lockgate_wire::ShardId;
 
 use super::pending::{PendingMessages, RETRY};
@@ -19,6 +20,7 @@ use crate::admin::{Admin, AdminSettings, OnSignal, SIGTERM};
 use crate::cluster_key::ClusterKey;
 use crate::config::Config;
 use crate::data_dir::{BootstrapMode, DataDir};
+use crate::disk::ballast::Ballast;
 use crate::inbox::{InboxSender, Message};
 use crate::net::BoundSocket;
 use crate::peers::Peers;
@@ -142,10 +144,12 @@ impl Node {
         })
     }
 
-    /// Starts the measurements for placement, which a standalone node does not need.
+    /// Starts the measurements for the watermarks and for placement.
     pub(super) fn measure_disk_space(&mut self, config: &Config) -> Result<(), ServerError> {
-        let started = self.peers.is_some().then(|| disk_space::start(config.data_dir.clone(), self.inboxes.clone()));
-        self.disk_space = started.transpose().map_err(ServerError::Thread)?;
+        let file_bytes = u64::from(config.journal.max_write_bytes) + BLOCK_BYTES as u64;
+        let ballast = Ballast { files: config.shards, file_bytes };
+        let started = disk_space::start(config.data_dir.clone(), self.data.disk.clone(), ballast, self.inboxes.clone());
+        self.disk_space = Some(started.map_err(ServerError::Thread)?);
         Ok(())
     }
 

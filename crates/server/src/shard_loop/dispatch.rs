@@ -19,7 +19,7 @@ impl<D: Driver> ShardLoop<D> {
         self.dispatch_outputs_once(now);
         if self.translators.is_due(now) {
             let mut engine = Engine { shard: &mut self.shard, now: self.clock.now(), out: &mut self.out };
-            self.translators.run(&mut engine, &mut DriverSockets(&mut self.driver));
+            self.translators.run(&mut engine, &mut DriverSockets::new(&mut self.driver));
             self.unpublished = true;
             self.dispatch_outputs_once(now);
         }
@@ -51,7 +51,12 @@ impl<D: Driver> ShardLoop<D> {
                 Output::Close { connection, .. } if self.http.contains(connection) => {}
                 Output::Close { connection, flush_ms } => {
                     let limit = self.shard.frame_limit(connection);
-                    self.translators.flush(connection, self.clock.now(), limit, &mut DriverSockets(&mut self.driver));
+                    self.translators.flush(
+                        connection,
+                        self.clock.now(),
+                        limit,
+                        &mut DriverSockets::new(&mut self.driver),
+                    );
                     self.driver.close(connection, now, now.plus_ms(flush_ms.into()));
                 }
                 Output::Dial { link, address, shard } => self.dial(link, address, shard),
@@ -62,6 +67,11 @@ impl<D: Driver> ShardLoop<D> {
                     Lane::Journal => self.journal_lane.push(FileJob { token, op }),
                     Lane::Background => self.background_lane.push(FileJob { token, op }),
                 },
+                Output::Job(job) => {
+                    if let Err(error) = self.jobs.submit(&self.context, job) {
+                        self.failure = Some(ShardError::Spawn(error));
+                    }
+                }
                 Output::Secret { token, job } => self.submit_secret_job(token, job),
                 Output::Database(request) => self.database.iter().for_each(|database| database.send(request.clone())),
                 Output::Object { token, request } => self.submit_object_request(token, request),
@@ -141,6 +151,10 @@ impl<D: Driver> ShardLoop<D> {
     }
 
     fn submit_secret_job(&mut self, token: SecretToken, job: SecretJob) {
+        // It must not wait behind wrong passwords.
+        if let Some(result) = super::secrets::recall(&job) {
+            return self.send(self.id, Message::SecretDone { token, result });
+        }
         if self.secrets.is_none() {
             match self.context.secrets() {
                 Ok(worker) => self.secrets = Some(worker),

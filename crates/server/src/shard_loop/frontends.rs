@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use lockgate_resp::{Interpreter, Microclock, Scripts};
+use lockgate_resp::{Fanout, Interpreter, Microclock, Scripts};
 use lockgate_translators::{Sockets, Translator};
 use lockgate_wire::{ConnectionId, HostPort, Now, OutFrame};
 
@@ -18,6 +18,7 @@ use crate::status::NodeStatus;
 static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
 /// Shared by all shards, because a client may load a script on one connection and call it on another.
 static SCRIPTS: LazyLock<Arc<Scripts>> = LazyLock::new(Arc::default);
+static FANOUT: LazyLock<Arc<Fanout>> = LazyLock::new(Arc::default);
 static MICROCLOCK: LazyLock<Arc<Microclock>> =
     LazyLock::new(|| Arc::new(Microclock::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros())));
 
@@ -50,6 +51,7 @@ impl Candidate {
             let connection = lockgate_resp::Connection::new(environment, now)
                 .with_addresses(peer.to_string(), local.map(|local| local.to_string()).unwrap_or_default())
                 .with_microclock(MICROCLOCK.clone())
+                .with_fanout(FANOUT.clone())
                 .with_errors(status.redis_errors.clone(), |line| tracing::warn!("{line}"));
             return Some(Box::new(connection));
         }
@@ -71,14 +73,29 @@ impl Candidate {
 }
 
 /// A driver as the translators see it.
-pub(super) struct DriverSockets<'a, D>(pub(super) &'a mut D);
+pub(super) struct DriverSockets<'a, D> {
+    driver: &'a mut D,
+    until: Instant,
+}
+
+impl<'a, D> DriverSockets<'a, D> {
+    pub(super) fn new(driver: &'a mut D) -> Self {
+        /// A round runs the translators up to five times.
+        const SLICE: Duration = Duration::from_millis(1);
+        Self { driver, until: Instant::now() + SLICE }
+    }
+}
 
 impl<D: Driver> Sockets for DriverSockets<'_, D> {
     fn send(&mut self, id: ConnectionId, bytes: OutFrame) {
-        self.0.send(id, bytes);
+        self.driver.send(id, bytes);
     }
 
     fn resume(&mut self, id: ConnectionId) {
-        self.0.resume(id);
+        self.driver.resume(id);
+    }
+
+    fn has_time(&self) -> bool {
+        Instant::now() < self.until
     }
 }

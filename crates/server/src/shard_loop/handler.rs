@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use lockgate_engine::{Input, NodeConfig, Output, Shard};
+use lockgate_engine::{Input, MemoryPools, NodeConfig, Output, Shard};
 use lockgate_translators::{Engine, Translators};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, Now, ShardId};
@@ -74,6 +74,9 @@ impl Handler for EngineHandler<'_> {
     fn reserve(&mut self, connection: ConnectionId, bytes: usize) -> bool {
         bytes <= self.shard.frame_limit(connection).min(lockgate_wire::frame::DEFAULT_MAX_FRAME_BYTES) as usize
             || self.translators.reserve(connection, bytes, self.now.mono)
+    }
+    fn memory(&self) -> Option<&MemoryPools> {
+        Some(&self.node.limits.memory)
     }
     fn takes_resp(&self, connection: ConnectionId) -> bool {
         let settings = self.status.settings.load();

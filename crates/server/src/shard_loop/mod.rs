@@ -11,6 +11,7 @@ mod dispatch;
 mod frontends;
 mod handler;
 mod http_relays;
+mod jobs;
 pub(crate) mod journal_thread;
 mod local_sessions;
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod peers;
 mod secrets;
 #[cfg(test)]
 mod tests;
+mod verified_passwords;
 mod workers;
 
 use std::collections::BTreeSet;
@@ -184,6 +186,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         synced: context.journal(JournalKind::Synced).map_err(ShardError::Spawn)?,
         buffered: None,
         secrets: None,
+        jobs: Default::default(),
         database: setup.database,
         objects: setup.objects,
         context,
@@ -235,6 +238,7 @@ struct ShardLoop<D> {
     buffered: Option<Worker<JournalWrite>>,
     /// Started with its first job.
     secrets: Option<Worker<(SecretToken, SecretJob)>>,
+    jobs: jobs::JobWorkers,
     database: Option<Database>,
     objects: Option<Arc<Objects>>,
     context: WorkerContext,
@@ -374,8 +378,9 @@ impl<D: Driver> ShardLoop<D> {
             publish_at,
         ];
         let next = deadlines.into_iter().flatten().min().map(|deadline| until(now, deadline));
-        let waiting =
-            self.metrics.mesh_frames_waiting + self.metrics.file_ops_waiting > 0 || self.running_token.is_none();
+        let waiting = self.metrics.mesh_frames_waiting + self.metrics.file_ops_waiting > 0
+            || self.jobs.has_waiting()
+            || self.running_token.is_none();
         next.into_iter().chain(waiting.then_some(RETRY)).min()
     }
 
@@ -436,6 +441,7 @@ impl<D: Driver> ShardLoop<D> {
                 }
                 Message::FileDone { token, result } => self.handle(now, Input::FileDone { token, result }),
                 Message::SecretDone { token, result } => self.handle(now, Input::SecretDone { token, result }),
+                Message::JobDone(result) => self.handle(now, Input::JobDone(result)),
                 Message::DatabaseDone(result) => self.handle(now, Input::DatabaseDone(result)),
                 Message::ObjectDone { token, outcome } => self.handle(now, Input::ObjectDone { token, outcome }),
                 Message::Flush => self.handle(now, Input::Flush),
@@ -463,6 +469,7 @@ impl<D: Driver> ShardLoop<D> {
         if let Some(worker) = &mut self.buffered {
             worker.retry();
         }
+        self.jobs.retry();
         self.read_lane.retry();
         self.journal_lane.retry();
         self.background_lane.retry();
@@ -484,6 +491,7 @@ impl<D: Driver> ShardLoop<D> {
         let begin = self.clock.mono();
         self.unpublished = false;
         self.status.connection_memory.get_or_init(|| self.shard.connection_memory());
+        self.status.node.get_or_init(|| self.node.clone());
         let published = Published {
             engine: self.affinity.discount(self.shard.metrics()),
             io: LoopMetrics { peer_connections: self.peers.len() as u64, ..self.metrics },

@@ -9,6 +9,7 @@ use lockgate_engine::{SecretJob, SecretResult};
 use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq;
 
+use super::verified_passwords::VerifiedPasswords;
 use crate::random::random;
 
 /// The Argon2id parameters for new passwords: tens of milliseconds, and enough memory to make parallel guessing
@@ -26,6 +27,29 @@ static DUMMY_HASH: LazyLock<PasswordHash> = LazyLock::new(|| PasswordHash {
     hash: vec![0; HASH_BYTES],
 });
 
+/// `None`: the system has no random bytes.
+static VERIFIED: LazyLock<Option<VerifiedPasswords>> = LazyLock::new(|| random().ok().map(VerifiedPasswords::new));
+
+/// The result of a job that needs no slow hash.
+pub(super) fn recall(job: &SecretJob) -> Option<SecretResult> {
+    let SecretJob::Check { password, hash: Some(hash) } = job else { return None };
+    is_verified(password.reveal(), hash).then_some(SecretResult::Checked(true))
+}
+
+fn is_verified(password: &str, hash: &PasswordHash) -> bool {
+    VERIFIED.as_ref().is_some_and(|verified| verified.contains(password, hash))
+}
+
+fn check(password: &str, hash: Option<&PasswordHash>) -> Result<bool, String> {
+    if hash.is_some_and(|hash| is_verified(password, hash)) {
+        return Ok(true);
+    }
+    let computed = argon2id(password, hash.unwrap_or(&DUMMY_HASH))?;
+    let matching = hash.filter(|hash| constant_time_eq(&computed, &hash.hash));
+    VERIFIED.iter().zip(matching).for_each(|(verified, hash)| verified.insert(password, hash));
+    Ok(matching.is_some())
+}
+
 /// Executes one job.
 pub(super) fn execute(job: SecretJob) -> SecretResult {
     let done = match job {
@@ -34,12 +58,7 @@ pub(super) fn execute(job: SecretJob) -> SecretResult {
         SecretJob::VerifyToken { token, access, cluster } => {
             Ok(SecretResult::Token(lockgate_http::token::verify(token.reveal(), &access, cluster)))
         }
-        SecretJob::Check { password, hash } => {
-            let hash = hash.as_ref();
-            let computed = argon2id(password.reveal(), hash.unwrap_or(&DUMMY_HASH));
-            computed
-                .map(|computed| SecretResult::Checked(hash.is_some_and(|hash| constant_time_eq(&computed, &hash.hash))))
-        }
+        SecretJob::Check { password, hash } => check(password.reveal(), hash.as_ref()).map(SecretResult::Checked),
     };
     done.unwrap_or_else(SecretResult::Failed)
 }
@@ -114,6 +133,14 @@ mod tests {
         let computed = |text| constant_time_eq(&argon2id(text, &kept.hash).unwrap(), &kept.hash.hash);
         assert!(computed("correct horse") && !computed("correct hors") && !computed(""));
         assert!(!constant_time_eq(&argon2id("x", &DUMMY_HASH).unwrap(), &DUMMY_HASH.hash));
+    }
+
+    #[test]
+    fn remembers_a_correct_password_for_its_stored_hash() {
+        let [old, new] = ["first secret", "second secret"].map(|password| protect(password).unwrap().hash);
+        assert_eq!([check("first secret", Some(&old)), check("guess", Some(&old))], [Ok(true), Ok(false)]);
+        assert!(is_verified("first secret", &old) && !is_verified("guess", &old));
+        assert_eq!([check("first secret", Some(&new)), check("first secret", None)], [Ok(false), Ok(false)]);
     }
 
     /// The example of RFC 7677, section 3.

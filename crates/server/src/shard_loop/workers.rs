@@ -19,7 +19,7 @@ use super::journal_thread::{JournalFiles, WriteMode};
 use super::outbox::Outbox;
 use super::secrets;
 use crate::cpus::Placement;
-use crate::disk::{DIRECT_MIN_BYTES, RealDisk};
+use crate::disk::{DIRECT_MIN_BYTES, RealDisk, ballast};
 use crate::inbox::{InboxSender, Message};
 use crate::status::NodeStatus;
 
@@ -45,7 +45,7 @@ pub(super) struct Worker<T> {
 
 impl<T: Send + 'static> Worker<T> {
     /// Spawns the helper. A panic is reported to the shard, which would otherwise wait forever for a response.
-    fn spawn(
+    pub(super) fn spawn(
         (name, placement): (String, &Placement),
         capacity: usize,
         inbox: InboxSender,
@@ -111,7 +111,7 @@ fn run_lane(jobs: &Receiver<FileJob>, disk: &RealDisk, done: impl Fn(FileToken, 
         let are_created = batch.len() > 1 && disk.create_directories(batch.iter().filter_map(directory_of)).is_ok();
         for FileJob { token, op } in batch {
             // If the batch failed, retry each creation separately.
-            let result = if are_created { Ok(Bytes::new()) } else { op.execute(disk) };
+            let result = if are_created { Ok(Bytes::new()) } else { ballast::execute(&op, disk) };
             next = next.or_else(|| jobs.try_recv().ok());
             done(token, result, is_cached_write(&op) && next.as_ref().is_some_and(|job| is_cached_write(&job.op)));
         }

@@ -50,6 +50,8 @@ pub(crate) struct NodeStatus {
     pub(crate) history: History,
     /// Set by the first shard that runs.
     pub(crate) connection_memory: OnceLock<MemoryCharge>,
+    /// The configuration that the shards share, with its memory pools.
+    pub(crate) node: OnceLock<Arc<NodeConfig>>,
     /// Incremented by every start of the node.
     pub(crate) incarnation: u64,
     pub(crate) events: Events,
@@ -143,6 +145,7 @@ impl NodeStatus {
             is_draining: watch::Sender::default(),
             history: History::default(),
             connection_memory: OnceLock::new(),
+            node: OnceLock::new(),
             shards: (0..shards).map(|_| ShardStatus::default()).collect(),
             running_token: Arc::default(),
             last_connection: AtomicU64::new(0),

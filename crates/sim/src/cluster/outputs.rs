@@ -69,6 +69,18 @@ impl Cluster {
                 }
                 Output::Journal(write) => self.start_journal_write(shard_ref, write),
                 Output::File { lane, token, op } => self.start_file(shard_ref, lane, token, op),
+                Output::Job(job) => {
+                    if let Some(result) = self.slot(shard_ref).and_then(|slot| slot.shard.run_job(job)) {
+                        // A few outlast an election.
+                        let took = if self.rng.per_mille(2) {
+                            self.rng.magnitude(50..=2_000) * MS
+                        } else {
+                            self.rng.magnitude(MS / 20..=5 * MS)
+                        };
+                        self.queue
+                            .push(self.now + took, SimEvent::Deliver { shard_ref, input: Input::JobDone(result) });
+                    }
+                }
                 Output::Secret { token, job } => {
                     let (now, took) = (self.now, self.rng.magnitude(1..=100) * MS);
                     let result = run_secret_job(job, &mut self.rng);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_engine::{
     AccessSettings, ClusterSecret, Exposure, Features, JournalSettings, Limits, NodeConfig, PeerSettings, ResumeKey,
-    ScrubSettings,
+    ScrubSettings, WorkLimits,
 };
 use lockgate_storage::journal::BLOCK_BYTES;
 use lockgate_wire::{HostPort, NodeId, Uid};
@@ -172,6 +172,12 @@ impl Plan {
             for node in &mut plan.nodes {
                 node.limits = Limits { seal_after_ms: node.limits.seal_after_ms, ..limits.clone() };
             }
+        }
+        // Every script and operation on elements goes to a worker thread, and most writes span entries.
+        if seed % 3 == 1 {
+            let work =
+                WorkLimits { inline_us: seed / 3 % 2, part_bytes: 16 << (seed / 6 % 3), ..WorkLimits::default() };
+            plan.nodes.iter_mut().for_each(|node| node.limits.work = work);
         }
         // A rolling restart must fail no write, and a resend after an eviction has an unknown outcome.
         if plan.rolling.is_none() {

@@ -242,7 +242,7 @@ impl<'a> OfflineNode<'a> {
                     self.input(other, Input::View(view.clone()));
                 }
             }
-            Output::ResumeReading { .. } | Output::Close { .. } | Output::Secret { .. } => {}
+            Output::ResumeReading { .. } | Output::Close { .. } | Output::Secret { .. } | Output::Job(_) => {}
             Output::Response { .. } | Output::Push { .. } => unreachable!("simulated clients send frames"),
             Output::Ready | Output::Stopped | Output::Settings(_) | Output::Leaders(_) | Output::Log { .. } => {}
         }

@@ -75,6 +75,7 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::SecretDone { token, result } => {
             trace.step(at, origin, "< secret", &[token.0], format_args!("s{}: {result:?}", token.0));
         }
+        Input::JobDone(result) => trace.step(at, origin, "< job", &[], format_args!("{result:?}")),
         Input::DatabaseDone(_) => trace.step(at, origin, "< database", &[], format_args!("")),
         Input::ObjectDone { token, outcome } => {
             let numbers = [token.0, u64::from(outcome.is_ok())];
@@ -134,6 +135,7 @@ pub(crate) fn trace_output(trace: &mut Trace, at: Time, origin: Origin, output: 
         Output::Secret { token, job } => {
             trace.step(at, origin, "> secret", &[token.0], format_args!("s{}: {job:?}", token.0));
         }
+        Output::Job(job) => trace.step(at, origin, "> job", &[], format_args!("{job:?}")),
         Output::Database(_) => trace.step(at, origin, "> database", &[], format_args!("")),
         Output::Object { token, request } => {
             trace.step(at, origin, "> object", &[token.0], format_args!("o{}: {:?}", token.0, request.operation));

@@ -46,6 +46,10 @@ impl World {
                         Lane::Journal | Lane::Background => self.start_file(shard, lane, task),
                     }
                 }
+                Output::Job(job) => {
+                    let result = self.node.shards[shard].shard.run_job(job);
+                    result.into_iter().for_each(|result| self.deliver(shard, lockgate_engine::Input::JobDone(result)));
+                }
                 Output::Secret { token, job } => self.start_secret(shard, token, job),
                 Output::View(view) => {
                     for to in (0..self.node.shards.len()).filter(|to| *to != shard) {

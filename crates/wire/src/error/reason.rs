@@ -29,6 +29,8 @@ reasons! {
     TooFewReplicas = "too_few_replicas",
     /// A client keeps requesting a topic that does not exist.
     AwaitedTopic = "awaited_topic",
+    /// Free disk space is below a watermark.
+    DiskWatermark = "disk_watermark",
 }
 
 /// Brokers before 0.5.0 send no reasons, and recognize these phrases instead. Messages keep them for as long as such a

@@ -18,6 +18,7 @@ use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op, OutFrame, 
 use super::batch::{Batch, Contents, Flight, Identity, InFlight, OpenBatch, Outcome, ReadyBatch};
 use super::{Terms, record_cost};
 use crate::config::Ack;
+use crate::core::call::advice_for;
 use crate::core::context::{Context, is_about_leader};
 use crate::core::ids::{BatchId, Way};
 use crate::core::retry::Backoff;
@@ -336,7 +337,7 @@ impl Partition {
             self.unsent += 1;
             return;
         }
-        match error.advice() {
+        match advice_for(Op::Publish, &error) {
             Advice::Retry | Advice::Redirect => {
                 let refused = match self.at {
                     Some(way) => context.refused(terms.partition(self.number), way, error),

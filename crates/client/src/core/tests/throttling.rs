@@ -1,4 +1,4 @@
-//! Timeouts under a tenant's rate.
+//! Timeouts and retries under a tenant's rate and a full disk.
 
 use lockgate_wire::op::THROTTLED_PING;
 
@@ -20,5 +20,19 @@ fn metered_requests_time_out_only_after_throttling_ends() {
             world.advance(1_000);
         }
         assert_eq!((world.batches.len(), world.calls.len()), ended);
+    }
+}
+
+#[test]
+fn a_producer_retries_a_full_disk_but_not_a_watermark() {
+    let full = error(ErrorKind::StorageFull);
+    for (error, ended) in [(full.clone(), 0), (full.with_reason(lockgate_wire::Reason::DiskWatermark), 1)] {
+        let mut world = World::connected();
+        let config = ProducerConfig { idempotent: false, ..Default::default() };
+        let key = world.with(|core, now| core.open_producer(now, topic(1), config)).unwrap();
+        world.with(|core, now| core.send(now, key, None, &record("a"))).unwrap();
+        let publish = world.next_sent(Op::Publish).unwrap();
+        world.refuse(world.link(), &publish, &error);
+        assert_eq!(world.batches.len(), ended);
     }
 }

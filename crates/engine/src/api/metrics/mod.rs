@@ -27,6 +27,12 @@ pub use self::transactions::{OpenTransactions, TransactionMetrics, UnfinishedTra
 pub struct ShardMetrics {
     /// The last sample.
     pub sample: Arc<Sample>,
+    /// Scripts, reads and log entries that were handed to a worker thread.
+    pub worker_jobs: u64,
+    /// Gauge: the topics that this node's disk has no space for.
+    pub disk_stopped_topics: u64,
+    /// Gauge: whether no topic may grow on it.
+    pub is_disk_full: bool,
     /// Gauges by full topic name; empty unless `metrics.per_topic` is on.
     pub topics: BTreeMap<String, TopicMetrics>,
     /// Publishes taken, by level, in the order of [`Ack`]. So are the next two.

@@ -1,5 +1,6 @@
 //! The figures that a shard collects once per `metrics.sample_interval`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,6 +31,24 @@ pub struct Lag {
     pub records: u64,
     /// The time since the oldest of them was appended.
     pub age_ms: u64,
+    /// The time since the group's last commit; `None` while it has members.
+    pub idle_ms: Option<u64>,
+}
+
+impl Lag {
+    /// Selects the series within `metrics.max_series`. Half go to groups with members, and the rest to the lagging
+    /// groups that were active most recently, such as one that has crashed. An abandoned group's lag only grows.
+    pub fn select<K>(all: impl IntoIterator<Item = (K, Self)>, max: usize) -> Vec<(K, Self)> {
+        let mut all = Vec::from_iter(all);
+        if all.len() > max {
+            all.sort_by_key(|(_, lag)| (lag.idle_ms.is_some(), Reverse(lag.records)));
+            let live = all.partition_point(|(_, lag)| lag.idle_ms.is_none()).min(max.div_ceil(2));
+            let idleness = |lag: &Self| lag.idle_ms.and_then(|ms| (ms / 10_000).checked_ilog2());
+            all[live..].sort_by_key(|(_, lag)| (lag.records == 0, idleness(lag), Reverse(lag.records)));
+            all.truncate(max);
+        }
+        all
+    }
 }
 
 /// A work group's messages in some partitions of a topic.
@@ -47,6 +66,8 @@ pub struct QueueDepth {
     pub dead_letters: u64,
     /// Counts those that failed permanently, with or without a dead-letter topic.
     pub failed: u64,
+    /// Whether any worker is connected or holds a lease.
+    pub has_workers: bool,
 }
 
 impl QueueDepth {
@@ -58,6 +79,14 @@ impl QueueDepth {
         self.ready_age_ms = self.ready_age_ms.max(other.ready_age_ms);
         self.dead_letters += other.dead_letters;
         self.failed += other.failed;
+        self.has_workers |= other.has_workers;
+    }
+
+    /// Beyond `metrics.max_series`, the highest ranks are kept:
+    /// backlogs with workers, then the more recent backlogs without any, then empty queues.
+    pub fn rank(&self) -> impl Ord + use<> {
+        let neglect = (!self.has_workers).then(|| (self.oldest_age_ms / 3_600_000).checked_ilog2());
+        (self.unsettled > 0, Reverse(neglect), self.unsettled)
     }
 }
 

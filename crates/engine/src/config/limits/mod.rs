@@ -8,6 +8,7 @@ use lockgate_wire::frame;
 pub use self::cluster::*;
 use super::connection_memory::ConnectionMemory;
 use super::memory_budget::MemoryBudget;
+use super::memory_pools::MemoryPools;
 
 /// The bounds of one node. The server fills them from its settings; the defaults are those of the documentation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,6 +77,12 @@ pub struct Limits {
     pub cache_memory: MemoryBudget,
     /// The memory of all unread responses. Toward the bound responses shrink or wait; at it, slow connections are closed.
     pub connection_memory: ConnectionMemory,
+    /// The division of the node's memory. The limits above cap their pools.
+    pub memory: MemoryPools,
+    /// The CPU time of caches.
+    pub work: WorkLimits,
+    /// The first disk watermark; 0: derived from the volume's size.
+    pub disk_min_free_bytes: u64,
     /// Payload of one delivery; one batch is always delivered whole.
     pub delivery_bytes: u32,
     /// Longest wait of a fetch.
@@ -94,6 +101,23 @@ pub struct Limits {
     pub max_series: u32,
     /// How often the server has the shards take a sample.
     pub sample_interval_ms: u64,
+}
+
+/// What a shard does itself for its caches, and what its worker threads may do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WorkLimits {
+    /// A longer script, read or log entry goes to a worker thread.
+    pub inline_us: u64,
+    /// The CPU time after which a script fails there.
+    pub script_timeout_ms: u64,
+    /// The most writes of such a script in one log entry.
+    pub part_bytes: usize,
+}
+
+impl Default for WorkLimits {
+    fn default() -> Self {
+        Self { inline_us: 3_000, script_timeout_ms: 5_000, part_bytes: SHARED_ENTRY_BYTES }
+    }
 }
 
 /// The `routing.*` settings of a broker. Each shard enforces an equal share of the counts and bytes.
@@ -165,6 +189,9 @@ impl Default for Limits {
             backup: Default::default(),
             cache_memory: MemoryBudget::default(),
             connection_memory: ConnectionMemory::default(),
+            memory: MemoryPools::default(),
+            work: WorkLimits::default(),
+            disk_min_free_bytes: 0,
             delivery_bytes: 1 << 20,
             fetch_wait_ms: 30_000,
             drain_ms: 10_000,

@@ -75,6 +75,13 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         "Maximum size of all cache replicas on a broker; at the limit, keys are evicted or writes are rejected. 0 means a third of its memory beyond 128MiB, and at most 36% applies."
     ),
     number!(
+        "cache.script_timeout",
+        duration(1_000, 20_000),
+        "5s",
+        limits.work.script_timeout_ms: u64,
+        "CPU time after which a Redis script or transaction fails without effect. Its partition's writes wait meanwhile."
+    ),
+    number!(
         "cluster.controllers",
         count(7),
         "5",
@@ -109,6 +116,13 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         "384MiB",
         limits.compaction_memory_bytes: u64,
         "Memory for compaction's key maps, divided among the shards, up to 192MiB each. A pass covers 55,000 keys per MiB."
+    ),
+    number!(
+        "disk.min_free_bytes",
+        Plain::Bytes { min: 0, max: 64 << 40, multiple_of: 1 },
+        "0B",
+        limits.disk_min_free_bytes: u64,
+        "Free space below which growing streams and queues are stopped; at a third of it, all growth is. 0 means 10% of the volume, from 256MiB to 8GiB, but only a warning on volumes below 768MiB and in clusters created before 0.5.0."
     ),
     number!(
         "groups.expire_after",

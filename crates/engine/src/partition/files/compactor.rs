@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use lockgate_catalog::TopicKind;
+use lockgate_catalog::defaults::DISK_DEFAULTS;
 use lockgate_catalog::features::COMPACTION;
 use lockgate_catalog::settings::Cleanup;
 use lockgate_catalog::view::TopicView;
@@ -17,6 +18,7 @@ use super::early_close::EarlyClose;
 use crate::api::output::{About, Level};
 use crate::assertions::impossible;
 use crate::config::limits::RETENTION_LATE_PART;
+use crate::config::memory_pools::Pool;
 use crate::log::Log;
 use crate::partition::pressure::Pressure;
 use crate::runtime::{Env, Outbox};
@@ -36,6 +38,9 @@ const PINNED_UNDER_PRESSURE_MS: u64 = 6_000;
 const EARLY_BYTES_MIN: u64 = 256 << 10;
 /// A pass that frees little takes at most this part of the compaction rate.
 const BACKOFF_FACTOR: u64 = 4;
+/// A smaller queue gets no gaps by default.
+const DEFAULT_GAPS_BYTES: u64 = 16 << 20;
+const MAP_BYTES_PER_KEY: u64 = 20;
 /// Enough for ten million keys.
 const MAP_BYTES_MAX: u64 = 192 << 20;
 
@@ -51,6 +56,8 @@ pub(crate) struct Compactor {
     pub(super) is_waiting: bool,
     pub(crate) early_close: EarlyClose,
     is_cancelled: bool,
+    /// The most that the key map of the pass takes.
+    map_bytes: u64,
     /// The topic, and its version whose rules the pass follows.
     rules: Option<(TopicId, u64)>,
     /// A queue's first segment or message, and since when it has been a candidate.
@@ -100,6 +107,8 @@ impl Compactor {
             self.backs_off_until = env.now.mono.plus_ms(BACKOFF_FACTOR * cost_ms);
             let retention_ms = topic.config.retention_ms.filter(|_| topic.config.cleanup == Cleanup::CompactDelete);
             let merge_ms = retention_ms.map_or(u64::MAX, |ms| ms / RETENTION_LATE_PART);
+            let map_bytes = if let Keep::LastPerKey { map_bytes, .. } = keep { map_bytes as u64 } else { 0 };
+            self.map_bytes = map_bytes.min(stored_records(log, end) * MAP_BYTES_PER_KEY);
             self.pass = Some((Compaction::start(&log.segments, end, keep, merge_ms), env.compacting.clone()));
             (self.is_cancelled, self.rules) = (false, Some((topic.id, topic.version)));
         }
@@ -111,7 +120,7 @@ impl Compactor {
         self.pinned = (log.segments.synced_end().offset > start).then(|| pinned.unwrap_or((start, now)));
         self.pinned.filter(|(_, since)| now.ms_since(*since) >= PINNED_MS)?;
         self.next = now.plus_ms(PINNED_MS);
-        if !allows_gaps(env, topic, log) {
+        if !allows_gaps(env, topic, log, state) {
             return None;
         }
         let (open, next) = unsettled_offsets(topic, state);
@@ -134,7 +143,7 @@ impl Compactor {
         let (start, now) = (log.start(), env.now.mono);
         self.pinned = self.pinned.filter(|(first, _)| *first == start).or(Some((start, now)));
         self.pinned.filter(|(_, since)| now.ms_since(*since) >= PINNED_UNDER_PRESSURE_MS)?;
-        if !allows_gaps(env, topic, log) {
+        if !allows_gaps(env, topic, log, state) {
             return None;
         }
         let (mut open, next) = unsettled_offsets(topic, state);
@@ -153,6 +162,10 @@ impl Compactor {
         let end = log.segments.compaction_candidates(log.end(), WallMs(i64::MAX)).end;
         self.early_close.set_needed(is_due(log.end()), topic);
         is_due(end).then(|| (end, Keep::Offsets(Box::new(move |range| open.range_cardinality(range) > 0))))
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.pass.as_ref().map_or(0, |_| self.map_bytes)
     }
 
     pub(crate) fn cancel(&mut self) {
@@ -201,10 +214,12 @@ impl Compactor {
     }
 }
 
-/// Older clients' readers stop at a gap, so a queue gets gaps only on request or instead of rejected publishes.
-/// Priorities are such a request, since starved messages would pin the log.
-fn allows_gaps(env: &Env, queue: &TopicView, log: &Log) -> bool {
-    queue.config.segment_ms.is_some()
+/// Older clients' readers stop at a gap. So a queue that has a cursor, or predates this default, gets gaps only on
+/// request or instead of rejected publishes. Priorities are such a request, since starved messages would pin the log.
+fn allows_gaps(env: &Env, queue: &TopicView, log: &Log, state: &State) -> bool {
+    let is_default = env.view.defaults_version >= DISK_DEFAULTS && state.stream.cursors.len() == 0;
+    (is_default && log.bytes_from(log.start()) >= DEFAULT_GAPS_BYTES)
+        || queue.config.segment_ms.is_some()
         || queue.config.max_priority > 0
         || queue.config.max_bytes.is_some_and(|max| log.bytes_from(log.start()) > max)
         || Pressure::on(env, queue).is_some_and(|pressure| pressure.forces_gaps(&env.view))
@@ -237,7 +252,9 @@ fn due_in_stream(
     let is_urgent = pressure.is_some_and(|one| one.justifies(all.dirty_bytes, all.bytes));
     let has_released =
         log.segments.compaction_progress().first_tombstone.is_some_and(|first| first < tombstones_from.min(all.end));
-    let map_bytes = (env.node.limits.compaction_memory_bytes / u64::from(env.node.shards)).min(MAP_BYTES_MAX) as usize;
+    let map_bytes = (env.node.limits.compaction_memory_bytes / u64::from(env.node.shards))
+        .min(env.memory_share(Pool::Compaction))
+        .min(MAP_BYTES_MAX) as usize;
     (is_overdue || is_dirty || is_urgent || has_released)
         .then_some((all.end, Keep::LastPerKey { tombstones_from, map_bytes, is_aborted }))
 }

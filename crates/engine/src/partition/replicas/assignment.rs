@@ -14,6 +14,7 @@ use lockgate_wire::{GroupId, PartitionId, ReplicaId};
 use super::Replicas;
 use crate::api::output::Lane;
 use crate::assertions::impossible;
+use crate::config::memory_pools::Pool;
 use crate::config::partition_directory;
 use crate::config::placement::shard_of;
 use crate::partition::Partition;
@@ -122,7 +123,8 @@ impl Replicas {
 
     /// Divides the memory for log tails evenly. Partitions above their share release the excess.
     pub(super) fn share_tail(&mut self, env: &Env) {
-        let share = env.node.limits.tail_bytes_per_shard / self.partitions.len().max(1) as u64;
+        let floor = env.memory().floor(Pool::Logs) / u64::from(env.node.shards);
+        let share = env.node.limits.tail_bytes_per_shard.min(2 * floor) / self.partitions.len().max(1) as u64;
         if share < self.tail_share_bytes {
             self.wake(|partition| partition.log.tail_bytes() > share);
         }

@@ -226,7 +226,7 @@ impl Health<'_> {
     /// The selected replicated partitions that are not led here, each with the last term in which it may have been.
     pub(crate) fn resignations(&self, raft: &Raft, selects: impl Fn(PartitionId) -> bool) -> Vec<(PartitionId, Term)> {
         let term = |one: &Partition| raft.host.status(one.replica.group).map_or(one.state.term, |status| status.term);
-        let others = self.partitions.values().filter(|one| !one.replica.is_serving() && one.replica.has_peers());
+        let others = self.partitions.values().filter(|one| one.leads_in().is_none() && one.replica.has_peers());
         others.filter(|one| selects(one.id)).map(|one| (one.id, term(one))).collect()
     }
 

@@ -32,6 +32,7 @@ pub(crate) use self::usage::UsageMeter;
 use self::write_ahead::WrittenAhead;
 use super::Partition;
 use super::snapshot_transfer::TransferScheduler;
+use crate::api::jobs::JobResult;
 use crate::api::mesh::AccessChanges;
 use crate::api::{
     Closed, Departure, Departures, Fence, NO_LEADER_ADVICE, Origin, PartitionRequest, Reply, Resubscribe, SessionRef,
@@ -252,6 +253,16 @@ impl Replicas {
         }
     }
 
+    pub(crate) fn job_done(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, mut result: JobResult) {
+        self.with(result.partition, |partition| partition.job_done(env, outbox, raft, &mut result));
+        result.value.into_iter().for_each(|unclaimed| outbox.discard(unclaimed));
+    }
+
+    /// Whether a follower has to apply its entries before it takes more.
+    pub(crate) fn is_congested(&self, group: GroupId) -> bool {
+        self.partition_of(group).and_then(|id| self.partitions.get(&id)).is_some_and(|one| one.unapplied.is_full())
+    }
+
     /// The fences to report to the controller.
     pub(crate) fn fences_to_report(&mut self, now: MonoTime) -> Vec<(PartitionId, Fence)> {
         let fence = |id: &PartitionId| {
@@ -291,7 +302,7 @@ impl Replicas {
 
     /// The partitions that this shard leads.
     pub(crate) fn led(&self) -> impl Iterator<Item = (PartitionId, Term)> {
-        self.partitions.iter().filter_map(|(id, partition)| Some((*id, partition.replica.leads_in()?)))
+        self.partitions.iter().filter_map(|(id, partition)| Some((*id, partition.leads_in()?)))
     }
 
     /// Requests that were sent to this node may have been lost.

@@ -6,4 +6,4 @@ mod metrics;
 mod state;
 
 pub(crate) use self::leader::CacheLeader;
-pub(crate) use self::state::{Cache, CacheChange, CacheItem};
+pub(crate) use self::state::{Cache, CacheChange, CacheItem, cost};

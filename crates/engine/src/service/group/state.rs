@@ -271,7 +271,7 @@ impl Group {
 #[derive(Default)]
 pub(crate) struct Groups {
     pub(crate) by_name: PagedMap<String, Arc<Group>>,
-    offset_bytes: usize,
+    pub(crate) offset_bytes: usize,
     pub(super) pending: PendingOffsets,
 }
 

@@ -80,7 +80,7 @@ pub(crate) fn storage_refusal(
         );
         return Some(Error::new(ErrorKind::StorageFull, message));
     }
-    let bound = env.node.limits.unflushed_bytes_per_partition;
+    let bound = env.unflushed_limit();
     let error = file_error.filter(|_| log.unflushed_bytes() >= bound)?;
     let kind = if error.is_full() { ErrorKind::StorageFull } else { ErrorKind::StorageFailed };
     Some(Error::new(

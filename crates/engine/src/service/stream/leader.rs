@@ -6,7 +6,7 @@ use lockgate_catalog::TopicKind;
 use lockgate_consensus::ProposeError;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::batch::{BatchHeader, Producer};
-use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, proto};
+use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, Reason, proto};
 
 use super::clock_log::{has_unsettled_messages, log_clock_offset};
 use super::context::StreamContext;
@@ -15,7 +15,7 @@ use super::deferred::{Deferred, Effect, purge_refusal};
 use super::fence::{Fencing, partitioning_refusal};
 use super::loss::LossMarker;
 use super::pipeline::{Destination, Pipeline, Publish, response};
-use super::producer_expiry::{ProducerExpiry, warn_of_first_eviction};
+use super::producer_expiry::{ProducerExpiry, producer_limit, warn_of_first_eviction};
 use super::producers::{Check, Remembered};
 use super::quota;
 use super::reads::{list_cursors, list_offsets, subscribe};
@@ -246,7 +246,7 @@ impl StreamService {
         cx.outbox.metrics.publish_requests[publish.ack as usize] += 1;
         let origin = publish.origin;
         if let Some(producer) = publish.header.producer() {
-            let max = cx.env.node.limits.producers_per_partition;
+            let max = producer_limit(cx.env);
             match self.check_producer(cx, &producer, &publish.header, max) {
                 Check::Append => {}
                 Check::InFlight(serial) => return self.pipeline.join(serial, origin),
@@ -273,8 +273,8 @@ impl StreamService {
         if let Some(error) = partitioning_refusal(cx.replica, cx.state, partitioning_version) {
             return cx.refuse_by_log(origin, &error);
         }
-        if let Some(error) = quota::refusal(cx.env, cx.replica.topic(), origin, &publish.batch) {
-            cx.outbox.metrics.quotas.rejected_publishes += 1;
+        if let Some(error) = quota::refusal(cx.env, cx.replica, origin, &publish.batch) {
+            cx.outbox.metrics.quotas.rejected_publishes += u64::from(error.reason() != Some(Reason::DiskWatermark));
             publish.header.producer().into_iter().for_each(|producer| cx.state.stream.producers.rejected(&producer));
             return cx.refuse_by_log(origin, &error);
         }
@@ -347,7 +347,7 @@ impl StreamService {
             cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_SPACE_MS);
             return self.refuse_waiting(cx, &error);
         }
-        if cx.log.unflushed_bytes() >= cx.env.node.limits.unflushed_bytes_per_partition {
+        if cx.log.unflushed_bytes() >= cx.env.unflushed_limit() {
             // Publishes wait until the segments have caught up. A stalled disk would block them forever.
             return cx.replica.yield_for_space(cx.env, cx.raft, LEAD_UNFLUSHED_MS);
         }

@@ -31,6 +31,7 @@ pub(crate) use self::loss::Found;
 pub(crate) use self::pipeline::{Destination, Pipeline};
 pub(crate) use self::producer_expiry::crowded_out;
 pub(crate) use self::producers::Remembered;
+pub(crate) use self::quota::disk_refusal;
 pub(crate) use self::reads::resubscribe;
 pub(crate) use self::state::{Boot, CommitCursor, DeleteCursor, EvictProducers, PossibleLoss, Stream};
 pub(crate) use self::tombstones::{TombstoneRelease, Tombstones};

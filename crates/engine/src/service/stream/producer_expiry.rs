@@ -12,9 +12,15 @@ use super::context::StreamContext;
 use super::state::EvictProducers;
 use crate::api::output::{About, Level};
 use crate::config::limits::FORGET_PRODUCERS_AFTER_MS;
+use crate::config::memory_pools::Pool;
 use crate::replica::Phase;
 use crate::runtime::Env;
 use crate::service::{Change, State, entry};
+
+/// A partition takes this many however short memory is.
+const SPARED_PRODUCERS: u32 = 1_000;
+/// Only producers that have been idle for this long are evicted for memory. No client resends for longer by default.
+const EVICT_FOR_MEMORY_AFTER_MS: u64 = 360_000;
 
 fn earlier(time: WallMs, ms: u64) -> WallMs {
     WallMs(time.0.saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX)))
@@ -66,9 +72,20 @@ pub(crate) fn crowded_out(env: &Env, state: &State) -> Option<WallMs> {
     state.stream.producers.expiry_that_leaves((max - max.div_ceil(part)) as usize)
 }
 
+/// The limit of a partition's producers. While their pool is exhausted, one with many takes no new ones.
+pub(super) fn producer_limit(env: &Env) -> u32 {
+    let max = env.node.limits.producers_per_partition;
+    if env.memory().is_exhausted(Pool::Producers) { max.min(SPARED_PRODUCERS) } else { max }
+}
+
 fn eviction(cx: &StreamContext<'_>, now: WallMs) -> Option<Change> {
-    let crowded_out = crowded_out(cx.env, cx.state).filter(|_| cx.env.has_features(PRODUCER_EVICTION))?;
-    let before = crowded_out.min(earlier(now, cx.env.node.limits.evict_producers_after_ms));
+    let crowded_out = crowded_out(cx.env, cx.state)
+        .map(|before| before.min(earlier(now, cx.env.node.limits.evict_producers_after_ms)));
+    let is_costly = cx.state.stream.producers.count() > SPARED_PRODUCERS as usize / 10
+        && cx.env.memory().is_exhausted(Pool::Producers);
+    let before = crowded_out
+        .max(is_costly.then(|| earlier(now, EVICT_FOR_MEMORY_AFTER_MS)))
+        .filter(|_| cx.env.has_features(PRODUCER_EVICTION))?;
     // Issued ids follow the clock. Evicting a far higher, invented one would lock out every new producer.
     let below_id = (now.0 / 1_000 + 1).saturating_mul(PRODUCER_IDS_PER_SECOND.cast_signed());
     has_victim(cx.state, before, ProducerId(below_id))
@@ -83,8 +100,8 @@ fn has_victim(state: &State, before: WallMs, below: ProducerId) -> bool {
 pub(super) fn warn_of_first_eviction(cx: &mut StreamContext<'_>) {
     if cx.state.stream.producers.evicted_up_to.is_none() && matches!(cx.replica.phase, Phase::Serving(_)) {
         let message = format!(
-            "partition {} is near limits.producers_per_partition = {} and from now on evicts its longest idle \
-                 producers; reuse producers or raise the limit",
+            "partition {} is near limits.producers_per_partition = {} or short of memory, and from now on evicts its \
+                 longest idle producers; reuse producers or raise the limit",
             cx.replica.partition, cx.env.node.limits.producers_per_partition
         );
         cx.outbox.log_about(Level::Warn, About { partition: Some(cx.replica.partition), ..About::default() }, message);

@@ -1,19 +1,28 @@
-//! Rejects new records of a tenant that is at its quota of stored bytes.
+//! Rejects new records of a tenant that is at its quota of stored bytes, and of a topic that a disk watermark has stopped.
 
 use bytes::Bytes;
-use lockgate_catalog::TopicView;
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_wire::Error;
 use lockgate_wire::batch::find_record;
 
 use crate::admission::decompression_budget;
 use crate::api::{Origin, ReplyTo};
+use crate::replica::Replica;
 use crate::runtime::Env;
 
-/// Dead letters and redrives, which brokers publish, only move data. Tombstones delete it.
-pub(super) fn refusal(env: &Env, topic: Option<&TopicView>, origin: Origin, batch: &Bytes) -> Option<Error> {
-    let topic = topic.filter(|_| !env.full_tenants.is_empty() && matches!(origin.reply_to, ReplyTo::Session(_)))?;
-    let error = env.full_tenants.get(tenant_of(&topic.name)?)?;
+/// Dead letters and redrives, which brokers publish, only move a tenant's data. At a watermark they wait in
+/// their source, which is then stopped in turn. Tombstones delete data.
+pub(super) fn refusal(env: &Env, replica: &Replica, origin: Origin, batch: &Bytes) -> Option<Error> {
+    let topic = replica.topic()?;
+    let has_quota = !env.full_tenants.is_empty() && matches!(origin.reply_to, ReplyTo::Session(_));
+    let of_tenant = || env.full_tenants.get(has_quota.then(|| tenant_of(&topic.name))??).cloned();
+    let error = of_tenant().or_else(|| disk_refusal(env, replica))?;
     let value = || find_record(batch, &mut decompression_budget(batch), |record| record.value.map(drop));
-    (!topic.config.compacts() || !matches!(value(), Ok(None))).then(|| error.clone())
+    (!topic.config.compacts() || !matches!(value(), Ok(None))).then_some(error)
+}
+
+/// Why the partition may not grow, if so.
+pub(crate) fn disk_refusal(env: &Env, replica: &Replica) -> Option<Error> {
+    let (assignment, topic) = replica.placed.as_ref()?;
+    env.disks.refusal(env, topic, assignment)
 }

@@ -148,8 +148,9 @@ impl Machine for Stream {
         chunk.transactions.into_iter().for_each(|item| self.transactions.restore(item));
         for item in chunk.producers {
             let epoch = i16::try_from(item.epoch).ok()?;
-            let batches = item.batches.into_iter().map(remembered).collect();
-            let applied = Applied { epoch, last_seen: WallMs(item.last_seen_ms), batches };
+            let mut batches = item.batches.into_iter().map(remembered);
+            let (newest, earlier) = (batches.next_back()?, batches.collect());
+            let applied = Applied { epoch, last_seen: WallMs(item.last_seen_ms), newest, earlier };
             self.producers.restore(ProducerId(item.id), applied);
         }
         for item in chunk.cursors {
@@ -302,8 +303,7 @@ fn producer_item(id: ProducerId, applied: &Applied) -> ProducerItem {
         epoch: applied.epoch.into(),
         last_seen_ms: applied.last_seen.0,
         batches: applied
-            .batches
-            .iter()
+            .batches()
             .map(|b| BatchItem {
                 first: b.first,
                 last: b.last,

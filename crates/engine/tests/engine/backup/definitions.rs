@@ -72,11 +72,10 @@ fn an_open_queue_has_its_bindings_while_another_topic_loads() {
     assert_eq!(definitions(&mut brokers).1.len(), 1);
     assert!(!brokers.backup_status().restore.unwrap().is_done);
     brokers.cluster.store.state().frozen_keys = None;
-    brokers.eventually(|brokers| {
-        let status = brokers.backup_status();
-        assert_eq!(status.notices.is_empty(), status.last_point.is_some());
-        status.last_point.is_some()
-    });
+    brokers.await_restore();
+    assert!(!brokers.backup_status().notices.is_empty());
+    brokers.back_up();
+    brokers.eventually(|brokers| brokers.backup_status().notices.is_empty());
 }
 
 #[test]

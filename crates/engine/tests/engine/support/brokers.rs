@@ -80,6 +80,15 @@ impl Brokers {
         self.cluster.advance(ms);
     }
 
+    /// Has a node measure this much free space on a volume of 1 GiB.
+    pub fn set_free_space(&mut self, node: usize, free_bytes: u64) {
+        let node = self.cluster.node(node);
+        for shard in 0..node.shards.len() {
+            node.input(shard, lockgate_engine::Input::DiskSpace { capacity_bytes: 1 << 30, free_bytes });
+        }
+        self.advance(10);
+    }
+
     /// The monotonic time in milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.cluster.now.mono.0 / 1_000_000

@@ -77,6 +77,7 @@ pub struct Node {
     pub hold_mesh: bool,
     pub hold_views: bool,
     pub hold_secrets: bool,
+    pub hold_jobs: bool,
     held: VecDeque<(usize, Output)>,
     /// While set, bytes sent to clients are not reported as written.
     pub hold_written: bool,
@@ -164,6 +165,7 @@ impl Node {
             hold_mesh: false,
             hold_views: false,
             hold_secrets: false,
+            hold_jobs: false,
             held: VecDeque::new(),
             hold_written: false,
             unwritten: BTreeMap::new(),
@@ -290,7 +292,7 @@ impl Node {
     pub fn release(&mut self) {
         (self.hold_journal, self.hold_reads, self.hold_background) = (false, false, false);
         (self.hold_journal_of, self.hold_upkeep, self.hold_removal_of) = (None, false, None);
-        (self.hold_mesh, self.hold_views, self.hold_secrets) = (false, false, false);
+        (self.hold_mesh, self.hold_views, self.hold_secrets, self.hold_jobs) = (false, false, false, false);
         let held = std::mem::take(&mut self.held);
         self.queue.extend(held);
         self.run();
@@ -372,6 +374,7 @@ impl Node {
             Output::File { lane: Lane::Background | Lane::Journal, .. } => self.hold_background,
             Output::Mesh { .. } => self.hold_mesh,
             Output::View(_) => self.hold_views,
+            Output::Job(_) => self.hold_jobs,
             Output::Secret { .. } => self.hold_secrets,
             _ => false,
         }
@@ -447,6 +450,11 @@ impl Node {
                 self.view = view.clone();
                 for other in (0..self.shards.len()).filter(|other| *other != shard) {
                     self.input(other, Input::View(view.clone()));
+                }
+            }
+            Output::Job(job) => {
+                if let Some(result) = self.shards[shard].run_job(job) {
+                    self.input(shard, Input::JobDone(result));
                 }
             }
             Output::Secret { token, job } => {

@@ -119,3 +119,22 @@ fn a_tombstone_stays_until_an_absent_replica_has_compacted_it() {
     q.advance(150_000);
     assert_eq!((q.brokers.leader(("jobs", 0)), stored(&mut q)), (absent, vec![42]));
 }
+
+#[test]
+fn a_large_queue_gets_gaps_unless_it_has_a_cursor() {
+    for has_cursor in [false, true] {
+        let mut q = Queue::standalone(&[("segment_bytes", "4MiB")]);
+        q.publish_records(&[with_header(record("later"), "lockgate-delay-ms", 150_000)]).unwrap();
+        if has_cursor {
+            let commit = proto::CommitCursor { topic_id: q.topic, name: "audit".into(), ..Default::default() };
+            q.call::<_, proto::CommitCursorOk>(&commit).unwrap();
+        }
+        let mut worker = q.worker(100);
+        for _ in 0..20 {
+            q.publish_numbers(20, 50_000);
+            q.drain(&mut worker);
+        }
+        q.advance(90_000);
+        assert_eq!(stored(&mut q).starts_with(&[0, 1]), has_cursor);
+    }
+}

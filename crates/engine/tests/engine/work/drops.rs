@@ -65,7 +65,7 @@ fn the_deletion_of_a_queue_without_a_majority_is_counted() {
     let leader = q.brokers.leader((&name, 0));
     q.brokers.kill(leader);
     q.advance(40_000);
-    q.brokers.manage::<_, proto::DeleteTopicOk>(&proto::DeleteTopic { name, ..Default::default() }).unwrap();
+    q.brokers.manage::<_, proto::DeleteTopicOk>(&proto::DeleteTopic { name }).unwrap();
     let shards = q.brokers.cluster.nodes.iter().flatten().flat_map(|node| &node.shards);
     assert_eq!(shards.map(|shard| shard.dropped_messages()[DropReason::QueueDeleted as usize]).sum::<u64>(), 1);
 }

@@ -20,6 +20,7 @@ mod priorities;
 mod quota;
 mod ready_limits;
 mod redrive;
+mod resources;
 mod retries;
 mod schedules;
 mod seals;

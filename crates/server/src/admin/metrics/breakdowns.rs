@@ -41,20 +41,23 @@ impl Backlogs {
             .collect();
         transactions.sort_by_key(|(_, open)| Reverse((open.overdue, open.oldest_age_ms)));
         transactions.truncate(max);
+        let mut queues = Vec::from_iter(queues);
+        queues.sort_by_key(|(_, depth)| Reverse(depth.rank()));
+        queues.truncate(max);
         Self {
             omitted: unmeasured + omitted as u64,
             transactions,
-            lags: largest(view, lags, max, |lag| lag.records),
-            queues: largest(view, queues, max, |depth| depth.unsettled),
+            lags: labelled(view, Lag::select(lags, max)),
+            queues: labelled(view, queues),
         }
     }
 }
 
-fn largest<T>(view: &ClusterView, all: BTreeMap<&GroupTopic, T>, max: usize, size: fn(&T) -> u64) -> Vec<(String, T)> {
-    let mut all: Vec<_> = all.into_iter().collect();
-    all.sort_by_key(|(_, value)| Reverse(size(value)));
-    let kept = all.into_iter().take(max);
-    kept.filter_map(|((group, topic), value)| Some((format!("{group},{}", view.topic(*topic)?.name), value))).collect()
+fn labelled<T>(view: &ClusterView, series: Vec<(&GroupTopic, T)>) -> Vec<(String, T)> {
+    series
+        .into_iter()
+        .filter_map(|((group, topic), value)| Some((format!("{group},{}", view.topic(*topic)?.name), value)))
+        .collect()
 }
 
 fn each<T>(series: &[(String, T)], read: fn(&T) -> Reading) -> Series {
@@ -82,7 +85,7 @@ fn seconds(ms: u64) -> Reading {
     Seconds(ms as f64 / 1e3)
 }
 
-const fn by(
+pub(super) const fn by(
     label: &'static str,
     kind: MetricKind,
     name: &'static str,

@@ -105,6 +105,7 @@ impl<S: Socket> Connections<S> {
                 }
                 return false;
             }
+            connection.incoming.release();
             let is_check_due = *frames > 0 && frames.is_multiple_of(FRAMES_PER_CLOCK_CHECK);
             let is_over = is_check_due && began.elapsed() >= MAX_CONNECTION_TIME;
             if *bytes >= MAX_CONNECTION_BYTES || *frames >= max_frames || is_over {
@@ -150,6 +151,13 @@ impl<S: Socket> Connections<S> {
             }
             if connection.incoming.announced(limit).is_some_and(|bytes| !handler.reserve(id, bytes)) {
                 connection.paused = true;
+                return false;
+            }
+            if let Some(pools) = handler.memory().filter(|_| !connection.listener.is_peer)
+                && !connection.incoming.reserve(pools, limit)
+            {
+                connection.paused = true;
+                self.starved.add(id);
                 return false;
             }
             match connection.incoming.read(&mut connection.transport, &mut self.shared, limit) {

@@ -64,3 +64,26 @@ fn send_at_once<K: Kernel>(world: &mut World<K>, others: &mut [(ConnectionId, Tc
     world.recorder.paused.clear();
     others.iter().for_each(|(id, _)| world.driver.resume(*id));
 }
+
+/// The pool's limit is 0, so one frame at a time gets memory.
+pub(super) fn large_frames_take_turns_for_memory<K: Kernel>(mut world: World<K>) {
+    world.recorder.memory = Some(Default::default());
+    let [(first, mut slow), (second, mut waiting), (third, mut small)] = [(); 3].map(|()| world.connect());
+    let large = frame(1, 1_500_000).to_bytes();
+    slow.write_all(&large[..500]).unwrap();
+    world.until("the first frame is announced", |recorder| recorder.progressed > 0);
+    slow.write_all(&large[500..1_000]).unwrap();
+    world.until("the first frame has its memory", |recorder| {
+        recorder.memory.iter().flat_map(|pools| pools.describe()).any(|pool| pool.used_bytes > 0)
+    });
+    let whole = large.clone();
+    let writer = std::thread::spawn(move || waiting.write_all(&whole).map(|()| waiting));
+    let reports = world.recorder.progressed;
+    world.until("the second frame waits", |recorder| recorder.progressed > reports + 10);
+    small.write_all(&frame(1, 100).to_bytes()).unwrap();
+    world.until("the small frame arrives", |recorder| !recorder.frames.is_empty());
+    let finisher = std::thread::spawn(move || slow.write_all(&large[1_000..]).map(|()| slow));
+    world.until("all frames arrive", |recorder| recorder.frames.len() == 3);
+    assert_eq!(Vec::from_iter(world.recorder.frames.iter().map(|(id, _)| *id)), [third, first, second]);
+    [writer, finisher].into_iter().for_each(|thread| _ = thread.join().unwrap().unwrap());
+}

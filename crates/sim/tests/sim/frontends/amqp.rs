@@ -339,3 +339,16 @@ fn a_deletion_if_empty_spares_a_publish_in_flight() {
     peer.call(fixture, purge);
     assert_eq!(peer.call(fixture, deletion).id(), QueueDeleteOk::ID);
 }
+
+#[test]
+fn a_full_disk_blocks_a_publisher_at_once() {
+    let fixture = &mut Fixture::new(Layout::Gateway);
+    let mut peer = Peer::with_queue(fixture, Table::default());
+    (0..3).for_each(|node| fixture.brokers.set_free_space(node, 1 << 20));
+    peer.enqueue(fixture, &["a"]);
+    fixture.advance(200);
+    assert_eq!(peer.poll(fixture).unwrap().method.id(), ConnectionBlocked::ID);
+    (0..3).for_each(|node| fixture.brokers.set_free_space(node, 1 << 29));
+    assert_eq!(peer.receive(fixture).method.id(), ConnectionUnblocked::ID);
+    assert_eq!(peer.ready(fixture), 1);
+}

@@ -10,6 +10,7 @@ mod kafka_records;
 mod quotas;
 mod redis;
 mod redis_collections;
+mod redis_isolation;
 mod redis_pubsub;
 
 use std::marker::PhantomData;

@@ -22,13 +22,13 @@ const FILL_MARGIN_PART: u64 = 16;
 
 impl JournalWriter {
     /// Whether the next file is an incarnation's small first one. Near the limit it has full size, since it may be the
-    /// reserve.
+    /// reserve, unless the disk has no space for that.
     pub(super) fn awaits_small_file(&self) -> bool {
         match self.free.as_ref().or(self.preparing.as_ref()) {
             Some(next) => next.bytes < self.config.file_bytes,
             None => {
                 let is_far_from_limit = self.files.left_for(Purpose::Publish).is_some_and(|files| files >= 2);
-                self.config.allocates_on_demand && self.file.is_none() && is_far_from_limit
+                self.config.allocates_on_demand && self.file.is_none() && (is_far_from_limit || self.is_full())
             }
         }
     }

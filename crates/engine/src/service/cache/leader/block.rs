@@ -1,57 +1,95 @@
 //! One block's access to the keys. Its operations are known only as it runs, so they are admitted here.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use lockgate_catalog::TopicView;
 use lockgate_catalog::features::COLLECTIONS;
 use lockgate_wire::cache::MAX_TRANSACTION_BYTES;
 use lockgate_wire::proto::{
-    CacheOp, CacheResult, CacheStatus, CacheTransaction, ChannelMessage, ScanCache, ScanCacheOk,
+    BlockResult, CacheFault, CacheOp, CacheResult, CacheStatus, CacheTransaction, ChannelMessage, ElementAction,
+    ScanCache, ScanCacheOk,
 };
-use lockgate_wire::transaction::{Keyspace, MAX_BLOCK_OPS};
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::transaction::{Budget, Keyspace};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
 
-use super::channels::Channels;
+use super::channels::Index;
 use super::scan::scan;
 use super::seed;
 use super::wall_time::{result_to_wall_time, to_partition_time};
 use crate::admission::{invalid, missing_feature};
 use crate::api::metrics::CacheMetrics;
 use crate::service::cache::admission::{check, owner};
-use crate::service::cache::state::{Draft, rewritten_bytes};
+use crate::service::cache::state::Draft;
 use crate::service::leader::Leader;
 
-/// The largest cache whose keys a block may list.
-const MAX_LISTED_KEYS: u64 = 1_000_000;
-/// Bounds the memory of the keys and values that a block writes or lists.
-const MAX_BYTES: usize = 2 * MAX_TRANSACTION_BYTES;
-/// Bounds the time that every replica spends on copying the strings of which a block changes a part.
-const MAX_REWRITTEN_BYTES: usize = 512 << 20;
+/// The memory of an operation that writes, beyond its key and value.
+const OP_BYTES: usize = 256;
+/// The time to list one key.
+const LISTED_KEY_NS: u64 = 30;
+/// A block's replies without the feature "large values", when a gateway may be unable to decode a long body.
+const EARLIER_REPLY_BYTES: usize = 4 << 20;
 
-pub(super) struct Block<'a, 'b> {
-    pub(super) cx: &'a Leader<'b>,
-    pub(super) request: &'a CacheTransaction,
-    pub(super) draft: &'a mut Draft<'b>,
-    pub(super) counts: &'a mut CacheMetrics,
-    pub(super) ops: usize,
-    pub(super) bytes: usize,
-    pub(super) rewritten: usize,
-    pub(super) published: Published<'a>,
+/// What blocks know of their leader. It can go to a worker thread.
+#[derive(Clone)]
+pub(super) struct Scope {
+    topic: Arc<TopicView>,
+    channels: Arc<Index>,
+    now: MonoTime,
+    pub(super) time: i64,
+    clock_offset_ms: i64,
+    has_large_values: bool,
+    has_collections: bool,
+    /// See [`Draft::with_overdraft`].
+    pub(super) ceiling_bytes: u64,
+    pub(super) budget: Budget,
+    /// The limit on the estimated time of a block's operations.
+    pub(super) max_cost_us: u64,
 }
 
-/// The messages that are sent if the block is applied.
-pub(super) struct Published<'a> {
-    pub(super) channels: &'a Channels,
-    pub(super) messages: Vec<ChannelMessage>,
-    pub(super) bytes: usize,
+impl Scope {
+    /// With the budget of the shard itself.
+    pub(super) fn new(cx: &Leader<'_>, channels: Arc<Index>, ceiling_bytes: u64) -> Self {
+        let (_, topic) = cx.replica.placed.as_ref().expect("a leader has a topic");
+        Self {
+            topic: topic.clone(),
+            channels,
+            now: cx.now(),
+            time: cx.time,
+            clock_offset_ms: cx.clock_offset_ms(),
+            has_large_values: cx.env.has_large_values(),
+            has_collections: cx.env.has_features(COLLECTIONS),
+            ceiling_bytes,
+            max_cost_us: cx.env.node.limits.work.inline_us,
+            budget: Budget::new(cx.env.node.limits.work.inline_us, Budget::default().memory_bytes),
+        }
+    }
+}
+
+pub(super) struct Block<'a, 'b> {
+    scope: &'a Scope,
+    request: &'a CacheTransaction,
+    draft: &'a mut Draft<'b>,
+    counts: &'a mut CacheMetrics,
+    /// The estimated time of its operations, which every replica repeats.
+    cost_ns: u64,
+    /// The keys and values that it has written or listed.
+    bytes: usize,
+    /// They are sent if the block is applied.
+    messages: Vec<ChannelMessage>,
+    message_bytes: usize,
+}
+
+fn full() -> Error {
+    let message = "the cache partition is at its max_bytes, a broker's cache.max_memory_bytes or its tenant's \
+                   stored_bytes quota, or the disk is full, and the transaction had no effect; delete keys, raise the \
+                   limit, or set eviction=evict_lru";
+    Error::new(ErrorKind::CacheFull, message)
 }
 
 fn too_large(limit: usize, what: &str) -> Error {
     let message = format!("the transaction exceeds the limit of {limit} {what}, and had no effect; split it");
     Error::new(ErrorKind::RequestTooLarge, message).with_limit(limit as u64)
-}
-
-fn charge(total: &mut usize, bytes: usize) -> Result<(), Error> {
-    *total += bytes;
-    if *total > MAX_BYTES { Err(too_large(MAX_BYTES, "bytes of keys and values")) } else { Ok(()) }
 }
 
 fn undeclared() -> Error {
@@ -61,27 +99,62 @@ fn undeclared() -> Error {
     )
 }
 
-impl Block<'_, '_> {
-    fn require_collections(&self) -> Result<(), Error> {
-        if self.cx.env.has_features(COLLECTIONS) { Ok(()) } else { Err(missing_feature(COLLECTIONS)) }
+impl<'a, 'b> Block<'a, 'b> {
+    pub(super) fn new(
+        scope: &'a Scope,
+        request: &'a CacheTransaction,
+        draft: &'a mut Draft<'b>,
+        counts: &'a mut CacheMetrics,
+    ) -> Self {
+        Self { scope, request, draft, counts, cost_ns: 0, bytes: 0, messages: Vec::new(), message_bytes: 0 }
     }
 
-    fn count_op(&mut self) -> Result<(), Error> {
-        self.ops += 1;
-        if self.ops > MAX_BLOCK_OPS { Err(too_large(MAX_BLOCK_OPS, "operations on keys")) } else { Ok(()) }
+    /// Checks what only the whole block shows.
+    pub(super) fn finish(self, replies: Vec<Bytes>) -> Result<BlockResult, Error> {
+        if self.draft.is_overdrawn() {
+            self.counts.rejected += 1;
+            return Err(full());
+        }
+        if !self.scope.has_large_values && replies.iter().map(Bytes::len).sum::<usize>() > EARLIER_REPLY_BYTES {
+            let message = format!(
+                "the reply exceeds {EARLIER_REPLY_BYTES} bytes, so the transaction had no effect; read less in it, or \
+                 finalize the upgrade"
+            );
+            return Err(Error::new(ErrorKind::RequestTooLarge, message));
+        }
+        Ok(BlockResult { replies, error: None, messages: self.messages })
+    }
+
+    fn require_collections(&self) -> Result<(), Error> {
+        if self.scope.has_collections { Ok(()) } else { Err(missing_feature(COLLECTIONS)) }
+    }
+
+    /// Call it before the work, which cannot be interrupted.
+    fn charge(&mut self, cost_ns: u64, bytes: usize) -> Result<(), Error> {
+        /// The least that an operation takes.
+        const OP_NS: u64 = 200;
+        (self.cost_ns, self.bytes) = (self.cost_ns.saturating_add(cost_ns.max(OP_NS)), self.bytes + bytes);
+        if self.cost_ns / 1_000 > self.scope.max_cost_us {
+            return Err(too_large(self.scope.max_cost_us as usize / 1_000, "ms of estimated CPU time"));
+        }
+        if self.bytes > self.scope.budget.memory_bytes { Err(self.out_of_memory()) } else { Ok(()) }
+    }
+
+    fn out_of_memory(&self) -> Error {
+        too_large(self.scope.budget.memory_bytes, "bytes of keys and values that the broker has memory for")
     }
 
     fn admit_listing(&mut self) -> Result<(), Error> {
         if self.request.write_only {
             return Err(undeclared());
         }
-        if self.cx.topic.partitions.len() > 1 {
+        if self.scope.topic.partitions.len() > 1 {
             return Err(invalid(
                 "a transaction or script can list keys only in a cache with one partition; send the command by itself",
             ));
         }
         self.draft.note_expiries();
-        self.count_op()
+        self.charge(0, 0)
     }
 
     fn admit(&mut self, op: &CacheOp) -> Result<(), Error> {
@@ -89,61 +162,62 @@ impl Block<'_, '_> {
         if (op.is_write() && writer.is_none()) || (op.is_read() && write_only) || (op.stores_data() && stores_nothing) {
             return Err(undeclared());
         }
-        check(op, self.cx.topic, self.cx.env.has_large_values())?;
+        check(op, &self.scope.topic, self.scope.has_large_values)?;
         if op.element_op.is_some() {
             self.require_collections()?;
         }
-        let own = owner(&op.key, self.cx.topic);
+        let own = owner(&op.key, &self.scope.topic);
         if own != partition {
             return Err(invalid(format!(
                 "a script in partition {partition} used a key of partition {own}, and had no effect; pass its keys in \
                  KEYS with a common hash tag, or use a cache with one partition"
             )));
         }
-        self.count_op()?;
-        charge(&mut self.bytes, op.item_bytes())
+        self.charge(self.draft.cost(op), if op.is_write() { op.item_bytes() + OP_BYTES } else { 0 })
     }
 }
 
 impl Keyspace for Block<'_, '_> {
     fn execute(&mut self, mut op: CacheOp) -> Result<CacheResult, Error> {
         self.admit(&op)?;
-        to_partition_time(std::slice::from_mut(&mut op), self.cx.clock_offset_ms());
-        seed(std::slice::from_mut(&mut op), self.cx.now(), self.counts.read_bytes + self.ops as u64);
+        to_partition_time(std::slice::from_mut(&mut op), self.scope.clock_offset_ms);
+        seed(std::slice::from_mut(&mut op), self.scope.now, self.counts.read_bytes + self.cost_ns);
         let mut result = self.draft.execute(&op);
-        self.rewritten += rewritten_bytes(&op, &result);
-        if self.rewritten > MAX_REWRITTEN_BYTES {
-            return Err(too_large(MAX_REWRITTEN_BYTES, "bytes of strings that are copied to change a part"));
+        // The shard's limit is far above what its time allows, so only a worker gets here.
+        let is_range = op.element_op.as_ref().is_some_and(|op| op.action() == ElementAction::Range);
+        if is_range && result.fault() == CacheFault::TooLarge {
+            return Err(self.out_of_memory());
         }
-        result_to_wall_time(&mut result, self.cx.clock_offset_ms());
+        result_to_wall_time(&mut result, self.scope.clock_offset_ms);
         self.counts.count_bytes(&op, &result);
         self.counts.hits += u64::from(!op.is_write() && result.existed);
         self.counts.misses += u64::from(!op.is_write() && !result.existed);
         if result.status() == CacheStatus::Full {
             self.counts.rejected += 1;
-            let message = "the cache partition is at its max_bytes, a broker's cache.max_memory_bytes or its tenant's \
-                           stored_bytes quota, and the transaction had no effect; delete keys, raise the \
-                           limit, or set eviction=evict_lru";
-            return Err(Error::new(ErrorKind::CacheFull, message));
+            return Err(full());
         }
         Ok(result)
     }
 
     fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>, Error> {
         self.admit_listing()?;
-        if self.cx.state.cache.table.len() > MAX_LISTED_KEYS {
-            return Err(invalid(format!(
-                "a transaction or script can list all keys only in a cache with at most {MAX_LISTED_KEYS}; use SCAN"
-            )));
+        self.charge(self.draft.stored_keys() * LISTED_KEY_NS, 0)?;
+        let (mut keys, mut bytes) = (Vec::new(), self.bytes);
+        for item in
+            self.draft.items_from(0).filter(|item| item.expires > self.scope.time && item.key().starts_with(prefix))
+        {
+            bytes += item.key().len() + size_of::<Bytes>();
+            if bytes > self.scope.budget.memory_bytes {
+                return Err(self.out_of_memory());
+            }
+            keys.push(Bytes::copy_from_slice(item.key()));
         }
-        let live = self.draft.items_from(0).filter(|item| item.expires > self.cx.time).map(|item| item.key());
-        let copy = |key: &[u8]| charge(&mut self.bytes, key.len()).map(|()| Bytes::copy_from_slice(key));
-        live.filter(|key| key.starts_with(prefix)).map(copy).collect()
+        Ok(keys)
     }
 
     fn scan(&mut self, request: &ScanCache) -> Result<ScanCacheOk, Error> {
         self.admit_listing()?;
-        Ok(scan(self.draft.items_from(request.cursor), request, self.cx.time))
+        Ok(scan(self.draft.items_from(request.cursor), request, self.scope.time))
     }
 
     fn count(&mut self, database: u32) -> Result<u64, Error> {
@@ -155,17 +229,21 @@ impl Keyspace for Block<'_, '_> {
         if self.request.writer.is_none() {
             return Err(undeclared());
         }
-        self.require_collections().and(message.check()).and(self.count_op())?;
-        self.published.bytes += message.bytes();
-        if self.published.bytes > MAX_TRANSACTION_BYTES {
+        self.require_collections().and(message.check()).and(self.charge(0, OP_BYTES))?;
+        self.message_bytes += message.bytes();
+        if self.message_bytes > MAX_TRANSACTION_BYTES {
             return Err(too_large(MAX_TRANSACTION_BYTES, "bytes of messages"));
         }
-        let receivers = self.published.channels.receivers(&message);
-        self.published.messages.push(message);
+        let receivers = self.scope.channels.receivers(&message);
+        self.messages.push(message);
         Ok(receivers)
     }
 
+    fn budget(&self) -> Budget {
+        self.scope.budget
+    }
+
     fn wall_ms(&self) -> i64 {
-        self.cx.time - self.cx.clock_offset_ms()
+        self.scope.time - self.scope.clock_offset_ms
     }
 }

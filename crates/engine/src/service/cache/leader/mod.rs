@@ -5,6 +5,9 @@
 mod block;
 mod channels;
 mod faults;
+mod long_block;
+mod long_reads;
+mod overdraft;
 mod removals;
 mod scan;
 mod transactions;
@@ -15,27 +18,34 @@ mod watch;
 use std::collections::VecDeque;
 
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS};
+use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, ISOLATION};
 use lockgate_catalog::settings::Eviction;
 use lockgate_consensus::LARGE_ENTRY_BYTES;
 use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ElementAction, ScanCacheOk, ValueType};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use prost::Message;
 
+use self::block::Scope;
 use self::channels::Channels;
 use self::faults::Requester;
+use self::long_reads::{LongRead, LongReads};
+use self::overdraft::Overdraft;
 use self::removals::Sweeper;
 use self::transactions::Transactions;
 use self::waiters::Waiters;
 use self::wall_time::to_partition_time;
 use self::watch::Watchers;
-use super::state::{Batch, CacheChange};
+use super::state::{Batch, CacheChange, cost};
+use crate::api::jobs::JobResult;
 use crate::api::metrics::{CacheMetrics, ShardMetrics, TopicMetrics};
 use crate::api::{CacheRequest, Departures, Origin, ServiceRequest};
 use crate::assertions::impossible;
 use crate::config::limits::SHARED_ENTRY_BYTES;
+use crate::config::memory_pools::{Pool, Usage};
+use crate::runtime::executor::Venue;
 use crate::runtime::{Env, Outbox};
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS, Round, Service};
+use crate::service::stream::disk_refusal;
 use crate::service::{Change, Effects, State};
 
 /// The shortest time between two searches for expired keys.
@@ -50,6 +60,8 @@ const TURN_AGAIN_MS: u64 = 1;
 const GATHERED_REQUESTS: usize = 64;
 /// …unless the newest is larger than this. Encoding more would keep the device waiting.
 const GATHERED_REQUEST_BYTES: usize = 512;
+/// While the pool of results is exhausted, the writes of a partition with more than this wait for some to expire.
+const UNPACED_RESULT_BYTES: usize = 4 << 20;
 
 /// An entry in flight, with the requesters of its batches.
 struct Proposed {
@@ -75,6 +87,8 @@ pub(crate) struct CacheLeader {
     waiters: Waiters,
     channels: Channels,
     transactions: Transactions,
+    overdraft: Overdraft,
+    reads: LongReads,
     /// When waiting transactions next ask for the shard's time.
     next_turn: MonoTime,
     /// The counters of this partition under this leader.
@@ -87,6 +101,7 @@ impl CacheLeader {
         if now >= self.next_sweep {
             let earliest = self.sweeper.expired(table, cx.time, max_bytes, &mut change.removals);
             self.next_sweep = if earliest <= cx.time { now } else { now.plus_ms(SWEEP_EVERY_MS) };
+            let earliest = earliest.min(cx.state.cache.writers.large.next_expiry(true));
             let wait_ms = earliest.saturating_sub(cx.time).max(0).cast_unsigned().min(SWEEP_AT_LEAST_EVERY_MS);
             self.sweeper.next_expiry = (earliest != i64::MAX).then(|| now.plus_ms(wait_ms));
         }
@@ -95,7 +110,8 @@ impl CacheLeader {
             let wanted = excess_bytes(cx) + (change.max_bytes / 64).min(1 << 20);
             self.sweeper.least_recently_used(table, wanted, max_bytes, &mut change.removals);
         }
-        if !change.removals.is_empty() {
+        let is_idle = self.proposed.is_empty() && !self.transactions.are_in_flight();
+        if !change.removals.is_empty() || (is_idle && cx.state.cache.has_leftovers(cx.time, change.trims_results)) {
             self.removing = cx.propose(Change::Cache(change)).ok();
             if self.removing.is_none() {
                 self.next_sweep = now.plus_ms(PROPOSE_AGAIN_MS);
@@ -107,13 +123,16 @@ impl CacheLeader {
     /// Whether transactions wait for the entries in flight. Nothing else is proposed meanwhile, or they would starve.
     fn is_draining(&self) -> bool {
         let has_entries = !self.proposed.is_empty() || self.removing.is_some() || self.transactions.are_in_flight();
-        has_entries && self.transactions.are_waiting()
+        (has_entries && self.transactions.are_waiting()) || self.transactions.long.is_some()
     }
 
-    fn propose_transactions(&mut self, cx: &mut Leader<'_>, shared_bytes: usize) {
-        let is_held = cx.holds_proposals() || (is_far_over(cx) && !self.is_stopping);
+    fn propose_transactions(&mut self, cx: &mut Leader<'_>) {
+        let is_held = cx.holds_proposals() || ((is_far_over(cx) || lacks_result_memory(cx)) && !self.is_stopping);
         if !is_held && cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
-            let counts = self.transactions.propose(cx, entry(cx), shared_bytes, &self.channels);
+            let change = entry(cx);
+            let ceiling_bytes = self.overdraft.ceiling_bytes(change.max_bytes, cx.state.cache.table.bytes());
+            let scope = Scope::new(cx, self.channels.index(), ceiling_bytes);
+            let counts = self.transactions.propose(cx, change, &scope);
             self.count(cx, &counts);
         }
         self.next_turn = if self.transactions.are_waiting() { cx.now().plus_ms(TURN_AGAIN_MS) } else { cx.now() };
@@ -135,6 +154,7 @@ impl CacheLeader {
     fn is_held(&self, cx: &Leader<'_>) -> bool {
         (self.removing.is_some() && is_far_over(cx))
             || cx.holds_proposals()
+            || (lacks_result_memory(cx) && !self.is_stopping)
             || self.is_gathering(cx)
             || self.awaits_large_entry()
     }
@@ -158,6 +178,19 @@ impl CacheLeader {
     }
 }
 
+/// Half a write of the journal leaves space for everything that goes with an entry.
+fn shared_entry_bytes(cx: &Leader<'_>) -> usize {
+    SHARED_ENTRY_BYTES.min(cx.max_entry_bytes()) - 1024
+}
+
+fn lacks_result_memory(cx: &Leader<'_>) -> bool {
+    cx.state.cache.writers.large.bytes() > UNPACED_RESULT_BYTES && trims_results(cx)
+}
+
+fn trims_results(cx: &Leader<'_>) -> bool {
+    cx.env.memory().is_exhausted(Pool::Results) && cx.env.has_features(ISOLATION)
+}
+
 fn max_bytes(cx: &Leader<'_>) -> u64 {
     cx.topic.config.max_bytes.unwrap_or(DEFAULT_CACHE_BYTES).min(cx.memory_limit)
 }
@@ -178,13 +211,15 @@ fn is_far_over(cx: &Leader<'_>) -> bool {
 
 /// An empty entry with the current time and settings.
 fn entry(cx: &Leader<'_>) -> CacheChange {
-    // Without capacity, a tenant at its quota can still read, delete, and overwrite with no larger values.
-    let is_full = tenant_of(&cx.topic.name).is_some_and(|tenant| cx.env.full_tenants.contains_key(tenant));
+    // Without capacity, clients can still read, delete, and overwrite with no larger values.
+    let is_full = tenant_of(&cx.topic.name).is_some_and(|tenant| cx.env.full_tenants.contains_key(tenant))
+        || disk_refusal(cx.env, cx.replica).is_some();
     let (evicts, default_ttl_ms) = (evicts(cx) && !is_full, cx.topic.config.ttl_ms);
     let marks_default_ttl = default_ttl_ms.is_some() && cx.env.has_features(CACHE_TRANSACTIONS);
     CacheChange {
         time_ms: cx.time,
         marks_default_ttl,
+        trims_results: trims_results(cx),
         keeps_large_results: cx.env.has_features(COLLECTIONS),
         max_bytes: if is_full { 0 } else { max_bytes(cx) },
         evicts,
@@ -221,7 +256,12 @@ impl Service for CacheLeader {
                 }
                 let batch = Batch { ops, writer };
                 let is_write = batch.ops.iter().any(CacheOp::is_write);
-                if !is_write && let Some(response) = cx.state.cache.read(&batch.ops, cx.time) {
+                let cost_ns = if is_write { 0 } else { cost::of_ops(&cx.state.cache.table, &batch.ops) };
+                if Venue::choose(cx.env, None, cost_ns) != Venue::Shard {
+                    if let Some(plan) = cx.state.cache.plan_read(&batch.ops, cx.time) {
+                        return self.reads.waiting.push_back(LongRead { requester, ops: batch.ops, plan, cost_ns });
+                    }
+                } else if !is_write && let Some(response) = cx.state.cache.read(&batch.ops, cx.time) {
                     let mut counts = CacheMetrics::default();
                     counts.count(&batch.ops, &response);
                     self.count(cx, &counts);
@@ -246,14 +286,18 @@ impl Service for CacheLeader {
     }
 
     fn propose(&mut self, cx: &mut Leader<'_>) {
-        // Half a write of the journal leaves room for everything that goes with an entry.
-        let shared_bytes = SHARED_ENTRY_BYTES.min(cx.max_entry_bytes()) - 1024;
+        let shared_bytes = shared_entry_bytes(cx);
         self.due = None;
-        if self.is_draining() {
+        // The writes that have waited for a long block go before the next one.
+        if let Some(counts) = self.transactions.advance_long(cx) {
+            self.count(cx, &counts);
+        } else if self.is_draining() {
             return;
+        } else if self.transactions.are_waiting() {
+            self.propose_transactions(cx);
         }
-        if self.transactions.are_waiting() {
-            self.propose_transactions(cx, shared_bytes);
+        if self.transactions.long.is_some() {
+            return;
         }
         if self.removing.is_none() && !self.is_stopping {
             self.propose_removals(cx, shared_bytes);
@@ -308,14 +352,17 @@ impl Service for CacheLeader {
         self.watchers.run(cx);
         self.waiters.run(cx);
         self.channels.run(cx);
+        self.reads.start(cx);
         // Requests can arrive after the round's proposals.
         if !self.waiting.is_empty() && !self.is_held(cx) && !self.is_draining() {
             self.due = Some(cx.now());
         }
     }
 
-    fn deadline(&self, _now: MonoTime) -> Option<MonoTime> {
-        let polls = [self.watchers.deadline(), self.waiters.deadline(), self.channels.deadline()];
+    fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        let is_staging = self.transactions.long.as_ref().is_some_and(|long| long.polls());
+        let retry = (is_staging || self.reads.is_held()).then(|| now.plus_ms(TURN_AGAIN_MS));
+        let polls = [retry, self.watchers.deadline(), self.waiters.deadline(), self.channels.deadline()];
         let polls = polls.into_iter().flatten().min();
         if self.is_draining() {
             return polls;
@@ -327,8 +374,7 @@ impl Service for CacheLeader {
     }
 
     fn has_requests(&self) -> bool {
-        let has_transactions = self.transactions.are_waiting() || self.transactions.are_in_flight();
-        has_transactions || !self.waiting.is_empty() || !self.proposed.is_empty()
+        self.is_storing() || !self.reads.is_empty()
     }
 
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
@@ -355,7 +401,7 @@ impl Service for CacheLeader {
             .for_each(|requester| outbox.reject(requester.origin, &unknown));
         let waiting = self.waiting.into_iter().map(|(requester, _)| requester.origin);
         let polls = self.watchers.into_origins().chain(self.waiters.into_origins()).chain(self.channels.into_origins());
-        waiting.chain(polls).for_each(|origin| outbox.reject(origin, error));
+        waiting.chain(polls).chain(self.reads.into_origins()).for_each(|origin| outbox.reject(origin, error));
     }
 
     fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
@@ -363,6 +409,17 @@ impl Service for CacheLeader {
         shard.cache.keys += table.len();
         shard.cache.bytes += table.bytes();
         topic.cache_keys += table.len();
+    }
+
+    fn job_done(&mut self, cx: &mut Leader<'_>, result: &mut JobResult) {
+        self.transactions.long.iter_mut().for_each(|long| long.job_done(result));
+        if let Some(counts) = self.reads.job_done(cx, result) {
+            self.count(cx, &counts);
+        }
+    }
+
+    fn measure_memory(&self, usage: &mut Usage) {
+        usage[Pool::Channels] += self.channels.memory_bytes() as u64 + self.watchers.history_bytes;
     }
 
     fn is_runnable(&self) -> bool {
@@ -374,6 +431,7 @@ impl Service for CacheLeader {
     }
 
     fn is_storing(&self) -> bool {
-        self.has_requests()
+        let has_transactions = self.transactions.are_waiting() || self.transactions.are_in_flight();
+        has_transactions || !self.waiting.is_empty() || !self.proposed.is_empty()
     }
 }

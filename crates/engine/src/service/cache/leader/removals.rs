@@ -60,19 +60,20 @@ impl Sweeper {
     ) {
         let (pages, mut visited) = (table.pages(), 0);
         while visited < pages.len() {
-            let mut sample: Vec<&Item> = Vec::new();
+            // A worker thread may change the ages meanwhile.
+            let mut sample: Vec<(u32, &Item)> = Vec::new();
             while sample.len() < SAMPLE_ITEMS && visited < pages.len() {
                 (self.eviction_page, visited) = ((self.eviction_page + 1) % pages.len(), visited + 1);
-                sample.extend(pages[self.eviction_page].items.iter());
+                sample.extend(pages[self.eviction_page].items.iter().map(|item| (table.age(item), item)));
             }
             // A short remainder would give up recent keys for lack of older ones.
             if sample.len() < SAMPLE_ITEMS && !removals.is_empty() {
                 return;
             }
             let count = sample.len().div_ceil(EVICTED_PART);
-            sample.select_nth_unstable_by_key(count - 1, |item| Reverse(table.age(item)));
-            sample[..count].sort_unstable_by_key(|item| Reverse(table.age(item)));
-            for item in &sample[..count] {
+            sample.select_nth_unstable_by_key(count - 1, |(age, _)| Reverse(*age));
+            sample[..count].sort_unstable_by_key(|(age, _)| Reverse(*age));
+            for (_, item) in &sample[..count] {
                 if wanted == 0 || !add(item, &mut space, removals) {
                     return;
                 }

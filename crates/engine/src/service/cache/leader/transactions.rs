@@ -6,13 +6,17 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use lockgate_catalog::features::{COLLECTIONS, ISOLATION};
 use lockgate_wire::channel::HUB_PARTITION;
-use lockgate_wire::proto::{BlockResult, CacheTransaction, CacheTransactionOk, ChannelMessage, WatchedKey};
+use lockgate_wire::proto::{
+    BlockResult, CacheTransaction, CacheTransactionOk, CacheWriter, ChannelMessage, WatchedKey,
+};
 use lockgate_wire::{Error, ErrorKind, LogIndex};
 use prost::Message;
 
-use super::block::{Block, Published};
-use super::channels::Channels;
+use super::block::{Block, Scope};
+use super::long_block::{LongBlock, Ran, failed};
+use super::shared_entry_bytes;
 use crate::api::Origin;
 use crate::api::metrics::CacheMetrics;
 use crate::runtime::Outbox;
@@ -24,8 +28,6 @@ use crate::service::leader::Leader;
 const RESPONSE_BYTES: usize = 8 << 10;
 /// Covers the encoding around a request's writes: the entry's settings, the writer, and a remembered response.
 const RESERVED_BYTES: usize = 33 << 10;
-/// A block's replies without the feature "large values", when a gateway may be unable to decode a long body.
-const EARLIER_REPLY_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Transactions {
@@ -35,6 +37,7 @@ pub(super) struct Transactions {
     proposed: Option<(LogIndex, Vec<(Origin, CacheTransactionOk)>)>,
     /// What the entry in flight publishes to this partition's channels.
     messages: Vec<ChannelMessage>,
+    pub(super) long: Option<Box<LongBlock>>,
 }
 
 impl Transactions {
@@ -43,7 +46,7 @@ impl Transactions {
     }
 
     pub(super) fn are_in_flight(&self) -> bool {
-        self.proposed.is_some()
+        self.proposed.is_some() || self.long.is_some()
     }
 
     pub(super) fn add(&mut self, cx: &mut Leader<'_>, origin: Origin, request: Box<CacheTransaction>) {
@@ -55,17 +58,19 @@ impl Transactions {
     }
 
     /// Runs as many as fit into the empty entry and the shard's time. No other entry may be in flight.
-    pub(super) fn propose(
-        &mut self,
-        cx: &mut Leader<'_>,
-        mut change: CacheChange,
-        shared_bytes: usize,
-        channels: &Channels,
-    ) -> CacheMetrics {
+    pub(super) fn propose(&mut self, cx: &mut Leader<'_>, mut change: CacheChange, scope: &Scope) -> CacheMetrics {
         self.messages.clear();
         let cache = &cx.state.cache;
-        let draft = Draft::new(&cache.table, change.rules(cx.time));
-        let mut run = Run { draft, counts: CacheMetrics::default(), bytes: 0, shared_bytes, channels };
+        change.base_version = Some(cache.version);
+        let draft = Draft::new(&cache.table, change.rules(cx.time)).with_overdraft(scope.ceiling_bytes);
+        let mut run = Run {
+            draft,
+            counts: CacheMetrics::default(),
+            bytes: 0,
+            shared_bytes: shared_entry_bytes(cx),
+            scope,
+            is_overrun: false,
+        };
         let (mut responses, mut writers) = (Vec::new(), BTreeSet::new());
         // A resend waits until its first attempt is applied.
         while let Some((origin, request)) =
@@ -79,29 +84,75 @@ impl Transactions {
                 Some(Err(error)) => cx.outbox.reject(origin, &error),
                 None => {
                     let Some((mut response, writes)) = run.request(cx, &request) else {
+                        if run.is_overrun && responses.is_empty() {
+                            self.long = Some(Box::new(LongBlock::new(cx, scope.clone(), change, origin, request)));
+                            return CacheMetrics::default();
+                        }
                         self.waiting.push_front((origin, request));
                         break;
                     };
-                    if cx.id.partition == HUB_PARTITION {
-                        response.results.iter_mut().for_each(|result| self.messages.append(&mut result.messages));
-                    }
-                    let is_kept = change.keeps_large_results && writes.iter().any(Write::may_remove_data);
-                    let spare = if is_kept { max_write_bytes(cx).saturating_sub(encoded_bytes(&writes)) } else { 0 };
-                    let commit = |writer| Commit { writes, writer, response: remembered(&response, spare) };
-                    change.commits.extend(request.writer.map(commit));
+                    change.commits.extend(self.commit(cx, request.writer, writes, &mut response, false));
                     responses.push((origin, response));
                 }
             }
         }
-        if change.commits.is_empty() && !run.draft.has_seen_expiry {
-            responses.into_iter().for_each(|(origin, response)| cx.outbox.respond(origin, response));
-            return run.counts;
+        self.submit(cx, change, responses, run.draft.has_seen_expiry);
+        run.counts
+    }
+
+    /// Advances the long block. Returns its counts once it needs no further entry.
+    pub(super) fn advance_long(&mut self, cx: &mut Leader<'_>) -> Option<CacheMetrics> {
+        let staged = self.long.as_mut()?.stage(cx);
+        let LongBlock { origin, writer, mut change, ran, .. } = *self.long.take_if(|_| staged != Ok(false))?;
+        let Ran { result, writes, counts, has_seen_expiry, .. } = ran.expect("only a block that has run is staged");
+        if let Err(error) = staged {
+            cx.outbox.reject(origin, &error);
+            return Some(counts);
         }
-        match cx.propose(Change::Cache(CacheChange { base_version: Some(cache.version), ..change })) {
+        // An entry has a tag before each write.
+        let writes = check_size(cx, writes.bytes() as usize).map(|()| Vec::from_iter(writes.into_writes()));
+        let (result, writes) = match writes.and_then(|writes| check_size(cx, encoded_bytes(&writes)).map(|()| writes)) {
+            Ok(writes) => (result, writes),
+            Err(error) => (failed(&error), Vec::new()),
+        };
+        let mut response = CacheTransactionOk { results: vec![result], watches: Vec::new() };
+        change.commits.extend(self.commit(cx, writer, writes, &mut response, change.staged_bytes > 0));
+        change.finished_ms = if cx.env.has_features(ISOLATION) { cx.time } else { 0 };
+        self.submit(cx, change, vec![(origin, response)], has_seen_expiry);
+        Some(counts)
+    }
+
+    /// Also takes the response's messages, if this partition sends them.
+    fn commit(
+        &mut self,
+        cx: &Leader<'_>,
+        writer: Option<CacheWriter>,
+        writes: Vec<Write>,
+        response: &mut CacheTransactionOk,
+        is_staged: bool,
+    ) -> Option<Commit> {
+        if cx.id.partition == HUB_PARTITION {
+            response.results.iter_mut().for_each(|result| self.messages.append(&mut result.messages));
+        }
+        let is_kept = cx.env.has_features(COLLECTIONS) && (is_staged || writes.iter().any(Write::may_remove_data));
+        let spare = if is_kept { max_write_bytes(cx).saturating_sub(encoded_bytes(&writes)) } else { 0 };
+        Some(Commit { writes, writer: writer?, response: remembered(response, spare) })
+    }
+
+    fn submit(
+        &mut self,
+        cx: &mut Leader<'_>,
+        change: CacheChange,
+        responses: Vec<(Origin, CacheTransactionOk)>,
+        has_seen_expiry: bool,
+    ) {
+        if change.commits.is_empty() && !has_seen_expiry {
+            return responses.into_iter().for_each(|(origin, response)| cx.outbox.respond(origin, response));
+        }
+        match cx.propose(Change::Cache(change)) {
             Ok(index) => self.proposed = Some((index, responses)),
             Err(error) => responses.into_iter().for_each(|(origin, _)| cx.outbox.reject(origin, &error)),
         }
-        run.counts
     }
 
     /// Returns the messages to send.
@@ -120,6 +171,10 @@ impl Transactions {
     pub(super) fn step_down(self, outbox: &mut Outbox, unknown: &Error, error: &Error) {
         let proposed = self.proposed.into_iter().flat_map(|(_, responses)| responses);
         proposed.for_each(|(origin, _)| outbox.reject(origin, unknown));
+        if let Some(long) = self.long {
+            outbox.reject(long.origin, error);
+            outbox.discard(long);
+        }
         self.waiting.into_iter().for_each(|(origin, _)| outbox.reject(origin, error));
     }
 }
@@ -127,7 +182,9 @@ impl Transactions {
 /// The transactions of one entry.
 struct Run<'a, 'b> {
     draft: Draft<'a>,
-    channels: &'b Channels,
+    scope: &'b Scope,
+    /// The next block needs a worker thread.
+    is_overrun: bool,
     counts: CacheMetrics,
     /// The size of the writes and responses so far. Only the first block may exceed `shared_bytes`.
     bytes: usize,
@@ -138,7 +195,7 @@ fn encoded_bytes(writes: &[Write]) -> usize {
     prost::encoding::message::encoded_len_repeated(1, writes)
 }
 
-/// The most that one block may write: an ordinary entry, or as much as the topic's largest item.
+/// The most that one entry may write: an ordinary entry, or as much as the topic's largest item.
 fn max_write_bytes(cx: &Leader<'_>) -> usize {
     let ordinary = cx.max_entry_bytes().saturating_sub(RESERVED_BYTES);
     let large = cx.topic.config.max_batch_bytes.min(cx.env.node.topic_limits(true).max_batch_bytes());
@@ -153,15 +210,16 @@ impl<'a> Run<'a, '_> {
         let (mut response, mut all_writes, mut response_bytes) = (CacheTransactionOk::default(), Vec::new(), 0);
         for block in &request.blocks {
             let is_full = response_bytes > RESPONSE_BYTES || self.bytes >= self.shared_bytes;
-            if is_full || !cx.env.executor.borrow().has_time(cx.now()) {
+            if is_full || self.is_overrun || !cx.env.executor.borrow().has_time(cx.now()) {
                 break;
             }
             let (result, writes) = self.block(cx, request, block).unwrap_or_else(|error| {
                 self.draft.discard_block();
-                (BlockResult { error: Some(error.to_proto()), ..BlockResult::default() }, Vec::new())
+                self.is_overrun = error.kind == ErrorKind::RequestTooLarge;
+                (failed(&error), Vec::new())
             });
             let bytes = encoded_bytes(&writes) + result.encoded_len() + FRAMING_BYTES;
-            if self.bytes > 0 && self.bytes + bytes > self.shared_bytes {
+            if self.is_overrun || (self.bytes > 0 && self.bytes + bytes > self.shared_bytes) {
                 self.draft.discard_block();
                 break;
             }
@@ -184,35 +242,24 @@ impl<'a> Run<'a, '_> {
         if request.watches.iter().any(has_changed) {
             return Err(Error::new(ErrorKind::VersionMismatch, "a watched key has changed; read it again"));
         }
-        let published = Published { channels: self.channels, messages: Vec::new(), bytes: 0 };
-        let mut keys = Block {
-            cx,
-            request,
-            draft: &mut self.draft,
-            counts: &mut self.counts,
-            ops: 0,
-            bytes: 0,
-            rewritten: 0,
-            published,
-        };
+        if block.len() > self.shared_bytes {
+            return Err(Error::new(ErrorKind::RequestTooLarge, "the block is too long for the shard"));
+        }
+        let mut keys = Block::new(self.scope, request, &mut self.draft, &mut self.counts);
         let replies = cx.env.executor.borrow_mut().run(cx.now(), (request, block), &mut keys)?;
-        let messages = keys.published.messages;
-        if !cx.env.has_large_values() && replies.iter().map(Bytes::len).sum::<usize>() > EARLIER_REPLY_BYTES {
-            let message = format!(
-                "the reply exceeds {EARLIER_REPLY_BYTES} bytes, so the transaction had no effect; read less in it, or \
-                 finalize the upgrade"
-            );
-            return Err(Error::new(ErrorKind::RequestTooLarge, message));
-        }
-        let writes = self.draft.writes();
-        let (bytes, max) = (encoded_bytes(&writes), max_write_bytes(cx));
-        if bytes > max {
-            let message = format!(
-                "the transaction writes {bytes} bytes, at most {max} are allowed, so it had no effect; split it, or \
-                 raise the topic's max_batch_bytes once any upgrade is finalized"
-            );
-            return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64));
-        }
-        Ok((BlockResult { replies, error: None, messages }, writes))
+        let (result, writes) = (keys.finish(replies)?, Vec::from_iter(self.draft.take_writes()));
+        check_size(cx, encoded_bytes(&writes)).map(|()| (result, writes))
     }
+}
+
+fn check_size(cx: &Leader<'_>, bytes: usize) -> Result<(), Error> {
+    let max = max_write_bytes(cx);
+    if bytes <= max {
+        return Ok(());
+    }
+    let message = format!(
+        "the transaction writes {bytes} bytes, at most {max} are allowed, so it had no effect; split it, or finalize \
+         the upgrade"
+    );
+    Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64))
 }

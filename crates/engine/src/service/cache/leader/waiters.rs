@@ -97,6 +97,9 @@ impl Waiters {
         if self.lines.is_empty() {
             return;
         }
+        if change.completes_staged() {
+            return Vec::from_iter(self.lines.keys().cloned()).iter().for_each(|key| self.wake(cx, key));
+        }
         let mut changed = BTreeSet::new();
         for (key, op) in change.element_ops() {
             if let Some(line) = self.lines.get_mut(key) {

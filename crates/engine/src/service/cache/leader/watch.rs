@@ -8,6 +8,7 @@ use lockgate_wire::cache::RESPONSE_BYTES;
 use lockgate_wire::proto::{CacheEvent, CacheEventKind, WatchCache, WatchCacheOk};
 
 use crate::api::Origin;
+use crate::config::memory_pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::cache::state::Event;
 use crate::service::leader::Leader;
@@ -32,7 +33,7 @@ pub(super) struct Watchers {
     polls: Vec<Poll>,
     /// Consecutive versions, up to the current one.
     history: VecDeque<Event>,
-    history_bytes: u64,
+    pub(super) history_bytes: u64,
     /// `None`: no history is kept.
     kept_until: Option<MonoTime>,
 }
@@ -56,6 +57,7 @@ impl Watchers {
     pub(super) fn record(&mut self, cx: &Leader<'_>, events: Vec<Event>) {
         let (least, most) = PARTITION_HISTORY_BYTES;
         let max = (TOPIC_HISTORY_BYTES / cx.topic.partitions.len() as u64).clamp(least, most);
+        let max = if cx.env.memory().is_exhausted(Pool::Channels) { least } else { max };
         // Before the new ones are added, so that waiting polls can get even an entry that is larger than the history.
         while self.history_bytes > max
             && let Some(event) = self.history.pop_front()

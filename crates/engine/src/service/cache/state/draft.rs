@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use lockgate_cache::{Item, NEVER, Table};
-use lockgate_wire::cache::split_database;
+use lockgate_wire::cache::{MAX_TRANSACTION_BYTES, split_database};
+use lockgate_wire::elements::MAX_RESULT_BYTES;
 use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, ElementOp};
 
 use super::elements::{self, Edited};
@@ -52,6 +53,12 @@ pub(crate) struct Draft<'a> {
     /// The size of the partition without the current block, and with it.
     kept_bytes: u64,
     bytes: u64,
+    /// The partition's limit. The rules may allow more, see [`Self::with_overdraft`].
+    max_bytes: u64,
+    /// What the current block has freed by removing elements.
+    freed_bytes: u64,
+    /// The largest range that it reads.
+    pub(crate) max_read_bytes: usize,
     /// An expired key was treated as missing, which may be reported only once the time is replicated.
     pub(crate) has_seen_expiry: bool,
 }
@@ -59,7 +66,50 @@ pub(crate) struct Draft<'a> {
 impl<'a> Draft<'a> {
     pub(crate) fn new(table: &'a Table, rules: Rules) -> Self {
         let (kept, block, bytes) = (BTreeMap::new(), BTreeMap::new(), table.bytes());
-        Self { table, rules, kept, block, ops: Vec::new(), kept_bytes: bytes, bytes, has_seen_expiry: false }
+        Self {
+            table,
+            rules,
+            kept,
+            block,
+            ops: Vec::new(),
+            kept_bytes: bytes,
+            bytes,
+            max_bytes: rules.max_bytes,
+            freed_bytes: 0,
+            max_read_bytes: MAX_RESULT_BYTES,
+            has_seen_expiry: false,
+        }
+    }
+
+    /// Lets a partition without eviction grow up to this size, as long as no block [is overdrawn](Self::is_overdrawn).
+    pub(crate) fn with_overdraft(mut self, ceiling_bytes: u64) -> Self {
+        if !self.rules.evicts {
+            self.rules.max_bytes = self.max_bytes.max(ceiling_bytes);
+        }
+        self
+    }
+
+    /// Whether the current block exceeds the limit other than by moving elements. A worker moves a job from a list to a
+    /// sorted set, where it takes twice the space, and must be able to drain a full cache.
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        /// For the keys that a move creates.
+        const KEY_BYTES: u64 = 512;
+        if self.rules.evicts {
+            // Eviction comes later, and every replica must hold all of it until then.
+            return self.bytes.saturating_sub(self.kept_bytes) > self.max_bytes.max(MAX_TRANSACTION_BYTES as u64);
+        }
+        let allowed = if self.freed_bytes > 0 { 2 * self.freed_bytes + KEY_BYTES } else { 0 };
+        self.bytes > self.max_bytes.max(self.kept_bytes + allowed)
+    }
+
+    /// The estimated time of an operation, in nanoseconds.
+    pub(crate) fn cost(&self, op: &CacheOp) -> u64 {
+        super::cost::of_op(op, || self.stored(&op.key))
+    }
+
+    /// The number of keys before any change.
+    pub(crate) fn stored_keys(&self) -> u64 {
+        self.table.len()
     }
 
     fn changed(&self, key: &[u8]) -> Option<&Changed> {
@@ -77,12 +127,14 @@ impl<'a> Draft<'a> {
         let live = stored.filter(|item| item.expires > self.rules.time);
         self.has_seen_expiry |= stored.is_some() && live.is_none();
         if !op.is_write() {
-            return rules::read(self.table, op, live, self.rules.time);
+            return rules::read(self.table, op, live, self.rules.time, self.max_read_bytes);
         }
         let others = self.bytes - stored.map_or(0, Item::size);
         if let Some(element_op) = &op.element_op {
-            let live = live.cloned();
-            return self.edit(op, element_op, live, others);
+            let (live, before) = (live.cloned(), self.bytes);
+            let result = self.edit(op, element_op, live, others);
+            self.freed_bytes += before.saturating_sub(self.bytes);
+            return result;
         }
         let (result, verdict) = self.rules.write(op, live, 0, others + live.map_or(0, Item::size));
         let item = match verdict {
@@ -162,11 +214,11 @@ impl<'a> Draft<'a> {
         self.has_seen_expiry |= self.table.pages().iter().any(|page| page.earliest <= self.rules.time);
     }
 
-    /// The effects of the current block. If it has changed elements, they are its operations: a whole collection would
+    /// Takes the effects of the current block. If it has changed elements, they are its operations: a whole collection would
     /// not fit an entry.
-    pub(crate) fn writes(&self) -> Vec<Write> {
+    pub(crate) fn take_writes(&mut self) -> Box<dyn Iterator<Item = Write> + '_> {
         if self.ops.iter().any(|op| op.element_op.is_some()) {
-            return self.ops.iter().map(|op| Write { op: Some(op.clone()), ..Write::default() }).collect();
+            return Box::new(self.ops.drain(..).map(|op| Write { op: Some(op), ..Write::default() }));
         }
         let write = |(key, Changed { item, has_new_value }): (&Bytes, &Changed)| Write {
             key: key.clone(),
@@ -176,18 +228,20 @@ impl<'a> Draft<'a> {
             removes: item.is_none(),
             op: None,
         };
-        self.block.iter().map(write).collect()
+        Box::new(self.block.iter().map(write))
     }
 
     pub(crate) fn keep_block(&mut self) {
         self.kept.extend(std::mem::take(&mut self.block));
         self.ops.clear();
+        self.freed_bytes = 0;
         self.kept_bytes = self.bytes;
     }
 
     pub(crate) fn discard_block(&mut self) {
         self.block.clear();
         self.ops.clear();
+        self.freed_bytes = 0;
         self.bytes = self.kept_bytes;
     }
 }

@@ -36,8 +36,8 @@ fn wrong_type(item: &Item) -> CacheResult {
     CacheResult { number: Some(0), ..with_fault(item, CacheFault::WrongType) }
 }
 
-pub(super) fn read(op: &CacheOp, element_op: &ElementOp, item: Option<&Item>) -> CacheResult {
-    let read = |collection: &Collection| collection::read(collection, element_op, Unpack(&op.value));
+pub(super) fn read(op: &CacheOp, element_op: &ElementOp, item: Option<&Item>, max_bytes: usize) -> CacheResult {
+    let read = |collection: &Collection| collection::read(collection, element_op, Unpack(&op.value), max_bytes);
     let Some(item) = item else {
         let about = CacheResult { status: CacheStatus::NotFound as i32, ..CacheResult::default() };
         return completed(about, read(&Collection::new(element_op.value_type())));

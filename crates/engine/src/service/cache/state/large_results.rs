@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 /// Covers the retries of a failover.
 const RETENTION_MS: i64 = 60_000;
+/// The same while memory is short. It still exceeds the time for which a broker resends.
+const SHORT_RETENTION_MS: i64 = 15_000;
 /// Twice the largest reply from one collection. Beyond it, the oldest results are dropped.
 const MAX_BYTES: usize = 64 << 20;
 
 /// The time of a write, and its writer.
 pub(super) type WriteId = (i64, u64);
 
-#[derive(Default)]
-pub(super) struct LargeResults {
+#[derive(Clone, Default)]
+pub(crate) struct LargeResults {
     results: BTreeMap<WriteId, Arc<Vec<u8>>>,
     bytes: usize,
 }
@@ -32,9 +34,19 @@ impl LargeResults {
         self.bytes -= self.results.remove(&id).map_or(0, |result| result.len());
     }
 
-    pub(super) fn trim(&mut self, time_ms: i64) {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// When the oldest result may be dropped.
+    pub(crate) fn next_expiry(&self, is_memory_short: bool) -> i64 {
+        let retention_ms = if is_memory_short { SHORT_RETENTION_MS } else { RETENTION_MS };
+        self.results.keys().next().map_or(i64::MAX, |(time_ms, _)| time_ms.saturating_add(retention_ms + 1))
+    }
+
+    pub(super) fn trim(&mut self, time_ms: i64, is_memory_short: bool) {
         while let Some((&oldest, _)) = self.results.first_key_value()
-            && (self.bytes > MAX_BYTES || oldest.0 < time_ms.saturating_sub(RETENTION_MS))
+            && (self.bytes > MAX_BYTES || self.next_expiry(is_memory_short) <= time_ms)
         {
             self.remove(oldest);
         }

@@ -1,10 +1,12 @@
 //! The replicated state of a cache partition. Conditions, increments, expiry and capacity are all evaluated when an
 //! entry is applied, against the time and the settings that the entry carries.
 
+pub(crate) mod cost;
 mod draft;
 mod elements;
 mod large_results;
 mod rules;
+mod staged;
 mod stored;
 mod writers;
 
@@ -16,7 +18,7 @@ use lockgate_cache::number::MAX_NUMBER_BYTES;
 pub(crate) use lockgate_cache::{Item, NEVER, Table};
 use lockgate_wire::Error;
 use lockgate_wire::cache::RESPONSE_BYTES;
-use lockgate_wire::elements::pack;
+use lockgate_wire::elements::{MAX_RESULT_BYTES, pack};
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::{
     CacheAction, CacheEventKind, CacheFault, CacheOk, CacheOp, CacheResult, CacheStatus, CacheWriter, ElementAction,
@@ -26,6 +28,7 @@ use lockgate_wire::proto::{
 pub(crate) use self::draft::{Draft, Write};
 use self::elements::Edited;
 use self::rules::{Rules, Verdict};
+pub(crate) use self::staged::Staged;
 pub(crate) use self::stored::CacheItem;
 use self::writers::Writers;
 pub(crate) use self::writers::remembered;
@@ -34,6 +37,8 @@ use crate::service::machine::{Applying, Items, Machine};
 
 /// How many removals are remembered for WATCH.
 const RECENT_REMOVALS: usize = 512;
+/// A larger collection is freed on a worker thread.
+const FREED_INLINE_BYTES: u64 = 1 << 20;
 
 /// A log entry: the leader's removals, the requests of one round, or the effects of its transactions.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -62,14 +67,33 @@ pub(crate) struct CacheChange {
     /// A result with removed data is remembered whatever its size. It needs the feature "collections".
     #[prost(bool, tag = "10")]
     pub(crate) keeps_large_results: bool,
+    /// The next [staged](Staged) writes. This and the rest need the feature "isolation".
+    #[prost(bytes = "bytes", tag = "11")]
+    pub(crate) part: Bytes,
+    /// The size of the earlier parts. An entry without a part applies them before its commits.
+    #[prost(uint64, tag = "12")]
+    pub(crate) staged_bytes: u64,
+    /// Memory is short, so large results are kept more briefly.
+    #[prost(bool, tag = "13")]
+    pub(crate) trims_results: bool,
+    /// When a long transaction ended. Its result is remembered from then on, although it ran at `time_ms`.
+    #[prost(int64, tag = "14")]
+    pub(crate) finished_ms: i64,
 }
 
 impl CacheChange {
-    /// The operations on elements that it has.
-    pub(crate) fn element_ops(&self) -> impl Iterator<Item = (&Bytes, &ElementOp)> {
+    fn ops(&self) -> impl Iterator<Item = &CacheOp> {
         let replayed = self.commits.iter().flat_map(|commit| &commit.writes).filter_map(|write| write.op.as_ref());
-        let ops = self.batches.iter().flat_map(|batch| &batch.ops).chain(replayed);
-        ops.filter_map(|op| Some((&op.key, op.element_op.as_deref()?)))
+        self.batches.iter().flat_map(|batch| &batch.ops).chain(replayed)
+    }
+
+    /// The operations on elements that it has, without staged ones.
+    pub(crate) fn element_ops(&self) -> impl Iterator<Item = (&Bytes, &ElementOp)> {
+        self.ops().filter_map(|op| Some((&op.key, op.element_op.as_deref()?)))
+    }
+
+    pub(crate) fn completes_staged(&self) -> bool {
+        self.staged_bytes > 0 && self.part.is_empty()
     }
 
     pub(crate) fn rules(&self, time: i64) -> Rules {
@@ -138,14 +162,18 @@ pub(crate) struct Effects {
     pub(crate) counts: CacheMetrics,
     /// The transactions ran on another state, and were not applied.
     pub(crate) is_stale: bool,
+    /// The large collections that it has removed.
+    pub(crate) garbage: Vec<Item>,
 }
 
-#[derive(Default)]
+/// Clones share their data.
+#[derive(Clone, Default)]
 pub(crate) struct Cache {
     pub(crate) table: Table,
     /// Counts the changes of all keys. A key's version is the number of its last change.
     pub(crate) version: u64,
     pub(crate) writers: Writers,
+    pub(crate) staged: Staged,
     /// The hashes and last versions of recently removed keys. Only the leader reads it, so replicas may differ.
     removed: VecDeque<(u32, u64)>,
     /// While a snapshot is restored: the start of an item that continues in the next chunk.
@@ -159,9 +187,22 @@ impl Cache {
         let response = execute(ops, |_, op| {
             let item = self.table.get(&op.key);
             has_expired |= item.is_some_and(|item| item.expires <= time);
-            rules::read(&self.table, op, item, time)
+            rules::read(&self.table, op, item, time, MAX_RESULT_BYTES)
         });
         (!has_expired).then_some(response)
+    }
+
+    /// Like [`Self::read`], but returns the work. Its result is that of this moment.
+    pub(crate) fn plan_read(&self, ops: &[CacheOp], time: i64) -> Option<PlannedRead> {
+        let items = Vec::from_iter(
+            ops.iter().map(|op| self.table.get(&op.key).inspect(|item| self.table.mark_used(item)).cloned()),
+        );
+        items.iter().flatten().all(|item| item.expires > time).then_some(PlannedRead { items, time })
+    }
+
+    /// Whether an empty entry would free memory.
+    pub(crate) fn has_leftovers(&self, time: i64, trims_results: bool) -> bool {
+        self.staged.bytes() > 0 || self.writers.large.next_expiry(trims_results) <= time
     }
 
     /// Passes every key with its value. A collection's is passed once per entry, packed after the name of its type.
@@ -192,6 +233,19 @@ impl Cache {
                 || self.removed.iter().any(|&(hash, version)| hash == own && version > watch.position);
         };
         item.version() > watch.position || (item.expires > time) != watch.existed
+    }
+}
+
+/// The items that a request reads.
+pub(crate) struct PlannedRead {
+    items: Vec<Option<Item>>,
+    time: i64,
+}
+
+impl PlannedRead {
+    pub(crate) fn run(self, ops: &[CacheOp]) -> CacheOk {
+        let unused = Table::default();
+        execute(ops, |at, op| rules::read(&unused, op, self.items[at].as_ref(), self.time, MAX_RESULT_BYTES))
     }
 }
 
@@ -272,7 +326,7 @@ impl Step<'_> {
             item = None;
         }
         if !op.is_write() {
-            return rules::read(&self.cache.table, op, item, self.rules.time);
+            return rules::read(&self.cache.table, op, item, self.rules.time, MAX_RESULT_BYTES);
         }
         if let Some(element_op) = &op.element_op {
             return self.edit(op, element_op);
@@ -308,27 +362,29 @@ impl Step<'_> {
         result
     }
 
-    fn commit(&mut self, Commit { writes, writer, response }: &Commit, time: i64) {
-        for Write { key, value, expires, has_default_ttl, removes, op } in writes {
-            let (version, expires) = (self.cache.version + 1, expires.unwrap_or(NEVER));
-            if let Some(op) = op {
-                self.op(op);
-            } else if *removes {
-                self.remove(key, CacheEventKind::Delete);
-            } else if let Some(value) = value {
-                self.store(Item::new(key, value, version, expires).marked(*has_default_ttl), CacheEventKind::Put);
-            } else if let Some(item) = self.cache.table.get(key) {
-                self.store(item.touched(version, expires).marked(*has_default_ttl), CacheEventKind::Touch);
-            }
+    fn write(&mut self, Write { key, value, expires, has_default_ttl, removes, op }: &Write) {
+        let (version, expires) = (self.cache.version + 1, expires.unwrap_or(NEVER));
+        if let Some(op) = op {
+            self.op(op);
+        } else if *removes {
+            self.remove(key, CacheEventKind::Delete);
+        } else if let Some(value) = value {
+            self.store(Item::new(key, value, version, expires).marked(*has_default_ttl), CacheEventKind::Put);
+        } else if let Some(item) = self.cache.table.get(key) {
+            self.store(item.touched(version, expires).marked(*has_default_ttl), CacheEventKind::Touch);
         }
-        self.effects.counts.writes += writes.len() as u64;
+        self.effects.counts.writes += 1;
+    }
+
+    fn commit(&mut self, Commit { writes, writer, response }: &Commit, time: i64) {
+        writes.iter().for_each(|write| self.write(write));
         self.cache.writers.remember(writer, time, response.clone());
     }
 
     fn store(&mut self, item: Item, kind: CacheEventKind) {
         self.cache.version = item.version();
         self.effects.events.iter_mut().for_each(|events| events.push(Event::stored(kind, &item)));
-        self.cache.table.put(item);
+        self.effects.garbage.extend(self.cache.table.put(item).filter(is_slow_to_free));
     }
 
     fn remove(&mut self, key: &[u8], kind: CacheEventKind) {
@@ -347,7 +403,12 @@ impl Step<'_> {
                 value_type: item.value_type(),
             });
         }
+        self.effects.garbage.extend(Some(item).filter(is_slow_to_free));
     }
+}
+
+fn is_slow_to_free(item: &Item) -> bool {
+    item.collection().is_some_and(|collection| collection.bytes() > FREED_INLINE_BYTES)
 }
 
 impl Machine for Cache {
@@ -357,13 +418,21 @@ impl Machine for Cache {
 
     fn apply(&mut self, change: &CacheChange, at: Applying) -> Effects {
         let mut effects = Effects { events: at.wants_events.then(Vec::new), ..Effects::default() };
-        if change.base_version.is_some_and(|version| version != self.version) {
+        self.writers.large.trim(at.time.0, change.trims_results);
+        let mut staged = Some(std::mem::take(&mut self.staged)).filter(|_| change.staged_bytes > 0).unwrap_or_default();
+        if staged.bytes() != change.staged_bytes || change.base_version.is_some_and(|version| version != self.version) {
             return Effects { is_stale: true, ..effects };
+        }
+        if !change.part.is_empty() {
+            staged.push(change.part.clone());
+            self.staged = staged;
+            return effects;
         }
         // A transaction's operations are repeated at the time at which they ran, and they did fit.
         let replay = Rules { max_bytes: u64::MAX, ..change.rules(change.time_ms) };
         let mut step = Step { cache: self, rules: replay, effects: &mut effects };
-        change.commits.iter().for_each(|commit| step.commit(commit, at.time.0.max(0)));
+        staged.into_writes().for_each(|write| step.write(&write));
+        change.commits.iter().for_each(|commit| step.commit(commit, at.time.0.max(change.finished_ms)));
         step.rules = change.rules(at.time.0.max(0));
         change.removals.iter().for_each(|removal| step.removal(removal));
         for batch in &change.batches {

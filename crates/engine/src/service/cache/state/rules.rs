@@ -26,10 +26,11 @@ pub(super) enum Verdict {
     Remove,
 }
 
-pub(super) fn read(table: &Table, op: &CacheOp, item: Option<&Item>, time: i64) -> CacheResult {
+/// `max_bytes` bounds a range of elements.
+pub(super) fn read(table: &Table, op: &CacheOp, item: Option<&Item>, time: i64, max_bytes: usize) -> CacheResult {
     if let Some(element_op) = &op.element_op {
         item.into_iter().for_each(|item| table.mark_used(item));
-        return elements::read(op, element_op, item);
+        return elements::read(op, element_op, item, max_bytes);
     }
     let Some(item) = item else {
         return CacheResult { status: CacheStatus::NotFound as i32, ..Default::default() };

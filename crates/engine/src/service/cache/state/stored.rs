@@ -41,6 +41,9 @@ pub(crate) struct CacheItem {
     /// The next part of a large result. It needs the feature "collections".
     #[prost(message, optional, tag = "5")]
     large_result: Option<LastWrite>,
+    /// The next staged writes. It needs the feature "isolation".
+    #[prost(bytes = "bytes", tag = "6")]
+    staged: Bytes,
 }
 
 impl Cache {
@@ -62,6 +65,8 @@ impl Cache {
         let writes = self.writers.frozen().map(|write| CacheItem { write: Some(write), ..CacheItem::default() });
         let large = self.writers.frozen_large();
         let large = large.map(|part| CacheItem { large_result: Some(part), ..CacheItem::default() });
+        let staged =
+            self.staged.clone().into_pieces(PIECE_BYTES).map(|staged| CacheItem { staged, ..CacheItem::default() });
         let (mut pages, mut at, mut stream) = (self.table.pages().to_vec().into_iter().peekable(), 0, BytesMut::new());
         // A restore from a backup applies a snapshot entry by entry, so a checkpoint may fall within an item.
         let mut unrestored = Some(self.unrestored.clone());
@@ -87,7 +92,7 @@ impl Cache {
             let piece = stream.split_to(stream.len().min(PIECE_BYTES)).freeze();
             (!piece.is_empty()).then(|| CacheItem { piece, ..CacheItem::default() })
         });
-        once(head).filter(|head| *head != CacheItem::default()).chain(writes).chain(large).chain(pieces)
+        once(head).filter(|head| *head != CacheItem::default()).chain(writes).chain(large).chain(staged).chain(pieces)
     }
 
     /// Adds the next item of a snapshot. `None`: it cannot be decoded.
@@ -96,6 +101,7 @@ impl Cache {
         self.writers.forgotten_ms = self.writers.forgotten_ms.max(item.forgotten_ms);
         item.write.into_iter().for_each(|write| self.writers.insert(write));
         item.large_result.iter().for_each(|part| self.writers.insert_large(part));
+        self.staged.push(item.staged);
         self.unrestored.extend_from_slice(&item.piece);
         loop {
             let mut rest = &self.unrestored[..];

@@ -160,7 +160,8 @@ fn a_transaction_logs_its_change_and_not_the_collection() {
     let mut draft = Draft::new(&state.cache.table, change.rules(1));
     draft.execute(&add(ValueType::SortedSet, "z", 1..2));
     draft.execute(&ElementOp::new(ElementAction::Move, ValueType::SortedSet).on("moved".into(), pack(["z"])));
-    let change = CacheChange { commits: vec![Commit { writes: draft.writes(), ..Default::default() }], ..change };
+    let writes = draft.take_writes().collect();
+    let change = CacheChange { commits: vec![Commit { writes, ..Default::default() }], ..change };
     assert!(prost::Message::encoded_len(&change) < 100);
     state.apply(Term(1), &Change::Cache(change), false);
     let len = |key: &str| state.cache.table.get(key.as_bytes()).map(|item| item.collection().unwrap().len());
@@ -194,4 +195,25 @@ fn a_resent_pop_gets_its_large_element_also_after_a_snapshot() {
     apply(&mut state, 70_000, writer(2, None), vec![op(CacheAction::Put, "k", "v")]).unwrap();
     let late = apply(&mut state, 70_000, writer(1, Some(70_000)), pop());
     assert_eq!(late.unwrap_err().kind, ErrorKind::ResultForgotten);
+}
+
+#[test]
+fn staged_writes_survive_a_snapshot_but_no_other_entry() {
+    for is_interrupted in [false, true] {
+        let (mut state, write) =
+            (State::default(), Write { op: Some(add(ValueType::Set, "s", 0..30_000)), ..Write::default() });
+        let mut staged_bytes = 0;
+        for part in Staged::encode([write].into_iter(), 1_000).into_pieces(70_000) {
+            let change = CacheChange { part, staged_bytes, ..Default::default() };
+            staged_bytes += change.part.len() as u64;
+            state.apply(Term(1), &Change::Cache(change), false);
+            state = restored(&state);
+            assert!(state.cache.table.is_empty());
+        }
+        if is_interrupted {
+            state.apply(Term(2), &Change::Cache(CacheChange::default()), false);
+        }
+        state.apply(Term(2), &Change::Cache(CacheChange { staged_bytes, ..Default::default() }), false);
+        assert_eq!((exported(&state).len(), state.cache.staged.bytes()), (if is_interrupted { 0 } else { 30_000 }, 0));
+    }
 }

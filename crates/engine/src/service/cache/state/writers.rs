@@ -35,16 +35,21 @@ pub(crate) fn remembered(response: &impl Message, extra_bytes: usize) -> Vec<u8>
     if fits { response.encode_to_vec() } else { Vec::new() }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Writers {
     by_id: PagedMap<u64, LastWrite>,
     bytes: usize,
-    large: LargeResults,
+    pub(crate) large: LargeResults,
     /// Writes up to this time may have been forgotten.
     pub(super) forgotten_ms: Option<i64>,
 }
 
 impl Writers {
+    /// Without the large results.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.by_id.len() * size_of::<(u64, LastWrite)>() + self.bytes
+    }
+
     /// The outcome of a request that must not be executed, since it was or may have been before.
     pub(crate) fn earlier_outcome<R: Message + Default>(
         &self,
@@ -76,7 +81,7 @@ impl Writers {
         if let Some(large) = large {
             self.large.append((time_ms, writer.id), &large);
         }
-        self.large.trim(time_ms);
+        self.large.trim(time_ms, false);
         if self.by_id.len() > MAX_WRITERS || self.bytes > MAX_BYTES {
             self.forget_older_half();
         }

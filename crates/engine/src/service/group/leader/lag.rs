@@ -16,9 +16,10 @@ use super::queries::topics_of;
 use crate::api::metrics::{GroupTopic, Lag, Sample};
 use crate::api::{Outcome, Response};
 use crate::runtime::Ticket;
+use crate::service::group::state::Group;
 use crate::service::leader::Leader;
 
-/// The positions of one pass. Groups with members go first.
+/// The positions of one pass. Groups with members go first, and then recently active ones.
 const MAX_POSITIONS: usize = 65_536;
 /// A pass with more positions is repeated less often.
 const POSITIONS_PER_SAMPLE: usize = 4_096;
@@ -72,10 +73,10 @@ impl LagMeter {
 
     fn plan(&mut self, cx: &Leader<'_>) {
         (self.is_reading, self.unmeasured, self.passes) = (false, 0, self.passes + 1);
-        let (idle, active): (Vec<_>, Vec<_>) =
-            cx.state.groups.by_name.iter().partition(|(_, one)| one.members.is_empty());
+        let mut groups = Vec::from_iter(cx.state.groups.by_name.iter());
+        groups.sort_by_cached_key(|(_, group)| idle_ms(group, cx.time));
         let mut count = 0;
-        for (name, group) in active.into_iter().chain(idle) {
+        for (name, group) in groups {
             let topics: Vec<_> = topics_of(group).into_iter().filter_map(|id| cx.env.view.topic(TopicId(id))).collect();
             let added: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
             if count + added > MAX_POSITIONS {
@@ -110,7 +111,7 @@ impl LagMeter {
             self.in_flight.insert(cx.outbox.leader_rpc.send(cx.env.now.mono, (cx.id, to), probe.into()), (to, offset));
         }
         if self.in_flight.is_empty() {
-            self.finish(cx.now());
+            self.finish(cx);
         }
     }
 
@@ -137,7 +138,8 @@ impl LagMeter {
         by_rank.take(MAX_READS).map(|(position, _)| *position).collect()
     }
 
-    fn finish(&mut self, now: MonoTime) {
+    fn finish(&mut self, cx: &Leader<'_>) {
+        let now = cx.now();
         let (mut lags, mut ages) = (BTreeMap::new(), BTreeMap::new());
         for (key, positions) in std::mem::take(&mut self.positions) {
             let (mut records, mut oldest) = (0, None);
@@ -150,9 +152,16 @@ impl LagMeter {
             }
             let previous = self.lags.get(&key).filter(|_| records > 0).map_or(0, |lag| lag.age_ms);
             if positions.iter().any(|(partition, _)| self.bounds.contains_key(partition)) {
-                lags.insert(key, Lag { records, age_ms: oldest.unwrap_or(previous) });
+                let idle_ms = cx.state.groups.by_name.get(&*key.0).and_then(|group| idle_ms(group, cx.time));
+                lags.insert(key, Lag { records, idle_ms, age_ms: oldest.unwrap_or(previous) });
             }
         }
         (self.lags, self.ages) = (lags, ages);
     }
+}
+
+/// See [`Lag::idle_ms`].
+fn idle_ms(group: &Group, time: i64) -> Option<u64> {
+    let committed_ms = || group.offsets.iter().map(|(_, offset)| offset.committed_ms).max().unwrap_or(0);
+    group.members.is_empty().then(|| time.saturating_sub(committed_ms()).max(0).cast_unsigned())
 }

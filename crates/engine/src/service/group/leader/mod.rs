@@ -29,6 +29,7 @@ use crate::api::Departures;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
 use crate::assertions::impossible;
+use crate::config::memory_pools::{Footprint, Pool};
 use crate::runtime::Env;
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::{Leader, Round, Service};
@@ -36,6 +37,8 @@ use crate::service::{Change, Effects, State};
 
 /// The metadata, subscriptions and assignments of one coordinator's Kafka clients.
 const MAX_KAFKA_BYTES: usize = 128 << 20;
+/// The same while their pool is exhausted.
+const SPARED_KAFKA_BYTES: usize = 4 << 20;
 
 /// Groups that one round visits.
 const STEP_GROUPS: usize = 256;
@@ -47,6 +50,7 @@ pub(crate) struct Coordinator {
     rosters: BTreeMap<String, LiveGroup>,
     /// Groups by the time of their next visit.
     visits: BTreeSet<(MonoTime, String)>,
+    footprint: Footprint,
     /// The view version for which all groups were last scheduled.
     view_version: u64,
     /// Commits and deletions in flight, with their groups.
@@ -99,14 +103,14 @@ impl Coordinator {
             GroupOp::Classic(request) => {
                 self.check_capacity(cx, &name)?;
                 if matches!(request.step, Some(Step::Join(_) | Step::Sync(_))) {
-                    self.check_kafka_bytes(prost::Message::encoded_len(&request))?;
+                    self.check_kafka_bytes(cx.env, prost::Message::encoded_len(&request))?;
                 }
                 return self.visit(cx, &name, Kind::Classic).classic_step(cx, &name, origin, request);
             }
             GroupOp::Consumer(beat) => {
                 self.check_capacity(cx, &name)?;
                 if beat.epoch >= JOIN_EPOCH && (beat.topics.is_some() || beat.pattern.is_some()) {
-                    self.check_kafka_bytes(prost::Message::encoded_len(&beat))?;
+                    self.check_kafka_bytes(cx.env, prost::Message::encoded_len(&beat))?;
                 }
                 return self.visit(cx, &name, Kind::Consumer).consumer_heartbeat(cx, &name, &access, origin, &beat);
             }
@@ -137,16 +141,24 @@ impl Coordinator {
         if is_full && groups.get(name).is_none() { Err(too_many_groups()) } else { Ok(()) }
     }
 
-    fn check_kafka_bytes(&self, added: usize) -> Result<(), Error> {
-        let bytes = self.rosters.values().map(LiveGroup::kafka_bytes).sum::<usize>() + added;
-        if bytes <= MAX_KAFKA_BYTES {
+    /// Records the members' metadata in its pool, and returns its size.
+    fn measure_kafka_bytes(&mut self, env: &Env) -> usize {
+        let bytes = self.rosters.values().map(LiveGroup::kafka_bytes).sum();
+        self.footprint.set(env.memory(), Pool::State, bytes as u64);
+        bytes
+    }
+
+    fn check_kafka_bytes(&mut self, env: &Env, added: usize) -> Result<(), Error> {
+        let bytes = self.measure_kafka_bytes(env) + added;
+        let max = if env.memory().is_exhausted(Pool::State) { SPARED_KAFKA_BYTES } else { MAX_KAFKA_BYTES };
+        if bytes <= max {
             return Ok(());
         }
         let message = format!(
-            "this coordinator would hold {bytes} bytes of member metadata; at most {MAX_KAFKA_BYTES} are allowed; \
-             stop unused consumers"
+            "this coordinator would hold {bytes} bytes of member metadata; at most {max} are allowed; \
+             stop unused consumers, or add memory"
         );
-        Err(Error::new(ErrorKind::Overloaded, message).with_limit(MAX_KAFKA_BYTES as u64))
+        Err(Error::new(ErrorKind::Overloaded, message).with_limit(max as u64))
     }
 
     /// The group's roster, which is visited in this round. A group without members takes the requester's protocol.
@@ -253,6 +265,7 @@ impl Service for Coordinator {
     }
 
     fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
+        self.measure_kafka_bytes(cx.env);
         self.lag.sample(cx, sample);
     }
 

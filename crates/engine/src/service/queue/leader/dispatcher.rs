@@ -450,6 +450,7 @@ impl Dispatcher {
 
     /// Does a bounded amount of work, and returns when more is due.
     pub(super) fn run(&mut self, cx: &mut Leader<'_>, records: &mut Records, next_tag: &mut u64) -> Option<MonoTime> {
+        self.members.lacks_memory = super::report::lacks_memory(self, cx);
         removal::trim(self, cx);
         // Before a loss can start the next period.
         if self.backlog.isolation.end_if_due(cx.now()) {

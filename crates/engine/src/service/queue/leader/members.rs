@@ -17,8 +17,10 @@ use crate::service::queue::state::LoggedLease;
 
 /// Members per group and partition.
 const MAX_MEMBERS: usize = 100_000;
-/// Leases per group and partition. At the limit, deliveries wait.
+/// Leases per group and partition. From here to twice as many, or while memory is short…
 const MAX_LEASES: usize = 1_000_000;
+/// …only members with fewer than this get deliveries, so one that never acknowledges starves no other.
+const FAIR_LEASES: usize = 1_000;
 
 /// What a deadline has ended.
 pub(super) enum Overdue {
@@ -53,6 +55,7 @@ pub(super) struct Members {
     active: Option<(u64, Option<MonoTime>)>,
     /// Whether a member has joined since the last delivery.
     has_joined: bool,
+    pub(super) lacks_memory: bool,
     /// The offsets of logged leases that have ended.
     pub(super) ended: Vec<u64>,
     /// The removed members that may have a reservation.
@@ -310,8 +313,10 @@ impl Members {
         let is_idle = |member: &Member| {
             member.leases.is_empty() && !matches!(member.kind, Kind::Puller(Pull { holds_others: true, .. }))
         };
-        let found = candidates.find(|(_, member, _)| member.can_receive() && (!alone || is_idle(member)));
-        found.filter(|_| self.leases() < MAX_LEASES)
+        let max = if self.lacks_memory || self.leases() >= MAX_LEASES { FAIR_LEASES } else { usize::MAX };
+        let found = candidates
+            .find(|(_, member, _)| member.can_receive() && member.leases.len() < max && (!alone || is_idle(member)));
+        found.filter(|_| self.leases() < 2 * MAX_LEASES)
     }
 
     /// Records a delivery of messages, each an offset and a size, with consecutive tags.

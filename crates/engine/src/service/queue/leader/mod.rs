@@ -50,6 +50,7 @@ use crate::api::metrics::{DropReason, Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
 use crate::assertions::impossible;
+use crate::config::memory_pools::{Pool, Usage};
 use crate::log::{Fetched, Log, ReadFailure};
 use crate::runtime::{Env, Outbox, Ticket};
 use crate::service::leader::{Deliveries, Leader, Round, Service};
@@ -214,6 +215,11 @@ impl Service for WorkGroups {
 
     fn has_requests(&self) -> bool {
         self.dispatchers.values().any(Dispatcher::has_requests)
+    }
+
+    fn measure_memory(&self, usage: &mut Usage) {
+        usage[Pool::Reads] += self.records.bytes as u64;
+        usage[Pool::Queues] += self.dispatchers.values().map(report::memory_bytes).sum::<u64>();
     }
 
     fn dropped_until(&self) -> u64 {

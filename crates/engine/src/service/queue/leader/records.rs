@@ -10,6 +10,7 @@ use lockgate_wire::{MonoTime, Offset};
 use super::message::record_bytes;
 use crate::api::output::FileToken;
 use crate::config::limits::{CATCH_UP_BYTES_MIN, RETRY_FILE_MS};
+use crate::config::memory_pools::Pool;
 use crate::log::{Fetched, Found, Log, ReadFailure, Scan};
 use crate::runtime::{Env, FileOwner};
 use crate::service::leader::Leader;
@@ -113,7 +114,7 @@ pub(super) struct Records {
     batches: BTreeMap<u64, Arc<Batch>>,
     /// Oldest first.
     order: VecDeque<u64>,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// The size of all batches decoded so far, by which a round bounds its work.
     pub(super) decoded_bytes: usize,
     cursors: BTreeMap<(u64, Stage), Cursor>,
@@ -125,7 +126,8 @@ pub(super) struct Records {
 impl Records {
     /// The size of one cache.
     pub(super) fn capacity(env: &Env) -> usize {
-        (SHARD_CACHE_BYTES / Arc::strong_count(&env.caching)).clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
+        (SHARD_CACHE_BYTES.min(env.memory_share(Pool::Reads) as usize / 2) / Arc::strong_count(&env.caching))
+            .clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
     }
 
     /// The batch with this offset, if it is decoded already.

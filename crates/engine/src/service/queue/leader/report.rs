@@ -11,6 +11,7 @@ use super::expansion::unsettled_keys;
 use super::survey;
 use crate::api::Origin;
 use crate::api::metrics::{QueueDepth, WorkGauges};
+use crate::config::memory_pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::State;
 use crate::service::leader::Leader;
@@ -83,6 +84,21 @@ pub(super) fn examined(group: &Dispatcher, state: &State) -> WorkGauges {
     WorkGauges { ready: all.ready.saturating_sub(unexamined), ..all }
 }
 
+/// An estimate of what costs memory per message. A lease includes its records in the ledger and in an AMQP connection.
+pub(super) fn memory_bytes(group: &Dispatcher) -> u64 {
+    const LEASE_BYTES: usize = 320;
+    const READY_BYTES: u64 = 4;
+    const TIMER_BYTES: usize = 20;
+    (group.members.leases() * LEASE_BYTES + group.backlog.timers() * TIMER_BYTES) as u64
+        + group.backlog.ready.len() * READY_BYTES
+}
+
+/// Whether the pool is exhausted, and this group has a good part of it.
+pub(super) fn lacks_memory(group: &Dispatcher, cx: &Leader<'_>) -> bool {
+    let pools = cx.env.memory();
+    pools.is_exhausted(Pool::Queues) && memory_bytes(group) >= pools.floor(Pool::Queues) / 4
+}
+
 pub(super) fn waiting(group: &Dispatcher, state: &State, end: u64) -> Waiting {
     let spare = if group.is_paused { 0 } else { group.members.spare(group.config.exclusive).sum::<usize>() as u64 };
     let unindexed = state.work.of(group.id).unsettled(group.backlog.indexed, end);
@@ -129,6 +145,7 @@ pub(super) fn sample(group: &mut Dispatcher, cx: &Leader<'_>) -> QueueDepth {
         oldest_age_ms: now.oldest_age_ms.unwrap_or(0),
         ready_age_ms: now.ready_age_ms.unwrap_or(0),
         dead_letters: now.dead_lettered.saturating_sub(before),
+        has_workers: now.members > 0,
         failed: std::mem::take(&mut group.failed),
     }
 }

@@ -91,6 +91,10 @@ pub(crate) struct Window {
 }
 
 impl Window {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.len() * (size_of::<(u128, u64)>() + size_of::<(u64, Seen)>())
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_offset.len()
     }

@@ -3,7 +3,7 @@
 //! The applied part is replicated state, derived only from entries in log order. The overlay tracks batches that this
 //! leader has accepted but not applied, and is dropped when the leadership ends.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use lockgate_wire::batch::{Producer, sequence_after};
 use lockgate_wire::{Error, ErrorKind, Offset, ProducerId, WallMs};
@@ -28,8 +28,28 @@ pub(crate) struct Remembered {
 pub(crate) struct Applied {
     pub(crate) epoch: i16,
     pub(crate) last_seen: WallMs,
-    /// The newest batches, oldest first, at most [`REMEMBERED_BATCHES`]; never empty.
-    pub(crate) batches: VecDeque<Remembered>,
+    /// Inline, because many producers send only one batch.
+    pub(crate) newest: Remembered,
+    /// The batches before it, oldest first, fewer than [`REMEMBERED_BATCHES`].
+    pub(crate) earlier: Box<[Remembered]>,
+}
+
+impl Applied {
+    pub(crate) fn batches(&self) -> impl Iterator<Item = &Remembered> {
+        self.earlier.iter().chain([&self.newest])
+    }
+
+    fn push(&mut self, epoch: i16, batch: Remembered) {
+        if self.epoch != epoch {
+            self.earlier = Box::default();
+        } else if self.earlier.len() + 1 < REMEMBERED_BATCHES {
+            self.earlier = self.batches().copied().collect();
+        } else {
+            self.earlier[0] = self.newest;
+            self.earlier.rotate_left(1);
+        }
+        (self.epoch, self.last_seen, self.newest) = (epoch, batch.append_time, batch);
+    }
 }
 
 #[derive(Debug)]
@@ -45,7 +65,7 @@ struct Taken {
 pub(crate) struct Producers {
     applied: PagedMap<ProducerId, Applied>,
     /// The same producers by when they were last seen.
-    by_age: BTreeSet<(WallMs, ProducerId)>,
+    by_age: PagedMap<(WallMs, ProducerId), ()>,
     /// A new producer whose batches were all rejected keeps an empty queue, so that its later batches count as out of
     /// order and not as those of an unknown producer.
     overlay: BTreeMap<ProducerId, VecDeque<Taken>>,
@@ -76,7 +96,7 @@ impl Producers {
         let in_flight = self.overlay.get(&id).filter(|taken| !taken.is_empty());
         let applied = self.applied.get(&id);
         let newest = in_flight.and_then(|taken| taken.back()).map(|taken| (taken.epoch, taken.last));
-        let newest = newest.or_else(|| applied.map(|a| (a.epoch, a.batches.back().map_or(-1, |b| b.last))));
+        let newest = newest.or_else(|| applied.map(|a| (a.epoch, a.newest.last)));
         let Some((epoch, newest_last)) = newest else {
             return self.check_unknown(producer, max);
         };
@@ -93,7 +113,7 @@ impl Producers {
             return Check::InFlight(taken.serial);
         }
         if let Some(applied) = applied.filter(|applied| applied.epoch == producer.epoch)
-            && let Some(batch) = applied.batches.iter().find(|b| (b.first, b.last) == (first, last))
+            && let Some(batch) = applied.batches().find(|b| (b.first, b.last) == (first, last))
         {
             return Check::Duplicate(*batch);
         }
@@ -119,8 +139,8 @@ impl Producers {
         }
         if self.evicted_up_to.is_some_and(|evicted| producer.id <= evicted) {
             let message = format!(
-                "producer {} may have been evicted at limits.producers_per_partition = {max}, so its batch cannot be \
-                 checked for a duplicate; get a new producer id",
+                "producer {} may have been evicted at limits.producers_per_partition = {max} or for memory, so its batch \
+                 cannot be checked for a duplicate; get a new producer id",
                 producer.id
             );
             return Check::Refused(Error::new(ErrorKind::ProducerUnknown, message));
@@ -145,7 +165,7 @@ impl Producers {
         if self.applied.len() + new >= max as usize {
             let message = format!(
                 "the partition is at its limit of {max} producers, and none can be evicted yet; retry, or raise \
-                 limits.producers_per_partition"
+                 limits.producers_per_partition or the memory"
             );
             return Check::Refused(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
@@ -217,46 +237,53 @@ impl Producers {
             }
         }
         self.adopted.remove(&producer.id);
-        let seen = batch.append_time;
-        let state = self.applied.get_or_insert_with(producer.id, || Applied {
-            epoch: producer.epoch,
-            last_seen: seen,
-            batches: VecDeque::with_capacity(REMEMBERED_BATCHES),
-        });
-        if state.epoch != producer.epoch {
-            state.epoch = producer.epoch;
-            state.batches.clear();
+        let (epoch, last_seen) = (producer.epoch, batch.append_time);
+        let Some(state) = self.applied.get_mut(&producer.id) else {
+            return self.restore(producer.id, Applied { epoch, last_seen, newest: batch, earlier: Box::default() });
+        };
+        if state.last_seen != last_seen {
+            self.by_age.insert((last_seen, producer.id), ());
+            self.by_age.remove(&(state.last_seen, producer.id));
         }
-        if state.batches.len() == REMEMBERED_BATCHES {
-            state.batches.pop_front();
-        }
-        state.batches.push_back(batch);
-        self.by_age.remove(&(state.last_seen, producer.id));
-        state.last_seen = seen;
-        self.by_age.insert((seen, producer.id));
+        state.push(epoch, batch);
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.applied.len()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        /// With a few batches, and its places in both maps.
+        const PRODUCER_BYTES: u64 = 180;
+        self.count() as u64 * PRODUCER_BYTES
     }
 
     /// When the longest idle producer was last seen.
     pub(crate) fn oldest(&self) -> Option<WallMs> {
-        self.by_age.first().map(|(seen, _)| *seen)
+        self.by_age.first_key().map(|(seen, _)| *seen)
     }
 
     /// The last-seen cutoff that leaves at most `count` producers. `None` if none has to expire.
     pub(crate) fn expiry_that_leaves(&self, count: usize) -> Option<WallMs> {
         let last_to_go = self.by_age.len().checked_sub(count + 1)?;
-        self.by_age.iter().nth(last_to_go).map(|(seen, _)| WallMs(seen.0.saturating_add(1)))
+        self.by_age.iter().nth(last_to_go).map(|((seen, _), ())| WallMs(seen.0.saturating_add(1)))
     }
 
     /// Applies an expiry: removes the producers last seen before this partition time, unless they have to stay.
     pub(crate) fn expire(&mut self, before: WallMs, stays: impl Fn(ProducerId) -> bool) {
-        for (_, id) in self.by_age.extract_if(..(before, ProducerId(i64::MIN)), |(_, id)| !stays(*id)) {
+        for (seen, id) in self.seen_before(before).filter(|(_, id)| !stays(*id)).collect::<Vec<_>>() {
+            self.by_age.remove(&(seen, id));
             self.applied.remove(&id);
         }
     }
 
+    fn seen_before(&self, before: WallMs) -> impl Iterator<Item = (WallMs, ProducerId)> {
+        self.by_age.iter().map(|(key, ())| *key).take_while(move |(seen, _)| *seen < before)
+    }
+
     /// The producers that an eviction removes.
     pub(crate) fn evictable(&self, before: WallMs, below: ProducerId) -> impl Iterator<Item = (WallMs, ProducerId)> {
-        self.by_age.iter().copied().take_while(move |(seen, _)| *seen < before).filter(move |(_, id)| *id < below)
+        self.seen_before(before).filter(move |(_, id)| *id < below)
     }
 
     /// Applies an eviction.
@@ -278,7 +305,7 @@ impl Producers {
 
     /// Restores one from a checkpoint.
     pub(crate) fn restore(&mut self, id: ProducerId, state: Applied) {
-        self.by_age.insert((state.last_seen, id));
+        self.by_age.insert((state.last_seen, id), ());
         self.applied.insert(id, state);
     }
 

@@ -46,7 +46,7 @@ pub(in crate::service::stream) fn list_producers(
             timeout_ms: open.mark.timeout_ms,
         });
         let epoch = enlisted.map(|one| one.mark.epoch).max(applied.map(|one| one.epoch.into())).unwrap_or(0);
-        let last = applied.filter(|one| i32::from(one.epoch) == epoch).and_then(|one| one.batches.back());
+        let last = applied.filter(|one| i32::from(one.epoch) == epoch).map(|one| one.newest);
         let last_seen_ms = enlisted.map(|one| one.time_ms).max(applied.map(|one| one.last_seen.0)).unwrap_or(0);
         let last_sequence = last.map_or(-1, |batch| batch.last);
         proto::ProducerInfo { id: id.0, epoch, last_sequence, last_seen_ms, transaction }

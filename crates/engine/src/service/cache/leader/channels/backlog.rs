@@ -28,6 +28,10 @@ impl Backlog {
         self.messages.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
     pub(super) fn end(&self) -> u64 {
         self.start + self.messages.len() as u64
     }

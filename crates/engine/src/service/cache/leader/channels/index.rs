@@ -29,10 +29,10 @@ pub(super) struct Match<'a> {
     pub(super) is_unknown: bool,
 }
 
-#[derive(Default)]
-pub(super) struct Index {
+#[derive(Clone, Default)]
+pub(crate) struct Index {
     by_kind: [BTreeMap<Bytes, Sessions>; 3],
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 fn limit_reached(limit: usize, what: &str) -> Error {
@@ -42,8 +42,17 @@ fn limit_reached(limit: usize, what: &str) -> Error {
 }
 
 impl Index {
+    pub(crate) fn receivers(&self, message: &ChannelMessage) -> u32 {
+        let mut budget = MATCH_STEPS;
+        self.matches(message, &mut budget).filter(|one| !one.is_unknown).map(|one| one.sessions.len() as u32).sum()
+    }
+
     /// Checks that there is space for all of these subscriptions.
-    pub(super) fn check_space<'a>(&self, added: impl Iterator<Item = (ChannelKind, &'a Bytes)>) -> Result<(), Error> {
+    pub(super) fn check_space<'a>(
+        &self,
+        max_bytes: usize,
+        added: impl Iterator<Item = (ChannelKind, &'a Bytes)>,
+    ) -> Result<(), Error> {
         let patterns = &self.by_kind[ChannelKind::Pattern as usize];
         let (mut bytes, mut count) = (self.bytes, patterns.len());
         for (kind, name) in added {
@@ -53,7 +62,8 @@ impl Index {
         if count > MAX_PATTERNS {
             return Err(limit_reached(MAX_PATTERNS, "patterns"));
         }
-        if bytes > MAX_BYTES { Err(limit_reached(MAX_BYTES, "bytes of subscriptions")) } else { Ok(()) }
+        let max_bytes = max_bytes.min(MAX_BYTES);
+        if bytes > max_bytes { Err(limit_reached(max_bytes, "bytes of subscriptions")) } else { Ok(()) }
     }
 
     pub(super) fn add(&mut self, kind: ChannelKind, name: Bytes, session: SessionRef) {

@@ -17,15 +17,19 @@ use lockgate_wire::proto::{
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use self::backlog::Backlog;
-use self::index::{Index, MATCH_STEPS, Match};
+pub(super) use self::index::Index;
+use self::index::{MATCH_STEPS, Match};
 use crate::api::metrics::Traffic;
 use crate::api::{Origin, SessionRef};
+use crate::config::memory_pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::leader::Leader;
 
 /// The unconfirmed messages of one subscriber, as in Redis, and the memory for those of all.
 const MAX_BACKLOG_BYTES: usize = 32 << 20;
 const MAX_HELD_BYTES: usize = 128 << 20;
+/// What a cache keeps of its messages, and of its subscriptions, when the pool is exhausted.
+const SPARED_BYTES: usize = 4 << 20;
 /// A subscriber without a request is forgotten after this. Its broker gives up on a client that reads nothing sooner.
 const SILENCE_MS: u64 = 90_000;
 /// A request sends no further message once it has caused this many deliveries.
@@ -44,7 +48,8 @@ struct Subscriber {
 
 #[derive(Default)]
 pub(super) struct Channels {
-    index: Index,
+    /// A script on a worker thread shares it.
+    index: Arc<Index>,
     subscribers: BTreeMap<SessionRef, Subscriber>,
     /// Those whose poll has messages.
     ready: Vec<SessionRef>,
@@ -66,13 +71,25 @@ impl Subscriber {
 }
 
 impl Channels {
-    pub(super) fn receivers(&self, message: &ChannelMessage) -> u32 {
-        let mut budget = MATCH_STEPS;
-        self.index
-            .matches(message, &mut budget)
-            .filter(|one| !one.is_unknown)
-            .map(|one| one.sessions.len() as u32)
-            .sum()
+    pub(super) fn index(&self) -> Arc<Index> {
+        self.index.clone()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.held_bytes + self.index.bytes
+    }
+
+    /// Drops the slowest subscribers. It spares those with this few messages.
+    fn shrink_to(&mut self, outbox: &mut Outbox, max_bytes: usize, spared_messages: usize) {
+        while self.held_bytes > max_bytes
+            && let Some((&slowest, _)) = self
+                .subscribers
+                .iter()
+                .filter(|(_, one)| one.backlog.len() > spared_messages)
+                .max_by_key(|(_, one)| one.backlog.bytes)
+        {
+            self.remove(outbox, slowest, "it is too slow");
+        }
     }
 
     pub(super) fn broadcast(
@@ -142,17 +159,13 @@ impl Channels {
             receivers += sessions.len() as u32;
         }
         dropped.into_iter().for_each(|(session, why)| self.remove(outbox, session, why));
-        while self.held_bytes > MAX_HELD_BYTES
-            && let Some((&slowest, _)) = self.subscribers.iter().max_by_key(|(_, one)| one.backlog.bytes)
-        {
-            self.remove(outbox, slowest, "it is too slow");
-        }
+        self.shrink_to(outbox, MAX_HELD_BYTES, 0);
         receivers
     }
 
     pub(super) fn remove(&mut self, outbox: &mut Outbox, session: SessionRef, why: &str) {
         let Some(Subscriber { channels, mut backlog, poll, .. }) = self.subscribers.remove(&session) else { return };
-        channels.iter().for_each(|(kind, name)| self.index.remove(*kind, name, session));
+        channels.iter().for_each(|(kind, name)| Arc::make_mut(&mut self.index).remove(*kind, name, session));
         self.held_bytes -= backlog.confirm(backlog.end());
         poll.into_iter().for_each(|origin| outbox.reject(origin, &missed(why)));
     }
@@ -175,18 +188,21 @@ impl Channels {
         let waits = add.is_empty() && remove.is_empty() && !is_new && subscriber.backlog.is_empty();
         subscriber.deadline = cx.now().plus_ms(if waits { MAX_WAIT_MS.into() } else { SILENCE_MS });
         self.next_deadline = self.next_deadline.into_iter().chain([subscriber.deadline]).min();
-        if let Err(error) = self.index.check_space(add.iter().map(|channel| (channel.kind(), &channel.name))) {
+        let max_bytes =
+            if cx.env.memory().is_exhausted(Pool::Channels) { self.index.bytes.max(SPARED_BYTES) } else { usize::MAX };
+        if let Err(error) = self.index.check_space(max_bytes, add.iter().map(|channel| (channel.kind(), &channel.name)))
+        {
             return cx.outbox.reject(origin, &error);
         }
         for channel in remove {
             if subscriber.channels.remove(&(channel.kind(), channel.name.clone())) {
-                self.index.remove(channel.kind(), &channel.name, session);
+                Arc::make_mut(&mut self.index).remove(channel.kind(), &channel.name, session);
             }
         }
         for channel in add {
             let name = Bytes::copy_from_slice(&channel.name);
             if subscriber.channels.insert((channel.kind(), name.clone())) {
-                self.index.add(channel.kind(), name, session);
+                Arc::make_mut(&mut self.index).add(channel.kind(), name, session);
             }
         }
         if waits {
@@ -205,6 +221,9 @@ impl Channels {
     }
 
     pub(super) fn run(&mut self, cx: &mut Leader<'_>) {
+        if cx.env.memory().is_exhausted(Pool::Channels) {
+            self.shrink_to(cx.outbox, (self.held_bytes / 4 * 3).max(SPARED_BYTES), 1);
+        }
         let (now, silence) = (cx.now(), cx.now().plus_ms(SILENCE_MS));
         for session in self.ready.drain(..) {
             if let Some(subscriber) = self.subscribers.get_mut(&session) {

@@ -1,0 +1,254 @@
+//! Divides a node's memory into named pools. Each has a floor, and borrows from a common remainder.
+//!
+//! Holders record their sizes, and the shards derive the limits from those. Each pool's holders decide what happens at
+//! its limit; see `docs/operations/resources.md`. None refuses its first request, so pools cannot deadlock.
+
+use std::ops::{Deref, Index, IndexMut};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use lockgate_wire::proto;
+
+/// The part of the memory that is not left to the allocator.
+const BUDGET_PERCENT: u64 = 85;
+/// For the program, Raft's messages, acknowledgements and administration. No pool gets it.
+const SYSTEM_BYTES: u64 = 64 << 20;
+/// Limits are multiples of this, so that they rarely change.
+const LIMIT_UNIT_BYTES: u64 = 1 << 20;
+/// Smaller changes touch no memory that the shards share.
+const RECORDED_BYTES: u64 = 4 << 10;
+const RECORDED_PART: u64 = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Pool {
+    Caches,
+    Connections,
+    Requests,
+    Quic,
+    Publishes,
+    Logs,
+    Reads,
+    Objects,
+    Channels,
+    Results,
+    Producers,
+    Queues,
+    Scripts,
+    Compaction,
+    /// Replicated state whose limits all replicas must agree on, so other pools give way to it.
+    State,
+}
+
+/// Each pool with its name, and its floor in percent of what the caches leave.
+const POOLS: [(Pool, &str, u64); 15] = [
+    (Pool::Caches, "caches", 0),
+    (Pool::Connections, "connections", 16),
+    (Pool::Requests, "requests", 3),
+    (Pool::Quic, "quic", 0),
+    (Pool::Publishes, "publishes", 6),
+    (Pool::Logs, "logs", 8),
+    (Pool::Reads, "reads", 6),
+    (Pool::Objects, "objects", 2),
+    (Pool::Channels, "channels", 5),
+    (Pool::Results, "results", 4),
+    (Pool::Producers, "producers", 3),
+    (Pool::Queues, "queues", 4),
+    (Pool::Scripts, "scripts", 0),
+    (Pool::Compaction, "compaction", 2),
+    (Pool::State, "state", 2),
+];
+
+/// A value for each pool.
+#[derive(Default, Debug)]
+pub(crate) struct ByPool<T>([T; POOLS.len()]);
+
+impl<T> Index<Pool> for ByPool<T> {
+    type Output = T;
+
+    fn index(&self, pool: Pool) -> &T {
+        &self.0[pool as usize]
+    }
+}
+
+impl<T> IndexMut<Pool> for ByPool<T> {
+    fn index_mut(&mut self, pool: Pool) -> &mut T {
+        &mut self.0[pool as usize]
+    }
+}
+
+/// Bytes in each pool.
+pub(crate) type Usage = ByPool<u64>;
+
+/// A node's pools. A clone is empty: it configures another process.
+#[derive(Default, Debug)]
+pub struct MemoryPools(Arc<Registry>);
+
+impl Clone for MemoryPools {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for MemoryPools {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for MemoryPools {}
+
+impl Deref for MemoryPools {
+    type Target = Arc<Registry>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+/// The counters that all threads of a node share.
+#[derive(Default, Debug)]
+pub struct Registry {
+    pub(super) used: ByPool<AtomicU64>,
+    /// What one request has reserved beyond its pool's limit.
+    pub(super) overdraft_bytes: AtomicU64,
+    limits: Shares,
+}
+
+/// Read far more often than written, so it has its own cache lines.
+#[derive(Default, Debug)]
+#[repr(align(64))]
+struct Shares {
+    total: AtomicU64,
+    floors: ByPool<AtomicU64>,
+    current: ByPool<AtomicU64>,
+    /// One bit per pool.
+    exhausted: AtomicU64,
+}
+
+fn update(cell: &AtomicU64, value: u64) {
+    if cell.load(Relaxed) != value {
+        cell.store(value, Relaxed);
+    }
+}
+
+impl Registry {
+    /// For a pool that has its own ledger.
+    pub(crate) fn set_used(&self, pool: Pool, bytes: u64) {
+        update(&self.used[pool], bytes);
+    }
+
+    /// Computes the limits. A pool may borrow three quarters of what the others leave, so a later one finds some, and
+    /// pushes the first one back as it grows.
+    pub(crate) fn divide(&self, process_bytes: u64, cache_bytes: u64) {
+        let total = process_bytes / 100 * BUDGET_PERCENT - SYSTEM_BYTES.min(process_bytes / 4);
+        let (spare, mut floors, mut borrowed) = (total.saturating_sub(cache_bytes), Usage::default(), Usage::default());
+        for (pool, _, percent) in POOLS {
+            floors[pool] = if pool == Pool::Caches { cache_bytes } else { spare / 100 * percent };
+            borrowed[pool] = self.used(pool).saturating_sub(floors[pool]);
+        }
+        update(&self.limits.total, total);
+        let (common, all) = (total.saturating_sub(floors.0.iter().sum()), borrowed.0.iter().sum::<u64>());
+        let mut exhausted = 0;
+        for (pool, ..) in POOLS {
+            // A script reserves far more than it usually needs, so nothing is evicted or disconnected for it.
+            let yields_to_scripts =
+                matches!(pool, Pool::Requests | Pool::Publishes | Pool::Reads | Pool::Compaction | Pool::Scripts);
+            let others = all - borrowed[pool] - if yields_to_scripts { 0 } else { borrowed[Pool::Scripts] };
+            let limit = match pool {
+                Pool::Caches => cache_bytes,
+                Pool::Scripts => (self.used(pool) + self.unused_bytes()).next_multiple_of(LIMIT_UNIT_BYTES),
+                _ => (floors[pool] + common.saturating_sub(others) / 4 * 3).next_multiple_of(LIMIT_UNIT_BYTES),
+            };
+            update(&self.limits.floors[pool], floors[pool]);
+            update(&self.limits.current[pool], limit);
+            exhausted |= u64::from(self.used(pool) > limit) << pool as u32;
+        }
+        update(&self.limits.exhausted, exhausted);
+    }
+
+    pub(crate) fn used(&self, pool: Pool) -> u64 {
+        self.used[pool].load(Relaxed)
+    }
+
+    pub(crate) fn floor(&self, pool: Pool) -> u64 {
+        self.limits.floors[pool].load(Relaxed)
+    }
+
+    pub(crate) fn limit(&self, pool: Pool) -> u64 {
+        self.limits.current[pool].load(Relaxed)
+    }
+
+    /// As of the last division, and still.
+    pub(crate) fn is_exhausted(&self, pool: Pool) -> bool {
+        self.limits.exhausted.load(Relaxed) >> pool as u32 & 1 == 1 && self.used(pool) > self.limit(pool)
+    }
+
+    /// What no pool uses at the moment. A script may take it, because it ends soon.
+    pub(crate) fn unused_bytes(&self) -> u64 {
+        self.limits.total.load(Relaxed).saturating_sub(POOLS.iter().map(|(pool, ..)| self.used(*pool)).sum())
+    }
+
+    /// Whether the pools together exceed the budget, without what scripts have reserved.
+    pub(crate) fn is_overcommitted(&self) -> bool {
+        let held = POOLS.iter().filter(|(pool, ..)| *pool != Pool::Scripts).map(|(pool, ..)| self.used(*pool));
+        held.sum::<u64>() > self.limits.total.load(Relaxed)
+    }
+
+    /// Each pool's size and limit.
+    pub fn describe(&self) -> Vec<proto::MemoryPool> {
+        let describe = |(pool, name, _): (Pool, &str, u64)| proto::MemoryPool {
+            name: name.into(),
+            used_bytes: self.used(pool),
+            limit_bytes: self.limit(pool),
+        };
+        POOLS.map(describe).into()
+    }
+}
+
+/// What one holder has in the pools, until it is dropped.
+#[derive(Default)]
+pub(crate) struct Footprint(Option<Box<(Arc<Registry>, Usage)>>);
+
+impl Footprint {
+    pub(crate) fn set(&mut self, registry: &Arc<Registry>, pool: Pool, bytes: u64) {
+        let recorded = self.0.as_ref().map_or(0, |held| held.1[pool]);
+        if recorded.abs_diff(bytes) >= RECORDED_BYTES.max(recorded / RECORDED_PART) || (bytes == 0 && recorded > 0) {
+            self.0.get_or_insert_with(|| Box::new((registry.clone(), Usage::default()))).1[pool] = bytes;
+            registry.used[pool].fetch_add(bytes.wrapping_sub(recorded), Relaxed);
+        }
+    }
+
+    pub(crate) fn set_all(&mut self, registry: &Arc<Registry>, usage: &Usage) {
+        POOLS.into_iter().for_each(|(pool, ..)| self.set(registry, pool, usage[pool]));
+    }
+}
+
+impl Drop for Footprint {
+    fn drop(&mut self) {
+        if let Some(registry) = self.0.as_ref().map(|held| held.0.clone()) {
+            self.set_all(&registry, &Usage::default());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn greedy_pools_keep_their_floors_and_fit_the_budget() {
+        let (pools, mut held) = (MemoryPools::default(), Footprint::default());
+        let greedy = POOLS.into_iter().map(|(pool, ..)| pool).filter(|pool| *pool != Pool::Scripts);
+        for pool in greedy.cycle().take(100) {
+            pools.divide(1 << 30, 300 << 20);
+            assert!(pools.limit(pool) >= pools.floor(pool));
+            held.set(&pools, pool, 0);
+            held.set(&pools, pool, pools.limit(pool) - LIMIT_UNIT_BYTES);
+            assert!(!pools.is_overcommitted());
+        }
+        assert!(pools.unused_bytes() < 32 << 20);
+        drop(held);
+        assert!(pools.describe().iter().all(|pool| pool.used_bytes == 0));
+    }
+}

@@ -1,0 +1,158 @@
+//! Decides, on shard 0, which topics a filling disk stops.
+//!
+//! Below the first watermark, those are the streams and queues that keep growing. Below the second, all topics.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::defaults::DISK_DEFAULTS;
+use lockgate_wire::proto::DiskShortage;
+use lockgate_wire::{MonoTime, ShardId, TopicId};
+
+use crate::api::mesh::VolumeUse;
+use crate::config::limits::NAMED_MAX;
+use crate::runtime::Env;
+
+/// The default first watermark: this part of the volume, within these bounds.
+const FIRST_PART: u64 = 10;
+const FIRST_BYTES_MIN: u64 = 256 << 20;
+const FIRST_BYTES_MAX: u64 = 8 << 30;
+/// On a smaller volume, the journals and the writes in flight exceed the distance between any two watermarks.
+const VOLUME_BYTES_MIN: u64 = 3 * FIRST_BYTES_MIN;
+const WARNING_PERCENT: u64 = 15;
+/// A warning comes this long before the first watermark would be reached.
+const WARNING_MS: u64 = 30 * 60_000;
+/// Growth is measured over one to two of these.
+const WINDOW_MS: u64 = 60_000;
+/// The time in which leaders learn of a shortage, and their accepted writes reach the disk.
+const REACTION_MS: u64 = 1_000;
+/// A topic is stopped once it has grown by this part of the first watermark.
+const GROWTH_PART: u64 = 12;
+/// A smaller topic is not stopped, unless that part is smaller still.
+const SMALL_TOPIC_BYTES: u64 = 32 << 20;
+
+#[derive(Clone, Copy)]
+struct Topic {
+    bytes: u64,
+    /// Its lowest size in the previous window and in this one.
+    lowest: [u64; 2],
+}
+
+impl Topic {
+    fn growth(self) -> u64 {
+        self.bytes - self.lowest[0].min(self.lowest[1])
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Watermarks {
+    shards: BTreeMap<ShardId, BTreeMap<TopicId, u64>>,
+    topics: BTreeMap<TopicId, Topic>,
+    capacity_bytes: u64,
+    free_bytes: u64,
+    /// The start of the previous window and of this one, each with the free space then.
+    windows: Option<[(MonoTime, u64); 2]>,
+    is_low: bool,
+    is_full: bool,
+    stopped: BTreeSet<TopicId>,
+}
+
+impl Watermarks {
+    pub(super) fn shortage(&self) -> DiskShortage {
+        DiskShortage { topic_ids: self.stopped.iter().map(|id| id.0).collect(), is_full: self.is_full }
+    }
+
+    /// 0: there are no watermarks.
+    fn first_bytes(&self, env: &Env) -> u64 {
+        match env.node.limits.disk_min_free_bytes {
+            0 if env.view.defaults_version < DISK_DEFAULTS || self.capacity_bytes < VOLUME_BYTES_MIN => 0,
+            0 => (self.capacity_bytes / FIRST_PART).clamp(FIRST_BYTES_MIN, FIRST_BYTES_MAX),
+            bytes => bytes.min(self.capacity_bytes / 2),
+        }
+    }
+
+    /// The space that this time takes at the recent rate.
+    fn projected_bytes(&self, now: MonoTime, ms: u64) -> u64 {
+        let Some([(start, free_bytes), _]) = self.windows else { return 0 };
+        (free_bytes.saturating_sub(self.free_bytes) / now.ms_since(start).max(REACTION_MS)).saturating_mul(ms)
+    }
+
+    /// Returns whether it has decided anew, which it does once all shards have reported.
+    pub(super) fn measured(&mut self, env: &Env, shard: ShardId, volume: VolumeUse) -> bool {
+        self.shards.insert(shard, volume.topics);
+        if self.shards.len() < usize::from(env.node.shards) {
+            return false;
+        }
+        (self.capacity_bytes, self.free_bytes) = (volume.capacity_bytes, volume.free_bytes);
+        self.follow_sizes(env.now.mono);
+        let (first, free) = (self.first_bytes(env), self.free_bytes);
+        let (second, step) = (first / 3, first / GROWTH_PART);
+        let margin =
+            if self.is_low { first / 3 } else { self.projected_bytes(env.now.mono, REACTION_MS).min(first / 4) };
+        self.is_low = free < first + margin;
+        self.is_full = free < second + if self.is_full { second / 4 } else { 0 };
+        // Many topics may share the growth.
+        let allowed = |id| if free < first.midpoint(second) || self.stopped.contains(&id) { 0 } else { step };
+        let is_stopped = |(id, topic): &(&TopicId, &Topic)| {
+            let is_log = env.view.topic(**id).is_some_and(|one| one.kind != TopicKind::Cache && !one.is_system());
+            is_log && topic.bytes >= step.min(SMALL_TOPIC_BYTES) && topic.growth() > allowed(**id)
+        };
+        self.stopped = self.topics.iter().take_while(|_| self.is_low).filter(is_stopped).map(|(id, _)| *id).collect();
+        true
+    }
+
+    fn follow_sizes(&mut self, now: MonoTime) {
+        let mut sizes = BTreeMap::<TopicId, u64>::new();
+        std::mem::take(&mut self.shards)
+            .into_values()
+            .flatten()
+            .for_each(|(id, bytes)| *sizes.entry(id).or_default() += bytes);
+        let is_first = self.windows.is_none();
+        let windows = self.windows.get_or_insert([(now, self.free_bytes); 2]);
+        // While space is low, slow growth adds up.
+        let is_new_window = now.ms_since(windows[1].0) >= WINDOW_MS && !self.is_low;
+        if is_new_window {
+            *windows = [windows[1], (now, self.free_bytes)];
+        }
+        let follow = |(id, bytes): (TopicId, u64)| {
+            let [earlier, current] =
+                self.topics.get(&id).map_or([if is_first { bytes } else { 0 }; 2], |topic| topic.lowest);
+            (id, Topic { bytes, lowest: if is_new_window { [current, bytes] } else { [earlier, current.min(bytes)] } })
+        };
+        self.topics = sizes.into_iter().map(follow).collect();
+    }
+
+    pub(super) fn warning(&self, env: &Env) -> Option<String> {
+        let (now, free) = (env.now.mono, self.free_bytes);
+        let [(start, _), _] = self.windows?;
+        // On a shared volume, a broker with little data is not what fills it.
+        let is_cause = self.topics.values().map(|topic| topic.bytes).sum::<u64>() >= free / 4;
+        let is_filling = now.ms_since(start) >= WINDOW_MS
+            && self.projected_bytes(now, WARNING_MS) > free.saturating_sub(self.first_bytes(env));
+        let is_short = free < self.capacity_bytes / 100 * WARNING_PERCENT;
+        let state = match () {
+            () if self.is_full => "it has no space for any topic to grow, and the largest are",
+            () if !self.stopped.is_empty() => "it has no space for these topics to grow",
+            () if is_cause && is_filling && !self.is_low => {
+                "space runs short within 30 minutes, and the fastest growing topics are"
+            }
+            () if is_cause && (is_short || self.is_low) => "the largest topics are",
+            () => return None,
+        };
+        let names_stopped = !self.is_full && !self.stopped.is_empty();
+        let mut named =
+            Vec::from_iter(self.topics.iter().filter(|(id, _)| !names_stopped || self.stopped.contains(id)));
+        named.sort_by_key(|(_, topic)| Reverse(if is_filling && !self.is_low { topic.growth() } else { topic.bytes }));
+        let names = named
+            .iter()
+            .filter_map(|(id, topic)| Some(format!("{} ({} MiB)", env.view.topic(**id)?.name, topic.bytes >> 20)));
+        Some(format!(
+            "the disk has {} of {} MiB free; {state}: {}; consume or delete data, or enlarge the volume (see disk.min_free_bytes)",
+            free >> 20,
+            self.capacity_bytes >> 20,
+            Vec::from_iter(names.take(if names_stopped { NAMED_MAX } else { 3 })).join(", ")
+        ))
+    }
+}

@@ -1,0 +1,45 @@
+//! The metrics of the memory pools, the disk watermarks and the worker threads.
+
+use lockgate_wire::proto::MemoryPool;
+
+use super::MetricKind::Gauge;
+use super::Reading::Number;
+use super::breakdowns::by;
+use super::table::{counter, gauge};
+use super::{Metric, Snapshot, Source};
+use crate::admin::process::resident_bytes;
+
+fn pools(snapshot: &Snapshot) -> impl Iterator<Item = MemoryPool> {
+    snapshot.status.node.get().into_iter().flat_map(|node| node.limits.memory.describe())
+}
+
+pub(super) const RESOURCE_METRICS: &[Metric] = &[
+    by("pool", Gauge, "lockgate_memory_pool_bytes", "Memory that a pool uses or has reserved.", |s| {
+        pools(s).map(|pool| (pool.name, Number(pool.used_bytes))).collect()
+    }),
+    by(
+        "pool",
+        Gauge,
+        "lockgate_memory_pool_limit_bytes",
+        "Its floor and what it may borrow now; a setting may cap it further.",
+        |s| pools(s).map(|pool| (pool.name, Number(pool.limit_bytes))).collect(),
+    ),
+    Metric {
+        name: "lockgate_memory_unpooled_bytes",
+        kind: Gauge,
+        label: None,
+        help: "Resident memory less all pools.",
+        source: Source::Node(|s| resident_bytes().saturating_sub(pools(s).map(|pool| pool.used_bytes).sum())),
+    },
+    gauge(
+        "lockgate_disk_stopped_topics",
+        "Topics that this node's disk has no space for; a partition stops if its majority needs the node.",
+        |p| p.engine.disk_stopped_topics,
+    ),
+    gauge("lockgate_disk_growth_stopped", "1 if that holds for all topics.", |p| p.engine.is_disk_full.into()),
+    counter(
+        "lockgate_worker_jobs_total",
+        "Long scripts, reads and log entries of caches that ran on a worker thread.",
+        |p| p.engine.worker_jobs,
+    ),
+];
