@@ -105,3 +105,18 @@ fn idle_producers_are_evicted_when_their_pool_is_exhausted() {
     let pool = report.memory_pools.into_iter().find(|pool| pool.name == "producers").unwrap();
     assert!(pool.used_bytes <= pool.limit_bytes, "{pool:?}");
 }
+
+#[test]
+fn many_leases_of_a_departed_worker_are_released_in_steps() {
+    let mut q = Queue::standalone(&[]);
+    (0..10).for_each(|_| q.publish_numbers(1_000, 1));
+    let mut hoarder = q.worker(10_000);
+    q.advance(1_000);
+    assert_eq!(q.receive(&mut hoarder).len(), 10_000);
+    let request = proto::Unsubscribe { subscription_id: SUBSCRIPTION };
+    q.brokers.ask::<_, proto::UnsubscribeOk>(&hoarder.client, &request).unwrap();
+    assert!((5_000..10_000).contains(&q.describe().leased));
+    assert_eq!(q.until(|work| work.leased == 0).ready, 10_000);
+    let mut next = q.worker(500);
+    assert_eq!(q.drain(&mut next).len(), 10_000);
+}

@@ -22,8 +22,9 @@ use super::fencing::Fencing;
 use super::hold::HeldHead;
 use super::horizon::Horizon;
 use super::lease_log::{LeaseLog, TRANSFER_POLL_MS, log_ended};
+use super::member::Overdue;
 use super::member::{Kind, Link};
-use super::members::{Members, Overdue};
+use super::members::Members;
 use super::message::backoff_ms;
 use super::records::Records;
 use super::redrive::Redrives;
@@ -438,6 +439,7 @@ impl Dispatcher {
                     self.backlog.isolation.lost_alone(offset);
                     self.fail(cx, offset, Some(0), was_lost);
                 }
+                Some(Overdue::Returned(offsets)) => self.requeue(offsets),
                 Some(Overdue::Suspects(offsets)) => self.requeue_lost(offsets),
                 Some(Overdue::Batch(offsets)) => {
                     cx.outbox.metrics.work.expired_leases += offsets.len() as u64;

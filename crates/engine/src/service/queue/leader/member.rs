@@ -8,6 +8,23 @@ use crate::api::{Origin, Pull, SessionRef};
 
 pub(super) type Subscription = (SessionRef, SubscriptionId);
 
+/// What a deadline has ended.
+pub(super) enum Overdue {
+    Lease(u64),
+    /// The only message of a member that has not returned within the reconnect grace.
+    Started(u64),
+    /// Messages of which any, or none, may have crashed their worker.
+    Suspects(Vec<u64>),
+    /// The same for a puller, whose leases have expired.
+    Batch(Vec<u64>),
+    /// Leases that their member has not reclaimed from a new leader or after a broker's error, or has never received.
+    Unclaimed(Vec<u64>),
+    /// Leases of a member that has left.
+    Returned(Vec<u64>),
+    /// A lost member's only message, which it may not have started on.
+    Unannounced(u64),
+}
+
 /// How a member receives messages.
 #[derive(Clone, Copy, Default)]
 pub(super) enum Link {
@@ -52,6 +69,8 @@ pub(super) struct Member {
     pub(super) is_reserved: bool,
     /// The broker has closed its subscription with an error, so its absence does not indicate a crash.
     pub(super) is_closed_by_error: bool,
+    /// It has left, and only remains until all its leases are released.
+    pub(super) has_left: bool,
     /// It is included in the count of consumers.
     pub(super) is_counted: bool,
     pub(super) kind: Kind,

@@ -9,7 +9,7 @@ use std::ops::Range;
 use lockgate_wire::proto::{CloseReason, LeaseOk};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
-use super::member::{Contact, Kind, Lease, Link, Member, Subscription};
+use super::member::{Contact, Kind, Lease, Link, Member, Overdue, Subscription};
 use crate::api::{Closed, Departure, Departures, Origin, Pull, Reply, Response};
 use crate::assertions::impossible;
 use crate::runtime::{Env, Outbox};
@@ -21,21 +21,9 @@ const MAX_MEMBERS: usize = 100_000;
 const MAX_LEASES: usize = 1_000_000;
 /// …only members with fewer than this get deliveries, so one that never acknowledges starves no other.
 const FAIR_LEASES: usize = 1_000;
-
-/// What a deadline has ended.
-pub(super) enum Overdue {
-    Lease(u64),
-    /// The only message of a member that has not returned within the reconnect grace.
-    Started(u64),
-    /// Messages of which any, or none, may have crashed their worker.
-    Suspects(Vec<u64>),
-    /// The same for a puller, whose leases have expired.
-    Batch(Vec<u64>),
-    /// Leases that their member has not reclaimed from a new leader or after a broker's error, or has never received.
-    Unclaimed(Vec<u64>),
-    /// A lost member's only message, which it may not have started on.
-    Unannounced(u64),
-}
+/// A member with many leases loses this many at a time, because every replica applies their ends on its shard.
+const RELEASED_AT_ONCE: usize = 1_024;
+const RELEASE_EVERY_MS: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Members {
@@ -135,7 +123,8 @@ impl Members {
             self.has_joined |= matches!(kind, Kind::Subscriber { .. });
             Member { joined: self.counter, ..Member::default() }
         });
-        (member.kind, member.attachment, member.is_closed_by_error) = (kind, self.counter, false);
+        (member.kind, member.attachment, member.is_closed_by_error, member.has_left) =
+            (kind, self.counter, false, false);
         member
     }
 
@@ -395,14 +384,21 @@ impl Members {
         true
     }
 
-    fn remove(&mut self, id: u64) -> Vec<u64> {
-        self.relink(id, Link::None);
-        self.release(id, 0)
+    /// A member with many leases stays dormant with the rest of them until `resume_at`.
+    fn remove(&mut self, id: u64, resume_at: MonoTime) -> Vec<u64> {
+        let is_large = self.held(id).0 > 2 * RELEASED_AT_ONCE;
+        self.relink(id, if is_large { Link::Dormant(resume_at) } else { Link::None });
+        self.take(id, self.tags(id, 0..u64::MAX).take(if is_large { RELEASED_AT_ONCE } else { usize::MAX }).collect()).0
+    }
+
+    fn leave(&mut self, id: u64) -> Vec<u64> {
+        self.by_id.entry(id).and_modify(|member| member.has_left = true);
+        self.remove(id, MonoTime::default())
     }
 
     /// Returns the offsets that the subscription's member held.
     pub(super) fn unsubscribe(&mut self, subscription: Subscription) -> Vec<u64> {
-        self.by_subscription.get(&subscription).copied().map(|id| self.remove(id)).unwrap_or_default()
+        self.by_subscription.get(&subscription).copied().map(|id| self.leave(id)).unwrap_or_default()
     }
 
     /// Returns the offsets to requeue at once, or `None` if no member is affected.
@@ -419,7 +415,7 @@ impl Members {
         let mut released = Vec::new();
         for (id, departure) in gone {
             match departure {
-                Departure::Closed => released.extend(self.remove(id)),
+                Departure::Closed => released.extend(self.leave(id)),
                 Departure::Broken => drop(self.relink(id, Link::Dormant(until))),
                 Departure::Unconfirmed => self.await_signal(env, id),
                 Departure::Interrupted => self.await_return(env, id),
@@ -482,13 +478,12 @@ impl Members {
 
     pub(super) fn pop_overdue(&mut self, now: MonoTime) -> Option<Overdue> {
         if let Some(&(_, id)) = self.dormant.first().filter(|(until, _)| *until <= now) {
-            let member = &self.by_id[&id];
-            if member.is_closed_by_error {
-                return Some(Overdue::Unclaimed(self.remove(id)));
-            }
-            let (kind, is_extended) = (member.kind, member.leases.values().any(|lease| lease.is_extended));
-            let offsets = self.remove(id);
+            let member @ &Member { kind, has_left, is_closed_by_error, .. } = &self.by_id[&id];
+            let is_extended = member.leases.values().next().is_some_and(|lease| lease.is_extended);
+            let offsets = self.remove(id, now.plus_ms(RELEASE_EVERY_MS));
             return Some(match (kind, &offsets[..]) {
+                _ if has_left => Overdue::Returned(offsets),
+                _ if is_closed_by_error => Overdue::Unclaimed(offsets),
                 (Kind::Inherited, _) => Overdue::Unclaimed(offsets),
                 (Kind::Subscriber { announces_starts: true, .. }, [offset]) if !is_extended => {
                     Overdue::Unannounced(*offset)
