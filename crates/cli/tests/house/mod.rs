@@ -88,6 +88,7 @@ const UNSAFE: &[&str] = &[
     "crates/server/src/disk/cold_read.rs",
     "crates/server/src/disk/write_back.rs",
     "crates/server/src/driver/uring/ring.rs",
+    "crates/server/src/run/trimmer.rs",
 ];
 
 /// Longest source file.

@@ -195,6 +195,11 @@ impl Registry {
         held.sum::<u64>() > self.limits.total.load(Relaxed)
     }
 
+    /// What the caches use.
+    pub fn cache_bytes(&self) -> u64 {
+        self.used(Pool::Caches)
+    }
+
     /// Each pool's size and limit.
     pub fn describe(&self) -> Vec<proto::MemoryPool> {
         let describe = |(pool, name, _): (Pool, &str, u64)| proto::MemoryPool {

@@ -12,6 +12,7 @@ mod shards;
 mod supervise;
 #[cfg(test)]
 mod tests;
+mod trimmer;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -80,6 +81,7 @@ fn run_node(
     let (client, peer) = (client_listeners.address(), peer_listener.as_ref().map(PeerListener::address));
     let started = node
         .start_shards(config, peer_listener, backup_key, &sender)
+        .and_then(|()| node.start_trimmer())
         .and_then(|()| node.measure_disk_space(config))
         .and_then(|()| node.wait_until_ready())
         .and_then(|()| node.accept_clients(client_listeners, config, &sender));

@@ -13,7 +13,7 @@ use lockgate_storage::journal::BLOCK_BYTES;
 use lockgate_wire::ShardId;
 
 use super::pending::{PendingMessages, RETRY};
-use super::{Failure, ServerError, disk_space, panic_text};
+use super::{Failure, ServerError, disk_space, panic_text, trimmer};
 use crate::accept::Acceptor;
 use crate::admin::access::Access;
 use crate::admin::{Admin, AdminSettings, OnSignal, SIGTERM};
@@ -79,6 +79,7 @@ pub(super) struct Node {
     pub(super) peers: Option<Peers>,
     /// Keeps the thread that measures the disk running.
     disk_space: Option<Sender<()>>,
+    trimmer: Option<Sender<()>>,
     /// The shards' threads, by number. If one could not be spawned, it and the later ones are missing.
     threads: Vec<JoinHandle<()>>,
     running: BTreeSet<ShardId>,
@@ -137,6 +138,7 @@ impl Node {
             quic: None,
             peers: None,
             disk_space: None,
+            trimmer: None,
             threads: Vec::new(),
             running: BTreeSet::new(),
             interrupts_recovery: false,
@@ -150,6 +152,13 @@ impl Node {
         let ballast = Ballast { files: config.shards, file_bytes };
         let started = disk_space::start(config.data_dir.clone(), self.data.disk.clone(), ballast, self.inboxes.clone());
         self.disk_space = Some(started.map_err(ServerError::Thread)?);
+        Ok(())
+    }
+
+    pub(super) fn start_trimmer(&mut self) -> Result<(), ServerError> {
+        let status = self.status.clone();
+        let cache_bytes = move || status.node.get().map_or(0, |node| node.limits.memory.cache_bytes());
+        self.trimmer = Some(trimmer::start(cache_bytes).map_err(ServerError::Thread)?);
         Ok(())
     }
 
