@@ -153,8 +153,9 @@ def pubsub_fanout(brokers: Brokers, seconds: float) -> None:
     """Messages of 256 KiB reach 1,000 subscribers on a broker that is not the leader."""
     (leader,) = brokers.leaders(OFFENDER_CACHE)
     address = next(node.address for node in brokers.nodes if node.number != leader)
-    subscribers = [subscribe(brokers.cache(address=address), "news") for _ in range(1000)]
-    publisher, body = brokers.cache(address=address), os.urandom(MIB // 4)
+    # A client closes its subscribers' connections when it is dropped.
+    publisher, *clients = (brokers.cache(address=address) for _ in range(1001))
+    subscribers, body = [subscribe(client, "news") for client in clients], os.urandom(MIB // 4)
     for _ in window(seconds):
         publisher.publish("news", body)
         for subscriber in subscribers:

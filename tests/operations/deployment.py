@@ -32,7 +32,7 @@ listen lockgate
     log global
     log-format "%t port %cp node %s state %ts"
     option httpchk GET /v1/system/ready
-    option redispatch
+    option redispatch 1
     timeout connect 2s
     timeout client 10m
     timeout server 10m

@@ -225,6 +225,10 @@ impl Connection {
     fn dispatch(&mut self, event: Event) {
         let cx = &mut self.cx;
         match event {
+            // The engine closes the connection next.
+            Event::Response(0, Err(error)) if self.closing.is_none() && self.handshake.is_complete() => {
+                self.fail(&Code::ConnectionForced.because(error.message));
+            }
             Event::Response(id, outcome) => match cx.native.complete(id, outcome) {
                 None => {}
                 Some((Caller::Publisher(call), outcome)) => cx.publisher.responded(&cx.native, id, call, outcome),

@@ -362,7 +362,7 @@ fn undefined(what: &str) -> Error {
 impl ClusterView {
     /// Whether every node knows [`STAGED_RESTORES`]. A standalone broker finalizes no features, and uses all.
     pub fn stages_restores(&self) -> bool {
-        self.has_features(STAGED_RESTORES) || (self.features == 0 && self.nodes.len() <= 1)
+        self.uses_features(STAGED_RESTORES)
     }
 
     /// The archive that this cluster writes to.

@@ -79,6 +79,9 @@ pub const COLLECTIONS: u64 = 1 << 34;
 pub const STAGED_RESTORES: u64 = 1 << 35;
 /// Transactions that span log entries, reports of disk shortages, and shared Pub/Sub payloads on forward links.
 pub const ISOLATION: u64 = 1 << 36;
+/// Handoffs of Pub/Sub subscribers, detours around cut links, unchanged credentials, and exclusive queues that end with
+/// their replicas.
+pub const CONTINUITY: u64 = 1 << 37;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -108,6 +111,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | BACKUPS
     | STAGED_RESTORES
     | ISOLATION
+    | CONTINUITY
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -159,6 +163,7 @@ pub fn names(features: u64) -> String {
         (CONSUMER_PROTOCOL, "consumer protocol"),
         (STAGED_RESTORES, "staged restores"),
         (ISOLATION, "isolation"),
+        (CONTINUITY, "continuity"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -57,8 +57,10 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
 }
 
-/// The command that creates a declared queue's topic, with these settings. An exclusive queue ends with its owner's node,
-/// so it has one replica, on that node if possible, and needs no election.
+/// The command that creates a declared queue's topic, with these settings.
+///
+/// An exclusive queue ends with its owner's node, so one replica there is enough, and needs no election. If that node
+/// cannot hold it, it is replicated, so that it outlives a restart of another one.
 pub fn create_queue(
     view: &ClusterView,
     limits: &TopicLimits,
@@ -67,22 +69,31 @@ pub fn create_queue(
     time: WallMs,
 ) -> Result<Command, Error> {
     let QueueDeclaration { queue, owner } = declaration;
-    let group_size = queue.arguments.get("x-quorum-initial-group-size").and_then(|size| size.as_integer());
-    let most = view.lasting_brokers().count().clamp(1, MAX_REPLICATION_FACTOR as usize) as i64;
-    let replication_factor = if owner.is_some() { 1 } else { group_size.map_or(0, |size| size.clamp(1, most) as u32) };
     let is_constrained = settings.contains_key("require");
-    let name = topic_name(&queue.namespace, &queue.name);
-    let topic = NewTopic { name, kind: TopicKind::Queue, partitions: 1, replication_factor, settings };
-    let mut command = create_topic(view, limits, topic, time)?;
     let is_fit = |node: &NodeId| {
         view.nodes.get(node).is_some_and(|known| known.is_lasting_broker() && !known.is_drained())
             && !(is_constrained || view.away.contains(node) || view.filling.contains(node))
             && !exceeds_cap(view, *node, 1)
     };
-    if let Command::CreateTopic { placement, .. } = &mut command
-        && let Some(node) = owner.map(|owner| NodeId(owner.node_id)).filter(is_fit)
-    {
-        *placement = vec![vec![node]];
+    let host = owner.map(|owner| NodeId(owner.node_id)).filter(is_fit);
+    let create = |replication_factor| {
+        let (name, settings) = (topic_name(&queue.namespace, &queue.name), settings.clone());
+        create_topic(
+            view,
+            limits,
+            NewTopic { name, kind: TopicKind::Queue, partitions: 1, replication_factor, settings },
+            time,
+        )
+    };
+    if owner.is_none() {
+        let group_size = queue.arguments.get("x-quorum-initial-group-size").and_then(|size| size.as_integer());
+        let most = view.lasting_brokers().count().clamp(1, MAX_REPLICATION_FACTOR as usize) as i64;
+        return create(group_size.map_or(0, |size| size.clamp(1, most) as u32));
+    }
+    let Some(host) = host else { return create(DEFAULT_REPLICATION_FACTOR).or_else(|_| create(1)) };
+    let mut command = create(1)?;
+    if let Command::CreateTopic { placement, .. } = &mut command {
+        *placement = vec![vec![host]];
     }
     Ok(command)
 }

@@ -241,6 +241,19 @@ impl ClusterView {
         self.features & features == features
     }
 
+    /// The same, but also true for a standalone broker, which finalizes none.
+    pub(crate) fn uses_features(&self, features: u64) -> bool {
+        self.has_features(features) || (self.features == 0 && self.nodes.len() <= 1)
+    }
+
+    /// Whether too few of a partition's replicas are on running nodes to elect a leader.
+    pub fn lacks_majority(&self, assignment: &Assignment) -> bool {
+        let is_copying = |replica| [assignment.adding(), assignment.joining].contains(&Some(replica));
+        let voters = assignment.wanted().filter(|placed| !is_copying(placed.replica));
+        let running = voters.clone().filter(|placed| self.nodes.get(&placed.node).is_some_and(NodeView::is_running));
+        2 * running.count() <= voters.count()
+    }
+
     /// The replica of the catalog on a node that has one.
     pub fn catalog_replica(&self, node: NodeId) -> ReplicaId {
         let since = self.nodes.get(&node).map_or(LogIndex(0), |known| known.catalog_since);

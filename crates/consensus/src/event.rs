@@ -41,6 +41,12 @@ pub enum Event {
         /// The term it led in.
         term: Term,
     },
+    /// A leadership transfer has started, and waits until [`Host::defer_transfer`](crate::Host::defer_transfer) lets it
+    /// continue.
+    TransferDeferred {
+        /// The group.
+        group: GroupId,
+    },
     /// A leadership transfer timed out, and proposals are accepted again.
     TransferAborted {
         /// The group.
@@ -86,6 +92,7 @@ impl Event {
             | Self::Committed { group, .. }
             | Self::Serving { group, .. }
             | Self::SteppedDown { group, .. }
+            | Self::TransferDeferred { group }
             | Self::TransferAborted { group }
             | Self::SnapshotNeeded { group, .. }
             | Self::Restored { group, .. }

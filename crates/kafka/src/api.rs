@@ -99,6 +99,7 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
         header.put_u8(0);
     }
     cx.pipelines.borrow_mut().is_submitting = is_supported && api == ApiKey::Produce;
+    cx.offset_watch.borrow_mut().started(api, cx.clock.now());
     open_session(&cx, &client_id).await?;
     let (bytes, limit) = (reader.remaining(), cx.ordinary_request_bytes());
     if api != ApiKey::Produce && bytes > limit {
@@ -115,6 +116,9 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
         ApiKey::Fetch => fetch::fetch(&cx, &mut reader).await,
         _ => Box::pin(dispatch(&cx, api, &mut reader, &client_id)).await,
     };
+    if api == ApiKey::AddOffsetsToTxn && cx.backlog.borrow().is_librdkafka {
+        cx.offset_watch.borrow_mut().added(cx.clock.now());
+    }
     Ok(frame(header, body.map_err(in_request)?))
 }
 

@@ -185,6 +185,9 @@ impl Connection {
             };
             self.end = self.cx.login.borrow().failure().or(Some(why.into()));
         }
+        if self.offset_deadline().is_some_and(|at| at <= now) {
+            self.end = Some("it fell silent after AddOffsetsToTxn; librdkafka recovers by reconnecting".into());
+        }
         self.poll_reservation(now);
         (0..self.tasks.len()).for_each(|at| self.advance(at));
         self.collect(now);
@@ -267,6 +270,10 @@ impl Connection {
         self.end.as_deref()
     }
 
+    fn offset_deadline(&self) -> Option<MonoTime> {
+        self.cx.offset_watch.borrow().deadline().filter(|_| self.end.is_none() && self.waiting.is_none())
+    }
+
     fn timeout(&self) -> Option<MonoTime> {
         match self.unsent_bytes {
             _ if self.end.is_some() => None,
@@ -282,6 +289,6 @@ impl Connection {
             .large
             .as_ref()
             .map(|large| if large.is_granted { large.deadline } else { self.cx.clock.now().plus_ms(MEMORY_POLL_MS) });
-        self.cx.clock.wake_at().into_iter().chain(large).chain(self.timeout()).min()
+        self.cx.clock.wake_at().into_iter().chain(large).chain(self.timeout()).chain(self.offset_deadline()).min()
     }
 }

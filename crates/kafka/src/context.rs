@@ -12,6 +12,7 @@ use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{MonoTime, WallMs, proto};
 
 use crate::handlers::{Enlistment, Fetcher, Login, Pipelines};
+use crate::offset_watch::OffsetWatch;
 use crate::pacing::Pacing;
 use crate::throttle::Backlog;
 use crate::topics::Topics;
@@ -39,6 +40,7 @@ pub(crate) struct Context {
     pub(crate) pacing: RefCell<Pacing>,
     pub(crate) backlog: RefCell<Backlog>,
     pub(crate) fetcher: RefCell<Fetcher>,
+    pub(crate) offset_watch: RefCell<OffsetWatch>,
     /// The member id that was last given out and has not joined yet.
     pub(crate) new_member: RefCell<Option<String>>,
     /// From when a metadata request may wait for elections.
@@ -70,6 +72,7 @@ impl Context {
             pacing: RefCell::default(),
             backlog: RefCell::default(),
             fetcher: RefCell::default(),
+            offset_watch: OffsetWatch::new(now).into(),
             new_member: RefCell::default(),
             awaits_leaders_from: now.into(),
             requests_reports_from: now.into(),

@@ -13,6 +13,7 @@ pub mod framing;
 mod group_ids;
 mod handlers;
 mod memory;
+mod offset_watch;
 mod pacing;
 mod reader;
 mod response;

@@ -40,7 +40,7 @@ const OWN_RATE_PART: u64 = 16;
 /// Estimates how long a connection's requests have waited in its socket.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    is_librdkafka: bool,
+    pub(crate) is_librdkafka: bool,
     /// Set for the Java client.
     delivery: Option<DeliveryCredit>,
     throttled_at: MonoTime,

@@ -57,6 +57,8 @@ pub(crate) struct Io {
     /// Output that precedes `replies`, and counts as unsent.
     pub(crate) pieces: Vec<Bytes>,
     pub(crate) shares: Shares,
+    /// Random.
+    pub(crate) subscriber_id: u64,
     /// The commands since MULTI.
     pub(crate) queued_bytes: usize,
     /// The first and the last of a series of errors for a full disk.
@@ -93,6 +95,7 @@ impl Io {
             unsent_bytes: 0,
             pieces: Vec::new(),
             shares: Shares::default(),
+            subscriber_id: 0,
             queued_bytes: 0,
             full_disk: Cell::default(),
             allowance: usize::MAX,

@@ -46,6 +46,7 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn new(io: Shared, environment: Environment) -> Self {
+        io.with(|io| io.subscriber_id = environment.writer_id);
         Self {
             io,
             writer: CacheWriter { id: environment.writer_id, ..CacheWriter::default() },

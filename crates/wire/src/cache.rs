@@ -12,6 +12,8 @@ pub const MAX_KEY_BYTES: usize = 16 << 10;
 pub const MAX_ITEM_BYTES: usize = 48 << 20;
 /// The most bytes of replies, and of published messages, in a transaction.
 pub const MAX_TRANSACTION_BYTES: usize = 17 << 20;
+/// The most bytes of replies in a transaction that accepts a large reply.
+pub const MAX_LARGE_REPLY_BYTES: usize = 512 << 20;
 /// The most operations in a request.
 pub const MAX_OPS: usize = 1024;
 /// The largest request body of Pub/Sub and of blocking pops.

@@ -10,6 +10,7 @@ use lockgate_wire::{Error, ErrorKind};
 use super::tenancy::{not_found, unknown_tenant};
 use crate::access::tenant::tenant_of;
 use crate::access::{Access, Action, Credential, Grant, Principal, PrincipalKind, check_grants, in_words};
+use crate::features::CONTINUITY;
 use crate::limits::MAX_PRINCIPALS;
 use crate::{Catalog, Command, Outcome};
 
@@ -24,6 +25,7 @@ impl Catalog {
                 changed.credential = Credential::Password(verifiers.clone());
                 changed.credential_version = access.version;
                 access.put(changed);
+                self.keep_unchanged_credential(&mut access, user);
             }
             Command::DeletePrincipal { kind, name, .. } => {
                 find(&access, *kind, name)?;
@@ -40,6 +42,17 @@ impl Catalog {
             other => unreachable!("{other:?} is not about access"),
         }
         self.put_access(access)
+    }
+
+    /// Provisioning tools set a user's credential again and again. If it is the same, the user's sessions continue.
+    pub(super) fn keep_unchanged_credential(&self, access: &mut Access, user: &str) {
+        let [before, after] = [&*self.view.access, &*access].map(|access| access.principal(PrincipalKind::User, user));
+        if let Some((before, after)) = before.zip(after)
+            && before.credential == after.credential
+            && self.view.uses_features(CONTINUITY)
+        {
+            access.put(Principal { credential_version: before.credential_version, ..Principal::clone(after) });
+        }
     }
 
     pub(super) fn put_access(&mut self, access: Access) -> Result<Outcome, Error> {

@@ -1,12 +1,14 @@
 //! AMQP's exchanges, bindings and queue declarations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lockgate_wire::{Error, NodeId, TopicId};
 
 use super::membership::invalid;
 use crate::amqp::{AmqpChange, Effect, QueueDeclaration, StoredDefinitions, topic_name};
+use crate::features::CONTINUITY;
+use crate::node::NodeState;
 use crate::{Catalog, Command, NodeView, Outcome, TopicKind, TopicView};
 
 impl Catalog {
@@ -54,17 +56,34 @@ impl Catalog {
         Ok(())
     }
 
-    /// Deletes the exclusive queues whose nodes have stopped or restarted since these were the nodes.
+    /// Deletes the exclusive queues whose connections have ended since these were the nodes, and those that have lost
+    /// their replicas. Either would hold up the publishers of their exchanges.
     pub(crate) fn release_lost_connections(&mut self, before: &BTreeMap<NodeId, NodeView>) {
-        let mut lost: Vec<TopicId> = Vec::new();
+        let mut lost = BTreeSet::<TopicId>::new();
         for (node, earlier) in before {
-            let running = self.view.nodes.get(node).filter(|known| known.is_running());
+            // It is about to close its connections, and may exit before it has deleted their queues.
+            let begins_shutdown = |known: &NodeView| {
+                [earlier, known].map(|one| one.membership.state()) == [NodeState::Live, NodeState::Draining]
+                    && !known.is_drained()
+                    && self.view.has_features(CONTINUITY)
+            };
+            let running = self.view.nodes.get(node).filter(|known| known.is_running() && !begins_shutdown(known));
             // A node may serve before it has registered, and its connections are then newer than its entry.
             if running.is_none_or(|known| known.incarnation != earlier.incarnation) {
                 let incarnation = running.map(|known| known.incarnation);
                 let queues = self.view.amqp.queues_on(*node);
                 lost.extend(queues.filter(|(owner, _)| Some(owner.incarnation) != incarnation).map(|(_, id)| id));
             }
+        }
+        let view = &self.view;
+        let has_stopped = |(node, earlier): (&NodeId, &NodeView)| {
+            earlier.is_running() && !view.nodes.get(node).is_some_and(NodeView::is_running)
+        };
+        if view.has_features(CONTINUITY) && before.iter().any(has_stopped) {
+            let queues =
+                view.nodes.keys().flat_map(|node| view.amqp.queues_on(*node)).filter_map(|(_, id)| view.topic(id));
+            let unavailable = queues.filter(|queue| queue.partitions.iter().any(|one| view.lacks_majority(one)));
+            lost.extend(unavailable.map(|queue| queue.id));
         }
         lost.into_iter().for_each(|id| self.view.delete_topic(id));
     }

@@ -29,7 +29,10 @@ impl Catalog {
             TenancyChange::Quota(change) => {
                 change.apply(&mut tenant_mut(&mut access, &change.request.tenant)?.quotas)?
             }
-            TenancyChange::Principal(change) => provision(&mut access, change, time)?,
+            TenancyChange::Principal(change) => {
+                provision(&mut access, change, time)?;
+                self.keep_unchanged_credential(&mut access, &change.name);
+            }
             TenancyChange::Key(rotation) => rotate_key(&mut access, rotation, time)?,
         }
         let outcome = self.put_access(access)?;

@@ -184,7 +184,10 @@ fn a_new_secret_is_told_from_the_former_one_and_other_grants_are_not_a_new_secre
     catalog.apply(LogIndex(3), &change).unwrap();
     assert_eq!(version(&catalog), 2);
     catalog.apply(LogIndex(4), &Command::SetPassword { user: name(), verifiers: verifiers(), time }).unwrap();
-    assert_eq!(version(&catalog), 4);
+    assert_eq!(version(&catalog), 2, "the password is the same");
+    let verifiers = Verifiers { hash: PasswordHash { hash: vec![8], ..Default::default() }, ..verifiers() };
+    catalog.apply(LogIndex(5), &Command::SetPassword { user: name(), verifiers, time }).unwrap();
+    assert_eq!(version(&catalog), 5);
 }
 
 #[test]

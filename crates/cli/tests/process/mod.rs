@@ -29,6 +29,7 @@ mod other_owner;
 mod otlp;
 mod out_of_the_way;
 mod processors;
+mod proxy_protocol;
 mod publisher;
 mod read_only;
 mod removed_files;

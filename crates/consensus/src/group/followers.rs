@@ -27,6 +27,8 @@ pub struct Follower {
     pub would_lead: bool,
     /// Whether it is a voter that has been silent for seconds: its node is unreachable, or its journal failed.
     pub is_unreachable: bool,
+    /// Its place among the targets of this leader's failed transfers, the least recent first.
+    pub failed_transfer: Option<usize>,
 }
 
 impl Group {
@@ -65,6 +67,7 @@ impl Group {
                 is_in_sync: votes(*id) && peers?.responded_within(replica, IN_SYNC_MS) && matched >= needed.0,
                 would_lead: peers?.would_lead(replica),
                 is_unreachable: self.is_unreachable(replica),
+                failed_transfer: peers?.leading.tried.iter().position(|tried| *tried == replica),
             })
         })
     }

@@ -212,6 +212,7 @@ impl Group {
         peers.leading.tried.retain(|tried| *tried != to);
         peers.leading.tried.push(to);
         peers.leading.transfer = Some((to, peers.ticks + TRANSFER_TICKS));
+        peers.transfer_deferred = peers.leading.defers_transfer;
         Ok(())
     }
 

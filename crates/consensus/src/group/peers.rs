@@ -32,6 +32,8 @@ pub(super) struct Peers {
     pub(super) leaders_commit: LogIndex,
     /// The oldest in-flight ready at the last check for a slow write.
     pub(super) writing: Option<u64>,
+    /// Pending event: a leadership transfer waits for the engine.
+    pub(super) transfer_deferred: bool,
     /// Pending event: a leadership transfer was aborted.
     pub(super) transfer_aborted: bool,
     /// Pending event: this replica stepped down from this term.

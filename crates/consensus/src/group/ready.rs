@@ -126,6 +126,7 @@ impl Group {
         events.extend(persisted.map(|(term, index)| Event::Persisted { group, term, index }));
         let restored = peers.restored.take_if(|restored| restored.base.index <= self.delivered);
         events.extend(restored.map(|restored| Event::Restored { group, base: restored.base, data: restored.data }));
+        events.extend(std::mem::take(&mut peers.transfer_deferred).then_some(Event::TransferDeferred { group }));
         events.extend(std::mem::take(&mut peers.transfer_aborted).then_some(Event::TransferAborted { group }));
         events.extend(peers.damage.take().map(|damage| Event::Damaged { group, damage }));
     }

@@ -62,6 +62,11 @@ impl Identity {
         }
     }
 
+    /// When its credential was revoked, unless it has authenticated since.
+    pub(crate) fn revoked_at(&self) -> Option<MonoTime> {
+        if let State::Unauthenticated { since, was: Some(_) } = self.state { Some(since) } else { None }
+    }
+
     /// The error for a session whose credentials are missing or revoked.
     pub(crate) fn authentication_error(&self) -> Error {
         let message = match &self.state {
@@ -98,6 +103,11 @@ impl Identity {
             State::Anonymous => self.state = State::Unauthenticated { since: now, was: None },
             State::Known(held) => match self.successor(access, held, wall) {
                 Some(principal) if Arc::ptr_eq(held, &principal) => return false,
+                // It was stored again without a change.
+                Some(principal) if *held == principal => {
+                    self.state = State::Known(principal);
+                    return false;
+                }
                 Some(principal) => self.state = State::Known(principal),
                 None => self.state = State::Unauthenticated { since: now, was: Some(held.clone()) },
             },

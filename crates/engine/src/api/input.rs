@@ -159,6 +159,11 @@ pub enum Input {
         /// The result.
         outcome: lockgate_backup::store::Outcome,
     },
+    /// A new connection's address is from a PROXY protocol header. It follows [`Input::ConnectionOpened`].
+    ProxiedConnection {
+        /// The connection.
+        connection: ConnectionId,
+    },
     /// A worker thread has run an [`Output::Job`](crate::Output::Job).
     JobDone(super::jobs::JobResult),
     /// A newer view of the cluster, from the shard that follows the metadata.

@@ -103,6 +103,8 @@ pub(crate) enum Message {
     },
     /// This peer has reported a lasting fault.
     Handicap(NodeId, proto::Handicap),
+    /// A peer's requests and offers, without their partitions.
+    Detours(NodeId, proto::Detours),
     /// For shard 0, with each measurement of the disk.
     Volume(VolumeUse),
     /// What a node, which may be this one, has no space for.
@@ -180,6 +182,8 @@ pub(crate) struct VolumeUse {
     pub(crate) capacity_bytes: u64,
     pub(crate) free_bytes: u64,
     pub(crate) topics: BTreeMap<TopicId, u64>,
+    /// The largest state, whose next checkpoint is written before the previous one is deleted.
+    pub(crate) checkpoint_bytes: u64,
 }
 
 /// One line without payloads or secrets.
@@ -218,6 +222,7 @@ impl fmt::Debug for MeshFrame {
             }
             Message::OfNode(command) => write!(f, "for the controller: {command:?}"),
             Message::Usage(usage) => write!(f, "usage of {} replicas", usage.replicas.len()),
+            Message::Detours(node, report) => write!(f, "node {node} has {report:?}"),
             Message::Volume(volume) => write!(f, "{} bytes are free", volume.free_bytes),
             Message::DiskShortage(node, shortage) => write!(f, "node {node} has {shortage:?}"),
             Message::Handicap(node, handicap) => write!(f, "node {node} has {handicap:?}"),

@@ -4,6 +4,7 @@
 //! which travels with its [`Origin`]. The result comes back as a [`Reply`].
 
 mod admitted;
+pub(crate) mod body_parts;
 pub mod database;
 mod groups;
 pub(crate) mod input;

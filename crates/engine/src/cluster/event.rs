@@ -57,6 +57,7 @@ pub(crate) enum PeerEvent {
         resigned: Vec<(PartitionId, Term)>,
         handicap: Option<proto::Handicap>,
         disk: Option<proto::DiskShortage>,
+        detours: Option<proto::Detours>,
     },
     /// A request to describe a partition that this node leads.
     Describe { by: ConnectionId, request_id: u64, partition: PartitionId },

@@ -183,11 +183,11 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
             PeerEvent::Rpc { by, request_id, frame, relay }
         }
         Some(Op::Led) => {
-            let proto::Led { partitions, resigned, handicap, disk } = frame.message()?;
+            let proto::Led { partitions, resigned, handicap, disk, detours } = frame.message()?;
             let [partitions, resigned] = [partitions, resigned].map(|list| {
                 list.into_iter().map(|led| (partition(led.topic_id, led.partition), Term(led.term))).collect()
             });
-            PeerEvent::Led { by: node, partitions, resigned, handicap, disk }
+            PeerEvent::Led { by: node, partitions, resigned, handicap, disk, detours }
         }
         Some(Op::DescribePartition) => {
             let proto::DescribePartition { topic_id, partition: number } = frame.message()?;

@@ -225,9 +225,9 @@ impl Peers {
         self.nodes().filter(|link| link.shards().is_none()).map(|link| link.node)
     }
 
-    /// The number of nodes that respond too late for a leader lease.
-    pub(crate) fn slow_links(&self) -> usize {
-        self.nodes().filter(|link| link.is_slow()).count()
+    /// The nodes that respond too late for a leader lease.
+    pub(crate) fn slow_links(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes().filter(|link| link.is_slow()).map(|link| link.node)
     }
 
     /// One peer's reason, if a majority of the nodes rejects this one.

@@ -32,6 +32,9 @@ pub(crate) struct Connections {
 /// How long a connection may stay unused by default. Connection pools of every protocol open theirs in advance.
 const UNUSED_MS: u64 = 600_000;
 
+/// Kafka, AMQP and Redis clients log in again only on a new connection. This is time for their requests in flight.
+const REVOKED_MS: u64 = 1_000;
+
 fn unused_timeout_ms(env: &Env) -> u64 {
     const NAME: &str = "sessions.hello_timeout";
     let is_set = env.own.origins.contains_key(NAME) || env.view.settings.values.contains_key(NAME);
@@ -55,6 +58,7 @@ struct Connection {
 enum Timeout {
     Unused,
     Authentication,
+    Revoked,
     Heartbeat,
     /// The client does not read.
     Send,
@@ -78,7 +82,11 @@ impl Connection {
         let dead_after = u64::from(session.heartbeat_ms) * HEARTBEATS_MISSED;
         let unauthenticated_ms =
             session.identity.unauthenticated_since().map_or(0, |since| now.ms_since(since.max(first_received)));
-        if unauthenticated_ms >= limits.hello_timeout_ms && !session.is_authenticating {
+        let is_useless = matches!(session.protocol, "kafka" | "amqp" | "resp")
+            && session.identity.revoked_at().is_some_and(|at| now.ms_since(at) >= REVOKED_MS);
+        if is_useless && !session.is_authenticating {
+            Some(Timeout::Revoked)
+        } else if unauthenticated_ms >= limits.hello_timeout_ms && !session.is_authenticating {
             Some(Timeout::Authentication)
         } else if session.credit.unsent_bytes > 0 && now.ms_since(self.last_written) >= limits.send_stall_ms {
             Some(Timeout::Send)
@@ -326,6 +334,7 @@ fn time_out(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: Sessio
             session.is_typed = true;
             (&mut outbox.metrics.connections_no_hello, format!("nothing received within {} ms", unused_timeout_ms(env)))
         }
+        Timeout::Revoked => (&mut outbox.metrics.connections_no_hello, session.identity.authentication_error().message),
         Timeout::Authentication if session.was_authenticated && session.phase == Phase::Open => {
             let (ms, cause) = (limits.hello_timeout_ms, session.identity.authentication_error().message);
             (&mut outbox.metrics.connections_no_hello, format!("no authentication within {ms} ms: {cause}"))

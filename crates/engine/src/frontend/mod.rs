@@ -16,7 +16,7 @@ use self::connections::Connections;
 use self::tunnels::Tunnels;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Output;
-use crate::api::{Response, SessionKey, native};
+use crate::api::{Response, SessionKey, body_parts, native};
 use crate::runtime::{Env, Outbox};
 use crate::session::{Outgoing, Phase, Sessions};
 
@@ -50,6 +50,21 @@ impl Frontend {
                 {
                     if let Some(session) = session {
                         self.tunnels.send_messages(outbox, key, session, request_id, response);
+                    }
+                    continue;
+                }
+                Outgoing::Response { op, request_id, outcome: Ok(Response::CacheTransaction(response)) }
+                    if body_parts::exceeds_frame(&response) =>
+                {
+                    if let Some(session) = session.filter(|_| key.is_forwarded()) {
+                        self.tunnels.send_parts(outbox, key, session, request_id, response);
+                        continue;
+                    }
+                    let message = "the transaction has run, but its reply exceeds a frame; unset accepts_large_reply";
+                    let error = Error::new(ErrorKind::OutcomeUnknown, message);
+                    if let Some(session) = sessions.get_mut(key) {
+                        let frame = native::encode_response(op, request_id, Err(error));
+                        self.connections.send(env, outbox, key.connection(), session, frame);
                     }
                     continue;
                 }

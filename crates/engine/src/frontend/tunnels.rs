@@ -16,7 +16,7 @@ use super::egress::{Address, Egress, Envelope, Messages};
 use crate::api::Departure;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Level;
-use crate::api::{Origin, ReplyTo, SessionKey, native, shared_payloads};
+use crate::api::{Origin, ReplyTo, SessionKey, body_parts, native, shared_payloads};
 use crate::config::limits::{FORWARD_SEND_WINDOW_BYTES, FORWARD_UNWRITTEN_BYTES, TUNNELS_MAX};
 use crate::runtime::{Env, Outbox};
 use crate::session::{Listener, Session, Sessions, VIA_NODE};
@@ -125,6 +125,7 @@ impl Tunnels {
         let mut session = Session::new(env, client.into(), Listener::default());
         // Unless the gateway reports that the client is gone.
         session.departure = Departure::Interrupted;
+        session.client.gateway = Some(gateway).filter(|_| !request.is_detour);
         sessions.attach(env, key, session);
         let origin = Origin::new(env.shard, ReplyTo::Session(key), frame.request_id, frame.op);
         sessions.open_forwarded(env, outbox, view, origin, &request);
@@ -188,6 +189,25 @@ impl Tunnels {
             session.credit.queued(frame.size());
             session.credit.is_congested = self.transmit(outbox, tunnel.address, ForwardEnd::None, Some(frame));
         }
+    }
+
+    /// Sends a response that exceeds a frame.
+    pub(super) fn send_parts(
+        &mut self,
+        outbox: &mut Outbox,
+        key: SessionKey,
+        session: &mut Session,
+        request_id: u64,
+        response: proto::CacheTransactionOk,
+    ) {
+        let Some(&Tunnel { address, .. }) = self.open.get(&key) else { return };
+        for body_part in body_parts::split(response) {
+            session.credit.queued(body_part.len());
+            session.transferred.sent_bytes += body_part.len() as u64;
+            let header = proto::Forward { session: address.1, body_part, ..Default::default() };
+            self.egress.send(outbox, address, Envelope::Encoded(native::envelope(&header, None)));
+        }
+        self.send(outbox, key, session, OutFrame::response(request_id, &proto::CacheTransactionOk::default()));
     }
 
     /// Sends Pub/Sub messages. Their shared payloads take no credit on either side.

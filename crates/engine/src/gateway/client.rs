@@ -19,7 +19,7 @@ use crate::api::shared_payloads::{self, Payloads};
 use crate::api::{Origin, Outcome, Request, Response, SessionKey, native};
 use crate::assertions::impossible;
 use crate::config::limits::FIRST_FORWARDED_SUBSCRIPTION;
-use crate::routing::Route;
+use crate::routing::{Requester, Route};
 use crate::runtime::{Env, Outbox};
 use crate::session::Session;
 
@@ -162,13 +162,14 @@ impl Client {
         cx: &mut Context<'_>,
         pool: &mut Pool,
         owner: NodeId,
-        (header, frame): (proto::Forward, Option<Frame>),
+        (header, mut frame): (proto::Forward, Option<Frame>),
         payloads: Result<Payloads, Error>,
     ) {
         let Some(at) = self.position(owner) else { return };
-        if let Some(frame) = frame
-            && let Err(error) = payloads.and_then(|payloads| self.frame(cx, pool, at, frame, payloads))
-        {
+        let payloads = self.upstreams[at].parts.receive(&header.body_part, frame.as_mut()).and(payloads);
+        let received =
+            payloads.and_then(|payloads| frame.map_or(Ok(()), |frame| self.frame(cx, pool, at, frame, payloads)));
+        if let Err(error) = received {
             pool.warn(cx.env, cx.outbox, owner, &error.message);
             return self.abandon(cx, pool, at, "sent an invalid frame");
         }
@@ -336,7 +337,7 @@ impl Client {
             let owner = upstream.owner;
             let has_moved = |relay: &Relay| {
                 view.assignment(relay.partition)
-                    .and_then(|one| router.leader(one))
+                    .and_then(|one| router.next_hop(one))
                     .is_some_and(|leader| leader != owner)
             };
             upstream.close_relays(cx, has_moved, "no longer leads it");
@@ -415,7 +416,7 @@ impl Client {
 }
 
 fn leader(cx: &Context<'_>, partition: PartitionId) -> Option<NodeId> {
-    cx.router.leader(cx.view.assignment(partition)?)
+    cx.router.next_hop(cx.view.assignment(partition)?)
 }
 
 /// Routes a lane's first request by the current view.
@@ -434,8 +435,8 @@ fn next_step(
     if session.identity.unauthenticated_since().is_some() {
         return Step::Reject(session.identity.authentication_error());
     }
-    let listener = session.listener_for(Properties::of(&first.request).is_never_redirected);
-    let owner = match cx.router.route(cx.view, first.partition, (key, listener)) {
+    let requester = Requester::new(key, session, Properties::of(&first.request).is_never_redirected);
+    let owner = match cx.router.route(cx.view, first.partition, requester) {
         Route::Reject(error) => return Step::Reject(error),
         Route::ForwardingDisabled(owner) => return Step::Reject(unavailable(owner, "does not support forwarding")),
         Route::Gateway(owner) if first.moved_from == Some(owner) => {

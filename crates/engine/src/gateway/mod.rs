@@ -80,10 +80,16 @@ impl Gateway {
         }
     }
 
-    /// Tells the owner that a relayed subscription's client gets no leases from this tag on, but keeps the earlier ones.
-    pub(crate) fn interrupt(&mut self, cx: &mut Context<'_>, key: SessionKey, subscription: SubscriptionId, tag: u64) {
+    /// Tells the owner that a relayed subscription's client keeps its leases, except those from this tag on.
+    pub(crate) fn interrupt(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: SessionKey,
+        subscription: SubscriptionId,
+        tag: Option<u64>,
+    ) {
         if let Some((upstream, id)) = self.clients.get_mut(&key).and_then(|client| client.find_relay(subscription)) {
-            upstream.interrupt(cx, id, Some(tag));
+            upstream.interrupt(cx, id, tag);
         }
     }
 

@@ -14,6 +14,7 @@ use super::lane::Pending;
 use super::pool::Pool;
 use super::relay::{Relay, Relays};
 use crate::api::Departure;
+use crate::api::body_parts::Assembler;
 use crate::api::output::Level;
 use crate::api::{Closed, Outcome, Push, Reply, Request, Response, SessionKey, SessionRef, native};
 use crate::config::limits::{DELIVER_BELOW_BYTES, FORWARD_CREDIT_BATCH_BYTES, FORWARD_SEND_WINDOW_BYTES};
@@ -52,6 +53,7 @@ pub(super) struct Upstream {
     /// Bytes received from the owner and not yet returned as credit.
     pub(super) unreturned_bytes: usize,
     pub(super) relays: Relays,
+    pub(super) parts: Assembler,
 }
 
 /// A request that the owner may have received.
@@ -79,6 +81,7 @@ impl Upstream {
             last_request: RECONCILE,
             unreturned_bytes: 0,
             relays: Relays::default(),
+            parts: Assembler::default(),
         }
     }
 
@@ -115,6 +118,7 @@ impl Upstream {
             remote_address: session.client.address.to_string(),
             release_on_close: true,
             resume: self.identity.clone(),
+            is_detour: self.client.key.is_forwarded(),
         };
         self.state = State::Opening;
         self.transmit(cx, OutFrame::request(OPEN, &open));
@@ -158,7 +162,7 @@ impl Upstream {
         if self.state == State::Open {
             self.since = now;
         }
-        (self.state, self.unreturned_bytes) = (State::Connecting, 0);
+        (self.state, self.unreturned_bytes, self.parts) = (State::Connecting, 0, Assembler::default());
     }
 
     /// The reconnect grace is over, so the owner has dropped the session.

@@ -262,7 +262,7 @@ impl Metadata {
         match event {
             // It is left over from a replica that was deleted.
             _ if controller.is_external() => {}
-            Event::Persisted { .. } | Event::TransferAborted { .. } => {}
+            Event::Persisted { .. } | Event::TransferDeferred { .. } | Event::TransferAborted { .. } => {}
             Event::Committed { entries, .. } => {
                 if let (Some(peers), Some(last)) = (peers, entries.last())
                     && peers.applied((last.index, last.term))

@@ -29,7 +29,8 @@ pub(super) fn change_node(view: &ClusterView, request: proto::ChangeNode) -> Pla
     }
     if intent == NodeIntent::Remove && view.lasting_brokers().any(|broker| broker == node) {
         let remaining = view.lasting_brokers().count() - 1;
-        let needs = |topic: &TopicView| if topic.is_system() { 1 } else { topic.replication_factor as usize };
+        let is_resized = |topic: &TopicView| topic.is_system() || topic.owner().is_some();
+        let needs = |topic: &TopicView| if is_resized(topic) { 1 } else { topic.replication_factor as usize };
         if let Some(topic) = view.topics().find(|topic| needs(topic) > remaining) {
             return Err(invalid(format!(
                 "node {node} cannot be removed: topic {} needs {} brokers, and {remaining} would remain; add a broker, \

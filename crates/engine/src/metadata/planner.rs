@@ -94,7 +94,11 @@ impl Planner {
         let observations = self.liveness.observations(env, &view);
         let mut changes = self.liveness.transitions(env, &view);
         if changes.is_empty() {
-            changes.extend(self.change_nodes(env, raft, &view, &observations).or_else(|| resize_groups_topic(&view)));
+            changes.extend(
+                self.change_nodes(env, raft, &view, &observations)
+                    .or_else(|| resize_groups_topic(&view))
+                    .or_else(|| shrink_exclusive_queue(&view)),
+            );
         }
         if changes.is_empty() {
             changes.extend(self.place(env, &view, observations));
@@ -196,6 +200,14 @@ pub(super) fn policy(env: &Env) -> Policy {
     let limits = &env.node.limits.cluster;
     let max_moves_per_node = limits.max_moves_per_node as usize;
     Policy { balances: limits.balances, is_paused: limits.moves_paused, max_moves_per_node }
+}
+
+/// An exclusive queue must not hold up the removal of a broker.
+fn shrink_exclusive_queue(view: &ClusterView) -> Option<ClusterChange> {
+    let brokers = Some(view.lasting_brokers().count() as u32).filter(|count| *count < DEFAULT_REPLICATION_FACTOR)?;
+    let mut queues = view.nodes.keys().flat_map(|node| view.amqp.queues_on(*node)).filter_map(|(_, id)| view.topic(id));
+    let queue = queues.find(|queue| queue.replication_factor > brokers.max(1))?;
+    Some(ClusterChange::Replication(ReplicationChange { topic: queue.id.0, replication_factor: 1 }))
 }
 
 /// Users cannot alter the system topic, so it follows the number of brokers.

@@ -132,11 +132,12 @@ pub(super) fn describe(
 }
 
 /// The topics that lose their majority with one node, although the cluster has the brokers to prevent that. The planner
-/// adds replicas to the system's topics by itself.
+/// adds replicas to the system's topics by itself, and an exclusive queue ends with its node in any case.
 fn fragile_topics(view: &ClusterView) -> impl Iterator<Item = &String> {
     let has_brokers = view.lasting_brokers().count() >= DEFAULT_REPLICATION_FACTOR as usize;
     view.topics()
-        .filter(move |topic| has_brokers && topic.replication_factor < DEFAULT_REPLICATION_FACTOR && !topic.is_system())
+        .filter(move |topic| has_brokers && topic.replication_factor < DEFAULT_REPLICATION_FACTOR)
+        .filter(|topic| !topic.is_system() && topic.owner().is_none())
         .map(|topic| &topic.name)
 }
 

@@ -84,6 +84,6 @@ impl Resignations {
     }
 }
 
-fn entry((id, term): &(PartitionId, Term)) -> proto::LedPartition {
+pub(super) fn entry((id, term): &(PartitionId, Term)) -> proto::LedPartition {
     proto::LedPartition { topic_id: id.topic.0, partition: id.partition, term: term.0 }
 }

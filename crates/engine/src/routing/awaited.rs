@@ -87,6 +87,8 @@ mod tests {
             id: "app".into(),
             certificate: None,
             is_direct: false,
+            is_proxied: false,
+            gateway: None,
             signals_lease_loss: false,
         };
         let (mut awaited, view, at) = (AwaitedTopics::default(), ClusterView::default(), |ms| MonoTime(0).plus_ms(ms));

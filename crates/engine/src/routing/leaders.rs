@@ -90,6 +90,17 @@ impl Leaders {
         self.known.get(&partition)?.1.filter(|node| !self.lost.contains(node))
     }
 
+    /// The same, even if that node is unreachable.
+    pub(super) fn last_of(&self, partition: PartitionId) -> Option<NodeId> {
+        self.known.get(&partition)?.1
+    }
+
+    /// The topics' partitions that a node is known to lead.
+    pub(super) fn led_by(&self, node: NodeId) -> impl Iterator<Item = (PartitionId, Term)> {
+        let led = self.known.iter().filter(move |(id, (_, leader))| **id != CATALOG && *leader == Some(node));
+        led.map(|(id, (term, _))| (*id, *term))
+    }
+
     /// Forgets deleted partitions.
     pub(crate) fn keep(&mut self, is_kept: impl Fn(PartitionId) -> bool) {
         self.known.retain(|partition, _| *partition == CATALOG || is_kept(*partition));

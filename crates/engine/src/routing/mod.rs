@@ -4,6 +4,7 @@
 mod announce;
 mod awaited;
 mod describe;
+mod detours;
 mod leaders;
 mod mesh;
 mod rendezvous;
@@ -20,6 +21,7 @@ use self::announce::{Announcer, Resignations};
 use self::awaited::AwaitedTopics;
 use self::describe::Descriptions;
 pub(crate) use self::describe::undescribed;
+use self::detours::Detours;
 pub(crate) use self::leaders::Leaders;
 use self::mesh::MeshSlots;
 use crate::api::mesh::Message;
@@ -30,7 +32,7 @@ use crate::config::limits::{NO_GATEWAY_WARNING_AFTER_MS, REPEAT_WARNING_MS};
 use crate::config::placement::shard_of;
 use crate::config::{HTTP_LISTENER, NodeConfig};
 use crate::runtime::{Env, Outbox};
-use crate::session::{BROKER_LIST, TopologyQueue};
+use crate::session::{BROKER_LIST, Session, TopologyQueue};
 
 /// What a broker does with a request for a partition.
 pub(crate) enum Route {
@@ -42,6 +44,26 @@ pub(crate) enum Route {
     ForwardingDisabled(NodeId),
     /// A redirect, or a retriable error.
     Reject(Error),
+}
+
+/// What routing depends on in a request's session.
+#[derive(Clone, Copy)]
+pub(crate) struct Requester<'a> {
+    listener: &'a str,
+    is_forwarded: bool,
+    /// Set if it may be forwarded once more.
+    gateway: Option<NodeId>,
+}
+
+impl<'a> Requester<'a> {
+    /// `must_forward`: the request is never redirected.
+    pub(crate) fn new(key: SessionKey, session: &'a Session, must_forward: bool) -> Self {
+        Self {
+            listener: session.listener_for(must_forward),
+            is_forwarded: key.is_forwarded(),
+            gateway: session.client.gateway,
+        }
+    }
 }
 
 /// A shard's routing state.
@@ -60,6 +82,7 @@ pub(crate) struct Router {
     pub(crate) mesh: MeshSlots,
     pub(crate) descriptions: Descriptions,
     pub(crate) awaited: AwaitedTopics,
+    pub(crate) detours: Detours,
 }
 
 impl Router {
@@ -77,6 +100,7 @@ impl Router {
             resignations: Resignations::default(),
             descriptions: Descriptions::default(),
             awaited: AwaitedTopics::default(),
+            detours: Detours::default(),
         }
     }
 
@@ -88,18 +112,41 @@ impl Router {
         }
     }
 
-    /// Decides between serving, forwarding and redirecting, for a session that came through this listener.
+    /// The same for clients' requests, which can take a detour.
+    pub(crate) fn routed_leader(&self, assignment: &Assignment) -> Option<NodeId> {
+        let has_detour = |leader: &NodeId| self.detours.via(*leader).is_some();
+        self.leader(assignment).or_else(|| self.leaders.last_of(assignment.partition).filter(has_detour))
+    }
+
+    /// The node to which this one forwards a partition's requests.
+    pub(crate) fn next_hop(&self, assignment: &Assignment) -> Option<NodeId> {
+        self.routed_leader(assignment).map(|leader| self.detours.via(leader).unwrap_or(leader))
+    }
+
+    /// Maintains the detours. Returns whether routes have changed.
+    pub(crate) fn tick_detours(&mut self, env: &Env, outbox: &mut Outbox, peers: &mut Peers) -> bool {
+        let changed = self.detours.tick(env, outbox, peers, &self.leaders);
+        for node in &changed {
+            self.changed.extend(self.leaders.led_by(*node).map(|(id, _)| id.topic));
+            if let Some(via) = self.detours.via(*node).filter(|_| env.shard.0 == 0) {
+                outbox.log(Level::Warn, format!("node {node} is unreachable; forwarding to it through node {via}"));
+            }
+        }
+        !changed.is_empty()
+    }
+
+    /// Decides between serving, forwarding and redirecting.
     pub(crate) fn route(
         &self,
         view: &ClusterView,
         partition: PartitionId,
-        (key, listener): (SessionKey, &str),
+        Requester { listener, is_forwarded, gateway }: Requester<'_>,
     ) -> Route {
         let own = self.node.node;
         let Some(assignment) = view.assignment(partition).filter(|_| self.node.peers.is_some()) else {
             return Route::Local;
         };
-        let leader = match self.leader(assignment) {
+        let leader = match self.routed_leader(assignment) {
             Some(leader) if leader == own => return Route::Local,
             Some(leader) => leader,
             None if assignment.replica_on(own).is_some() => return Route::Local,
@@ -113,9 +160,11 @@ impl Router {
             error.details.leader_address = address.cloned();
             Route::Reject(error)
         };
-        // One hop by construction. The gateway builds its own redirect.
-        if key.is_forwarded() {
-            return redirect(None);
+        // Only a detour has a second hop. The gateway builds its own redirect.
+        let via = self.detours.via(leader);
+        if is_forwarded {
+            let is_detour = via.is_none() && gateway.is_some_and(|gateway| self.detours.serves(gateway, leader));
+            return if is_detour { Route::Gateway(leader) } else { redirect(None) };
         }
         if let Some(region) = self.forbidden_region(view, leader) {
             if self.expects_permitted_leader(view, assignment, leader) {
@@ -135,7 +184,7 @@ impl Router {
         }
         if !self.node.is_private() || listener == HTTP_LISTENER {
             let can_forward = view.has_features(FORWARDING);
-            return if can_forward { Route::Gateway(leader) } else { Route::ForwardingDisabled(leader) };
+            return if can_forward { Route::Gateway(via.unwrap_or(leader)) } else { Route::ForwardingDisabled(leader) };
         }
         match foreign(self.gateway_addresses(view, partition, listener)) {
             Some(address) => redirect(Some(address)),
@@ -184,7 +233,7 @@ impl Router {
     }
 
     /// A node's region, if `routing.allowed_regions` keeps this broker's clients out of it.
-    fn forbidden_region<'a>(&self, view: &'a ClusterView, node: NodeId) -> Option<&'a str> {
+    pub(crate) fn forbidden_region<'a>(&self, view: &'a ClusterView, node: NodeId) -> Option<&'a str> {
         let own = self.node.peers.as_ref().map(|peers| &peers.member).filter(|own| !own.allowed_regions.is_empty())?;
         let region = &view.nodes.get(&node)?.profile.region;
         (*region != own.profile.region && !own.allowed_regions.contains(region)).then_some(region)

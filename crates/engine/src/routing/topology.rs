@@ -80,7 +80,7 @@ impl Router {
     /// A topic with the partitions that accept publishes.
     fn topic_topology(&self, view: &ClusterView, listener: &Listener, topic: &TopicView) -> proto::TopicTopology {
         let partition = |assignment: &Arc<Assignment>| {
-            let (id, leader) = (assignment.partition, self.leader(assignment));
+            let (id, leader) = (assignment.partition, self.routed_leader(assignment));
             let endpoints = leader.map(|leader| self.client_address(view, id, leader, &listener.name));
             proto::PartitionTopology {
                 partition: id.partition,

@@ -45,6 +45,8 @@ pub(crate) struct Env {
     started: Now,
     /// The operator has drained this node, or is removing it.
     pub(crate) is_drained: bool,
+    /// A graceful shutdown has begun.
+    pub(crate) is_stopping: bool,
     pub(crate) handicaps: Handicaps,
     pub(crate) disks: Disks,
     /// The tenants that have reached their quota of stored bytes, each with the error for its publishes.
@@ -79,6 +81,7 @@ impl Env {
             now,
             started: now,
             is_drained: false,
+            is_stopping: false,
             disks: Disks::default(),
             handicaps: Handicaps::default(),
             full_tenants: BTreeMap::new(),

@@ -14,7 +14,7 @@ use super::Env;
 /// A block is charged this multiple of its CPU time, which leaves half of the time to other work.
 const CHARGE_FACTOR: u64 = 2;
 /// The unused time that can be saved up.
-const BURST_US: u64 = 4_000;
+const BURST_US: u64 = 2_000;
 /// After this much unused time, the first partition in the queue loses its turn. It may have stopped leading.
 const TURN_US: u64 = BURST_US + 2_000;
 /// Work below this part of the inline limit never waits, and is not charged.

@@ -23,7 +23,14 @@ pub(crate) struct Raft {
     pub(crate) proposed_bytes: [u64; 2],
     /// Bytes of caches' entries that were applied since the journals were last reclaimed for them.
     pub(crate) state_entry_bytes: u64,
+    /// Until then, the journals' oldest files count as waiting for a cache's long checkpoint.
+    pub(crate) pinned_until: MonoTime,
 }
+
+/// Publishes of one partition that add up to this are bulk.
+const BULK_BYTES: usize = 32 << 10;
+/// The part of a journal that bulk publishes leave to the others during a long checkpoint.
+const SPARED_PART: u64 = 6;
 
 impl Raft {
     pub(crate) fn new(host: Host, journals: Journals, now: MonoTime) -> Self {
@@ -36,6 +43,7 @@ impl Raft {
             without_file: [None; 2],
             proposed_bytes: [0; 2],
             state_entry_bytes: 0,
+            pinned_until: MonoTime::default(),
         }
     }
 
@@ -43,9 +51,9 @@ impl Raft {
     pub(crate) fn shed_leadership(&mut self, group: GroupId, is_fit: impl Fn(ReplicaId) -> bool) {
         let willing =
             self.host.followers(group).filter(|other| other.is_in_sync && other.would_lead && is_fit(other.replica));
-        // The choice differs by group, so that no single node inherits all.
-        if let Some(other) = willing.min_by_key(|other| (other.replica.0 ^ group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15))
-        {
+        // The choice differs by group, so that no single node inherits all. A slow one may never catch up in time.
+        let shuffled = |replica: ReplicaId| (replica.0 ^ group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        if let Some(other) = willing.min_by_key(|other| (other.failed_transfer, shuffled(other.replica))) {
             let _ = self.host.transfer_leadership(group, other.replica);
         }
     }
@@ -89,6 +97,14 @@ impl Raft {
              limit"
         );
         Some(Error::new(ErrorKind::StorageFull, message).with_limit(max))
+    }
+
+    /// Whether these publishes wait for a checkpoint, because they would soon take the journal to its limit for everyone.
+    pub(crate) fn holds_bulk(&self, env: &Env, kind: JournalKind, bytes: usize) -> bool {
+        let spared = env.node.journal.max_bytes / SPARED_PART + self.proposed_bytes[journal_slot(kind)];
+        bytes >= BULK_BYTES
+            && env.now.mono < self.pinned_until
+            && self.journals.get(kind).capacity_for(Purpose::Publish).is_some_and(|capacity| capacity < spared)
     }
 
     /// Whether the disk is full and this entry exceeds an ordinary write. It would use up the journal's reserve, or

@@ -289,6 +289,12 @@ impl Leader<'_> {
         self.raft.0.host.is_transferring(self.replica.group)
     }
 
+    /// Whether a further entry would hold up a leadership transfer.
+    pub(crate) fn is_journal_slow(&self) -> bool {
+        self.raft.0.writing_ms(self.env) >= crate::config::limits::JOURNAL_SLOW_MS
+            || self.env.handicaps.own.write_ms > 0
+    }
+
     /// See [`Host::defer_transfer`](lockgate_consensus::Host::defer_transfer).
     pub(crate) fn defer_transfer(&mut self, defers: bool) {
         self.raft.0.host.defer_transfer(self.replica.group, defers);

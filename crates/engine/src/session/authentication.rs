@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::{TenancyChange, tenant_of};
-use lockgate_catalog::access::{Access, ApiKey, Credential, Grant, Principal, PrincipalKind};
+use lockgate_catalog::access::{
+    Access, ApiKey, Credential, Grant, Principal, PrincipalKind, ScramMechanism, Verifiers,
+};
 use lockgate_catalog::features::KAFKA;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{self, auth};
@@ -28,6 +30,8 @@ pub(crate) fn is_authentication_required(env: &Env, view: &ClusterView) -> bool 
 enum Purpose {
     Login(Login),
     CreateUser(String, BTreeSet<Grant>),
+    /// Finds out whether a user's new password is the current one, which has these verifiers.
+    ComparePassword(String, Password, Box<Verifiers>),
     SetPassword(String),
     CreateApiKey(String, BTreeSet<Grant>),
     ChangeTenancy(TenancyChange),
@@ -93,9 +97,13 @@ impl Authenticator {
             SecretRequest::CreateUser { name, password, grants } => {
                 self.start(outbox, origin, Purpose::CreateUser(name, grants), SecretJob::Protect(password))
             }
-            SecretRequest::SetPassword { user, password } => {
-                self.start(outbox, origin, Purpose::SetPassword(user), SecretJob::Protect(password))
-            }
+            SecretRequest::SetPassword { user, password } => match complete_verifiers(access, &user) {
+                Some(stored) => {
+                    let job = SecretJob::Check { password: password.clone(), hash: stored.password_hash().cloned() };
+                    self.start(outbox, origin, Purpose::ComparePassword(user, password, stored.clone().into()), job)
+                }
+                None => self.start(outbox, origin, Purpose::SetPassword(user), SecretJob::Protect(password)),
+            },
             SecretRequest::ChangeTenancy(change) => {
                 self.start(outbox, origin, Purpose::ChangeTenancy(change), SecretJob::Draw)
             }
@@ -165,6 +173,15 @@ impl Authenticator {
             (Purpose::CreateUser(name, grants), SecretResult::Protected(verifiers)) => {
                 let (kind, credential) = (PrincipalKind::User, Credential::Password(verifiers));
                 (Command::CreatePrincipal { kind, name, credential, grants, is_founding: false, time }, None)
+            }
+            // New salts would end the user's sessions. It is still logged, since this view may be outdated.
+            (Purpose::ComparePassword(user, _, verifiers), SecretResult::Checked(true)) => {
+                (Command::SetPassword { user, verifiers: *verifiers, time }, None)
+            }
+            (Purpose::ComparePassword(user, password, _), SecretResult::Checked(false)) => {
+                let started = self.start(outbox, origin, Purpose::SetPassword(user), SecretJob::Protect(password));
+                started.unwrap_or_else(|error| outbox.reject(origin, &error));
+                return None;
             }
             (Purpose::SetPassword(user), SecretResult::Protected(verifiers)) => {
                 (Command::SetPassword { user, verifiers, time }, None)
@@ -366,11 +383,18 @@ fn reauthorize(sessions: &Sessions, origin: Origin, purpose: &Purpose) -> Result
     };
     match purpose {
         _ if identity.unauthenticated_since().is_some() => Err(identity.authentication_error()),
-        Purpose::SetPassword(user) => identity.check_password_of(user),
+        Purpose::SetPassword(user) | Purpose::ComparePassword(user, ..) => identity.check_password_of(user),
         Purpose::CreateUser(name, _) | Purpose::CreateApiKey(name, _) => identity.check_manager_of(tenant_of(name)),
         Purpose::ChangeTenancy(change) => identity.check_manager_of(change.scope()),
         Purpose::Login(_) => Ok(()),
     }
+}
+
+/// A user's verifiers, unless setting its password again would add one.
+fn complete_verifiers<'a>(access: &'a Access, user: &str) -> Option<&'a Verifiers> {
+    let Credential::Password(verifiers) = &access.principal(PrincipalKind::User, user)?.credential else { return None };
+    let has_all = ScramMechanism::ALL.into_iter().all(|mechanism| verifiers.verifier(mechanism).is_some());
+    (has_all && verifiers.password_hash().is_some()).then_some(verifiers)
 }
 
 fn end_authentication(sessions: &mut Sessions, origin: Origin) {

@@ -4,10 +4,11 @@
 //! That also covers a declaration which is committed after its connection has closed, and an earlier incarnation.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::AmqpConnection;
-use lockgate_wire::{ConnectionId, MonoTime};
+use lockgate_wire::{ConnectionId, MonoTime, NodeId, TopicId};
 
 use crate::api::SessionKey;
 use crate::config::placement::METADATA_SHARD;
@@ -64,14 +65,22 @@ impl ExclusiveQueues {
     }
 }
 
-/// The sessions of this shard whose queues the controller has deleted because it gave this node up.
+/// The sessions of this shard whose queues the controller has deleted because it gave up this node, or the queue's.
 pub(super) fn dispossessed(env: &Env, before: &ClusterView) -> Vec<SessionKey> {
-    let own = env.node.node;
-    let state = |view: &ClusterView| view.nodes.get(&own).map(|known| (known.is_running(), known.membership.since_ms));
-    if state(before) == state(&env.view) {
+    if Arc::ptr_eq(&before.nodes, &env.view.nodes) {
         return Vec::new();
     }
-    let lost = before.amqp.queues_on(own).filter(|(_, queue)| env.view.topic(*queue).is_none());
+    let has_changed = |node: NodeId| {
+        let state =
+            |view: &ClusterView| view.nodes.get(&node).map(|known| (known.is_running(), known.membership.since_ms));
+        state(before) != state(&env.view)
+    };
+    let is_lost = |id: TopicId| {
+        let mut replicas =
+            before.topic(id).into_iter().flat_map(|queue| &queue.partitions).flat_map(|one| &one.replicas);
+        env.view.topic(id).is_none() && (has_changed(env.node.node) || replicas.any(|placed| has_changed(placed.node)))
+    };
+    let lost = before.amqp.queues_on(env.node.node).filter(|(_, queue)| is_lost(*queue));
     let mut sessions: Vec<_> = lost.filter_map(|(owner, _)| local_session(env, owner)).collect();
     sessions.dedup();
     sessions

@@ -49,7 +49,8 @@ impl Sessions {
         };
         session.client.id = shown(&hello.client_id);
         if let Some(port) = hello.source_port {
-            session.client.is_direct = session.client.address.ends_with(&format!(":{port}"));
+            session.client.is_direct =
+                !session.client.is_proxied && session.client.address.ends_with(&format!(":{port}"));
             session.client.signals_lease_loss = true;
             session.departure = Departure::Unconfirmed;
         }

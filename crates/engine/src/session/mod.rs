@@ -161,8 +161,8 @@ impl Sessions {
         self.exclusive.follow_view(env, before, |key| self.attached.contains_key(&key));
         for key in dispossessed(env, before) {
             if self.attached.contains_key(&key) {
-                let message =
-                    "this broker lost contact with the cluster, which deleted the connection's exclusive queues";
+                let message = "an exclusive queue of this connection was deleted, because its broker stopped or lost \
+                               contact with the cluster; reconnect and declare it again";
                 self.abort(outbox, key, &Error::new(ErrorKind::ConnectionLost, message));
             }
         }

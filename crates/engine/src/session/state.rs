@@ -48,6 +48,10 @@ pub(crate) struct Client {
     pub(crate) certificate: Option<Arc<[String]>>,
     /// No proxy is in between, so the end of the stream comes from the client's machine.
     pub(crate) is_direct: bool,
+    /// Its address is from a PROXY protocol header.
+    pub(crate) is_proxied: bool,
+    /// The node that forwards its requests, unless that is itself part of a detour.
+    pub(crate) gateway: Option<lockgate_wire::NodeId>,
     /// Its workers stop their jobs when they lose contact, so their leases should last until then.
     pub(crate) signals_lease_loss: bool,
 }
@@ -119,6 +123,8 @@ impl Session {
                 id: String::new(),
                 certificate: None,
                 is_direct: false,
+                is_proxied: false,
+                gateway: None,
                 signals_lease_loss: false,
             },
             listener,

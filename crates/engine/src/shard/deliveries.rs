@@ -25,19 +25,25 @@ impl Shard {
                 if let Some(tag) = first_tag
                     && self.sessions.get(key).is_some_and(|session| session.client.signals_lease_loss)
                 {
-                    self.keep_leases_below(key, partition, subscription, tag);
+                    self.keep_leases_below(key, partition, subscription, Some(tag));
                 }
                 self.unsubscribe_silently(key, partition, subscription);
             }
         }
     }
 
-    /// A worker cannot read a delivery, but its earlier jobs may still be running.
-    fn keep_leases_below(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId, tag: u64) {
+    /// A subscription is about to end, but its worker's jobs may still be running. `None`: it has got all deliveries.
+    pub(super) fn keep_leases_below(
+        &mut self,
+        key: SessionKey,
+        partition: PartitionId,
+        subscription: SubscriptionId,
+        tag: Option<u64>,
+    ) {
         if self.gateway.relays(key, partition, subscription) {
             return self.with_gateway(|gateway, cx| gateway.interrupt(cx, key, subscription, tag));
         }
-        let event = SubscriptionEvent::Interrupted { undelivered_tag: Some(tag) };
+        let event = SubscriptionEvent::Interrupted { undelivered_tag: tag };
         self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
     }
 

@@ -53,7 +53,7 @@ impl Fitness {
         self.yielding.clear();
         let is_starting = now.ms_since(*self.first_check.get_or_insert(now)) < VIEW_LEASE_MS;
         let is_gateway = |node: &NodeId| env.view.nodes.get(node).is_some_and(|known| !known.is_private);
-        let slow = peers.slow_links();
+        let slow = peers.slow_links().count();
         let own = Handicap {
             unreachable_gateways: peers.unreachable().filter(is_gateway).count() as u32,
             has_stale_view: !env.may_delete(),

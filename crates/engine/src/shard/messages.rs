@@ -63,6 +63,7 @@ impl Shard {
             Message::Usage(usage) => self.with_metadata(|metadata, _| metadata.set_usage(from, usage)),
             Message::Volume(volume) => self.volume_measured(from, volume),
             Message::DiskShortage(node, shortage) => self.env.disks.reported(self.env.now.mono, node, shortage),
+            Message::Detours(node, report) => self.router.detours.reported(self.env.now.mono, node, &report),
             Message::Handicap(node, handicap) => self.env.handicaps.reported(self.env.now.mono, node, handicap),
             Message::Subscription { partition, key, subscription, event } => {
                 let session = SessionRef { shard: from, key };
@@ -150,7 +151,7 @@ impl Shard {
             PeerEvent::FromGateway { gateway, link, envelope } => {
                 let credit = usize::try_from(envelope.0.credit_bytes).unwrap_or(usize::MAX);
                 let subscription = lockgate_wire::SubscriptionId(envelope.0.interrupted_subscription);
-                let event = SubscriptionEvent::Interrupted { undelivered_tag: envelope.0.undelivered_tag };
+                let undelivered_tag = envelope.0.undelivered_tag;
                 let received = self.frontend.tunnels.receive(
                     env,
                     outbox,
@@ -163,7 +164,7 @@ impl Shard {
                     && let Some(Ok(partition)) =
                         self.sessions.get(key).map(|one| one.subscriptions.partition(subscription))
                 {
-                    self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
+                    self.keep_leases_below(key, partition, subscription, undelivered_tag);
                 }
                 if credit > 0 {
                     self.sent(key, credit);
@@ -192,7 +193,7 @@ impl Shard {
             PeerEvent::Inspected { request_id, outcome } => {
                 self.status.node_inspections.responded(env, outbox, request_id, outcome);
             }
-            PeerEvent::Led { by, partitions, resigned, handicap, disk } => {
+            PeerEvent::Led { by, partitions, resigned, handicap, disk, detours } => {
                 if let Some(handicap) = handicap {
                     outbox.broadcast(|| Message::Handicap(by, handicap));
                     self.env.handicaps.reported(self.env.now.mono, by, handicap);
@@ -202,6 +203,7 @@ impl Shard {
                     .for_each(|(partition, term)| self.router.resigned(outbox, partition, term, by, true));
                 partitions.into_iter().for_each(|(partition, term)| self.leader_is(partition, (term, by), true));
                 disk.into_iter().for_each(|shortage| self.share_shortage(by, shortage));
+                detours.into_iter().for_each(|report| self.share_detours(by, report));
             }
             PeerEvent::Describe { by, request_id, partition } => {
                 let origin = origin(by, request_id, Op::DescribePartition);
@@ -232,6 +234,20 @@ impl Shard {
                 self.with_metadata(|metadata, _| metadata.controller.fenced(partition, fence))
             }
         }
+    }
+
+    fn share_detours(&mut self, by: NodeId, mut report: proto::Detours) {
+        if self.router.forbidden_region(&self.view, by).is_some() {
+            report.offers.clear();
+        }
+        for offer in &mut report.offers {
+            for led in std::mem::take(&mut offer.partitions) {
+                let partition = PartitionId { topic: lockgate_wire::TopicId(led.topic_id), partition: led.partition };
+                self.leader_is(partition, (Term(led.term), NodeId(offer.node_id)), true);
+            }
+        }
+        self.router.detours.reported(self.env.now.mono, by, &report);
+        self.outbox.broadcast(|| Message::Detours(by, report.clone()));
     }
 
     fn peer_up(&mut self, node: NodeId) {
@@ -269,6 +285,9 @@ impl Shard {
         events.into_iter().for_each(|event| self.peer_event(event));
         if let Some(peers) = &mut self.peers {
             self.router.announcer.catch_up(&mut self.outbox, peers, || led(&self.replicas, self.metadata.as_ref()));
+            if self.router.tick_detours(&self.env, &mut self.outbox, peers) {
+                self.gateway.routes_changed();
+            }
         }
         self.router.tick(&self.env, &mut self.outbox);
         self.with_metadata(Metadata::tick);

@@ -165,6 +165,12 @@ impl Shard {
                 connections.opened(env, outbox, sessions, connection, (peer, Listener { name: listener, endpoints }));
             }
             Input::ConnectionRejected { why } => connections.rejected(env, why),
+            Input::ProxiedConnection { connection } => {
+                sessions
+                    .get_mut(SessionKey::direct(connection))
+                    .into_iter()
+                    .for_each(|one| one.client.is_proxied = true);
+            }
             Input::ClientCertificate { connection, names } => {
                 if let Some(session) = sessions.get_mut(SessionKey::direct(connection)) {
                     session.client.certificate = Some(names);
@@ -399,6 +405,7 @@ impl Shard {
             return;
         }
         self.shutdown.begin(&self.env);
+        self.env.is_stopping = true;
         match &mut self.peers {
             Some(peers) => peers.announce_shutdown(&self.env, &mut self.outbox),
             None => self.drain(),

@@ -26,7 +26,18 @@ pub(super) fn obstacle(shard: &HealthReport<'_>, peers: &Peers) -> Option<String
     if is_stale && !shard.is_catalog_leaderless() && shard.router.public_brokers() > 1 {
         return Some("this node reaches the controller but does not apply the catalog; check its disk".into());
     }
-    isolation(shard, peers)
+    isolation(shard, peers).or_else(|| slowness(shard, peers))
+}
+
+/// A gateway behind slow links is not ready only while another one has faster links.
+fn slowness(&HealthReport { env, view, .. }: &HealthReport<'_>, peers: &Peers) -> Option<String> {
+    let others = || brokers(view).filter(|node| *node != env.node.node);
+    let slow = peers.slow_links().filter(|slow| others().any(|node| node == *slow)).count();
+    let is_better = |node: NodeId| {
+        view.nodes.get(&node).is_some_and(|known| !known.is_private) && env.handicaps.has_faster_links(node)
+    };
+    (2 * slow > others().count() && peers.reachable().any(is_better))
+        .then(|| format!("this node's links to {slow} brokers are slow; check its network"))
 }
 
 /// A load balancer moves only new connections. So an isolated node closes those that could reach another one at the same
@@ -38,8 +49,10 @@ pub(super) fn shed_clients(env: &Env, outbox: &mut Outbox, sessions: &mut Sessio
         addresses.any(|address| env.node.advertised(listener).contains(address))
     };
     let movable = sessions.iter_mut().filter(|(key, session)| {
-        // A Kafka client that is told of no leader only repeats its metadata request.
-        let needs_leaders = session.protocol == "kafka" || (session.uses_partitions && session.protocol != "http");
+        // A Kafka client that is told of no leader only repeats its metadata request, and an AMQP publish waits for a
+        // routing lease.
+        let needs_leaders =
+            matches!(session.protocol, "kafka" | "amqp") || (session.uses_partitions && session.protocol != "http");
         !key.is_forwarded() && needs_leaders && is_shared(&session.listener.name)
     });
     let error = Error::new(ErrorKind::ConnectionLost, reason);

@@ -17,7 +17,7 @@ use crate::config::placement::{METADATA_SHARD, shard_of};
 use crate::frontend;
 use crate::metadata::{Queries, redact, redact_backup};
 use crate::quota::{Context, Deferred, Quotas};
-use crate::routing::Route;
+use crate::routing::{Requester, Route};
 use crate::runtime::Ticket;
 use crate::session::{Continued, Phase, admit, reconcile};
 
@@ -242,7 +242,7 @@ impl Shard {
         if self.gateway.is_busy(key, partition) {
             return Ok(Destination::Gateway);
         }
-        match self.router.route(&self.view, partition, (key, session.listener_for(must_forward))) {
+        match self.router.route(&self.view, partition, Requester::new(key, session, must_forward)) {
             Route::Local => Ok(Destination::Replica),
             Route::Gateway(_) => Ok(Destination::Gateway),
             Route::ForwardingDisabled(owner) => {

@@ -88,7 +88,8 @@ impl Shard {
             };
             self.notify(METADATA_SHARD, Message::Usage(usage));
         }
-        let mut volume = VolumeUse { capacity_bytes, free_bytes, topics: Default::default() };
+        let checkpoint_bytes = self.replicas.partitions.values().map(|one| one.state_bytes()).max().unwrap_or(0);
+        let mut volume = VolumeUse { capacity_bytes, free_bytes, topics: Default::default(), checkpoint_bytes };
         for partition in self.replicas.partitions.values().filter(|partition| partition.size_bytes() > 0) {
             // Up to a segment beyond the retention comes and goes, and is no growth.
             let retention = partition

@@ -83,6 +83,7 @@ impl HealthReport<'_> {
                            settings; reconnect it to the controller";
             warnings.push(message.into());
         }
+        warnings.extend(self.slow_links());
         warnings.extend(self.frontend.connections.impairments(env, self.sessions));
         warnings.extend(self.frontend.connections.recent_rejection(env));
         warnings.extend(self.metadata.and_then(|metadata| metadata.impairment(env)));
@@ -97,14 +98,26 @@ impl HealthReport<'_> {
         warnings
             .extend(self.metadata.iter().flat_map(|metadata| metadata.controller.blocked_expansions()).take(NAMED_MAX));
         warnings.extend(self.replicas.health().impairments(env));
-        warnings.extend(self.status.resources.watermarks.warning(env));
         let mut all: Vec<_> = warnings.into_iter().map(|message| (Severity::Warning, message)).collect();
+        all.extend(self.status.resources.watermarks.impairment(env));
         let full = env.full_tenants.values().filter(|_| self.metadata.is_some()).take(NAMED_MAX);
         all.extend(full.map(|error| (Severity::Notice, error.message.clone())));
         all.extend(self.router.impairment(env).map(|message| (Severity::Critical, message)));
         all.extend(self.replicas.health().clock_skew(env).map(|message| (Severity::Notice, message)));
         all.extend(self.backup_impairments());
         all
+    }
+
+    /// Only shard 0 reports them.
+    fn slow_links(&self) -> Option<String> {
+        let peers = self.peers.filter(|_| self.metadata.is_some())?;
+        let nodes = Vec::from_iter(peers.slow_links().take(NAMED_MAX).map(|node| node.to_string()));
+        (!nodes.is_empty()).then(|| {
+            format!(
+                "slow links to nodes {}: round trips take longer than a leader lease; check the network and its load",
+                nodes.join(", ")
+            )
+        })
     }
 
     fn backup_impairments(&self) -> Vec<(Severity, String)> {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::defaults::DISK_DEFAULTS;
-use lockgate_wire::proto::DiskShortage;
+use lockgate_wire::proto::{DiskShortage, Severity};
 use lockgate_wire::{MonoTime, ShardId, TopicId};
 
 use crate::api::mesh::VolumeUse;
@@ -48,7 +48,7 @@ impl Topic {
 /// See the module.
 #[derive(Default)]
 pub(super) struct Watermarks {
-    shards: BTreeMap<ShardId, BTreeMap<TopicId, u64>>,
+    shards: BTreeMap<ShardId, VolumeUse>,
     topics: BTreeMap<TopicId, Topic>,
     capacity_bytes: u64,
     free_bytes: u64,
@@ -81,13 +81,17 @@ impl Watermarks {
 
     /// Returns whether it has decided anew, which it does once all shards have reported.
     pub(super) fn measured(&mut self, env: &Env, shard: ShardId, volume: VolumeUse) -> bool {
-        self.shards.insert(shard, volume.topics);
+        let measured = (volume.capacity_bytes, volume.free_bytes);
+        self.shards.insert(shard, volume);
         if self.shards.len() < usize::from(env.node.shards) {
             return false;
         }
-        (self.capacity_bytes, self.free_bytes) = (volume.capacity_bytes, volume.free_bytes);
+        (self.capacity_bytes, self.free_bytes) = measured;
+        let checkpoint = self.shards.values().map(|volume| volume.checkpoint_bytes).max().unwrap_or(0);
         self.follow_sizes(env.now.mono);
-        let (first, free) = (self.first_bytes(env), self.free_bytes);
+        let first = self.first_bytes(env);
+        // A checkpoint has to fit below the second watermark, and leave half of that.
+        let free = self.free_bytes.saturating_sub(checkpoint.min(self.capacity_bytes / 4).saturating_sub(first / 6));
         let (second, step) = (first / 3, first / GROWTH_PART);
         let margin =
             if self.is_low { first / 3 } else { self.projected_bytes(env.now.mono, REACTION_MS).min(first / 4) };
@@ -107,7 +111,7 @@ impl Watermarks {
         let mut sizes = BTreeMap::<TopicId, u64>::new();
         std::mem::take(&mut self.shards)
             .into_values()
-            .flatten()
+            .flat_map(|volume| volume.topics)
             .for_each(|(id, bytes)| *sizes.entry(id).or_default() += bytes);
         let is_first = self.windows.is_none();
         let windows = self.windows.get_or_insert([(now, self.free_bytes); 2]);
@@ -122,6 +126,10 @@ impl Watermarks {
             (id, Topic { bytes, lowest: if is_new_window { [current, bytes] } else { [earlier, current.min(bytes)] } })
         };
         self.topics = sizes.into_iter().map(follow).collect();
+    }
+
+    pub(super) fn impairment(&self, env: &Env) -> Option<(Severity, String)> {
+        Some((if self.is_full { Severity::Critical } else { Severity::Warning }, self.warning(env)?))
     }
 
     pub(super) fn warning(&self, env: &Env) -> Option<String> {

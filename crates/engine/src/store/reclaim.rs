@@ -25,6 +25,9 @@ use crate::partition::Partition;
 use crate::partition::replicas::Replicas;
 use crate::runtime::{Env, Outbox, Raft, journal_slot};
 
+/// How long bulk publishes stay held after a long checkpoint. Its files are released one by one.
+const PINNED_MS: u64 = 1_000;
+
 /// The records before `floor` can go once the journals are durable up to these sequences.
 #[derive(Clone, Copy, Debug)]
 struct Decision {
@@ -241,6 +244,11 @@ fn empty_oldest(
     }
     if !to_checkpoint.is_empty() {
         checkpoint(env, raft, replicas, controller, kind, &to_checkpoint);
+        let mut pinning =
+            to_checkpoint.iter().filter_map(|group| replicas.partitions.get(&replicas.partition_of(*group)?));
+        if pinning.any(|partition| partition.files.checkpoints.is_long()) {
+            raft.pinned_until = env.now.mono.plus_ms(PINNED_MS);
+        }
         return Err(Pinned::Briefly);
     }
     if has_long_tails && !can_carry_long_tails(env, raft, kind) {

@@ -9,7 +9,7 @@ use lockgate_wire::typed::Push;
 use lockgate_wire::{Error, ErrorKind, proto};
 
 use crate::backup::with_store;
-use crate::support::{Brokers, Client, Cluster, Layout};
+use crate::support::{Brokers, Client, Cluster, Layout, member};
 
 fn queue(name: &str) -> Change {
     Change::DeclareQueue(proto::AmqpQueue { name: name.into(), durable: true, ..Default::default() })
@@ -318,4 +318,64 @@ fn a_restored_topic_gets_its_bindings_unless_it_is_renamed() {
     assert_routed_everywhere(&brokers, "key", &[]);
     brokers.restore_topic("jobs", "").unwrap();
     assert_routed_everywhere(&brokers, "key", &["jobs"]);
+}
+
+/// Returns the owner of the exclusive queue `replies`, whose node holds no replica of it.
+fn declare_on_a_drained_node(brokers: &mut Brokers, node: usize) -> Client {
+    let drain = proto::ChangeNode { node_id: node as u32 + 1, intent: proto::NodeIntent::Drain as i32 };
+    brokers.manage::<_, proto::ChangeNodeOk>(&drain).unwrap();
+    brokers.advance(1_000);
+    let owner = brokers.connect_to(node);
+    declare(brokers, &owner, [exchange("events"), exclusive("replies"), bind("replies", "key")]);
+    owner
+}
+
+fn hosts(brokers: &mut Brokers, owner: &Client) -> Vec<usize> {
+    let queue = brokers.cluster.node(owner.node).view.topic_by_name("default/default/replies").unwrap();
+    queue.partitions[0].replicas.iter().map(|placed| placed.node.0 as usize - 1).collect()
+}
+
+fn five_nodes() -> Brokers {
+    Brokers::on(Layout::Direct, Cluster::of((0..5).map(|number| member(number, 5, 2)).collect()))
+}
+
+#[test]
+fn an_exclusive_queue_on_other_nodes_survives_one_of_them_and_ends_with_two() {
+    let mut brokers = five_nodes();
+    let owner = declare_on_a_drained_node(&mut brokers, 4);
+    let hosts = hosts(&mut brokers, &owner);
+    assert!(hosts.len() == 3 && !hosts.contains(&4), "{hosts:?}");
+    // The catalog keeps its majority if at most one of the first three nodes fails.
+    let (first, second) = (*hosts.iter().min().unwrap(), *hosts.iter().max().unwrap());
+    brokers.kill(first);
+    brokers.advance(20_000);
+    assert_eq!(routed(&brokers.cluster.node(4).view, "key"), ["replies"]);
+    assert!(!brokers.cluster.node(4).closed.contains(&owner.connection));
+
+    brokers.kill(second);
+    brokers.cluster.until(|cluster| !has_topic(cluster, 4, "replies"));
+    assert!(routed(&brokers.cluster.node(4).view, "key").is_empty());
+    assert!(brokers.cluster.node(4).closed.contains(&owner.connection));
+}
+
+#[test]
+fn an_exclusive_queue_causes_no_health_warning() {
+    let mut brokers = Brokers::new(Layout::Direct);
+    let owner = brokers.connect_to(0);
+    declare(&mut brokers, &owner, [exclusive("replies")]);
+    brokers.advance(5_000);
+    let cluster: proto::DescribeClusterOk = brokers.ask(&owner, &proto::DescribeCluster::default()).unwrap();
+    assert!(!format!("{cluster:?}").contains("replies"), "{cluster:?}");
+}
+
+#[test]
+fn an_exclusive_queue_is_gone_when_its_node_has_shut_down() {
+    for node in 0..3 {
+        let mut brokers = Brokers::new(Layout::Direct);
+        let owner = brokers.connect_to(node);
+        declare(&mut brokers, &owner, [exclusive("replies")]);
+        brokers.stop(node);
+        brokers.advance(500);
+        assert!(!has_topic(&mut brokers.cluster, (node + 1) % 3, "replies"), "node {node}");
+    }
 }

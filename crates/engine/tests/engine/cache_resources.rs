@@ -6,7 +6,7 @@ use lockgate_storage::disk::{Disk, DiskError};
 use lockgate_wire::proto::{self, CacheAction, CacheOp, CacheStatus};
 use lockgate_wire::{Error, ErrorKind};
 
-use crate::support::{Brokers, Layout};
+use crate::support::{Brokers, Layout, batch, publish};
 
 const MIB: u64 = 1 << 20;
 /// Sixteen items count as a little less than a MiB.
@@ -221,4 +221,23 @@ fn a_range_is_not_removed_from_a_hash() {
     };
     assert_eq!(remove(proto::ValueType::Hash), Some(ErrorKind::InvalidRequest));
     assert_eq!(remove(proto::ValueType::List), None);
+}
+
+#[test]
+fn bulk_publishes_leave_the_journal_to_others_during_a_long_checkpoint() {
+    let brokers = &mut Brokers::with(Layout::Standalone, |node| (node.shards, node.journal.max_bytes) = (1, 96 * MIB));
+    let cache = Cache::create(brokers, "cache", &[]);
+    let [bulk, small] = ["bulk", "small"].map(|name| brokers.create(name, proto::TopicKind::Stream, 1, &[]));
+    assert_eq!(cache.each(brokers, CacheAction::Put, 0..400), 400);
+    brokers.cluster.node(0).hold_upkeep = true;
+    assert_eq!(cache.each(brokers, CacheAction::Put, 0..200), 200);
+    let (client, body) = (brokers.connect_to(0), batch(&[&"x".repeat(100_000)]));
+    let held = (0..1_000).find_map(|_| {
+        let id = brokers.send(&client, &publish(bulk, 0), body.clone());
+        brokers.advance(20);
+        brokers.response(&client, id).map(Result::unwrap).is_none().then_some(id)
+    });
+    brokers.call_with(("small", 0), &publish(small, 0), batch(&["a"])).unwrap();
+    brokers.cluster.node(0).release();
+    brokers.wait(&client, held.unwrap()).unwrap();
 }

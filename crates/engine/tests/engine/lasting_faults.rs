@@ -234,3 +234,112 @@ fn an_isolated_gateway_sheds_a_returning_client_quickly() {
         assert!(brokers.cluster.node(0).push_of::<proto::GoingAway>(client.connection).is_some());
     }
 }
+
+#[test]
+fn slow_links_are_reported_and_take_one_of_two_gateways_out_of_rotation() {
+    for (public, is_ready) in [(&[0][..], true), (&[0, 1], false)] {
+        let (mut brokers, _) = brokers(public);
+        let reports = |brokers: &mut Brokers| {
+            brokers.cluster.node(0).shards[0].impairments().iter().any(|text| text.contains("slow links to nodes 2, 3"))
+        };
+        slow_down_links(&mut brokers, &[0]);
+        brokers.advance(15_000);
+        assert!(reports(&mut brokers));
+        assert_eq!([0, 1].map(|node| brokers.cluster.node(node).shards[0].unreadiness().is_none()), [is_ready, true]);
+        brokers.cluster.slow_links.1 = 1;
+        brokers.advance(15_000);
+        assert!(!reports(&mut brokers) && brokers.cluster.node(0).shards[0].unreadiness().is_none());
+    }
+}
+
+/// The rig's forward links ignore cuts, so a test checks that they were not used since its last call.
+fn has_forwarded_between(brokers: &mut Brokers, pairs: &[(usize, usize)]) -> bool {
+    let delivered = std::mem::take(&mut brokers.cluster.forward.delivered);
+    let mut publishes = delivered.iter().filter(|one| one.frame.op() == Some(lockgate_wire::Op::Publish));
+    publishes.any(|one| pairs.contains(&(one.from, one.to)) || pairs.contains(&(one.to, one.from)))
+}
+
+#[test]
+fn a_gateway_reaches_a_single_replica_around_a_cut() {
+    let (mut brokers, _) = brokers(&[0]);
+    let create = proto::CreateTopic {
+        name: "single".into(),
+        partitions: PARTITIONS,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let topic = brokers.manage::<_, proto::CreateTopicOk>(&create).unwrap().topic_id;
+    brokers.advance(2_000);
+    assert!((0..PARTITIONS).any(|partition| brokers.leader(("single", partition)) == 1));
+    let client = brokers.connect_to(0);
+    brokers.cluster.cut(0, 1);
+    for ms in [7_000, 60_000] {
+        brokers.advance(ms);
+        assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS, "after {ms} ms");
+        assert!(!has_forwarded_between(&mut brokers, &[(0, 1)]), "after {ms} ms");
+    }
+    brokers.cluster.heal();
+    brokers.advance(5_000);
+    assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);
+    assert!(!has_forwarded_between(&mut brokers, &[(2, 1)]));
+}
+
+#[test]
+fn two_cuts_strand_no_partition() {
+    for cuts in [[(3, 0), (3, 1)], [(3, 0), (0, 1)], [(3, 0), (4, 1)], [(3, 0), (1, 2)], [(3, 4), (3, 0)]] {
+        let mut configs = Vec::from_iter((0..5).map(|number| member(number, 5, 2)));
+        configs[..3].iter_mut().for_each(|config| config.peers.as_mut().unwrap().exposure.is_private = true);
+        configs.iter_mut().for_each(|config| config.limits.routing.force_gateway = true);
+        let mut brokers = Brokers::on(Layout::Gateway, Cluster::of(configs));
+        let client = brokers.connect_to(3);
+        let create = proto::CreateTopic { name: "t".into(), partitions: PARTITIONS, ..Default::default() };
+        let topic = brokers.ask::<_, proto::CreateTopicOk>(&client, &create).unwrap().topic_id;
+        brokers.advance(10_000);
+        cuts.into_iter().for_each(|(one, other)| brokers.cluster.cut(one, other));
+        brokers.advance(15_000);
+        for gateway in [3, 4] {
+            let client = brokers.connect_to(gateway);
+            assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS, "gateway {gateway} with {cuts:?}");
+            assert!(!has_forwarded_between(&mut brokers, &cuts), "gateway {gateway} with {cuts:?}");
+        }
+    }
+}
+
+#[test]
+fn a_detour_stays_within_the_allowed_regions() {
+    let mut brokers = Brokers::with(Layout::Gateway, |config| {
+        let (is_abroad, member) = (config.node.0 == 3, &mut config.peers.as_mut().unwrap().member);
+        member.profile.region = if is_abroad { "us" } else { "eu" }.into();
+        member.allowed_regions = ["eu".to_owned()].into();
+    });
+    let create = proto::CreateTopic { name: "t".into(), partitions: 3, replication_factor: 1, ..Default::default() };
+    let topic = brokers.manage::<_, proto::CreateTopicOk>(&create).unwrap().topic_id;
+    brokers.advance(2_000);
+    let placed = brokers.cluster.node(0).view.topic(TopicId(topic)).unwrap().partitions.clone();
+    let partition = placed.iter().position(|one| one.replica_on(NodeId(2)).is_some()).unwrap() as u32;
+    let client = brokers.connect_to(0);
+    brokers.request(&client, &publish(topic, partition), batch(&["a"])).unwrap();
+    brokers.cluster.cut(0, 1);
+    brokers.advance(10_000);
+    brokers.request(&client, &publish(topic, partition), batch(&["a"])).ok();
+    assert!(!has_forwarded_between(&mut brokers, &[(0, 2)]));
+}
+
+#[test]
+fn a_drain_under_writes_avoids_a_slow_follower() {
+    let (mut brokers, _) = brokers(&[0]);
+    let client = brokers.connect_to(0);
+    let more = proto::CreateTopic { name: "more".into(), partitions: 24, ..Default::default() };
+    let more = brokers.manage::<_, proto::CreateTopicOk>(&more).unwrap().topic_id;
+    brokers.advance(5_000);
+    brokers.cluster.slow_links = (vec![1], 150);
+    let drain = proto::ChangeNode { node_id: 3, intent: proto::NodeIntent::Drain as i32 };
+    brokers.send(&client, &drain, Bytes::new());
+    for _ in 0..300 {
+        (0..24).for_each(|partition| _ = brokers.send(&client, &publish(more, partition), batch(&["a"])));
+        brokers.advance(40);
+    }
+    let drained = &brokers.cluster.node(2).shards[0];
+    let mut leaders = (0..24).map(|partition| drained.known_leader(PartitionId { topic: TopicId(more), partition }));
+    assert!(leaders.all(|leader| leader != Some(NodeId(3))));
+}

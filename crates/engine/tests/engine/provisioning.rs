@@ -1,5 +1,6 @@
 //! Users and grants as Kafka's provisioning tools change them.
 
+use lockgate_engine::Input;
 use lockgate_wire::proto::{self, PrincipalKind};
 use lockgate_wire::{ConnectionId, Error, ErrorKind};
 
@@ -140,4 +141,45 @@ fn audits_without_the_verifier() {
     let line =
         "audit: provision user ann: grant [] and revoke [], and set its SCRAM-SHA-512 credential, by API key root";
     assert!(node.logs.iter().any(|logged| logged.starts_with(line)), "{:?}", node.logs);
+}
+
+#[test]
+fn the_same_password_or_verifier_ends_no_session() {
+    let (mut node, admin) = guarded(1);
+    create_user(&mut node, admin, "ann", &[]);
+    let ann = connect_as_ann(&mut node);
+    let set = |password: &str| proto::SetPassword { user: "ann".into(), password: password.into() };
+    let _: proto::SetPasswordOk = node.ask(admin, &set("correct horse"));
+    assert!(is_authenticated(&mut node, ann));
+    connect_as_ann(&mut node);
+    let _: proto::SetPasswordOk = node.ask(admin, &set("battery staple"));
+    assert!(!is_authenticated(&mut node, ann));
+
+    let mut version_after = |change: &proto::ProvisionPrincipal| {
+        provision(&mut node, admin, change).unwrap();
+        node.view.access.principal(lockgate_catalog::access::PrincipalKind::User, "ann").unwrap().credential_version
+    };
+    let first = version_after(&upsert("ann", 512));
+    assert_eq!(version_after(&upsert("ann", 512)), first);
+    assert!(version_after(&proto::ProvisionPrincipal { salt: vec![9; 16].into(), ..upsert("ann", 512) }) > first);
+}
+
+#[test]
+fn a_client_that_cannot_log_in_again_is_disconnected_when_it_loses_its_login() {
+    let (mut node, admin) = guarded(1);
+    create_user(&mut node, admin, "ann", &[]);
+    let connections = ["kafka", "amqp", "resp"].map(|protocol| {
+        let connection = node.connect_raw(0);
+        node.input(0, Input::TypedConnection { connection });
+        let hello = proto::Hello { client_name: protocol.into(), ..Default::default() };
+        node.input(0, Input::Request { connection, request_id: 1, request: hello.into() });
+        node.input(0, Input::Request { connection, request_id: 2, request: login("ann", "correct horse").into() });
+        node.run();
+        connection
+    });
+    node.advance(2_000);
+    assert!(node.closed.is_empty());
+    provision(&mut node, admin, &upsert("ann", 512)).unwrap();
+    (0..3).for_each(|_| node.advance(1_000));
+    assert!(connections.iter().all(|connection| node.closed.contains(connection)), "{:?}", node.closed);
 }

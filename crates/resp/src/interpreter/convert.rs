@@ -85,7 +85,7 @@ pub(super) fn to_lua(lua: &Lua, meter: &Meter, reply: &mut &[u8]) -> mlua::Resul
 
 pub(super) fn to_reply(meter: &Meter, value: &Value, replies: &mut Replies, depth: usize) -> Result<(), Stop> {
     meter.charge(1)?;
-    check_reply_size(replies.bytes.len())?;
+    check_reply_size(replies.bytes.len(), meter.reply_bytes())?;
     match value {
         Value::String(text) => replies.bulk(text.as_bytes()),
         Value::Integer(integer) => replies.integer(*integer),

@@ -13,8 +13,6 @@ use crate::keyspace::{Scan, Selection, names};
 use crate::pubsub::message;
 use crate::reply::{Failure, Replies, Shape, failure_of};
 
-const MAX_REPLY_BYTES: usize = MAX_TRANSACTION_BYTES;
-
 pub(crate) enum Stop {
     /// The command's reply is an error, and the block continues.
     Fail(Failure),
@@ -34,12 +32,11 @@ impl From<Error> for Stop {
     }
 }
 
-pub(super) fn check_reply_size(bytes: usize) -> Result<(), Error> {
-    if bytes <= MAX_REPLY_BYTES {
+pub(super) fn check_reply_size(bytes: usize, max_bytes: usize) -> Result<(), Error> {
+    if bytes <= max_bytes {
         return Ok(());
     }
-    let message =
-        format!("the reply exceeds {MAX_REPLY_BYTES} bytes, so the transaction had no effect; read less in it");
+    let message = format!("the reply exceeds {max_bytes} bytes, so the transaction had no effect; read less in it");
     Err(Error::new(ErrorKind::RequestTooLarge, message))
 }
 
@@ -59,9 +56,7 @@ impl Execution<'_> {
                 let result = self.keys.execute(op)?;
                 bytes += result.value.len();
                 // A script may read more than it can return.
-                if bytes > self.memory_bytes() {
-                    check_reply_size(bytes)?;
-                }
+                check_reply_size(bytes, self.memory_bytes().max(MAX_TRANSACTION_BYTES))?;
                 results.push(result);
             }
             replies.results(shape, &results);

@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use lockgate_wire::cache::{MAX_LARGE_REPLY_BYTES, MAX_TRANSACTION_BYTES};
 use lockgate_wire::transaction::Budget;
 use lockgate_wire::{Error, ErrorKind};
 
@@ -17,6 +18,7 @@ const STEPS_PER_US: u64 = 10;
 pub(super) struct Meter {
     cpu_time: fn() -> Duration,
     budget: Cell<Budget>,
+    accepts_large_reply: Cell<bool>,
     started: Cell<Duration>,
     steps: Cell<usize>,
     /// Once set, every further step fails, so a script cannot catch it and continue.
@@ -65,14 +67,16 @@ impl Meter {
         Self {
             cpu_time,
             budget: Cell::default(),
+            accepts_large_reply: Cell::default(),
             started: Cell::default(),
             steps: Cell::default(),
             aborted: RefCell::default(),
         }
     }
 
-    pub(super) fn restart(&self, budget: Budget) {
+    pub(super) fn restart(&self, budget: Budget, accepts_large_reply: bool) {
         self.budget.set(budget);
+        self.accepts_large_reply.set(accepts_large_reply);
         self.started.set((self.cpu_time)());
         self.steps.set(0);
         self.aborted.take();
@@ -80,6 +84,11 @@ impl Meter {
 
     pub(super) fn memory_bytes(&self) -> usize {
         self.budget.get().memory_bytes
+    }
+
+    pub(super) fn reply_bytes(&self) -> usize {
+        let max = if self.accepts_large_reply.get() { MAX_LARGE_REPLY_BYTES } else { MAX_TRANSACTION_BYTES };
+        self.memory_bytes().clamp(MAX_TRANSACTION_BYTES, max)
     }
 
     pub(super) fn check_time(&self) -> Result<(), Error> {

@@ -95,7 +95,7 @@ impl Interpreter {
                     replies.error(&failure);
                 }
             }
-            check_reply_size(replies.bytes.len())?;
+            check_reply_size(replies.bytes.len(), self.meter.reply_bytes())?;
             lengths.push(replies.bytes.len() - start);
         }
         let mut bytes = replies.bytes.freeze();
@@ -166,7 +166,7 @@ impl Interpreter {
 
 impl transaction::Interpreter for Interpreter {
     fn run(&mut self, request: &CacheTransaction, block: &Bytes, keys: &mut dyn Keyspace) -> Result<Vec<Bytes>, Error> {
-        self.meter.restart(keys.budget());
+        self.meter.restart(keys.budget(), request.accepts_large_reply);
         let outcome = self.block(request, block, keys).map_err(|mut error| {
             // Lua's errors do not know the limit.
             if error == meter::out_of_memory() {

@@ -146,7 +146,8 @@ pub(crate) async fn subscribe(
         return Err(format!("a connection has at most {MAX_CHANNELS} subscriptions; use another connection").into());
     }
     io.with(|io| {
-        if io.subscriber.get_or_insert_with(|| Box::new(Subscriber::new(topic.id))).topic_id != topic.id {
+        let id = io.subscriber_id;
+        if io.subscriber.get_or_insert_with(|| Box::new(Subscriber::new(topic.id, id))).topic_id != topic.id {
             disconnect(io, "the connection uses another cache");
         }
     });

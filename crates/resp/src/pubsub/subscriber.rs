@@ -30,6 +30,8 @@ pub(crate) enum Poll {
 
 pub(crate) struct Subscriber {
     pub(super) topic_id: u64,
+    /// Identifies it to the next leader.
+    id: u64,
     /// The confirmed names, by kind.
     pub(super) channels: [BTreeSet<Bytes>; 3],
     /// How many messages have been written. `None` until the leader knows the subscriber.
@@ -39,8 +41,15 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
-    pub(super) fn new(topic_id: u64) -> Self {
-        Self { topic_id, channels: Default::default(), position: None, poll: Poll::Paused, backoff: Backoff::default() }
+    pub(super) fn new(topic_id: u64, id: u64) -> Self {
+        Self {
+            topic_id,
+            id,
+            channels: Default::default(),
+            position: None,
+            poll: Poll::Paused,
+            backoff: Backoff::default(),
+        }
     }
 
     pub(crate) fn count(&self, kind: ChannelKind) -> usize {
@@ -48,7 +57,13 @@ impl Subscriber {
     }
 
     pub(super) fn request(&self) -> Listen {
-        Listen { topic_id: self.topic_id, partition: HUB_PARTITION, position: self.position, ..Listen::default() }
+        Listen {
+            topic_id: self.topic_id,
+            partition: HUB_PARTITION,
+            position: self.position,
+            subscriber_id: self.id,
+            ..Listen::default()
+        }
     }
 
     /// Takes the response to its poll, and returns any other.

@@ -130,6 +130,7 @@ impl Runner<'_> {
             write_only: needs.writes && !needs.reads,
             stores_nothing: !needs.stores,
             waited_ms: 0,
+            accepts_large_reply: true,
         };
         let response: CacheTransactionOk = if needs.writes {
             self.writer.sequence += 1;

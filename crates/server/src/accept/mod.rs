@@ -2,6 +2,7 @@
 
 mod local_connection;
 mod paired_stream;
+mod proxy;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,13 +11,14 @@ use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lockgate_wire::ConnectionId;
 use mio::{Events, Interest, Poll, Token};
 
 use self::local_connection::LocalConnection;
 pub(crate) use self::paired_stream::PairedStream;
+use self::proxy::{Headers, Outcome, is_proxy};
 use crate::inbox::{InboxSender, LocalEvent, Message};
 use crate::net::{ACCEPT_BACKOFF, Listener, LogThrottle};
 use crate::peers::peer_connections_max;
@@ -193,11 +195,19 @@ impl Acceptor {
         for (number, (socket, listener)) in sockets.into_iter().enumerate() {
             let mut socket = mio::net::TcpListener::from_std(socket);
             poll.registry().register(&mut socket, Token(number), Interest::READABLE)?;
-            listening.push((socket, listener));
+            let proxied = Arc::new(Listener { is_proxied: true, ..Listener::clone(&listener) });
+            listening.push(Listening { socket, listener, proxied });
         }
         let stop = Arc::new(AtomicBool::new(false));
         let failed = LogThrottle::default();
-        let mut accepting = Accepting { poll, listening, stop: stop.clone(), admission: admission.clone(), failed };
+        let mut accepting = Accepting {
+            poll,
+            listening,
+            stop: stop.clone(),
+            admission: admission.clone(),
+            failed,
+            headers: Headers::default(),
+        };
         let thread = std::thread::Builder::new().name("acceptor".into()).spawn(move || {
             if let Err(error) = accepting.run() {
                 on_failure(error);
@@ -218,9 +228,17 @@ impl Acceptor {
     }
 }
 
+struct Listening {
+    socket: mio::net::TcpListener,
+    listener: Arc<Listener>,
+    /// The same for its proxies' connections.
+    proxied: Arc<Listener>,
+}
+
 struct Accepting {
     poll: Poll,
-    listening: Vec<(mio::net::TcpListener, Arc<Listener>)>,
+    listening: Vec<Listening>,
+    headers: Headers,
     stop: Arc<AtomicBool>,
     admission: Arc<Admission>,
     failed: LogThrottle,
@@ -235,8 +253,17 @@ impl Accepting {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => result?,
             }
+            for event in &events {
+                let outcome = self.headers.ready(self.poll.registry(), event.token());
+                self.conclude(outcome);
+            }
+            while let Some(expired) = self.headers.next_expired(Instant::now()) {
+                self.conclude(Some(expired));
+            }
             // Polling an idle socket costs one system call, which is negligible at realistic connection rates.
-            timeout = (0..self.listening.len()).filter_map(|number| self.accept_all(number)).min();
+            let backoff = (0..self.listening.len()).filter_map(|number| self.accept_all(number)).min();
+            let expiry = self.headers.deadline().map(|at| at.saturating_duration_since(Instant::now()));
+            timeout = backoff.into_iter().chain(expiry).min();
         }
         Ok(())
     }
@@ -245,7 +272,7 @@ impl Accepting {
     /// after it, because edge-triggered readiness is not reported again.
     fn accept_all(&mut self, number: usize) -> Option<Duration> {
         while !self.stop.load(Ordering::Acquire) {
-            match self.listening[number].0.accept() {
+            match self.listening[number].socket.accept() {
                 Ok((stream, peer)) => self.dispatch(stream.into(), peer, number),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
                 // The client disconnected before it was accepted.
@@ -273,7 +300,21 @@ impl Accepting {
         if let Err(error) = socket2::SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE) {
             tracing::debug!(%peer, "SO_KEEPALIVE could not be set: {error}");
         }
-        self.admission.admit(stream, peer, &self.listening[number].1);
+        let Listening { listener, proxied, .. } = &self.listening[number];
+        if is_proxy(listener, peer) {
+            let outcome = self.headers.add(self.poll.registry(), stream, peer, proxied.clone());
+            self.conclude(outcome);
+        } else {
+            self.admission.admit(stream, peer, listener);
+        }
+    }
+
+    fn conclude(&self, outcome: Option<Outcome>) {
+        match outcome {
+            Some(Outcome::Accepted { stream, client, listener }) => _ = self.admission.admit(stream, client, &listener),
+            Some(Outcome::Rejected { proxy, why }) => self.admission.reject(proxy, &why),
+            None => {}
+        }
     }
 }
 

@@ -43,4 +43,10 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
         "native,websocket,kafka,resp,http,amqp",
         "The protocols that it serves.",
     ),
+    setting(
+        "listener.<name>.proxies",
+        Kind::Networks { max: 256 },
+        "",
+        "Load balancers whose connections to this listener must start with a PROXY protocol header, as with broker.proxies.",
+    ),
 ];

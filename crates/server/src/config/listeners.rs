@@ -1,12 +1,14 @@
-//! Listeners in addition to the default one (`listen`): `listener.<name>.{bind,advertise,scope,tls,quic,protocols}`.
+//! Listeners in addition to the default one (`listen`): `listener.<name>.{bind,advertise,scope,tls,quic,protocols,proxies}`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use ipnet::IpNet;
 pub use lockgate_engine::DEFAULT_LISTENER;
 
 use super::listener_table::LISTENER_SETTINGS;
 use super::table::{Preset, Setting};
+use super::value::network;
 use super::{ConfigError, Origin, Value};
 
 /// The maximum number of additional listeners. Each costs only a socket.
@@ -31,6 +33,8 @@ pub struct ListenerConfig {
     pub is_internal: bool,
     /// The protocols that it does not serve.
     pub excluded: Vec<Protocol>,
+    /// The load balancers whose connections start with a PROXY protocol header.
+    pub proxies: Vec<IpNet>,
 }
 
 /// A protocol that a listener detects from a connection's first bytes.
@@ -106,7 +110,7 @@ impl Listeners {
         let is_name = (1..=MAX_NAME_BYTES).contains(&name.len())
             && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
         let problem = match setting {
-            None => Some("a listener has bind, advertise, scope, tls, quic and protocols".to_owned()),
+            None => Some("a listener has bind, advertise, scope, tls, quic, protocols and proxies".to_owned()),
             Some(_) if !is_name => Some(format!(
                 "a listener name must be 1 to {MAX_NAME_BYTES} lowercase letters and digits, not {name:?}"
             )),
@@ -181,6 +185,10 @@ impl Listeners {
                 tls,
                 quic: quic.is_some(),
                 is_internal,
+                proxies: match values.get("proxies") {
+                    Some((Value::Hosts(entries), _)) => entries.iter().filter_map(|entry| network(entry)).collect(),
+                    _ => Vec::new(),
+                },
                 excluded: match values.get("protocols") {
                     Some((Value::Hosts(names), _)) => Protocol::except(names).unwrap_or_default(),
                     _ => Vec::new(),

@@ -276,6 +276,7 @@ impl Config {
         let mut listeners = vec![ListenerConfig {
             is_internal: false,
             excluded: Vec::new(),
+            proxies: values.list("broker.proxies").iter().filter_map(|entry| value::network(entry)).collect(),
             name: DEFAULT_LISTENER.into(),
             bind: values.address("listen"),
             advertise: values.list("broker.advertise"),
@@ -300,9 +301,9 @@ impl Config {
         })
     }
 
-    /// Whether other machines can reach any of the listeners.
+    /// Whether other machines can reach any of the listeners, directly or through a proxy.
     pub(crate) fn is_exposed(&self) -> bool {
-        self.listeners.iter().any(|one| !one.bind.ip().is_loopback())
+        self.listeners.iter().any(|one| !one.bind.ip().is_loopback() || !one.proxies.is_empty())
     }
 
     /// The engine configuration that all shards of this incarnation share, without the peer settings. The cluster id is

@@ -333,6 +333,13 @@ pub const SETTINGS: &[Setting] = &[
             "Addresses advertised to clients, if different from the listen address.",
         ),
     ),
+    setting(
+        "broker.proxies",
+        Kind::Networks { max: 256 },
+        "",
+        "Load balancers whose connections must start with a PROXY protocol header, version 1 or 2. If it is set, clients \
+         must authenticate even on loopback.",
+    ),
     with_flag(
         "--visibility",
         setting(

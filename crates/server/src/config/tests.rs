@@ -216,7 +216,7 @@ fn what_is_wrong_with_a_listener_is_told_with_its_name() {
         "lockgate.toml:2: listener.a.bind: a bind address is required",
         "lockgate.toml:4: listener.b.bind: \"here\" is not allowed: an IP address and a port",
         "lockgate.toml:6: listener.C.bind: a listener name must be 1 to 32 lowercase letters and digits, not \"C\"",
-        "lockgate.toml:8: listener.d.port: a listener has bind, advertise, scope, tls, quic and protocols",
+        "lockgate.toml:8: listener.d.port: a listener has bind, advertise, scope, tls, quic, protocols and proxies",
         "lockgate.toml:10: listener.default.bind: this name is reserved for the listener configured by listen",
     ]) {
         assert!(error.starts_with(expected), "{error}");

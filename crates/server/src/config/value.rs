@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use ipnet::IpNet;
 use lockgate_engine::catalog_limits::{MAX_LABEL_BYTES, MAX_LABELS};
 pub(crate) use lockgate_engine::settings::size;
 use lockgate_engine::settings::{Plain, PlainValue};
@@ -25,6 +26,11 @@ pub enum Kind {
     },
     /// A list of web origins (`scheme://host`, with a port unless it is the default) or `*`; may be empty.
     Origins {
+        /// The maximum number of entries.
+        max: usize,
+    },
+    /// A list of IP addresses and networks, separated by commas; may be empty.
+    Networks {
         /// The maximum number of entries.
         max: usize,
     },
@@ -106,6 +112,9 @@ impl Kind {
             Self::Address => "an IP address and a port, like 127.0.0.1:7400 or [::1]:7400".into(),
             Self::Hosts { max } => format!("at most {max} host:port addresses, separated by commas"),
             Self::Origins { max } => format!("at most {max} origins like https://shop.example, separated by commas"),
+            Self::Networks { max } => {
+                format!("at most {max} IP addresses or networks like 10.0.0.0/24, separated by commas")
+            }
             Self::Directory => "the path of a directory".into(),
             Self::File => "the path of a file, or empty".into(),
             Self::Name { max } => format!("at most {max} letters, digits, dots, underscores and hyphens"),
@@ -142,6 +151,11 @@ impl Kind {
             Self::Address => address(text).map(Value::Address),
             Self::Hosts { max } => hosts(text).filter(|hosts| hosts.len() <= max).map(Value::Hosts),
             Self::Origins { max } => origins(text).filter(|origins| origins.len() <= max).map(Value::Hosts),
+            Self::Networks { max } => {
+                let entries = Vec::from_iter(text.split(',').map(str::trim).filter(|entry| !entry.is_empty()));
+                let is_valid = entries.len() <= max && entries.iter().all(|entry| network(entry).is_some());
+                is_valid.then(|| Value::Hosts(entries.into_iter().map(String::from).collect()))
+            }
             Self::Directory => (!text.is_empty()).then(|| Value::Directory(text.into())),
             Self::File => Some(Value::File((!text.is_empty()).then(|| text.into()))),
             Self::Name { max } => {
@@ -156,6 +170,11 @@ impl Kind {
             Self::Url => Some(Value::Name(text.into())),
         }
     }
+}
+
+/// A network, or a single address.
+pub(super) fn network(text: &str) -> Option<IpNet> {
+    text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
 }
 
 impl std::fmt::Display for Value {

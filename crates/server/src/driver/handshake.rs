@@ -14,6 +14,8 @@ pub(super) enum Preface {
     Tls,
     /// An HTTP request.
     Http,
+    /// A PROXY protocol header. The acceptor has already taken that of a configured proxy.
+    Proxy,
     /// Native frames, or an unknown protocol.
     Frames,
 }
@@ -24,6 +26,7 @@ impl Preface {
             None => Self::Unknown,
             Some([0x16, 3, 1..=255, _]) => Self::Tls,
             Some(b"GET " | b"POST" | b"PUT " | b"HEAD" | b"DELE" | b"OPTI" | b"PATC" | b"CONN" | b"PRI ") => Self::Http,
+            Some(_) if bytes.starts_with(b"PROXY ") || bytes.starts_with(b"\r\n\r\n\0") => Self::Proxy,
             Some(_) => Self::Frames,
         }
     }

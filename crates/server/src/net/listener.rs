@@ -19,6 +19,10 @@ pub(crate) struct Listener {
     pub(crate) tls: Option<Arc<Certificate>>,
     /// Origins whose pages may open WebSockets.
     pub(crate) origins: Vec<String>,
+    /// The load balancers whose connections start with a PROXY protocol header.
+    pub(crate) proxies: Vec<ipnet::IpNet>,
+    /// The connection has started with such a header.
+    pub(crate) is_proxied: bool,
     /// The protocols that it does not serve.
     pub(crate) excluded: Vec<Protocol>,
     /// Set if it serves the HTTP API's data routes.
@@ -37,4 +41,14 @@ pub(crate) struct Listener {
     pub(crate) is_peer: bool,
     /// For an outgoing peer connection with TLS: the name that the peer's certificate must be valid for.
     pub(crate) dialled: Option<ServerName<'static>>,
+}
+
+impl Listener {
+    /// The name of the setting for its proxies.
+    pub(crate) fn proxies_setting(&self) -> String {
+        match &*self.name {
+            lockgate_engine::DEFAULT_LISTENER => "broker.proxies".into(),
+            name => format!("listener.{name}.proxies"),
+        }
+    }
 }

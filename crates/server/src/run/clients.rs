@@ -102,6 +102,7 @@ impl Node {
                 endpoints,
                 tls: client_listeners.tls.clone().filter(|_| one.tls),
                 origins: config.websocket_origins.clone(),
+                proxies: one.proxies.clone(),
                 excluded: one.excluded.clone(),
                 http: (!one.excluded.contains(&Protocol::Http)).then(|| http.clone()),
                 kafka: config.kafka,

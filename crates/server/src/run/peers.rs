@@ -188,6 +188,7 @@ mod tests {
                 quic: false,
                 is_internal: false,
                 excluded: Vec::new(),
+                proxies: Vec::new(),
             };
             advertised_addresses(&listener, bound, &HostPort::parse(own).unwrap())
         };

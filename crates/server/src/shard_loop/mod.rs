@@ -397,6 +397,7 @@ impl<D: Driver> ShardLoop<D> {
                 Message::Accepted { connection, stream, peer, listener, was_moved } => {
                     let target = cache_shard(&self.node, &self.status, &listener).filter(|shard| *shard != self.id);
                     let (endpoints, name) = (listener.endpoints.clone(), listener.name.clone());
+                    let is_proxied = listener.is_proxied;
                     let candidate = Candidate {
                         local: stream.local_addr().ok(),
                         peer: peer.clone(),
@@ -409,6 +410,9 @@ impl<D: Driver> ShardLoop<D> {
                             self.affinity.opened(connection, target, was_moved);
                             let opened = Input::ConnectionOpened { connection, peer, endpoints, listener: name };
                             self.handle(now, opened);
+                            if is_proxied {
+                                self.handle(now, Input::ProxiedConnection { connection });
+                            }
                         }
                         Err(error) => {
                             self.status.shard(self.id).connections.fetch_sub(1, Ordering::Relaxed);

@@ -75,6 +75,8 @@ pub(super) struct Machine {
     pub(super) needs_operator: bool,
     /// The client that requests the replacement of its lost disk, until the node is ready again.
     pub(super) replacer: Option<usize>,
+    /// The partitions whose removal a crash has interrupted, as its log names them.
+    pub(super) interrupted_removals: std::collections::BTreeSet<String>,
 }
 
 impl Machine {
@@ -101,6 +103,7 @@ impl Machine {
             disk_ever_failed: false,
             needs_operator: false,
             replacer: None,
+            interrupted_removals: Default::default(),
         }
     }
 

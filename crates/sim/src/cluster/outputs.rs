@@ -98,11 +98,10 @@ impl Cluster {
                 Output::Ready => self.shard_is_ready(shard_ref),
                 Output::Response { .. } | Output::Push { .. } => unreachable!("the frontends have taken these"),
                 Output::Stopped => self.shard_has_stopped(shard_ref),
+                Output::Log { level: Level::Error, message, .. } if self.follows_removal(shard_ref, &message) => {}
                 // With a healthy disk, nothing is lost and no operator is needed, so no error may be logged.
                 Output::Log { level: Level::Error, message, .. }
-                    if self.machines[shard_ref.node].is_healthy()
-                        && !message.contains(ENDED_WHILE_REMOVING)
-                        && !self.is_result_of_recovery(&message) =>
+                    if self.machines[shard_ref.node].is_healthy() && !self.is_result_of_recovery(&message) =>
                 {
                     let text = format!("node {}: {message}", shard_ref.node + 1);
                     self.report("healthy_nodes_log_no_errors", text);
@@ -124,6 +123,19 @@ impl Cluster {
     /// Whether a node reports a replica that it deleted before a recovery of the catalog undid that change.
     fn is_result_of_recovery(&self, message: &str) -> bool {
         self.catalog.epoch > 0 && message.contains("a change that the recovered catalog has lost")
+    }
+
+    /// The journal eventually drops its record of the removal. Later starts then only find files that it does not know.
+    fn follows_removal(&mut self, shard_ref: ShardRef, message: &str) -> bool {
+        let Some((partition, why)) = message.split_once(" failed: ") else {
+            return message.contains(ENDED_WHILE_REMOVING);
+        };
+        let known = &mut self.machines[shard_ref.node].interrupted_removals;
+        if why.contains(ENDED_WHILE_REMOVING) {
+            known.insert(partition.into());
+            return true;
+        }
+        known.contains(partition) && why.starts_with("it has segments, but the journal has no record of it")
     }
 
     fn resume_reading(&mut self, shard_ref: ShardRef, connection: ConnectionId) {

@@ -15,8 +15,8 @@ use super::stages::directory_of;
 use crate::history::Observation;
 use crate::invariants::follower_views_never_go_back::{self, LastViews, Published};
 use crate::invariants::{
-    Verdict, constraints_are_never_broken, only_eligible_nodes_get_replicas, partitions_stay_within_quotas,
-    pins_stop_balancing, restores_keep_their_names, the_cluster_converges,
+    Verdict, constraints_are_never_broken, exclusive_queues_end_with_their_replicas, only_eligible_nodes_get_replicas,
+    partitions_stay_within_quotas, pins_stop_balancing, restores_keep_their_names, the_cluster_converges,
 };
 use crate::time::Time;
 
@@ -86,6 +86,10 @@ impl Cluster {
         if view.epoch == before.epoch {
             self.enforce(restores_keep_their_names::NAME, restores_keep_their_names::check(&before, view));
             self.enforce(constraints_are_never_broken::NAME, constraints_are_never_broken::check(&before, view));
+            self.enforce(
+                exclusive_queues_end_with_their_replicas::NAME,
+                exclusive_queues_end_with_their_replicas::check(&before, view),
+            );
             self.enforce(
                 only_eligible_nodes_get_replicas::NAME,
                 only_eligible_nodes_get_replicas::check(&before, view),

@@ -79,7 +79,11 @@ impl Observer {
     pub fn gateway_sent(&mut self, tunnel: Tunnel, frame: &Frame) -> Verdict {
         if frame.op() == Some(Op::ForwardedSession) {
             let open: proto::ForwardedSession = frame.message().map_err(|error| error.to_string())?;
-            self.clients.insert(tunnel, ConnectionId(open.connection_id));
+            // The first hop's checks cover the second hop of a detour.
+            match open.is_detour {
+                true => self.clients.remove(&tunnel),
+                false => self.clients.insert(tunnel, ConnectionId(open.connection_id)),
+            };
         }
         let client = self.clients.get(&tunnel).filter(|client| !self.ignored.contains(client));
         let Some((digest, &client)) = publish_digest(frame).zip(client) else { return Ok(()) };

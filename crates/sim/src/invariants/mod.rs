@@ -23,6 +23,7 @@ mod dedup_ids_are_stored_once;
 mod delays_are_lower_bounds;
 pub mod deletions_follow_confirmed_settings;
 mod every_message_is_accounted_for;
+pub mod exclusive_queues_end_with_their_replicas;
 mod expired_keys_never_return;
 pub mod fenced_replicas_stay_out;
 mod fences_keep_versions_apart;

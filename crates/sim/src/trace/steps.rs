@@ -27,8 +27,8 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::ConnectionClosed { connection } => {
             trace.step(at, origin, "< closed", &[connection.0], format_args!("c{connection}"));
         }
-        Input::ClientCertificate { .. } | Input::PasswordProved { .. } => {
-            unreachable!("the simulator has neither TLS nor SASL")
+        Input::ClientCertificate { .. } | Input::PasswordProved { .. } | Input::ProxiedConnection { .. } => {
+            unreachable!("the simulator has no TLS, SASL or PROXY protocol")
         }
         Input::TypedConnection { .. } | Input::Request { .. } => unreachable!("simulated clients send frames"),
         Input::BytesReceived { connection } => {

@@ -116,7 +116,7 @@ pub struct WorkLimits {
 
 impl Default for WorkLimits {
     fn default() -> Self {
-        Self { inline_us: 3_000, script_timeout_ms: 5_000, part_bytes: SHARED_ENTRY_BYTES }
+        Self { inline_us: 1_500, script_timeout_ms: 5_000, part_bytes: SHARED_ENTRY_BYTES }
     }
 }
 

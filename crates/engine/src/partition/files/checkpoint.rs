@@ -143,6 +143,11 @@ impl Checkpointer {
         data_bytes > UNPACED_BYTES && self.bytes_since_checkpoint > allowed
     }
 
+    /// Whether a large state's checkpoint is under way.
+    pub(crate) fn is_long(&self) -> bool {
+        self.error.is_none() && self.checkpoint.as_ref().is_some_and(|pending| pending.data_bytes > UNPACED_BYTES)
+    }
+
     /// Repeats a failed checkpoint with the current state, which may have shrunk enough to fit the disk.
     pub(super) fn retry(&mut self, now: MonoTime, raft: &Raft, replica: &Replica, state: &State) {
         let pause_ms = (state.data_bytes() / RETRIED_BYTES_PER_MS).clamp(RETRY_FILE_MS, RETRY_MS_MAX);

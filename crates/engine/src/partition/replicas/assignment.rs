@@ -215,8 +215,8 @@ impl Replicas {
             format!("the previous process exited while removing the files of an older replica; {remedy}")
         } else {
             format!(
-                "it has segments, but the journal has no record of it: the shard's journal was lost or emptied; \
-                 {UNLESS_OTHERS_HAVE_IT} restore it from a backup, or delete the topic"
+                "it has segments, but the journal has no record of it: the shard's journal was lost or emptied, or \
+                 the removal of an older replica was interrupted; {UNLESS_OTHERS_HAVE_IT} restore it from a backup, or delete the topic"
             )
         };
         self.add_failed(env, outbox, raft, (topic, assignment), replica, why);

@@ -234,8 +234,8 @@ impl Replicas {
             Event::Committed { entries, .. } => partition.committed(env, outbox, raft, entries),
             Event::Serving { term, .. } => partition.serving(env, outbox, raft, term),
             Event::SteppedDown { .. } => partition.stepped_down(env, outbox, raft),
-            // What was held back is proposed in this round.
-            Event::TransferAborted { .. } => {}
+            // The service acts on these in its round.
+            Event::TransferDeferred { .. } | Event::TransferAborted { .. } => {}
             Event::SnapshotNeeded { to, .. } => {
                 partition.sender.snapshot_wanted(env, outbox, raft, &partition.replica, to)
             }

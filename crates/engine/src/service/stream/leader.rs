@@ -354,7 +354,9 @@ impl StreamService {
         cx.replica.out_of_space_since = None;
         // Until the partition has switched journals, neither accounts for proposals, which could then exceed the new
         // one's capacity.
-        if cx.raft.host.holds_proposals(cx.replica.group) {
+        if cx.raft.host.holds_proposals(cx.replica.group)
+            || cx.raft.holds_bulk(cx.env, cx.replica.journal(), self.pipeline.waiting_bytes())
+        {
             return;
         }
         self.loss.record(cx);

@@ -113,6 +113,14 @@ impl<S: Socket> Connection<S> {
         let remote = if self.listener.is_peer { Remote::Node } else { Remote::Client };
         match (preface, &self.listener.tls) {
             (Preface::Unknown, _) => return Ok(None),
+            (Preface::Proxy, _) if remote == Remote::Client => {
+                let why = format!(
+                    "it starts with a PROXY protocol header; add the load balancer's address to {}, or disable the protocol there",
+                    self.listener.proxies_setting()
+                );
+                self.suppresses_frames = true;
+                return Err(Refused::new(Refusal::Protocol, FrameError::Handshake(why)));
+            }
             (Preface::Tls, Some(certificate)) if !self.transport.is_tls() => {
                 let tls = Tls::accept(certificate, self.incoming.take_first_bytes().freeze(), remote);
                 self.transport.start_tls(tls.map_err(|error| tls::refused(error, remote))?);

@@ -71,6 +71,8 @@ impl Session {
         let is_unknown = error.starts_with("ERR outcome unknown");
         let is_expected = is_unknown
             || error.starts_with("TRYAGAIN")
+            || error.starts_with("OOM no disk space")
+            || error.starts_with("OOM the synced journal")
             // A broker's view may lack the new cache.
             || (!self.has_cache && error.contains("the cache does not exist"))
             || error.contains("cannot create the cache")

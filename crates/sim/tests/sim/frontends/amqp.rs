@@ -8,7 +8,7 @@ use lockgate_sim::frontends::Protocol;
 use lockgate_wire::amqp::REPLY_QUEUE;
 
 use super::{Client, Fixture, RESPONSE_TIMEOUT_MS, STEP_MS, layouts};
-use crate::support::Layout;
+use crate::support::{Brokers, Layout};
 
 /// A connection that uses channel 1.
 struct Peer {
@@ -351,4 +351,23 @@ fn a_full_disk_blocks_a_publisher_at_once() {
     (0..3).for_each(|node| fixture.brokers.set_free_space(node, 1 << 29));
     assert_eq!(peer.receive(fixture).method.id(), ConnectionUnblocked::ID);
     assert_eq!(peer.ready(fixture), 1);
+}
+
+#[test]
+fn an_isolated_gateway_closes_a_publisher_with_a_reason() {
+    let brokers = Brokers::with(Layout::Gateway, |config| {
+        let listeners = &mut config.peers.as_mut().unwrap().listeners;
+        listeners.values_mut().for_each(|addresses| *addresses = vec!["balancer:7400".into()]);
+    });
+    let fixture = &mut Fixture::of(brokers, Layout::Gateway);
+    let mut peer = Peer::with_queue(fixture, Table::default());
+    let node = fixture.socket(peer.client).node;
+    [1, 2].into_iter().for_each(|step| fixture.brokers.cluster.cut(node, (node + step) % 3));
+    fixture.advance(4_000);
+    peer.enqueue(fixture, &["a"]);
+    fixture.advance(6_000);
+    let Some(Method::ConnectionClose(close)) = peer.poll(fixture).map(|received| received.method) else {
+        panic!("the connection stays open")
+    };
+    assert_eq!(close.code, 320);
 }

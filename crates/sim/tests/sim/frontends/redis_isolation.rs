@@ -5,7 +5,7 @@ use lockgate_wire::proto::TopicKind;
 
 use super::redis::{FIRST, cache, replies, run, send};
 use super::{Client, Fixture, layouts};
-use crate::support::Layout;
+use crate::support::{Brokers, Layout};
 
 /// Its writes take several entries.
 const FILL: &str =
@@ -146,4 +146,26 @@ fn a_node_that_connects_learns_of_a_leader_that_is_still_applying() {
     release(&mut fixture);
     let client = fixture.connect(Protocol::Redis, former);
     assert_eq!(run(&mut fixture, client, "ZCARD due"), "10");
+}
+
+#[test]
+fn a_reply_may_exceed_a_frame() {
+    let script =
+        "redis.call('incr', 'runs') local all, one = {}, ('x'):rep(2^20) for i = 1, 70 do all[i] = one end return all";
+    for mut fixture in layouts() {
+        let client = cache(&mut fixture, 1);
+        assert_eq!(eval(&mut fixture, client, script).len(), 70 * ((1 << 20) + 1) + 1);
+        assert_eq!(run(&mut fixture, client, "GET runs"), "1");
+    }
+}
+
+#[test]
+fn a_cache_stops_growing_while_its_checkpoint_still_fits() {
+    let brokers = Brokers::with(Layout::Standalone, |node| node.limits.disk_min_free_bytes = 12 << 20);
+    let mut fixture = Fixture::of(brokers, Layout::Standalone);
+    let client = cache(&mut fixture, 1);
+    fixture.brokers.set_free_space(0, 10 << 20);
+    assert_eq!(eval(&mut fixture, client, "return redis.call('set', 'large', ('x'):rep(9 * 2^20))"), "OK");
+    fixture.brokers.set_free_space(0, 10 << 20);
+    assert_eq!(run(&mut fixture, client, "SET a 1; DEL large"), "-OOM; 1");
 }

@@ -69,8 +69,9 @@ impl LongBlock {
         scope: Scope,
         change: CacheChange,
         origin: Origin,
-        request: Box<CacheTransaction>,
+        mut request: Box<CacheTransaction>,
     ) -> Self {
+        request.accepts_large_reply &= cx.env.has_features(ISOLATION);
         let mut block = Self {
             origin,
             writer: request.writer,
@@ -115,7 +116,8 @@ impl LongBlock {
                 failed(&error)
             });
             let writes = Staged::encode(draft.take_writes(), part_bytes);
-            memory.set(&pools, Pool::Scripts, writes.bytes());
+            let reply_bytes = result.replies.iter().map(|reply| reply.len() as u64).sum::<u64>();
+            memory.set(&pools, Pool::Scripts, writes.bytes() + reply_bytes);
             Ran { result, writes, counts, has_seen_expiry: draft.has_seen_expiry, memory }
         }));
     }

@@ -26,7 +26,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use prost::Message;
 
 use self::block::Scope;
-use self::channels::Channels;
+use self::channels::{Channels, Handoffs};
 use self::faults::Requester;
 use self::long_reads::{LongRead, LongReads};
 use self::overdraft::Overdraft;
@@ -86,6 +86,7 @@ pub(crate) struct CacheLeader {
     watchers: Watchers,
     waiters: Waiters,
     channels: Channels,
+    handoffs: Handoffs,
     transactions: Transactions,
     overdraft: Overdraft,
     reads: LongReads,
@@ -127,7 +128,10 @@ impl CacheLeader {
     }
 
     fn propose_transactions(&mut self, cx: &mut Leader<'_>) {
-        let is_held = cx.holds_proposals() || ((is_far_over(cx) || lacks_result_memory(cx)) && !self.is_stopping);
+        let is_held = cx.holds_proposals()
+            || self.handoffs.is_frozen()
+            || cx.is_transferring()
+            || ((is_far_over(cx) || lacks_result_memory(cx)) && !self.is_stopping);
         if !is_held && cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
             let change = entry(cx);
             let ceiling_bytes = self.overdraft.ceiling_bytes(change.max_bytes, cx.state.cache.table.bytes());
@@ -228,6 +232,16 @@ fn entry(cx: &Leader<'_>) -> CacheChange {
     }
 }
 
+/// Polls only confirm messages, so they continue during a handoff.
+fn changes_channels(request: &CacheRequest) -> bool {
+    match request {
+        CacheRequest::Listen(listen) => {
+            listen.position.is_none() || !listen.add.is_empty() || !listen.remove.is_empty()
+        }
+        request => matches!(request, CacheRequest::Broadcast(_)),
+    }
+}
+
 /// Gives operations that choose elements at random different seeds.
 fn seed(ops: &mut [CacheOp], now: MonoTime, salt: u64) {
     let element_ops = ops.iter_mut().filter_map(|op| op.element_op.as_mut());
@@ -246,6 +260,11 @@ const DEFAULT_CACHE_BYTES: u64 = 4 << 30;
 impl Service for CacheLeader {
     fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: ServiceRequest) {
         let ServiceRequest::Cache(request) = request else { return cx.misrouted(origin) };
+        self.handoffs.start(cx, &mut self.channels);
+        if self.handoffs.is_frozen() && changes_channels(&request) {
+            let message = format!("partition {} is changing its leader", cx.id);
+            return cx.outbox.reject(origin, &Error::new(ErrorKind::LeaderUnknown, message));
+        }
         match request {
             CacheRequest::Execute { mut ops, writer, accepts_faults } => {
                 let requester = Requester { origin, accepts_faults };
@@ -288,8 +307,12 @@ impl Service for CacheLeader {
     fn propose(&mut self, cx: &mut Leader<'_>) {
         let shared_bytes = shared_entry_bytes(cx);
         self.due = None;
+        self.handoffs.start(cx, &mut self.channels);
+        self.handoffs.run(cx, &self.channels, self.transactions.is_proposed());
         // The writes that have waited for a long block go before the next one.
-        if let Some(counts) = self.transactions.advance_long(cx) {
+        if !self.handoffs.is_frozen()
+            && let Some(counts) = self.transactions.advance_long(cx)
+        {
             self.count(cx, &counts);
         } else if self.is_draining() {
             return;
@@ -352,6 +375,8 @@ impl Service for CacheLeader {
         self.watchers.run(cx);
         self.waiters.run(cx);
         self.channels.run(cx);
+        self.handoffs.start(cx, &mut self.channels);
+        self.handoffs.run(cx, &self.channels, self.transactions.is_proposed());
         self.reads.start(cx);
         // Requests can arrive after the round's proposals.
         if !self.waiting.is_empty() && !self.is_held(cx) && !self.is_draining() {
@@ -362,7 +387,13 @@ impl Service for CacheLeader {
     fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
         let is_staging = self.transactions.long.as_ref().is_some_and(|long| long.polls());
         let retry = (is_staging || self.reads.is_held()).then(|| now.plus_ms(TURN_AGAIN_MS));
-        let polls = [retry, self.watchers.deadline(), self.waiters.deadline(), self.channels.deadline()];
+        let polls = [
+            retry,
+            self.watchers.deadline(),
+            self.waiters.deadline(),
+            self.channels.deadline(),
+            self.handoffs.deadline(),
+        ];
         let polls = polls.into_iter().flatten().min();
         if self.is_draining() {
             return polls;
@@ -387,7 +418,7 @@ impl Service for CacheLeader {
         self.watchers.stop_waiting(outbox, |origin| departures.contains_key(&origin.session()));
         for session in departures.keys() {
             self.waiters.complete(outbox, *session, None);
-            self.channels.remove(outbox, *session, "the session has ended");
+            self.channels.session_ended(outbox, *session);
         }
     }
 

@@ -45,6 +45,11 @@ impl Transactions {
         !self.waiting.is_empty()
     }
 
+    /// Whether the log has an entry of theirs that is not applied yet.
+    pub(super) fn is_proposed(&self) -> bool {
+        self.proposed.is_some()
+    }
+
     pub(super) fn are_in_flight(&self) -> bool {
         self.proposed.is_some() || self.long.is_some()
     }

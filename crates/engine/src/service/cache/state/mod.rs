@@ -4,6 +4,7 @@
 pub(crate) mod cost;
 mod draft;
 mod elements;
+mod handoff;
 mod large_results;
 mod rules;
 mod staged;
@@ -27,6 +28,7 @@ use lockgate_wire::proto::{
 
 pub(crate) use self::draft::{Draft, Write};
 use self::elements::Edited;
+pub(crate) use self::handoff::{HandedPublisher, HandedSubscriber, Handoff};
 use self::rules::{Rules, Verdict};
 pub(crate) use self::staged::Staged;
 pub(crate) use self::stored::CacheItem;
@@ -79,6 +81,9 @@ pub(crate) struct CacheChange {
     /// When a long transaction ended. Its result is remembered from then on, although it ran at `time_ms`.
     #[prost(int64, tag = "14")]
     pub(crate) finished_ms: i64,
+    /// An entry with this has nothing else. It needs the feature "continuity".
+    #[prost(message, optional, boxed, tag = "15")]
+    pub(crate) handoff: Option<Box<Handoff>>,
 }
 
 impl CacheChange {
@@ -174,6 +179,7 @@ pub(crate) struct Cache {
     pub(crate) version: u64,
     pub(crate) writers: Writers,
     pub(crate) staged: Staged,
+    pub(crate) handoff: Option<std::sync::Arc<Handoff>>,
     /// The hashes and last versions of recently removed keys. Only the leader reads it, so replicas may differ.
     removed: VecDeque<(u32, u64)>,
     /// While a snapshot is restored: the start of an item that continues in the next chunk.
@@ -418,6 +424,10 @@ impl Machine for Cache {
 
     fn apply(&mut self, change: &CacheChange, at: Applying) -> Effects {
         let mut effects = Effects { events: at.wants_events.then(Vec::new), ..Effects::default() };
+        if let Some(handoff) = &change.handoff {
+            self.handoff = handoff.kept();
+            return effects;
+        }
         self.writers.large.trim(at.time.0, change.trims_results);
         let mut staged = Some(std::mem::take(&mut self.staged)).filter(|_| change.staged_bytes > 0).unwrap_or_default();
         if staged.bytes() != change.staged_bytes || change.base_version.is_some_and(|version| version != self.version) {

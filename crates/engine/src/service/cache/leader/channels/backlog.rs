@@ -24,6 +24,18 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
+    pub(super) fn starting_at(start: u64) -> Self {
+        Self { start, ..Self::default() }
+    }
+
+    pub(super) fn start(&self) -> u64 {
+        self.start
+    }
+
+    pub(super) fn messages(&self) -> impl Iterator<Item = &Arc<ReceivedMessage>> {
+        self.messages.iter()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use lockgate_wire::proto::{ChannelKind, ChannelMessage, ListChannels, ListChannelsOk};
 use lockgate_wire::{Error, ErrorKind, glob};
 
-use crate::api::SessionRef;
+use super::Key;
 
 /// The subscriptions of one cache, each counted with this much beyond its name.
 const MAX_BYTES: usize = 128 << 20;
@@ -19,7 +19,7 @@ pub(super) const MATCH_STEPS: usize = 8 << 20;
 const STEPS_PER_BYTE: usize = 64;
 const MAX_LISTED_BYTES: usize = 16 << 20;
 
-pub(super) type Sessions = BTreeSet<SessionRef>;
+pub(super) type Sessions = BTreeSet<Key>;
 
 /// The subscribers that a message reaches by one name.
 pub(super) struct Match<'a> {
@@ -66,12 +66,12 @@ impl Index {
         if bytes > max_bytes { Err(limit_reached(max_bytes, "bytes of subscriptions")) } else { Ok(()) }
     }
 
-    pub(super) fn add(&mut self, kind: ChannelKind, name: Bytes, session: SessionRef) {
+    pub(super) fn add(&mut self, kind: ChannelKind, name: Bytes, session: Key) {
         self.bytes += name.len() + OVERHEAD_BYTES;
         assert!(self.by_kind[kind as usize].entry(name).or_default().insert(session), "a subscription is added once");
     }
 
-    pub(super) fn remove(&mut self, kind: ChannelKind, name: &Bytes, session: SessionRef) {
+    pub(super) fn remove(&mut self, kind: ChannelKind, name: &Bytes, session: Key) {
         self.bytes -= name.len() + OVERHEAD_BYTES;
         let names = &mut self.by_kind[kind as usize];
         if names.get_mut(name).is_some_and(|sessions| sessions.remove(&session) && sessions.is_empty()) {

@@ -1,9 +1,10 @@
 //! Redis Pub/Sub. One partition's leader relays all messages of a cache, which gives them one order.
 //!
-//! Nothing is replicated. A subscriber is a session, and confirms its messages by position. Whenever it may have missed
-//! one, it is forgotten, and its next request fails: it was too slow, its session ended, or the leader changed.
+//! A subscriber is a session, and confirms its messages by position. Whenever it may have missed one, it is forgotten, and
+//! its next request fails: it was too slow, its session ended, or the leader changed without a [handoff].
 
 mod backlog;
+mod handoff;
 mod index;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use lockgate_wire::proto::{
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use self::backlog::Backlog;
+pub(super) use self::handoff::Handoffs;
 pub(super) use self::index::Index;
 use self::index::{MATCH_STEPS, Match};
 use crate::api::metrics::Traffic;
@@ -37,8 +39,17 @@ const DELIVERIES_PER_REQUEST: u64 = 65_536;
 /// The publishers whose last request is remembered: between this many and twice as many.
 const REMEMBERED_WRITERS: usize = 4_096;
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Session(SessionRef),
+    /// The id of the previous leader's subscriber, until it returns.
+    Inherited(u64),
+}
+
 #[derive(Default)]
 struct Subscriber {
+    /// 0: its broker knows no handoffs.
+    id: u64,
     channels: BTreeSet<(ChannelKind, Bytes)>,
     backlog: Backlog,
     poll: Option<Origin>,
@@ -50,9 +61,9 @@ struct Subscriber {
 pub(super) struct Channels {
     /// A script on a worker thread shares it.
     index: Arc<Index>,
-    subscribers: BTreeMap<SessionRef, Subscriber>,
+    subscribers: BTreeMap<Key, Subscriber>,
     /// Those whose poll has messages.
-    ready: Vec<SessionRef>,
+    ready: Vec<Key>,
     /// No subscriber's deadline is earlier.
     next_deadline: Option<MonoTime>,
     held_bytes: usize,
@@ -123,12 +134,16 @@ impl Channels {
         }
         cx.outbox.traffic.entry(cx.id.topic).or_default().add(&traffic);
         if let Some(CacheWriter { id, sequence, .. }) = writer {
-            if self.writers[0].len() == REMEMBERED_WRITERS {
-                self.writers[1] = std::mem::take(&mut self.writers[0]);
-            }
-            self.writers[0].insert(id, (sequence, response.clone()));
+            self.remember(id, sequence, response.clone());
         }
         cx.outbox.respond(origin, response);
+    }
+
+    fn remember(&mut self, writer: u64, sequence: u64, response: BroadcastOk) {
+        if self.writers[0].len() == REMEMBERED_WRITERS {
+            self.writers[1] = std::mem::take(&mut self.writers[0]);
+        }
+        self.writers[0].insert(writer, (sequence, response));
     }
 
     /// Returns the number of receivers.
@@ -163,18 +178,42 @@ impl Channels {
         receivers
     }
 
-    pub(super) fn remove(&mut self, outbox: &mut Outbox, session: SessionRef, why: &str) {
-        let Some(Subscriber { channels, mut backlog, poll, .. }) = self.subscribers.remove(&session) else { return };
-        channels.iter().for_each(|(kind, name)| Arc::make_mut(&mut self.index).remove(*kind, name, session));
+    fn insert(&mut self, key: Key, subscriber: Subscriber) {
+        subscriber
+            .channels
+            .iter()
+            .for_each(|(kind, name)| Arc::make_mut(&mut self.index).add(*kind, name.clone(), key));
+        self.subscribers.insert(key, subscriber);
+    }
+
+    fn take(&mut self, key: Key) -> Option<Subscriber> {
+        let subscriber = self.subscribers.remove(&key)?;
+        subscriber.channels.iter().for_each(|(kind, name)| Arc::make_mut(&mut self.index).remove(*kind, name, key));
+        Some(subscriber)
+    }
+
+    pub(super) fn session_ended(&mut self, outbox: &mut Outbox, session: SessionRef) {
+        self.remove(outbox, Key::Session(session), "the session has ended");
+    }
+
+    fn remove(&mut self, outbox: &mut Outbox, key: Key, why: &str) {
+        let Some(Subscriber { mut backlog, poll, .. }) = self.take(key) else { return };
         self.held_bytes -= backlog.confirm(backlog.end());
         poll.into_iter().for_each(|origin| outbox.reject(origin, &missed(why)));
     }
 
     pub(super) fn listen(&mut self, cx: &mut Leader<'_>, mut origin: Origin, request: Listen) {
-        let (session, Listen { position, add, remove, .. }) = (origin.session(), request);
+        let (session, Listen { position, add, remove, subscriber_id: id, .. }) =
+            (Key::Session(origin.session()), request);
         if position.is_none() {
-            self.remove(cx.outbox, session, "it has started again");
-            self.subscribers.insert(session, Subscriber::default());
+            [session, Key::Inherited(id)]
+                .into_iter()
+                .for_each(|key| self.remove(cx.outbox, key, "it has started again"));
+            self.insert(session, Subscriber { id, ..Subscriber::default() });
+        } else if !self.subscribers.contains_key(&session)
+            && let Some(inherited) = self.take(Key::Inherited(id))
+        {
+            self.insert(session, inherited);
         }
         let (is_new, position) = (position.is_none(), position.unwrap_or(0));
         let Some(subscriber) = self.subscribers.get_mut(&session).filter(|one| one.backlog.continues_at(position))
