@@ -180,3 +180,16 @@ fn patterns_match_as_in_lua() {
         assert_eq!(eval(&mut interpreter, &script).unwrap(), format!("${} {expected}", expected.len()), "{pattern}");
     }
 }
+
+#[test]
+fn long_strings_that_differ_in_one_character_have_different_hashes() {
+    // The order of colliding keys depends only on when they were inserted.
+    let order = |first: u8| {
+        let script = format!(
+            "local keys, order = {{}}, {{}} for i = 1, 32 do keys[string.char({first} + i) .. ('x'):rep(999)] = i end \
+             for _, i in pairs(keys) do order[#order + 1] = i end return table.concat(order, ',')"
+        );
+        eval(&mut untimed(), &script).unwrap()
+    };
+    assert_ne!(order(0), order(77));
+}
