@@ -10,7 +10,7 @@ mod ready_queue;
 mod receiving;
 mod starved;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,6 +57,8 @@ pub(crate) struct Connections<S> {
     /// When to check connections with a partial frame for a stall ([`Connection::stall_check_at`]).
     stall_checks: BTreeSet<(MonoTime, ConnectionId)>,
     starved: Starved,
+    /// The writable clients with much output. They have their own time, so that short responses do not wait for them.
+    bulky: VecDeque<ConnectionId>,
     shared: Vec<u8>,
     cut_off: u64,
     transports: Transports,
@@ -86,6 +88,7 @@ impl<S: Socket> Connections<S> {
             deadlines: BTreeSet::new(),
             stall_checks: BTreeSet::new(),
             starved: Starved::default(),
+            bulky: VecDeque::new(),
             shared: Vec::with_capacity(SHARED_BUFFER_BYTES),
             cut_off: 0,
             transports: Transports::default(),
@@ -134,7 +137,8 @@ impl<S: Socket> Connections<S> {
 
     /// True when there is work that no event will announce.
     pub(super) fn has_leftovers(&self) -> bool {
-        !(self.readable.is_empty() && self.writable.is_empty() && self.ended.is_empty()) || self.wrote_to_clients
+        !(self.readable.is_empty() && self.writable.is_empty() && self.bulky.is_empty() && self.ended.is_empty())
+            || self.wrote_to_clients
     }
 
     /// The bytes buffered on a connection's receiving side.
@@ -282,6 +286,17 @@ impl<S: Socket> Connections<S> {
                 break;
             }
             let Some(id) = self.writable.clients.pop_front() else { break };
+            if self.connections.get(&id).is_some_and(|connection| connection.outgoing.is_bulky()) {
+                self.bulky.push_back(id);
+                continue;
+            }
+            self.flush_one(id, now);
+            self.submit_io(id, &mut submit);
+        }
+        let began = Instant::now();
+        while began.elapsed() < MAX_ROUND
+            && let Some(id) = self.bulky.pop_front()
+        {
             self.flush_one(id, now);
             self.submit_io(id, &mut submit);
         }

@@ -49,6 +49,11 @@ impl Outgoing {
         self.pieces.is_empty()
     }
 
+    pub(super) fn is_bulky(&self) -> bool {
+        const BULKY_BYTES: usize = 32 << 10;
+        self.slices().map(<[u8]>::len).sum::<usize>() >= BULKY_BYTES
+    }
+
     /// The slices of the next write, in order.
     pub(super) fn slices(&self) -> impl Iterator<Item = &[u8]> {
         self.pieces.iter().take(MAX_SLICES).map(|piece| &piece.bytes[..])

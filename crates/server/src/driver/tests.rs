@@ -21,7 +21,8 @@ use crate::not_run::not_run;
 use crate::timeouts::bound;
 use closes::unread_input_does_not_destroy_the_last_response;
 use fairness::{
-    a_deferred_client_counts_as_alive, expensive_frames_are_spread_over_rounds, large_frames_take_turns_for_memory,
+    a_deferred_client_counts_as_alive, a_short_response_goes_before_bulky_ones,
+    expensive_frames_are_spread_over_rounds, large_frames_take_turns_for_memory,
     many_that_send_much_at_once_are_all_read, peers_are_read_before_clients, reported_writes_cause_no_extra_round,
 };
 use nodes::{
@@ -80,6 +81,7 @@ every_driver_keeps! {
     expensive_frames_are_spread_over_rounds
     peers_are_read_before_clients
     a_deferred_client_counts_as_alive
+    a_short_response_goes_before_bulky_ones
     large_frames_take_turns_for_memory
     reported_writes_cause_no_extra_round
     a_connection_that_is_cut_ends_for_its_peer_too
@@ -91,6 +93,7 @@ every_driver_keeps! {
 struct Recorder {
     frames: Vec<(ConnectionId, Frame)>,
     written: BTreeMap<ConnectionId, usize>,
+    first_written: Option<ConnectionId>,
     bad: Vec<FrameError>,
     progressed: usize,
     stalled: Vec<ConnectionId>,
@@ -142,6 +145,7 @@ impl Handler for Recorder {
         self.bad.push(error);
     }
     fn written(&mut self, connection: ConnectionId, bytes: usize) {
+        self.first_written.get_or_insert(connection);
         *self.written.entry(connection).or_default() += bytes;
     }
     fn closed(&mut self, connection: ConnectionId) {

@@ -87,3 +87,14 @@ pub(super) fn large_frames_take_turns_for_memory<K: Kernel>(mut world: World<K>)
     assert_eq!(Vec::from_iter(world.recorder.frames.iter().map(|(id, _)| *id)), [third, first, second]);
     [writer, finisher].into_iter().for_each(|thread| _ = thread.join().unwrap().unwrap());
 }
+
+pub(super) fn a_short_response_goes_before_bulky_ones<K: Kernel>(mut world: World<K>) {
+    let clients = [(); 4].map(|()| world.connect());
+    (0..5).for_each(|_| world.round());
+    clients
+        .iter()
+        .zip([40_000, 40_000, 40_000, 10])
+        .for_each(|((id, _), bytes)| world.driver.send(*id, frame(1, bytes)));
+    world.until("all are written", |recorder| recorder.written.len() == clients.len());
+    assert_eq!(world.recorder.first_written, Some(clients[3].0));
+}
