@@ -275,12 +275,18 @@ impl Partition {
         self.receiver.checkpointed(env, outbox, &self.replica, &self.log, base);
     }
 
+    /// Whether this follower lags on purpose, until its disk has space.
+    pub(crate) fn spares_disk(&self, env: &Env) -> bool {
+        self.replica.placed.as_ref().is_some_and(|(assignment, topic)| env.disks.spares_replica(env, topic, assignment))
+    }
+
     /// A leader reports that a replica lags. Returns whether a snapshot transfer has started.
     pub(crate) fn start_transfer(&mut self, env: &Env, raft: &mut Raft, node: NodeId, replica: ReplicaId) -> bool {
         // The leader repeats its message, so the transfer starts once the stage is empty.
         let starts = self.receiver.should_start(&self.replica, node, replica)
             && self.unapplied.is_empty()
             && !self.memory.postpones_transfer()
+            && !self.spares_disk(env)
             && self.staging.empty(env, raft, &self.replica, &mut self.log, &mut self.files);
         if starts {
             self.receiver.start(&mut self.files, self.id, node);

@@ -34,6 +34,13 @@ impl Disks {
         self.of(now, node).is_some_and(|disk| disk.is_full || disk.topic_ids.binary_search(&topic.0).is_ok())
     }
 
+    /// Whether this node's replica should lag instead of filling its disk, since the others continue without it.
+    pub(crate) fn spares_replica(&self, env: &Env, topic: &TopicView, assignment: &Assignment) -> bool {
+        let own = self.of(env.now.mono, env.node.node);
+        own.is_some_and(|disk| disk.is_full && disk.topic_ids.binary_search(&topic.id.0).is_ok())
+            && self.refusal(env, topic, assignment).is_none()
+    }
+
     pub(crate) fn refusal(&self, env: &Env, topic: &TopicView, assignment: &Assignment) -> Option<Error> {
         if self.shortages.is_empty() || topic.is_system() {
             return None;

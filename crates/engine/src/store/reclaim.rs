@@ -179,7 +179,7 @@ impl Reclaimer {
         let [for_batches, for_changes, for_deletions] =
             purposes.map(|purpose| journal.capacity_for(purpose).unwrap_or(0));
         let known = raft.host.known_entries(group, after.index, entries);
-        if replicas.is_congested(group) {
+        if replicas.is_congested(env, group) {
             entries.truncate(known);
         }
         let is_too_large = |entry: &LogEntry| raft.exceeds_reserve(JournalKind::Synced, body_bytes(entry));

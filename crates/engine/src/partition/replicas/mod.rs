@@ -258,9 +258,11 @@ impl Replicas {
         result.value.into_iter().for_each(|unclaimed| outbox.discard(unclaimed));
     }
 
-    /// Whether a follower has to apply its entries before it takes more.
-    pub(crate) fn is_congested(&self, group: GroupId) -> bool {
-        self.partition_of(group).and_then(|id| self.partitions.get(&id)).is_some_and(|one| one.unapplied.is_full())
+    /// Whether a follower has to apply its entries, or to free disk space, before it takes more.
+    pub(crate) fn is_congested(&self, env: &Env, group: GroupId) -> bool {
+        self.partition_of(group)
+            .and_then(|id| self.partitions.get(&id))
+            .is_some_and(|one| one.unapplied.is_full() || one.spares_disk(env))
     }
 
     /// The fences to report to the controller.

@@ -1,6 +1,7 @@
 //! A queue that takes the disk or the memory is stopped, and the others go on.
 
 use lockgate_engine::MemoryBudget;
+use lockgate_storage::disk::Disk;
 use lockgate_wire::batch::Producer;
 use lockgate_wire::{ProducerId, Reason};
 
@@ -119,4 +120,24 @@ fn many_leases_of_a_departed_worker_are_released_in_steps() {
     assert_eq!(q.until(|work| work.leased == 0).ready, 10_000);
     let mut next = q.worker(500);
     assert_eq!(q.drain(&mut next).len(), 10_000);
+}
+
+#[test]
+fn a_follower_at_the_second_watermark_lags_instead_of_filling_its_disk() {
+    let mut q = growing(Layout::Direct);
+    let follower = (q.brokers.leader(("jobs", 0)) + 1) % 3;
+    let stored = |q: &mut Queue| {
+        let disk = &q.brokers.cluster.node(follower).disk;
+        let files = disk.files(&format!("partitions/{}-0", q.topic));
+        files.iter().map(|file| disk.size(file).unwrap()).sum::<u64>()
+    };
+    q.advance(5_000);
+    q.brokers.set_free_space(follower, 3 * MIB);
+    let before = stored(&mut q);
+    q.publish_numbers(20, 50_000);
+    q.advance(5_000);
+    assert!(stored(&mut q) < before + MIB / 2);
+    q.brokers.set_free_space(follower, 500 * MIB);
+    q.advance(10_000);
+    assert!(stored(&mut q) > before + MIB / 2);
 }
