@@ -52,13 +52,14 @@ pub(crate) fn split(mut response: CacheTransactionOk) -> Vec<Bytes> {
 pub(crate) struct Assembler(BytesMut);
 
 impl Assembler {
-    /// Takes an envelope's part, and completes its frame.
-    pub(crate) fn receive(&mut self, part: &[u8], frame: Option<&mut Frame>) -> Result<(), Error> {
+    /// Takes a frame that is a part, or else completes it.
+    pub(crate) fn receive(&mut self, is_part: bool, frame: &mut Option<Frame>) -> Result<(), Error> {
+        let part = frame.take_if(|_| is_part).map(|frame| frame.payload).unwrap_or_default();
         if self.0.len() + part.len() > BODY_BYTES_MAX {
             return Err(Error::new(ErrorKind::BadFrame, format!("a response exceeds {BODY_BYTES_MAX} bytes")));
         }
-        self.0.extend_from_slice(part);
-        if let Some(frame) = frame.filter(|_| !self.0.is_empty()) {
+        self.0.extend_from_slice(&part);
+        if let Some(frame) = frame.as_mut().filter(|_| !self.0.is_empty()) {
             frame.body = std::mem::take(&mut self.0).freeze();
         }
         Ok(())

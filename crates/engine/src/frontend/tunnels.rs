@@ -9,7 +9,7 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::{HARD_MAX_FRAME_BYTES, HEADER_BYTES};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{self, ForwardEnd};
-use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, MonoTime, NodeId, Op, OutFrame};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, FrameKind, MonoTime, NodeId, Op, OutFrame};
 use prost::Message;
 
 use super::egress::{Address, Egress, Envelope, Messages};
@@ -201,13 +201,15 @@ impl Tunnels {
         response: proto::CacheTransactionOk,
     ) {
         let Some(&Tunnel { address, .. }) = self.open.get(&key) else { return };
+        let header = proto::Forward { session: address.1, is_body_part: true, ..Default::default() };
+        let empty = proto::CacheTransactionOk::default();
         for body_part in body_parts::split(response) {
             session.credit.queued(body_part.len());
             session.transferred.sent_bytes += body_part.len() as u64;
-            let header = proto::Forward { session: address.1, body_part, ..Default::default() };
-            self.egress.send(outbox, address, Envelope::Encoded(native::envelope(&header, None)));
+            let frame = OutFrame::new(FrameKind::Response, request_id, &empty, vec![body_part]);
+            self.egress.send(outbox, address, Envelope::Encoded(native::envelope(&header, Some(frame))));
         }
-        self.send(outbox, key, session, OutFrame::response(request_id, &proto::CacheTransactionOk::default()));
+        self.send(outbox, key, session, OutFrame::response(request_id, &empty));
     }
 
     /// Sends Pub/Sub messages. Their shared payloads take no credit on either side.

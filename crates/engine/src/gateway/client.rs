@@ -166,7 +166,7 @@ impl Client {
         payloads: Result<Payloads, Error>,
     ) {
         let Some(at) = self.position(owner) else { return };
-        let payloads = self.upstreams[at].parts.receive(&header.body_part, frame.as_mut()).and(payloads);
+        let payloads = self.upstreams[at].parts.receive(header.is_body_part, &mut frame).and(payloads);
         let received =
             payloads.and_then(|payloads| frame.map_or(Ok(()), |frame| self.frame(cx, pool, at, frame, payloads)));
         if let Err(error) = received {
