@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::disk::RealDisk;
 use crate::disk::ballast::Ballast;
@@ -19,14 +19,30 @@ const WATCHED_BYTES: u64 = 16 << 30;
 const WATCH_EVERY: Duration = Duration::from_millis(50);
 const REPORTED_PART: u64 = 32;
 
-/// Starts the thread, which ends when the result is dropped.
+/// How long a shutdown waits for the thread. Until it ends, it keeps the data directory locked.
+const END_WAIT: Duration = Duration::from_secs(2);
+
+/// Ends the thread when it is dropped.
+pub(super) struct DiskSpace {
+    running: Option<Sender<()>>,
+    ended: Receiver<()>,
+}
+
+impl Drop for DiskSpace {
+    fn drop(&mut self) {
+        self.running = None;
+        _ = self.ended.recv_timeout(END_WAIT);
+    }
+}
+
+/// Starts the thread.
 pub(super) fn start(
     directory: PathBuf,
     disk: Arc<RealDisk>,
     ballast: Ballast,
     inboxes: Arc<[InboxSender]>,
-) -> io::Result<Sender<()>> {
-    let (guard, dropped) = bounded(0);
+) -> io::Result<DiskSpace> {
+    let [(running, dropped), (end, ended)] = [(); 2].map(|()| bounded(0));
     std::thread::Builder::new().name("disk-space".into()).spawn(move || {
         let mut reported: Option<(Instant, u64)> = None;
         loop {
@@ -44,9 +60,9 @@ pub(super) fn start(
             }
             let pause = if free_bytes < WATCHED_BYTES { WATCH_EVERY } else { REPORT_EVERY };
             if dropped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
-                return;
+                return drop((disk, end));
             }
         }
     })?;
-    Ok(guard)
+    Ok(DiskSpace { running: Some(running), ended })
 }

@@ -78,7 +78,7 @@ pub(super) struct Node {
     /// The peer thread, if the node is a cluster member.
     pub(super) peers: Option<Peers>,
     /// Keeps the thread that measures the disk running.
-    disk_space: Option<Sender<()>>,
+    disk_space: Option<disk_space::DiskSpace>,
     trimmer: Option<Sender<()>>,
     /// The shards' threads, by number. If one could not be spawned, it and the later ones are missing.
     threads: Vec<JoinHandle<()>>,
@@ -155,10 +155,8 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn start_trimmer(&mut self) -> Result<(), ServerError> {
-        let status = self.status.clone();
-        let cache_bytes = move || status.node.get().map_or(0, |node| node.limits.memory.cache_bytes());
-        self.trimmer = Some(trimmer::start(cache_bytes).map_err(ServerError::Thread)?);
+    pub(super) fn start_trimmer(&mut self, config: &Config) -> Result<(), ServerError> {
+        self.trimmer = Some(trimmer::start(config.limits.memory.clone()).map_err(ServerError::Thread)?);
         Ok(())
     }
 

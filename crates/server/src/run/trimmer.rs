@@ -7,6 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use lockgate_engine::MemoryPools;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 const SHRUNK_BYTES: u64 = 16 << 20;
@@ -14,12 +15,12 @@ const SHRUNK_BYTES: u64 = 16 << 20;
 const REPEATS: u32 = 6;
 
 /// Starts the thread, which ends when the result is dropped.
-pub(super) fn start(cache_bytes: impl Fn() -> u64 + Send + 'static) -> io::Result<Sender<()>> {
+pub(super) fn start(pools: MemoryPools) -> io::Result<Sender<()>> {
     let (guard, dropped) = bounded(0);
     std::thread::Builder::new().name("trimmer".into()).spawn(move || {
         let (mut highest, mut repeats) = (0, 0);
         while dropped.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
-            let bytes = cache_bytes();
+            let bytes = pools.cache_bytes();
             highest = highest.max(bytes);
             if highest - bytes >= SHRUNK_BYTES.max(highest / 16) {
                 (highest, repeats) = (bytes, REPEATS);
