@@ -99,8 +99,10 @@ def test_a_large_transaction(single, cache, resp):
     advises(ended, "EXECABORT")
     assert resp.call("DBSIZE") == 0
     assert resp.transaction(*writes) == ["OK"] * 8
-    advises(resp.transaction(*reads), "read less")
-    assert resp.transaction(*reads[:2]) == [value] * 2
+    assert resp.transaction(*reads) == [value] * 8
+    # The limit grows with the partition's size.
+    assert resp.call("DEL", *TAGGED[1:]) == 7
+    advises(resp.transaction(*reads[:1] * 40), "read less")
 
 
 def test_a_long_transaction(resp):

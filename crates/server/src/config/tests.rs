@@ -168,12 +168,14 @@ fn a_listener_is_for_clients_unless_it_is_said_to_be_internal() {
             "listener.a.tls = auto (default)",
             "listener.a.quic = off (default)",
             "listener.a.protocols = native,websocket,kafka,resp,http,amqp (default)",
+            "listener.a.proxies =  (default)",
             "listener.b.bind = 127.0.0.1:2 (lockgate.toml:4)",
             "listener.b.advertise =  (default)",
             "listener.b.scope = internal (lockgate.toml:5)",
             "listener.b.tls = auto (default)",
             "listener.b.quic = off (default)",
             "listener.b.protocols = native,websocket,kafka,resp,http,amqp (default)",
+            "listener.b.proxies =  (default)",
         ]
     );
     let errors = refusals(file, &[("LOCKGATE_LISTENER_A_SCOPE", "public")], &[]);

@@ -71,8 +71,7 @@ impl Session {
         let is_unknown = error.starts_with("ERR outcome unknown");
         let is_expected = is_unknown
             || error.starts_with("TRYAGAIN")
-            || error.starts_with("OOM no disk space")
-            || error.starts_with("OOM the synced journal")
+            || (error.starts_with("OOM") && (error.contains("journal") || error.contains("no disk space")))
             // A broker's view may lack the new cache.
             || (!self.has_cache && error.contains("the cache does not exist"))
             || error.contains("cannot create the cache")
