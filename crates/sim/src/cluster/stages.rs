@@ -470,8 +470,11 @@ impl Cluster {
                     changed_in(&view, self.now).into_iter().for_each(|observation| self.record(observation));
                     // The catalog records the shutdowns, and a node that has stopped misses the later ones.
                     let state = read_state(&self.machines[node].disk, METADATA_DIRECTORY).ok();
+                    // A snapshot also has its log index, and an entry need not change the version.
+                    let newest = checkpoint::load_newest(&self.machines[node].disk, METADATA_DIRECTORY).ok();
+                    let position = (view.version, newest.and_then(|newest| newest.indices.last().copied()));
                     let differs = settled.is_voter(id)
-                        && (state.is_none() || *catalogs.entry(view.version).or_insert(state) != state);
+                        && (state.is_none() || *catalogs.entry(position).or_insert(state) != state);
                     if view.version < settled.version || differs {
                         let text = format!(
                             "node {id} ends with version {} of the catalog and the snapshot {state:?}; it had {}, and \
