@@ -26,7 +26,11 @@ fn an_empty_broker_takes_at_most_8_mib_per_shard_however_often_it_restarts() {
         broker.signal(signal);
         wait_until("the broker exits", || broker.ended().is_some());
         broker = broker.start_again(&scratch);
-        wait_until("the previous start's files are gone", || disk_usage(&scratch.file("data")) <= 9 * MIB);
+        let usage = || ["data", "data/ballast"].map(|path| disk_usage(&scratch.file(path)));
+        wait_until(
+            "the previous start's files are gone",
+            || matches!(usage(), [all, ballast] if all <= 9 * MIB + ballast && ballast <= 9 * MIB),
+        );
     }
 }
 
