@@ -204,3 +204,15 @@ def test_a_shutdown_completes_requests_and_closes_idle_connections(tmp_path):
             assert response_on(poll)[1]["error"]["kind"] == "shutting_down"
             assert idle.recv(1) == b""
             assert broker.process.wait(PATIENCE) == 0
+
+
+def test_lists_an_http_client_once_with_its_listener(broker):
+    admin, name = broker.admin, unique("listed")
+    client = Api(f"http://{broker.address}", admin.create_key(name, "subscribe:topic:*"))
+    client.get("/v1/whoami")
+    # A change of the access rules gives the next request another session.
+    admin.create_key(unique("other"), "subscribe:topic:*")
+    client.get("/v1/whoami")
+    own = [one for one in admin.items("/v1/connections") if (one["principal"] or "").endswith(name)]
+    assert {(one["listener"], one["http_listener"]) for one in own} == {("(http)", "default")}
+    assert len({one["address"] for one in own}) == len(own)

@@ -165,6 +165,10 @@ fn state_problem(node: &NodeSummary) -> Option<Problem> {
         _ if node.is_state_unknown && node.is_reached => return None,
         NodeState::Dead => (Severity::Warning, "is dead; restart, replace or remove it".into()),
         NodeState::Left => (Severity::Warning, "has shut down".into()),
+        _ if node.detour_node != 0 => {
+            let (via, why) = (node.detour_node, &node.unreached_why);
+            (Severity::Warning, format!("serves this broker's clients through node {via}, as its link is down: {why}"))
+        }
         _ if !node.is_reached => (Severity::Warning, format!("is unreachable: {}", node.unreached_why)),
         NodeState::Draining if node.intent() == NodeIntent::Remove => (Severity::Notice, "is being removed".into()),
         NodeState::Draining => (Severity::Notice, "is draining".into()),
@@ -252,6 +256,13 @@ mod tests {
         assert_eq!(silent.problems[0].message, "the health of node 2 is unknown: no response");
         let skewed = assess(&nodes, Ok(InspectNodeOk { time_ms: 7_200_000, ..report(2) }));
         assert!(skewed.problems[0].message.starts_with("the clock of node 2 is 7200 s ahead of node 1's"));
+    }
+
+    #[test]
+    fn names_the_detour_to_a_node() {
+        let cut = NodeSummary { is_reached: false, detour_node: 3, ..node(2) };
+        let health = assess(&[node(1), cut], Ok(report(2)));
+        assert!(health.problems[0].message.starts_with("node 2 serves this broker's clients through node 3"));
     }
 
     #[test]

@@ -48,6 +48,7 @@ declare namespace Api {
     reasons: string[];
     is_reached: boolean;
     unreached_why: string | null;
+    detour_node: number | null;
     cannot_reach: number[];
     is_private: boolean;
     roles: string[];
@@ -118,6 +119,7 @@ declare namespace Api {
     client_id: string;
     principal: string | null;
     listener: string | null;
+    http_listener: string | null;
     subscriptions: number;
     requests_in_flight: number;
     unsent_bytes: number;

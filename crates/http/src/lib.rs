@@ -58,13 +58,8 @@ const LIGHTWEIGHT_BODY_BYTES: u64 = 16 << 10;
 
 /// What the API needs of the node that serves it.
 pub trait Node: Send + Sync + 'static {
-    /// Opens a session for typed requests on behalf of an HTTP client, with the names in its verified certificate. It
-    /// may block briefly.
-    fn open_session(
-        &self,
-        client: SocketAddr,
-        certificate: Option<Arc<[String]>>,
-    ) -> io::Result<Box<dyn LocalConnection>>;
+    /// Opens a session for typed requests. It may block briefly.
+    fn open_session(&self, client: SessionClient) -> io::Result<Box<dyn LocalConnection>>;
 
     /// The catalog's versions as this node has received them.
     fn history(&self) -> &History;
@@ -117,7 +112,20 @@ pub enum Port {
         is_local: bool,
         /// The names in the client's verified certificate.
         certificate: Option<Arc<[String]>>,
+        /// The listener's name.
+        listener: Arc<str>,
     },
+}
+
+/// The HTTP client on whose behalf a session is opened.
+#[derive(Debug)]
+pub struct SessionClient {
+    /// Its address.
+    pub address: SocketAddr,
+    /// The names in its verified certificate.
+    pub certificate: Option<Arc<[String]>>,
+    /// Its listener; `None` for the admin port.
+    pub listener: Option<Arc<str>>,
 }
 
 /// The state that all handlers share.

@@ -4,7 +4,7 @@
 //! same credentials and client address, which saves hashing a password for every request.
 
 use std::collections::VecDeque;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,7 +24,7 @@ use lockgate_wire::{ErrorKind, HostPort};
 use ring::digest::{SHA256, digest};
 
 use crate::error::{ApiError, Result};
-use crate::{Api, Peer, Port};
+use crate::{Api, Peer, Port, SessionClient};
 
 /// How long a native request is retried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,6 +42,7 @@ struct Key {
     /// The names in the client certificate, if that authenticates the session.
     certificate: Option<Arc<[String]>>,
     client: IpAddr,
+    listener: Option<Arc<str>>,
     /// A session that was revoked under other access rules must not reject credentials that are valid again.
     access_version: u64,
 }
@@ -100,9 +101,11 @@ impl Session {
         let authorization = headers.get(header::AUTHORIZATION);
         let credentials = authorization.map(parse_credentials).transpose()?;
         let view = api.view()?;
-        let (is_local, certificate) = match &peer.port {
-            Port::Admin => (api.0.settings.is_local, None),
-            Port::Client { is_local, certificate } => (*is_local, certificate.clone()),
+        let (is_local, certificate, listener) = match &peer.port {
+            Port::Admin => (api.0.settings.is_local, None, None),
+            Port::Client { is_local, certificate, listener } => {
+                (*is_local, certificate.clone(), Some(listener.clone()))
+            }
         };
         // Explicit credentials take precedence, as in the native protocol.
         let certificate =
@@ -119,11 +122,15 @@ impl Session {
                 .unwrap_or_default(),
             certificate: certificate.clone(),
             client: peer.address.ip(),
+            listener: listener.clone(),
             access_version: view.access.version,
         };
         let (client, topic) = match api.0.sessions.take(&key) {
             Some(idle) => (idle.client, idle.topic),
-            None => (Box::pin(connect(api, peer.address, credentials, certificate)).await?, None),
+            None => {
+                let client = SessionClient { address: peer.address, certificate, listener };
+                (Box::pin(connect(api, client, credentials)).await?, None)
+            }
         };
         peer.is_authenticated.fetch_or(authorization.is_some() || peer.port != Port::Admin, Ordering::Relaxed);
         Ok(Self { client, key, topic, is_reusable: true, api: api.clone() })
@@ -184,12 +191,7 @@ impl FromRequestParts<Api> for Session {
     }
 }
 
-async fn connect(
-    api: &Api,
-    client: SocketAddr,
-    credentials: Option<Credentials>,
-    certificate: Option<Arc<[String]>>,
-) -> Result<Client> {
+async fn connect(api: &Api, client: SessionClient, credentials: Option<Credentials>) -> Result<Client> {
     let config = ClientConfig {
         seeds: vec![HostPort { host: "this-node".into(), port: 0 }],
         client_id: "http-api".into(),
@@ -199,7 +201,7 @@ async fn connect(
         ..ClientConfig::default()
     };
     let node = api.0.node.clone();
-    let opened = async { tokio::task::spawn_blocking(move || node.open_session(client, certificate)).await? };
+    let opened = async { tokio::task::spawn_blocking(move || node.open_session(client)).await? };
     let connection = opened.await.map_err(|error| ApiError::http(503, format!("{error}; retry shortly")))?;
     Ok(Client::local(config, connection).await?)
 }

@@ -94,6 +94,8 @@ pub(crate) enum LocalEvent {
         peer: Arc<str>,
         /// The names in the client's verified certificate.
         certificate: Option<Arc<[String]>>,
+        /// `None` for the admin port.
+        listener: Option<Arc<str>>,
         liveness: Arc<()>,
     },
     Request(Box<Request>, oneshot::Sender<Outcome>),

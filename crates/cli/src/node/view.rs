@@ -103,6 +103,7 @@ fn node_json(node: &NodeSummary, status: Option<&NodeStatus>, answers: bool) -> 
         ("answers", json!(answers)),
         ("reached", json!(node.is_reached)),
         ("unreached", json!(unreached)),
+        ("detour_node", json!(Some(node.detour_node).filter(|via| *via != 0))),
         ("visibility", json!(if node.is_private { "private" } else { "public" })),
         ("listeners", listeners.collect()),
         ("peer_address", json!(Some(&node.peer_address).filter(|address| !address.is_empty()))),
@@ -146,6 +147,9 @@ fn state(node: &NodeSummary, answers: bool) -> String {
     let state = match (answers, node.is_reached) {
         (true, _) => "responding".into(),
         (false, true) => "reachable".into(),
+        (false, false) if node.detour_node != 0 => {
+            format!("served through node {}; its link is down: {}", node.detour_node, node.unreached_why)
+        }
         (false, false) => format!("unreachable for {}: {}", duration(node.unreached_ms), node.unreached_why),
     };
     if node.leads_catalog { format!("{state}, catalog leader") } else { state }

@@ -42,6 +42,13 @@ pub enum Input {
         /// Its subject alternative names and then its common name, as `dns:`, `uri:`, `email:` or `cn:` and the value.
         names: Arc<[String]>,
     },
+    /// An HTTP session's client has connected to a client listener, and not to the admin port.
+    HttpListener {
+        /// The connection.
+        connection: ConnectionId,
+        /// The listener's name.
+        name: Arc<str>,
+    },
     /// The client has proved with SCRAM that it knows a user's password.
     PasswordProved {
         /// The connection.
@@ -199,6 +206,7 @@ impl Input {
         match self {
             Self::FrameReceived { connection, .. }
             | Self::ClientCertificate { connection, .. }
+            | Self::HttpListener { connection, .. }
             | Self::PasswordProved { connection, .. }
             | Self::BytesReceived { connection }
             | Self::TypedConnection { connection }

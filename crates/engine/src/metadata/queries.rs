@@ -16,7 +16,7 @@ use crate::admission::{Identity, Query};
 use crate::api::Response;
 use crate::cluster::{PeerStatus, Peers};
 use crate::config::{DEFAULT_LISTENER, HTTP_LISTENER};
-use crate::routing::Leaders;
+use crate::routing::Router;
 use crate::runtime::Env;
 use crate::session::Listener;
 
@@ -24,7 +24,7 @@ use crate::session::Listener;
 pub(crate) struct Queries<'a> {
     pub(crate) env: &'a Env,
     pub(crate) view: &'a ClusterView,
-    pub(crate) leaders: &'a Leaders,
+    pub(crate) router: &'a Router,
     pub(crate) peers: Option<&'a Peers>,
     pub(crate) identity: &'a Identity,
     pub(crate) listener: &'a Listener,
@@ -89,7 +89,7 @@ impl Queries<'_> {
     /// The announced leader. A standalone node leads everything.
     fn leader(&self, assignment: &Assignment) -> Option<NodeId> {
         match self.peers {
-            Some(_) => self.leaders.of(assignment.partition),
+            Some(_) => self.router.leaders.of(assignment.partition),
             None => assignment.replicas.first().map(|sole| sole.node),
         }
     }
@@ -106,7 +106,7 @@ impl Queries<'_> {
         let configured =
             config.peers.iter().flat_map(|peers| peers.nodes.keys()).filter(|_| self.view.founders.is_empty());
         let nodes: BTreeSet<NodeId> = self.view.nodes.keys().chain(configured).copied().collect();
-        let has_leader = self.peers.is_none() || self.leaders.of(CATALOG).is_some();
+        let has_leader = self.peers.is_none() || self.router.leaders.of(CATALOG).is_some();
         let summary = |node| {
             let summary = self.node(node, loads.get(&node).copied().unwrap_or_default());
             let is_contradicted =
@@ -150,7 +150,7 @@ impl Queries<'_> {
             holds,
             zone: known.map(|known| known.zone.clone()).unwrap_or_default(),
             is_private: known.is_some_and(|known| known.is_private),
-            leads_catalog: self.peers.is_none() || self.leaders.of(CATALOG) == Some(node),
+            leads_catalog: self.peers.is_none() || self.router.leaders.of(CATALOG) == Some(node),
             state: membership.state,
             state_since_ms: if membership.since_ms == 0 { registered.0 } else { membership.since_ms },
             intent: membership.intent,
@@ -178,6 +178,7 @@ impl Queries<'_> {
                 version: version.into(),
                 unreached_ms: self.env.now.mono.ms_since(unreachable.since),
                 unreached_why: unreachable.why.clone(),
+                detour_node: self.router.detours.via(node).map_or(0, |via| via.0),
                 ..summary
             },
             None => proto::NodeSummary { unreached_why: "it has not registered a peer address".into(), ..summary },

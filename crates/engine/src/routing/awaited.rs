@@ -88,6 +88,7 @@ mod tests {
             certificate: None,
             is_direct: false,
             is_proxied: false,
+            http_listener: None,
             gateway: None,
             signals_lease_loss: false,
         };

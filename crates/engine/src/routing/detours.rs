@@ -36,7 +36,7 @@ pub(crate) struct Detours {
 
 impl Detours {
     /// The peer through which this node reaches a lost one.
-    pub(super) fn via(&self, node: NodeId) -> Option<NodeId> {
+    pub(crate) fn via(&self, node: NodeId) -> Option<NodeId> {
         self.in_use.get(&node).copied()
     }
 

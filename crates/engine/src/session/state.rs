@@ -50,6 +50,8 @@ pub(crate) struct Client {
     pub(crate) is_direct: bool,
     /// Its address is from a PROXY protocol header.
     pub(crate) is_proxied: bool,
+    /// The client listener of an HTTP session.
+    pub(crate) http_listener: Option<Arc<str>>,
     /// The node that forwards its requests, unless that is itself part of a detour.
     pub(crate) gateway: Option<lockgate_wire::NodeId>,
     /// Its workers stop their jobs when they lose contact, so their leases should last until then.
@@ -124,6 +126,7 @@ impl Session {
                 certificate: None,
                 is_direct: false,
                 is_proxied: false,
+                http_listener: None,
                 gateway: None,
                 signals_lease_loss: false,
             },
@@ -181,6 +184,7 @@ impl Session {
             received_bytes: self.transferred.received_bytes,
             sent_bytes: self.transferred.sent_bytes,
             age_ms: now.ms_since(self.opened_at),
+            http_listener: self.client.http_listener.as_deref().unwrap_or_default().into(),
         }
     }
 

@@ -176,6 +176,11 @@ impl Shard {
                     session.client.certificate = Some(names);
                 }
             }
+            Input::HttpListener { connection, name } => {
+                if let Some(session) = sessions.get_mut(SessionKey::direct(connection)) {
+                    session.client.http_listener = Some(name);
+                }
+            }
             Input::PasswordProved { connection, user } => {
                 sessions.password_proved(SessionKey::direct(connection), &self.view, &user);
             }

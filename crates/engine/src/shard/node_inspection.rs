@@ -112,6 +112,7 @@ impl NodeInspections {
         }
         if let Response::InspectNode(sum) = &mut part {
             let (mut bytes, max_bytes) = (0, env.node.limits.listing_bytes());
+            merge_http_sessions(sum);
             sum.connections.truncate(gather.max_connections);
             sum.connections.retain(|connection| {
                 bytes += connection.encoded_len();
@@ -193,6 +194,27 @@ fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
     sum.reasons.extend(other.reasons);
     sum.connections.extend(other.connections);
     sum.redis_errors.extend(other.redis_errors);
+}
+
+/// Lists an HTTP client once. It gets further sessions for concurrent requests, and after a change of the access rules.
+fn merge_http_sessions(report: &mut InspectNodeOk) {
+    let mut rows = BTreeMap::new();
+    for one in std::mem::take(&mut report.connections) {
+        let (key, next) = ((one.address.clone(), one.principal.clone()), report.connections.len());
+        let row = if one.protocol == "http" { *rows.entry(key).or_insert(next) } else { next };
+        let Some(sum) = report.connections.get_mut(row) else {
+            report.connections.push(one);
+            continue;
+        };
+        report.connection_count -= 1;
+        sum.subscriptions += one.subscriptions;
+        sum.requests_in_flight += one.requests_in_flight;
+        sum.unsent_bytes += one.unsent_bytes;
+        sum.requests += one.requests;
+        sum.received_bytes += one.received_bytes;
+        sum.sent_bytes += one.sent_bytes;
+        sum.age_ms = sum.age_ms.max(one.age_ms);
+    }
 }
 
 fn unreachable(node: NodeId) -> Error {

@@ -161,9 +161,9 @@ impl Shard {
             }
             Admitted::Query(query) => {
                 let Some(session) = sessions.get(key) else { return Ok(()) };
-                let (leaders, peers) = (&self.router.leaders, self.peers.as_ref());
+                let (router, peers) = (&self.router, self.peers.as_ref());
                 let queries =
-                    Queries { env, view, leaders, peers, identity: &session.identity, listener: &session.listener };
+                    Queries { env, view, router, peers, identity: &session.identity, listener: &session.listener };
                 let response = queries.run(&query);
                 sessions.respond(env, outbox, origin, response);
             }

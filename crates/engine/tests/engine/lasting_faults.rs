@@ -278,6 +278,8 @@ fn a_gateway_reaches_a_single_replica_around_a_cut() {
         assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS, "after {ms} ms");
         assert!(!has_forwarded_between(&mut brokers, &[(0, 1)]), "after {ms} ms");
     }
+    let listed: proto::ListNodesOk = brokers.ask(&client, &proto::ListNodes::default()).unwrap();
+    assert_eq!(Vec::from_iter(listed.nodes.iter().map(|node| node.detour_node)), [0, 3, 0]);
     brokers.cluster.heal();
     brokers.advance(5_000);
     assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);

@@ -14,6 +14,7 @@ export function nodeState(node) {
   if (node.state === "unknown") return ["unknown", "warn"];
   if (node.state === "dead") return ["dead", "bad"];
   if (node.state === "left") return ["shut down", "plain"];
+  if (node.detour_node) return [`via node ${node.detour_node}`, "warn"];
   if (!node.is_reached) return ["unreachable", "bad"];
   if (node.intent === "remove") return ["removing", "warn"];
   return node.state === "draining" || node.intent === "drain" ? ["draining", "warn"] : ["live", "good"];

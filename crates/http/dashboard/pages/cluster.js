@@ -11,6 +11,12 @@ import { badge, card, chips, facts, loaded, meter, nameLink, pageHeader, rowButt
 import { backupCard } from "./cluster-backup.js";
 import { clusterMap, nodeState } from "./cluster-map.js";
 
+/** @param {Api.Node} node */
+function reachability({ is_reached, detour_node, unreached_why }) {
+  if (is_reached) return "yes";
+  return `${detour_node ? `only through node ${detour_node}` : "no"}: ${unreached_why ?? "unknown reason"}`;
+}
+
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
 /** @param {Api.Node} node */
@@ -28,7 +34,7 @@ const nodeDetails = (node) =>
           : `${node.state} since ${time(node.state_since_ms)}`,
     ],
     ["Placement", eligibility(node)],
-    ["Reachable", node.is_reached ? "yes" : `no: ${node.unreached_why ?? "unknown reason"}`],
+    ["Reachable", reachability(node)],
     ["Cannot reach", node.cannot_reach.map((id) => `node ${id}`).join(", ")],
     ["Roles", node.roles.join(", ")],
     ["Listeners", chips(Object.entries(node.listeners).flatMap(([name, all]) => all.map((one) => `${name}: ${one}`)))],

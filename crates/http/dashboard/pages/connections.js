@@ -69,6 +69,7 @@ const details = (one) =>
   facts([
     ["Protocol", protocolOf(one)],
     ["Node", one.node],
+    ["Listener", kindOf(one) === "http" ? (one.http_listener ?? "admin port") : (one.listener ?? NONE)],
     ["Open for", duration(one.age_ms)],
     ["Subscriptions", count(one.subscriptions)],
     ["Requests", `${count(one.requests)}, with ${count(one.requests_in_flight)} in flight`],

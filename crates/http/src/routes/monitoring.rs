@@ -158,6 +158,8 @@ response! {
         principal: Option<String>,
         /// `(http)` for this API.
         listener: Option<String>,
+        /// For this API, the client listener. Absent on the admin port.
+        http_listener: Option<String>,
         subscriptions: u32,
         requests_in_flight: u32,
         unsent_bytes: u64,
@@ -196,6 +198,7 @@ async fn list_connections(session: Session, Query(filter): Query<ConnectionFilte
             client_id: one.client_id,
             principal: text(one.principal),
             listener: text(one.listener),
+            http_listener: text(one.http_listener),
             subscriptions: one.subscriptions,
             requests_in_flight: one.requests_in_flight,
             unsent_bytes: one.unsent_bytes,

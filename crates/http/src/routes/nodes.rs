@@ -83,6 +83,8 @@ response! {
         /// Whether the responding node reaches it.
         is_reached: bool,
         unreached_why: Option<String>,
+        /// The node through which clients' requests reach it meanwhile.
+        detour_node: Option<u32>,
         /// Running nodes that it reports as unreachable.
         cannot_reach: Vec<u32>,
         /// Clients reach it only through a public broker.
@@ -133,6 +135,7 @@ pub(super) async fn describe(session: &Session) -> Result<Vec<Node>> {
             reasons: status.ineligible,
             is_reached: node.is_reached,
             unreached_why: text(node.unreached_why),
+            detour_node: Some(node.detour_node).filter(|via| *via != 0),
             cannot_reach: status.cannot_reach,
             is_private: node.is_private,
             roles: node.roles,

@@ -81,13 +81,13 @@ impl Admission {
     /// Opens an in-process session, which counts as a connection.
     pub(crate) fn admit_local(
         &self,
-        peer: SocketAddr,
-        certificate: Option<Arc<[String]>>,
+        lockgate_http::SessionClient { address, certificate, listener }: lockgate_http::SessionClient,
     ) -> io::Result<LocalConnection> {
         let liveness = Arc::new(());
         let weak = Arc::downgrade(&liveness);
-        let assigned =
-            self.assign(peer, |id, peer| Message::Local(id, LocalEvent::Opened { peer, certificate, liveness }));
+        let assigned = self.assign(address, |id, peer| {
+            Message::Local(id, LocalEvent::Opened { peer, certificate, listener, liveness })
+        });
         let (shard, id) = assigned.ok_or_else(|| io::Error::other("the node accepts no more connections"))?;
         Ok(LocalConnection { id, inbox: self.inboxes[shard].clone(), liveness: weak })
     }

@@ -1,12 +1,11 @@
 //! This node as the HTTP API sees it.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use lockgate_engine::{MemoryCharge, RequestReservation};
-use lockgate_http::{History, LocalConnection, Node, Reserve};
+use lockgate_http::{History, LocalConnection, Node, Reserve, SessionClient};
 use tokio::sync::watch;
 
 use crate::accept::Admission;
@@ -25,13 +24,9 @@ impl ApiNode {
 }
 
 impl Node for ApiNode {
-    fn open_session(
-        &self,
-        client: SocketAddr,
-        certificate: Option<Arc<[String]>>,
-    ) -> io::Result<Box<dyn LocalConnection>> {
+    fn open_session(&self, client: SessionClient) -> io::Result<Box<dyn LocalConnection>> {
         let admission = self.admission.get().ok_or_else(|| io::Error::other("the node is starting"))?;
-        Ok(Box::new(admission.admit_local(client, certificate)?))
+        Ok(Box::new(admission.admit_local(client)?))
     }
 
     fn request_memory(&self) -> Reserve {

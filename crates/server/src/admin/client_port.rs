@@ -30,8 +30,8 @@ pub(super) struct ClientPort {
 }
 
 impl HttpServer for ClientPort {
-    fn serve(&self, HttpConnection { stream, address, certificate, mut shutdown }: HttpConnection) {
-        let port = Port::Client { is_local: self.is_local, certificate };
+    fn serve(&self, HttpConnection { stream, address, listener, certificate, mut shutdown }: HttpConnection) {
+        let port = Port::Client { is_local: self.is_local, certificate, listener };
         let peer = Peer { address, port, is_authenticated: Arc::default() };
         let routes = TowerToHyperService::new(self.routes.clone());
         let service = service_fn(move |mut request: Request<Incoming>| {

@@ -15,6 +15,7 @@ pub(crate) struct HttpConnection {
     /// Its plaintext. Dropping this closes the connection once the output is sent.
     pub(crate) stream: DuplexStream,
     pub(crate) address: SocketAddr,
+    pub(crate) listener: Arc<str>,
     /// The names in its verified client certificate.
     pub(crate) certificate: Option<Arc<[String]>>,
     /// Changes when the current request has to be the last one, and closes when the client is gone.

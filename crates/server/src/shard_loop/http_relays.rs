@@ -83,7 +83,7 @@ impl HttpRelays {
     pub(super) fn open(&mut self, id: ConnectionId, Candidate { peer, listener, certificate, .. }: Candidate) {
         let (Some(server), Ok(address), false) = (&listener.http, peer.parse(), self.is_stopping) else { return };
         let ((pipe, stream), (sender, shutdown)) = (duplex(PIPE_BYTES), watch::channel(()));
-        server.serve(HttpConnection { stream, address, certificate, shutdown });
+        server.serve(HttpConnection { stream, address, listener: listener.name.clone(), certificate, shutdown });
         let waker = Arc::new(RelayWaker { id, due: self.due.clone(), shard: self.wake.clone() }).into();
         let (input, unsent_bytes, last_written) = Default::default();
         self.relays.insert(id, Relay { pipe, waker, shutdown: Some(sender), peer, input, unsent_bytes, last_written });

@@ -48,11 +48,14 @@ impl LocalSessions {
         out: &mut Vec<Output>,
     ) {
         match (event, self.sessions.get_mut(&connection)) {
-            (LocalEvent::Opened { peer, certificate, liveness }, _) => {
+            (LocalEvent::Opened { peer, certificate, listener: name, liveness }, _) => {
                 self.sessions.insert(connection, Session { _liveness: liveness, ..Session::default() });
                 let (endpoints, listener) = (Arc::default(), HTTP_LISTENER.into());
                 shard.handle(now, Input::ConnectionOpened { connection, peer, endpoints, listener }, out);
                 shard.handle(now, Input::TypedConnection { connection }, out);
+                if let Some(name) = name {
+                    shard.handle(now, Input::HttpListener { connection, name }, out);
+                }
                 if let Some(names) = certificate {
                     shard.handle(now, Input::ClientCertificate { connection, names }, out);
                 }

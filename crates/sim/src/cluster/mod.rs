@@ -14,6 +14,7 @@ mod layout;
 mod logs;
 mod machine;
 mod network;
+mod outage;
 mod outputs;
 mod paths;
 mod plan;
@@ -214,6 +215,8 @@ struct Cluster {
     rolled: usize,
     /// Set during the stage of the lasting fault.
     lasting: Option<lasting::Lasting>,
+    /// Set while the first nodes of the final shutdown stop.
+    outage: Option<outage::Outage>,
     /// The observed commit positions, by the number of recoveries of their group.
     committed: BTreeMap<u64, Committed>,
     /// The newest catalog that any node has published.
@@ -285,6 +288,7 @@ impl Cluster {
             first_canary: 0,
             rolled: 0,
             lasting: None,
+            outage: None,
             committed: BTreeMap::new(),
             catalog: Arc::default(),
             views: Views::default(),

@@ -11,8 +11,8 @@ use crate::history::{
 };
 use crate::invariants::{Verdict, no_temporary_queue_is_left};
 use crate::oracle::{
-    AMQP_WORKLOAD, AccountingScope, COLLECTIONS_WORKLOAD, accounting_oracles, amqp_oracles, collection_oracles,
-    has_amqp, has_collections,
+    AMQP_WORKLOAD, AccountingScope, COLLECTIONS_WORKLOAD, accounting_oracles, amqp_oracles, channel_oracles,
+    collection_oracles, has_amqp, has_collections,
 };
 use crate::time::{SECOND, Time};
 
@@ -39,6 +39,14 @@ pub(super) fn add_oracles(cluster: &mut Cluster) {
         oracles.extend(accounting);
     }
     oracles.into_iter().for_each(|actor| cluster.add_client(actor));
+}
+
+/// Adds busy Pub/Sub clients, so that a leader has undelivered messages whenever it transfers its leadership.
+pub(super) fn add_channel_oracles(cluster: &mut Cluster) {
+    if has_collections(cluster.seed) {
+        let oracles = channel_oracles(cluster.seed, cluster.clients.len() as ClientNo);
+        oracles.into_iter().for_each(|actor| cluster.add_client(actor));
+    }
 }
 
 /// Records the drops that a process has counted, before it ends.

@@ -13,6 +13,7 @@ use lockgate_wire::{NodeId, PartitionId};
 use super::elastic::Duty;
 use super::lasting::{Lasting, WORKERS};
 use super::machine::Machine;
+use super::outage::Outage;
 use super::outputs::viewed;
 use super::plan::Plan;
 use super::{Cluster, SimEvent, protocols};
@@ -155,7 +156,13 @@ impl Cluster {
                 self.lasting = self.lasting.take().and_then(|mut lasting| (!lasting.advance(self)).then_some(lasting));
                 self.lasting.is_none()
             }
-            Stage::Stopping => self.machines.iter().all(|node| node.is_down()),
+            Stage::Stopping => {
+                if let Some(outage) = self.outage {
+                    self.outage = outage.advance(self);
+                    self.stop_remaining_nodes();
+                }
+                self.machines.iter().all(|node| node.is_down())
+            }
             Stage::Over => return,
         };
         if is_done {
@@ -307,6 +314,7 @@ impl Cluster {
                 let mut rng = self.plan.rolling.take().expect("the plan has selected this stage");
                 let seeds: Vec<String> = (1..=self.machines.len()).map(|node| format!("n{node}:7400")).collect();
                 (0..USERS).for_each(|_| self.add_user(seeds.clone(), rng.fork()));
+                protocols::add_channel_oracles(self);
             }
             Stage::Lasting => {
                 let mut rng = self.plan.lasting.take().expect("the plan has selected this stage");
@@ -316,7 +324,8 @@ impl Cluster {
             }
             Stage::Stopping => {
                 self.views.last_settled = self.catalog.clone();
-                (0..self.machines.len()).for_each(|node| self.stop(node));
+                self.outage = Outage::start(self);
+                self.stop_remaining_nodes();
             }
             Stage::Over => {
                 self.compare_disks();
@@ -328,6 +337,13 @@ impl Cluster {
                 lifter.into_iter().for_each(|actor| self.add_client(actor));
             }
             Stage::Setup | Stage::Settling => {}
+        }
+    }
+
+    fn stop_remaining_nodes(&mut self) {
+        if self.outage.is_none() {
+            self.stage_started_at = self.now;
+            (0..self.machines.len()).for_each(|node| self.stop(node));
         }
     }
 

@@ -40,7 +40,7 @@ mod topics;
 mod transactions;
 
 pub use accounting::{AccountingScope, accounting_oracles};
-pub use amqp::{AMQP_WORKLOAD, AmqpProgress, amqp_oracles, amqp_probe, has_amqp};
+pub use amqp::{AMQP_WORKLOAD, AmqpProgress, amqp_oracles, amqp_probe, exclusive_queue_holder, has_amqp};
 pub use board::{Board, TopicInfo};
 pub use cache::{CACHE_WORKLOAD, cache_oracles};
 pub use client::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase, node_at};
@@ -49,7 +49,9 @@ pub use kafka::{KAFKA_WORKLOAD, TRANSACTIONS_WORKLOAD, kafka_oracles, transactio
 pub use library_worker::{JOB_PARTITIONS, Jobs, library_worker};
 pub use payload::read_batches;
 pub use providers::provider_oracles;
-pub use redis::{COLLECTIONS_WORKLOAD, REDIS_WORKLOAD, collection_oracles, has_collections, redis_oracles};
+pub use redis::{
+    COLLECTIONS_WORKLOAD, REDIS_WORKLOAD, channel_oracles, collection_oracles, has_collections, redis_oracles,
+};
 pub use table::{TABLE_WORKLOAD, table_oracle};
 pub use topic_creator::{TopicPlan, full_name};
 pub use topics::transient_topics;

@@ -30,7 +30,9 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::ClientCertificate { .. } | Input::PasswordProved { .. } | Input::ProxiedConnection { .. } => {
             unreachable!("the simulator has no TLS, SASL or PROXY protocol")
         }
-        Input::TypedConnection { .. } | Input::Request { .. } => unreachable!("simulated clients send frames"),
+        Input::TypedConnection { .. } | Input::HttpListener { .. } | Input::Request { .. } => {
+            unreachable!("simulated clients send frames")
+        }
         Input::BytesReceived { connection } => {
             trace.step(at, origin, "< part", &[connection.0], format_args!("c{connection}: incomplete frame"));
         }

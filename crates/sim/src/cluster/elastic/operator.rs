@@ -182,7 +182,7 @@ impl Cluster {
         self.catalog.settings.values.get(MOVES).is_some_and(|value| value == "paused")
     }
 
-    fn change_node(&mut self, node: NodeId, intent: NodeIntent) {
+    pub(in crate::cluster) fn change_node(&mut self, node: NodeId, intent: NodeIntent) {
         self.request(proto::ChangeNode { node_id: node.0, intent: intent as i32 });
     }
 

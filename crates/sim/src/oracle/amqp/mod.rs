@@ -20,6 +20,7 @@ use self::consumer::Consumer;
 use self::peer::{Peer, declaration};
 pub use self::probe::{AmqpProgress, amqp_probe};
 use self::publisher::Publisher;
+pub use self::temporary::exclusive_queue_holder;
 use super::Actor;
 use super::program::{Host, Program};
 use crate::frontends::Protocol;

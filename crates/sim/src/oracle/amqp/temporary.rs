@@ -4,10 +4,12 @@ use lockgate_amqp::codec::{ConnectionClose, Method, QueueDeclare, TableBuilder};
 
 use super::peer::{Peer, declaration};
 use super::{METHOD_TIMEOUT, record};
-use crate::history::AmqpEvent;
-use crate::oracle::program::Host;
+use crate::frontends::Protocol;
+use crate::history::{AmqpEvent, ClientNo};
+use crate::oracle::Actor;
+use crate::oracle::program::{Host, Program};
 use crate::rng::Rng;
-use crate::time::SECOND;
+use crate::time::{SECOND, Time};
 
 const EXCHANGE: &str = "amq.direct";
 
@@ -18,10 +20,26 @@ pub(super) async fn run(host: Host, mut rng: Rng) {
     }
 }
 
+/// A client that declares one exclusive queue, and holds it as long as its connection lasts.
+pub fn exclusive_queue_holder(number: ClientNo) -> Box<dyn Actor> {
+    Program::start(number, Protocol::Amqp, 0, |host| async move { _ = hold_queue(&host).await })
+}
+
+async fn hold_queue(host: &Host) -> Option<()> {
+    let mut peer = Peer::open(host, METHOD_TIMEOUT).await?;
+    peer.may_lose_queue = true;
+    peer.call(exclusive_declaration()).await?;
+    peer.receive(Time::MAX).await.map(drop)
+}
+
+fn exclusive_declaration() -> QueueDeclare {
+    QueueDeclare { durable: false, exclusive: true, ..declaration("", &mut TableBuilder::default()) }
+}
+
 async fn use_queue(host: &Host, rng: &mut Rng) -> Option<()> {
     let mut peer = Peer::open(host, METHOD_TIMEOUT).await?;
     peer.may_lose_queue = true;
-    let declare = QueueDeclare { durable: false, exclusive: true, ..declaration("", &mut TableBuilder::default()) };
+    let declare = exclusive_declaration();
     if rng.per_mille(200) {
         // The declaration may be committed after its connection has closed.
         peer.send(declare);

@@ -47,12 +47,21 @@ pub fn collection_oracles(seed: u64, first: ClientNo) -> Vec<Box<dyn Actor>> {
     let (mut rng, running, mut actors) = (Rng::new(seed ^ STREAM), Rc::new(Cell::new(0)), Vec::new());
     for client in first..first + WORKERS {
         actors.push(Program::start(client, Protocol::Redis, 0, |host| {
-            let session = Session::new(host.clone(), CONNECT_TIMEOUT, COMMAND_TIMEOUT);
-            Worker { host, session, rng: rng.fork(), client, taken: second_list(), serial: 0 }.run(running.clone())
+            Worker::new(host, rng.fork(), client).run(running.clone())
         }));
     }
     actors.push(Program::start(first + WORKERS, Protocol::Redis, 0, subscribe));
     actors
+}
+
+/// Only publishers and subscribers, with few pauses. They are numbered from `first`.
+pub fn channel_oracles(seed: u64, first: ClientNo) -> Vec<Box<dyn Actor>> {
+    let mut rng = Rng::new(seed ^ STREAM);
+    let subscribers = (first..first + WORKERS).map(|client| Program::start(client, Protocol::Redis, 0, subscribe));
+    let publishers = (first + WORKERS..first + 2 * WORKERS).map(|client| {
+        Program::start(client, Protocol::Redis, 0, |host| Worker::new(host, rng.fork(), client).keep_publishing())
+    });
+    subscribers.chain(publishers).collect()
 }
 
 /// A key in the first list's partition, as `LMOVE` requires.
@@ -74,6 +83,20 @@ struct Worker {
 }
 
 impl Worker {
+    fn new(host: Host, rng: Rng, client: ClientNo) -> Self {
+        let session = Session::new(host.clone(), CONNECT_TIMEOUT, COMMAND_TIMEOUT);
+        Self { host, session, rng, client, taken: second_list(), serial: 0 }
+    }
+
+    async fn keep_publishing(mut self) {
+        self.session.await_cache().await;
+        while !self.host.is_settling() {
+            self.serial += 1;
+            let is_confirmed = self.session.open().await.is_some() && self.publish().await.is_some();
+            self.host.sleep(if is_confirmed { self.rng.magnitude(MS..=50 * MS) } else { RETRY_PAUSE }).await;
+        }
+    }
+
     async fn run(mut self, running: Rc<Cell<u32>>) {
         running.set(running.get() + 1);
         self.session.await_cache().await;

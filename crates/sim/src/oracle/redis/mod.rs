@@ -4,7 +4,7 @@
 mod collections;
 mod session;
 
-pub use self::collections::{COLLECTIONS_WORKLOAD, collection_oracles, has_collections};
+pub use self::collections::{COLLECTIONS_WORKLOAD, channel_oracles, collection_oracles, has_collections};
 use self::session::{Session, last, number};
 use super::Actor;
 use super::program::{Host, Program};
