@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
@@ -15,10 +15,11 @@ from harness.process import COMMAND_SECONDS, ROOT, BenchError, output, parse_jso
 
 @dataclass
 class Context:
-    seconds: int
     kills: int
-    warm_seconds: int | None = None
     shrink: int = 1
+    # Those of the group in progress. Runs count from 1.
+    seconds: int = 0
+    run: int = 0
     kafka: Rig = field(default_factory=Rig)
 
     @cached_property
@@ -51,6 +52,7 @@ def binary(variable: str, package: str, manifest: Path) -> Path:
     return Path([message["executable"] for message in messages if message.get("executable")][-1])
 
 
+@cache
 def install(need: str) -> None:
     # This stays in the foreground process group, because sudo may ask for a password.
     subprocess.run([ROOT / "bench/install", need], stdout=sys.stderr, check=True, timeout=COMMAND_SECONDS)

@@ -14,6 +14,8 @@ Report = Any
 class Figure:
     value: float
     detail: str = ""
+    # A few words that follow the median in the page.
+    note: str = ""
 
 
 @dataclass(frozen=True)
@@ -42,7 +44,7 @@ def below(bound: float) -> Target:
 
 @dataclass(frozen=True)
 class Row:
-    # With the group's name, the label identifies the row in the page.
+    # Identifies the row in the page.
     label: str
     # Returns None if the row needs an optional peer that is not installed.
     read: Callable[[Report], Figure | None]
@@ -50,6 +52,8 @@ class Row:
     unit: str = "×"
     # An internal budget is printed, but is not in the page.
     is_internal: bool = False
+    # The row is also in README.md.
+    is_headline: bool = False
     # The name of a throughput ratio in the plot.
     plotted_as: str = ""
 
@@ -61,6 +65,11 @@ class Group:
     rows: tuple[Row, ...]
     # Arguments of bench/install.
     needs: tuple[str, ...] = ()
+    # The brokers of Apache Kafka that the group loads.
+    kafka_brokers: int = 0
+    # The defaults of --runs and --seconds.
+    runs: int = 3
+    seconds: int = 10
 
 
 def number(value: float) -> str:

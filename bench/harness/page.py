@@ -1,13 +1,16 @@
-"""The generated sections of docs/reference/performance.md, which is the only store of results."""
+"""The generated table of docs/reference/performance.md, which is the only store of results, and its excerpt."""
 
 import math
+import re
 import statistics
 from collections.abc import Sequence
 
 from harness.model import Figure, Group, Report, Row, number
 from harness.process import BenchError
 
-HEADER = ("Workload", "Group", "Median", "Range", "Runs", "In the median run")
+HEADER = ("Workload", "Median", "Range", "Runs", "Target")
+MIN_RUNS = 3
+NOT_MEASURED = "Not measured"
 
 
 def split(page: str, name: str) -> tuple[str, str, str]:
@@ -29,61 +32,79 @@ def line(cells: Sequence[str]) -> str:
     return "|" + "".join(f" {cell} |" if cell else " |" for cell in cells) + "\n"
 
 
-def key(group: Group, row: Row) -> str:
-    """The start of the row's line."""
-    return line([row.label, f"`{group.name}`"]).rstrip()
+def heading(cells: Sequence[str]) -> str:
+    return line(cells) + "|---" * len(cells) + "|\n"
 
 
-def render(group: Group, row: Row, figures: Sequence[Figure]) -> str:
+def figures_of(row: Row, reports: Sequence[Report]) -> list[Figure]:
+    """In ascending order."""
+    figures = [figure for report in reports if (figure := row.read(report)) is not None]
+    if not all(math.isfinite(figure.value) for figure in figures):
+        raise BenchError(f"{row.label!r} has a result that is not a finite number: {figures}")
+    return sorted(figures, key=lambda figure: figure.value)
+
+
+def median_run(figures: Sequence[Figure]) -> Figure:
+    return figures[(len(figures) - 1) // 2]
+
+
+def render(row: Row, figures: Sequence[Figure]) -> list[str]:
+    """The cells of a row, from figures in ascending order."""
     target = str(row.target or "")
     if not figures:
-        return line([row.label, f"`{group.name}`", "Not measured", "", "0", target, "", ""])
-    ordered = sorted(figures, key=lambda figure: figure.value)
-    median = statistics.median(figure.value for figure in figures)
-    spread = f"{number(ordered[0].value)} to {number(ordered[-1].value)}" if len(figures) > 1 else ""
-    met = "" if row.target is None else "Yes" if row.target.is_met(median) else "**No**"
-    result = f"{number(median)} {row.unit}".strip()
-    detail = ordered[(len(ordered) - 1) // 2].detail
-    return line([row.label, f"`{group.name}`", result, spread, str(len(figures)), target, met, detail])
+        return [row.label, NOT_MEASURED, "", "0", target]
+    median, note = statistics.median(figure.value for figure in figures), median_run(figures).note
+    result = " ".join(filter(None, [number(median), row.unit, note and f"({note})"]))
+    spread = f"{number(figures[0].value)} to {number(figures[-1].value)}" if len(figures) > 1 else ""
+    is_missed = row.target and not row.target.is_met(median)
+    return [row.label, result, spread, str(len(figures)), f"{target}, **missed**" if is_missed else target]
 
 
-def measured_lines(group: Group, reports: Sequence[Report]) -> dict[str, str]:
-    """The lines of the rows that the reports have figures for, by key."""
-    lines = {}
-    for row in group.rows:
-        figures = [figure for report in reports if (figure := row.read(report)) is not None]
-        if not all(math.isfinite(figure.value) for figure in figures):
-            raise BenchError(f"{row.label!r} has a result that is not a finite number: {figures}")
-        if figures:
-            lines[key(group, row)] = render(group, row, figures)
-    return lines
+def printout(group: Group, reports: Sequence[Report]) -> str:
+    """Every measured row, with its group and the details of its median run."""
+    rows = [(row, figures) for row in group.rows if (figures := figures_of(row, reports))]
+    return "".join(line([group.name, *render(row, figures), median_run(figures).detail]) for row, figures in rows)
 
 
-def without_target(printed: str) -> str:
-    """The page leaves out a line's target, and whether it is met."""
-    cells = printed.split("|")
-    return "|".join(cells[:6] + cells[8:])
+def published_rows(groups: Sequence[Group]) -> list[Row]:
+    return [row for group in groups for row in group.rows if not row.is_internal]
+
+
+def publishable(group: Group, reports: Sequence[Report]) -> dict[str, list[str]]:
+    """The cells of the rows that have enough runs for the page, by label."""
+    rows = [(row, figures_of(row, reports)) for row in published_rows([group])]
+    return {row.label: render(row, figures) for row, figures in rows if len(figures) >= MIN_RUNS}
+
+
+def results(page: str) -> dict[str, list[str]]:
+    """The cells of the page's measured rows, by label."""
+    lines = [text for text in split(page, "results")[1].splitlines() if text.startswith("|")]
+    rows = [[cell.strip() for cell in text.split("|")[1:-1]] for text in lines[2:]]
+    return {cells[0]: cells for cells in rows if cells[1] != NOT_MEASURED}
+
+
+def build_of(page: str) -> str:
+    """The digest of the binary that the page's results come from; empty if there are none."""
+    found = re.search(r"<!-- build: (\w+) -->", split(page, "results")[1])
+    return found[1] if found else ""
 
 
 def ratios(page: str, groups: Sequence[Group]) -> dict[str, float]:
     """The table's medians of the plotted rows, by their names in the plot."""
-    names = {key(group, row): row.plotted_as for group in groups for row in group.rows if row.plotted_as}
-    return {
-        name: float(median.removesuffix("×"))
-        for start, name in names.items()
-        for text in split(page, "results")[1].splitlines()
-        if text.startswith(start) and (median := text.split("|")[3].strip()).endswith("×")
-    }
+    measured = results(page)
+    rows = [row for row in published_rows(groups) if row.plotted_as and row.label in measured]
+    return {row.plotted_as: float(measured[row.label][1].split()[0]) for row in rows}
 
 
-def update_table(page: str, groups: Sequence[Group], measured: dict[str, str]) -> str:
-    """Writes the measured lines, and keeps the page's line for every other row of the groups."""
-    existing = split(page, "results")[1].splitlines(keepends=True)
-    lines = [line(HEADER), "|---" * len(HEADER) + "|\n"]
-    for group in groups:
-        for row in (row for row in group.rows if not row.is_internal):
-            start = key(group, row)
-            kept = next((old for old in existing if old.startswith(start)), None)
-            fresh = without_target(measured.get(start) or render(group, row, []))
-            lines.append(fresh if start in measured else kept or fresh)
-    return replace(page, "results", "".join(lines))
+def update_table(page: str, groups: Sequence[Group], measured: dict[str, list[str]], build: str) -> str:
+    """Writes the measured rows. The page keeps its other results only if they come from the same build."""
+    cells = (results(page) if build_of(page) == build else {}) | measured
+    lines = [line(cells.get(row.label) or render(row, [])) for row in published_rows(groups)]
+    return replace(page, "results", "".join([heading(HEADER), *lines, f"<!-- build: {build} -->\n" if build else ""]))
+
+
+def update_excerpt(readme: str, page: str, groups: Sequence[Group]) -> str:
+    measured = results(page)
+    rows = [row for row in published_rows(groups) if row.is_headline]
+    lines = [line((measured.get(row.label) or render(row, []))[:2]) for row in rows]
+    return replace(readme, "results", "".join([heading(HEADER[:2]), *lines]))

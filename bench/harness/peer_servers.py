@@ -12,6 +12,15 @@ from reference.server import ReferenceServer
 from harness.process import BenchError
 
 
+class Valkey(ReferenceServer):
+    ready_pattern = "Ready to accept connections"
+
+    def launch(self) -> None:
+        host, port = self.address.split(":")
+        settings = {"bind": host, "port": port, "save": "", **self.settings}
+        self.spawn(["valkey-server", *(part for name, value in settings.items() for part in (f"--{name}", str(value)))])
+
+
 @contextlib.contextmanager
 def started(create: Callable[[Path], ReferenceServer]) -> Iterator[ReferenceServer]:
     with tempfile.TemporaryDirectory(prefix="lockgate-peer-") as directory, contextlib.ExitStack() as stack:

@@ -41,7 +41,7 @@ def draw(ratios: dict[str, float], path: Path) -> None:
     from matplotlib import rc_context, ticker
     from matplotlib.figure import Figure
 
-    figure = Figure(figsize=(9, 3.6), layout="constrained")
+    figure = Figure(figsize=(9, 4.4), layout="constrained")
     axes, values = figure.subplots(), list(ratios.values())
     colours = [FASTER if value >= 1 else SLOWER for value in values]
     bars = axes.barh(list(ratios), [value - 1 for value in values], left=1, color=colours)

@@ -19,6 +19,8 @@ START_SECONDS = bound(60)
 STOP_SECONDS = bound(10)
 
 Command = Sequence[object]
+# The variables of --set, which every child process gets.
+overrides: dict[str, str] = {}
 
 
 class BenchError(Exception):
@@ -32,7 +34,7 @@ def environment(variables: Mapping[str, str] | None) -> dict[str, str]:
         for name, value in os.environ.items()
         if not name.startswith("LOCKGATE_") or name == "LOCKGATE_TEST_TIMEOUT_FACTOR"
     }
-    return {**inherited, **(variables or {})}
+    return {**inherited, **(variables or {}), **overrides}
 
 
 @contextlib.contextmanager

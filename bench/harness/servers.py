@@ -7,7 +7,7 @@ import secrets
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +29,11 @@ class Broker(BrokerProcess):
         super().__init__(directory, START_SECONDS)
         self.command, self.settings = command, settings
 
+    def store_on(self, disk: Path) -> None:
+        """Puts the data directory on another file system. The broker's log stays where it is."""
+        (disk / "data").mkdir(0o700)
+        (self.directory / "data").symlink_to(disk / "data")
+
     def server_command(self) -> list[str]:
         return [str(part) for part in self.command]
 
@@ -43,12 +48,16 @@ class Broker(BrokerProcess):
 
 
 @contextlib.contextmanager
-def single(lockgate: Path) -> Iterator[tuple[Broker, str]]:
-    """Starts a broker with the default settings, and yields it with its client address."""
+def single(
+    lockgate: Path, settings: dict[str, str] | None = None, disks: Sequence[Path] = ()
+) -> Iterator[tuple[Broker, str]]:
+    """Starts a broker, and yields it with its client address."""
     address = free_address()
     command = [lockgate, "server", "--end-with-stdin", "--listen", address, "--admin", "127.0.0.1:0"]
     with tempfile.TemporaryDirectory(prefix="lockgate-") as directory, contextlib.ExitStack() as stack:
-        broker = Broker(Path(directory), command, {})
+        broker = Broker(Path(directory), command, settings or {})
+        if disks:
+            broker.store_on(disks[0])
         stack.callback(broker.kill)
         broker.launch(stdin=subprocess.PIPE, process_group=0)
         broker.wait_ready()
@@ -63,8 +72,10 @@ def cluster(lockgate: Path, settings: dict[str, str]) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def cluster_nodes(lockgate: Path, settings: dict[str, str]) -> Iterator[tuple[list[Broker], str]]:
-    """Like `cluster`, but also yields the brokers."""
+def cluster_nodes(
+    lockgate: Path, settings: dict[str, str], disks: Sequence[Path] = ()
+) -> Iterator[tuple[list[Broker], str]]:
+    """Like `cluster`, but also yields the brokers. `disks` has one directory for each, or none."""
     clients, peers = ([free_address() for _ in range(3)] for _ in range(2))
     with tempfile.TemporaryDirectory(prefix="lockgate-cluster-") as directory, contextlib.ExitStack() as stack:
         secret = create_secret(Path(directory), START_SECONDS, str(lockgate))
@@ -74,6 +85,8 @@ def cluster_nodes(lockgate: Path, settings: dict[str, str]) -> Iterator[tuple[li
             command += ["--listen", client, "--admin", "127.0.0.1:0", "--peer-listen", peer]
             command += ["--join", ",".join(peers), "--cluster-secret-file", secret]
             broker = Broker(Path(directory, f"node-{node}"), command, settings)
+            if disks:
+                broker.store_on(disks[node - 1])
             # A graceful shutdown would checkpoint data that is about to be removed.
             stack.callback(broker.kill)
             broker.launch(stdin=subprocess.PIPE, process_group=0)

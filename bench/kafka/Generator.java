@@ -6,7 +6,10 @@ import java.util.Map;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
 
-/** Runs one workload per line of JSON on standard input and prints its result, so that one warm JVM serves all passes. */
+/**
+ * Runs one workload per line of JSON on standard input, so that one warm JVM serves all passes. After the lead-in, it
+ * prints an empty object and waits for another line, so that the caller can read its counters. Then it prints the result.
+ */
 public final class Generator {
     private Generator() {}
 
@@ -16,7 +19,10 @@ public final class Generator {
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             Map<String, ?> result;
             try (var pass = new Pass(json.readValue(line, Workload.class))) {
-                result = pass.run();
+                result = pass.run(() -> {
+                    System.out.println("{}");
+                    return input.readLine();
+                });
             } catch (Exception error) {
                 result = Map.of("error", error.toString());
             }

@@ -4,6 +4,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Random;
 import java.util.UUID;
+import java.util.concurrent.Callable;
 import java.util.concurrent.locks.LockSupport;
 
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -31,7 +32,7 @@ final class Pass implements AutoCloseable {
         new Random(1).nextBytes(value);
     }
 
-    Map<String, Number> run() throws Exception {
+    Map<String, Number> run(Callable<?> afterLeadIn) throws Exception {
         if (workload.commitMillis() != null) {
             producer.initTransactions();
         }
@@ -47,6 +48,7 @@ final class Pass implements AutoCloseable {
             latencies.await(partitions.size(), workload.timeoutSeconds());
             long leadIn = workload.maxRecords() / 4;
             measure(workload.seconds() / 3, leadIn);
+            afterLeadIn.call();
             return measure(workload.seconds(), workload.maxRecords() - leadIn);
         }
     }
@@ -63,6 +65,7 @@ final class Pass implements AutoCloseable {
         commit();
         var histogram = latencies.await(sent, workload.timeoutSeconds());
         return Map.of(
+                "records", sent,
                 "records_per_second", sent * 1e9 / (System.nanoTime() - start),
                 "broker_cpu_us", (cpuMicros(workload.brokers()) - brokerCpu) / sent,
                 "client_cpu_us", (cpuMicros(self) - clientCpu) / sent,

@@ -1,10 +1,11 @@
+import os
 import sys
 from xml.etree import ElementTree
 
 import pytest
 
 from harness import amqp, plot
-from harness.groups import http, peers, queue_latency, streams
+from harness.groups import backup, http, peers, perftest, queue_latency, streams, valkey
 from harness.process import BenchError, output, parse_json
 
 
@@ -83,3 +84,35 @@ def test_rejected_http_requests_are_not_throughput():
     assert http.parse_wrk("Requests/sec:   8460.48\n") == {"records_per_second": 8460.48}
     with pytest.raises(BenchError, match="failed requests"):
         http.parse_wrk("  Non-2xx or 3xx responses: 9\nRequests/sec:   8460.48\n")
+
+
+def test_redis_benchmark_is_read_by_column_name():
+    text = 'WARNING: no CONFIG\n"test","rps","p50_latency_ms","p99_latency_ms"\n"GET","41000.5","0.6","2.1"\n'
+    assert valkey.parse_benchmark(text) == {"rate": 41000.5, "p99_ms": 2.1}
+    with pytest.raises(BenchError, match="no result"):
+        valkey.parse_benchmark("Error from server\n")
+
+
+def test_perftest_samples_after_the_warmup_are_weighted_by_their_length():
+    line = "id: a, time {} s, sent: 1 msg/s, confirmed: {} msg/s, nacked: 0 msg/s, received: {} msg/s\n"
+    warmup = line.format(3.0, 1, 1) + line.format(4.0, 1, 1)
+    assert perftest.parse_rate(warmup + line.format(5.0, 900, 100) + line.format(8.0, 900, 500)) == 400
+    with pytest.raises(BenchError, match="no sample"):
+        perftest.parse_rate(warmup)
+
+
+def test_a_point_counts_its_root_its_confirmation_and_its_data(tmp_path):
+    times = {
+        "points/1-ok": 1,
+        "a/early": 2,
+        "points/2-ok": 2,
+        "a/b/data": 3,
+        "points/3": 4,
+        "points/3-ok": 4,
+        "late": 5,
+    }
+    for name, seconds in times.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text("x")
+        os.utime(tmp_path / name, (seconds, seconds))
+    assert backup.count_objects(tmp_path, 1) == {"objects": 3, "bytes": 3}

@@ -1,7 +1,7 @@
 import pytest
 
 from harness import page
-from harness.__main__ import PAGE, select
+from harness.__main__ import PAGE, README
 from harness.groups import TARGETS
 from harness.model import Figure, Group, Row, at_least, at_most, below, number
 from harness.process import BenchError
@@ -9,14 +9,30 @@ from harness.process import BenchError
 EMPTY = "Before\n<!-- generated: results -->\n<!-- end -->\nAfter\n"
 
 
-def group(name, target=None):
-    row = Row("… same label", lambda value: None if value is None else Figure(value, f"run with {value}"), target)
-    return Group(name, lambda context: None, (row,))
+def group(name, target=None, **options):
+    def read(value):
+        return None if value is None else Figure(value, f"run with {value}", f"{value}/s")
+
+    return Group(name, lambda context: None, (Row(name.upper(), read, target, **options),))
 
 
-def test_a_row_has_the_median_the_range_and_the_detail_of_the_median_run():
-    (line,) = page.measured_lines(group("a", at_least(1.5)), [9, 1.25, 0.5]).values()
-    assert line == "| … same label | `a` | 1.25 × | 0.50 to 9 | 3 | ≥ 1.5 | **No** | run with 1.25 |\n"
+def table(text, groups, build="one", **values):
+    measured = {}
+    for one in groups:
+        measured |= page.publishable(one, [values.get(one.name)] * 3)
+    return page.update_table(text, groups, measured, build)
+
+
+def test_a_row_has_the_median_the_range_and_the_target():
+    one, reports = group("a", at_least(1.5)), [9, 1.25, 0.5]
+    cells = "A | 1.25 × (1.25/s) | 0.50 to 9 | 3 | ≥ 1.5, **missed** |"
+    assert f"| {cells}\n" in page.update_table(EMPTY, [one], page.publishable(one, reports), "one")
+    assert page.printout(one, reports) == f"| a | {cells} run with 1.25 |\n"
+
+
+def test_fewer_than_three_runs_are_only_printed():
+    assert page.publishable(group("a"), [1, 2, None]) == {}
+    assert "| 1.50 ×" in page.printout(group("a"), [1, 2, None])
 
 
 def test_targets_at_their_bounds():
@@ -30,40 +46,42 @@ def test_numbers_keep_their_significant_digits():
 
 def test_measuring_one_group_keeps_other_rows_and_the_text():
     groups = [group("a"), group("b"), group("c")]
-    text = page.update_table(EMPTY, groups, page.measured_lines(groups[0], [2]) | page.measured_lines(groups[1], [3]))
-    updated = page.update_table(text, groups, page.measured_lines(groups[1], [4]))
-    assert updated == text.replace("3 ×", "4 ×").replace("with 3", "with 4")
-    assert "`a` | 2 ×" in updated
-    assert "`c` | Not measured" in updated
+    updated = table(table(EMPTY, groups, a=2, b=3), groups, b=4)
+    assert updated == table(EMPTY, groups, a=2, b=4)
+    assert "| A | 2 ×" in updated
+    assert "| C | Not measured" in updated
     assert updated.startswith("Before\n")
     assert updated.endswith("After\n")
 
 
-def test_a_skipped_peer_keeps_its_row():
-    one = group("a")
-    text = page.update_table(EMPTY, [one], page.measured_lines(one, [2]))
-    assert page.update_table(text, [one], page.measured_lines(one, [None])) == text
+def test_results_of_another_build_are_discarded():
+    groups = [group("a"), group("b")]
+    updated = table(table(EMPTY, groups, a=2, b=3), groups, "two", b=4)
+    assert (list(page.results(updated)), page.build_of(updated)) == (["B"], "two")
+
+
+def test_the_excerpt_and_the_plot_take_their_rows_from_the_table():
+    groups = [group("a", is_headline=True), group("b", plotted_as="Bar"), group("c", plotted_as="Missing")]
+    text = table(EMPTY, groups, a=2, b=0.5)
+    assert page.split(page.update_excerpt(EMPTY, text, groups), "results")[1].endswith("---|\n| A | 2 × (2/s) |\n")
+    assert page.ratios(text, groups) == {"Bar": 0.5}
 
 
 def test_an_infinite_result_is_refused():
     with pytest.raises(BenchError, match="not a finite number"):
-        page.measured_lines(group("a"), [1, float("inf")])
+        page.publishable(group("a"), [1, float("inf")])
 
 
 @pytest.mark.parametrize("text", ["", "<!-- generated: results -->\n<!-- generated: plot -->\n<!-- end -->\n"])
 def test_a_page_without_both_markers_is_refused(text):
     with pytest.raises(BenchError, match="restore the markers"):
-        page.update_table(text, [], {})
+        page.update_table(text, [], {}, "")
 
 
-def test_the_committed_table_has_exactly_the_rows_of_the_groups():
-    text = PAGE.read_text()
-    assert page.update_table(text, TARGETS, {}) == text
-    rows = [(one, row) for one in TARGETS for row in one.rows if not row.is_internal]
-    assert len(rows) <= 20
-    assert len({page.key(*pair) for pair in rows}) == len(rows)
-    assert list(page.ratios(text, TARGETS)) == [row.plotted_as for _, row in rows if row.plotted_as]
-
-
-def test_a_group_is_selected_once():
-    assert select(["failover", "targets"]) == [TARGETS[-1], *TARGETS[:-1]]
+def test_the_committed_tables_have_exactly_the_rows_of_the_groups():
+    text, readme = PAGE.read_text(), README.read_text()
+    assert page.update_table(text, TARGETS, {}, page.build_of(text)) == text
+    assert page.update_excerpt(readme, text, TARGETS) == readme
+    rows = page.published_rows(TARGETS)
+    assert len({row.label for row in rows}) == len(rows) <= 16
+    assert all(row.target for row in rows)

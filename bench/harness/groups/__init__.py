@@ -1,6 +1,7 @@
 """Every benchmark group."""
 
 from harness.groups import (
+    backup,
     bandwidth,
     cache_memory,
     cluster,
@@ -8,10 +9,13 @@ from harness.groups import (
     interfaces,
     kafka,
     peers,
+    perftest,
     queue_latency,
     quotas,
     search,
     streams,
+    valkey,
+    volumes,
     workers,
 )
 from harness.groups.peers import SWEEP
@@ -33,22 +37,29 @@ ALL = {
         quotas,
         queue_latency,
         workers,
+        volumes,
+        valkey,
+        perftest,
+        backup,
     )
     for group in module.GROUPS
 }
 # The groups of the page, in the order of its table. The others are internal budgets.
+# kafka-partitions needs the longest warm-up, so it follows the other groups that load Kafka.
 PUBLISHED = (
+    "volume-12",
+    "volume-200",
+    "volume-r3-12",
+    "volume-r3-200",
     "kafka-single",
     "kafka-catch-up",
-    "kafka-wide",
-    "kafka-wide-10k",
     "kafka-replicated",
     "kafka-partitions",
-    "kafka-latency",
-    "redis",
-    "rabbitmq",
-    "rabbitmq-latency",
-    "failover",
+    "valkey-get",
+    "valkey-interval",
+    "valkey-always",
+    "perftest",
+    "backup-objects",
 )
 TARGETS = tuple(ALL[name] for name in PUBLISHED)
 GROUPS = (*TARGETS, *(group for name, group in ALL.items() if name not in PUBLISHED))

@@ -83,7 +83,6 @@ GROUPS = (
                 "… against a bare loop of its system calls",
                 lambda run: bytes_ratio([{"bytes_per_second": run["direct"]}, run["plain"][1]]),
                 at_least(0.8),
-                is_internal=True,
             ),
         ),
     ),

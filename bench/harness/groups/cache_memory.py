@@ -2,15 +2,14 @@
 
 import random
 import re
-import socket
 import subprocess
 from collections.abc import Callable, Iterable
-from itertools import islice
 from pathlib import Path
 
+from harness import resp
 from harness.context import Context
 from harness.model import Figure, Group, Report, Row, at_most
-from harness.process import START_SECONDS, BenchError, output
+from harness.process import output
 from harness.servers import Broker, single
 
 CACHE_BYTES = 1 << 30
@@ -19,28 +18,15 @@ VALUE = bytes(1024)
 # What a key counts against max_bytes, with the documented overhead.
 ITEM_BYTES = KEY_BYTES + len(VALUE) + 80
 KEYS = CACHE_BYTES // ITEM_BYTES
-PIPELINE = 1000
-
-
-def exchange(address: str, pipelines: Iterable[list[bytes]], reply: bytes) -> None:
-    """Sends Redis commands, each of which must get this reply."""
-    host, port = address.rsplit(":", 1)
-    with socket.create_connection((host, int(port)), START_SECONDS) as connection, connection.makefile("rb") as replies:
-        for commands in pipelines:
-            connection.sendall(b"".join(commands))
-            for _ in commands:
-                if (found := replies.readline()) != reply:
-                    raise BenchError(f"the broker replied {found!r} instead of {reply!r}")
 
 
 def write(address: str, keys: Iterable[int]) -> None:
-    template = b"*3\r\n$3\r\nSET\r\n$%d\r\n%0*d\r\n$%d\r\n%b\r\n"
-    commands = (template % (KEY_BYTES, KEY_BYTES, key, len(VALUE), VALUE) for key in keys)
-    exchange(address, iter(lambda: list(islice(commands, PIPELINE)), []), b"+OK\r\n")
+    resp.store(address, (b"%0*d" % (KEY_BYTES, key) for key in keys), VALUE)
 
 
 def peak_bytes(broker: Broker, address: str) -> int:
-    exchange(address, [[b"*1\r\n$6\r\nDBSIZE\r\n"]], b":%d\r\n" % KEYS)
+    with resp.connected(address) as exchange:
+        exchange([resp.encode(b"DBSIZE")], b":%d\r\n" % KEYS)
     assert broker.process
     return 1024 * int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{broker.process.pid}/status").read_text())[0])
 

@@ -68,21 +68,18 @@ GROUPS = (
             Row(
                 "Forwarded publishing beside a client that stops reading, against without",
                 lambda run: forwarded(run["publish_with_stalled_subscriber"]),
-                is_internal=True,
             ),
             Row(
                 "Memory per idle forwarded session, both brokers",
                 lambda run: Figure(run["idle_sessions"]["forwarding_bytes_per_session"] / 1024),
                 at_most(20),
                 "KiB",
-                is_internal=True,
             ),
             Row(
                 "Sockets between brokers added by 5,000 forwarded sessions",
                 added_sockets,
                 at_most(0),
                 "",
-                is_internal=True,
             ),
         ),
     ),
@@ -90,8 +87,8 @@ GROUPS = (
         "rebalance",
         lambda context: context.bench("rebalance"),
         (
-            Row("Imbalance after a join, 3 to 4 nodes", imbalance, at_most(10), "%", is_internal=True),
-            Row("… replicas moved, against the necessary moves", moved, at_most(1.2), is_internal=True),
+            Row("Imbalance after a join, 3 to 4 nodes", imbalance, at_most(10), "%"),
+            Row("… replicas moved, against the necessary moves", moved, at_most(1.2)),
             Row("Publish p99 during a rebalance, against before it", moves_p99, at_most(2)),
         ),
     ),

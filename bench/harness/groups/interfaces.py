@@ -94,11 +94,11 @@ GROUPS = (
             "tests/redis/run", "--bench", "--rounds", 1, "--shards", len(os.sched_getaffinity(0))
         ),
         (
-            Row("Durable SET against Redis, 50 clients", redis("SET", 1), at_least(1.1), plotted_as="Redis: SET"),
-            Row("… SET in pipelines of 16", redis("SET", 16), at_least(1.5), is_internal=True),
-            Row("GET against Redis", redis("GET", 1), at_least(1), plotted_as="Redis: GET"),
-            Row("… GET in pipelines of 16", redis("GET", 16), at_least(0.8), is_internal=True),
-            Row("Memory overhead per key", key_overhead, at_most(100), "bytes", is_internal=True),
+            Row("Durable SET against Redis, 50 clients", redis("SET", 1), at_least(1.1)),
+            Row("… SET in pipelines of 16", redis("SET", 16), at_least(1.5)),
+            Row("GET against Redis", redis("GET", 1), at_least(1)),
+            Row("… GET in pipelines of 16", redis("GET", 16), at_least(0.8)),
+            Row("Memory overhead per key", key_overhead, at_most(100), "bytes"),
         ),
     ),
     Group(

@@ -3,6 +3,7 @@
 import math
 import os
 import sys
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
@@ -10,7 +11,7 @@ from functools import partial
 from harness.context import Context
 from harness.kafka import librdkafka
 from harness.kafka.generator import Result
-from harness.kafka.rig import lockgate_pass
+from harness.kafka.rig import Layout
 from harness.kafka.topics import Topics
 from harness.model import Figure, Group, Report, Row, Target, at_least, at_most, number, per_second
 from harness.process import COMMAND_SECONDS
@@ -19,7 +20,7 @@ KAFKA, DIRECT, GATEWAY = "Kafka", "Lockgate", "Lockgate through a gateway"
 RATE = "records_per_second"
 FEW_PARTITIONS = 12
 QUIET_RATE = 30
-BACKLOG_RECORDS = 1_660_000
+BACKLOG_RECORDS = 500_000
 
 
 def produce(context: Context, topics: Topics, rate: int = 0) -> Result:
@@ -50,6 +51,7 @@ class Case:
     systems: tuple[str, ...] = (KAFKA, DIRECT, GATEWAY)
     # Kafka's warm-up does not reach this load's code, so an unmeasured pass comes first.
     needs_warmup: bool = False
+    is_on_volumes: bool = False
 
 
 def describe(result: Result) -> str:
@@ -58,24 +60,36 @@ def describe(result: Result) -> str:
     return ", ".join([per_second(result[RATE]), *latencies, cpu, f"{result['resident_mib']:,.0f} MiB"])
 
 
-def group(name: str, replicas: int, cases: list[Case], *rows: Row) -> Group:
+def group(
+    name: str,
+    replicas: int,
+    cases: list[Case],
+    *rows: Row,
+    runs: int = 3,
+    seconds: int = 10,
+    warm_seconds: int | None = None,
+) -> Group:
     def measure(context: Context) -> Report:
-        context.kafka.prepare(replicas, context.seconds, context.warm_seconds)
-        report: Report = {"warmth": context.kafka.warmth}
+        rig = context.kafka
+        report: Report = {"warmth": rig.prepare(context.lockgate, warm_seconds)}
         for case in cases:
             load, partitions = partial(case.load, context), max(FEW_PARTITIONS, case.partitions // context.shrink)
-            if case.needs_warmup:
-                context.kafka.kafka_pass(load, partitions)
-            for system in case.systems:
+            layout = Layout(partitions, replicas, case.is_on_volumes)
+            if case.needs_warmup and rig.plan.kafka_brokers:
+                rig.kafka_pass(load, layout)
+            for system in (one for one in case.systems if one != KAFKA or rig.plan.kafka_brokers):
+                start = time.monotonic()
                 if system == KAFKA:
-                    result = context.kafka.kafka_pass(load, partitions)
+                    result = rig.kafka_pass(load, layout)
                 else:
-                    result = lockgate_pass(context.lockgate, load, partitions, replicas, system == GATEWAY)
-                print(f"  {case.name}, {system}: {describe(result)}", file=sys.stderr)
+                    result = rig.lockgate_pass(context.lockgate, load, replace(layout, is_forwarded=system == GATEWAY))
+                print(f"  {case.name}, {system}, {time.monotonic() - start:.0f} s: {describe(result)}", file=sys.stderr)
                 report.setdefault(case.name, {})[system] = result
         return report
 
-    return Group(name, measure, rows, ("kafka",))
+    needs = ("kafka", "volume") if any(case.is_on_volumes for case in cases) else ("kafka",)
+    kafka_brokers = replicas if any(KAFKA in case.systems for case in cases) else 0
+    return Group(name, measure, rows, needs, kafka_brokers, runs, seconds)
 
 
 def ratio(
@@ -89,17 +103,21 @@ def ratio(
     """The default baseline is Kafka in the same case."""
     other_case, other_system = baseline or (case, KAFKA)
 
-    def read(report: Report) -> Figure:
-        ours, other = report[case.name][system], report[other_case.name][other_system]
+    def read(report: Report) -> Figure | None:
+        ours, other = report[case.name].get(system), report[other_case.name].get(other_system)
+        if ours is None or other is None:
+            return None
         name = other_system if other_case is case else other_case.name
         detail = f"{describe(ours)}; {name}: {describe(other)}; JVMs {report['warmth']}"
-        return Figure(ours[field] / other[field] if other[field] else math.inf, detail)
+        note = per_second(ours[RATE]) if field == RATE else ""
+        return Figure(ours[field] / other[field] if other[field] else math.inf, detail, note)
 
     return Row(label, read, target)
 
 
-def throughput(work: str, case: Case, target: float) -> Row:
-    return replace(ratio(f"{work}, against Kafka", case, RATE, at_least(target)), plotted_as=f"Kafka: {work}")
+def throughput(work: str, case: Case, target: float, is_headline: bool = True) -> Row:
+    row = ratio(f"{work}, against Kafka", case, RATE, at_least(target))
+    return replace(row, plotted_as=f"Kafka: {work}", is_headline=is_headline)
 
 
 def internal(row: Row) -> Row:
@@ -121,7 +139,8 @@ def wide(name: str, partitions: int) -> Group:
 
 SINGLE = Case("produce", produce, systems=(KAFKA, DIRECT))
 BACKLOG = Case("catch-up", catch_up, systems=(KAFKA, DIRECT))
-FEW = Case("12 partitions", produce)
+FEW = Case("12 partitions", produce, systems=(KAFKA, DIRECT))
+FORWARDED = Case("12 partitions", produce, systems=(DIRECT, GATEWAY))
 MANY = Case("1,000 partitions", produce, 1000, (KAFKA, DIRECT))
 PACED_FEW = Case("12 partitions", partial(produce, rate=2000))
 PACED_MANY = Case("1,000 partitions", partial(produce, rate=2000), 1000)
@@ -136,12 +155,13 @@ GROUPS = (
         1,
         [SINGLE],
         throughput("Java producer, one broker, 12 partitions", SINGLE, 1.2),
+        seconds=4,
     ),
     group(
         "kafka-catch-up",
         1,
         [BACKLOG],
-        throughput("librdkafka catching up on 1.7 GB", BACKLOG, 1.1),
+        throughput("librdkafka catching up on 0.5 GB", BACKLOG, 1.1, is_headline=False),
         internal(ratio("… broker CPU per record", BACKLOG, "broker_cpu_us", at_most(1))),
     ),
     wide("kafka-wide", 1000),
@@ -151,13 +171,22 @@ GROUPS = (
         3,
         [FEW],
         throughput("Java producer, three replicas, 12 partitions", FEW, 2.5),
-        ratio("… through a gateway, against direct", FEW, RATE, at_least(0.85), GATEWAY, (FEW, DIRECT)),
+        seconds=4,
+    ),
+    group(
+        "kafka-gateway",
+        3,
+        [FORWARDED],
+        ratio("Java producer through a gateway", FORWARDED, RATE, at_least(0.85), GATEWAY, (FORWARDED, DIRECT)),
     ),
     group(
         "kafka-partitions",
         3,
         [MANY],
         throughput("Java producer, three replicas, 1,000 partitions", MANY, 1.5),
+        runs=5,
+        seconds=6,
+        warm_seconds=600,
     ),
     group(
         "kafka-transactions",

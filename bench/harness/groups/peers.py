@@ -109,15 +109,13 @@ GROUPS = (
             Row(
                 "Single records, 256 in flight, against a RabbitMQ quorum queue",
                 throughput("lockgate", "rabbitmq"),
-                is_internal=True,
             ),
             Row(
                 "Durable lease and ack, prefetch 256, against a RabbitMQ quorum queue",
                 lease_and_ack("lockgate"),
                 at_least(10),
-                plotted_as="RabbitMQ: lease and ack, each with its own client",
             ),
-            Row("… in key order, with 10,000 keys", lease_and_ack("key-ordered"), at_least(5), is_internal=True),
+            Row("… in key order, with 10,000 keys", lease_and_ack("key-ordered"), at_least(5)),
         ),
         ("optional-peers",),
     ),

@@ -4,7 +4,7 @@ import contextlib
 import json
 import select
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from harness.kafka.apache import java
@@ -21,9 +21,15 @@ class Generator:
     process: "subprocess.Popen[str]"
 
     def run(
-        self, topics: Topics, seconds: float, rate: int = 0, records: int | None = None, commit_ms: int | None = None
+        self,
+        topics: Topics,
+        seconds: float,
+        rate: int = 0,
+        records: int | None = None,
+        commit_ms: int | None = None,
+        after_lead_in: Callable[[], None] = lambda: None,
     ) -> Result:
-        """Workload.java describes the parameters."""
+        """Workload.java describes the parameters. The load pauses during `after_lead_in`."""
         command = {
             "address": topics.address,
             "topics": list(topics.sizes),
@@ -34,8 +40,19 @@ class Generator:
             "brokers": topics.broker_pids,
             "timeoutSeconds": int(WAIT_SECONDS),
         }
+        self._exchange(json.dumps(command))
+        try:
+            after_lead_in()
+        except BaseException:
+            # The generator would take the next command for the signal to continue.
+            self.process.kill()
+            self.process.wait()
+            raise
+        return self._exchange("")
+
+    def _exchange(self, request: str) -> Result:
         assert self.process.stdout
-        print(json.dumps(command), file=self.process.stdin, flush=True)
+        print(request, file=self.process.stdin, flush=True)
         is_readable = select.select([self.process.stdout], [], [], COMMAND_SECONDS)[0]
         if not is_readable or not (line := self.process.stdout.readline()):
             raise BenchError(f"the load generator exited or did not respond within {COMMAND_SECONDS:g} s")

@@ -2,7 +2,7 @@
 
 import secrets
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from confluent_kafka.admin import AdminClient
@@ -11,6 +11,7 @@ from launcher import ServerProcess
 from timeouts import bound
 
 from harness.process import BenchError
+from harness.volume import Volume
 
 WAIT_SECONDS = bound(300)
 # A Lockgate topic has at most 1,024 partitions.
@@ -24,6 +25,8 @@ class Topics:
     # Partition counts by topic name.
     sizes: dict[str, int]
     replicas: int
+    # One per broker, or none on the ordinary disk.
+    volumes: Sequence[Volume] = ()
 
     @property
     def partitions(self) -> list[tuple[str, int]]:
@@ -35,17 +38,23 @@ def wait_until(condition: Callable[[], bool], description: str) -> None:
     while not condition():
         if time.monotonic() > deadline:
             raise BenchError(f"timed out after {WAIT_SECONDS:g} s waiting for {description}")
-        time.sleep(0.25)
+        time.sleep(0.1)
 
 
-def create(address: str, brokers: Iterable[ServerProcess], partitions: int, replicas: int) -> Topics:
+def create(
+    address: str, brokers: Iterable[ServerProcess], partitions: int, replicas: int, only_node: int | None = None
+) -> Topics:
     admin, prefix = AdminClient({"bootstrap.servers": address}), f"bench-{secrets.token_hex(4)}"
     sizes = {
         f"{prefix}-{first}": min(TOPIC_PARTITIONS, partitions - first)
         for first in range(0, partitions, TOPIC_PARTITIONS)
     }
     for name, size in sizes.items():
-        admin.create_topics([NewTopic(name, size, replicas)], request_timeout=WAIT_SECONDS)[name].result(WAIT_SECONDS)
+        if only_node is None:
+            topic = NewTopic(name, size, replicas)
+        else:
+            topic = NewTopic(name, size, replica_assignment=[[only_node]] * size)
+        admin.create_topics([topic], request_timeout=WAIT_SECONDS)[name].result(WAIT_SECONDS)
 
     def is_ready() -> bool:
         known = admin.list_topics(timeout=WAIT_SECONDS).topics

@@ -25,6 +25,12 @@ def compiler_seconds(pids: Sequence[int]) -> float:
     return total
 
 
+def machine_idle_seconds() -> float:
+    """The mean over the CPUs, with the time that they waited for I/O."""
+    idle, waiting = Path("/proc/stat").read_text().split()[4:6]
+    return (int(idle) + int(waiting)) / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
+
+
 def resident_mib(pids: Sequence[int]) -> float:
     pages = sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in pids)
     return pages * os.sysconf("SC_PAGE_SIZE") / 2**20

@@ -1,11 +1,12 @@
-"""Decides when the JVMs are warm."""
+"""Warms the JVMs, and judges whether their rate has become steady."""
 
 import statistics
 import sys
-import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
+ROUND_SECONDS = 10
 WINDOW = 3
 RATE_TOLERANCE = 0.1
 MAX_COMPILER_SHARE = 0.1
@@ -27,11 +28,19 @@ def is_steady(rounds: Sequence[Round]) -> bool:
     return abs(change) <= RATE_TOLERANCE and compiling <= MAX_COMPILER_SHARE
 
 
-def warm(run_round: Callable[[], Round], seconds: float) -> str:
-    """Starts rounds until the rate is steady or the time is up, and describes the outcome."""
-    start, rounds = time.monotonic(), list[Round]()
-    while not is_steady(rounds) and time.monotonic() - start < seconds:
-        rounds.append(last := run_round())
-        progress = f"{last.rate:,.0f}/s, {last.compiler_share:.0%} of CPU time in JIT compilers"
-        print(f"warming Kafka, {time.monotonic() - start:.0f} s: {progress}", file=sys.stderr)
-    return f"warmed for {time.monotonic() - start:.0f} s, {'steady' if is_steady(rounds) else 'not steady'}"
+@dataclass
+class Warmup:
+    # The duration of all passes that have loaded every broker, measured or not.
+    seconds: float = 0
+    rounds: list[Round] = field(default_factory=list)
+
+    def extend(self, seconds: float, run_round: Callable[[float], Round]) -> None:
+        """Does not end early, because the rate keeps rising long after it looks steady."""
+        while self.seconds < seconds:
+            # With its set-up, a round takes about twice its measured time.
+            self.rounds.append(last := run_round(max(1, min(ROUND_SECONDS, (seconds - self.seconds) / 2))))
+            progress = f"{last.rate:,.0f}/s, {last.compiler_share:.0%} of CPU time in JIT compilers"
+            print(f"warming Kafka, {self.seconds:.0f} s: {progress}", file=sys.stderr)
+
+    def __str__(self) -> str:
+        return f"warmed for {self.seconds:.0f} s, {'steady' if is_steady(self.rounds) else 'not steady'}"

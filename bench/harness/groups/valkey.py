@@ -1,0 +1,114 @@
+"""Caches against Valkey, under redis-benchmark. Both servers have the same durability, and take turns."""
+
+import csv
+import re
+from dataclasses import dataclass
+from functools import partial
+
+from harness import peer_servers, resp, servers
+from harness.context import Context
+from harness.kafka import usage
+from harness.model import Figure, Group, Report, Row, at_least, number, per_second
+from harness.process import BenchError, output
+
+LOCKGATE, VALKEY = "Lockgate", "Valkey"
+KEYS = 100_000
+# The format of redis-benchmark's random keys.
+KEY = b"key:%012d"
+VALUE_BYTES = 64
+# Valkey's `appendfsync`, and the equivalent `fsync` of a cache.
+FSYNC = {"always": "always", "everysec": "interval(1s)"}
+
+
+@dataclass(frozen=True)
+class Load:
+    label: str
+    command: str
+    target: float
+    clients: int = 50
+    pipeline: int = 1
+    is_headline: bool = False
+
+
+def parse_benchmark(text: str) -> dict[str, float]:
+    rows = list(csv.DictReader(line for line in text.splitlines() if line.startswith('"')))
+    if len(rows) != 1:
+        raise BenchError(f"redis-benchmark printed no result:\n{text}")
+    return {"rate": float(rows[0]["rps"]), "p99_ms": float(rows[0]["p99_latency_ms"])}
+
+
+def benchmark(address: str, load: Load, requests: int) -> dict[str, float]:
+    """redis-benchmark fails at the first error reply."""
+    host, port = address.split(":")
+    shape = ("-t", load.command, "-c", load.clients, "-P", load.pipeline, "-r", KEYS, "-d", VALUE_BYTES)
+    return parse_benchmark(output(["redis-benchmark", "--csv", "-h", host, "-p", port, "-n", requests, *shape]))
+
+
+def timed(address: str, pid: int, load: Load, seconds: int) -> dict[str, float]:
+    # redis-benchmark takes no duration, so a warm-up finds the number of requests.
+    warmup_requests = (500 + 50 * load.clients) * load.pipeline
+    requests = max(warmup_requests, int(benchmark(address, load, warmup_requests)["rate"] * seconds))
+    before = usage.cpu_seconds([pid])
+    result = benchmark(address, load, requests)
+    return result | {"cpu_us": (usage.cpu_seconds([pid]) - before) * 1e6 / requests}
+
+
+def measure(appendfsync: str, loads: tuple[Load, ...], context: Context) -> Report:
+    create = partial(peer_servers.Valkey, settings={"appendonly": "yes", "appendfsync": appendfsync})
+    with servers.single(context.lockgate) as (broker, address), peer_servers.started(create) as valkey:
+        assert broker.process
+        assert valkey.process
+        cache = ("topic", "create", "cache", "--kind", "cache", "--set", f"fsync={FSYNC[appendfsync]}")
+        output([context.lockgate, "--json", "--server", address, *cache])
+        systems = [(LOCKGATE, address, broker.process.pid), (VALKEY, valkey.address, valkey.process.pid)]
+        for _, where, _ in systems:
+            # Every GET is a hit, and every SET an overwrite.
+            resp.store(where, (KEY % index for index in range(KEYS)), b"x" * VALUE_BYTES)
+        report: Report = {"version": re.findall(r"version=([\d.]+)", valkey.log())[0]}
+        order = systems if context.run % 2 else systems[::-1]
+        for load in loads:
+            report[load.label] = {name: timed(where, pid, load, context.seconds) for name, where, pid in order}
+    return report
+
+
+def describe(result: dict[str, float]) -> str:
+    return f"{per_second(result['rate'])}, p99 {number(result['p99_ms'])} ms, CPU {number(result['cpu_us'])} µs"
+
+
+def ratio(load: Load, report: Report) -> Figure:
+    ours, theirs = report[load.label][LOCKGATE], report[load.label][VALKEY]
+    detail = f"{describe(ours)}; Valkey {report['version']}: {describe(theirs)}"
+    return Figure(ours["rate"] / theirs["rate"], detail, per_second(ours["rate"]))
+
+
+def group(name: str, appendfsync: str, runs: int, *loads: Load) -> Group:
+    rows = tuple(
+        Row(
+            f"{load.label}, against Valkey",
+            partial(ratio, load),
+            at_least(load.target),
+            is_headline=load.is_headline,
+            plotted_as=f"Valkey: {load.label}",
+        )
+        for load in loads
+    )
+    return Group(name, partial(measure, appendfsync, loads), rows, ("valkey",), runs=runs, seconds=1)
+
+
+GROUPS = (
+    group(
+        "valkey-get",
+        "everysec",
+        5,
+        Load("GET, 50 clients", "GET", 1, is_headline=True),
+        Load("GET, 50 clients, pipelines of 16", "GET", 1, pipeline=16),
+    ),
+    group(
+        "valkey-interval",
+        "everysec",
+        5,
+        Load("SET synced every second, one client", "SET", 0.8, clients=1),
+        Load("SET synced every second, 50 clients", "SET", 0.8, is_headline=True),
+    ),
+    group("valkey-always", "always", 3, Load("Durable SET, 50 clients", "SET", 1.1, is_headline=True)),
+)

@@ -1,0 +1,172 @@
+"""The Java producer on emulated cloud volumes, one per broker, and a lone SET beside it.
+
+A record counts once it is on the device: the volumes are synced at both ends of the measurement.
+"""
+
+import contextlib
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from harness import resp, volume
+from harness.context import Context
+from harness.groups.kafka import DIRECT, KAFKA, RATE, Case, group
+from harness.kafka import usage
+from harness.kafka.generator import Result
+from harness.kafka.topics import Topics
+from harness.model import Figure, Group, Report, Row, at_least, at_most, number, per_second
+from harness.process import BenchError
+
+# A key and a value of the generator.
+RECORD_BYTES = 8 + 1024
+# The generator's lead-in adds a third to a pass.
+PASS_FACTOR = 4 / 3
+# Each sync rewrites about 16 KiB of Kafka's partial pages and indexes per partition. This keeps them near 6 MB/s.
+WRITEBACK_SECONDS_PER_PARTITION = 0.0025
+MIN_WRITEBACK_SECONDS = 0.1
+SET = resp.encode(b"SET", b"key", bytes(64))
+# SETs in a tight loop would be a load of their own, and the fast ones would crowd the slow ones out of the p99.
+SET_PERIOD_SECONDS = 0.01
+IDLE_SECONDS = 2
+CASE = "on volumes"
+
+
+@contextlib.contextmanager
+def repeating(action: Callable[[], None], period: float) -> Iterator[list[float]]:
+    """Repeats an action in the background, at most once per period, and yields the growing list of its durations."""
+    durations, stop = list[float](), threading.Event()
+
+    def repeat() -> None:
+        while not durations or not stop.wait(period - durations[-1]):
+            start = time.monotonic()
+            action()
+            durations.append(time.monotonic() - start)
+
+    with ThreadPoolExecutor(1) as pool:
+        task = pool.submit(repeat)
+        try:
+            yield durations
+        finally:
+            stop.set()
+        task.result()
+
+
+def p99_ms(seconds: Sequence[float]) -> float:
+    return sorted(seconds)[math.ceil(0.99 * len(seconds)) - 1] * 1000
+
+
+class Meter:
+    def __init__(self, volumes: Sequence[volume.Volume], bytes_per_second: float) -> None:
+        self.volumes, self.bytes_per_second = volumes, bytes_per_second
+
+    def start(self) -> None:
+        volume.sync_all(self.volumes)
+        self.before = [one.counters() for one in self.volumes]
+        self.start_time, self.idle_seconds = time.monotonic(), usage.machine_idle_seconds()
+
+    def finish(self, records: float) -> Result:
+        volume.sync_all(self.volumes)
+        seconds, idle_seconds = time.monotonic() - self.start_time, usage.machine_idle_seconds() - self.idle_seconds
+        pairs = [(before, one.counters()) for before, one in zip(self.before, self.volumes, strict=True)]
+        written_bytes = sum(after.written_bytes - before.written_bytes for before, after in pairs) / len(pairs)
+        return {
+            RATE: records / seconds,
+            "share": records * RECORD_BYTES / seconds / self.bytes_per_second,
+            "amplification": written_bytes / (records * RECORD_BYTES),
+            "iops": max(after.requests - before.requests for before, after in pairs) / seconds,
+            "busy": 1 - idle_seconds / seconds,
+        }
+
+
+def produce(context: Context, topics: Topics, after_lead_in: Callable[[], None] = lambda: None) -> Result:
+    meter = Meter(topics.volumes, context.kafka.plan.volume_mb * 1e6)
+    # The device takes no more than this during the pass, however fast the page cache is.
+    limit_bytes = meter.bytes_per_second * context.seconds * PASS_FACTOR
+    if (needed := limit_bytes * len(topics.volumes)) > (available := volume.available_memory_bytes()) * 0.75:
+        raise BenchError(f"the volumes need {needed / 1e9:.1f} GB of {available / 1e9:.1f} GB free; lower --seconds")
+
+    def start() -> None:
+        meter.start()
+        after_lead_in()
+
+    records = int(limit_bytes / RECORD_BYTES)
+    result = context.kafka.generator.run(topics, context.seconds, records=records, after_lead_in=start)
+    return result | meter.finish(result["records"])
+
+
+def produce_to_kafka(context: Context, topics: Topics) -> Result:
+    """The kernel would start its writeback only after gigabytes. Until then the device would idle."""
+    period = max(MIN_WRITEBACK_SECONDS, WRITEBACK_SECONDS_PER_PARTITION * len(topics.partitions))
+    with contextlib.ExitStack() as stack:
+        for one in topics.volumes:
+            stack.enter_context(repeating(one.sync, period))
+        return produce(context, topics)
+
+
+def produce_beside_sets(context: Context, topics: Topics) -> Result:
+    with resp.connected(topics.address) as exchange, contextlib.ExitStack() as stack:
+        write = partial(exchange, [SET], resp.OK)
+        # The first one creates the cache.
+        write()
+        topics.volumes[0].wait_until_quiet()
+        with repeating(write, SET_PERIOD_SECONDS) as idle:
+            time.sleep(IDLE_SECONDS)
+        busy: list[float] = []
+
+        def start() -> None:
+            nonlocal busy
+            busy = stack.enter_context(repeating(write, SET_PERIOD_SECONDS))
+
+        result = produce(context, topics, start)
+    return result | {"idle_set_ms": p99_ms(idle), "busy_set_ms": p99_ms(busy), "sets": len(busy)}
+
+
+def describe(result: Result) -> str:
+    device = f"{number(result['amplification'])} bytes per byte, {result['iops']:,.0f} IOPS"
+    return f"{per_second(result[RATE])}, {device}, CPUs {result['busy']:.0%} busy"
+
+
+def share(report: Report) -> Figure:
+    ours, kafka = report[CASE][DIRECT], report[CASE].get(KAFKA)
+    if kafka is None:
+        return Figure(ours["share"], describe(ours))
+    detail = f"{describe(ours)}; Kafka: {describe(kafka)}; JVMs {report['warmth']}"
+    return Figure(ours["share"], detail, f"{ours['iops']:,.0f} IOPS; Kafka {number(kafka['share'])}")
+
+
+def field(system: str, name: str) -> Callable[[Report], Figure | None]:
+    return lambda report: Figure(report[CASE][system][name]) if system in report[CASE] else None
+
+
+def set_latency(report: Report) -> Figure:
+    result = report[CASE][DIRECT]
+    busy, idle = result["busy_set_ms"], result["idle_set_ms"]
+    return Figure(busy / idle, f"{result['sets']} SETs; idle: {number(idle)} ms", f"{number(busy)} ms")
+
+
+def on_volumes(name: str, replicas: int, partitions: int, seconds: int, has_sets: bool = False) -> Group:
+    cases = [
+        Case(CASE, produce_to_kafka, partitions, (KAFKA,), is_on_volumes=True),
+        Case(CASE, produce_beside_sets if has_sets else produce, partitions, (DIRECT,), is_on_volumes=True),
+    ]
+    setup = f"{'one broker' if replicas == 1 else 'three replicas'}, {partitions} partitions"
+    rows = [
+        Row(f"Share of a cloud volume's bandwidth, {setup}", share, at_least(0.8), "", is_headline=has_sets),
+        Row("… device bytes per byte", field(DIRECT, "amplification"), unit="", is_internal=True),
+        Row("… IOPS", field(DIRECT, "iops"), at_most(3000), "", is_internal=True),
+        Row("… Kafka's share", field(KAFKA, "share"), unit="", is_internal=True),
+    ]
+    if has_sets:
+        rows.append(Row("… p99 of a lone SET beside that load, against idle", set_latency, at_most(5)))
+    return group(name, replicas, cases, *rows, seconds=seconds)
+
+
+GROUPS = (
+    on_volumes("volume-12", 1, 12, seconds=5),
+    on_volumes("volume-200", 1, 200, seconds=6, has_sets=True),
+    on_volumes("volume-r3-12", 3, 12, seconds=4),
+    on_volumes("volume-r3-200", 3, 200, seconds=4),
+)
