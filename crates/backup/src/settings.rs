@@ -21,6 +21,8 @@ pub struct BackupSettings {
     pub object_bytes: usize,
     /// The extents in one page of a manifest.
     pub page_extents: usize,
+    /// Fewer small objects are not worth a pack; `None`: they are never packed.
+    pub pack_members: Option<usize>,
     /// Where this node runs, by which a copy of its data directory is recognized.
     pub site: Option<Site>,
 }
@@ -35,6 +37,7 @@ impl Default for BackupSettings {
             cache_bytes: 256 << 20,
             object_bytes: 4 << 20,
             page_extents: 64,
+            pack_members: Some(4),
             site: None,
         }
     }

@@ -82,6 +82,8 @@ pub const ISOLATION: u64 = 1 << 36;
 /// Handoffs of Pub/Sub subscribers, detours around cut links, unchanged credentials, and exclusive queues that end with
 /// their replicas.
 pub const CONTINUITY: u64 = 1 << 37;
+/// Logs that refer to batches in journal files, and backups that pack partitions into common objects.
+pub const SHARED_FILES: u64 = 1 << 38;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -112,6 +114,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | STAGED_RESTORES
     | ISOLATION
     | CONTINUITY
+    | SHARED_FILES
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -164,6 +167,7 @@ pub fn names(features: u64) -> String {
         (STAGED_RESTORES, "staged restores"),
         (ISOLATION, "isolation"),
         (CONTINUITY, "continuity"),
+        (SHARED_FILES, "shared files"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -242,7 +242,7 @@ impl ClusterView {
     }
 
     /// The same, but also true for a standalone broker, which finalizes none.
-    pub(crate) fn uses_features(&self, features: u64) -> bool {
+    pub fn uses_features(&self, features: u64) -> bool {
         self.has_features(features) || (self.features == 0 && self.nodes.len() <= 1)
     }
 

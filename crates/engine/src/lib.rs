@@ -44,7 +44,7 @@ pub use config::reservation::{QuicReservation, RequestReservation};
 pub use config::resume_key::ResumeKey;
 pub use config::{
     AccessSettings, ClusterSecret, DEFAULT_LISTENER, Exposure, FOLLOWER_DIRECTORY, Features, HTTP_LISTENER,
-    JournalSettings, METADATA_DIRECTORY, MemberSettings, NodeConfig, PeerSettings, ScrubSettings,
+    JournalSettings, METADATA_DIRECTORY, MemberSettings, NodeConfig, PeerSettings, ScrubSettings, Sharing,
     is_journals_directory,
 };
 pub use config::{limits, settings};

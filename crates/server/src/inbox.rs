@@ -59,6 +59,7 @@ pub(crate) enum Message {
     JournalWritten {
         journal: JournalKind,
         result: DiskResult<()>,
+        device_us: u64,
     },
     FileDone {
         token: FileToken,

@@ -7,9 +7,12 @@ pub mod dry_run;
 pub mod memory;
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+
+use crate::shared::{Allowance, Report, Source};
 
 /// The alignment of direct I/O, for both offset and length.
 pub const BLOCK_BYTES: usize = 4096;
@@ -102,11 +105,37 @@ pub trait Disk {
     fn reread(&self, path: &str, offset: u64, len: usize) -> DiskResult<Bytes> {
         self.read(path, offset, len)
     }
+    /// Starts to read a range into the page cache, without waiting for it.
+    fn prefetch(&self, _path: &str, _range: Range<u64>) {}
     /// Called often by a job that computes, so that its worker can yield the CPU to threads that serve clients.
     fn yield_point(&self) {}
     /// Writes all pieces contiguously from `offset`, creating the file if needed. A gap between the end of the file and
     /// `offset` reads as zeros.
     fn write(&self, path: &str, offset: u64, pieces: &[Bytes]) -> DiskResult<()>;
+    /// Like [`Disk::write`], for the frames of a log. It may [refer](crate::shared) to their batches instead.
+    fn share(&self, path: &str, offset: u64, pieces: &[Bytes], _sources: &[Source]) -> DiskResult<()> {
+        self.write(path, offset, pieces)
+    }
+    /// Durably prepares the directory for its first shared file.
+    fn begin_sharing(&self) -> DiskResult<()> {
+        self.create_directory(crate::shared::DIRECTORY)
+    }
+    /// Takes the next step in freeing shared files.
+    fn collect(&self, _allowance: Allowance) -> DiskResult<Report> {
+        Ok(Report::default())
+    }
+    /// Gives a file a second name. Durable after syncing that name's directory.
+    fn link(&self, from: &str, _to: &str) -> DiskResult<()> {
+        Err(DiskError { stage: "link", path: from.into(), errno: 0, message: "not supported".into() })
+    }
+    /// Frees the whole blocks of a range, which then read as zeros. Returns false if the file system cannot.
+    fn punch_hole(&self, _path: &str, _range: Range<u64>) -> DiskResult<bool> {
+        Ok(false)
+    }
+    /// How many names a file has.
+    fn links(&self, path: &str) -> DiskResult<u64> {
+        self.size(path).map(|_| 1)
+    }
     /// Creates a file of this many zero bytes, with its space allocated.
     fn reserve(&self, path: &str, bytes: u64) -> DiskResult<()> {
         write_zeros(self, path, bytes)
@@ -123,6 +152,11 @@ pub trait Disk {
     }
     /// Renames a file, replacing the target. Durable after syncing the directory (both, if they differ).
     fn rename(&self, from: &str, to: &str) -> DiskResult<()>;
+    /// Renames a journal file so that it can be overwritten. A shared one is removed durably instead, and reported as
+    /// missing.
+    fn recycle(&self, from: &str, to: &str) -> DiskResult<()> {
+        self.rename(from, to)
+    }
     /// Removes a file. A missing file is an error (`is_missing`).
     fn remove(&self, path: &str) -> DiskResult<()>;
     /// Removes a directory recursively. A missing directory is an error (`is_missing`).
@@ -187,6 +221,19 @@ pub enum FileOp {
         /// The bytes, in order.
         pieces: Vec<Bytes>,
     },
+    /// Like [`FileOp::Write`], for frames whose batches a journal file has.
+    Share {
+        /// The log.
+        path: Path,
+        /// Where to start.
+        offset: u64,
+        /// Each frame's header and batch.
+        pieces: Vec<Bytes>,
+        /// Where each batch is.
+        sources: Vec<Source>,
+    },
+    /// A step of [`Disk::collect`]. It returns an encoded [`Report`].
+    Collect(Allowance),
     /// Makes the file and its name durable.
     Sync {
         /// The file.
@@ -238,6 +285,13 @@ pub enum FileOp {
         /// Its new name.
         to: Path,
     },
+    /// Like [`FileOp::Rename`], with [`Disk::recycle`].
+    Recycle {
+        /// The journal file.
+        from: Path,
+        /// Its new name.
+        to: Path,
+    },
     /// The next step of a job. The operation itself always succeeds.
     Step(SharedJob),
     /// Fails if the path names no file. A read would not, while the file is still open.
@@ -269,12 +323,14 @@ pub enum FileOp {
 pub(crate) const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 
 impl FileOp {
-    /// Executes the operation. Only reads return bytes.
+    /// Executes the operation. Only reads and the collector return bytes.
     pub fn execute(&self, disk: &dyn Disk) -> DiskResult<Bytes> {
         match self {
             Self::Read { path, offset, len } => return disk.read(path, *offset, *len),
             Self::Reread { path, offset, len } => return disk.reread(path, *offset, *len),
             Self::Write { path, offset, pieces } => disk.write(path, *offset, pieces)?,
+            Self::Share { path, offset, pieces, sources } => disk.share(path, *offset, pieces, sources)?,
+            Self::Collect(allowance) => return disk.collect(*allowance).map(Report::encode),
             Self::Sync { path } => {
                 disk.sync(path)?;
                 disk.sync_directory(parent(path))?;
@@ -289,6 +345,10 @@ impl FileOp {
             Self::Zero { path, bytes, written } => zero(disk, path, *bytes, *written)?,
             Self::Rename { from, to } => {
                 disk.rename(from, to)?;
+                disk.sync_directory(parent(to))?;
+            }
+            Self::Recycle { from, to } => {
+                disk.recycle(from, to)?;
                 disk.sync_directory(parent(to))?;
             }
             Self::Step(job) => job.0.lock().unwrap_or_else(PoisonError::into_inner).step(disk),
@@ -317,7 +377,7 @@ pub fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
-fn unless_missing(result: DiskResult<()>) -> DiskResult<()> {
+pub(crate) fn unless_missing(result: DiskResult<()>) -> DiskResult<()> {
     match result {
         Err(error) if error.is_missing() => Ok(()),
         other => other,

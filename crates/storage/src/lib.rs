@@ -8,3 +8,4 @@ pub mod disk;
 mod field;
 pub mod journal;
 pub mod segment;
+pub mod shared;

@@ -1,14 +1,15 @@
 //! Deletes expired and abandoned points, and the objects that neither a point nor a live manifest refers to.
 //!
 //! Keys suffice to tell. The newest point stands for the live manifests: they continue its generations from its starts
-//! on, and whatever else they have was uploaded after the point before it. All ages are by the store's clock.
+//! on, and whatever else they have was uploaded after the point before it. All ages are by the store's clock. Only
+//! for packs are the points' manifests read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use lockgate_catalog::ClusterView;
 use lockgate_catalog::archive::LostObject;
-use lockgate_wire::{Error, PartitionId};
+use lockgate_catalog::{Catalog, ClusterView};
+use lockgate_wire::{Error, PartitionId, TopicId};
 
 use super::inventory::Inventory;
 use super::losses::Review;
@@ -16,7 +17,7 @@ use super::ownership::{check_located, inherited_until_ms};
 use super::points::is_forked;
 use super::port::Port;
 use super::reader::{Listed, Reader};
-use crate::format::{ObjectName, PointName, Root, archive_directory};
+use crate::format::{ObjectName, PointName, Root, archive_directory, pack_key, parse_pack_key};
 use crate::store::{LISTED_MAX, Operation};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -59,8 +60,7 @@ async fn collect(port: &Port) -> Result<(), Error> {
     for ((point, stored), fate) in points.iter().zip(fates(&points, port.settings.retention_ms)).rev() {
         let fate = if is_in_use(point) || stored.0 <= inherited_ms { Fate::Kept } else { fate };
         let root = if fate == Fate::Expired { None } else { Some(reader.root(point).await?) };
-        // The last point with a deleted topic is the way to get that back.
-        match root.filter(|root| fate == Fate::Kept || !root.topics().is_subset(&later_topics)) {
+        match root.filter(|root| fate == Fate::Kept || has_deleted_topic(root, &later_topics)) {
             Some(root) => {
                 later_topics.extend(root.topics());
                 references.add(&root);
@@ -70,12 +70,16 @@ async fn collect(port: &Port) -> Result<(), Error> {
         }
     }
     let is_old = |stored_ms: i64| inherited_ms < stored_ms && stored_ms < before_ms;
+    let mut unconfirmed = Vec::new();
     // A confirmation may arrive at any time, so an unconfirmed root keeps its objects until it is deleted.
     for (point, stored) in listing.incomplete().into_iter().filter(|(point, _)| point.archive == archive.id) {
         if point.number < newest.number && is_old(stored.0) {
             expired.push(point);
         } else if listing.has_root(&point) {
-            references.add(&reader.root(&point).await?);
+            let (root, mut own) = (reader.root(&point).await?, Inventory::default());
+            references.add(&root);
+            own.expect(&root);
+            unconfirmed.push(own);
         }
     }
     if expired.iter().any(is_in_use) {
@@ -85,11 +89,12 @@ async fn collect(port: &Port) -> Result<(), Error> {
     for keys in expired.chunks(LISTED_MAX) {
         port.store("", Operation::Delete { keys: keys.to_vec() }).await?;
     }
-    let mut cursor = None;
+    let (mut cursor, mut old_packs) = (None, BTreeSet::new());
     loop {
         let (entries, next) = reader.list(&archive_directory(archive.id), cursor).await?;
         entries.iter().for_each(|entry| inventory.found(&entry.key));
         let old = entries.into_iter().filter(|entry| is_old(entry.modified.0)).map(|entry| entry.key);
+        let old = old.inspect(|key| old_packs.extend(parse_pack_key(key)));
         let keys: Vec<_> = old.filter(|key| references.is_garbage(&view, key)).collect();
         if !keys.is_empty() {
             port.store("", Operation::Delete { keys }).await?;
@@ -99,6 +104,7 @@ async fn collect(port: &Port) -> Result<(), Error> {
             break;
         }
     }
+    delete_packs(reader, archive.id, old_packs, unconfirmed.iter().chain([&inventory])).await?;
     let review = |object: &LostObject| match object.is_missing {
         // The roots of all retained points have just been read.
         _ if PointName::parse(&object.key).is_some() || references.is_garbage(&view, &object.key) => Review::Forget,
@@ -106,6 +112,39 @@ async fn collect(port: &Port) -> Result<(), Error> {
         false => Review::Keep,
     };
     inventory.check(reader, archive.id).await?.record(port, archive.id, review).await
+}
+
+/// Deletes those of these packs that no part refers to.
+async fn delete_packs(
+    reader: Reader<'_>,
+    archive: u64,
+    packs: BTreeSet<u64>,
+    inventories: impl Iterator<Item = &Inventory>,
+) -> Result<(), Error> {
+    let mut needed = BTreeSet::new();
+    for inventory in inventories.filter(|_| !packs.is_empty()) {
+        // What lies behind a lost object is unknown. The inventory's check reports that, or the store's failure.
+        if inventory.add_packs(reader, archive, &mut needed).await.is_err() {
+            return Ok(());
+        }
+    }
+    let keys = Vec::from_iter(packs.difference(&needed).map(|pack| pack_key(archive, *pack)));
+    for keys in keys.chunks(LISTED_MAX) {
+        reader.port.store("", Operation::Delete { keys: keys.to_vec() }).await?;
+    }
+    Ok(())
+}
+
+/// Whether it is the last point with a topic, and so the way to get that back. Queues that end by themselves come and
+/// go with their clients, and would keep every point.
+fn has_deleted_topic(root: &Root, later_topics: &BTreeSet<u64>) -> bool {
+    let deleted = Vec::from_iter(root.topics().difference(later_topics).copied());
+    let is_temporary = |view: &ClusterView, id: &u64| {
+        view.topic(TopicId(*id)).is_some_and(|topic| topic.owner().is_some() || topic.config.is_temporary())
+    };
+    !deleted.is_empty()
+        && !Catalog::restore(&root.catalog)
+            .is_ok_and(|catalog| deleted.iter().all(|id| is_temporary(&catalog.view(), id)))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

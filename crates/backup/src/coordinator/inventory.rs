@@ -9,7 +9,7 @@ use lockgate_wire::{Error, PartitionId};
 
 use super::losses::Findings;
 use super::reader::Reader;
-use crate::format::{Part, Root, archive_directory, state_key};
+use crate::format::{Part, Root, archive_directory, stored_key};
 use crate::store::Failure;
 
 const PARTS_IN_FLIGHT: usize = 8;
@@ -61,6 +61,27 @@ impl Inventory {
         }
     }
 
+    /// Adds the packs that the parts refer to. An error means that there may be more.
+    pub(super) async fn add_packs(
+        &self,
+        reader: Reader<'_>,
+        archive: u64,
+        packs: &mut BTreeSet<u64>,
+    ) -> Result<(), Error> {
+        let packs = RefCell::new(packs);
+        let add = async |part: &Part| {
+            let mut walk = reader.walk(archive, part, 0).await?;
+            let mut locations = vec![part.location];
+            while !locations.is_empty() {
+                packs.borrow_mut().extend(locations.drain(..).flatten().map(|location| location.pack));
+                locations.extend(walk.next().await?.into_iter().map(|(_, extent)| extent.location));
+            }
+            packs.borrow_mut().append(&mut walk.page_packs);
+            Ok::<_, Error>(())
+        };
+        concurrently(PARTS_IN_FLIGHT, self.parts.iter().map(&add)).await
+    }
+
     /// An error means that the check could not be completed.
     pub(super) async fn check(mut self, reader: Reader<'_>, archive: u64) -> Result<Findings, Error> {
         self.listed.sort_unstable();
@@ -77,14 +98,14 @@ impl Inventory {
         part: &Part,
         findings: &RefCell<Findings>,
     ) -> Result<(), Failure> {
-        let piece = |number| state_key(archive, part.id(), part.snapshot, number);
+        let piece = |number| part.piece_key(archive, number);
         let mut walk = match reader.walk(archive, part, 0).await {
             Ok(walk) => walk,
             Err(failure) => return findings.borrow_mut().add(&piece(0), failure),
         };
         let mut keys = Vec::from_iter((0..part.pieces).map(piece));
         while !findings.borrow().is_full() {
-            for key in keys.drain(..).filter(|key| self.listed.binary_search(&hash(key)).is_err()) {
+            for key in keys.drain(..).filter(|key| self.listed.binary_search(&hash(&stored_key(key))).is_err()) {
                 // A listing may lag behind.
                 if let Err(failure) = reader.get(&key).await {
                     findings.borrow_mut().add(&key, failure)?;

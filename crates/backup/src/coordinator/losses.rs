@@ -9,7 +9,7 @@ use super::invalid;
 use super::inventory::Inventory;
 use super::port::Port;
 use super::reader::Reader;
-use crate::format::{ObjectName, Part, PointName, Root};
+use crate::format::{ObjectName, Part, PointName, Root, stored_key};
 use crate::store::{Failure, FailureKind};
 
 /// What becomes of a known loss after a check.
@@ -142,7 +142,7 @@ pub(super) async fn check_new_point(port: &Port, point: &PointName) -> Result<()
     }
     let (reader, mut inventory) = (Reader::own(port), Inventory::default());
     inventory.expect(&reader.root(point).await?);
-    inventory.list(reader, point.archive, |key| lost.iter().all(|object| object.key != key)).await?;
+    inventory.list(reader, point.archive, |key| lost.iter().all(|object| stored_key(&object.key) != key)).await?;
     let findings = inventory.check(reader, point.archive).await?;
     let Some(LostObject { message, .. }) = findings.0.first().cloned() else { return Ok(()) };
     findings.record(port, point.archive, |_| Review::Keep).await?;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use lockgate_catalog::archive::{Archive, BackupAction, CompletedPoint};
+use lockgate_catalog::features::SHARED_FILES;
 use lockgate_catalog::{Catalog, ClusterView};
 use lockgate_tasks::concurrently;
 use lockgate_wire::{Error, ErrorKind, PartitionId, WallMs};
@@ -23,7 +24,8 @@ use crate::step::{Cut, Step};
 use crate::store::{FailureKind, Operation};
 
 const FREEZES_IN_FLIGHT: usize = 128;
-const CUTS_IN_FLIGHT: usize = 64;
+/// Only concurrent cuts can share a pack.
+const CUTS_IN_FLIGHT: usize = 512;
 /// The pause after a failure doubles from this.
 const RETRY_MS: u64 = 500;
 const RETRY_MS_MAX: u64 = 15_000;
@@ -176,7 +178,10 @@ impl Rounds<'_> {
         let catalog = port.catalog();
         self.previous = self.cut(round, &at_freeze, &catalog).await?;
         let point = PointName { archive: self.archive, number, time: round.time, is_manual: round.is_manual };
-        let root = Root::new(catalog.snapshot(), self.previous.values().copied().collect());
+        let mut root = Root::new(catalog.snapshot(), self.previous.values().copied().collect());
+        if port.view().uses_features(SHARED_FILES) {
+            root.allow_packs();
+        }
         port.store("", Operation::Put { key: point.key(), pieces: vec![root.encode_to_vec().into()] }).await?;
         // A later leader may have collected the objects before the root arrived. After this commit, all of them see it.
         port.change(BackupAction::CheckReserved(number)).await?;
@@ -237,7 +242,9 @@ fn partitions(view: &ClusterView) -> Result<Vec<PartitionId>, Error> {
     if let Some(topic) = view.topics().find(|topic| topic.growing().is_some()) {
         return Err(retry(format!("topic {} is being expanded", topic.name)));
     }
-    Ok(view.assignments().map(|one| one.partition).filter(|id| !view.backups.is_restoring(id.topic)).collect())
+    // No restore brings an exclusive queue back.
+    let topics = view.topics().filter(|topic| topic.owner().is_none() && !view.backups.is_restoring(topic.id));
+    Ok(topics.flat_map(|topic| &topic.partitions).map(|one| one.partition).collect())
 }
 
 fn retry(message: String) -> Error {

@@ -1,6 +1,6 @@
 //! Reads points from a store: their list, their roots, and the objects of their parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use lockgate_catalog::Catalog;
@@ -8,7 +8,7 @@ use lockgate_wire::{Error, WallMs};
 use prost::Message;
 
 use super::port::Port;
-use crate::format::{Extent, Manifest, POINTS, Page, Part, Piece, PointName, Root, state_key};
+use crate::format::{Extent, Manifest, POINTS, Page, Part, Piece, PointName, Root, is_among};
 use crate::store::{Entry, Failure, Operation, Response};
 
 /// The most points in one store, over all its archives.
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) async fn piece(self, archive: u64, part: &Part, number: u32) -> Result<Piece, Failure> {
-        let key = state_key(archive, part.id(), part.snapshot, number);
+        let key = part.piece_key(archive, number);
         Piece::decode(self.get(&key).await?).map_err(|_| Failure::malformed(&key))
     }
 
@@ -125,7 +125,7 @@ impl<'a> Reader<'a> {
                     && manifest.extents.is_sorted_by(|one, next| one.end == next.base)
             };
             let found = self.piece(archive, part, 0).await?.manifest.filter(is_whole);
-            manifest = found.ok_or_else(|| Failure::malformed(&state_key(archive, part.id(), part.snapshot, 0)))?;
+            manifest = found.ok_or_else(|| Failure::malformed(&part.piece_key(archive, 0)))?;
         }
         let extents = std::mem::take(&mut manifest.extents);
         let mut walk = Walk {
@@ -136,6 +136,7 @@ impl<'a> Reader<'a> {
             stack: Vec::new(),
             skipped: &[],
             last_page: String::new(),
+            page_packs: BTreeSet::new(),
         };
         walk.push(extents);
         Ok(walk)
@@ -154,6 +155,8 @@ pub(super) struct Walk<'a> {
     pub(super) skipped: &'a [String],
     /// The key of the page that it has last tried to read.
     pub(super) last_page: String,
+    /// The packs of the pages that it has read.
+    pub(super) page_packs: BTreeSet<u64>,
 }
 
 impl Walk<'_> {
@@ -165,10 +168,11 @@ impl Walk<'_> {
     pub(super) async fn next(&mut self) -> Result<Vec<(String, Extent)>, Failure> {
         while let Some(page) = self.stack.pop_if(|extent| extent.level > 0) {
             let key = self.manifest.key(&page);
-            if self.skipped.contains(&key) {
+            if is_among(self.skipped, &key) {
                 return Ok(vec![(key, page)]);
             }
             self.last_page.clone_from(&key);
+            self.page_packs.extend(page.location.map(|location| location.pack));
             let children = Page::children(&page, &self.reader.get(&key).await?);
             self.push(children.ok_or_else(|| Failure::malformed(&key))?);
         }

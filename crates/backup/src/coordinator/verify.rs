@@ -8,7 +8,7 @@ use lockgate_wire::{Error, proto};
 
 use super::losses::{Findings, Review, part_with};
 use super::reader::Reader;
-use crate::format::{Extent, Part, PointName, split_frames, state_key};
+use crate::format::{Extent, Member, Part, PointName, split_frames};
 use crate::store::Failure;
 
 const PARTS_IN_FLIGHT: usize = 4;
@@ -44,7 +44,7 @@ struct Check<'a> {
 
 impl Check<'_> {
     async fn part(&self, part: &Part) -> Result<(), Error> {
-        let key = |number| state_key(self.archive, part.id(), part.snapshot, number);
+        let key = |number| part.piece_key(self.archive, number);
         for number in 0..part.pieces {
             let piece = self.reader.piece(self.archive, part, number).await;
             // The first piece has the manifest.
@@ -93,7 +93,9 @@ impl Check<'_> {
     fn judge<T>(&self, key: &str, result: Result<T, Failure>) -> Result<Option<T>, Error> {
         match result {
             Err(failure) => {
-                let message = failure.message.clone();
+                // The store's error names only the pack.
+                let is_unnamed = Member::parse(key).is_some() && !failure.message.contains(key);
+                let message = if is_unnamed { format!("{key}: {}", failure.message) } else { failure.message.clone() };
                 self.findings.borrow_mut().add(key, failure)?;
                 let mut response = self.response.borrow_mut();
                 response.problem_count += 1;

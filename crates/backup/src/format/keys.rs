@@ -4,6 +4,8 @@ use std::ops::Range;
 
 use lockgate_wire::{PartitionId, TopicId, WallMs};
 
+use super::Member;
+
 /// The directory of all archives' roots.
 pub const POINTS: &str = "points";
 /// What a confirmation's key adds to its root's.
@@ -89,6 +91,7 @@ pub enum ObjectName {
 impl ObjectName {
     /// `None`: it is another key.
     pub fn parse(key: &str) -> Option<(PartitionId, Self)> {
+        let key = Member::parse(key).map_or(key, |member| member.name);
         let (directory, name) = key.split_once('/')?.1.split_once('/')?;
         let [topic, partition] = fields(directory)?;
         let partition = PartitionId { topic: TopicId(topic.parse().ok()?), partition: partition.parse().ok()? };

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use lockgate_wire::PartitionId;
 use prost::Message;
 
+use super::packs::{Location, located};
+
 /// One object of records, or a page of extents.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Extent {
@@ -35,6 +37,9 @@ pub struct Extent {
     /// 0 for records; a page's is above its children's.
     #[prost(uint32, tag = "8")]
     pub level: u32,
+    /// Set if its object is in a pack.
+    #[prost(message, optional, tag = "9")]
+    pub location: Option<Location>,
 }
 
 /// The object of an extent above level 0.
@@ -48,22 +53,26 @@ pub struct Page {
 impl Page {
     /// The children in a page's object. `None`: they are not what its extent summarizes.
     pub fn children(of: &Extent, object: &[u8]) -> Option<Vec<Extent>> {
-        Some(Self::decode(object).ok()?.extents).filter(|extents| summary(extents, of.suffix) == Some(*of))
+        let expected = Extent { location: None, ..*of };
+        Some(Self::decode(object).ok()?.extents).filter(|extents| summary(extents, of.suffix) == Some(expected))
     }
 }
 
 /// The extent of a page. `None` unless the children are contiguous and of one level.
 fn summary(children: &[Extent], suffix: u64) -> Option<Extent> {
     let (first, rest) = children.split_first()?;
-    rest.iter().try_fold(Extent { suffix, level: first.level.checked_add(1)?, ..*first }, |page, next| {
-        (next.base == page.end && next.level == first.level).then_some(Extent {
-            end: next.end,
-            bytes: page.bytes.saturating_add(next.bytes),
-            max_timestamp: page.max_timestamp.max(next.max_timestamp),
-            max_append_time: page.max_append_time.max(next.max_append_time),
-            ..page
-        })
-    })
+    rest.iter().try_fold(
+        Extent { suffix, level: first.level.checked_add(1)?, location: None, ..*first },
+        |page, next| {
+            (next.base == page.end && next.level == first.level).then_some(Extent {
+                end: next.end,
+                bytes: page.bytes.saturating_add(next.bytes),
+                max_timestamp: page.max_timestamp.max(next.max_timestamp),
+                max_append_time: page.max_append_time.max(next.max_append_time),
+                ..page
+            })
+        },
+    )
 }
 
 /// See the module.
@@ -159,7 +168,10 @@ impl Manifest {
     /// The key of an extent's object.
     pub fn key(&self, extent: &Extent) -> String {
         let (Self { archive, topic, partition, generation, .. }, Extent { base, end, suffix, .. }) = (self, extent);
-        format!("{archive:016x}/{topic}-{partition}/{generation:016x}-{base}-{end}-{suffix:016x}")
+        located(
+            format!("{archive:016x}/{topic}-{partition}/{generation:016x}-{base}-{end}-{suffix:016x}"),
+            extent.location,
+        )
     }
 
     /// At least the bytes of the objects from the start on.

@@ -7,13 +7,16 @@
 //! | `<archive>/marker` | Nothing of note; it shows that a node has the right store and key |
 //! | `<archive>/<partition>/<generation>-<base>-<end>-<suffix>` | [`Frame`]s, or a [`Page`] of a [`Manifest`] |
 //! | `<archive>/<partition>/state-<snapshot>-<number>` | A [`Piece`] of a partition's state |
+//! | `<archive>/packs/<id>` | Small objects of those two kinds, as [`Member`]s |
 
 mod frames;
 mod keys;
 mod manifest;
+mod packs;
 mod root;
 
 pub use self::frames::{FRAME_HEADER_BYTES, Frame, frames_from, split_frames};
 pub use self::keys::{ObjectName, POINTS, PointName, archive_directory, marker_key, point_id, state_key};
 pub use self::manifest::{Extent, Lookup, Manifest, Page, Query};
+pub use self::packs::{Location, Member, SEAL_BYTES, is_among, pack_key, parse_pack_key, stored_key};
 pub use self::root::{Part, Piece, Root, SavedGroup, SavedOffsets};

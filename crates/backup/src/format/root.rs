@@ -7,10 +7,12 @@ use lockgate_wire::proto::GroupOffset;
 use lockgate_wire::{PartitionId, TopicId};
 use prost::Message;
 
-use super::Manifest;
+use super::packs::located;
+use super::{Location, Manifest, state_key};
 
-/// The format that this build writes, and the only one that it reads.
 const FORMAT: u32 = 1;
+/// The format of a point that may have packs. Older builds would report their members as missing.
+const PACKS_FORMAT: u32 = 2;
 
 /// See the module.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -31,9 +33,16 @@ impl Root {
         Self { format: FORMAT, catalog, parts }
     }
 
+    /// Marks it as one that may refer to packs.
+    pub fn allow_packs(&mut self) {
+        self.format = PACKS_FORMAT;
+    }
+
     /// `None`: this build cannot read it.
     pub fn read(object: Bytes) -> Option<Self> {
-        Self::decode(object).ok().filter(|root| root.format == FORMAT && root.parts.is_sorted_by_key(Part::id))
+        Self::decode(object)
+            .ok()
+            .filter(|root| [FORMAT, PACKS_FORMAT].contains(&root.format) && root.parts.is_sorted_by_key(Part::id))
     }
 
     /// The topics in the point.
@@ -87,12 +96,20 @@ pub struct Part {
     /// The newest partitioning version in its log.
     #[prost(uint32, tag = "12")]
     pub fence_version: u32,
+    /// Set if its first piece is in a pack.
+    #[prost(message, optional, tag = "13")]
+    pub location: Option<Location>,
 }
 
 impl Part {
     /// Its partition.
     pub fn id(&self) -> PartitionId {
         PartitionId { topic: TopicId(self.topic), partition: self.partition }
+    }
+
+    /// The key of one of its pieces.
+    pub fn piece_key(&self, archive: u64, number: u32) -> String {
+        located(state_key(archive, self.id(), self.snapshot, number), self.location.filter(|_| number == 0))
     }
 }
 

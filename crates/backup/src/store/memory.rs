@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lockgate_wire::WallMs;
 
-use super::{Entry, Failure, FailureKind, Operation, Outcome, Response};
+use super::{Entry, Failure, FailureKind, Member, Operation, Outcome, Response, SEAL_BYTES};
 
 /// Small, so that listings have several pages.
 const PAGE_ENTRIES: usize = 40;
@@ -24,6 +24,10 @@ impl MemoryStore {
     pub fn execute(&mut self, operation: &Operation, now: WallMs) -> Outcome {
         match operation {
             Operation::Put { key, pieces } => drop(self.objects.insert(key.clone(), (pieces.concat().into(), now))),
+            Operation::PutPack { key, members } => {
+                let sealed = members.iter().flat_map(|(_, pieces)| [vec![0; SEAL_BYTES], pieces.concat()]);
+                self.objects.insert(key.clone(), (sealed.flatten().collect(), now));
+            }
             Operation::Get { key } => return self.get(key).map(Response::Object),
             Operation::List { directory, cursor } => return Ok(self.list(&format!("{directory}/"), *cursor)),
             Operation::Delete { keys } => keys.iter().for_each(|key| drop(self.objects.remove(key))),
@@ -33,6 +37,9 @@ impl MemoryStore {
 
     /// An object's content.
     pub fn get(&self, key: &str) -> Result<Bytes, Failure> {
+        if let Some(Member { pack, range, .. }) = Member::parse(key) {
+            return Ok(self.get(&pack)?.slice(range.start as usize + SEAL_BYTES..range.end as usize));
+        }
         let missing = || Failure { kind: FailureKind::Missing, message: format!("object {key} is missing") };
         self.objects.get(key).map(|(bytes, _)| bytes.clone()).ok_or_else(missing)
     }

@@ -10,6 +10,8 @@ use bytes::Bytes;
 use lockgate_wire::{Error, ErrorKind, WallMs};
 
 pub use self::memory::MemoryStore;
+use crate::format::Location;
+pub use crate::format::{Member, SEAL_BYTES};
 
 const REQUEST_TIMEOUT_MS: u64 = 100_000;
 /// A repeated download starts from the beginning, so a slow one gets time to finish.
@@ -38,7 +40,14 @@ pub enum Operation {
         /// Its content.
         pieces: Vec<Bytes>,
     },
-    /// Returns a whole object, once it is authenticated.
+    /// Stores a pack likewise. Each member takes [`SEAL_BYTES`] more than its pieces.
+    PutPack {
+        /// The pack.
+        key: String,
+        /// Each one's name and content, in order.
+        members: Vec<(String, Vec<Bytes>)>,
+    },
+    /// Returns a whole object or [`Member`], once it is authenticated.
     Get {
         /// The object.
         key: String,
@@ -62,6 +71,8 @@ pub enum Operation {
 pub enum Response {
     /// Of a put or a deletion.
     Done,
+    /// From the node's packer, and not from a store. `None`: the object has to be stored by itself.
+    Packed(Option<Location>),
     /// The plaintext.
     Object(Bytes),
     /// A page.
@@ -146,6 +157,7 @@ impl fmt::Debug for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Put { key, pieces } => write!(f, "put {key}, {} bytes", pieces.iter().map(Bytes::len).sum::<usize>()),
+            Self::PutPack { key, members } => write!(f, "put {key}, {} members", members.len()),
             Self::Get { key } => write!(f, "get {key}"),
             Self::List { directory, .. } => write!(f, "list {directory}"),
             Self::Delete { keys } => write!(f, "delete {keys:?}"),
@@ -157,6 +169,7 @@ impl fmt::Debug for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("done"),
+            Self::Packed(location) => write!(f, "packed at {location:?}"),
             Self::Object(bytes) => write!(f, "{} bytes", bytes.len()),
             Self::Listing { entries, .. } => write!(f, "{} entries", entries.len()),
         }

@@ -36,6 +36,7 @@ mod removed_files;
 mod retention;
 mod reused_files;
 mod settings;
+mod shared_files;
 mod signals;
 mod starting;
 mod stopped;

@@ -142,6 +142,8 @@ pub enum Input {
         journal: JournalKind,
         /// An error poisons the journal for good.
         result: DiskResult<()>,
+        /// How long the device took, without the wait for the shard. `None`: it was not measured.
+        device_us: Option<u64>,
     },
     /// A file operation ended.
     FileDone {

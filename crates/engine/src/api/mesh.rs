@@ -8,16 +8,44 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lockgate_backup::store::Outcome;
 use lockgate_catalog::Command;
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{MonoTime, NodeId, PartitionId, ReplicaId, ShardId, SubscriptionId, Term, TopicId, proto};
 
 use super::admitted::{ControllerRequest, Fence, NodeRequest, PartitionRequest, Resubscribe};
 use super::origin::{Departure, Origin, Serial, SessionKey, Subscriptions};
+use super::output::ObjectToken;
 use super::response::Reply;
 
 /// Sessions whose permissions changed, each with the subscriptions that it lost. Their fetches stop waiting.
 pub(crate) type AccessChanges = BTreeMap<SessionKey, Vec<(PartitionId, SubscriptionId)>>;
+
+/// How long an object is likely to be needed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Lifetime {
+    /// As long as its point.
+    Point,
+    /// For some days more.
+    Days,
+    Longer,
+}
+
+/// A small object that may share a pack.
+pub(crate) struct PackMember {
+    /// For the response, on the sender's shard.
+    pub(crate) token: ObjectToken,
+    pub(crate) archive: u64,
+    pub(crate) lifetime: Lifetime,
+    pub(crate) name: String,
+    pub(crate) pieces: Vec<Bytes>,
+}
+
+impl PackMember {
+    pub(crate) fn bytes(&self) -> usize {
+        self.pieces.iter().map(Bytes::len).sum()
+    }
+}
 
 /// A shard's part of the node's heartbeat.
 #[derive(Clone, PartialEq, Default)]
@@ -105,6 +133,10 @@ pub(crate) enum Message {
     Handicap(NodeId, proto::Handicap),
     /// A peer's requests and offers, without their partitions.
     Detours(NodeId, proto::Detours),
+    /// For shard 0.
+    Pack(PackMember),
+    /// The response to that.
+    Packed(ObjectToken, Outcome),
     /// For shard 0, with each measurement of the disk.
     Volume(VolumeUse),
     /// What a node, which may be this one, has no space for.
@@ -223,6 +255,8 @@ impl fmt::Debug for MeshFrame {
             Message::OfNode(command) => write!(f, "for the controller: {command:?}"),
             Message::Usage(usage) => write!(f, "usage of {} replicas", usage.replicas.len()),
             Message::Detours(node, report) => write!(f, "node {node} has {report:?}"),
+            Message::Pack(member) => write!(f, "pack {}", member.name),
+            Message::Packed(_, outcome) => write!(f, "{outcome:?}"),
             Message::Volume(volume) => write!(f, "{} bytes are free", volume.free_bytes),
             Message::DiskShortage(node, shortage) => write!(f, "node {node} has {shortage:?}"),
             Message::Handicap(node, handicap) => write!(f, "node {node} has {handicap:?}"),

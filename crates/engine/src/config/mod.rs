@@ -186,6 +186,21 @@ pub struct JournalSettings {
     pub external_min_bytes: u64,
     /// See [`JournalConfig::allocates_on_demand`].
     pub allocates_on_demand: bool,
+    /// When journal files stay on as the storage of their batches.
+    pub sharing: Sharing,
+    /// Whether bulk publishes are paced while the device's bandwidth is the limit.
+    pub is_paced: bool,
+}
+
+/// When logs refer to [shared files](lockgate_storage::shared) instead of writing their batches again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Sharing {
+    /// While the device's bandwidth is the limit.
+    Auto,
+    /// Whenever that is possible.
+    Always,
+    /// Not at all, and existing shared files are evacuated.
+    Never,
 }
 
 impl Default for JournalSettings {
@@ -196,6 +211,8 @@ impl Default for JournalSettings {
             max_bytes: 1 << 30,
             external_min_bytes: 128 << 10,
             allocates_on_demand: false,
+            sharing: Sharing::Never,
+            is_paced: false,
         }
     }
 }
@@ -227,7 +244,7 @@ pub const FOLLOWER_DIRECTORY: &str = "view";
 /// The directory of the shards' journals; those of later sets have a number behind it.
 const SHARDS_DIRECTORY: &str = "shards";
 /// The directory that holds a directory for each partition.
-pub(crate) const PARTITIONS_DIRECTORY: &str = "partitions";
+pub(crate) const PARTITIONS_DIRECTORY: &str = lockgate_storage::shared::PARTITIONS_DIRECTORY;
 
 impl NodeConfig {
     pub(crate) fn is_private(&self) -> bool {

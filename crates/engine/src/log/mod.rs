@@ -6,6 +6,7 @@
 
 mod damage;
 mod flush_timer;
+mod journaled;
 pub(crate) mod readers;
 mod remote;
 mod scan;
@@ -22,11 +23,15 @@ use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
 
 pub(crate) use self::damage::Damaged;
 use self::flush_timer::FlushTimer;
+use self::journaled::Journaled;
+pub(crate) use self::journaled::JournaledEntry;
 pub(crate) use self::remote::Remote;
 pub(crate) use self::scan::{Fetched, Found, ReadFailure, Scan};
 pub(crate) use self::visibility::Visibility;
 use crate::assertions::impossible;
+use crate::config::Sharing;
 use crate::config::limits::{FLUSH_BYTES, RETENTION_LATE_MS, RETENTION_LATE_PART, SEGMENTS_APART_MS};
+use crate::runtime::Env;
 
 /// The log of one partition.
 pub(crate) struct Log {
@@ -44,6 +49,7 @@ pub(crate) struct Log {
     end: Offset,
     unflushed_bytes: u64,
     flush_timer: FlushTimer,
+    journaled: Journaled,
     /// The flush in flight, with its end offset.
     flush: Option<(Offset, Vec<FileOp>)>,
     /// The write ahead of the journal. It covers the range from the end of any flush to the segments' planned end.
@@ -61,6 +67,11 @@ pub(crate) struct Log {
 const COMPACTED_SEGMENT_MS: u64 = 7 * 24 * 3_600_000;
 /// No segment rolls by age sooner, however low the settings are.
 const SEGMENT_MS_MIN: u64 = 1_000;
+
+/// Smaller batches of a stream are not shared, since reading each would take a request to the device. A queue's are
+/// mostly settled from memory.
+const SHARED_BATCH_BYTES_MIN: usize = 4096;
+const SHARED_QUEUE_BATCH_BYTES_MIN: usize = 512;
 
 /// The threshold for a flush.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -98,6 +109,7 @@ impl Log {
             tail_bytes: 0,
             unflushed_bytes: 0,
             flush_timer: FlushTimer::new(number),
+            journaled: Journaled::default(),
             flush: None,
             ahead: None,
             serves_dense_batches: false,
@@ -268,6 +280,7 @@ impl Log {
         (self.tail, self.tail_bytes) = (VecDeque::new(), 0);
         self.unflushed_bytes = 0;
         self.flush_timer.cancel();
+        self.journaled = Journaled::default();
         self.end = start.offset;
         self.segments.reset_to(start)
     }
@@ -323,7 +336,19 @@ impl Log {
         }
         let appends = self.segments.append(behind(&self.tail, self.segments.end_offset()));
         self.flush = Some((self.end, appends.clone()));
-        appends
+        appends.into_iter().map(|append| self.journaled.refer(append)).collect()
+    }
+
+    /// Lets a flush refer to the entry's batches.
+    pub(crate) fn note_journaled(&mut self, env: &Env, entry: JournaledEntry) {
+        let min_batch_bytes = match env.node.journal.sharing {
+            Sharing::Always => 0,
+            _ if self.serves_dense_batches => SHARED_QUEUE_BATCH_BYTES_MIN,
+            _ => SHARED_BATCH_BYTES_MIN,
+        };
+        if entry.index > self.segments.end().index {
+            self.journaled.push(entry, min_batch_bytes);
+        }
     }
 
     /// Plans to write batches ahead of the journal, after all unflushed ones. They continue the log, all of which is in
@@ -373,6 +398,7 @@ impl Log {
 
     fn note_written(&mut self, end: Offset, now: MonoTime) {
         self.segments.written(end);
+        self.journaled.release(self.segments.end().index);
         let unflushed = behind(&self.tail, self.segments.written_offset());
         self.unflushed_bytes = unflushed.map(|batch| batch.batch.len() as u64).sum();
         self.flush_timer.flushed(now, self.unflushed_bytes > 0);

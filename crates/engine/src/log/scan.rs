@@ -34,6 +34,8 @@ pub(crate) struct Scan {
     need: usize,
     /// The default read size.
     at_once: usize,
+    /// Set if the scan ends after about this many bytes.
+    pub(crate) used_bytes: Option<usize>,
     /// The segments' generation that `at` and the read in flight belong to.
     generation: u64,
     /// It has passed offsets without a record: compacted or aborted ones, or markers.
@@ -96,6 +98,7 @@ impl Scan {
             token: None,
             need: 0,
             at_once: READ_AHEAD_BYTES,
+            used_bytes: None,
             generation: 0,
             has_gaps: false,
             isolation: Isolation::Records,
@@ -243,7 +246,12 @@ impl Scan {
         if let Some(remote) = log.remote_at(self.next) {
             (self.reading, self.at) = (Some(Reading::Remote(remote.end())), None);
             let query = Query { since_ms: self.since_ms, ..Query::at(self.next.0) };
-            let read = RemoteRead { manifest: remote.manifest.clone(), query, max_bytes: self.at_once };
+            let read = RemoteRead {
+                manifest: remote.manifest.clone(),
+                query,
+                max_bytes: self.at_once,
+                used_bytes: self.used_bytes,
+            };
             return Found::Read(Read::Remote(read));
         }
         if std::mem::take(&mut self.skips_segments) {

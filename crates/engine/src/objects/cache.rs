@@ -17,6 +17,19 @@ const IDLE_MS: u64 = 60_000;
 /// How long a failure stands for its object.
 const FAILURE_MS: u64 = 1_000;
 const DOWNLOADS_MAX: usize = 16;
+/// An object that was read this recently, and not to its end, is in use. Evicting it would only have it downloaded again.
+pub(super) const IN_USE_MS: u64 = 500;
+
+/// Why an object is wanted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Demand {
+    /// It may take half of the memory.
+    ReadAhead,
+    /// It may evict what is not in use.
+    Read,
+    /// The read has waited so long that it may evict anything.
+    Overdue,
+}
 
 /// See the module.
 #[derive(Default)]
@@ -42,6 +55,10 @@ struct Entry {
 }
 
 impl Entry {
+    fn is_in_use(&self, now: MonoTime) -> bool {
+        matches!(self.content, Content::Records(_)) && !self.is_spent && self.expires > now.plus_ms(IDLE_MS - IN_USE_MS)
+    }
+
     fn bytes(&self) -> u64 {
         match &self.content {
             Content::Loading if self.extent.level == 0 => self.extent.bytes,
@@ -61,22 +78,44 @@ impl Cache {
         Some(&entry.content)
     }
 
+    /// Whether any object is in use. Otherwise a read that waits does so for the store.
+    pub(super) fn is_serving(&self, now: MonoTime) -> bool {
+        self.entries.values().any(|entry| entry.is_in_use(now))
+    }
+
     pub(super) fn set_spent(&mut self, key: &str, is_spent: bool) {
         self.entries.get_mut(key).into_iter().for_each(|entry| entry.is_spent = is_spent);
     }
 
-    /// Starts a download, unless the object is known or the memory is needed. A read-ahead gets half of that.
-    pub(super) fn download(&mut self, env: &Env, outbox: &mut Outbox, (key, extent): (String, Extent), is_ahead: bool) {
-        let is_counted = |entry: &&Entry| matches!(entry.content, Content::Loading) || (is_ahead && !entry.is_spent);
+    /// Starts a download unless the object is known. Returns false if that has to wait for memory.
+    pub(super) fn download(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        (key, extent): (String, Extent),
+        demand: Demand,
+    ) -> bool {
+        if self.entries.contains_key(&key) {
+            return true;
+        }
+        let is_counted = |entry: &&Entry| match (&entry.content, demand) {
+            (Content::Loading, _) => true,
+            (_, Demand::ReadAhead) => !entry.is_spent,
+            (_, Demand::Read) => entry.is_in_use(env.now.mono),
+            (_, Demand::Overdue) => false,
+        };
         let used = self.entries.values().filter(is_counted).map(Entry::bytes).sum::<u64>();
         let entry =
             Entry { extent, content: Content::Loading, expires: env.now.mono.plus_ms(IDLE_MS), is_spent: false };
-        let fits = used + entry.bytes() <= capacity(env) >> u32::from(is_ahead) && self.downloads.len() < DOWNLOADS_MAX;
-        if !self.entries.contains_key(&key) && (fits || (self.downloads.is_empty() && !is_ahead)) {
+        let is_ahead = demand == Demand::ReadAhead;
+        let fits = used + entry.bytes() <= capacity(env) >> u32::from(is_ahead) || (used == 0 && !is_ahead);
+        let starts = fits && self.downloads.len() < DOWNLOADS_MAX;
+        if starts {
             let request = Request { source: None, operation: Operation::Get { key: key.clone() } };
             self.downloads.insert(outbox.object(ObjectOwner::Reads, request), key.clone());
             self.entries.insert(key, entry);
         }
+        starts
     }
 
     pub(super) fn downloaded(&mut self, now: MonoTime, token: ObjectToken, outcome: Outcome) {

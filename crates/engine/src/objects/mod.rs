@@ -1,13 +1,16 @@
-//! A shard's own use of the object store: the check that it is the right one, and the reads of tiered streams.
+//! A shard's own use of the object store: the check that it is the right one, packs, and the reads of tiered streams.
 
 mod cache;
 mod marker;
+mod packs;
 mod reads;
 
 use lockgate_backup::store::Outcome;
 use lockgate_wire::MonoTime;
 
 use self::marker::MarkerCheck;
+pub(crate) use self::packs::Packed;
+use self::packs::Packer;
 use self::reads::RemoteReads;
 use crate::api::output::Level;
 use crate::config::limits::REPEAT_WARNING_MS;
@@ -18,6 +21,7 @@ use crate::runtime::{Env, Outbox};
 pub(crate) struct Objects {
     pub(crate) marker: MarkerCheck,
     pub(crate) reads: RemoteReads,
+    pub(crate) packer: Packer,
     /// When a failure may be logged again.
     next_warning: MonoTime,
 }
@@ -31,7 +35,11 @@ impl Objects {
     }
 
     pub(crate) fn deadline(&self, env: &Env, outbox: &Outbox) -> Option<MonoTime> {
-        self.marker.deadline(env).into_iter().chain(self.reads.deadline(env, outbox)).min()
+        let members = (!outbox.objects.members.is_empty()).then_some(env.now.mono);
+        [self.marker.deadline(env), self.reads.deadline(env, outbox), self.packer.deadline(), members]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub(crate) fn error(&self, env: &Env) -> Option<String> {

@@ -5,13 +5,15 @@ use lockgate_backup::format::{Extent, Lookup, Manifest, Query, frames_from};
 use lockgate_backup::store::{Failure, FailureKind, Outcome};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Offset};
 
-use super::cache::{Cache, Content};
+use super::cache::{Cache, Content, Demand, IN_USE_MS};
 use crate::api::output::{FileToken, ObjectToken};
 use crate::config::limits::CATCH_UP_BYTES_MIN;
 use crate::runtime::{Env, FileOwner, Outbox, RemoteRead};
 
 /// How long a read waits for the store. Its download goes on, so a retry may find the object.
 const READ_TIMEOUT_MS: u64 = 10_000;
+/// How long a read yields to the readers whose objects fill the cache. That does not count against its timeout.
+const YIELD_MS: u64 = 20_000;
 const OBJECTS_AHEAD: usize = 3;
 /// How long a failed read shows in the node's health.
 const REPORTED_MS: u64 = 30_000;
@@ -35,6 +37,9 @@ struct Waiting {
     owner: FileOwner,
     read: RemoteRead,
     deadline: MonoTime,
+    yields_until: MonoTime,
+    /// Its download waits for memory.
+    is_queued: bool,
     /// The last failure of its download.
     failure: Option<String>,
 }
@@ -61,11 +66,21 @@ impl RemoteReads {
             return completed;
         }
         let deadline = now.plus_ms(READ_TIMEOUT_MS);
-        let new = |(token, owner, read)| Waiting { token, owner, read, deadline, failure: None };
+        let yields_until = now.plus_ms(YIELD_MS);
+        let new = |(token, owner, read)| Waiting {
+            token,
+            owner,
+            read,
+            deadline,
+            yields_until,
+            is_queued: false,
+            failure: None,
+        };
         self.waiting.extend(outbox.remote_reads.drain(..).map(new));
         self.cache.expire(now);
+        let has_queue = self.waiting.iter().any(|one| one.is_queued);
         self.waiting.retain_mut(|one| {
-            let result = one.serve(env, outbox, &mut self.cache);
+            let result = one.serve(env, outbox, &mut self.cache, has_queue);
             if let Some(Err(error)) = result.as_ref().filter(|_| !env.uploads.is_stopped) {
                 self.last_error = Some((error.message.clone(), now.plus_ms(REPORTED_MS)));
             }
@@ -73,7 +88,10 @@ impl RemoteReads {
         });
         self.cache.shrink(env);
         self.has_downloaded = false;
-        self.next = self.waiting.first().map(|first| first.deadline).into_iter().chain(self.cache.deadline()).min();
+        // A read that has just been served may have freed memory for an earlier one.
+        let retry = if completed.is_empty() { now.plus_ms(IN_USE_MS / 4) } else { now };
+        let due = self.waiting.iter().map(|one| if one.is_queued { retry } else { one.deadline });
+        self.next = due.chain(self.cache.deadline()).min();
         completed
     }
 
@@ -83,22 +101,31 @@ impl RemoteReads {
 }
 
 impl Waiting {
-    /// `None`: it goes on waiting.
-    fn serve(&mut self, env: &Env, outbox: &mut Outbox, cache: &mut Cache) -> Option<Result<Bytes, Error>> {
+    /// `None`: it goes on waiting. `has_queue`: some reads wait for memory, so nothing is read ahead.
+    fn serve(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        cache: &mut Cache,
+        has_queue: bool,
+    ) -> Option<Result<Bytes, Error>> {
         if env.uploads.is_stopped {
             return Some(Err(Error::new(ErrorKind::ShuttingDown, "the broker is shutting down; retry on another one")));
         }
-        let RemoteRead { manifest, query, max_bytes } = &self.read;
+        let RemoteRead { manifest, query, max_bytes, used_bytes } = &self.read;
         let Some(extent) = next_object(env, cache, manifest, query) else { return Some(Ok(Bytes::new())) };
         let key = manifest.key(&extent);
         let failure = match cache.get(env.now.mono, &key) {
             Some(Content::Records(object)) => match frames_from(object, Offset(query.from), *max_bytes) {
                 Some(frames) => {
+                    let used = used_bytes.and_then(|bytes| frames_from(frames, Offset(query.from), bytes));
+                    let is_spent = used.unwrap_or(frames).as_ptr_range().end == object.as_ptr_range().end;
                     // A slice would keep the whole object in memory.
-                    let (copy, is_spent) =
-                        (Bytes::copy_from_slice(frames), frames.as_ptr_range().end == object.as_ptr_range().end);
+                    let copy = Bytes::copy_from_slice(frames);
                     cache.set_spent(&key, is_spent);
-                    read_ahead(env, outbox, cache, &self.read, extent);
+                    if !has_queue {
+                        read_ahead(env, outbox, cache, &self.read, extent);
+                    }
                     return Some(Ok(copy));
                 }
                 None => Some(Failure::malformed(&key)),
@@ -119,7 +146,11 @@ impl Waiting {
             )));
         }
         self.failure = failure.map(|failure| failure.message).or(self.failure.take());
-        cache.download(env, outbox, (key, extent), false);
+        let demand = if env.now.mono < self.yields_until { Demand::Read } else { Demand::Overdue };
+        self.is_queued = !cache.download(env, outbox, (key, extent), demand);
+        if self.is_queued && demand == Demand::Read && cache.is_serving(env.now.mono) {
+            self.deadline = env.now.mono.plus_ms(READ_TIMEOUT_MS);
+        }
         (self.deadline <= env.now.mono).then(|| {
             let why = self
                 .failure
@@ -152,7 +183,7 @@ fn read_ahead(env: &Env, outbox: &mut Outbox, cache: &mut Cache, read: &RemoteRe
     }
     for _ in 0..OBJECTS_AHEAD {
         let Some(next) = next_object(env, cache, &read.manifest, &Query::at(last.end)) else { return };
-        cache.download(env, outbox, (read.manifest.key(&next), next), true);
+        cache.download(env, outbox, (read.manifest.key(&next), next), Demand::ReadAhead);
         if next.level > 0 {
             return;
         }

@@ -130,5 +130,5 @@ pub(super) fn rides_along(
         && replica.journal() == JournalKind::Synced
         && files.leaves_logs_alone()
         && log.unflushed_bytes() <= MAY_WAIT_WRITES * u64::from(journal.max_write_bytes)
-        && pipeline.proposed_bytes() >= journal.external_min_bytes
+        && pipeline.proposed_bytes() >= raft.device.external_min_bytes(env)
 }

@@ -30,6 +30,11 @@ impl Disks {
         self.shortages.get(&node).filter(|(_, at)| now.ms_since(*at) < REPORT_MS).map(|(shortage, _)| &**shortage)
     }
 
+    /// Whether this node's own disk is below a watermark.
+    pub(crate) fn is_short(&self, env: &Env) -> bool {
+        self.of(env.now.mono, env.node.node).is_some()
+    }
+
     pub(crate) fn stops(&self, now: MonoTime, node: NodeId, topic: TopicId) -> bool {
         self.of(now, node).is_some_and(|disk| disk.is_full || disk.topic_ids.binary_search(&topic.0).is_ok())
     }

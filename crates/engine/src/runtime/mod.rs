@@ -4,6 +4,7 @@
 //! outputs, and the shard dispatches those.
 
 mod background;
+mod device;
 mod disks;
 mod env;
 pub(crate) mod executor;

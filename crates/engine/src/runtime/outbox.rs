@@ -178,8 +178,13 @@ impl Outbox {
 
     /// Starts a request to an object store.
     pub(crate) fn object(&mut self, owner: ObjectOwner, request: store::Request) -> ObjectToken {
-        let pieces = if let Operation::Put { pieces, .. } = &request.operation { &pieces[..] } else { &[] };
-        let token = self.objects.start(owner, pieces.iter().map(|piece| piece.len() as u64).sum());
+        let size = |pieces: &[bytes::Bytes]| pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
+        let bytes = match &request.operation {
+            Operation::Put { pieces, .. } => size(pieces),
+            Operation::PutPack { members, .. } => members.iter().map(|(_, pieces)| size(pieces)).sum(),
+            _ => 0,
+        };
+        let token = self.objects.start(owner, bytes);
         self.metrics.backup.requests += 1;
         self.outputs.push(Output::Object { token, request });
         token
@@ -231,6 +236,8 @@ pub(crate) enum FileOwner {
     Upload(PartitionId),
     /// The shard's scrub.
     Scrub,
+    /// The collector of shared files.
+    Collector,
     /// The background work of the catalog.
     Catalog,
     /// The stored view of the catalog's follower.

@@ -5,6 +5,7 @@ use lockgate_storage::journal::{JournalKind, Journals, Poison, Purpose};
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, ReplicaId};
 
+use super::device::Device;
 use super::{Env, Outbox};
 
 /// See the module.
@@ -25,6 +26,7 @@ pub(crate) struct Raft {
     pub(crate) state_entry_bytes: u64,
     /// Until then, the journals' oldest files count as waiting for a cache's long checkpoint.
     pub(crate) pinned_until: MonoTime,
+    pub(crate) device: Device,
 }
 
 /// Publishes of one partition that add up to this are bulk.
@@ -44,6 +46,7 @@ impl Raft {
             proposed_bytes: [0; 2],
             state_entry_bytes: 0,
             pinned_until: MonoTime::default(),
+            device: Device::default(),
         }
     }
 
@@ -69,6 +72,7 @@ impl Raft {
         let was_poisoned = self.host.is_poisoned();
         self.host.advance(&mut self.journals, &mut self.events);
         self.proposed_bytes = [0; 2];
+        self.device.appended();
         if self.host.is_poisoned() && !was_poisoned && self.poison().is_none() {
             outbox.bug("a journal rejected a record that was proposed within its size limit");
         }
@@ -105,6 +109,18 @@ impl Raft {
         bytes >= BULK_BYTES
             && env.now.mono < self.pinned_until
             && self.journals.get(kind).capacity_for(Purpose::Publish).is_some_and(|capacity| capacity < spared)
+    }
+
+    /// Whether these publishes of one partition wait for their turn in a paced journal.
+    pub(crate) fn paces(&self, kind: JournalKind, bytes: usize) -> bool {
+        kind == JournalKind::Synced && self.device.holds(bytes, self.is_writing(kind))
+    }
+
+    /// Notes the duration of the write that has just ended.
+    pub(crate) fn time_write(&mut self, env: &Env, kind: JournalKind, device_us: Option<u64>) {
+        if let (JournalKind::Synced, Some(started)) = (kind, self.writing[journal_slot(kind)]) {
+            self.device.finished(env, device_us.unwrap_or(env.now.mono.us_since(started)));
+        }
     }
 
     /// Whether the disk is full and this entry exceeds an ordinary write. It would use up the journal's reserve, or

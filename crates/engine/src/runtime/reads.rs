@@ -17,4 +17,6 @@ pub(crate) struct RemoteRead {
     pub(crate) manifest: Arc<Manifest>,
     pub(crate) query: Query,
     pub(crate) max_bytes: usize,
+    /// How much of the result the reader uses, if it reads the rest again.
+    pub(crate) used_bytes: Option<usize>,
 }

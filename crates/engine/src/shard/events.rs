@@ -213,6 +213,7 @@ impl Shard {
                 self.read_done(token, owner, Fetched::File(result))
             }
             Some(FileOwner::Scrub) => self.store.scrubber.read_done(outbox, replicas, result),
+            Some(FileOwner::Collector) => self.store.collector.stepped(env, outbox, result),
             Some(FileOwner::Catalog) => {
                 let staged = self
                     .metadata

@@ -61,6 +61,8 @@ impl Shard {
             }
             Message::OfNode(command) => self.with_metadata(|metadata, cx| metadata.report(cx, &command)),
             Message::Usage(usage) => self.with_metadata(|metadata, _| metadata.set_usage(from, usage)),
+            Message::Pack(member) => self.objects.packer.add(&self.env, from, member),
+            Message::Packed(token, outcome) => self.dispatch_object(token, outcome),
             Message::Volume(volume) => self.volume_measured(from, volume),
             Message::DiskShortage(node, shortage) => self.env.disks.reported(self.env.now.mono, node, shortage),
             Message::Detours(node, report) => self.router.detours.reported(self.env.now.mono, node, &report),

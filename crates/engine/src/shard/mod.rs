@@ -215,7 +215,8 @@ impl Shard {
             },
             Input::PeerOpened { .. } | Input::DialFailed { .. } => self.peer_input(input),
             Input::Mesh { from, frame } => self.mesh(from, frame.0),
-            Input::JournalWritten { journal, result } => {
+            Input::JournalWritten { journal, result, device_us } => {
+                raft.time_write(env, journal, device_us);
                 self.store.journals.written(env, outbox, raft, &mut self.replicas, journal, result)
             }
             Input::FileDone { token, result } => self.file_done(token, result),
@@ -294,7 +295,7 @@ impl Shard {
         out.append(&mut self.outbox.outputs);
     }
 
-    /// The third phase: readers, segments and scheduling. Only [`Input::Written`] may be handled between the phases.
+    /// The third phase: readers, segments and scheduling. Inputs between the phases may need another round.
     pub fn maintain(&mut self, out: &mut Vec<Output>) {
         let is_draining = self.shutdown.is_draining();
         self.forward();

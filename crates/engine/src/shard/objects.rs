@@ -3,8 +3,11 @@
 use lockgate_backup::store::{Outcome, Response};
 
 use super::Shard;
+use crate::api::mesh::Message;
 use crate::api::output::{FileToken, ObjectToken};
+use crate::config::placement::METADATA_SHARD;
 use crate::log::Fetched;
+use crate::objects::Packed;
 use crate::runtime::{FileOwner, ObjectOwner};
 
 impl Shard {
@@ -15,10 +18,14 @@ impl Shard {
         if let Ok(Response::Object(bytes)) = &outcome {
             metrics.downloaded_bytes += bytes.len() as u64;
         }
+        self.dispatch_object(token, outcome);
+    }
+
+    pub(super) fn dispatch_object(&mut self, token: ObjectToken, outcome: Outcome) {
         let Some((owner, sent_bytes)) = self.outbox.objects.complete(token) else {
             return self.outbox.bug("an object store request finished that was never started");
         };
-        metrics.uploaded_bytes += if outcome.is_ok() { sent_bytes } else { 0 };
+        self.outbox.metrics.backup.uploaded_bytes += if outcome.is_ok() { sent_bytes } else { 0 };
         match owner {
             ObjectOwner::Marker => {
                 let before = self.env.archive();
@@ -35,10 +42,23 @@ impl Shard {
             }
             ObjectOwner::Partition(id) => self.replicas.with(id, |partition| partition.object_done(token, outcome)),
             ObjectOwner::Reads => self.objects.reads.downloaded(&self.env, token, outcome),
+            ObjectOwner::Packer => {
+                let members = self.objects.packer.uploaded(token, &outcome);
+                self.respond_to_members(members);
+            }
         }
     }
 
+    fn respond_to_members(&mut self, members: Vec<Packed>) {
+        members.into_iter().for_each(|(shard, token, outcome)| self.notify(shard, Message::Packed(token, outcome)));
+    }
+
     pub(super) fn tick_objects(&mut self) {
+        for member in std::mem::take(&mut self.outbox.objects.members) {
+            self.notify(METADATA_SHARD, Message::Pack(member));
+        }
+        let returned = self.objects.packer.run(&self.env, &mut self.outbox);
+        self.respond_to_members(returned);
         self.objects.marker.run(&self.env, &mut self.outbox);
         for (token, owner, result) in self.objects.reads.run(&self.env, &mut self.outbox) {
             self.read_done(token, owner, Fetched::Remote(result));

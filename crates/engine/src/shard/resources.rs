@@ -78,6 +78,7 @@ impl Shard {
         if self.shutdown.has_begun() {
             return;
         }
+        self.store.collector.measured(&self.env, capacity_bytes);
         if self.peers.is_some() {
             let replicas = self.status.usage_meter.measure(self.env.now.mono, &self.replicas);
             let usage = proto::NodeUsage {

@@ -8,6 +8,7 @@ use lockgate_wire::MonoTime;
 
 use super::JOURNALS;
 use super::buffered_sync::BufferedSync;
+use super::sharing::{Placements, due_entries};
 use super::slow_disk::SlowDisk;
 use crate::api::output::{About, EventKind, Lane, Level, Output};
 use crate::assertions::impossible;
@@ -19,6 +20,7 @@ use crate::runtime::{Env, FileOwner, Outbox, Raft, journal_slot};
 #[derive(Default)]
 pub(crate) struct JournalIo {
     sync: BufferedSync,
+    placements: Placements,
     pub(crate) slow_disk: SlowDisk,
 }
 
@@ -56,8 +58,28 @@ impl JournalIo {
 
     /// Starts the next writes before the previous ones are applied, so that the device does not idle. A write that may
     /// go ahead of the journal has to wait: its place in the segments is behind everything that is applied.
-    pub(crate) fn start_small_writes(&self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
-        JOURNALS.into_iter().for_each(|kind| start_small_write(env, outbox, raft, kind));
+    pub(crate) fn start_small_writes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        JOURNALS.into_iter().for_each(|kind| self.start_small_write(env, outbox, raft, kind));
+    }
+
+    fn start_small_write(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
+        if (1..raft.device.external_min_bytes(env)).contains(&(raft.journals.get(kind).pending_bytes() as u64)) {
+            self.start_write(env, outbox, raft, kind);
+        }
+    }
+
+    fn start_write(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
+        let (journal, is_synced) = (raft.journals.get_mut(kind), kind == JournalKind::Synced);
+        // A full disk depends on recycled files.
+        let shares = is_synced && raft.device.is_sharing() && !journal.is_full() && !env.disks.is_short(env);
+        let shared = if shares { due_entries(journal) } else { Vec::new() };
+        let Some(write) = journal.start_write(env.now.mono) else { return };
+        if is_synced {
+            self.placements = Placements::of(env, journal, &write, shared);
+            raft.device.started(write.bytes, !write.data.is_empty());
+        }
+        raft.writing[journal_slot(kind)] = Some(env.now.mono);
+        outbox.outputs.push(Output::Journal(write));
     }
 
     /// Starts the next write of each idle journal, and prepares files ahead of need.
@@ -66,7 +88,7 @@ impl JournalIo {
         let now = env.now.mono;
         for kind in JOURNALS {
             // Also called during a write: it tells the journal the time, by which it prepares files.
-            start_write(env, outbox, raft, kind);
+            self.start_write(env, outbox, raft, kind);
             // The buffered journal gets files only if a topic here uses it.
             let journal = raft.journals.get_mut(kind);
             let is_used = kind == JournalKind::Synced || replicas.sync_interval_ms.is_some();
@@ -82,8 +104,9 @@ impl JournalIo {
                 outbox.file(Lane::Journal, FileOwner::Remove(kind), op);
             }
         }
-        // Behind a long sync on the same lane, a step would withhold the next file.
+        // Behind a long sync on the same lane, a step would withhold the next file. Zeros take bandwidth too.
         if self.sync.began().is_none()
+            && !raft.device.is_limited(env)
             && let Some(op) = raft.journals.synced.start_fill()
         {
             outbox.file(Lane::Journal, FileOwner::Fill, op);
@@ -141,6 +164,10 @@ impl JournalIo {
         replicas.journal_written();
         if kind == JournalKind::Synced {
             replicas.write_ahead_done(env, raft, &result);
+            let placements = std::mem::take(&mut self.placements);
+            if result.is_ok() {
+                placements.announce(env, replicas);
+            }
         }
         let Ok(up_to) = raft.journals.get_mut(kind).finished(result, env.now.mono) else {
             return fail(env, outbox, raft);
@@ -150,8 +177,10 @@ impl JournalIo {
             self.sync.written(next_sync(env, replicas));
         }
         // With nothing left to propose, the next write is complete.
-        if !replicas.has_publishes() {
-            start_small_write(env, outbox, raft, kind);
+        if !replicas.has_publishes()
+            || (kind == JournalKind::Synced && raft.device.goes_first(raft.journals.synced.pending_bytes()))
+        {
+            self.start_small_write(env, outbox, raft, kind);
         }
     }
 
@@ -225,7 +254,8 @@ impl JournalIo {
         kind: JournalKind,
         result: DiskResult<Bytes>,
     ) {
-        if let Err(error) = &result {
+        // A file that stays on as a shared one is missing from the journal.
+        if let Some(error) = result.as_ref().err().filter(|error| !error.is_missing()) {
             let message = format!("cannot remove an obsolete journal file: {error}");
             outbox.log_about(Level::Error, About::disk(error), message);
         }
@@ -262,19 +292,6 @@ impl JournalIo {
 /// Whether this process has written to the journal. An unused one keeps its previous end.
 fn is_used(journal: &JournalWriter) -> bool {
     journal.counters().files > 0 || journal.pending_bytes() > 0
-}
-
-fn start_small_write(env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
-    if (1..env.node.journal.external_min_bytes).contains(&(raft.journals.get(kind).pending_bytes() as u64)) {
-        start_write(env, outbox, raft, kind);
-    }
-}
-
-fn start_write(env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
-    if let Some(write) = raft.journals.get_mut(kind).start_write(env.now.mono) {
-        raft.writing[journal_slot(kind)] = Some(env.now.mono);
-        outbox.outputs.push(Output::Journal(write));
-    }
 }
 
 /// When a buffered write that ends now has to be synced: at once, if the last topic with an interval has just changed.

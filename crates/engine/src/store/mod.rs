@@ -5,6 +5,7 @@ mod extension;
 mod journals;
 mod reclaim;
 mod scrub;
+mod sharing;
 mod slow_disk;
 
 use lockgate_storage::journal::{JournalKind, JournalWriter};
@@ -14,6 +15,7 @@ use self::journals::JournalIo;
 use self::reclaim::Reclaimer;
 pub(crate) use self::reclaim::wants_space;
 use self::scrub::Scrubber;
+use self::sharing::Collector;
 use crate::config::limits::JOURNAL_STALL_MS;
 use crate::metadata::controller::Controller;
 use crate::partition::replicas::Replicas;
@@ -27,6 +29,7 @@ pub(crate) struct Store {
     pub(crate) journals: JournalIo,
     pub(crate) reclaimer: Reclaimer,
     pub(crate) scrubber: Scrubber,
+    pub(crate) collector: Collector,
 }
 
 impl Store {
@@ -42,6 +45,7 @@ impl Store {
         self.reclaimer.run(env, outbox, raft, &mut self.journals, replicas, controller);
         self.journals.start_writes(env, outbox, raft, replicas);
         replicas.remove_deleted(env, outbox, raft);
+        self.collector.run(env, outbox, || env.disks.is_short(env) || is_disk_full(raft, replicas));
     }
 
     /// `may_scrub`: the shard is ready and not stopping.
@@ -50,6 +54,7 @@ impl Store {
         journals
             .chain(self.journals.deadline())
             .chain(self.reclaimer.deadline(raft, replicas))
+            .chain(self.collector.deadline(env))
             .chain(self.scrubber.deadline(env).filter(|_| may_scrub))
             .min()
     }

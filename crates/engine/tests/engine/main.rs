@@ -38,6 +38,7 @@ mod models;
 mod moving;
 mod newest;
 mod nodes;
+mod pacing;
 mod possible_loss;
 mod provisioning;
 mod publish;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use lockgate_engine::BackupSettings;
 
 use super::relations::error;
+use super::setting::{Setting, bytes, duration, setting};
 use super::store_url::{self, StoreUrl};
-use super::table::{Setting, bytes, duration, setting};
 use super::{ConfigError, Kind, Values};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;

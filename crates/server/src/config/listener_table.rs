@@ -2,7 +2,7 @@
 
 use lockgate_engine::settings::Plain;
 
-use super::table::{Setting, setting};
+use super::setting::{Setting, setting};
 use super::value::Kind;
 
 /// The settings of each additional listener.

@@ -1,7 +1,7 @@
 //! The `metadata.*` settings, which select the storage of the catalog's log.
 
 use super::relations::error;
-use super::table::{Setting, setting};
+use super::setting::{Setting, setting};
 use super::{ClusterConfig, ConfigError, Kind, UrlSource, Value, Values};
 use lockgate_engine::settings::Plain;
 

@@ -16,6 +16,7 @@ mod metadata;
 pub(crate) mod postgres_url;
 mod profile;
 mod relations;
+mod setting;
 pub(crate) mod store_url;
 pub mod table;
 mod telemetry;
@@ -34,7 +35,7 @@ use std::time::Duration;
 
 use lockgate_engine::{
     AccessSettings, ClusterLimits, JournalSettings, Limits, MemoryBudget, NodeConfig, ResumeKey, RoutingLimits,
-    ScrubSettings,
+    ScrubSettings, Sharing,
 };
 use lockgate_engine::{ConnectionMemory, WorkLimits};
 use lockgate_wire::{HostPort, NodeId};
@@ -390,6 +391,12 @@ impl Config {
                 max_bytes: values.number("journal.max_bytes"),
                 external_min_bytes: values.number("journal.external_min_bytes"),
                 allocates_on_demand: values.word("journal.allocation") == "on_demand",
+                sharing: match values.word("journal.sharing") {
+                    "always" => Sharing::Always,
+                    "never" => Sharing::Never,
+                    _ => Sharing::Auto,
+                },
+                is_paced: values.word("journal.pacing") == "on",
             },
             scrub: ScrubSettings {
                 bytes_per_second: values.number("scrub.bytes_per_second"),

@@ -3,35 +3,16 @@
 use lockgate_engine::MAX_ZONE_BYTES;
 use lockgate_engine::catalog_limits::{MAX_LABEL_BYTES, MAX_WEIGHT};
 use lockgate_engine::limits::JOURNAL_WRITE_BYTES_MIN;
-use lockgate_engine::settings::{Plain, SETTINGS as RUNTIME};
+use lockgate_engine::settings::Plain;
 
+pub use super::setting::{Applies, Preset, Setting};
+use super::setting::{blocks, bytes, count, duration, runtime, setting, with_flag, with_preset};
 use super::value::Kind;
 use super::{backup, metadata};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 const GIB: u64 = 1024 * MIB;
-
-/// When a changed value takes effect.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Applies {
-    /// At the next start.
-    Restart,
-    /// At once.
-    Runtime,
-}
-
-/// The default value of a setting.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Preset {
-    /// Written as a user would write it.
-    Text(&'static str),
-    /// One shard per CPU of `shards.cpu_allocation`. For `all`, the number of cores, but at least
-    /// [`MIN_PRESET_SHARDS`].
-    Cores,
-    /// A quarter of the machine's memory, within the bounds.
-    QuarterOfMemory,
-}
 
 /// Two shards are the minimum that exercises cross-shard traffic, as any larger count does.
 pub const MIN_PRESET_SHARDS: u64 = 2;
@@ -44,88 +25,9 @@ pub const MAX_FOUNDERS: usize = 7;
 /// The maximum number of addresses in `cluster.join`.
 pub const MAX_SEEDS: usize = 32;
 
-/// One setting.
-#[derive(Clone, Copy, Debug)]
-pub struct Setting {
-    /// `section.key`, or a bare key.
-    pub name: &'static str,
-    /// Type and bounds.
-    pub kind: Kind,
-    /// The default.
-    pub preset: Preset,
-    /// When a change takes effect.
-    pub applies: Applies,
-    /// The command-line flag that sets it, if it has one of its own.
-    pub flag: Option<&'static str>,
-    /// One sentence.
-    pub help: &'static str,
-}
-
-impl Setting {
-    /// The environment variable that sets it.
-    pub fn variable(&self) -> String {
-        format!("LOCKGATE_{}", self.name.replace('.', "_").to_uppercase())
-    }
-    /// The part before the dot, if there is one.
-    pub fn section(&self) -> Option<&'static str> {
-        self.name.split_once('.').map(|(section, _)| section)
-    }
-}
-
 /// The setting with this name.
 pub fn find(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
-}
-
-pub(super) const fn setting(name: &'static str, kind: Kind, preset: &'static str, help: &'static str) -> Setting {
-    Setting { name, kind, preset: Preset::Text(preset), applies: Applies::Restart, flag: None, help }
-}
-
-const fn with_flag(flag: &'static str, setting: Setting) -> Setting {
-    Setting { flag: Some(flag), ..setting }
-}
-
-const fn with_preset(preset: Preset, setting: Setting) -> Setting {
-    Setting { preset, ..setting }
-}
-
-/// A setting that can change at runtime. The engine defines those.
-const fn runtime(name: &str) -> Setting {
-    let mut at = 0;
-    while at < RUNTIME.len() {
-        let setting = &RUNTIME[at];
-        if is_same(setting.name.as_bytes(), name.as_bytes()) {
-            let preset = Preset::Text(setting.default);
-            let (name, kind, help) = (setting.name, Kind::Plain(setting.kind), setting.help);
-            return Setting { name, kind, preset, applies: Applies::Runtime, flag: None, help };
-        }
-        at += 1;
-    }
-    panic!("the engine has no such setting")
-}
-
-const fn is_same(a: &[u8], b: &[u8]) -> bool {
-    let mut at = 0;
-    while at < a.len() && at < b.len() && a[at] == b[at] {
-        at += 1;
-    }
-    at == a.len() && at == b.len()
-}
-
-const fn count(min: u64, max: u64) -> Kind {
-    Kind::Plain(Plain::Count { min, max })
-}
-
-pub(super) const fn bytes(min: u64, max: u64) -> Kind {
-    Kind::Plain(Plain::Bytes { min, max, multiple_of: 1 })
-}
-
-const fn blocks(min: u64, max: u64) -> Kind {
-    Kind::Plain(Plain::Bytes { min, max, multiple_of: 4 * KIB })
-}
-
-pub(super) const fn duration(min_ms: u64, max_ms: u64) -> Kind {
-    Kind::Plain(Plain::Duration { min_ms, max_ms })
 }
 
 /// Every setting of a node, except those of [additional listeners](super::LISTENER_SETTINGS).
@@ -478,6 +380,19 @@ pub const SETTINGS: &[Setting] = &[
         "128KiB",
         "Size from which one partition's data in a journal write goes directly to its segments. With fsync = \
          interval, this applies while most batches are an eighth of this size and twice this size is in flight.",
+    ),
+    setting(
+        "journal.sharing",
+        Kind::Plain(Plain::Choice(&["auto", "always", "never"])),
+        "auto",
+        "When journal files stay on as the storage of their batches, which are then written once. auto does that while \
+         the disk's bandwidth is the limit; never also copies existing shared batches into their segments.",
+    ),
+    setting(
+        "journal.pacing",
+        Kind::Plain(Plain::Choice(&["on", "off"])),
+        "on",
+        "Whether bulk publishes are paced while the disk's bandwidth is the limit, so that small writes stay quick.",
     ),
     setting(
         "limits.connections_per_shard",

@@ -39,7 +39,9 @@ fn the_engines_defaults_are_the_tables_defaults() {
     let config = Config::load(&sources("", &[], &[])).unwrap();
     let cache_memory = lockgate_engine::MemoryBudget::new(0, sources("", &[], &[]).machine.memory_bytes);
     assert_eq!(config.limits, Limits { cache_memory, ..Limits::default() });
-    assert_eq!(config.journal, JournalSettings { allocates_on_demand: true, ..JournalSettings::default() });
+    let journal =
+        JournalSettings { allocates_on_demand: true, sharing: Sharing::Auto, is_paced: true, ..Default::default() };
+    assert_eq!(config.journal, journal);
     assert_eq!(config.scrub, ScrubSettings::default());
 }
 

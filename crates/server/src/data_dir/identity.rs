@@ -16,6 +16,8 @@ pub(super) const FILE: &str = "identity";
 const FORMAT: u64 = 1;
 /// The format of a cloned one. Older builds refuse it, because they would use the source cluster's addresses.
 const CLONE_FORMAT: u64 = 2;
+/// The format of one that has had shared files. Older builds would take their logs for damaged, and truncate them.
+const SHARING_FORMAT: u64 = 3;
 /// The spelling of booleans in the file.
 const YES: &str = "yes";
 const NO: &str = "no";
@@ -47,6 +49,8 @@ pub struct Identity {
     pub journals: u32,
     /// The number of starts so far, including this one.
     pub incarnation: u64,
+    /// Whether its logs may refer to shared files.
+    pub has_shared_files: bool,
     /// A random nonce for each recent start, newest first. A node started from a copy of the directory has different
     /// ones.
     pub starts: Vec<u64>,
@@ -110,6 +114,7 @@ impl Identity {
             shards,
             journals: 0,
             incarnation: 1,
+            has_shared_files: false,
             starts,
         })
     }
@@ -193,9 +198,25 @@ impl Identity {
     }
 
     fn to_text(&self) -> String {
-        let Self { cluster, journal_cluster, is_clone, is_member, node, disk, shards, journals, incarnation, starts } =
-            self;
-        let format = if *is_clone { CLONE_FORMAT } else { FORMAT };
+        let Self {
+            cluster,
+            journal_cluster,
+            is_clone,
+            is_member,
+            node,
+            disk,
+            shards,
+            journals,
+            incarnation,
+            starts,
+            ..
+        } = self;
+        let format = match (self.has_shared_files, is_clone) {
+            (true, true) => format!("{SHARING_FORMAT}\nclone = {YES}"),
+            (true, false) => SHARING_FORMAT.to_string(),
+            (false, true) => CLONE_FORMAT.to_string(),
+            (false, false) => FORMAT.to_string(),
+        };
         let member = if *is_member { YES } else { NO };
         let starts: Vec<String> = starts.iter().map(|start| format!("{start:016x}")).collect();
         let starts = starts.join(" ");
@@ -221,7 +242,7 @@ impl Identity {
         };
         // Check the format first: another format may use another checksum.
         let format = number("format")?;
-        if ![FORMAT, CLONE_FORMAT].contains(&format) {
+        if ![FORMAT, CLONE_FORMAT, SHARING_FORMAT].contains(&format) {
             return Err(IdentityError::UnknownFormat(format));
         }
         let checked =
@@ -247,7 +268,8 @@ impl Identity {
         Ok(Self {
             cluster: uid("cluster")?,
             journal_cluster: value("journal_cluster").ok().map(|_| uid("journal_cluster")).transpose()?,
-            is_clone: format == CLONE_FORMAT,
+            is_clone: format == CLONE_FORMAT || value("clone").is_ok_and(|clone| clone == YES),
+            has_shared_files: format == SHARING_FORMAT,
             is_member,
             node: NodeId(u32::try_from(number("node")?).map_err(|_| out_of_range("node"))?),
             disk: uid("disk")?,
@@ -257,6 +279,15 @@ impl Identity {
             starts: starts.map_err(|_| damaged("starts are not hexadecimal numbers"))?,
         })
     }
+}
+
+/// Records in the identity that the directory is about to get shared files.
+pub(super) fn note_sharing(disk: &dyn Disk) -> DiskResult<()> {
+    let noted = Identity::read(disk).and_then(|identity| match identity {
+        Some(identity) => Identity { has_shared_files: true, ..identity }.write(disk),
+        None => Err(IdentityError::Damaged("it is missing".into())),
+    });
+    noted.map_err(|error| DiskError { stage: "write", path: FILE.into(), errno: 0, message: error.to_string() })
 }
 
 /// Prepends a fresh start nonce, dropping the oldest if necessary.
@@ -296,7 +327,7 @@ impl fmt::Display for IdentityError {
             Self::UnknownFormat(format) => {
                 write!(
                     f,
-                    "its identity has format {format}, this build supports up to {CLONE_FORMAT}; use the build that wrote it, or \
+                    "its identity has format {format}, this build supports up to {SHARING_FORMAT}; use the build that wrote it, or \
                      a newer one"
                 )
             }

@@ -122,7 +122,8 @@ impl DataDir {
         let (key, entry) = cluster.unzip();
         let id = key.map(|key| key.cluster);
         create_or_check(path)?;
-        let disk = Arc::new(RealDisk::locked(path, lock::for_server(path)?));
+        let disk =
+            Arc::new(RealDisk::locked(path, lock::for_server(path)?).excluding_older_builds(identity::note_sharing));
         let failed = |error| DataDirError::Identity { path: path.into(), error };
         let found = Identity::read(&*disk).map_err(failed)?;
         removal::check(path)?;

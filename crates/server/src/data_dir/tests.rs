@@ -106,7 +106,7 @@ fn an_edited_damaged_or_newer_identity_is_refused() {
     assert!(matches!(refusal(&good.replace("shards = 2", "shards = 3")), IdentityError::Damaged(_)));
     assert!(matches!(refusal(""), IdentityError::Damaged(_)));
     assert!(matches!(refusal(&good[..good.len() / 2]), IdentityError::Damaged(_)));
-    assert_eq!(refusal(&good.replace("format = 1", "format = 3")), IdentityError::UnknownFormat(3));
+    assert_eq!(refusal(&good.replace("format = 1", "format = 4")), IdentityError::UnknownFormat(4));
     for flipped in 0..good.len() {
         let mut bytes = good.clone().into_bytes();
         bytes[flipped] ^= 0x80;
@@ -329,4 +329,15 @@ fn a_missing_parent_and_a_file_in_the_way_are_named() {
     assert!(matches!(open(&path.join("deeper")).unwrap_err(), DataDirError::NoParent(_)));
     fs::write(&path, "x").unwrap();
     assert!(matches!(open(&path).unwrap_err(), DataDirError::NotADirectory(_)));
+}
+
+#[test]
+fn older_builds_are_excluded_before_a_file_is_shared() {
+    use lockgate_storage::shared::Overlaid;
+
+    let scratch = tempfile::tempdir().unwrap();
+    let path = scratch.path().join("data");
+    open(&path).unwrap().disk.plain().begin_sharing().unwrap();
+    assert!(open(&path).unwrap().identity.has_shared_files);
+    assert!(fs::read_to_string(path.join("identity")).unwrap().contains("format = 3\n"));
 }

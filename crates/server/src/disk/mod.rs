@@ -21,11 +21,13 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
+use std::ops::{Deref, Range};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Component, PathBuf};
 
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry, write_zeros};
+use lockgate_storage::shared::{self, Overlaid, SharedFiles};
 use rustix::fs::{AtFlags, StatxFlags};
 
 use cold_read::ColdReads;
@@ -54,6 +56,9 @@ pub struct RealDisk {
     handles: Handles,
     cold_reads: ColdReads,
     reaper: Reaper,
+    shared: SharedFiles,
+    /// Runs before the first file is shared.
+    exclude_older_builds: fn(&dyn Disk) -> DiskResult<()>,
     /// Excludes other processes from the directory.
     _lock: Option<DirectoryLock>,
 }
@@ -66,6 +71,8 @@ impl RealDisk {
             handles: Handles::new(false),
             cold_reads: ColdReads::default(),
             reaper: Reaper::default(),
+            shared: SharedFiles::default(),
+            exclude_older_builds: |_| Ok(()),
             _lock: None,
         }
     }
@@ -74,6 +81,11 @@ impl RealDisk {
     /// because a stuck thread that shutdown has abandoned may still write.
     pub(crate) fn locked(root: impl Into<PathBuf>, lock: DirectoryLock) -> Self {
         Self { _lock: Some(lock), reaper: Reaper::start(), ..Self::new(root) }
+    }
+
+    /// Sets the step that keeps builds without shared files from opening the directory.
+    pub(crate) fn excluding_older_builds(self, step: fn(&dyn Disk) -> DiskResult<()>) -> Self {
+        Self { exclude_older_builds: step, ..self }
     }
 
     /// A disk that opens files read-only, so that they cannot be changed and need not be writable.
@@ -199,7 +211,28 @@ fn read_full_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-impl Disk for RealDisk {
+impl Overlaid for RealDisk {
+    fn plain(&self) -> impl Disk + '_ {
+        PlainFiles(self)
+    }
+
+    fn shared(&self) -> &SharedFiles {
+        &self.shared
+    }
+}
+
+/// The directory as the file system has it.
+struct PlainFiles<'a>(&'a RealDisk);
+
+impl Deref for PlainFiles<'_> {
+    type Target = RealDisk;
+
+    fn deref(&self) -> &RealDisk {
+        self.0
+    }
+}
+
+impl Disk for PlainFiles<'_> {
     fn list(&self, directory: &str) -> DiskResult<Vec<Entry>> {
         let location = self.locate("list", directory)?;
         let read = || -> io::Result<Vec<Entry>> {
@@ -246,6 +279,35 @@ impl Disk for RealDisk {
         let bytes = (offset - first).saturating_add(len as u64).next_multiple_of(PAGE_BYTES);
         let _ = rustix::fs::fadvise(&file, first, NonZeroU64::new(bytes), rustix::fs::Advice::DontNeed);
         read_full_at(&file, offset, len).map(Bytes::from).map_err(|e| error("read", path, &e))
+    }
+
+    fn prefetch(&self, path: &str, range: Range<u64>) {
+        if let Ok(file) = self.handle("read", path, false) {
+            let bytes = NonZeroU64::new(range.end - range.start);
+            let _ = rustix::fs::fadvise(&file, range.start, bytes, rustix::fs::Advice::WillNeed);
+        }
+    }
+
+    fn begin_sharing(&self) -> DiskResult<()> {
+        (self.exclude_older_builds)(self)?;
+        self.create_directory(shared::DIRECTORY)
+    }
+
+    fn link(&self, from: &str, to: &str) -> DiskResult<()> {
+        fs::hard_link(self.locate("link", from)?, self.locate("link", to)?).map_err(|e| error("link", from, &e))
+    }
+
+    fn punch_hole(&self, path: &str, range: Range<u64>) -> DiskResult<bool> {
+        let flags = rustix::fs::FallocateFlags::PUNCH_HOLE | rustix::fs::FallocateFlags::KEEP_SIZE;
+        match rustix::fs::fallocate(&*self.handle("punch", path, false)?, flags, range.start, range.end - range.start) {
+            Ok(()) => Ok(true),
+            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSPC) => Ok(false),
+            Err(errno) => Err(error("punch", path, &errno.into())),
+        }
+    }
+
+    fn links(&self, path: &str) -> DiskResult<u64> {
+        fs::metadata(self.locate("size", path)?).map(|metadata| metadata.nlink()).map_err(|e| error("size", path, &e))
     }
 
     fn yield_point(&self) {

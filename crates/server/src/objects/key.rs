@@ -33,6 +33,7 @@ const HEADER_BYTES: usize = SALT_AT + SALT_BYTES;
 const TAG_BYTES: usize = 16;
 /// What encryption adds to an object.
 pub(super) const OVERHEAD_BYTES: usize = HEADER_BYTES + TAG_BYTES;
+const _: () = assert!(OVERHEAD_BYTES == lockgate_engine::object_store::SEAL_BYTES, "packs are laid out with it");
 const SUBKEY_INFO: &[&[u8]] = &[b"lockgate object 1"];
 
 /// The key of all objects. It has no `Debug`, so that it cannot be logged.

@@ -91,7 +91,7 @@ pub(crate) fn no_key() -> Failure {
 /// Runs a request as a task of its own, so that it has an outcome even if it hangs or the library panics.
 async fn supervise(stores: Arc<Stores>, request: Request) -> Outcome {
     let action = match &request.operation {
-        Operation::Put { key, .. } => format!("write object {key}"),
+        Operation::Put { key, .. } | Operation::PutPack { key, .. } => format!("write object {key}"),
         Operation::Get { key } => format!("read object {key}"),
         Operation::List { directory, .. } => format!("list {directory}/"),
         Operation::Delete { .. } => "delete objects".to_owned(),

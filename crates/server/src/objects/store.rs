@@ -1,5 +1,6 @@
 //! One object store: its requests, with names relative to its URL, on objects that are already encrypted.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
@@ -131,6 +132,22 @@ impl Store {
         }
         // This takes over the buffer, unless the HTTP client still shares it.
         found.bytes().await.map(Vec::from).map_err(failed)
+    }
+
+    /// Returns fewer bytes if the object ends earlier.
+    pub(super) async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, Failure> {
+        let path = self.path(key)?;
+        match self.client.get_range(&path, range.clone()).await {
+            Ok(bytes) => Ok(bytes.into()),
+            Err(error) => {
+                self.check_root().await?;
+                let failure = classify(&format!("read object {key} in {}", self.url), &error);
+                // Stores reject a range beyond the end in different ways.
+                let is_short = failure.kind != FailureKind::Missing
+                    && self.client.head(&path).await.is_ok_and(|found| found.size <= range.start);
+                if is_short { Ok(Vec::new()) } else { Err(failure) }
+            }
+        }
     }
 
     pub(super) fn list(&self, directory: &str) -> Result<Listing, Failure> {

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use lockgate_engine::object_store::{Failure, LISTED_MAX, OBJECT_BYTES_MAX, Operation, Outcome, Request, Response};
+use lockgate_engine::object_store::{
+    Failure, LISTED_MAX, Member, OBJECT_BYTES_MAX, Operation, Outcome, Request, Response,
+};
 
 use super::failures::{damaged, misconfigured, unavailable};
 use super::key::{BackupKey, Undecryptable};
@@ -41,9 +43,16 @@ impl Stores {
                 let object = self.seal(&key, pieces)?;
                 store.put(&key, object).await.map(|()| Response::Done)
             }
+            Operation::PutPack { key, members } => {
+                let sealed = members.into_iter().map(|(name, pieces)| self.seal(&name, pieces));
+                store.put(&key, sealed.collect::<Result<Vec<_>, _>>()?.concat()).await.map(|()| Response::Done)
+            }
             Operation::Get { key } => {
-                let object = store.get(&key).await?;
-                self.key.open(&key, object).map(Response::Object).map_err(|why| undecryptable(&key, &store.url, why))
+                let (name, object) = match Member::parse(&key) {
+                    Some(Member { name, pack, range }) => (name, store.get_range(&pack, range).await?),
+                    None => (&*key, store.get(&key).await?),
+                };
+                self.key.open(name, object).map(Response::Object).map_err(|why| undecryptable(&key, &store.url, why))
             }
             Operation::List { directory, cursor } => self.list(&store, &directory, cursor).await,
             Operation::Delete { keys } => store.delete(&keys).await.map(|()| Response::Done),
@@ -51,7 +60,8 @@ impl Stores {
     }
 
     fn url(&self, request: &Request) -> Result<StoreUrl, Failure> {
-        let is_write = matches!(request.operation, Operation::Put { .. } | Operation::Delete { .. });
+        let is_write =
+            matches!(request.operation, Operation::Put { .. } | Operation::PutPack { .. } | Operation::Delete { .. });
         match request.source.as_deref() {
             Some(_) if is_write => Err(misconfigured("the source of a restore is only read")),
             Some(source) => StoreUrl::parse(source).map_err(misconfigured),

@@ -6,6 +6,7 @@ use lockgate_storage::journal::{JournalKind, JournalWrite};
 use lockgate_translators::Engine;
 use lockgate_wire::{MonoTime, ShardId};
 
+use super::buffered_writer::BufferedWriter;
 use super::frontends::DriverSockets;
 use super::workers::FileJob;
 use super::{ShardError, ShardLoop};
@@ -132,13 +133,13 @@ impl<D: Driver> ShardLoop<D> {
             return self.synced.push(write);
         }
         if self.buffered.is_none() {
-            match self.context.journal(JournalKind::Buffered) {
-                Ok(worker) => self.buffered = Some(worker),
+            match BufferedWriter::start(&self.context) {
+                Ok(writer) => self.buffered = Some(writer),
                 Err(error) => self.failure = Some(ShardError::Spawn(error)),
             }
         }
-        if let Some(worker) = &mut self.buffered {
-            worker.push(write);
+        if let Some(writer) = &mut self.buffered {
+            writer.write(write);
         }
     }
 

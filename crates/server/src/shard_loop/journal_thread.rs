@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Path, parent};
 use lockgate_storage::journal::{DataWrite, JournalWrite};
+use lockgate_storage::shared::Overlaid;
 use rustix::fs::OFlags;
 
 use super::parts::{PART_BYTES, PartsWriter};
@@ -25,6 +26,9 @@ use crate::disk::{DIRECT_DSYNC, RealDisk, error, is_unlinked, write_all_at};
 
 /// Buffered journal writes of at least this size bypass the page cache.
 const LARGE_BYTES: usize = 256 * 1024;
+/// Zeros that follow a direct write of that size. A small write that comes next then changes no extent, and so does not
+/// wait for the file system's journal.
+const PADDING_BYTES: usize = 2 * ALIGNMENT;
 /// How long a write retries when resources to open a file are exhausted, and how often. After that, another node had
 /// better take over leadership.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -136,6 +140,13 @@ impl DataWriteMode {
     }
 }
 
+/// Padding never extends the file.
+fn padding_bytes(write: &JournalWrite, file: &File) -> usize {
+    let end = write.offset + (write.bytes + PADDING_BYTES) as u64;
+    let is_padded = write.bytes >= LARGE_BYTES && file.metadata().is_ok_and(|metadata| metadata.len() >= end);
+    if is_padded { PADDING_BYTES } else { 0 }
+}
+
 /// A journal's current file and its write buffer.
 pub(crate) struct JournalFiles {
     disk: Arc<RealDisk>,
@@ -189,7 +200,8 @@ impl JournalFiles {
             Some((path, file)) if path == write.path => file,
             _ => self.open(&write.path, mode, write.sync)?,
         };
-        self.put((&write.path, &file, mode), write.offset, &write.pieces, write.bytes, write.sync)?;
+        let padding = if mode == WriteMode::Direct { padding_bytes(write, &file) } else { 0 };
+        self.put((&write.path, &file, mode), write.offset, &write.pieces, write.bytes + padding, write.sync)?;
         self.check_exists(&write.path, &file)?;
         *self.held(mode) = Some((write.path.clone(), file));
         Ok(())
@@ -221,6 +233,7 @@ impl JournalFiles {
         let parts = self.parts.as_ref().filter(|_| !data.pieces.is_empty() && is_in_blocks);
         let Some(parts) = parts else { return retry_open(|| data.execute(&*self.disk)) };
         let mode = DataWriteMode::of(data);
+        retry_open(|| self.disk.overlay(|overlay| overlay.settle(&data.path)))?;
         let file = open(&self.disk, &data.path, mode.flags(), OpenOptions::new().create(true))?;
         let written = if mode == DataWriteMode::InParts {
             parts.write(&mut self.buffer, data.offset, &data.pieces, data.bytes, |part, offset| {
@@ -232,6 +245,7 @@ impl JournalFiles {
         written.map_err(|e| error("write", &data.path, &e))?;
         if mode.syncs() {
             self.disk.sync_file(&data.path, &file)?;
+            retry_open(|| self.disk.overlay(|overlay| overlay.sync_references(&data.path)))?;
         }
         if data.is_new { retry_open(|| self.disk.sync_directory(parent(&data.path))) } else { Ok(()) }
     }

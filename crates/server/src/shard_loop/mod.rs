@@ -5,6 +5,7 @@
 //! Latency-sensitive work comes first, and maintenance last. The loop makes no decisions, and blocks only while waiting
 //! for readiness.
 
+mod buffered_writer;
 mod busy_poll;
 mod cache_affinity;
 mod dispatch;
@@ -183,7 +184,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         read_lane: context.lane("read").map_err(ShardError::Spawn)?,
         journal_lane: context.lane("files").map_err(ShardError::Spawn)?,
         background_lane: context.lane("background").map_err(ShardError::Spawn)?,
-        synced: context.journal(JournalKind::Synced).map_err(ShardError::Spawn)?,
+        synced: context.journal(JournalKind::Synced).map_err(ShardError::Spawn)?.1,
         buffered: None,
         secrets: None,
         jobs: Default::default(),
@@ -235,7 +236,7 @@ struct ShardLoop<D> {
     background_lane: Worker<FileJob>,
     synced: Worker<JournalWrite>,
     /// Started with its first write: most nodes never need it.
-    buffered: Option<Worker<JournalWrite>>,
+    buffered: Option<buffered_writer::BufferedWriter>,
     /// Started with its first job.
     secrets: Option<Worker<(SecretToken, SecretJob)>>,
     jobs: jobs::JobWorkers,
@@ -336,6 +337,7 @@ impl<D: Driver> ShardLoop<D> {
         self.translators.has_fed = false;
         self.shard.write(now, &mut self.out);
         self.dispatch_outputs(now.mono);
+        self.take_inline_write(now);
         // The journal thread writes while this shard responds.
         self.shard.respond(&mut self.out);
         self.dispatch_outputs(now.mono);
@@ -363,9 +365,22 @@ impl<D: Driver> ShardLoop<D> {
         self.shard.handle(now, input, &mut self.out);
     }
 
+    /// Reports a write that this thread has executed.
+    fn take_inline_write(&mut self, now: Now) {
+        if let Some(written) = self.buffered.as_mut().and_then(|writer| writer.finished.take()) {
+            self.handle(now, written);
+        }
+    }
+
     /// The time until the next deadline of the engine, the driver, a translator, a retry or metrics publication.
     fn timeout(&self) -> Option<Duration> {
-        if !self.inbox.is_empty() || self.translators.has_work() || self.local.has_work() || self.http.has_work() {
+        let has_written = self.buffered.as_ref().is_some_and(|writer| writer.finished.is_some());
+        if has_written
+            || !self.inbox.is_empty()
+            || self.translators.has_work()
+            || self.local.has_work()
+            || self.http.has_work()
+        {
             return Some(Duration::ZERO);
         }
         let now = self.clock.mono();
@@ -385,6 +400,7 @@ impl<D: Driver> ShardLoop<D> {
     }
 
     fn take_messages(&mut self, now: Now) {
+        self.take_inline_write(now);
         self.unpublished |= self.local.has_work();
         self.local.run(now, &mut self.shard, &mut self.out);
         for _ in 0..MESSAGES_PER_ROUND {
@@ -440,8 +456,8 @@ impl<D: Driver> ShardLoop<D> {
                 Message::DiskSpace { capacity_bytes, free_bytes } => {
                     self.handle(now, Input::DiskSpace { capacity_bytes, free_bytes })
                 }
-                Message::JournalWritten { journal, result } => {
-                    self.handle(now, Input::JournalWritten { journal, result })
+                Message::JournalWritten { journal, result, device_us } => {
+                    self.handle(now, Input::JournalWritten { journal, result, device_us: Some(device_us) })
                 }
                 Message::FileDone { token, result } => self.handle(now, Input::FileDone { token, result }),
                 Message::SecretDone { token, result } => self.handle(now, Input::SecretDone { token, result }),
@@ -470,7 +486,7 @@ impl<D: Driver> ShardLoop<D> {
             outbox.retry(|message| inbox.try_send(message));
         }
         self.synced.retry();
-        if let Some(worker) = &mut self.buffered {
+        if let Some(worker) = self.buffered.as_mut().map(|writer| &mut writer.helper) {
             worker.retry();
         }
         self.jobs.retry();
@@ -541,7 +557,7 @@ impl<D: Driver> ShardLoop<D> {
         // Drop the inbox before joining the helpers, so that none of them blocks on it.
         drop(self.inbox);
         self.synced.finish();
-        if let Some(worker) = self.buffered {
+        if let Some(worker) = self.buffered.map(|writer| writer.helper) {
             worker.finish();
         }
         if let Some(worker) = self.secrets {

@@ -3,10 +3,10 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_engine::limits::SECRET_JOBS;
@@ -181,7 +181,7 @@ impl WorkerContext {
     }
 
     /// Spawns the thread of one journal.
-    pub(super) fn journal(&self, kind: JournalKind) -> io::Result<Worker<JournalWrite>> {
+    pub(super) fn journal(&self, kind: JournalKind) -> io::Result<(Arc<Mutex<JournalExecutor>>, Worker<JournalWrite>)> {
         let Self { shard, placement, disk, inbox, status, synced_mode } = self.clone();
         let (what, modes) = match kind {
             JournalKind::Synced => ("journal", (synced_mode, synced_mode)),
@@ -190,25 +190,41 @@ impl WorkerContext {
             }
             JournalKind::Buffered => ("buffered", (WriteMode::Buffered, WriteMode::Buffered)),
         };
-        let mut files = JournalFiles::start(disk, modes, &placement, format!("shard-{shard}-copy"))?;
-        Worker::spawn(
+        let files = JournalFiles::start(disk, modes, &placement, format!("shard-{shard}-copy"))?;
+        let executor = Arc::new(Mutex::new(JournalExecutor { files, shard, status }));
+        let own = executor.clone();
+        let worker = Worker::spawn(
             (format!("shard-{shard}-{what}"), &placement),
             JOURNAL_CAPACITY,
             inbox.clone(),
             move |writes: Receiver<JournalWrite>| {
                 for write in writes {
-                    let begin = Instant::now();
-                    let result = files.execute(&write);
-                    let status = status.shard(shard);
-                    let latencies = match kind {
-                        JournalKind::Synced => &status.synced_writes,
-                        JournalKind::Buffered => &status.buffered_writes,
-                    };
-                    latencies.record(begin.elapsed());
-                    inbox.send(Message::JournalWritten { journal: kind, result });
+                    let (result, took) = JournalExecutor::execute(&own, &write);
+                    inbox.send(Message::JournalWritten { journal: kind, result, device_us: took.as_micros() as u64 });
                 }
             },
-        )
+        )?;
+        Ok((executor, worker))
+    }
+}
+
+/// Executes and times one journal's writes.
+pub(super) struct JournalExecutor {
+    files: JournalFiles,
+    shard: ShardId,
+    status: Arc<NodeStatus>,
+}
+
+impl JournalExecutor {
+    pub(super) fn execute(shared: &Mutex<Self>, write: &JournalWrite) -> (DiskResult<()>, Duration) {
+        let (this, begin) = (&mut *shared.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let result = this.files.execute(write);
+        let (status, took) = (this.status.shard(this.shard), begin.elapsed());
+        match write.kind {
+            JournalKind::Synced => status.synced_writes.record(took),
+            JournalKind::Buffered => status.buffered_writes.record(took),
+        }
+        (result, took)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::oracle::{TopicPlan, admin_key, full_name, transient_topics};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 use crate::world::link::LinkSpeed;
-use crate::world::{allocates_on_demand, draw_small_limits};
+use crate::world::{allocates_on_demand, draw_scheduling, draw_small_limits};
 
 /// The maximum number of shards per node.
 pub(super) const SHARDS_MAX: u64 = 2;
@@ -143,6 +143,7 @@ impl Plan {
             nodes.iter_mut().for_each(|node| node.journal.external_min_bytes = staging.magnitude(100..=10_000));
         }
         nodes.iter_mut().for_each(|node| node.journal.allocates_on_demand = allocates_on_demand(seed));
+        nodes.iter_mut().for_each(|node| (node.journal.sharing, node.journal.is_paced) = draw_scheduling(seed));
         let mut plan = Self {
             nodes,
             layout: Layout::default(),

@@ -59,7 +59,7 @@ impl Cluster {
             Work::Journal(write) => {
                 let (journal, result) = (write.kind, write.execute(disk));
                 self.check_journal(shard_ref, journal);
-                Input::JournalWritten { journal, result }
+                Input::JournalWritten { journal, result, device_us: None }
             }
             Work::File(token, op) => Input::FileDone { token, result: op.execute(disk) },
         };

@@ -14,15 +14,19 @@
 mod content;
 mod file;
 mod names;
+#[cfg(test)]
+mod shared_tests;
 mod speed;
 #[cfg(test)]
 mod tests;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry, parent};
+use lockgate_storage::shared::{Overlaid, SharedFiles};
 
 use crate::rng::Rng;
 use file::{File, SECTOR_BYTES};
@@ -43,6 +47,7 @@ const JOURNALS: &str = "shards";
 #[derive(Debug)]
 pub struct SimDisk {
     state: RefCell<State>,
+    shared: SharedFiles,
 }
 
 #[derive(Debug)]
@@ -111,7 +116,7 @@ impl SimDisk {
             is_read_only: false,
             room: None,
         };
-        Self { state: RefCell::new(state) }
+        Self { state: RefCell::new(state), shared: SharedFiles::default() }
     }
 
     /// Kills the process after `calls` more calls. The next call is torn, and later ones have no effect.
@@ -179,6 +184,7 @@ impl SimDisk {
 
     /// Simulates a process crash. The page cache survives, synced or not.
     pub fn crash(&self) {
+        self.shared.forget();
         let state = &mut *self.state.borrow_mut();
         state.calls_left = None;
         state.is_cut = false;
@@ -247,7 +253,7 @@ impl State {
 
     /// The total size of all linked files.
     fn used(&self) -> u64 {
-        self.names.files().filter_map(|inode| self.files.get(&inode)).map(File::size).sum()
+        BTreeSet::from_iter(self.names.files()).iter().filter_map(|inode| self.files.get(inode)).map(File::size).sum()
     }
 
     /// The free space in bytes.
@@ -295,7 +301,28 @@ fn missing(stage: &'static str, path: &str) -> DiskError {
     error(stage, path, DiskError::ENOENT, "no such file or directory")
 }
 
-impl Disk for SimDisk {
+impl Overlaid for SimDisk {
+    fn plain(&self) -> impl Disk + '_ {
+        PlainFiles(self)
+    }
+
+    fn shared(&self) -> &SharedFiles {
+        &self.shared
+    }
+}
+
+/// The disk as its file system has it.
+struct PlainFiles<'a>(&'a SimDisk);
+
+impl Deref for PlainFiles<'_> {
+    type Target = SimDisk;
+
+    fn deref(&self) -> &SimDisk {
+        self.0
+    }
+}
+
+impl Disk for PlainFiles<'_> {
     fn list(&self, directory: &str) -> DiskResult<Vec<Entry>> {
         self.enter("list", directory)?;
         let state = self.state.borrow();
@@ -396,6 +423,33 @@ impl Disk for SimDisk {
             state.names.rename(from, to, inode);
         }
         result
+    }
+
+    fn link(&self, from: &str, to: &str) -> DiskResult<()> {
+        let state = &mut *self.state.borrow_mut();
+        let (extent, result) = state.enter_change("link", from)?;
+        let inode = state.file("link", from)?;
+        if !state.names.has_directory(parent(to)) {
+            return Err(missing("link", to));
+        }
+        assert!(state.names.find(to).is_none(), "the name {to} is used again");
+        state.check_space_for_name("link", to)?;
+        if state.happens(extent) {
+            state.names.link(to, inode);
+        }
+        result
+    }
+
+    /// The file keeps its space, as on a file system without holes, but loses the bytes.
+    fn punch_hole(&self, path: &str, range: Range<u64>) -> DiskResult<bool> {
+        self.write(path, range.start, &[vec![0; (range.end - range.start) as usize].into()]).map(|()| false)
+    }
+
+    fn links(&self, path: &str) -> DiskResult<u64> {
+        self.enter("size", path)?;
+        let state = self.state.borrow();
+        let inode = state.file("size", path)?;
+        Ok(state.names.files().filter(|other| *other == inode).count() as u64)
     }
 
     fn remove(&self, path: &str) -> DiskResult<()> {

@@ -39,13 +39,14 @@ impl DiskSpeed {
     pub fn file(&self, op: &FileOp, rng: &mut Rng) -> Time {
         let base = match op {
             FileOp::Read { .. } | FileOp::Reread { .. } | FileOp::Exists { .. } => self.read,
-            FileOp::Write { .. } => self.write,
-            FileOp::Step(_) => self.read + self.write + self.sync,
+            FileOp::Write { .. } | FileOp::Share { .. } => self.write,
+            FileOp::Step(_) | FileOp::Collect(_) => self.read + self.write + self.sync,
             FileOp::Zero { .. } | FileOp::Replace { .. } | FileOp::ReplaceSector { .. } => 3 * (self.write + self.sync),
             FileOp::Sync { .. }
             | FileOp::Truncate { .. }
             | FileOp::CreateDirectory { .. }
             | FileOp::Rename { .. }
+            | FileOp::Recycle { .. }
             | FileOp::MoveFiles { .. }
             | FileOp::Remove { .. }
             | FileOp::RemoveDirectory { .. } => self.sync,

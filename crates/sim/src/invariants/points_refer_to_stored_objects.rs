@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use lockgate_backup::format::{Extent, Page, Part, Piece, PointName, Root, state_key};
+use lockgate_backup::format::{Extent, Page, Part, Piece, PointName, Root, stored_key};
 use lockgate_backup::store::MemoryStore;
 use prost::Message;
 
@@ -54,14 +54,14 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn get(&mut self, key: &str) -> Result<Bytes, String> {
-        self.keys.insert(key.to_owned());
+        self.keys.insert(stored_key(key));
         self.store.get(key).map_err(|failure| failure.message)
     }
 
     fn part(&mut self, part: &Part) -> Result<Vec<(String, Extent)>, String> {
         let mut manifest = None;
         for number in 0..part.pieces {
-            let key = state_key(self.archive, part.id(), part.snapshot, number);
+            let key = part.piece_key(self.archive, number);
             let piece = Piece::decode(self.get(&key)?).map_err(|error| format!("{key}: {error}"))?;
             manifest = manifest.or(piece.manifest);
         }

@@ -18,6 +18,7 @@ use lockgate_storage::disk::memory::MemoryDisk;
 use lockgate_storage::disk::{Disk, DiskResult, parent};
 use lockgate_storage::journal::inspect::{self, Item};
 use lockgate_storage::segment;
+use lockgate_storage::shared::Overlaid;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::{ErrorKind, Now, PartitionId};
 
@@ -121,6 +122,7 @@ pub(crate) fn flip_bit(disk: &SimDisk, directory: &str, rng: &mut Rng) -> DiskRe
     let frame = rng.pick(&frames);
     let at = frame.position + rng.below(frame.bytes);
     let byte = disk.read(&path, at, 1)?[0] ^ 1 << rng.below(8);
+    disk.overlay(|overlay| overlay.unshare(&path))?;
     disk.write(&path, at, &[vec![byte].into()])?;
     disk.sync(&path)?;
     Ok(Some(path))
@@ -128,6 +130,7 @@ pub(crate) fn flip_bit(disk: &SimDisk, directory: &str, rng: &mut Rng) -> DiskRe
 
 /// Durably replaces a file with its version in `copy`.
 pub(crate) fn put(disk: &SimDisk, copy: &MemoryDisk, path: &str) -> DiskResult<()> {
+    disk.overlay(|overlay| overlay.unshare(path))?;
     match copy.file(path) {
         Some(bytes) => {
             let length = bytes.len() as u64;

@@ -231,7 +231,7 @@ impl<'a> OfflineNode<'a> {
             }
             Output::Journal(write) => {
                 let result = write.execute(self.disk);
-                self.input(shard, Input::JournalWritten { journal: write.kind, result });
+                self.input(shard, Input::JournalWritten { journal: write.kind, result, device_us: None });
             }
             Output::File { token, op, .. } => {
                 let result = op.execute(self.disk);

@@ -58,7 +58,7 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::Mesh { from, frame } => {
             trace.step(at, origin, "< mesh", &[u64::from(from.0)], format_args!("of shard {from}: {frame:?}"));
         }
-        Input::JournalWritten { journal, result } => {
+        Input::JournalWritten { journal, result, .. } => {
             let numbers = [*journal as u64, u64::from(result.is_ok())];
             trace.step(at, origin, "< journal", &numbers, format_args!("{journal:?}: {}", display::IoResult(result)));
         }

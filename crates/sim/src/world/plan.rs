@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_engine::limits::Limits;
-use lockgate_engine::{AccessSettings, JournalSettings, NodeConfig, ResumeKey, ScrubSettings};
+use lockgate_engine::{AccessSettings, JournalSettings, NodeConfig, ResumeKey, ScrubSettings, Sharing};
 use lockgate_storage::journal::BLOCK_BYTES;
 use lockgate_wire::{NodeId, Uid};
 
@@ -73,6 +73,12 @@ pub(crate) fn allocates_on_demand(seed: u64) -> bool {
     Rng::new(seed ^ 0x6465_6d61_6e64).per_mille(700)
 }
 
+/// When journal files are shared, and whether bulk publishes are paced.
+pub(crate) fn draw_scheduling(seed: u64) -> (Sharing, bool) {
+    let mut rng = Rng::new(seed ^ 0x7368_6172_6564);
+    (*rng.pick(&[Sharing::Always, Sharing::Always, Sharing::Auto, Sharing::Never]), rng.coin())
+}
+
 impl Plan {
     pub(super) fn draw(seed: u64, rng: &mut Rng) -> Self {
         let max_write_bytes = *rng.pick(&[72 << 10, 96 << 10, 128 << 10]);
@@ -81,6 +87,7 @@ impl Plan {
         let mut cluster = [0; 16];
         cluster[..8].copy_from_slice(&seed.to_le_bytes());
         cluster[8..].copy_from_slice(&rng.draw().to_le_bytes());
+        let (sharing, is_paced) = draw_scheduling(seed);
         let node = NodeConfig {
             node: NodeId(1),
             cluster: Uid(cluster),
@@ -94,6 +101,8 @@ impl Plan {
                 max_bytes: draw_max_bytes(file_bytes, rng),
                 external_min_bytes: draw_external_min_bytes(rng),
                 allocates_on_demand: allocates_on_demand(seed),
+                sharing,
+                is_paced,
             },
             scrub: draw_scrub(rng),
             limits: Limits { seal_after_ms: rng.magnitude(100..=30_000), ..draw_limits(rng) },

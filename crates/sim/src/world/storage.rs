@@ -60,7 +60,7 @@ impl World {
                 let mut rng = self.rng.fork();
                 self.schedule_operator_kill(&mut rng);
             }
-            self.deliver(shard, Input::JournalWritten { journal, result });
+            self.deliver(shard, Input::JournalWritten { journal, result, device_us: None });
             self.check_journals(shard);
         }
     }

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::format::{BLOCK_BYTES, RECORD_HEADER_BYTES};
+use super::format::{BLOCK_BYTES, RECORD_HEADER_BYTES, WRITE_HEADER_BYTES, record_bytes};
 use super::layout::{DueRecord, Pending};
 use super::writer::JournalWriter;
 use super::{DataWrite, OpenFile, Sequence};
@@ -68,6 +68,16 @@ impl JournalWriter {
     pub fn due(&self) -> impl Iterator<Item = DueRecord<'_>> {
         let count = if self.can_write() { self.due_records().0 } else { 0 };
         self.pending.iter().take(count).map(Pending::as_due)
+    }
+
+    /// The [due](Self::due) records, each with the offset of its body's end in the write.
+    pub fn due_with_ends(&self) -> impl Iterator<Item = (DueRecord<'_>, u64)> {
+        self.due().scan(WRITE_HEADER_BYTES, |start, record| {
+            let body_bytes = record.body.iter().map(Bytes::len).sum::<usize>();
+            let end = *start + RECORD_HEADER_BYTES + body_bytes;
+            *start += record_bytes(body_bytes);
+            Some((record, end as u64))
+        })
     }
 
     /// The leading entries of one group of between a block and a write each, up to several writes' worth. They share

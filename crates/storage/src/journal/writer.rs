@@ -457,6 +457,11 @@ impl JournalWriter {
         self.file.as_ref().map_or(self.next_file, |file| file.sequence)
     }
 
+    /// Whether this incarnation has opened the file that is written. An earlier one may have shared its own.
+    pub fn owns_current_file(&self) -> bool {
+        self.file.as_ref().is_some_and(|file| file.epoch == self.epoch)
+    }
+
     /// The number that the next record gets.
     pub fn next_sequence(&self) -> Sequence {
         Sequence(self.next)

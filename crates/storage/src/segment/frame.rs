@@ -26,7 +26,7 @@ use crate::disk::BLOCK_BYTES;
 use crate::field::{get_u32, get_u64};
 
 /// Bytes before the batch.
-pub(super) const HEADER_BYTES: usize = 48;
+pub(crate) const HEADER_BYTES: usize = 48;
 /// The smallest frame, and the bytes needed to verify a header.
 pub(super) const MIN_FRAME_BYTES: usize = HEADER_BYTES + BATCH_HEADER_BYTES;
 /// The version of a batch that was journaled first.

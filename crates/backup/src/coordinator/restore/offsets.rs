@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::partitions::Loader;
 use crate::coordinator::port::Port;
-use crate::format::{SavedOffsets, state_key};
+use crate::format::{SavedOffsets, is_among};
 use crate::step::Step;
 use crate::store::Failure;
 
@@ -20,8 +20,8 @@ pub(super) async fn restore(loader: &Loader<'_>) -> Result<(), Error> {
     for part in loader.root.parts_of(system.id) {
         let mut offsets = SavedOffsets::default();
         for number in 0..part.pieces {
-            let key = state_key(loader.archive, part.id(), part.snapshot, number);
-            if loader.restore.skipped.contains(&key) {
+            let key = part.piece_key(loader.archive, number);
+            if is_among(&loader.restore.skipped, &key) {
                 continue;
             }
             for chunk in loader.reader.piece(loader.archive, part, number).await?.chunks {

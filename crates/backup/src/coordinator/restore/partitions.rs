@@ -10,7 +10,7 @@ use lockgate_wire::{Error, PartitionId, TopicId};
 
 use super::lost::lacks_state;
 use crate::coordinator::reader::Reader;
-use crate::format::{Part, Root, state_key};
+use crate::format::{Part, Root, is_among};
 use crate::step::{DISCARD_ALL, LoadPiece, LoadRecords, Step};
 
 /// With the objects per partition, this bounds the memory of a restore.
@@ -86,7 +86,7 @@ impl Loader<'_> {
         let (old, new) = (target.source.work_groups.values(), target.source.restored_groups().into_values());
         let work_groups: BTreeMap<_, _> = old.zip(new).map(|(old, new)| (old.id, new.id)).collect();
         let piece = async |number| {
-            let (source, key) = (self.reader.source.into(), state_key(self.archive, part.id(), part.snapshot, number));
+            let (source, key) = (self.reader.source.into(), part.piece_key(self.archive, number));
             port.step(id, Step::Piece(LoadPiece { source, key, number, work_groups: work_groups.clone() })).await?;
             count(port.settings.object_bytes as u64, false);
             Ok(())
@@ -109,8 +109,8 @@ impl Loader<'_> {
     async fn records(&self, id: PartitionId, part: &Part, from: u64, count: &impl Fn(u64, bool)) -> Result<(), Error> {
         let (port, mut walk) = (self.reader.port, self.reader.walk(self.archive, part, from).await?);
         walk.skipped = &self.restore.skipped;
-        let load = |key, from, end| {
-            let key = if self.restore.skipped.contains(&key) { String::new() } else { key };
+        let load = |key: String, from, end| {
+            let key = if is_among(&self.restore.skipped, &key) { String::new() } else { key };
             Step::Records(LoadRecords { source: self.reader.source.into(), key, from, end })
         };
         let mut objects = walk.next().await?;
@@ -125,7 +125,7 @@ impl Loader<'_> {
         }
         while !objects.is_empty() && port.view().topic(id.topic).is_some() {
             let loads = objects.into_iter().map(|(key, extent)| {
-                let is_skipped = self.restore.skipped.contains(&key);
+                let is_skipped = is_among(&self.restore.skipped, &key);
                 let step = load(key, extent.base, extent.end.min(part.end));
                 async move { port.step(id, step).await.map(|_| count(extent.bytes, is_skipped)) }
             });

@@ -190,6 +190,10 @@ pub struct ShardMetrics {
     pub purged_records: u64,
     /// Bytes of sealed segments that were read again.
     pub scrub_bytes: u64,
+    /// Gauge, on shard 0: the size of the node's shared files.
+    pub shared_bytes: u64,
+    /// Gauge: the part of it that no log refers to.
+    pub shared_dead_bytes: u64,
     /// Gauge: places in sealed segments that are known to be damaged.
     pub damaged_places: u64,
     /// File operations that failed.

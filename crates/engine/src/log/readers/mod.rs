@@ -198,7 +198,7 @@ impl Readers {
         deadline: MonoTime,
     ) {
         let mut scan = Scan::new(offset);
-        scan.isolation = isolation;
+        (scan.isolation, scan.used_bytes) = (isolation, Some(max_bytes));
         // The response keeps its whole read buffer in memory.
         scan.read_at_once((2 * max_bytes).clamp(CATCH_UP_BYTES_MIN, READ_AHEAD_BYTES));
         self.once(Reader::Fetch(Fetch { scan, origin, offset, max_bytes, deadline }));

@@ -13,6 +13,7 @@ use prost::Message;
 
 use super::transfer::{Io, Transfer};
 use super::uploader::own_manifest;
+use crate::api::mesh::Lifetime;
 use crate::service::{Items, Leader, Snapshot};
 
 /// How long frozen progress waits for its cut.
@@ -156,7 +157,9 @@ impl Cutting {
             self.take_manifest(cx);
         }
         let Some(manifest) = &mut self.manifest else { return false };
-        self.pieces.retain_mut(|piece| !piece.poll(cx, io));
+        for done in self.pieces.extract_if(.., |piece| piece.poll(cx, io)) {
+            self.part.location = self.part.location.or(done.location());
+        }
         let has_more = manifest.is_some() || !self.snapshot.is_done();
         if has_more
             && self.pieces.len() < PIECES_IN_FLIGHT
@@ -167,6 +170,9 @@ impl Cutting {
             let key = state_key(self.archive, cx.id, self.part.snapshot, self.part.pieces);
             (self.part.pieces, self.part.bytes) = (self.part.pieces + 1, self.part.bytes + object.len() as u64);
             let mut piece = Transfer::put(key, vec![object.into()], slot);
+            if self.part.pieces == 1 {
+                piece = piece.packable(cx, self.archive, Lifetime::Point);
+            }
             piece.poll(cx, io);
             self.pieces.push(piece);
             io.wake_at(cx.now());

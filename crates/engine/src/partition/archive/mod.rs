@@ -130,7 +130,7 @@ impl Archiver {
 
     /// `None`: the step is not done yet.
     fn advance(&mut self, cx: &mut Leader<'_>, request: &mut Held) -> Result<Option<Report>, Error> {
-        let (io, version) = (&mut self.io, cx.state.index.0 - self.own_entries);
+        let (version, io) = (cx.state.index.0 - self.own_entries + self.io.packed_folds, &mut self.io);
         let is_done = match (&request.step, &mut self.loader) {
             (Step::Offsets(offsets), _) => {
                 if request.entry.is_none() && io.propose(cx, Action::Offsets(unopened(cx, offsets))) {

@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_backup::UniqueIds;
+use lockgate_backup::format::Location;
 use lockgate_backup::store::{Failure, Operation, Outcome, Request, Response};
+use lockgate_catalog::features::SHARED_FILES;
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
+use crate::api::mesh::{Lifetime, PackMember};
 use crate::api::output::ObjectToken;
 use crate::config::limits::SLOW_OBJECT_MS;
 use crate::runtime::{ObjectOwner, UploadSlot};
@@ -32,6 +35,8 @@ pub(super) struct Io {
     pub(super) proposed: LogIndex,
     /// The last entry with restored batches.
     pub(super) loaded: LogIndex,
+    /// How many packed pages it has folded. Only a point keeps their packs, so each counts as a change.
+    pub(super) packed_folds: u64,
     /// What has held up the last run.
     pub(super) error: Option<String>,
 }
@@ -86,11 +91,42 @@ pub(super) struct Transfer {
     response: Option<Response>,
     failure: Option<Failure>,
     slot: Option<UploadSlot>,
+    /// Set while it may join a pack of this archive.
+    pack: Option<(u64, Lifetime)>,
 }
 
 impl Transfer {
     pub(super) fn put(key: String, pieces: Vec<Bytes>, slot: UploadSlot) -> Self {
         Self { slot: Some(slot), ..Self::new(None, Operation::Put { key, pieces }) }
+    }
+
+    /// Lets a put join a pack, if it is small. A point has to wait for it, since only points keep packs.
+    pub(super) fn packable(mut self, cx: &Leader<'_>, archive: u64, lifetime: Lifetime) -> Self {
+        let (Operation::Put { pieces, .. }, settings) = (&self.request.operation, &cx.env.node.limits.backup) else {
+            unreachable!("only a put is packed")
+        };
+        if cx.env.has_features(SHARED_FILES)
+            && settings.pack_members.is_some()
+            && let Some(slot) = cx.env.uploads.member_slot(pieces.iter().map(Bytes::len).sum(), settings.object_bytes)
+        {
+            (self.slot, self.pack) = (Some(slot), Some((archive, lifetime)));
+        }
+        self
+    }
+
+    /// Where a finished put is, if it has joined a pack.
+    pub(super) fn location(&self) -> Option<Location> {
+        if let Some(Response::Packed(location)) = self.response { location } else { None }
+    }
+
+    fn send(&self, cx: &mut Leader<'_>) -> ObjectToken {
+        let owner = ObjectOwner::Partition(cx.id);
+        match (self.pack, self.request.operation.clone()) {
+            (Some((archive, lifetime)), Operation::Put { key: name, pieces }) => {
+                cx.outbox.objects.pack(owner, |token| PackMember { token, archive, lifetime, name, pieces })
+            }
+            _ => cx.outbox.object(owner, self.request.clone()),
+        }
     }
 
     /// `source` is a store's URL, or empty for the cluster's own.
@@ -100,7 +136,7 @@ impl Transfer {
 
     fn new(source: Option<Arc<str>>, operation: Operation) -> Self {
         let (request, time) = (Request { source, operation }, MonoTime::default());
-        Self { request, token: None, time, retry_ms: RETRY_MS, response: None, failure: None, slot: None }
+        Self { request, token: None, time, retry_ms: RETRY_MS, response: None, failure: None, slot: None, pack: None }
     }
 
     /// Advances it, and returns whether it is done. Call it in every run, or its result is lost.
@@ -110,6 +146,9 @@ impl Transfer {
             self.retry_ms = (2 * self.retry_ms).min(RETRY_MS_MAX);
             (self.response, self.failure) = (outcome.as_ref().ok().cloned(), outcome.err());
         }
+        if self.response.take_if(|response| *response == Response::Packed(None)).is_some() {
+            (self.pack, self.time) = (None, cx.now());
+        }
         if self.response.is_some() {
             if let Operation::Put { pieces, .. } = &mut self.request.operation {
                 (*pieces, self.slot) = (Vec::new(), None);
@@ -117,7 +156,7 @@ impl Transfer {
             return true;
         }
         if self.token.is_none() && self.time <= cx.now() {
-            self.token = Some(cx.outbox.object(ObjectOwner::Partition(cx.id), self.request.clone()));
+            self.token = Some(self.send(cx));
             self.time = cx.now();
         }
         let is_slow = cx.now().ms_since(self.time) >= SLOW_OBJECT_MS;

@@ -13,6 +13,7 @@ use prost::Message;
 
 use super::packer::{Packed, Packer};
 use super::transfer::{Io, Transfer};
+use crate::api::mesh::Lifetime;
 use crate::api::output::FileToken;
 use crate::log::{Fetched, Log, ReadFailure};
 use crate::runtime::UploadSlot;
@@ -26,6 +27,8 @@ const MANIFEST_PAGES_MAX: usize = 8;
 /// A log whose objects are twice its size, and this many objects more, is uploaded again.
 const REWRITE_SLACK_OBJECTS: u64 = 4;
 const READ_RETRY_MS: u64 = 2_000;
+/// Streams with a longer retention get packs of their own.
+const SHORT_RETENTION_MS: u64 = 8 * 24 * 3_600_000;
 
 /// See the module.
 #[derive(Default)]
@@ -58,7 +61,7 @@ impl Uploader {
         };
         self.follow(cx.log, manifest);
         self.fill(cx, io, manifest, goal.map(|goal| goal.end));
-        self.start_page(cx, io, manifest);
+        self.start_page(cx, io, manifest, goal.is_some());
         self.uploads.iter_mut().chain(&mut self.page).for_each(|(_, transfer)| _ = transfer.poll(cx, io));
         if io.is_applied(cx) {
             self.propose(cx, io, manifest, goal);
@@ -97,7 +100,8 @@ impl Uploader {
         match packer.pack(cx, goal.filter(|_| is_awaited).unwrap_or(Offset(u64::MAX))) {
             Packed::Object(extent, pieces) => {
                 let extent = Extent { suffix: io.ids.issue(), ..extent };
-                self.uploads.push_back((extent, Transfer::put(manifest.key(&extent), pieces, slot)));
+                let put = Transfer::put(manifest.key(&extent), pieces, slot);
+                self.uploads.push_back((extent, packed_if(is_awaited, cx, manifest, put)));
                 self.read_error = None;
                 // One object per run keeps rounds short.
                 io.wake_at(cx.now());
@@ -107,21 +111,22 @@ impl Uploader {
         }
     }
 
-    fn start_page(&mut self, cx: &Leader<'_>, io: &mut Io, manifest: &Manifest) {
+    fn start_page(&mut self, cx: &Leader<'_>, io: &mut Io, manifest: &Manifest, is_awaited: bool) {
         if self.page.is_none()
             && io.is_applied(cx)
             && let Some((extent, page)) = manifest.next_page(cx.env.node.limits.backup.page_extents)
             && let Some(slot) = io.slot(cx, true)
         {
             let extent = Extent { suffix: io.ids.issue(), ..extent };
-            self.page = Some((extent, Transfer::put(manifest.key(&extent), vec![page.encode_to_vec().into()], slot)));
+            let put = Transfer::put(manifest.key(&extent), vec![page.encode_to_vec().into()], slot);
+            self.page = Some((extent, packed_if(is_awaited, cx, manifest, put)));
         }
     }
 
     fn propose(&mut self, cx: &mut Leader<'_>, io: &mut Io, manifest: &Manifest, goal: Option<&Range<Offset>>) {
         let (generation, start) = (manifest.generation, cx.log.start().0);
         let done = self.uploads.iter().take_while(|(_, transfer)| transfer.is_done());
-        let extents: Vec<_> = done.map(|(extent, _)| *extent).collect();
+        let extents: Vec<_> = done.map(stored).collect();
         let continues = extents.first().is_some_and(|first| {
             first.base == manifest.end || (first.base < manifest.end && manifest.extents.is_empty())
         });
@@ -131,9 +136,10 @@ impl Uploader {
             cx.outbox.bug("an uploaded object does not continue its manifest");
             *self = Self::default();
         }
-        if let Some((page, _)) = self.page.as_ref().filter(|(_, transfer)| transfer.is_done())
-            && io.propose(cx, Action::Fold(Extents { generation, extents: vec![*page] }))
+        if let Some(page) = self.page.as_ref().filter(|(_, transfer)| transfer.is_done()).map(stored)
+            && io.propose(cx, Action::Fold(Extents { generation, extents: vec![page] }))
         {
+            io.packed_folds += u64::from(page.location.is_some());
             self.page = None;
         }
         let is_overtaken = manifest.end < start && self.uploads.is_empty() && cx.topic.kind == TopicKind::Stream;
@@ -150,6 +156,17 @@ impl Uploader {
     pub(super) fn read_failed(&mut self, now: MonoTime, error: String) {
         (self.read_error, self.slot) = (Some((error, now.plus_ms(READ_RETRY_MS))), None);
     }
+}
+
+fn stored((extent, upload): &(Extent, Transfer)) -> Extent {
+    Extent { location: upload.location(), ..*extent }
+}
+
+fn packed_if(is_awaited: bool, cx: &Leader<'_>, manifest: &Manifest, put: Transfer) -> Transfer {
+    let is_short =
+        cx.topic.kind == TopicKind::Queue || cx.topic.config.retention_ms.is_some_and(|ms| ms <= SHORT_RETENTION_MS);
+    let lifetime = if is_short { Lifetime::Days } else { Lifetime::Longer };
+    if is_awaited { put.packable(cx, manifest.archive, lifetime) } else { put }
 }
 
 /// Whether a point that needs new objects anyway should get them all afresh, because most records in the present ones

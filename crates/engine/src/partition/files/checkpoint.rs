@@ -143,7 +143,7 @@ impl Checkpointer {
         data_bytes > UNPACED_BYTES && self.bytes_since_checkpoint > allowed
     }
 
-    /// Whether a large state's checkpoint is under way.
+    /// Whether a large state's checkpoint is in progress.
     pub(crate) fn is_long(&self) -> bool {
         self.error.is_none() && self.checkpoint.as_ref().is_some_and(|pending| pending.data_bytes > UNPACED_BYTES)
     }

@@ -39,6 +39,7 @@ use crate::api::{
     StreamRequest,
 };
 use crate::assertions::impossible;
+use crate::log::JournaledEntry;
 use crate::log::readers::Inspection;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::undescribed;
@@ -184,6 +185,10 @@ impl Replicas {
 
     /// Proposes the requests that arrived in this round.
     pub(crate) fn propose(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        // Otherwise the partitions with other requests would use up the budget, out of turn.
+        if raft.device.is_pacing() {
+            self.propose_publishes(env, outbox, raft);
+        }
         for id in &self.schedule.dirty {
             self.partitions.get_mut(id).into_iter().for_each(|partition| partition.begin_round(env, outbox, raft));
         }
@@ -197,7 +202,11 @@ impl Replicas {
     /// These partitions are visited again when the publishes are applied or flushed, and now only if they are blocked.
     /// Otherwise a lone record would cost several visits.
     pub(crate) fn propose_publishes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
-        for id in std::mem::take(&mut self.schedule.publishing) {
+        let mut publishing = Vec::from_iter(std::mem::take(&mut self.schedule.publishing));
+        if raft.device.is_pacing() {
+            publishing.sort_by_cached_key(|id| self.partitions.get(id)?.stream.pipeline.waiting_since());
+        }
+        for id in publishing {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             partition.with_stream(env, outbox, raft, StreamService::propose);
             if partition.waits_for_journal(raft) {
@@ -296,6 +305,10 @@ impl Replicas {
                 self.schedule.until_written.insert(id);
             }
         }
+        // What has used up a paced round's budget may not have started a write.
+        if raft.device.is_pacing() && raft.writing == [None; 2] {
+            self.journal_written();
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<MonoTime> {
@@ -345,6 +358,13 @@ impl Replicas {
         }
         // The journal still has to record their removal.
         self.deleted.extend(deleted.into_iter().map(|id| (id, None)));
+    }
+
+    /// A finished journal write has put an entry's batches there.
+    pub(crate) fn journaled(&mut self, env: &Env, group: GroupId, entry: JournaledEntry) {
+        if let Some(partition) = self.groups.get(&group).and_then(|id| self.partitions.get_mut(id)) {
+            partition.log.note_journaled(env, entry);
+        }
     }
 
     pub(crate) fn health(&self) -> Health<'_> {

@@ -29,7 +29,7 @@ impl WrittenAhead {
         partitions: &mut Partitions,
         groups: &FxHashMap<GroupId, PartitionId>,
     ) {
-        let (min, journal) = (env.node.journal.external_min_bytes, &raft.journals.synced);
+        let (min, journal) = (raft.device.external_min_bytes(env), &raft.journals.synced);
         if (journal.pending_bytes() as u64) < min {
             return;
         }

@@ -14,7 +14,7 @@ use super::dedup::recall;
 use super::deferred::{Deferred, Effect, purge_refusal};
 use super::fence::{Fencing, partitioning_refusal};
 use super::loss::LossMarker;
-use super::pipeline::{Destination, Pipeline, Publish, response};
+use super::pipeline::{Destination, Extent, Pipeline, Publish, response};
 use super::producer_expiry::{ProducerExpiry, producer_limit, warn_of_first_eviction};
 use super::producers::{Check, Remembered};
 use super::quota;
@@ -213,10 +213,11 @@ impl StreamService {
 
     /// Whether queued publishes are held until the in-flight journal write ends: they are few, and more may arrive to
     /// share their entry. As in Nagle's algorithm (RFC 896), they wait only behind other publishes: a lone one is
-    /// proposed while the write is in flight.
+    /// proposed while the write is in flight. Bulk publishes also wait for a paced journal.
     pub(crate) fn waits_for_journal(&self, raft: &Raft, replica: &Replica) -> bool {
         let is_little = self.pipeline.waiting_bytes() < SHARED_ENTRY_BYTES;
-        self.pipeline.has_waiting() && self.pipeline.has_proposed() && is_little && raft.is_writing(replica.journal())
+        let gathers = self.pipeline.has_proposed() && is_little && raft.is_writing(replica.journal());
+        self.pipeline.has_waiting() && (gathers || raft.paces(replica.journal(), self.pipeline.waiting_bytes()))
     }
 
     /// Fails while a publish that has preceded a seal is not applied or in an open transaction, and so not counted.
@@ -305,8 +306,8 @@ impl StreamService {
         }
         let in_flight_bytes = self.pipeline.waiting_bytes() as u64 + self.pipeline.proposed_bytes();
         cx.replica.durability.note_batch_size(cx.env, publish.batch.len() as u64, in_flight_bytes);
-        self.pipeline.take(publish);
-        if self.pipeline.waiting_bytes() >= PROPOSE_EARLY_BYTES {
+        self.pipeline.take(publish, cx.env.now.mono);
+        if self.pipeline.waiting_bytes() >= PROPOSE_EARLY_BYTES && !cx.raft.device.is_pacing() {
             self.propose(cx);
         }
     }
@@ -336,13 +337,17 @@ impl StreamService {
         // Marks go first if they can, so that a stream of publishes does not starve them.
         self.participant.propose(cx, &mut self.pipeline);
         if self.pipeline.has_waiting() && !self.waits_for_journal(cx.raft, cx.replica) {
-            self.propose_now(cx);
+            self.propose_up_to(cx, Extent::Paced);
             self.participant.propose(cx, &mut self.pipeline);
         }
     }
 
     /// Proposes queued publishes, as far as capacity allows.
     fn propose_now(&mut self, cx: &mut StreamContext<'_>) {
+        self.propose_up_to(cx, Extent::All);
+    }
+
+    fn propose_up_to(&mut self, cx: &mut StreamContext<'_>, extent: Extent) {
         if let Some(error) = cx.storage_refusal(Purpose::Publish) {
             cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_SPACE_MS);
             return self.refuse_waiting(cx, &error);
@@ -367,7 +372,7 @@ impl StreamService {
             return impossible("a leader proposes without a topic");
         };
         let known = (&cx.state.stream.dedup, &topic.config);
-        if self.pipeline.propose(cx.env, cx.raft, (cx.replica.group, cx.replica.journal()), cx.clock, known).is_err() {
+        if self.pipeline.propose(cx.env, cx.raft, (cx.replica, extent), cx.clock, known).is_err() {
             let error = cx.replica.refusal();
             self.refuse_waiting(cx, &error);
         }

@@ -11,7 +11,7 @@ use lockgate_consensus::{LARGE_ENTRY_BYTES, ProposeError};
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::batch::{BatchHeader, rewrite_append_time};
 use lockgate_wire::proto::{Ack, PublishOk};
-use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, ProducerId, Term, WallMs};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, PartitionId, ProducerId, Term, WallMs};
 
 use super::dedup::{DedupChange, Deduplicator, Filtered, Id, Repeats, Window};
 use super::producers::Serial;
@@ -37,6 +37,7 @@ pub(crate) struct Publish {
 struct Taken {
     serial: Serial,
     publish: Publish,
+    taken_at: MonoTime,
     /// Resends of the same batch that came meanwhile.
     resends: Vec<Origin>,
 }
@@ -53,6 +54,15 @@ struct Proposed {
     /// Set for a batch with deduplication ids.
     dedup: Option<Box<(DedupChange, Repeats)>>,
     resends: Vec<Origin>,
+}
+
+/// How many of the waiting publishes to propose.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// A command has to follow them.
+    All,
+    /// As many as a paced journal admits.
+    Paced,
 }
 
 /// What an acknowledgement says about its partition.
@@ -102,6 +112,11 @@ impl Pipeline {
         self.waiting_bytes
     }
 
+    /// When the oldest waiting publish arrived.
+    pub(crate) fn waiting_since(&self) -> Option<MonoTime> {
+        self.waiting.front().map(|taken| taken.taken_at)
+    }
+
     /// Bytes that were proposed and are not applied yet.
     pub(crate) fn proposed_bytes(&self) -> u64 {
         self.proposed_bytes
@@ -145,11 +160,11 @@ impl Pipeline {
     }
 
     /// Takes a publish that was checked.
-    pub(crate) fn take(&mut self, publish: Publish) {
+    pub(crate) fn take(&mut self, publish: Publish, now: MonoTime) {
         self.waiting_bytes += publish.batch.len();
         let serial = self.next_serial;
         self.next_serial = Serial(serial.0 + 1);
-        self.waiting.push_back(Taken { serial, publish, resends: Vec::new() });
+        self.waiting.push_back(Taken { serial, publish, taken_at: now, resends: Vec::new() });
     }
 
     /// Attaches a resend to the publish in flight, so that both get the same response.
@@ -173,10 +188,11 @@ impl Pipeline {
         &mut self,
         env: &Env,
         raft: &mut Raft,
-        (group, journal): (GroupId, JournalKind),
+        (replica, extent): (&Replica, Extent),
         clock: &mut AppendClock,
         known @ (_, config): (&Window, &TopicConfig),
     ) -> Result<(), ProposeError> {
+        let (group, journal) = (replica.group, replica.journal());
         // Half a journal write leaves space for the entry's overhead.
         let shared_bytes = SHARED_ENTRY_BYTES.min(env.node.journal.max_write_bytes as usize / 2);
         // A full journal exceeds its limit by at most one entry, which its reserve can hold.
@@ -193,7 +209,13 @@ impl Pipeline {
                 self.propose_with_ids(raft, group, known, time)
             };
             match proposed {
-                Ok(bytes) => raft.proposed_bytes[journal_slot(journal)] += bytes as u64,
+                Ok(bytes) => {
+                    raft.proposed_bytes[journal_slot(journal)] += bytes as u64;
+                    raft.device.admitted(if journal == JournalKind::Synced { bytes } else { 0 });
+                    if extent == Extent::Paced && raft.paces(journal, self.waiting_bytes) {
+                        return Ok(());
+                    }
+                }
                 // They stay queued: either the leadership moves soon, or this leader resumes.
                 Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TransferInProgress) => return Ok(()),
                 Err(error) => return Err(error),
@@ -256,7 +278,7 @@ impl Pipeline {
 
     /// The first waiting publish has been proposed.
     fn advance(&mut self, (index, term): (LogIndex, Term), stamp: Stamp, dedup: Option<Box<(DedupChange, Repeats)>>) {
-        let Some(Taken { serial, publish, resends }) = self.waiting.pop_front() else {
+        let Some(Taken { serial, publish, resends, .. }) = self.waiting.pop_front() else {
             return impossible("a batch was proposed while none was waiting");
         };
         self.next_offset = self.next_offset.plus(u64::from(stamp.count));

@@ -6,6 +6,7 @@ mod copies;
 mod definitions;
 mod holds;
 mod lost_objects;
+mod packs;
 mod points;
 mod restore;
 mod tiering;
@@ -32,7 +33,14 @@ type Stored = (u64, i64, Record);
 /// Small objects and pages. Only manual points fall within a test.
 fn settings() -> BackupSettings {
     let interval_ms = 3_600_000;
-    BackupSettings { has_store: true, interval_ms, object_bytes: 1_024, page_extents: 4, ..BackupSettings::default() }
+    BackupSettings {
+        has_store: true,
+        interval_ms,
+        object_bytes: 1_024,
+        page_extents: 4,
+        pack_members: None,
+        ..BackupSettings::default()
+    }
 }
 
 fn brokers_with(layout: Layout, settings: BackupSettings) -> Brokers {

@@ -218,3 +218,22 @@ fn status_names_a_partition_whose_upload_hangs() {
     }
     assert!(brokers.backup_status().error.contains("partition 0 of topic default/default/orders"));
 }
+
+#[test]
+fn only_a_lasting_topic_keeps_its_last_point_from_being_thinned() {
+    for (settings, is_kept) in [(&[("auto_delete", "true")][..], false), (&[], true)] {
+        let mut brokers =
+            brokers_with(Layout::Standalone, BackupSettings { interval_ms: 600_000, ..super::settings() });
+        brokers.create("orders", TopicKind::Stream, 1, &[]);
+        for _ in 0..6 {
+            brokers.create("replies", TopicKind::Queue, 1, settings);
+            brokers.advance(600_000);
+            let _: proto::DeleteTopicOk = brokers.manage(&proto::DeleteTopic { name: "replies".into() }).unwrap();
+        }
+        let list = |brokers: &mut Brokers| brokers.run_job(&job(BackupAction::List)).unwrap().points;
+        let before = list(&mut brokers);
+        brokers.advance(3 * 3_600_000);
+        let kept = list(&mut brokers).into_iter().filter(|point| before.iter().any(|old| old.id == point.id)).count();
+        assert_eq!(kept > 2, is_kept, "{kept} of {} are kept", before.len());
+    }
+}

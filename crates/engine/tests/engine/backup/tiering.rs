@@ -194,3 +194,34 @@ fn a_full_backup_is_refused_in_a_store_that_lacks_the_tiered_records() {
     assert!(error.message.contains("copy that to this store first"), "{error}");
     assert!(brokers.cluster.store.keys().is_empty());
 }
+
+#[test]
+fn readers_whose_objects_exceed_the_cache_take_turns() {
+    const PARTITIONS: u32 = 8;
+    let mut brokers = brokers_with(
+        Layout::Standalone,
+        BackupSettings { object_bytes: 64 << 10, cache_bytes: 100 << 10, ..settings() },
+    );
+    brokers.create("orders", TopicKind::Stream, PARTITIONS, &TIERED);
+    (0..PARTITIONS).for_each(|partition| brokers.fill(("orders", partition), 0..RECORDS));
+    brokers.back_up();
+    brokers.await_eviction("orders", VALUE_BYTES);
+    brokers.advance(5_000);
+    brokers.restart_gracefully();
+    let (client, before) = (brokers.connect(ORDERS), brokers.cluster.store.state().requests);
+    let fetches = Vec::from_iter((0..PARTITIONS).map(|partition| brokers.fetch_request(("orders", partition), 0)));
+    let send = |brokers: &mut Brokers, partition: usize, offset| {
+        brokers.send(&client, &proto::Fetch { offset, max_bytes: 1, ..fetches[partition] }, Bytes::new())
+    };
+    let mut readers = Vec::from_iter((0..fetches.len()).map(|partition| (partition, send(&mut brokers, partition, 0))));
+    while !readers.is_empty() {
+        readers.retain_mut(|(partition, id)| {
+            let Some(response) = brokers.response(&client, *id) else { return true };
+            let next = response.unwrap().message::<proto::FetchOk>().unwrap().next_offset;
+            (next < RECORDS).then(|| *id = send(&mut brokers, *partition, next)).is_some()
+        });
+        brokers.advance(10);
+    }
+    let downloads = brokers.cluster.store.state().requests - before;
+    assert!((PARTITIONS..=2 * PARTITIONS).contains(&(downloads as u32)), "{downloads} downloads");
+}

@@ -341,6 +341,16 @@ impl Node {
         self.run();
     }
 
+    /// Executes the first held journal write after the time that `device_ms` gives for its size. Later ones stay held.
+    pub fn finish_journal_write(&mut self, device_ms: impl FnOnce(usize) -> u64) {
+        let at = self.held.iter().position(|(_, output)| matches!(output, Output::Journal(_))).unwrap();
+        let Some((shard, Output::Journal(write))) = self.held.drain(at..=at).next() else { unreachable!() };
+        self.advance(device_ms(write.bytes));
+        let result = write.execute(&self.disk);
+        self.input(shard, Input::JournalWritten { journal: write.kind, result, device_us: None });
+        self.run();
+    }
+
     /// Partitions and the catalog get done what was kept back of their work so far. What they go on with is kept back too.
     pub fn release_upkeep(&mut self) {
         self.hold_upkeep = false;
@@ -440,7 +450,7 @@ impl Node {
             }
             Output::Journal(write) => {
                 let result = write.execute(&self.disk);
-                self.input(shard, Input::JournalWritten { journal: write.kind, result });
+                self.input(shard, Input::JournalWritten { journal: write.kind, result, device_us: None });
             }
             Output::File { token, op, .. } => {
                 let result = op.execute(&self.disk);

@@ -65,7 +65,7 @@ impl Store {
     fn execute(&self, operation: &Operation, now: WallMs) -> Option<Outcome> {
         let mut state = self.state();
         let is_frozen = match operation {
-            Operation::Put { key, .. } | Operation::Get { key } => {
+            Operation::Put { key, .. } | Operation::PutPack { key, .. } | Operation::Get { key } => {
                 state.frozen_keys.is_some_and(|part| key.contains(part))
             }
             Operation::List { .. } | Operation::Delete { .. } => false,
@@ -77,7 +77,7 @@ impl Store {
         if state.is_down {
             return Some(Err(Failure { kind: FailureKind::Unavailable, message: "the store is down".into() }));
         }
-        if let Operation::Put { key, .. } = operation {
+        if let Operation::Put { key, .. } | Operation::PutPack { key, .. } = operation {
             if state.delayed_keys.is_some_and(|part| key.contains(part)) {
                 state.delayed.push(operation.clone());
                 return Some(Err(Failure { kind: FailureKind::Unavailable, message: "the write timed out".into() }));

@@ -274,6 +274,14 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
     gauge("lockgate_topics_growing", "Topics with a partition expansion in progress.", |p| p.engine.topics_growing),
     counter("lockgate_purged_records_total", "Records deleted by purges.", |p| p.engine.purged_records),
     counter("lockgate_scrub_bytes_total", "Bytes of sealed segments scrubbed.", |p| p.engine.scrub_bytes),
+    gauge("lockgate_shared_file_bytes", "Length of the shared files that have left the journals, on shard 0.", |p| {
+        p.engine.shared_bytes
+    }),
+    gauge(
+        "lockgate_shared_file_dead_bytes",
+        "The part that no log refers to, including holes that take no space.",
+        |p| p.engine.shared_dead_bytes,
+    ),
     gauge("lockgate_scrub_damaged_places", "Known corrupt locations in sealed segments.", |p| p.engine.damaged_places),
     counter("lockgate_file_failures_total", "File operations that failed.", |p| p.engine.file_failures),
     gauge("lockgate_file_ops_waiting", "File operations waiting for space in an I/O queue.", |p| p.io.file_ops_waiting),

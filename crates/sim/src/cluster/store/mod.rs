@@ -63,6 +63,7 @@ impl Store {
             retention_ms: rng.within(10_000..=20_000),
             object_bytes: (object_kib << 10) as usize,
             page_extents: rng.within(3..=4) as usize,
+            pack_members: Some(1 + object_kib as usize % 2),
             ..BackupSettings::default()
         };
         plan.nodes.iter_mut().for_each(|node| node.limits.backup = settings);

@@ -118,6 +118,7 @@ impl Cluster {
                 self.faults.count("garbage deletions");
                 self.enforce(points_refer_to_stored_objects::NAME, verdict);
             }
+            Operation::PutPack { .. } => self.faults.count("packs"),
             Operation::Get { .. } | Operation::List { .. } => {}
         }
     }

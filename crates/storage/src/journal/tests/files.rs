@@ -346,7 +346,7 @@ fn reusing(kind: JournalKind) -> Rig {
         rig.sync();
     }
     let op = rig.writer.start_removal(rig.now).expect("a file may go");
-    assert!(matches!(op, FileOp::Rename { .. }), "{op:?}");
+    assert!(matches!(op, FileOp::Recycle { .. }), "{op:?}");
     rig.writer.removed(op.execute(&rig.disk).map(drop));
     rig
 }

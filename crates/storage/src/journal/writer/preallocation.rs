@@ -185,7 +185,7 @@ impl JournalWriter {
         }
         let to = self.name_free();
         self.recycling = Some(to.clone());
-        Some(FileOp::Rename { from, to })
+        Some(FileOp::Recycle { from, to })
     }
 
     /// Completes the in-flight removal; a failed one is retried after a delay. A failed directory sync poisons the
@@ -196,7 +196,7 @@ impl JournalWriter {
     pub fn removed(&mut self, result: DiskResult<()>) {
         let recycling = self.recycling.take();
         // If the rename failed, removing the file may still work.
-        self.recycling_failed = recycling.is_some() && result.is_err();
+        self.recycling_failed = recycling.is_some() && result.as_ref().is_err_and(|error| !error.is_missing());
         self.spares.extend(recycling.filter(|_| result.is_ok()));
         // A file that was already deleted counts as removed.
         let result = result.or_else(|error| if error.is_missing() { Ok(()) } else { Err(error) });

@@ -1,0 +1,137 @@
+//! [Shared files](lockgate_storage::shared): tells the logs where the journal has their batches, and runs the collector.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_consensus::entry_of;
+use lockgate_storage::disk::{DiskError, DiskResult, FileOp};
+use lockgate_storage::journal::{JournalWrite, JournalWriter};
+use lockgate_storage::shared::{Allowance, JournalFile, Report, SharedId, Source};
+use lockgate_wire::{GroupId, LogIndex, MonoTime};
+
+use crate::api::output::{About, Lane, Level};
+use crate::config::Sharing;
+use crate::config::limits::REPEAT_WARNING_MS;
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
+use crate::log::JournaledEntry;
+use crate::partition::replicas::Replicas;
+use crate::runtime::{Env, FileOwner, Outbox};
+
+/// The interval of the collector's passes.
+const COLLECT_EVERY_MS: u64 = 2_000;
+/// The part of the volume that may be dead space in shared files, unless it runs low. Most of it is freed without any
+/// copying, once the remaining neighbours expire too.
+const DEAD_PART: u64 = 16;
+
+/// An entry of the next write, with the offset of its data in that write.
+pub(super) struct DueEntry {
+    group: GroupId,
+    index: LogIndex,
+    data: Bytes,
+    offset: u64,
+}
+
+/// The entries with batches that the journal's next write takes.
+pub(super) fn due_entries(journal: &JournalWriter) -> Vec<DueEntry> {
+    let records = journal.due_with_ends().filter(|(record, _)| record.is_entry && record.group != METADATA_GROUP);
+    let entries = records.filter_map(|(record, end)| {
+        // Only batches have more than their kind in the context.
+        let entry = entry_of(record.body).filter(|entry| entry.context.len() > 1)?;
+        let offset = end - entry.data.len() as u64;
+        Some(DueEntry { group: record.group, index: entry.index, data: entry.data, offset })
+    });
+    entries.collect()
+}
+
+/// The entries of the synced journal's write in flight.
+#[derive(Default)]
+pub(super) struct Placements(Vec<(GroupId, JournaledEntry)>);
+
+impl Placements {
+    pub(super) fn of(env: &Env, journal: &JournalWriter, write: &JournalWrite, entries: Vec<DueEntry>) -> Self {
+        if entries.is_empty() || !journal.owns_current_file() {
+            return Self::default();
+        }
+        let id = SharedId { incarnation: env.node.incarnation, shard: env.shard, file: journal.current_file() };
+        let file = Arc::new(JournalFile { id, path: write.path.clone() });
+        let place = |DueEntry { group, index, data, offset }| {
+            (
+                group,
+                JournaledEntry { index, data, source: Source { file: file.clone(), offset: write.offset + offset } },
+            )
+        };
+        Self(entries.into_iter().map(place).collect())
+    }
+
+    /// The write is durable.
+    pub(super) fn announce(self, env: &Env, replicas: &mut Replicas) {
+        self.0.into_iter().for_each(|(group, entry)| replicas.journaled(env, group, entry));
+    }
+}
+
+/// Plans the steps of the node's collector, on shard 0.
+#[derive(Default)]
+pub(crate) struct Collector {
+    /// 0 until the volume is measured.
+    capacity_bytes: u64,
+    /// When the step in flight started.
+    started: Option<MonoTime>,
+    /// `None`: no step is due until the volume is measured again.
+    next_step: Option<MonoTime>,
+    next_warning: MonoTime,
+    /// The last step found no space.
+    is_blocked: bool,
+}
+
+impl Collector {
+    pub(crate) fn measured(&mut self, env: &Env, capacity_bytes: u64) {
+        self.capacity_bytes = capacity_bytes;
+        self.next_step.get_or_insert(env.now.mono.plus_ms(COLLECT_EVERY_MS));
+    }
+
+    pub(super) fn deadline(&self, env: &Env) -> Option<MonoTime> {
+        let unprompted = (env.node.journal.sharing == Sharing::Always).then_some(env.now.mono);
+        self.next_step
+            .or(unprompted)
+            .filter(|_| env.shard == METADATA_SHARD && self.started.is_none() && !env.is_stopping)
+    }
+
+    /// `is_short`: the disk is low on space.
+    pub(super) fn run(&mut self, env: &Env, outbox: &mut Outbox, is_short: impl FnOnce() -> bool) {
+        if self.deadline(env).is_none_or(|at| at > env.now.mono) {
+            return;
+        }
+        let allowance = match env.node.journal.sharing {
+            _ if self.is_blocked || is_short() => Allowance::Bytes(0),
+            Sharing::Never => Allowance::NoFiles,
+            _ => Allowance::Bytes(self.capacity_bytes / DEAD_PART),
+        };
+        self.started = Some(env.now.mono);
+        outbox.file(Lane::Background, FileOwner::Collector, FileOp::Collect(allowance));
+    }
+
+    pub(crate) fn stepped(&mut self, env: &Env, outbox: &mut Outbox, result: DiskResult<Bytes>) {
+        let now = env.now.mono;
+        let took = now.0 - self.started.take().expect("a step was started").0;
+        self.next_step = Some(now.plus_ms(COLLECT_EVERY_MS));
+        self.is_blocked =
+            result.as_ref().map_or_else(DiskError::is_full, |bytes| self.is_blocked && Report::decode(bytes).has_more);
+        match result.map(|bytes| Report::decode(&bytes)) {
+            Ok(Report { bytes, dead_bytes, has_more }) => {
+                (outbox.metrics.shared_bytes, outbox.metrics.shared_dead_bytes) = (bytes, dead_bytes);
+                if has_more {
+                    // It leaves the device to clients for half of the time.
+                    self.next_step = Some(MonoTime(now.0 + took));
+                } else if bytes == 0 && env.node.journal.sharing != Sharing::Always {
+                    self.next_step = None;
+                }
+            }
+            Err(error) if self.next_warning <= now => {
+                self.next_warning = now.plus_ms(REPEAT_WARNING_MS);
+                let message = format!("cannot free a shared file: {error}; retrying, no data is lost");
+                outbox.log_about(Level::Warn, About::disk(&error), message);
+            }
+            Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! On a device whose bandwidth is the limit, a small publish does not wait behind the backlog of bulk ones.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use lockgate_wire::proto;
+
+use crate::support::{FaultyDisk, Node, batch, config, publish};
+
+const PARTITIONS: u32 = 100;
+/// About 4 MB.
+const BULK_IN_FLIGHT: usize = 250;
+
+const BYTES_PER_MS: usize = 125_000;
+
+/// A throttled volume: a request takes at least 1 ms, and waits for an allowance that accrues meanwhile.
+fn device_ms(allowance: &mut usize, bytes: usize) -> u64 {
+    let ms = bytes.saturating_sub(*allowance).div_ceil(BYTES_PER_MS).max(1);
+    *allowance = (*allowance + ms * BYTES_PER_MS - bytes).min(10 * BYTES_PER_MS);
+    ms as u64
+}
+
+/// Returns the longest wait of a small publish, and the bulk publishes, in the last of three seconds.
+fn measure(is_paced: bool) -> (u64, usize) {
+    let mut config = config(1);
+    config.journal.is_paced = is_paced;
+    let mut node = Node::start(FaultyDisk::default(), config);
+    let [bulk, small] = [(); 2].map(|()| node.connect(0));
+    let topic = node.create_topic(bulk, "bulk", PARTITIONS, &[("retention_bytes", "1MiB"), ("segment_bytes", "1MiB")]);
+    let lone = node.create_topic(small, "lone", 1, &[]);
+    let (payload, start) = (batch(&[&"x".repeat(16_000)]), node.now.mono);
+    let (mut in_flight, mut sent, mut waiting) = (VecDeque::new(), 0, None);
+    let (mut longest_ms, mut acknowledged, mut purges, mut allowance) = (0, 0, Vec::new(), 0);
+    node.hold_journal = true;
+    while node.now.mono.ms_since(start) < 3_000 {
+        while in_flight.len() < BULK_IN_FLIGHT {
+            sent += 1;
+            in_flight.push_back(node.send(bulk, &publish(topic, sent % PARTITIONS), payload.clone()));
+        }
+        node.run();
+        let (id, since) =
+            *waiting.get_or_insert_with(|| (node.send(small, &publish(lone, 0), batch(&["a"])), node.now.mono));
+        // A purge takes the partition's waiting publishes with it, beyond the budget. It must not fail for that.
+        if node.now.mono.ms_since(start) < 1_500 {
+            let purge = proto::Purge { topic_id: topic, partition: sent % PARTITIONS, before: Some(0) };
+            purges.push(node.send(small, &purge, Bytes::new()));
+        }
+        node.finish_journal_write(|bytes| device_ms(&mut allowance, bytes));
+        purges.retain(|id| node.answer(small, *id).map(Result::unwrap).is_none());
+        in_flight.retain(|id| node.answer(bulk, *id).map(Result::unwrap).is_none());
+        let has_response = node.answer(small, id).map(Result::unwrap).is_some();
+        waiting.take_if(|_| has_response);
+        if node.now.mono.ms_since(start) >= 2_000 {
+            longest_ms = longest_ms.max(node.now.mono.ms_since(since));
+            acknowledged += BULK_IN_FLIGHT - in_flight.len();
+        }
+    }
+    (longest_ms, acknowledged)
+}
+
+#[test]
+fn a_small_publish_waits_for_one_short_write() {
+    let [(unpaced_ms, unpaced), (paced_ms, paced)] = [false, true].map(measure);
+    assert!(unpaced_ms >= 25 && paced_ms <= 10, "{unpaced_ms} ms and {paced_ms} ms");
+    assert!(10 * paced >= 9 * unpaced, "{paced} publishes against {unpaced}");
+}
