@@ -176,6 +176,11 @@ impl Peers {
         self.links.get(&replication(node))?.shards()
     }
 
+    /// Whether a node is reachable, and has a connection to this shard too.
+    pub(crate) fn is_connected_both_ways(&self, node: NodeId) -> bool {
+        self.shards_of(node).is_some() && self.inbound.values().any(|inbound| inbound.node() == Some(node))
+    }
+
     /// Whether a node is reachable and not shutting down.
     pub(crate) fn is_serving(&self, node: NodeId) -> bool {
         self.links.get(&replication(node)).is_some_and(Link::is_serving)

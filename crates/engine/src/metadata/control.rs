@@ -54,7 +54,7 @@ impl Metadata {
             }
         }
         if let Some(planner) = self.planner.as_mut().filter(|_| !cx.is_stopping) {
-            planner.tick(cx.env, cx.outbox, cx.raft, &mut self.controller);
+            planner.tick(cx, &mut self.controller);
         }
         // The leader takes a change of the voters a step further more often than the shard inspects its replicas.
         if self.planner.as_mut().is_some_and(|planner| planner.is_step_due(cx.env)) {

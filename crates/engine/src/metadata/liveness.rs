@@ -8,12 +8,15 @@ use lockgate_catalog::planner::Observations;
 use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
 use lockgate_wire::{MonoTime, NodeId, PartitionId, TopicId, proto};
 
+use crate::cluster::Peers;
 use crate::config::limits::{REPLACE_GRACE_MS, STALLED_AFTER_MS};
 use crate::runtime::Env;
 
 /// The node timeouts for which a node stays live while only this leader is cut off from it. The catalog's leadership
 /// moves within that time, if a voter reaches all nodes.
 const CUT_OFF_TIMEOUTS: u64 = 3;
+/// The same while it is connected in both directions. Its heartbeats then wait behind its Raft entries.
+const BACKLOG_TIMEOUTS: u64 = 20;
 
 /// The state of one term of leadership.
 pub(super) struct Liveness {
@@ -82,7 +85,7 @@ impl Liveness {
     }
 
     /// The state changes that are due.
-    pub(super) fn transitions(&mut self, env: &Env, view: &ClusterView) -> Vec<ClusterChange> {
+    pub(super) fn transitions(&mut self, env: &Env, view: &ClusterView, peers: Option<&Peers>) -> Vec<ClusterChange> {
         let (now, timeout_ms) = (env.now.mono, env.node.limits.cluster.node_timeout_ms);
         self.heard.retain(|node, (at, _)| view.nodes.contains_key(node) || now.ms_since(*at) < timeout_ms);
         self.leaderless_since.retain(|node, _| self.heard.contains_key(node));
@@ -90,8 +93,16 @@ impl Liveness {
             let last = self.last(now, *node, known).filter(|(_, last)| last.incarnation == known.incarnation);
             let is_draining = known.is_drained() || last.is_some_and(|(_, last)| last.is_stopping);
             let silence_ms = self.silence_ms(now, *node, known);
-            let is_silent = silence_ms >= timeout_ms
-                && (silence_ms >= CUT_OFF_TIMEOUTS * timeout_ms || !self.only_others_reach(env, *node));
+            let timeouts = || {
+                if peers.is_some_and(|peers| peers.is_connected_both_ways(*node)) {
+                    BACKLOG_TIMEOUTS
+                } else if self.only_others_reach(env, *node) {
+                    CUT_OFF_TIMEOUTS
+                } else {
+                    1
+                }
+            };
+            let is_silent = silence_ms >= timeout_ms && silence_ms >= timeouts() * timeout_ms;
             let state = match (known.membership.state(), is_silent) {
                 (NodeState::Live, _) if is_draining => NodeState::Draining,
                 (NodeState::Live, true) => NodeState::Dead,
@@ -134,7 +145,7 @@ impl Liveness {
             let down_ms = u64::try_from(now.wall.0.saturating_sub(known.membership.since_ms)).unwrap_or(0);
             // The controller that recorded the death may have had a clock that was ahead.
             let seen_ms =
-                self.silence_ms(now.mono, node, known).saturating_sub(CUT_OFF_TIMEOUTS * limits.node_timeout_ms);
+                self.silence_ms(now.mono, node, known).saturating_sub(BACKLOG_TIMEOUTS * limits.node_timeout_ms);
             has_waited && !known.is_running() && down_ms.max(seen_ms) >= limits.replace_after_ms
         };
         let expired: BTreeSet<NodeId> =

@@ -12,6 +12,7 @@ use lockgate_consensus::Configuration;
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::{MonoTime, NodeId, Term, WallMs, proto};
 
+use super::Context;
 use super::controller::Controller;
 use super::debounce::Debounce;
 use super::liveness::Liveness;
@@ -19,7 +20,7 @@ use super::membership::wanted_replicas;
 use super::usage::UsageReports;
 use crate::config::limits::{PIN_STEP_MS, PLAN_EVERY_MS, PLAN_PARTITIONS_PER_MS, UNEVEN_SIZES_MS, UNEVEN_TRAFFIC_MS};
 use crate::config::placement::METADATA_GROUP;
-use crate::runtime::{Env, Outbox, Raft};
+use crate::runtime::{Env, Raft};
 
 /// The state of one term of leadership.
 pub(super) struct Planner {
@@ -77,7 +78,8 @@ impl Planner {
         }
     }
 
-    pub(super) fn tick(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, controller: &mut Controller) {
+    pub(super) fn tick(&mut self, cx: &mut Context<'_>, controller: &mut Controller) {
+        let (env, outbox, raft) = (cx.env, &mut *cx.outbox, &mut *cx.raft);
         let now = env.now.mono;
         self.liveness.begin_round(env);
         if let Some(members) = raft.host.configuration(METADATA_GROUP).filter(|members| **members != self.members.0) {
@@ -92,7 +94,7 @@ impl Planner {
         }
         let view = controller.catalog().view();
         let observations = self.liveness.observations(env, &view);
-        let mut changes = self.liveness.transitions(env, &view);
+        let mut changes = self.liveness.transitions(env, &view, cx.peers.as_deref());
         if changes.is_empty() {
             changes.extend(
                 self.change_nodes(env, raft, &view, &observations)

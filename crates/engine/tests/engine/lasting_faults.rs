@@ -345,3 +345,19 @@ fn a_drain_under_writes_avoids_a_slow_follower() {
     let mut leaders = (0..24).map(|partition| drained.known_leader(PartitionId { topic: TopicId(more), partition }));
     assert!(leaders.all(|leader| leader != Some(NodeId(3))));
 }
+
+#[test]
+fn a_node_whose_heartbeats_wait_behind_a_backlog_is_dead_only_after_a_minute() {
+    let (mut brokers, _) = brokers(&[0, 1, 2]);
+    let connection = brokers.cluster.node(0).connect(0);
+    let leader = brokers.cluster.catalogs_leader(0, connection);
+    let slow = (leader + 1) % 3;
+    brokers.cluster.hold_links(slow);
+    for is_dead in [false, true] {
+        for _ in 0..150 {
+            brokers.cluster.advance(300);
+            brokers.cluster.trickle(slow);
+        }
+        assert_eq!(brokers.cluster.node(leader).logs.iter().any(|line| line.contains("is dead")), is_dead);
+    }
+}

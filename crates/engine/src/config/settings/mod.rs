@@ -101,7 +101,7 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         duration(1_000, 600_000),
         "3s",
         limits.cluster.node_timeout_ms: u64,
-        "A node that sends no heartbeat for this long is dead; nodes send at least six heartbeats in this time."
+        "A node that sends nothing for this long is dead; nodes send at least six heartbeats in this time."
     ),
     number!(
         "compaction.bytes_per_second",
