@@ -57,11 +57,16 @@ impl Outage {
                 nodes.into_iter().for_each(|node| cluster.stop(node));
                 Step::Stop(nodes)
             }),
-            Step::Stop(nodes) if nodes.iter().all(|node| cluster.machines[*node].is_down()) => return None,
+            Step::Stop(nodes) if !nodes.iter().any(|node| is_running(cluster, *node)) => return None,
             step => step,
         };
         (cluster.now < self.until).then_some(Self { step, ..self })
     }
+}
+
+/// By the catalog, which notices a stop some time later.
+fn is_running(cluster: &Cluster, machine: usize) -> bool {
+    cluster.catalog.nodes.get(&NodeId(machine as u32 + 1)).is_some_and(NodeView::is_running)
 }
 
 /// Two machines of an exclusive queue that has three replicas.

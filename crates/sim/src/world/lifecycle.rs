@@ -263,9 +263,12 @@ impl World {
     /// Sets the machine's wall clock `ahead_ms` ahead of the true time. A process that has just started may adopt it
     /// without slewing.
     pub(super) fn set_clock(&mut self, ahead_ms: i64) {
+        let before_ms = self.node.clock(self.now).wall.0;
         self.node.wall_jump_ms = ahead_ms;
         self.record(Observation::ClocksAhead { ms: self.node.wall_skew_ms + ahead_ms });
         if self.node.ready_at.is_none_or(|ready| self.now < ready + CLOCK_ADOPTED_WITHIN) {
+            // The previous process was slewing towards the earlier reading, and the next cannot tell the step from downtime.
+            self.record(Observation::ClockAdopted { wall_ms: before_ms });
             let wall_ms = self.node.clock(self.now).wall.0;
             self.record(Observation::ClockAdopted { wall_ms });
         }
