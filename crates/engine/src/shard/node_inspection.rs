@@ -197,16 +197,17 @@ fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
 }
 
 /// Lists an HTTP client once. It gets further sessions for concurrent requests, and after a change of the access rules.
+/// The total still counts each of them.
 fn merge_http_sessions(report: &mut InspectNodeOk) {
     let mut rows = BTreeMap::new();
     for one in std::mem::take(&mut report.connections) {
-        let (key, next) = ((one.address.clone(), one.principal.clone()), report.connections.len());
+        let (key, next) =
+            ((one.address.clone(), one.principal.clone(), one.http_listener.clone()), report.connections.len());
         let row = if one.protocol == "http" { *rows.entry(key).or_insert(next) } else { next };
         let Some(sum) = report.connections.get_mut(row) else {
             report.connections.push(one);
             continue;
         };
-        report.connection_count -= 1;
         sum.subscriptions += one.subscriptions;
         sum.requests_in_flight += one.requests_in_flight;
         sum.unsent_bytes += one.unsent_bytes;
