@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from confluent_kafka.admin import AdminClient
-from confluent_kafka.cimpl import NewTopic
+from confluent_kafka.cimpl import KafkaError, KafkaException, NewTopic
 from launcher import ServerProcess
 from timeouts import bound
 
@@ -68,4 +68,9 @@ def create(
 def delete(topics: Topics) -> None:
     admin = AdminClient({"bootstrap.servers": topics.address})
     for deletion in admin.delete_topics(list(topics.sizes), request_timeout=WAIT_SECONDS).values():
-        deletion.result(WAIT_SECONDS)
+        try:
+            deletion.result(WAIT_SECONDS)
+        except KafkaException as error:
+            # A resent request finds the topic gone. The caller waits until its logs are.
+            if error.args[0].code() != KafkaError.UNKNOWN_TOPIC_OR_PART:
+                raise
