@@ -3,6 +3,8 @@
 //! The version is part of the first command, which precedes every cluster feature. Older builds skip the field, so
 //! the command that finalizes "negative offsets" repeats it for a node that ran one.
 
+use crate::limits::SCRAM_ITERATIONS;
+
 /// Kafka clients create missing topics and get three replicas, and `a/b` is an ordinary group id.
 pub const KAFKA_DEFAULTS: u32 = 1;
 
@@ -12,5 +14,26 @@ pub const QUOTA_GAPS: u32 = 1;
 /// Disk watermarks stop topics, and every large queue deletes the settled messages behind an unsettled one.
 pub const DISK_DEFAULTS: u32 = 2;
 
+/// SCRAM verifiers have Kafka's number of rounds.
+const SCRAM_DEFAULTS: u32 = 2;
+
 /// The version of a cluster that this build creates. Releases before 0.4.0 created version 0, and 0.4.0 version 1.
 pub const DEFAULTS_VERSION: u32 = DISK_DEFAULTS;
+
+/// The rounds of new SCRAM verifiers. More of them slow down guessing at a stolen verifier, but a client repeats them on
+/// every connection, and all clients of a restarted broker reconnect at once.
+pub fn scram_iterations(configured: Option<u32>, defaults_version: u32) -> u32 {
+    let (fewest, most) = SCRAM_ITERATIONS.into_inner();
+    configured.unwrap_or(if defaults_version >= SCRAM_DEFAULTS { fewest } else { most })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upgrade_keeps_the_scram_rounds() {
+        assert_eq!([0, 1, DEFAULTS_VERSION].map(|version| scram_iterations(None, version)), [60_000, 60_000, 4_096]);
+        assert_eq!(scram_iterations(Some(8_192), 0), 8_192);
+    }
+}

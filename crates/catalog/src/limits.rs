@@ -50,12 +50,9 @@ pub const LOCAL_PRODUCER_IDS_PER_SECOND: u64 = PRODUCER_IDS_PER_SECOND / 2 / (MA
 pub const MAX_PRODUCER_IDS_PER_BLOCK: u32 = 65_536;
 /// Users and API keys together.
 pub const MAX_PRINCIPALS: usize = 100_000;
-/// The PBKDF2 rounds of a new SCRAM verifier, which can be guessed at like the hash beside it. Clients do as many at
-/// every login.
-pub const SCRAM_ITERATIONS: u32 = 60_000;
-/// The rounds of a SCRAM verifier that a client supplies. Kafka's tools default to the lowest.
-pub const SUPPLIED_SCRAM_ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=SCRAM_ITERATIONS;
-/// The salt of such a verifier.
+/// The PBKDF2 rounds of a SCRAM verifier. Kafka's tools default to the lowest.
+pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=60_000;
+/// The salt of a verifier that a client supplies.
 pub const MAX_SCRAM_SALT_BYTES: usize = 256;
 /// Grants of one user or API key.
 pub const MAX_GRANTS: usize = 100;

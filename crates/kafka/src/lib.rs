@@ -67,11 +67,18 @@ pub struct Settings {
     pub raise_replicas: Switch,
     /// The partitions of a topic that is created without a count.
     pub default_partitions: u32,
+    /// The rounds of new SCRAM verifiers, which an unknown user must seem to have. `None`: the cluster's default.
+    pub scram_iterations: Option<u32>,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { auto_create_topics: Switch::Auto, raise_replicas: Switch::Auto, default_partitions: 1 }
+        Self {
+            auto_create_topics: Switch::Auto,
+            raise_replicas: Switch::Auto,
+            default_partitions: 1,
+            scram_iterations: None,
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::access::{
     Access, Credential, Grant, Principal, PrincipalKind, ScramMechanism, ScramVerifier, Verifiers, check_grants,
     in_words,
 };
-use crate::limits::{MAX_PRINCIPALS, MAX_SCRAM_SALT_BYTES, SUPPLIED_SCRAM_ITERATIONS};
+use crate::limits::{MAX_PRINCIPALS, MAX_SCRAM_SALT_BYTES, SCRAM_ITERATIONS};
 
 pub(super) fn provision(access: &mut Access, change: &proto::ProvisionPrincipal, time: WallMs) -> Result<(), Error> {
     let name = &change.name;
@@ -97,8 +97,8 @@ fn change_verifier(user: &mut Principal, change: &proto::ProvisionPrincipal, ver
 
 fn supplied_verifier(change: &proto::ProvisionPrincipal, mechanism: ScramMechanism) -> Result<ScramVerifier, Error> {
     let proto::ProvisionPrincipal { iterations, salt, stored_key, server_key, .. } = change;
-    if !SUPPLIED_SCRAM_ITERATIONS.contains(iterations) {
-        let (min, max) = SUPPLIED_SCRAM_ITERATIONS.into_inner();
+    if !SCRAM_ITERATIONS.contains(iterations) {
+        let (min, max) = SCRAM_ITERATIONS.into_inner();
         return Err(invalid(format!("{iterations} SCRAM iterations; use {min} to {max}")).with_limit(max.into()));
     }
     if !(1..=MAX_SCRAM_SALT_BYTES).contains(&salt.len()) {

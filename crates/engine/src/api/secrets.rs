@@ -34,8 +34,8 @@ impl fmt::Debug for Password {
 pub enum SecretJob {
     /// Draw 256 random bits.
     Draw,
-    /// Hash a new password for storage.
-    Protect(Password),
+    /// Hash a new password for storage, with this many SCRAM rounds.
+    Protect(Password, u32),
     /// Verify a password against its stored hash.
     Check {
         /// The password that the client presented.

@@ -8,6 +8,7 @@ use lockgate_catalog::access::tenant::{TenancyChange, tenant_of};
 use lockgate_catalog::access::{
     Access, ApiKey, Credential, Grant, Principal, PrincipalKind, ScramMechanism, Verifiers,
 };
+use lockgate_catalog::defaults::scram_iterations;
 use lockgate_catalog::features::KAFKA;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{self, auth};
@@ -63,6 +64,15 @@ pub(crate) struct Authenticator {
     logged_requirement: Option<bool>,
 }
 
+fn protect(env: &Env, password: Password) -> SecretJob {
+    SecretJob::Protect(password, scram_iterations(env.node.access.scram_iterations, env.view.defaults_version))
+}
+
+/// Setting the same password again is how a user gets a newly configured number of rounds.
+fn has_configured_rounds(env: &Env, stored: &Verifiers) -> bool {
+    env.node.access.scram_iterations.is_none_or(|iterations| iterations == stored.scram.iterations)
+}
+
 impl Authenticator {
     pub(crate) fn deadline(&self) -> Option<MonoTime> {
         self.rejections.first_key_value().map(|(_, (at, ..))| *at)
@@ -95,14 +105,16 @@ impl Authenticator {
         match request {
             SecretRequest::Authenticate(auth) => self.authenticate(env, outbox, (sessions, access), origin, auth),
             SecretRequest::CreateUser { name, password, grants } => {
-                self.start(outbox, origin, Purpose::CreateUser(name, grants), SecretJob::Protect(password))
+                self.start(outbox, origin, Purpose::CreateUser(name, grants), protect(env, password))
             }
-            SecretRequest::SetPassword { user, password } => match complete_verifiers(access, &user) {
+            SecretRequest::SetPassword { user, password } => match complete_verifiers(access, &user)
+                .filter(|stored| has_configured_rounds(env, stored))
+            {
                 Some(stored) => {
                     let job = SecretJob::Check { password: password.clone(), hash: stored.password_hash().cloned() };
                     self.start(outbox, origin, Purpose::ComparePassword(user, password, stored.clone().into()), job)
                 }
-                None => self.start(outbox, origin, Purpose::SetPassword(user), SecretJob::Protect(password)),
+                None => self.start(outbox, origin, Purpose::SetPassword(user), protect(env, password)),
             },
             SecretRequest::ChangeTenancy(change) => {
                 self.start(outbox, origin, Purpose::ChangeTenancy(change), SecretJob::Draw)
@@ -179,7 +191,7 @@ impl Authenticator {
                 (Command::SetPassword { user, verifiers: *verifiers, time }, None)
             }
             (Purpose::ComparePassword(user, password, _), SecretResult::Checked(false)) => {
-                let started = self.start(outbox, origin, Purpose::SetPassword(user), SecretJob::Protect(password));
+                let started = self.start(outbox, origin, Purpose::SetPassword(user), protect(env, password));
                 started.unwrap_or_else(|error| outbox.reject(origin, &error));
                 return None;
             }

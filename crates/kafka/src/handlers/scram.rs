@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use lockgate_catalog::access::{Credential, Principal, PrincipalKind, ScramMechanism, ScramVerifier};
-use lockgate_catalog::limits::SCRAM_ITERATIONS;
+use lockgate_catalog::defaults::scram_iterations;
 use ring::{digest, hmac};
 use subtle::ConstantTimeEq;
 
@@ -85,7 +85,8 @@ impl Exchange {
         let user = user.filter(|_| verifier.is_some());
         let verifier = verifier.unwrap_or_else(|| {
             let salt = hash.sign(&cx.environment.decoy_seed, &name).as_ref()[..16].to_vec();
-            ScramVerifier { iterations: SCRAM_ITERATIONS, salt, ..ScramVerifier::default() }
+            let iterations = scram_iterations(cx.environment.settings.scram_iterations, cx.view().defaults_version);
+            ScramVerifier { iterations, salt, ..ScramVerifier::default() }
         });
         let nonce = format!("{client_nonce}{}", URL_SAFE_NO_PAD.encode(cx.random()));
         let response = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);

@@ -1,5 +1,6 @@
 //! Validation of constraints that involve more than one setting or a setting's own bounds.
 
+use lockgate_engine::catalog_limits::SCRAM_ITERATIONS;
 use lockgate_storage::journal::{BLOCK_BYTES, JournalConfig};
 use lockgate_wire::frame::DEFAULT_MAX_FRAME_BYTES;
 
@@ -31,6 +32,11 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
                 ),
             ));
         }
+    }
+    let (rounds, fewest) = (values.number("kafka.scram_iterations"), *SCRAM_ITERATIONS.start());
+    if (1..fewest.into()).contains(&rounds) {
+        let problem = format!("{rounds} is too low: clients require at least {fewest}; 0 selects the default");
+        errors.push(error(values, &["kafka.scram_iterations"], problem));
     }
     let (file, write) = (values.number("journal.file_bytes"), values.number("journal.max_write_bytes"));
     if write + JOURNAL_HEADER_BYTES > file {

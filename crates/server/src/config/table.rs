@@ -105,6 +105,13 @@ pub const SETTINGS: &[Setting] = &[
          clusters created before 0.4.0.",
     ),
     setting(
+        "kafka.scram_iterations",
+        count(0, 60_000),
+        "0",
+        "Rounds of a new password's SCRAM verifiers, at least 4096; 0 means 4096, or 60000 in clusters created before \
+         0.5.0. Use one value on all nodes.",
+    ),
+    setting(
         "kafka.request_memory_bytes",
         bytes(128 * MIB, 64 * GIB),
         "256MiB",

@@ -4,7 +4,6 @@ use std::sync::LazyLock;
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use lockgate_engine::access::{PasswordHash, ScramVerifier, Verifiers};
-use lockgate_engine::catalog_limits::SCRAM_ITERATIONS;
 use lockgate_engine::{SecretJob, SecretResult};
 use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq;
@@ -54,7 +53,7 @@ fn check(password: &str, hash: Option<&PasswordHash>) -> Result<bool, String> {
 pub(super) fn execute(job: SecretJob) -> SecretResult {
     let done = match job {
         SecretJob::Draw => random_bytes().map(SecretResult::Drawn),
-        SecretJob::Protect(password) => protect(password.reveal()).map(SecretResult::Protected),
+        SecretJob::Protect(password, iterations) => protect(password.reveal(), iterations).map(SecretResult::Protected),
         SecretJob::VerifyToken { token, access, cluster } => {
             Ok(SecretResult::Token(lockgate_http::token::verify(token.reveal(), &access, cluster)))
         }
@@ -67,14 +66,14 @@ fn random_bytes<const N: usize>() -> Result<[u8; N], String> {
     random().map_err(|errno| format!("cannot get random bytes from the operating system (errno {errno})"))
 }
 
-fn protect(password: &str) -> Result<Verifiers, String> {
+fn protect(password: &str, iterations: u32) -> Result<Verifiers, String> {
     let salt = random_bytes::<SALT_BYTES>()?.to_vec();
     let mut hash = PasswordHash { memory_kib: MEMORY_KIB, passes: PASSES, salt, hash: Vec::new() };
     hash.hash = argon2id(password, &hash)?.to_vec();
-    let scram_sha512 = Some(scram(SHA_512, password, random_bytes::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS));
+    let scram_sha512 = Some(scram(SHA_512, password, random_bytes::<SALT_BYTES>()?.to_vec(), iterations));
     Ok(Verifiers {
         hash,
-        scram: scram(SHA_256, password, random_bytes::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS),
+        scram: scram(SHA_256, password, random_bytes::<SALT_BYTES>()?.to_vec(), iterations),
         scram_sha512,
     })
 }
@@ -99,7 +98,7 @@ fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
 
 /// Computes the server's SCRAM verifier for a password (RFC 5802, section 3).
 fn scram(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: u32) -> ScramVerifier {
-    let (digest, rounds) = (hash.hmac.digest_algorithm(), iterations.try_into().expect("the count is a constant"));
+    let (digest, rounds) = (hash.hmac.digest_algorithm(), iterations.try_into().expect("the count is at least 4,096"));
     let mut salted = vec![0; digest.output_len()];
     pbkdf2::derive(hash.pbkdf2, rounds, &salt, password.as_bytes(), &mut salted);
     let stored_key = digest::digest(digest, &hash.sign(&salted, b"Client Key")).as_ref().to_vec();
@@ -128,8 +127,8 @@ mod tests {
 
     #[test]
     fn only_the_correct_password_verifies() {
-        let kept = protect("correct horse").unwrap();
-        assert_ne!(kept, protect("correct horse").unwrap(), "equal passwords have different hashes");
+        let kept = protect("correct horse", 4096).unwrap();
+        assert_ne!(kept, protect("correct horse", 4096).unwrap(), "equal passwords have different hashes");
         let computed = |text| constant_time_eq(&argon2id(text, &kept.hash).unwrap(), &kept.hash.hash);
         assert!(computed("correct horse") && !computed("correct hors") && !computed(""));
         assert!(!constant_time_eq(&argon2id("x", &DUMMY_HASH).unwrap(), &DUMMY_HASH.hash));
@@ -137,7 +136,7 @@ mod tests {
 
     #[test]
     fn remembers_a_correct_password_for_its_stored_hash() {
-        let [old, new] = ["first secret", "second secret"].map(|password| protect(password).unwrap().hash);
+        let [old, new] = ["first secret", "second secret"].map(|password| protect(password, 4096).unwrap().hash);
         assert_eq!([check("first secret", Some(&old)), check("guess", Some(&old))], [Ok(true), Ok(false)]);
         assert!(is_verified("first secret", &old) && !is_verified("guess", &old));
         assert_eq!([check("first secret", Some(&new)), check("first secret", None)], [Ok(false), Ok(false)]);

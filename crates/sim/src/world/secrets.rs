@@ -35,7 +35,7 @@ pub(crate) fn run_secret_job(job: SecretJob, rng: &mut Rng) -> SecretResult {
             bits.chunks_mut(8).for_each(|part| part.copy_from_slice(&rng.draw().to_le_bytes()));
             SecretResult::Drawn(bits)
         }
-        SecretJob::Protect(password) => {
+        SecretJob::Protect(password, _) => {
             let hash = PasswordHash { hash: password.reveal().into(), ..PasswordHash::default() };
             SecretResult::Protected(Verifiers { hash, scram: ScramVerifier::default(), scram_sha512: None })
         }

@@ -490,7 +490,7 @@ pub fn work_on_secret(job: SecretJob) -> SecretResult {
     match job {
         SecretJob::VerifyToken { .. } => SecretResult::Token(None),
         SecretJob::Draw => SecretResult::Drawn([7; 32]),
-        SecretJob::Protect(password) => {
+        SecretJob::Protect(password, _) => {
             let hash = PasswordHash { hash: password.reveal().into(), ..PasswordHash::default() };
             SecretResult::Protected(Verifiers { hash, scram: ScramVerifier::default(), scram_sha512: None })
         }
