@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_tasks::Task;
+use lockgate_wire::cache::Strings;
 use lockgate_wire::typed::{Outcome, Push, Request};
-use lockgate_wire::{MonoTime, Now, OutFrame};
+use lockgate_wire::{MonoTime, Now, OutFrame, PartitionId};
 
 use crate::io::{Io, Shared};
 use crate::pubsub::subscriber;
 use crate::session::Session;
-use crate::{Environment, ErrorStats, Fanout, Microclock};
+use crate::{Environment, ErrorStats, Fanout, Microclock, direct_reads};
 
 /// How far reading runs ahead of the commands that are executing.
 const READ_AHEAD_BYTES: usize = 256 << 10;
@@ -106,6 +107,16 @@ impl Connection {
             io.parser.push(bytes);
             io.is_starved = false;
         });
+    }
+
+    /// The partition from which the next command could be answered without a request.
+    pub fn direct_partition(&self) -> Option<PartitionId> {
+        self.io.with(|io| direct_reads::partition(io)).filter(|_| self.end.is_none())
+    }
+
+    /// Answers commands from that partition. Returns their bytes, and those of the replies.
+    pub fn read_directly(&mut self, strings: &mut dyn Strings) -> (usize, usize) {
+        self.io.with(|io| direct_reads::answer(io, strings))
     }
 
     /// The client sends no more. The commands that it has sent are still executed, unless it has given up on them and

@@ -12,6 +12,7 @@ use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 
 use crate::Microclock;
+use crate::direct_reads::Source;
 use crate::errors::Reporter;
 use crate::parser::Parser;
 use crate::pubsub::fanout::Shares;
@@ -47,6 +48,8 @@ pub(crate) struct Io {
     /// The session waits for more bytes.
     pub(crate) is_starved: bool,
     pub(crate) has_input_ended: bool,
+    /// Set while a GET may be answered without the session.
+    pub(crate) idle_source: Option<Source>,
     /// A blocking pop waits for an element.
     pub(crate) is_blocked: bool,
     /// The broker is shutting down.
@@ -89,6 +92,7 @@ impl Io {
             limit: 0,
             is_starved: false,
             has_input_ended: false,
+            idle_source: None,
             is_blocked: false,
             is_going_away: false,
             replies: Replies::default(),

@@ -14,6 +14,7 @@ mod commands;
 mod composite;
 mod connection;
 mod describe;
+mod direct_reads;
 mod errors;
 mod info;
 mod interpreter;

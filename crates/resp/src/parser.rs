@@ -79,6 +79,20 @@ impl Parser {
         Ok(Some(std::mem::take(&mut self.arguments)))
     }
 
+    /// The key and the size of the next command, if that is a complete GET.
+    pub(crate) fn peek_get(&self) -> Option<(&[u8], usize)> {
+        let (name, rest) = self.buffer.strip_prefix(b"*2\r\n$3\r\n")?.split_first_chunk::<3>()?;
+        let rest = rest.strip_prefix(b"\r\n$").filter(|_| self.missing == 0 && name.eq_ignore_ascii_case(b"get"))?;
+        let (digits, rest) = rest.split_at(rest.iter().take(MAX_HEADER_BYTES).position(|byte| *byte == b'\r')?);
+        let (key, rest) = rest.strip_prefix(b"\r\n")?.split_at_checked(parse_integer(digits)?.try_into().ok()?)?;
+        Some((key, self.buffer.len() - rest.strip_prefix(b"\r\n")?.len()))
+    }
+
+    /// Drops a command that [`Self::peek_get`] has returned.
+    pub(crate) fn skip(&mut self, bytes: usize) {
+        self.buffer.advance(bytes);
+    }
+
     /// The number after the type byte, and the length of its line.
     fn header(&self, what: &str) -> Parsed<(i64, usize)> {
         let start = &self.buffer[..self.buffer.len().min(MAX_HEADER_BYTES)];
@@ -219,6 +233,20 @@ mod tests {
         let input = b"*2\r\n$3\r\nGET\r\n$0\r\n\r\n*0\r\n\r\nSET \"a \\x41\\n\" 'it\\'s'\n";
         for step in 1..=input.len() {
             assert_eq!(parse(input, step).unwrap(), [&["GET", ""][..], &["SET", "a A\n", "it's"]]);
+        }
+    }
+
+    #[test]
+    fn peeks_only_at_a_complete_get() {
+        let peek = |input: &[u8]| {
+            let parser = Parser { buffer: input.into(), ..Parser::default() };
+            parser.peek_get().map(|(key, bytes)| (key.to_vec(), bytes))
+        };
+        let get = b"*2\r\n$3\r\ngEt\r\n$3\r\na\r\n\r\n";
+        assert_eq!(peek(&get.repeat(2)), Some((b"a\r\n".to_vec(), get.len())));
+        assert!((0..get.len()).all(|end| peek(&get[..end]).is_none()));
+        for other in ["DEL\r\n$1\r\na\r\n", "GET\r\n$-1\r\n\r\n", "GET\r\n$1\r\nab\r\n"] {
+            assert_eq!(peek(format!("*2\r\n$3\r\n{other}").as_bytes()), None);
         }
     }
 

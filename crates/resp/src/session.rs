@@ -15,6 +15,7 @@ use crate::commands::{
 };
 use crate::composite::Composite;
 use crate::describe::describe_commands;
+use crate::direct_reads::Source;
 use crate::info::{REDIS_VERSION, info};
 use crate::io::{Input, Io, Shared};
 use crate::keyspace::{self, Scan, Selection, Topic};
@@ -77,7 +78,11 @@ impl Session {
         (self.client.id, self.client.connected_at) = (self.hello.session_id, self.io.with(|io| io.now.mono));
         let mut lookahead = None;
         loop {
-            let words = match self.io.until(|io| lookahead.take().or_else(|| io.next_input())).await {
+            let topic = self.topic.filter(|_| self.queue.is_none() && self.topic_name.is_some());
+            self.io.with(|io| io.idle_source = topic.map(|topic| Source { topic, database: self.database }));
+            let input = self.io.until(|io| lookahead.take().or_else(|| io.next_input())).await;
+            self.io.with(|io| io.idle_source = None);
+            let words = match input {
                 Input::Command(words) => words,
                 Input::End => break,
                 Input::Violation(why) => {

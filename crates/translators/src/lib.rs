@@ -108,6 +108,7 @@ impl Translators {
     pub fn received(&mut self, id: ConnectionId, bytes: Bytes, engine: &mut Engine<'_>) {
         if let Some(one) = self.connections.get_mut(&id) {
             one.connection.received(bytes, engine.now.mono);
+            one.connection.read_directly(engine.shard, engine.now, id);
             // At once, so that the next request of a pipeline can be read in the same round.
             one.advance(id, engine);
             self.due.insert(id);

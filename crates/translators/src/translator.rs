@@ -42,6 +42,8 @@ pub trait Translator {
     }
     /// Lets it read the shard's state before a poll.
     fn observe(&mut self, _shard: &Shard, _connection: ConnectionId) {}
+    /// Lets it answer the reads that have just arrived from the shard's state.
+    fn read_directly(&mut self, _shard: &mut Shard, _now: Now, _connection: ConnectionId) {}
     /// `limit` is the connection's frame limit.
     fn poll(&mut self, now: Now, limit: u32);
     /// The memory that it holds or has reserved for responses.
@@ -137,6 +139,12 @@ impl Translator for lockgate_kafka::Connection {
 
 impl Translator for lockgate_resp::Connection {
     delegate!();
+
+    fn read_directly(&mut self, shard: &mut Shard, now: Now, connection: ConnectionId) {
+        if let Some(partition) = self.direct_partition() {
+            shard.read_directly(now, connection, partition, &mut |strings| Self::read_directly(self, strings));
+        }
+    }
 
     fn input_ended(&mut self) -> bool {
         Self::input_ended(self);

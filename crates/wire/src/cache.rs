@@ -40,6 +40,24 @@ pub fn partition_of(key: &[u8], partitions: u32, hash_tags: bool) -> u32 {
     if partitions == 1 { 0 } else { partition_of_key(hash_tags.then(tag).flatten().unwrap_or(key), partitions) }
 }
 
+/// The strings of a partition whose leader is on the caller's shard, for reads without a request.
+pub trait Strings {
+    /// Reads a key.
+    fn get(&mut self, key: &[u8]) -> Lookup<'_>;
+}
+
+/// The result of [`Strings::get`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Lookup<'a> {
+    /// The key's value.
+    Found(&'a [u8]),
+    /// The key does not exist.
+    Missing,
+    /// Nothing was read; an ordinary request decides.
+    NeedsRequest,
+}
+
 /// The key under which a Redis database stores `key`. Database 0 has no prefix.
 pub fn stored_key(database: u32, key: Bytes) -> Bytes {
     if database == 0 { key } else { [format!("__db{database}__:").as_bytes(), &key].concat().into() }

@@ -13,13 +13,15 @@ use crate::api::jobs::JobResult;
 use crate::api::mesh::AccessChanges;
 use crate::api::output::{FileToken, ObjectToken};
 use crate::api::{
-    Departures, Origin, Outcome, PartitionRequest, ReaderId, Resubscribe, ServiceRequest, SessionRef, StreamRequest,
+    Departures, Origin, Outcome, PartitionRequest, Precondition, ReaderId, Resubscribe, ServiceRequest, SessionRef,
+    StreamRequest,
 };
 use crate::assertions::impossible;
 use crate::log::{Fetched, ReadFailure};
 use crate::replica::Phase;
 use crate::runtime::{Env, Outbox, Raft, Ticket};
 use crate::service::archive::{Action, ArchiveChange};
+use crate::service::cache::DirectRead;
 use crate::service::entry::{self, Content, External, Stamp};
 use crate::service::stream::{Destination, StreamService, resubscribe};
 use crate::service::{Change, Deliveries, Effects};
@@ -76,6 +78,13 @@ impl Partition {
                     self.readers.copy(origin, request.replica, from, source.chunk_bytes(env, request.replica));
                 }
             }
+        }
+    }
+
+    /// Calls `read` if this replica would serve a cache request now.
+    pub(crate) fn read_directly(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, read: DirectRead<'_>) {
+        if self.replica.meets(env, raft, Precondition::ServingAndReadable) && self.restore_refusal(env).is_none() {
+            self.with_service(env, outbox, raft, |service, leader| service.read_directly(leader, read));
         }
     }
 

@@ -7,6 +7,7 @@ use lockgate_storage::journal::{Purpose, Sequence};
 use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, PartitionId, SubscriptionId, Term, WallMs};
 
+use super::cache::DirectRead;
 use super::clock::offset_ms;
 use super::entry::Stamp;
 use super::queue::intake::Waiting;
@@ -31,6 +32,9 @@ pub(crate) const PROPOSE_AGAIN_MS: u64 = 20;
 pub(crate) trait Service: Send {
     /// Handles an admitted request. The replica holds the leader lease.
     fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: ServiceRequest);
+
+    /// Lets a frontend read a cache's strings. The replica holds the leader lease.
+    fn read_directly(&mut self, _cx: &mut Leader<'_>, _read: DirectRead<'_>) {}
 
     /// Proposes what has been decided, at the start of a round.
     fn propose(&mut self, _cx: &mut Leader<'_>) {}

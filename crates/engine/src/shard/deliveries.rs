@@ -1,15 +1,43 @@
-//! The path of a subscription's deliveries to its session, and their pacing.
+//! Data that reaches a session without a request: a subscription's deliveries with their pacing, and direct reads.
 
-use lockgate_wire::{PartitionId, SubscriptionId};
+use lockgate_catalog::access::Action;
+use lockgate_wire::cache::Strings;
+use lockgate_wire::{ConnectionId, Now, PartitionId, SubscriptionId};
 
 use super::Shard;
 use crate::api::mesh::{Message, SubscriptionEvent};
 use crate::api::{Delivery, SessionKey};
 use crate::config::placement::shard_of;
 use crate::quota::Deferred;
-use crate::session::Delivered;
+use crate::session::{Delivered, Phase};
 
 impl Shard {
+    /// Lets a translated connection read a cache partition without a request. `read` is called only if this shard would
+    /// serve that request at once. It returns the bytes of the commands and of their replies.
+    pub fn read_directly(
+        &mut self,
+        now: Now,
+        connection: ConnectionId,
+        id: PartitionId,
+        read: &mut dyn FnMut(&mut dyn Strings) -> (usize, usize),
+    ) {
+        self.env.now = now;
+        let key = SessionKey::direct(connection);
+        if !self.quotas.is_active()
+            && !self.sessions.is_draining
+            && let Some(partition) = self.replicas.partitions.get_mut(&id)
+            && let Some(session) = self.sessions.get_mut(key).filter(|session| session.phase == Phase::Open)
+            && session.identity.topic(&self.view, id.topic.0, Action::Subscribe).is_ok()
+        {
+            partition.read_directly(&self.env, &mut self.outbox, &mut self.raft, &mut |strings| {
+                let (received, sent) = read(strings);
+                session.transferred.requests += u64::from(received > 0);
+                session.transferred.received_bytes += received as u64;
+                session.transferred.sent_bytes += sent as u64;
+            });
+        }
+    }
+
     pub(super) fn deliver(&mut self, key: SessionKey, delivery: Delivery) {
         let subscription = delivery.subscription();
         let is_local = |partition| !self.gateway.relays(key, partition, subscription);

@@ -35,6 +35,7 @@ use self::transactions::Transactions;
 use self::waiters::Waiters;
 use self::wall_time::to_partition_time;
 use self::watch::Watchers;
+use super::direct_reads::{self, DirectRead};
 use super::state::{Batch, CacheChange, cost};
 use crate::api::jobs::JobResult;
 use crate::api::metrics::{CacheMetrics, ShardMetrics, TopicMetrics};
@@ -302,6 +303,11 @@ impl Service for CacheLeader {
             CacheRequest::Listen(request) => self.channels.listen(cx, origin, request),
             CacheRequest::ListChannels(request) => self.channels.list(cx.outbox, origin, &request),
         }
+    }
+
+    fn read_directly(&mut self, cx: &mut Leader<'_>, read: DirectRead<'_>) {
+        let counts = direct_reads::serve(cx, read);
+        self.count(cx, &counts);
     }
 
     fn propose(&mut self, cx: &mut Leader<'_>) {
