@@ -22,7 +22,7 @@ fn an_import_is_repeatable_and_lists_what_it_left_out() {
         "exchanges": [
             { "vhost": "shop", "name": "events", "type": "topic", "durable": true, "arguments": [] },
             { "vhost": "shop", "name": "amq.rabbitmq.log", "type": "topic" },
-            { "vhost": "shop", "name": "later", "type": "x-delayed-message" },
+            { "vhost": "shop", "name": "later", "type": "x-random" },
         ],
         "queues": [
             { "vhost": "shop", "name": "mail@eu", "type": "quorum", "arguments": { "x-message-ttl": 60000.0 } },
@@ -43,14 +43,43 @@ fn an_import_is_repeatable_and_lists_what_it_left_out() {
         assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
         let report = parse(std::str::from_utf8(&output.stdout).unwrap());
         assert_eq!(json!([report["exchanges"], report["queues"], report["bindings"]]), json!([1, 2, 1]), "{report}");
-        assert_eq!(["failed", "unsupported"].map(|list| report[list].as_array().unwrap().len()), [6, 2], "{report}");
-        assert_eq!(report["failed"][0]["what"], "exchange `later` in vhost `shop`");
+        assert_eq!(["failed", "unsupported"].map(|list| report[list].as_array().unwrap().len()), [7, 1], "{report}");
+        assert_eq!(report["failed"][0]["what"], "policy `ttl` in vhost `/`");
+        assert_eq!(report["failed"][1]["what"], "exchange `later` in vhost `shop`");
     }
     let queues = parse(&scratch.run(&broker, &["amqp", "queues", "--vhost", "shop", "--json"]));
     assert_eq!(queues["queues"][0]["arguments"], json!({ "x-message-ttl": 60000, "x-queue-type": "quorum" }));
     let bindings = parse(&scratch.run(&broker, &["amqp", "bindings", "--json"]));
     assert_eq!(bindings["bindings"][0]["routing_key"], "order.#");
     assert_eq!(parse(&broker.get("/v1/amqp/bindings").1)["items"], bindings["bindings"]);
+}
+
+#[test]
+fn an_anonymous_import_creates_no_user() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker();
+    let export = json!({ "users": [{ "name": "ann", "password": "secret" }], "queues": [{ "name": "jobs" }] });
+    fs::write(scratch.file("export.json"), export.to_string()).unwrap();
+    let output = scratch.lockgate(&broker, &["amqp", "import", "export.json"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("admin-key"), "{}", shown(&output));
+    assert!(scratch.run(&broker, &["amqp", "import", "export.json", "--skip-users"]).contains("1 queue"));
+}
+
+#[test]
+fn policies_and_operator_policies_have_separate_names() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker();
+    let run = |line: &str| scratch.run(&broker, &line.split(' ').collect::<Vec<_>>());
+    let effective = || parse(&run("amqp queues --json"))["queues"][0]["policy_definition"].clone();
+    run("amqp create-queue jobs");
+    run(r#"amqp set-policy cap ^jobs$ {"max-length":9} --priority -1"#);
+    run(r#"amqp set-policy cap .* {"max-length":5} --operator --apply-to queues"#);
+    assert!(run("amqp policies").contains("operator policy"));
+    assert_eq!(effective(), json!({ "max-length": 5 }));
+    run("amqp delete-policy cap --operator");
+    assert_eq!(effective(), json!({ "max-length": 9 }));
+    assert_eq!(parse(&run("amqp policies --json"))["policies"][0]["priority"], -1);
 }
 
 #[test]

@@ -116,6 +116,12 @@ impl History {
         (Assignment::all(&view, &table), digest)
     }
 
+    /// A partition's leader, if this node knows one.
+    pub(crate) fn leader(&self, id: PartitionId) -> Option<u32> {
+        let recent = self.0.borrow();
+        Assignment::of(recent.view.as_ref()?, id, recent.leaders.table.get(&id).copied())?.leader
+    }
+
     /// The newest view, once there is one.
     pub fn latest(&self) -> Option<Arc<ClusterView>> {
         self.0.borrow().view.clone()

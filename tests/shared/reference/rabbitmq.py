@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from launcher import free_port
+from launcher import free_address, free_port
 
 from .server import ReferenceServer, Settings
 
@@ -74,6 +74,17 @@ class RabbitMQ(ReferenceServer):
     def close(self) -> None:
         super().close()
         self.port_mapper.close()
+
+
+class ManagedRabbitMQ(RabbitMQ):
+    """With the management plugin at `admin`."""
+
+    def __init__(self, directory: Path) -> None:
+        self.admin = free_address()
+        host, port = self.admin.split(":")
+        settings = {"management.tcp.ip": host, "management.tcp.port": port, "collect_statistics_interval": 500}
+        super().__init__(directory, settings)
+        (self.directory / "plugins").write_text("[rabbitmq_management].")
 
 
 @contextlib.contextmanager

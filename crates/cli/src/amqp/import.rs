@@ -5,18 +5,15 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
-use lockgate_client::{Amqp, ClientError};
-use serde_json::{Value, json};
+use lockgate_http::management::{Export, Report, Target};
+use serde_json::json;
 
-use super::definitions::{Definition, Export, SECTIONS, Target};
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::{escape, output};
 
 const MAX_FILE_BYTES: u64 = 128 << 20;
-/// The declarations in flight.
-const CONCURRENCY: usize = 32;
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
@@ -28,38 +25,21 @@ pub(crate) struct Import {
     /// The tenant whose namespaces the virtual hosts become; by default your own
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
-}
-
-#[derive(Default)]
-struct Report {
-    /// By section: the definitions that exist now.
-    declared: [u64; 3],
-    /// Exchanges, queues and bindings that were refused, each with the reason.
-    failed: Vec<(String, String)>,
-    unsupported: Vec<(String, String)>,
+    /// Leave out users and permissions; the first user makes authentication mandatory
+    #[arg(long)]
+    skip_users: bool,
 }
 
 pub(super) async fn run(args: Import, global: &Global) -> Result<(), Failure> {
     let export = read(&args).map_err(Failure::io(format!("reading {}", args.file.display())))?;
-    let amqp = connect(global).await?.amqp();
+    let client = connect(global).await?;
     let tenant = match args.tenant {
         Some(tenant) => tenant,
-        None => amqp.tenant().await?,
+        None => client.amqp().tenant().await?,
     };
-    let mut report = Report { unsupported: export.unsupported(), ..Report::default() };
-    for (index, section) in SECTIONS.into_iter().enumerate() {
-        for entries in export.entries(section, Target { tenant: &tenant, vhost: &args.vhost }).chunks(CONCURRENCY) {
-            let tasks: Vec<_> =
-                entries.iter().map(|(_, entry)| tokio::spawn(declare(amqp.clone(), entry.clone()))).collect();
-            for ((what, _), task) in entries.iter().zip(tasks) {
-                match task.await.expect("a declaration neither panics nor is aborted")? {
-                    None => report.declared[index] += 1,
-                    Some(reason) => report.failed.push((what.clone(), reason)),
-                }
-            }
-        }
-    }
-    output::print(global, || report.text(), || report.json())?;
+    let target = Target { tenant: &tenant, vhost: &args.vhost, skips_users: args.skip_users };
+    let report = Box::pin(export.import(&client, target)).await?;
+    output::print(global, || text(&report), || json!(report))?;
     if report.failed.is_empty() {
         return Ok(());
     }
@@ -75,42 +55,22 @@ fn read(args: &Import) -> io::Result<Export> {
     Export::parse(&text).map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))
 }
 
-/// Returns why this one definition is refused, if it is. An error concerns all of them.
-async fn declare(amqp: Amqp, entry: Result<Definition, String>) -> Result<Option<String>, ClientError> {
-    let result = match entry {
-        Ok(Definition::Exchange(exchange)) => amqp.declare_exchange(exchange).await,
-        Ok(Definition::Queue(queue)) => amqp.declare_queue(queue).await.map(drop),
-        Ok(Definition::Binding(binding)) => amqp.bind(binding).await,
-        Err(problem) => return Ok(Some(problem)),
-    };
-    match result {
-        Ok(()) => Ok(None),
-        Err(ClientError::Refused(error) | ClientError::NotFound(error)) => Ok(Some(error.message)),
-        Err(ClientError::InvalidArgument(problem)) => Ok(Some(problem)),
-        Err(error) => Err(error),
+fn text(report: &Report) -> String {
+    let counts = [output::count(report.exchanges, "exchange"), output::count(report.queues, "queue")].join(", ");
+    let mut lines = vec![format!("declared {counts} and {}", output::count(report.bindings, "binding"))];
+    match report.policies + report.operator_policies {
+        0 => {}
+        1 => lines.push("set 1 policy".to_owned()),
+        count => lines.push(format!("set {count} policies")),
     }
-}
-
-impl Report {
-    fn text(&self) -> String {
-        let [exchanges, queues, bindings] = self.declared;
-        let counts = [output::count(exchanges, "exchange"), output::count(queues, "queue")].join(", ");
-        let mut lines = vec![format!("declared {counts} and {}", output::count(bindings, "binding"))];
-        for (heading, entries) in [("failed:", &self.failed), ("not carried over:", &self.unsupported)] {
-            lines.extend((!entries.is_empty()).then(|| heading.to_owned()));
-            lines.extend(entries.iter().map(|(what, reason)| format!("  {what}: {}", escape::line(reason))));
-        }
-        lines.join("\n")
+    if report.users + report.permissions > 0 {
+        let (users, permissions) =
+            (output::count(report.users, "user"), output::count(report.permissions, "permission"));
+        lines.push(format!("imported {users} and {permissions}; every client now needs credentials"));
     }
-
-    fn json(&self) -> Value {
-        let list = |entries: &[(String, String)]| -> Value {
-            entries.iter().map(|(what, reason)| json!({ "what": what, "reason": reason })).collect()
-        };
-        let [exchanges, queues, bindings] = self.declared;
-        json!({
-            "exchanges": exchanges, "queues": queues, "bindings": bindings, "failed": list(&self.failed),
-            "unsupported": list(&self.unsupported),
-        })
+    for (heading, entries) in [("failed:", &report.failed), ("not carried over:", &report.unsupported)] {
+        lines.extend((!entries.is_empty()).then(|| heading.to_owned()));
+        lines.extend(entries.iter().map(|one| format!("  {}: {}", one.what, escape::line(&one.reason))));
     }
+    lines.join("\n")
 }

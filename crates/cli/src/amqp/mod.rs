@@ -1,19 +1,22 @@
-//! `lockgate amqp`: exchanges, bindings and queue declarations.
+//! `lockgate amqp`: exchanges, bindings, queue declarations and policies.
 
-mod definitions;
 mod import;
 mod view;
 
 use clap::{Args, Subcommand};
 use lockgate_client::Amqp;
-use lockgate_wire::amqp::namespace_of;
-use lockgate_wire::proto::{AmqpBinding, AmqpExchange, AmqpQueue, AmqpValue};
+use lockgate_http::management::parse_table;
+use lockgate_wire::amqp::{Arguments, namespace_of};
+use lockgate_wire::proto::{AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, AmqpValue};
 use serde_json::{Value, json};
 
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::{escape, output};
+
+const EXCHANGE_TYPES: [&str; 6] = ["direct", "fanout", "topic", "headers", "x-delayed-message", "x-consistent-hash"];
+const POLICY_TARGETS: [&str; 5] = ["all", "queues", "classic_queues", "quorum_queues", "exchanges"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AmqpCommand {
@@ -28,7 +31,7 @@ pub(crate) enum AmqpCommand {
         #[command(flatten)]
         named: Named,
         /// How it routes
-        #[arg(long = "type", value_name = "TYPE", default_value = "direct", value_parser = ["direct", "fanout", "topic", "headers"])]
+        #[arg(long = "type", value_name = "TYPE", default_value = "direct", value_parser = EXCHANGE_TYPES)]
         kind: String,
         /// Accept messages only from other exchanges
         #[arg(long)]
@@ -51,7 +54,27 @@ pub(crate) enum AmqpCommand {
     Bind(BindingArgs),
     /// Remove a binding
     Unbind(BindingArgs),
-    /// Create the queues, exchanges and bindings in a file of RabbitMQ's definitions
+    /// List the policies and operator policies
+    Policies(Scope),
+    /// Create or replace a policy
+    SetPolicy {
+        #[command(flatten)]
+        policy: PolicyName,
+        /// A regular expression for the names of queues and exchanges
+        pattern: String,
+        /// A JSON object, such as '{"max-length": 1000}'
+        #[arg(value_parser = definition)]
+        definition: Arguments,
+        /// What it applies to
+        #[arg(long, value_name = "KIND", default_value = "all", value_parser = POLICY_TARGETS)]
+        apply_to: String,
+        /// Of the matching policies, only the one with the highest priority applies
+        #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
+        priority: i32,
+    },
+    /// Delete a policy
+    DeletePolicy(PolicyName),
+    /// Import RabbitMQ's definitions: queues, exchanges, bindings, policies, users and permissions
     Import(import::Import),
 }
 
@@ -66,6 +89,18 @@ pub(crate) struct Scope {
 pub(crate) struct Named {
     /// The name that AMQP clients use
     name: String,
+    /// Virtual host: /, NAMESPACE or TENANT/NAMESPACE
+    #[arg(long, default_value = "/")]
+    vhost: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PolicyName {
+    /// The policy's name
+    name: String,
+    /// An operator policy, which limits what arguments and other policies allow
+    #[arg(long)]
+    operator: bool,
     /// Virtual host: /, NAMESPACE or TENANT/NAMESPACE
     #[arg(long, default_value = "/")]
     vhost: String,
@@ -106,8 +141,18 @@ pub(crate) struct BindingArgs {
 
 fn argument(text: &str) -> Result<(String, AmqpValue), String> {
     let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=VALUE")?;
-    let typed = serde_json::from_str::<Value>(value).ok().filter(|json| !json.is_f64());
-    Ok((name.to_owned(), typed.as_ref().and_then(definitions::scalar).unwrap_or_else(|| value.into())))
+    let typed = match serde_json::from_str::<Value>(value) {
+        Ok(Value::Null) => AmqpValue::default(),
+        Ok(Value::Bool(flag)) => flag.into(),
+        Ok(Value::String(text)) => text.as_str().into(),
+        other => other.ok().and_then(|json| json.as_i64()).map_or_else(|| value.into(), AmqpValue::from),
+    };
+    Ok((name.to_owned(), typed))
+}
+
+fn definition(text: &str) -> Result<Arguments, String> {
+    let json: Value = serde_json::from_str(text).map_err(|error| format!("{error}; expected a JSON object"))?;
+    parse_table("definition", &json).map_err(|error| error.message)
 }
 
 pub(crate) async fn run(command: AmqpCommand, global: &Global) -> Result<(), Failure> {
@@ -128,6 +173,23 @@ pub(crate) async fn run(command: AmqpCommand, global: &Global) -> Result<(), Fai
         AmqpCommand::Queues(scope) => {
             let all = amqp.queues(scope.namespace(&amqp).await?.as_deref()).await?;
             return output::print(global, || view::queues_text(&all), || view::queues_json(&all));
+        }
+        AmqpCommand::Policies(scope) => {
+            let all = amqp.policies(scope.namespace(&amqp).await?.as_deref()).await?;
+            return output::print(global, || view::policies_text(&all), || view::policies_json(&all));
+        }
+        AmqpCommand::SetPolicy { policy, pattern, definition, apply_to, priority } => {
+            let (namespace, name) = (namespace(&amqp, &policy.vhost).await?, policy.name);
+            let policy =
+                AmqpPolicy { namespace, name, is_operator: policy.operator, pattern, apply_to, priority, definition };
+            amqp.set_policy(policy.clone()).await?;
+            (format!("set {} {}", view::policy_kind(policy.is_operator), policy.name), view::policy_json(&policy))
+        }
+        AmqpCommand::DeletePolicy(PolicyName { name, operator, vhost }) => {
+            let namespace = namespace(&amqp, &vhost).await?;
+            amqp.delete_policy(&namespace, &name, operator).await?;
+            let text = format!("deleted {} {name}, if it existed", view::policy_kind(operator));
+            (text, json!({ "namespace": namespace, "name": name, "is_operator": operator }))
         }
         AmqpCommand::CreateExchange { named: Named { name, vhost }, kind, internal, options } => {
             let namespace = namespace(&amqp, &vhost).await?;

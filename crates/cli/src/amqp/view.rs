@@ -1,8 +1,9 @@
 //! AMQP's definitions as text and as JSON. Names are any text, so the text escapes them.
 
+use lockgate_amqp::text::arguments_to_json;
 use lockgate_wire::amqp::{Arguments, vhost_of};
-use lockgate_wire::proto::{AmqpBinding, AmqpExchange, AmqpValue, ListedAmqpQueue};
-use serde_json::{Map, Value, json};
+use lockgate_wire::proto::{AmqpBinding, AmqpExchange, AmqpPolicy, ListedAmqpQueue};
+use serde_json::{Value, json};
 
 use crate::escape::line;
 use crate::output;
@@ -19,7 +20,7 @@ pub(super) fn exchanges_json(exchanges: &[AmqpExchange]) -> Value {
     let exchange = |one: &AmqpExchange| {
         json!({
             "namespace": one.namespace, "name": one.name, "kind": one.kind, "durable": one.durable,
-            "auto_delete": one.auto_delete, "internal": one.internal, "arguments": arguments_json(&one.arguments),
+            "auto_delete": one.auto_delete, "internal": one.internal, "arguments": arguments_to_json(&one.arguments),
         })
     };
     json!({ "exchanges": exchanges.iter().map(exchange).collect::<Value>() })
@@ -45,7 +46,7 @@ pub(super) fn bindings_json(bindings: &[AmqpBinding]) -> Value {
 pub(super) fn binding_json(one: &AmqpBinding) -> Value {
     json!({
         "namespace": one.namespace, "source": one.source, "destination": one.destination, "to_exchange": one.to_exchange,
-        "routing_key": one.routing_key, "arguments": arguments_json(&one.arguments),
+        "routing_key": one.routing_key, "arguments": arguments_to_json(&one.arguments),
     })
 }
 
@@ -54,21 +55,56 @@ pub(super) fn queues_text(queues: &[ListedAmqpQueue]) -> String {
         let one = listed.queue.as_ref()?;
         let flags = flags([(one.durable, "durable"), (one.auto_delete, "auto-delete"), (one.exclusive, "exclusive")]);
         let topic = listed.topic.strip_prefix("default/default/").unwrap_or(&listed.topic).to_owned();
-        Some([vhost_of(&one.namespace).to_owned(), line(&one.name), topic, flags, arguments_text(&one.arguments)])
+        let policies = line(format!("{} {}", listed.policy, listed.operator_policy).trim());
+        let vhost = vhost_of(&one.namespace).to_owned();
+        Some([vhost, line(&one.name), topic, flags, arguments_text(&one.arguments), policies])
     };
-    output::table(["VHOST", "NAME", "TOPIC", "FLAGS", "ARGUMENTS"], queues.iter().filter_map(row))
+    output::table(["VHOST", "NAME", "TOPIC", "FLAGS", "ARGUMENTS", "POLICIES"], queues.iter().filter_map(row))
 }
 
 pub(super) fn queues_json(queues: &[ListedAmqpQueue]) -> Value {
     let queue = |listed: &ListedAmqpQueue| {
         let (one, owner_node) = (listed.queue.as_ref()?, (listed.owner_node > 0).then_some(listed.owner_node));
+        let [policy, operator_policy] =
+            [&listed.policy, &listed.operator_policy].map(|name| (!name.is_empty()).then_some(name));
         Some(json!({
             "namespace": one.namespace, "name": one.name, "topic": listed.topic, "durable": one.durable,
-            "exclusive": one.exclusive, "auto_delete": one.auto_delete, "arguments": arguments_json(&one.arguments),
-            "owner_node": owner_node,
+            "exclusive": one.exclusive, "auto_delete": one.auto_delete, "arguments": arguments_to_json(&one.arguments),
+            "owner_node": owner_node, "policy": policy, "operator_policy": operator_policy,
+            "policy_definition": arguments_to_json(&listed.policy_definition),
         }))
     };
     json!({ "queues": queues.iter().filter_map(queue).collect::<Value>() })
+}
+
+pub(super) fn policy_kind(is_operator: bool) -> &'static str {
+    if is_operator { "operator policy" } else { "policy" }
+}
+
+pub(super) fn policies_text(policies: &[AmqpPolicy]) -> String {
+    let row = |one: &AmqpPolicy| {
+        [
+            vhost_of(&one.namespace).to_owned(),
+            line(&one.name),
+            policy_kind(one.is_operator).to_owned(),
+            line(&one.pattern),
+            one.apply_to.clone(),
+            one.priority.to_string(),
+            arguments_text(&one.definition),
+        ]
+    };
+    output::table(["VHOST", "NAME", "KIND", "PATTERN", "APPLY TO", "PRIORITY", "DEFINITION"], policies.iter().map(row))
+}
+
+pub(super) fn policies_json(policies: &[AmqpPolicy]) -> Value {
+    json!({ "policies": policies.iter().map(policy_json).collect::<Value>() })
+}
+
+pub(super) fn policy_json(one: &AmqpPolicy) -> Value {
+    json!({
+        "namespace": one.namespace, "name": one.name, "is_operator": one.is_operator, "pattern": one.pattern,
+        "apply_to": one.apply_to, "priority": one.priority, "definition": arguments_to_json(&one.definition),
+    })
 }
 
 fn flags(flags: [(bool, &str); 3]) -> String {
@@ -77,15 +113,9 @@ fn flags(flags: [(bool, &str); 3]) -> String {
 }
 
 fn arguments_text(arguments: &Arguments) -> String {
-    line(&arguments.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" "))
-}
-
-fn arguments_json(arguments: &Arguments) -> Map<String, Value> {
-    let convert = |value: &AmqpValue| match (value.as_integer(), value.as_flag(), &value.value) {
-        (Some(number), ..) => json!(number),
-        (_, Some(flag), _) => json!(flag),
-        (.., Some(_)) => json!(value.to_string()),
-        (.., None) => Value::Null,
+    let pair = |(name, value): (String, Value)| match value {
+        Value::String(text) => format!("{name}={text}"),
+        other => format!("{name}={other}"),
     };
-    arguments.iter().map(|(name, value)| (name.clone(), convert(value))).collect()
+    line(&arguments_to_json(arguments).into_iter().map(pair).collect::<Vec<_>>().join(" "))
 }

@@ -1,8 +1,8 @@
-//! AMQP's exchanges, bindings and queue declarations.
+//! AMQP's exchanges, bindings, queue declarations and policies.
 
 use lockgate_wire::name::DEFAULT_PART;
 use lockgate_wire::proto::change_amqp::Change;
-use lockgate_wire::proto::{self, AmqpBinding, AmqpExchange, AmqpListing, AmqpQueue};
+use lockgate_wire::proto::{self, AmqpBinding, AmqpExchange, AmqpListing, AmqpPolicy, AmqpQueue};
 
 use super::client::Client;
 use crate::core::Resend;
@@ -88,6 +88,22 @@ impl Amqp {
         Ok(self.list(AmqpListing::Queues, namespace).await?.queues)
     }
 
+    /// Creates or replaces a policy or an operator policy. It applies to existing and later queues and exchanges.
+    pub async fn set_policy(&self, policy: AmqpPolicy) -> Result<(), ClientError> {
+        self.change(proto::ChangeAmqp { set_policy: Some(Box::new(policy)), ..Default::default() }).await.map(drop)
+    }
+
+    /// Deletes a policy or an operator policy, if it exists.
+    pub async fn delete_policy(&self, namespace: &str, name: &str, is_operator: bool) -> Result<(), ClientError> {
+        let policy = AmqpPolicy { namespace: namespace.into(), name: name.into(), is_operator, ..Default::default() };
+        self.change(proto::ChangeAmqp { delete_policy: Some(Box::new(policy)), ..Default::default() }).await.map(drop)
+    }
+
+    /// Lists the visible policies and operator policies of one namespace or of all.
+    pub async fn policies(&self, namespace: Option<&str>) -> Result<Vec<AmqpPolicy>, ClientError> {
+        Ok(self.list(AmqpListing::Policies, namespace).await?.policies)
+    }
+
     async fn change(&self, request: proto::ChangeAmqp) -> Result<proto::ChangeAmqpOk, ClientError> {
         self.client.call(&request, Resend::Repeatable).await
     }
@@ -100,6 +116,7 @@ impl Amqp {
             let page: proto::ListAmqpOk = self.client.call(&request, Resend::Safe).await?;
             all.exchanges.extend(page.exchanges);
             all.bindings.extend(page.bindings);
+            all.policies.extend(page.policies);
             all.queues.extend(page.queues);
             if page.next.is_empty() {
                 return Ok(all);

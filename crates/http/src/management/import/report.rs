@@ -1,0 +1,72 @@
+//! What an import has applied, and what it has left out.
+
+use lockgate_client::ClientError;
+use lockgate_wire::name::shown;
+use serde::Serialize;
+use serde_json::Value;
+
+/// The outcome of an import. The counts include the definitions that existed already.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    /// Without the predeclared ones.
+    pub exchanges: u64,
+    /// Queues.
+    pub queues: u64,
+    /// Without those of the default exchange.
+    pub bindings: u64,
+    /// Without the operator policies.
+    pub policies: u64,
+    /// Operator policies.
+    pub operator_policies: u64,
+    /// Users.
+    pub users: u64,
+    /// One per user and virtual host.
+    pub permissions: u64,
+    /// The entries that are not in force, so that the import is incomplete.
+    pub failed: Vec<Omission>,
+    /// Differences that the operator should know of.
+    pub unsupported: Vec<Omission>,
+}
+
+/// Something that an import has left out.
+#[derive(Debug, Serialize)]
+pub struct Omission {
+    /// Its kind, name and virtual host, with control characters escaped.
+    pub what: String,
+    /// The cause and the remedy.
+    pub reason: String,
+}
+
+impl Report {
+    pub(super) fn fail(&mut self, what: String, reason: impl Into<String>) {
+        self.failed.push(Omission { what, reason: reason.into() });
+    }
+
+    pub(super) fn note(&mut self, what: String, reason: impl Into<String>) {
+        self.unsupported.push(Omission { what, reason: reason.into() });
+    }
+
+    /// Returns whether the entry was applied. An error concerns all entries.
+    pub(super) fn record(&mut self, what: String, outcome: Result<(), ClientError>) -> Result<bool, ClientError> {
+        match outcome {
+            Ok(()) => return Ok(true),
+            Err(ClientError::Refused(error) | ClientError::NotFound(error)) => self.fail(what, error.message),
+            Err(ClientError::InvalidArgument(problem)) => self.fail(what, problem),
+            Err(error) => return Err(error),
+        }
+        Ok(false)
+    }
+}
+
+/// Describes the entry at this index of its section.
+pub(super) fn label(kind: &str, entry: &Value, at: usize) -> String {
+    let name = |field: &str| {
+        entry[field].as_str().map_or_else(|| format!("number {}", at + 1), |name| format!("`{}`", shown(name)))
+    };
+    let what = match kind {
+        "binding" => format!("binding of {} to {}", name("destination"), name("source")),
+        "permissions" | "topic permissions" => format!("{kind} of {}", name("user")),
+        _ => format!("{kind} {}", name("name")),
+    };
+    if entry["vhost"].is_string() { format!("{what} in vhost {}", name("vhost")) } else { what }
+}

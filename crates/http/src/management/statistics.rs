@@ -1,0 +1,117 @@
+//! The message counts, consumers and rates of queues, from their leaders. An unknown value is never reported as 0.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use lockgate_wire::proto::{self, DescribeWork, ListedAmqpQueue};
+use lockgate_wire::{PartitionId, TopicId};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+
+use crate::error::Result;
+use crate::routes::activity::gather;
+use crate::session::Session;
+
+/// The queues whose leaders are asked at once.
+const CONCURRENCY: usize = 32;
+/// The time for the message counts of one response.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct Counts {
+    pub(super) ready: u64,
+    pub(super) leased: u64,
+    /// Waiting for a delay, a retry or an earlier message with the same key.
+    pub(super) waiting: u64,
+    /// Dead letters that are not delivered yet.
+    pub(super) dead: u64,
+    pub(super) consumers: u32,
+    pub(super) listed_consumers: Vec<proto::ListedConsumer>,
+    /// The lowest of the partitions' seals.
+    pub(super) sealed_version: u64,
+}
+
+impl Counts {
+    pub(super) async fn of(session: &Session, queue: &ListedAmqpQueue, options: DescribeWork) -> Result<Self> {
+        let mut counts = Self { sealed_version: u64::MAX, ..Self::default() };
+        for partition in 0..queue.partitions {
+            let request = DescribeWork { topic_id: queue.topic_id, partition, ..options.clone() };
+            let work: proto::DescribeWorkOk = session.read(request).await?;
+            counts.ready += work.ready;
+            counts.leased += work.leased;
+            counts.waiting += work.delayed + work.blocked;
+            counts.dead += work.dead;
+            counts.sealed_version = counts.sealed_version.min(work.sealed_version);
+            // A consumer is a member of every partition.
+            if work.consumers > counts.consumers {
+                (counts.consumers, counts.listed_consumers) = (work.consumers, work.listed_consumers);
+            }
+        }
+        Ok(counts)
+    }
+
+    /// By topic id, without the queues whose leaders did not respond in time.
+    pub(super) async fn of_all(
+        session: &Session,
+        queues: &[ListedAmqpQueue],
+        lists_consumers: bool,
+    ) -> BTreeMap<u64, Self> {
+        let deadline = Instant::now() + TIMEOUT;
+        let (mut all, mut pending, mut rest) = (BTreeMap::new(), FuturesUnordered::new(), queues.iter());
+        loop {
+            while pending.len() < CONCURRENCY
+                && let Some(queue) = rest.next()
+            {
+                let options = DescribeWork { lists_consumers, ..Default::default() };
+                pending.push(async move { (queue.topic_id, Self::of(session, queue, options).await) });
+            }
+            let Ok(Some((id, counts))) = timeout_at(deadline, pending.next()).await else { return all };
+            all.extend(counts.ok().map(|counts| (id, counts)));
+        }
+    }
+
+    /// `None` unless every part is known.
+    pub(super) fn total<'a>(parts: impl Iterator<Item = Option<&'a Self>>) -> Option<Self> {
+        let mut total = Self::default();
+        for part in parts {
+            let part = part?;
+            total.ready += part.ready;
+            total.leased += part.leased;
+            total.waiting += part.waiting;
+            total.consumers += part.consumers;
+        }
+        Some(total)
+    }
+
+    pub(super) fn write_messages(&self, row: &mut Value) {
+        row["messages"] = json!(self.ready + self.leased + self.waiting);
+        row["messages_ready"] = json!(self.ready);
+        row["messages_unacknowledged"] = json!(self.leased);
+    }
+}
+
+pub(super) fn leader(session: &Session, queue: &ListedAmqpQueue, partition: u32) -> Option<u32> {
+    session.api.0.node.history().leader(PartitionId { topic: TopicId(queue.topic_id), partition })
+}
+
+/// By topic id, without the queues whose leaders did not respond. `None`: a node has more topics than it can report.
+pub(super) async fn rates(session: &Session, queues: &[ListedAmqpQueue]) -> BTreeMap<u64, Option<proto::Activity>> {
+    let Ok(gathered) = gather(session, proto::ReadActivity::default()).await else { return BTreeMap::new() };
+    // Reports leave out idle topics.
+    let unlisted = (!gathered.report.is_truncated).then(proto::Activity::default);
+    let mut rates = BTreeMap::new();
+    for queue in queues {
+        let mut leaders = (0..queue.partitions).map(|partition| leader(session, queue, partition));
+        let silent = &gathered.unavailable_nodes;
+        if silent.is_empty() || leaders.all(|node| node.is_some_and(|node| !silent.contains(&node))) {
+            let listed = gathered.report.topics.get(&queue.topic_id).map(|topic| topic.activity.unwrap_or_default());
+            rates.insert(queue.topic_id, listed.or(unlisted));
+        }
+    }
+    rates
+}
+
+pub(super) fn message_stats(published: f64, delivered: f64) -> Value {
+    json!({ "publish_details": { "rate": published }, "deliver_get_details": { "rate": delivered } })
+}

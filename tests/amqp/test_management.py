@@ -1,0 +1,366 @@
+"""RabbitMQ's management API and the import of definitions. A test that takes `either` must also pass on RabbitMQ."""
+
+import base64
+import hashlib
+import json
+from contextlib import closing
+from dataclasses import dataclass, replace
+from http.client import HTTPConnection
+from urllib.parse import quote
+
+import pytest
+from pika.spec import Basic
+from reference.rabbitmq import ManagedRabbitMQ
+
+from harness.peer import Endpoint, Peer, closes
+from support import brokers
+from support.waiting import PATIENCE, unique, until
+
+PASSWORD = "correct horse"
+EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
+ON_RABBITMQ = [pytest.mark.full, pytest.mark.xdist_group("rabbitmq")]
+
+
+@dataclass
+class Api:
+    """`VHOST` in a path stands for the endpoint's virtual host."""
+
+    admin: str
+    endpoint: Endpoint
+    location: str | None = None
+
+    @classmethod
+    def of(cls, broker):
+        return cls(broker.url.removeprefix("http://"), Endpoint(broker.address, "$key", broker.key))
+
+    def using(self, **changes):
+        return Api(self.admin, replace(self.endpoint, **changes))
+
+    def in_new_vhost(self):
+        api = self.using(vhost=unique("vhost"))
+        assert api.status("PUT", "vhosts/VHOST") == 201
+        return api
+
+    def request(self, method, path, body=None):
+        login = base64.b64encode(f"{self.endpoint.user}:{self.endpoint.password}".encode()).decode()
+        headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
+        path = path.replace("VHOST", quote(self.endpoint.vhost, safe=""))
+        with closing(HTTPConnection(self.admin, timeout=PATIENCE)) as connection:
+            connection.request(method, f"/api/{path}", None if body is None else json.dumps(body), headers)
+            response = connection.getresponse()
+            self.location = response.getheader("Location")
+            return response.status, json.loads(response.read() or "null")
+
+    def status(self, method, path, body=None):
+        return self.request(method, path, body)[0]
+
+    def call(self, method, path, body=None):
+        status, result = self.request(method, path, body)
+        assert status < 300, (path, result)
+        return result
+
+    def get(self, path):
+        return self.call("GET", path)
+
+    def declare(self, *queues):
+        for queue in queues:
+            self.call("PUT", f"queues/VHOST/{queue}", {"durable": True})
+
+    def publish(self, key, payload="x", exchange="amq.default", **properties):
+        body = {"routing_key": key, "payload": payload, "payload_encoding": "string", "properties": properties}
+        return self.call("POST", f"exchanges/VHOST/{exchange}/publish", body)["routed"]
+
+    def take(self, queue, mode="ack_requeue_false", count=10):
+        return self.call("POST", f"queues/VHOST/{queue}/get", {"count": count, "ackmode": mode, "encoding": "auto"})
+
+
+@pytest.fixture(scope="session")
+def managed(tmp_path_factory):
+    with brokers.single(tmp_path_factory.mktemp("managed")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def managed_rabbitmq(tmp_path_factory):
+    with ManagedRabbitMQ(tmp_path_factory.mktemp("managed-rabbitmq")) as server:
+        yield server
+
+
+@pytest.fixture
+def api(managed):
+    return Api.of(managed.nodes[1]).in_new_vhost()
+
+
+@pytest.fixture
+def reference(managed_rabbitmq):
+    return Api(managed_rabbitmq.admin, Endpoint(managed_rabbitmq.address)).in_new_vhost()
+
+
+@pytest.fixture(params=["api", pytest.param("reference", marks=ON_RABBITMQ)])
+def either(request):
+    return request.getfixturevalue(request.param)
+
+
+def user_entry(algorithm="sha256", tags=()):
+    salted = b"salt" + hashlib.new(algorithm, b"salt" + PASSWORD.encode()).digest()
+    return {
+        "name": unique("user"),
+        "password_hash": base64.b64encode(salted).decode(),
+        "hashing_algorithm": f"rabbit_password_hashing_{algorithm}",
+        "tags": list(tags),
+    }
+
+
+RESOURCES = {
+    "queues/VHOST/jobs": {"durable": True, "auto_delete": False, "arguments": {"x-queue-type": "classic"}},
+    "exchanges/VHOST/events": {"type": "topic", "durable": True, "arguments": {"list": [1, "a"]}},
+    "policies/VHOST/ttl": {"pattern": "s$", "apply-to": "all", "priority": 2, "definition": {"message-ttl": 600000}},
+    "operator-policies/VHOST/cap": {"pattern": ".*", "apply-to": "queues", "definition": {"max-length": 9}},
+}
+
+
+def provision(api):
+    for path, body in RESOURCES.items():
+        api.call("PUT", path, body)
+    api.call("POST", "bindings/VHOST/e/events/q/jobs", {"routing_key": "job.#"})
+
+
+@pytest.mark.parametrize("path", RESOURCES)
+def test_a_resource_reads_back_until_it_is_deleted(either, path):
+    assert [either.status("PUT", path, RESOURCES[path]) for _ in range(2)] == [201, 204]
+    assert either.get(path).items() >= RESOURCES[path].items()
+    assert [either.status("DELETE", path) for _ in range(2)] == [204, 404]
+    assert either.request("GET", path) == (404, {"error": "Object Not Found", "reason": "Not Found"})
+
+
+def test_the_location_of_a_binding_identifies_it(either):
+    either.declare("jobs")
+    base, locations = "bindings/VHOST/e/amq.topic/q", []
+    for body in ({}, {"routing_key": "a.#/b c~é"}, {"arguments": {"a": 1}}, {"arguments": {"a": "1"}}):
+        assert either.status("POST", f"{base}/jobs", body) == 201
+        locations.append(either.location)
+        assert either.get(f"{base}/{either.location}").items() >= body.items()
+    assert locations[:2] == ["jobs/~", "jobs/a.%2523%252Fb%2Bc%257E%25C3%25A9"]
+    assert [either.status("DELETE", f"{base}/{location}") for location in locations] == [204] * 4
+    assert [binding["source"] for binding in either.get("queues/VHOST/jobs/bindings")] == [""]
+
+
+def test_queues_are_filtered_sorted_and_paged(either):
+    either.declare("mail-1", "mail-2", "mail-3", "other")
+    page = either.get("queues/VHOST?page=2&page_size=2&use_regex=true&name=%5EMAIL&columns=name")
+    assert page.pop("items") == [{"name": "mail-3"}]
+    assert page == {"page": 2, "page_size": 2, "page_count": 2, "item_count": 1, "filtered_count": 3, "total_count": 4}
+    either.publish("mail-2")
+    longest = "queues/VHOST?page=1&page_size=1&sort=messages&sort_reverse=true&columns=name,messages"
+    until(lambda: either.get(longest)["items"] == [{"name": "mail-2", "messages": 1}])
+
+
+def test_a_monitoring_user_reads_lengths_and_rates_but_no_messages(either):
+    either.declare("jobs")
+    user = user_entry(tags=["monitoring"])
+    either.call("PUT", f"users/{user['name']}", user)
+    scaler = either.using(user=user["name"], password=PASSWORD)
+    assert scaler.status("GET", "queues/VHOST?page=1") == 401
+    either.call("PUT", f"permissions/VHOST/{user['name']}", dict.fromkeys(EVERYTHING, ""))
+
+    def has_traffic():
+        either.publish("jobs")
+        queue = scaler.get("queues/VHOST/jobs")
+        return queue.get("messages") and queue.get("message_stats", {}).get("publish_details", {}).get("rate")
+
+    until(has_traffic)
+    for request in [
+        ("POST", "queues/VHOST/jobs/get", {"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"}),
+        ("DELETE", "queues/VHOST/jobs/contents"),
+        ("DELETE", "queues/VHOST/jobs"),
+        ("DELETE", "vhosts/VHOST"),
+        ("PUT", "policies/VHOST/ttl", RESOURCES["policies/VHOST/ttl"]),
+        ("PUT", f"permissions/VHOST/{user['name']}", EVERYTHING),
+        ("GET", "definitions"),
+    ]:
+        assert scaler.status(*request) == 401, request
+
+
+def test_get_settles_as_requested(either):
+    either.declare("jobs")
+    assert [either.publish(key, "é", headers={"a": 1}) for key in ("jobs", "jobs", "none")] == [True, True, False]
+    expected = {"exchange": "", "routing_key": "jobs", "properties": {"headers": {"a": 1}}, "message_count": 1}
+    expected |= {"payload": "é", "payload_bytes": 2, "payload_encoding": "string", "redelivered": False}
+    assert either.take("jobs", "ack_requeue_true", 1) == [expected]
+    assert [message["redelivered"] for message in either.take("jobs")] == [True, False]
+    either.publish("jobs")
+    assert either.status("DELETE", "queues/VHOST/jobs?if-empty=true") == 400
+    either.call("DELETE", "queues/VHOST/jobs/contents")
+    assert either.status("DELETE", "queues/VHOST/jobs?if-empty=true") == 204
+
+
+def test_invalid_requests_change_nothing(either):
+    provision(either)
+    before = either.get("definitions/VHOST")
+    for status, *request in [
+        (400, "PUT", "queues/VHOST/jobs", {"durable": False}),
+        (401, "PUT", "queues/VHOST/amq.x", {"durable": True}),
+        (400, "PUT", "exchanges/VHOST/new", {"type": "unknown"}),
+        (400, "DELETE", "exchanges/VHOST/events?if-unused=true"),
+        (401, "DELETE", "exchanges/VHOST/amq.direct"),
+        (404, "POST", "bindings/VHOST/e/events/q/none", {}),
+        (400, "PUT", "policies/VHOST/ttl", {"pattern": "(", "definition": {"max-length": 1}}),
+        (400, "PUT", "policies/VHOST/ttl", {"pattern": "a", "definition": {"unknown": 1}}),
+        (400, "PUT", "policies/VHOST/ttl", {"pattern": "a"}),
+        (400, "PUT", "permissions/VHOST/nobody", EVERYTHING),
+        (400, "POST", "queues/VHOST/jobs/get", {}),
+        (400, "GET", "queues/VHOST?page=9"),
+        (400, "GET", "queues/VHOST?page=1&page_size=501"),
+        (400, "GET", "queues/VHOST?page=1&use_regex=true&name=("),
+        (404, "GET", "queues/misspelt?page=1"),
+    ]:
+        seen, error = either.request(*request)
+        assert (seen, sorted(error or ())) == (status, ["error", "reason"]), (request, error)
+    assert either.get("definitions/VHOST") == before
+
+
+def test_an_export_restores_a_deleted_vhost(either):
+    provision(either)
+    export = either.get("definitions/VHOST")
+    assert [either.status(method, "vhosts/VHOST") for method in ("DELETE", "GET", "PUT")] == [204, 404, 201]
+    assert either.status("POST", "definitions/VHOST", export) == 204
+    assert either.get("definitions/VHOST") == export
+
+
+def test_health_checks_pass_on_a_healthy_node(either):
+    port = either.endpoint.address.split(":")[1]
+    for check in ("alarms", "virtual-hosts", "is-in-service", "node-is-quorum-critical", f"port-listener/{port}"):
+        assert either.get(f"health/checks/{check}")["status"] == "ok"
+    assert either.get("aliveness-test/VHOST") == {"status": "ok"}
+    assert either.status("GET", "health/checks/protocol-listener/mqtt") == 503
+    assert [(node["name"], node["running"]) for node in either.get("nodes")] == [(either.get("overview")["node"], True)]
+
+
+@pytest.mark.parametrize("is_hashed", [False, True])
+def test_reapplying_the_same_state_keeps_consumers(either, is_hashed):
+    user = user_entry() if is_hashed else {"name": unique("user"), "password": PASSWORD, "tags": ""}
+
+    def apply():
+        provision(either)
+        either.call("PUT", f"users/{user['name']}", user)
+        either.call("PUT", f"permissions/VHOST/{user['name']}", EVERYTHING)
+
+    apply()
+    with Peer(replace(either.endpoint, user=user["name"], password=PASSWORD)) as peer:
+        channel = peer.channel()
+        channel.consume("jobs")
+        apply()
+        either.publish("job.new", "after", "events")
+        assert channel.event().body == b"after"
+        assert channel.inspect("jobs") == (0, 1)
+
+
+def test_a_password_is_replaced_or_removed(either):
+    name = unique("user")
+    for body, statuses in [
+        ({"password": PASSWORD}, [200, 401]),
+        ({"password": "another one"}, [401, 200]),
+        ({}, [401, 401]),
+    ]:
+        either.call("PUT", f"users/{name}", {"tags": "management", **body})
+        logins = [either.using(user=name, password=password) for password in (PASSWORD, "another one")]
+        assert [login.status("GET", "whoami") for login in logins] == statuses
+
+
+@pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
+def test_an_imported_user_keeps_its_password_and_permissions(either, algorithm):
+    user = user_entry(algorithm)
+    permissions = {"user": user["name"], "vhost": either.endpoint.vhost, "configure": "^own/", "write": "", "read": ""}
+    assert either.status("POST", "definitions", {"users": [user], "permissions": [permissions]}) == 204
+    assert either.get(f"users/{user['name']}/permissions") == [permissions]
+    with Peer(replace(either.endpoint, user=user["name"], password=PASSWORD)) as peer:
+        peer.channel().declare("own/jobs")
+        with closes(403):
+            peer.channel().declare("other")
+
+
+def test_an_import_never_widens_access(api, managed):
+    users = old, restricted, namesake, aliased = user_entry("md5"), user_entry(), user_entry(), user_entry()
+    managed.cli("user", "create", namesake["name"], "--grant", "manage:cluster:*", stdin="another one")
+    guest, vhost = user_entry() | {"name": "guest"}, api.endpoint.vhost
+    scopes = [(user, vhost) for user in (old, restricted, namesake, guest)] + [(aliased, "/shop")]
+    definitions = {
+        "vhosts": [{"name": "shop"}],
+        "users": [*users, guest],
+        "permissions": [{"user": user["name"], "vhost": name, **EVERYTHING} for user, name in scopes],
+        "topic_permissions": [{"user": restricted["name"], "vhost": vhost, "exchange": "e", "write": "^a", "read": ""}],
+    }
+    before = api.get("permissions")
+    status, report = api.request("POST", "definitions", definitions)
+    assert (status, report["users"], len(report["failed"]), len(report["unsupported"])) == (400, 2, 8, 2), report
+    assert api.get("permissions") == before
+    for user in (old, namesake, guest):
+        assert api.using(user=user["name"], password=PASSWORD).status("GET", "whoami") == 401
+
+
+def test_a_tenant_manages_only_its_own_users_and_vhosts(api, managed):
+    tenant = unique("tenant")
+    managed.cli("tenant", "create", tenant)
+    key = managed.cli("key", "create", f"{tenant}/admin", "--grant", f"manage:tenant:{tenant}").strip()
+    own = api.using(password=key).in_new_vhost()
+    own.call("PUT", "users/ann", {"password": PASSWORD, "tags": "management"})
+    own.call("PUT", "permissions/VHOST/ann", EVERYTHING)
+    assert own.get("permissions") == [{"user": "ann", "vhost": own.endpoint.vhost, **EVERYTHING}]
+    assert [vhost["name"] for vhost in own.get("vhosts")] == ["/", own.endpoint.vhost]
+    assert own.status("PUT", "permissions/default%2Fdefault/ann", EVERYTHING) == 400
+
+
+def test_a_vhost_with_a_stream_is_not_deleted(api, managed):
+    api.declare("jobs")
+    managed.topic(name=f"{api.endpoint.vhost}/log")
+    assert [api.status("DELETE", "vhosts/VHOST"), api.status("GET", "queues/VHOST/jobs")] == [400, 200]
+
+
+def test_an_unknown_length_is_an_error(tmp_path):
+    with brokers.direct(tmp_path) as cluster:
+        api = Api.of(cluster.nodes[1])
+        api.declare("jobs")
+        api.publish("jobs")
+        cluster.nodes[3].kill()
+        until(lambda: api.status("GET", "health/checks/node-is-quorum-critical") == 503)
+        until(lambda: api.request("GET", "queues/VHOST/jobs")[1].get("messages") == 1)
+        cluster.nodes[2].kill()
+        until(lambda: api.status("GET", "queues/VHOST/jobs") == 503)
+        assert api.status("GET", "queues/VHOST?page=1") == 503
+        assert api.get("queues/VHOST?columns=state,messages") == [{"state": "down"}]
+
+
+def assert_within(ours, theirs, path):
+    """RabbitMQ has each of our fields with the same value, or with the same type if it depends on the server."""
+    if path.endswith(("vhost", "node", "rate", "timeout")) or "channel_details." in path:
+        assert type(ours) is type(theirs), path
+    elif isinstance(ours, dict):
+        for name in ours.keys() - {"topic"}:
+            assert_within(ours[name], theirs[name], f"{path}.{name}")
+    elif isinstance(ours, list):
+        for one, other in zip(ours, theirs, strict=True):
+            assert_within(one, other, path)
+    else:
+        assert ours == theirs, path
+
+
+@pytest.mark.full
+@pytest.mark.xdist_group("rabbitmq")
+def test_fields_equal_those_of_rabbitmq(api, reference):
+    def observe(server):
+        def is_sampled():
+            queue = server.get("queues/VHOST/jobs")
+            has_rates = {"publish_details", "deliver_get_details"} <= queue.get("message_stats", {}).keys()
+            return queue.get("messages") == 3 and has_rates and queue["consumer_details"][0]["channel_details"]
+
+        provision(server)
+        with Peer(server.endpoint) as peer:
+            channel = peer.channel()
+            channel.call(Basic.Qos(prefetch_count=1))
+            channel.consume("jobs", consumer_tag="worker")
+            for _ in range(3):
+                server.publish("job.new", exchange="events")
+            until(is_sampled)
+            return {path: server.get(path) for path in [*RESOURCES, "bindings/VHOST", "consumers/VHOST"]}
+
+    assert_within(observe(api), observe(reference), "")
