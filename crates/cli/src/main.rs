@@ -25,6 +25,7 @@ mod failure;
 mod flags;
 mod group;
 mod interrupt;
+mod names;
 mod node;
 mod output;
 mod position;

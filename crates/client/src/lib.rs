@@ -26,6 +26,7 @@ pub use crate::group::{GroupConfig, GroupItem, TopicPartition};
 pub use crate::health::{Health, Problem, Severity};
 pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 pub use crate::shell::Amqp;
+pub use crate::shell::DeadLetters;
 #[doc(hidden)]
 pub use crate::shell::LocalConnection;
 pub use crate::shell::SearchPage;

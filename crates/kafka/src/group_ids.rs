@@ -1,23 +1,14 @@
-//! Kafka's group ids, which are any text, as native group names.
-//!
-//! An id that is a valid name stays as it is, so a native name always addresses its group. Other ids are escaped. The
-//! mapping locates stored offsets, and must never change.
-
-use std::fmt::Write;
+//! The [group ids](lockgate_catalog::group_id) of a Kafka login, as full group names.
 
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::defaults::KAFKA_DEFAULTS;
+pub(crate) use lockgate_catalog::group_id::ESCAPED;
+use lockgate_catalog::group_id::{escape, unescape};
 use lockgate_wire::TopicName;
-use lockgate_wire::name::{DEFAULT_PART, MAX_NAME_BYTES};
-use ring::digest::{SHA256, digest};
+use lockgate_wire::name::DEFAULT_PART;
 
 use crate::errors::NativeResult;
 use crate::topics::Namespace;
-
-/// Starts an escaped id. In the rest, `_` and two hex digits stand for a byte.
-pub(crate) const ESCAPED: &str = "__k.";
-/// An id that is too long keeps its start, followed by `__` and this much of its hash.
-const HASH_BYTES: usize = 16;
 
 pub(crate) fn to_native(view: &ClusterView, namespace: &Namespace, id: &str) -> NativeResult<TopicName> {
     match TopicName::parse(&namespace.full(id)) {
@@ -36,33 +27,6 @@ pub(crate) fn to_kafka(view: &ClusterView, namespace: &Namespace, full: &str) ->
     let name = namespace.own(full)?;
     let leads_back = |id: &String| to_native(view, namespace, id).is_ok_and(|native| native.as_str() == full);
     Some(unescape(name).filter(leads_back).unwrap_or_else(|| name.to_owned()))
-}
-
-fn escape(id: &str) -> String {
-    let mut name = ESCAPED.to_owned();
-    for byte in id.bytes().take(MAX_NAME_BYTES) {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-') {
-            name.push(byte.into());
-        } else {
-            _ = write!(name, "_{byte:02x}");
-        }
-    }
-    if name.len() > MAX_NAME_BYTES {
-        name.replace_range(MAX_NAME_BYTES - 2 * HASH_BYTES - 2.., "__");
-        digest(&SHA256, id.as_bytes()).as_ref()[..HASH_BYTES].iter().for_each(|byte| _ = write!(name, "{byte:02x}"));
-    }
-    name
-}
-
-fn unescape(name: &str) -> Option<String> {
-    let mut pieces = name.strip_prefix(ESCAPED)?.split('_');
-    let mut id = pieces.next()?.as_bytes().to_vec();
-    for piece in pieces {
-        let (hex, rest) = piece.split_at_checked(2)?;
-        id.push(u8::from_str_radix(hex, 16).ok()?);
-        id.extend(rest.bytes());
-    }
-    String::from_utf8(id).ok()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! What clients and brokers agree on about work groups: limits and reserved record headers.
 
 use crate::batch::{BatchBuilder, BatchHeader, Codec, Record, RecordHeader};
+use crate::death::History;
 use crate::error::{Error, ErrorKind};
 use crate::name::shown;
 
@@ -25,6 +26,8 @@ pub const MAX_EXPIRATION_MS: u64 = 10 * MAX_DELAY_MS;
 pub const MAX_ERROR_BYTES: usize = 1024;
 /// The longest deduplication id.
 pub const MAX_DEDUP_ID_BYTES: usize = 1024;
+/// Sets the id of a redriven message apart from its letter's, which the source may have stored too.
+const REDRIVE_PREFIX: &str = "redrive-";
 /// A lower Unix time would be before 1974 in milliseconds, so it is one in seconds, or a duration.
 const MIN_UNIX_MS: i64 = 100_000_000_000;
 
@@ -46,6 +49,8 @@ pub mod header {
     pub const EXCHANGE: &str = "lockgate-exchange";
     /// Its AMQP routing key. Further headers of this name hold its `CC` keys.
     pub const ROUTING_KEY: &str = "lockgate-routing-key";
+    /// Marks a message that an `x-delayed-message` exchange has delayed. Its time to live starts after its [`DELAY`].
+    pub const DELAYED: &str = "lockgate-delayed";
     /// Its encoded AMQP properties.
     pub const PROPERTIES: &str = "lockgate-amqp-properties";
     /// Its [`History`](crate::death::History) of passes through dead-letter exchanges.
@@ -163,13 +168,46 @@ pub fn error_text(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_ERROR_BYTES)]
 }
 
+/// Identifies the death of a letter that came through an exchange. Its copies in other queues have the same id.
+pub fn death_id(headers: &[RecordHeader]) -> Option<&str> {
+    let id = headers.iter().find(|one| one.name == header::DEDUP_ID)?.value.as_deref()?;
+    let is_routed = headers.iter().any(|one| one.name == header::DEATHS);
+    str::from_utf8(id).ok().filter(|id| is_routed && id.len() + REDRIVE_PREFIX.len() <= MAX_DEDUP_ID_BYTES)
+}
+
+/// Restores the route by which a letter first entered the queue in which it died last. Removes its history, which
+/// applications use as an attempt count, and which could make its next death look like a cycle.
+fn restore_route(record: &mut Record) {
+    let History { deaths, .. } = History::of(record);
+    let in_source = deaths.iter().rev().filter(|death| death.queue == deaths[0].queue);
+    let Some(first) = in_source.min_by_key(|death| death.time_ms) else { return };
+    let replaced = [header::EXCHANGE, header::ROUTING_KEY, header::DEATHS];
+    record.headers.retain(|one| !replaced.iter().any(|name| one.name == name.as_bytes()));
+    // Another protocol's message had no route, and may have no space for one.
+    let is_implied = first.exchange.is_empty() && first.routing_keys == [first.queue.as_str()];
+    if is_implied && record.header(header::PROPERTIES).is_none() {
+        return;
+    }
+    let keys = first.routing_keys.iter().map(|key| (header::ROUTING_KEY, key));
+    let route = std::iter::once((header::EXCHANGE, &first.exchange)).chain(keys);
+    record
+        .headers
+        .extend(route.map(|(name, text)| RecordHeader { name: name.into(), value: Some(text.clone().into()) }));
+}
+
 /// Turns a dead letter back into a message for the group in which it died. `None` if its source, which has these work
-/// groups and this batch limit, cannot take it.
+/// groups and this batch limit, cannot take it. A [`death_id`] takes the place of `dedup_id`, so that the copies
+/// of a letter become one message.
 pub fn revive(letter: &Record, groups: &[&str], max_batch_bytes: usize, dedup_id: Option<String>) -> Option<Record> {
     let group =
         letter.header(header::DEAD_GROUP).filter(|name| groups.iter().any(|group| *name == group.as_bytes()))?;
     let mut record = letter.clone();
     record.headers.retain(|one| !header::is_reserved(&one.name));
+    let death = death_id(&letter.headers);
+    if death.is_some() {
+        restore_route(&mut record);
+    }
+    let dedup_id = death.map(|id| format!("{REDRIVE_PREFIX}{id}")).or(dedup_id);
     // A message of the maximum size has no space for these headers. With one group, it can do without both.
     let required = record.headers.len() + usize::from(groups.len() > 1);
     record.headers.push(RecordHeader { name: header::GROUP.into(), value: Some(group.clone()) });

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use lockgate_client::ClientError;
+use lockgate_client::{Client, ClientError};
 use lockgate_wire::proto::{self, BackupAction, BackupOk, BackupPoint};
 use serde_json::json;
 
@@ -18,6 +18,7 @@ pub(crate) use self::view::{status_json, status_text};
 use crate::args::Global;
 use crate::connect::{self, connect};
 use crate::failure::Failure;
+use crate::names::{Name, label_topics};
 use crate::output::{self, count};
 use crate::time::time_text;
 use crate::units::{self, MAX_SECONDS};
@@ -93,6 +94,19 @@ impl Source {
     fn request(&self, action: BackupAction) -> proto::Backup {
         proto::Backup { from: self.from.clone().unwrap_or_default(), ..request(action) }
     }
+
+    /// The stored name for `--topic`, or the empty text. The topic may have been deleted, so the backups are searched.
+    async fn topic(&self, given: Option<String>, client: &Client, global: &Global) -> Result<String, ClientError> {
+        let name = Name::from(given.unwrap_or_default());
+        if name.is_native() {
+            return Ok(name.stored().to_owned());
+        }
+        let exists = async |topic: &str| {
+            let request = proto::Backup { topic: topic.to_owned(), ..self.request(BackupAction::List) };
+            Job::new(client, global).run(request, |_| ()).await.map(|listed| !listed.points.is_empty())
+        };
+        name.topic_where("`lockgate backup show` lists those in a backup", exists).await.map(str::to_owned)
+    }
 }
 
 pub(crate) fn run(command: BackupCommand, global: &Global) -> Result<(), Failure> {
@@ -161,8 +175,10 @@ async fn create(args: &Create, global: &Global) -> Result<(), Failure> {
 }
 
 async fn list(source: &Source, topic: Option<String>, global: &Global) -> Result<(), Failure> {
-    let request = proto::Backup { topic: topic.unwrap_or_default(), ..source.request(BackupAction::List) };
-    let points = execute(request, global).await?.points;
+    let client = connect(global).await?;
+    let request =
+        proto::Backup { topic: source.topic(topic, &client, global).await?, ..source.request(BackupAction::List) };
+    let points = Job::new(&client, global).run(request, |_| ()).await?.points;
     output::print(global, || view::points_text(&points), || view::points_json(&points))
 }
 
@@ -177,6 +193,7 @@ async fn show(source: &Source, point: Option<String>, global: &Global) -> Result
         let (page, point) = (response.contents.take().ok_or_else(unsupported)?, point_of(&response)?);
         topics.extend(page.topics);
         if !page.more {
+            label_topics(&client, global, topics.iter_mut().map(|topic| &mut topic.name).collect()).await;
             return output::print(
                 global,
                 || view::contents_text(point, &topics),
@@ -204,7 +221,8 @@ async fn verify(source: &Source, point: Option<String>, global: &Global) -> Resu
 
 async fn release(topic: Option<String>, global: &Global) -> Result<(), Failure> {
     let which = topic.as_ref().map_or_else(|| "all topics".to_owned(), |topic| format!("topic {topic}"));
-    let request = proto::Backup { topic: topic.unwrap_or_default(), ..request(BackupAction::Release) };
-    let status = execute(request, global).await?.status.unwrap_or_default();
+    let (client, name) = (connect(global).await?, Name::from(topic.unwrap_or_default()));
+    let request = proto::Backup { topic: name.topic(&client).await?.to_owned(), ..request(BackupAction::Release) };
+    let status = Job::new(&client, global).run(request, |_| ()).await?.status.unwrap_or_default();
     output::confirm(global, || format!("retention applies to {which}"), || status_json(&status))
 }

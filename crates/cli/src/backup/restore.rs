@@ -52,7 +52,8 @@ pub(super) async fn run(args: &Restore, global: &Global) -> Result<(), Failure> 
     }
     let client = connect(global).await?;
     let mut job = Job::new(&client, global);
-    let followed = follow(args, &mut job, global).await;
+    let topic = args.source.topic(args.topic.clone(), &client, global).await?;
+    let followed = follow(args, topic, &mut job, global).await;
     let restore = followed.map_err(|failure| if job.is_accepted { explain(failure, args) } else { failure })?;
     output::confirm(global, || view::restored_text(&restore), || view::restore_json(&restore))?;
     if restore.has_failed {
@@ -69,10 +70,10 @@ pub(super) async fn run(args: &Restore, global: &Global) -> Result<(), Failure> 
 }
 
 /// Starts the restore or attaches to it, and returns its last status.
-async fn follow(args: &Restore, job: &mut Job<'_>, global: &Global) -> Result<RestoreStatus, Failure> {
+async fn follow(args: &Restore, topic: String, job: &mut Job<'_>, global: &Global) -> Result<RestoreStatus, Failure> {
     let request = proto::Backup {
         point: args.point.clone().unwrap_or_default(),
-        topic: args.topic.clone().unwrap_or_default(),
+        topic,
         name: args.name.clone().unwrap_or_default(),
         skipped: args.skip_object.clone(),
         ..args.source.request(BackupAction::Restore)

@@ -10,6 +10,7 @@ use crate::args::Global;
 use crate::connect::{client_config, log_in};
 use crate::failover::Nodes;
 use crate::failure::Failure;
+use crate::names::Name;
 
 /// See the module.
 pub(super) struct Target {
@@ -68,7 +69,8 @@ impl Target {
                 };
                 client.admin().create_topic(spec).await?;
             }
-            Ok::<_, Failure>((config, client.topology(&name).await?))
+            let name = Name::from(name);
+            Ok::<_, Failure>((config, client.topology(name.topic(&client).await?).await?))
         })?;
         Ok(Self { config, topic, made, own, cluster })
     }

@@ -11,13 +11,14 @@ use super::POLL;
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
+use crate::names::Name;
 use crate::output;
 use crate::units::{self, MAX_SECONDS};
 
 #[derive(Debug, Args)]
 pub(crate) struct Move {
     /// Topic name
-    topic: String,
+    topic: Name,
     /// Partition number
     partition: u32,
     /// The node that has the replica
@@ -38,9 +39,10 @@ pub(super) async fn run(args: &Move, global: &Global) -> Result<(), Failure> {
     let &Move { ref topic, partition, from, to, .. } = args;
     let (client, what) =
         (connect(global).await?, format!("partition {partition} of {topic} from node {from} to node {to}"));
+    let stored = topic.topic(&client).await?;
     // Without the permission to wait, this fails before anything has started.
     let before = if args.wait { Some(placement(&client, args).await?.0) } else { None };
-    client.admin().cluster().move_replica(topic, partition, from, to).await?;
+    client.admin().cluster().move_replica(stored, partition, from, to).await?;
     if let Some(generation) = before {
         let incomplete = |state: &str| Failure::Incomplete {
             what: format!("the move of {what} {state}; see `lockgate cluster moves`"),
@@ -58,14 +60,15 @@ pub(super) async fn run(args: &Move, global: &Global) -> Result<(), Failure> {
             format!("moving {what}; follow it with `lockgate cluster moves`")
         }
     };
-    let json = || json!({ "topic": topic, "partition": partition, "from": from, "to": to, "complete": args.wait });
+    let json =
+        || json!({ "topic": topic.stored(), "partition": partition, "from": from, "to": to, "complete": args.wait });
     output::confirm(global, text, json)
 }
 
 /// The partition's generation and the nodes of its replicas, as its leader knows them.
 async fn placement(client: &Client, args: &Move) -> Result<(u64, Vec<u32>), ClientError> {
     let partition =
-        client.admin().describe_topic(&args.topic).await?.partitions.into_iter().nth(args.partition as usize);
+        client.admin().describe_topic(args.topic.stored()).await?.partitions.into_iter().nth(args.partition as usize);
     Ok(partition.map(|one| (one.generation, one.replica_nodes)).unwrap_or_default())
 }
 

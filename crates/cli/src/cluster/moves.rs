@@ -7,6 +7,7 @@ use serde_json::json;
 use super::{Selection, view};
 use crate::args::Global;
 use crate::failure::Failure;
+use crate::names::{Name, label_topics};
 use crate::output;
 
 #[derive(Debug, Args)]
@@ -29,7 +30,8 @@ pub(super) async fn run(args: Moves, client: &Client, global: &Global) -> Result
     let cluster = client.admin().cluster();
     match args.action {
         None => {
-            let status = cluster.describe().await?;
+            let mut status = cluster.describe().await?;
+            label_topics(client, global, status.moves.iter_mut().map(|one| &mut one.topic).collect()).await;
             output::print(global, || view::moves_text(&status), || view::moves_json(&status))
         }
         Some(Action::Pause) => {
@@ -46,7 +48,9 @@ pub(super) async fn run(args: Moves, client: &Client, global: &Global) -> Result
             cluster.pause_moves().await?;
             // One request cancels a bounded number, and none start during the pause.
             let mut cancelled = 0;
-            while let more @ 1.. = cluster.cancel_moves(selection.topic.as_deref(), selection.partition).await? {
+            while let more @ 1.. =
+                cluster.cancel_moves(selection.topic.as_ref().map(Name::stored), selection.partition).await?
+            {
                 cancelled += more;
             }
             let text = || {

@@ -5,22 +5,23 @@ use lockgate_client::{Client, ClientError};
 use lockgate_wire::{Error, ErrorKind, TopicName};
 
 use crate::failure::Failure;
+use crate::names::Name;
 
 #[derive(Debug, Args)]
 pub(super) struct Selection {
     /// Only this topic; defaults to all
     #[arg(long, value_name = "T")]
-    pub(super) topic: Option<String>,
+    pub(super) topic: Option<Name>,
     /// Only this partition of the topic
     #[arg(short, long, value_name = "P", requires = "topic")]
     pub(super) partition: Option<u32>,
 }
 
 impl Selection {
-    /// Fails if the topic or the partition does not exist.
+    /// Resolves the name. Fails if the topic or the partition does not exist.
     pub(super) async fn check(&self, client: &Client) -> Result<(), Failure> {
         let Some(name) = &self.topic else { return Ok(()) };
-        let topic = client.topology(name).await?;
+        let topic = client.topology(name.topic(client).await?).await?;
         match self.partition.filter(|partition| *partition >= topic.partitions) {
             None => Ok(()),
             Some(partition) => {
@@ -32,7 +33,7 @@ impl Selection {
 
     /// `topic` is a full name.
     pub(super) fn contains(&self, topic: &str, partition: u32) -> bool {
-        let is_topic = |name: &String| TopicName::parse(name).is_ok_and(|name| name.as_str() == topic);
+        let is_topic = |name: &Name| TopicName::parse(name.stored()).is_ok_and(|name| name.as_str() == topic);
         self.topic.as_ref().is_none_or(is_topic) && self.partition.is_none_or(|only| only == partition)
     }
 }

@@ -6,9 +6,12 @@ use std::str::{self, FromStr};
 
 use bytes::Bytes;
 use clap::Args;
+use lockgate_amqp::text::{Delivered, deaths};
 use lockgate_client::{ReceivedRecord, RecordHeader, Topic};
 use lockgate_wire::Offset;
+use lockgate_wire::batch::Record;
 use lockgate_wire::partitioner::partition_of_key;
+use lockgate_wire::queue::header;
 
 use super::template::Template;
 use crate::args::{Global, parse_separator};
@@ -131,6 +134,7 @@ fn json(
     if let Some(current) = key_partition {
         write!(out, r#""key_partition":{current},"#)?;
     }
+    amqp_member(out, record)?;
     member(out, "key", record.key.as_ref())?;
     out.write_all(br#","headers":["#)?;
     for (n, RecordHeader { name, value }) in record.headers.iter().enumerate() {
@@ -143,6 +147,20 @@ fn json(
     out.write_all(b"],")?;
     member(out, "value", record.value.as_ref())?;
     out.write_all(b"}")
+}
+
+/// The decoded form of an AMQP message's binary headers. Those stay as they are, so that `produce` can copy the record.
+fn amqp_member(out: &mut impl Write, record: &ReceivedRecord) -> io::Result<()> {
+    if !record.headers.iter().any(|one| one.name == header::PROPERTIES || one.name == header::DEATHS) {
+        return Ok(());
+    }
+    let (key, headers) = (record.key.clone(), record.headers.clone());
+    let record = Record { key, headers, value: None, timestamp_ms: record.timestamp_ms };
+    let Delivered { exchange, routing_key, properties, .. } = Delivered::of(&record, "", 0);
+    let decoded = serde_json::json!({
+        "exchange": exchange, "routing_key": routing_key, "properties": properties, "deaths": deaths(&record),
+    });
+    write!(out, r#""amqp":{decoded},"#)
 }
 
 /// `"name":"text"`, or `"name_base64":"…"` for bytes that are no text.

@@ -15,6 +15,7 @@ use crate::args::{Global, header_filter};
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::names::Name;
 use crate::position::{Position, means_one_partition};
 use crate::{output, units};
 
@@ -26,7 +27,7 @@ pub(super) struct GroupArgs {
     /// Share the topic's partitions with the other members of this consumer group, and commit what is printed. --from
     /// then applies only to partitions without a committed offset
     #[arg(short, visible_short_alias = 'G', long, value_name = "G", help_heading = HEADING, conflicts_with = "partition")]
-    pub(super) group: Option<String>,
+    pub(super) group: Option<Name>,
     /// Be a static member with this id: a restart within the session timeout causes no rebalance
     #[arg(long, value_name = "ID", help_heading = HEADING, requires = "group")]
     member: Option<String>,
@@ -43,7 +44,7 @@ pub(super) struct GroupArgs {
 
 pub(super) async fn run(
     args: &Consume,
-    group: &str,
+    group: &Name,
     format: Format,
     global: &Global,
     mut interrupt: Interrupt,
@@ -83,7 +84,7 @@ pub(super) async fn run(
 }
 
 /// Returns the reader and its topic, named as the user wrote it.
-async fn join(args: &Consume, group: &str, global: &Global) -> Result<(GroupReader, Topic), Failure> {
+async fn join(args: &Consume, group: &Name, global: &Global) -> Result<(GroupReader, Topic), Failure> {
     let name = &args.topic;
     if let Position::Cursor(cursor) = &args.from {
         return Err(Failure::Usage(format!(
@@ -91,17 +92,19 @@ async fn join(args: &Consume, group: &str, global: &Global) -> Result<(GroupRead
              at the cursor: lockgate group reset {group} --topic {name} --to cursor:{cursor}"
         )));
     }
-    let mut config = GroupConfig::new([name]);
+    let filter = header_filter(&args.filter)?;
+    let client = connect(global).await?;
+    let stored = name.topic(&client).await?;
+    let mut config = GroupConfig::new([stored]);
     config.from = args.from.start();
     config.stop_at_end = !args.follow;
-    config.filter = header_filter(&args.filter)?;
+    config.filter = filter;
     config.member_id.clone_from(&args.group.member);
     config.session_timeout = args.group.session_timeout.map_or(config.session_timeout, Duration::from_secs);
     config.release_timeout = args.group.release_timeout.map_or(config.release_timeout, Duration::from_secs);
     config.skip_deleted = args.group.skip_deleted;
 
-    let client = connect(global).await?;
-    let topic = client.topology(name).await?;
+    let topic = client.topology(stored).await?;
     if matches!(args.from, Position::Offset(_)) && means_one_partition(&topic).is_err() {
         return Err(Failure::Usage(format!(
             "an offset applies to one partition, but {name} has {}; set it first: lockgate group reset {group} --topic \
@@ -109,11 +112,11 @@ async fn join(args: &Consume, group: &str, global: &Global) -> Result<(GroupRead
             topic.partitions
         )));
     }
-    match client.group_reader(group, config).await {
-        Err(ClientError::InvalidArgument(_)) if is_queue(&client, name).await => Err(Failure::Usage(format!(
+    match client.group_reader(group.group(&client, Some(stored)).await?, config).await {
+        Err(ClientError::InvalidArgument(_)) if is_queue(&client, stored).await => Err(Failure::Usage(format!(
             "{name} is a queue, and consumer groups read only streams; use lockgate queue take {name} --group {group}"
         ))),
-        reader => Ok((reader?, Topic { name: name.clone(), ..topic })),
+        reader => Ok((reader?, Topic { name: name.to_string(), ..topic })),
     }
 }
 
@@ -122,9 +125,9 @@ async fn is_queue(client: &Client, name: &str) -> bool {
 }
 
 /// Adds the remedy for an error that ended the reader.
-fn explain(error: ClientError, args: &Consume, group: &str, global: &Global) -> Failure {
+fn explain(error: ClientError, args: &Consume, group: &Name, global: &Global) -> Failure {
     if let ClientError::OffsetOutOfRange { partition, .. } = &error {
-        let topic = &args.topic;
+        let (topic, group) = (args.topic.stored(), group.stored());
         let remedy = format!(
             "the position of group {group} is outside the retained records; to continue from the earliest record, add \
              --skip-deleted or run: lockgate group reset {group} --topic {topic} --partition {partition} --to earliest"

@@ -20,6 +20,7 @@ use crate::args::{Global, header_filter, parse_pair};
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::interrupt::{GRACE, Interrupt};
+use crate::names::Name;
 use crate::output;
 use crate::position::{Position, means_one_partition};
 
@@ -31,7 +32,7 @@ const MIN_GRACE: Duration = Duration::from_millis(250);
 #[derive(Debug, Args)]
 pub(crate) struct Consume {
     /// Topic name
-    topic: String,
+    topic: Name,
     /// Start position: earliest, latest, offset:N, time:T, last:N, or cursor:NAME, which also commits the cursor after
     /// printing. T is Unix time in milliseconds, an RFC 3339 time, a date, or a relative time such as -1h
     #[arg(
@@ -134,10 +135,11 @@ impl Consume {
             filter: header_filter(&self.filter)?,
             ..ReaderConfig::default()
         };
+        let topic = self.topic.topic(&client).await?;
         if matches!(self.from, Position::Offset(_)) && self.partition.is_none() {
-            means_one_partition(&client.topology(&self.topic).await?)?;
+            means_one_partition(&client.topology(topic).await?)?;
         }
-        let reader = client.reader(&self.topic, config).await;
+        let reader = client.reader(topic, config).await;
         Ok(reader.inspect_err(|error| self.tell_way_on(global, error))?)
     }
 
@@ -147,7 +149,7 @@ impl Consume {
             let text = format!(
                 "the records at cursor {name} are no longer retained; to continue from the earliest record: lockgate \
                  cursor set {} {name} --partition {partition} --to earliest",
-                self.topic
+                self.topic.stored()
             );
             output::note(global, text);
         }
@@ -179,7 +181,7 @@ impl<'a> Printing<'a> {
             out: BufWriter::with_capacity(OUT_BUFFER_BYTES, io::stdout().lock()),
             format,
             // `%t` prints the name as the user wrote it, not the fully qualified one.
-            topic: Topic { name: args.topic.clone(), ..reader.topic().clone() },
+            topic: Topic { name: args.topic.to_string(), ..reader.topic().clone() },
             left: args.max.unwrap_or(u64::MAX),
             commits,
             outages: Outages::default(),

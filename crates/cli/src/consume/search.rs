@@ -92,7 +92,8 @@ struct Search<'a> {
 impl Search<'_> {
     async fn run(&mut self) -> Result<(), Failure> {
         let args = self.args;
-        let mut topic = Topic { name: args.topic.clone(), ..self.client.topology(&args.topic).await? };
+        let stored = args.topic.topic(&self.client).await?;
+        let mut topic = Topic { name: args.topic.to_string(), ..self.client.topology(stored).await? };
         if matches!(args.from, Position::Offset(_)) && args.partition.is_none() {
             means_one_partition(&topic)?;
         }
@@ -109,7 +110,7 @@ impl Search<'_> {
             }
             tokio::time::sleep(FOLLOW_INTERVAL).await;
             if args.partition.is_none() {
-                topic.partitions = self.client.topology(&args.topic).await?.partitions;
+                topic.partitions = self.client.topology(stored).await?.partitions;
                 positions.extend((positions.len() as u32..topic.partitions).map(|added| (added, Offset(0))));
             }
         }

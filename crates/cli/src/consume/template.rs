@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::str::FromStr;
 
 use bytes::Bytes;
+use lockgate_amqp::text::header_text;
 use lockgate_client::ReceivedRecord;
 
 use crate::escape::{quoted, unescape};
@@ -98,7 +99,7 @@ fn headers(out: &mut impl Write, record: &ReceivedRecord) -> io::Result<()> {
         out.write_all(&header.name)?;
         if let Some(value) = &header.value {
             out.write_all(b"=")?;
-            out.write_all(value)?;
+            out.write_all(header_text(&header.name, value).as_ref().map_or(&value[..], String::as_bytes))?;
         }
     }
     Ok(())

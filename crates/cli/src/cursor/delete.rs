@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::output;
 
 pub(crate) async fn run(args: &CursorArgs, client: &Client, global: &Global) -> Result<(), Failure> {
-    let cursors = client.cursors(&args.topic).await?;
+    let cursors = client.cursors(args.topic.topic(client).await?).await?;
     let mut deleted = Vec::new();
     for partition in partitions(cursors.topic(), args.partition) {
         if cursors.delete(&args.name, partition).await? {

@@ -6,19 +6,20 @@ use lockgate_client::Client;
 use super::{partitions, view};
 use crate::args::Global;
 use crate::failure::Failure;
+use crate::names::Name;
 use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Topic name
-    topic: String,
+    topic: Name,
     /// Only this partition; defaults to all
     #[arg(short, long, value_name = "P")]
     partition: Option<u32>,
 }
 
 pub(crate) async fn run(args: &List, client: &Client, global: &Global) -> Result<(), Failure> {
-    let cursors = client.cursors(&args.topic).await?;
+    let cursors = client.cursors(args.topic.topic(client).await?).await?;
     let mut found = Vec::new();
     for partition in partitions(cursors.topic(), args.partition) {
         found.extend(cursors.list(partition).await?.into_iter().map(|cursor| (partition, cursor)));

@@ -12,6 +12,7 @@ use lockgate_client::Topic;
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
+use crate::names::Name;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CursorCommand {
@@ -29,7 +30,7 @@ pub(crate) enum CursorCommand {
 #[derive(Debug, Args)]
 pub(crate) struct CursorArgs {
     /// Topic name
-    topic: String,
+    topic: Name,
     /// Cursor name
     name: String,
     /// Only this partition; defaults to all

@@ -25,7 +25,7 @@ pub(crate) struct Set {
 pub(crate) async fn run(args: &Set, client: &Client, global: &Global) -> Result<(), Failure> {
     let Set { cursor, to, force } = args;
     to.warn_about_unit(global);
-    let cursors = client.cursors(&cursor.topic).await?;
+    let cursors = client.cursors(cursor.topic.topic(client).await?).await?;
     let chosen = partitions(cursors.topic(), cursor.partition);
     if matches!(to, Position::Offset(_)) && cursor.partition.is_none() {
         means_one_partition(cursors.topic())?;

@@ -3,13 +3,14 @@
 mod view;
 
 use clap::{Args, Subcommand};
-use lockgate_client::{Groups, Reset};
+use lockgate_client::{Client, Reset};
 use lockgate_wire::ErrorKind;
 use serde_json::json;
 
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::{Failure, tolerate};
+use crate::names::Name;
 use crate::output;
 use crate::position::Position;
 
@@ -19,15 +20,15 @@ pub(crate) enum GroupCommand {
     List,
     /// Show a group's members, committed offsets and lag
     Describe {
-        /// Group name
-        group: String,
+        /// Group name, or Kafka group id
+        group: Name,
     },
     /// Move the committed offsets of a group that has no members
     Reset(ResetArgs),
     /// Delete a group that has no members, and its offsets
     Delete {
-        /// Group name
-        group: String,
+        /// Group name, or Kafka group id
+        group: Name,
         /// Succeed if the group does not exist
         #[arg(long)]
         if_exists: bool,
@@ -36,8 +37,8 @@ pub(crate) enum GroupCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ResetArgs {
-    /// Group name
-    group: String,
+    /// Group name, or Kafka group id
+    group: Name,
     /// New position: earliest, latest, offset:N, time:T, last:N or cursor:NAME
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: Position,
@@ -53,33 +54,39 @@ pub(crate) struct ResetArgs {
 }
 
 pub(crate) async fn run(command: GroupCommand, global: &Global) -> Result<(), Failure> {
-    let groups = connect(global).await?.groups();
+    let client = connect(global).await?;
+    let groups = client.groups();
     match command {
         GroupCommand::List => {
             let list = groups.list().await?;
             output::print(global, || view::list_text(&list), || view::list_json(&list))
         }
         GroupCommand::Describe { group } => {
-            let group = groups.describe(&group).await?;
+            let group = groups.describe(group.group(&client, None).await?).await?;
             output::print(global, || view::description_text(&group), || view::description_json(&group))
         }
-        GroupCommand::Reset(args) => reset(args, &groups, global).await,
+        GroupCommand::Reset(args) => reset(args, &client, global).await,
         GroupCommand::Delete { group, if_exists } => {
-            let deleted = tolerate(groups.delete(&group).await, if_exists, ErrorKind::GroupNotFound)?.is_some();
+            let delete = async {
+                // Repeating the deletion of the group `a/b` must not reach a Kafka group with that id.
+                groups.delete(if group.is_native() { group.stored() } else { group.group(&client, None).await? }).await
+            };
+            let deleted = tolerate(delete.await, if_exists, ErrorKind::GroupNotFound)?.is_some();
             let text =
                 || if deleted { format!("deleted group {group}") } else { format!("group {group} does not exist") };
-            output::confirm(global, text, || json!({ "group": group, "deleted": deleted }))
+            output::confirm(global, text, || json!({ "group": group.stored(), "deleted": deleted }))
         }
     }
 }
 
-async fn reset(args: ResetArgs, groups: &Groups, global: &Global) -> Result<(), Failure> {
+async fn reset(args: ResetArgs, client: &Client, global: &Global) -> Result<(), Failure> {
     let ResetArgs { group, to, topic, partition, dry_run } = args;
     to.warn_about_unit(global);
+    let group = group.group(client, topic.first().map(String::as_str)).await?;
     let mut reset = Reset::to(to.start());
     (reset.topics, reset.partition, reset.dry_run) = (topic, partition, dry_run);
-    let offsets = groups.reset(&group, &reset).await?;
-    let (text, json) = (|| view::offsets_text(&offsets), || view::offsets_json(&group, dry_run, &offsets));
+    let offsets = client.groups().reset(group, &reset).await?;
+    let (text, json) = (|| view::offsets_text(&offsets), || view::offsets_json(group, dry_run, &offsets));
     if dry_run {
         output::note(global, "dry run: the offsets are unchanged");
         return output::print(global, text, json);

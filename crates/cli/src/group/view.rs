@@ -1,17 +1,20 @@
 //! Consumer groups as text and as JSON.
 
+use lockgate_catalog::group_id;
 use lockgate_client::proto::{GroupState, GroupSummary};
 use lockgate_client::{GroupDescription, GroupMember, Offset, PartitionProgress, TopicPartition};
 use lockgate_wire::name::TopicName;
 use serde_json::{Value, json};
 
+use crate::names::group_label;
 use crate::output;
 
 pub(super) fn list_text(groups: &[GroupSummary]) -> String {
     if groups.is_empty() {
         return "there are no consumer groups".into();
     }
-    let rows = groups.iter().map(|group| [short(&group.name), state_text(group), group.members.to_string()]);
+    let rows =
+        groups.iter().map(|group| [short(&group_label(&group.name)), state_text(group), group.members.to_string()]);
     output::table(["GROUP", "STATE", "MEMBERS"], rows)
 }
 
@@ -19,7 +22,7 @@ pub(super) fn list_json(groups: &[GroupSummary]) -> Value {
     let summary = |group: &GroupSummary| {
         json!({
             "group": group.name, "state": state(group), "generation": group.generation, "members": group.members,
-            "protocol_type": protocol_type(group),
+            "protocol_type": protocol_type(group), "kafka_id": group_id::of_name(&group.name),
         })
     };
     groups.iter().map(summary).collect()
@@ -29,7 +32,7 @@ pub(super) fn description_text(group: &GroupDescription) -> String {
     let GroupDescription { summary, members, partitions, .. } = group;
     let mut sections = vec![format!(
         "group {}: {}, generation {}, {}, lag {}, {}",
-        short(&summary.name),
+        short(&group_label(&summary.name)),
         state_text(summary),
         summary.generation,
         output::count(members.len() as u64, "member"),
@@ -82,6 +85,7 @@ pub(super) fn description_json(group: &GroupDescription) -> Value {
     json!({
         "group": group.summary.name, "state": state(&group.summary), "generation": group.summary.generation,
         "lag": total_lag(group), "unowned_partitions": unowned(group), "protocol_type": protocol_type(&group.summary),
+        "kafka_id": group_id::of_name(&group.summary.name),
         "members": members.collect::<Value>(), "partitions": partitions.collect::<Value>(),
     })
 }

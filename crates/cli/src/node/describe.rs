@@ -1,11 +1,12 @@
 //! `lockgate node describe`.
 
 use clap::Args;
-use lockgate_client::Admin;
+use lockgate_client::Client;
 
 use super::{member, view};
 use crate::args::Global;
 use crate::failure::Failure;
+use crate::names::label_topics;
 use crate::output;
 
 #[derive(Debug, Args)]
@@ -14,13 +15,15 @@ pub(crate) struct Describe {
     node: u32,
 }
 
-pub(crate) async fn run(args: &Describe, admin: &Admin, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn run(args: &Describe, client: &Client, global: &Global) -> Result<(), Failure> {
+    let admin = client.admin();
     let listed = admin.nodes().await?;
     let Some(node) = listed.nodes.iter().find(|node| node.node_id == args.node) else {
         return Err(Failure::Usage(format!("node {} does not exist; see lockgate node list", args.node)));
     };
-    let replicas = admin.replicas_of(args.node).await?;
-    let statuses = member::statuses(admin).await;
+    let mut replicas = admin.replicas_of(args.node).await?;
+    label_topics(client, global, replicas.iter_mut().map(|replica| &mut replica.topic).collect()).await;
+    let statuses = member::statuses(&admin).await;
     let status = statuses.get(&args.node);
     let answers = listed.answered_by == node.node_id;
     output::print(

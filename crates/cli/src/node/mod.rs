@@ -36,7 +36,7 @@ pub(crate) async fn run(command: NodeCommand, global: &Global) -> Result<(), Fai
     let admin = client.admin();
     match command {
         NodeCommand::List => list::run(&admin, global).await,
-        NodeCommand::Describe(args) => describe::run(&args, &admin, global).await,
+        NodeCommand::Describe(args) => describe::run(&args, &client, global).await,
         NodeCommand::Drain(args) => change::run(&args, NodeIntent::Drain, &client, global).await,
         NodeCommand::Resume(args) => change::resume(&args, &client, global).await,
         NodeCommand::Remove(args) => change::run(&args, NodeIntent::Remove, &client, global).await,

@@ -30,6 +30,7 @@ use crate::args::{AckArg, Format, Global, parse_pair, parse_separator};
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::interrupt::{GRACE, Interrupt};
+use crate::names::Name;
 use crate::units;
 use crate::{output, time};
 
@@ -44,7 +45,7 @@ const BUFFER_BYTES: usize = 8 * 1024 * 1024;
 #[derive(Debug, Args)]
 pub(crate) struct Produce {
     /// Topic name
-    topic: String,
+    topic: Name,
     /// Input file; defaults to standard input
     #[arg(short = 'l', long, value_name = "F")]
     file: Option<PathBuf>,
@@ -172,7 +173,7 @@ pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> 
     }
     settle_all(&client, &mut ledger, &mut interrupt, &mut end).await;
     let report =
-        view::Report { topic: &args.topic, ledger: &ledger, end: &end, took: started.elapsed(), ack: args.ack };
+        view::Report { topic: args.topic.stored(), ledger: &ledger, end: &end, took: started.elapsed(), ack: args.ack };
     output::print(global, || report.text(), || report.json())?;
     report.failure().map_or(Ok(()), Err)
 }
@@ -211,7 +212,7 @@ impl Produce {
 
     async fn connect(&self, global: &Global) -> Result<(Client, Producer), Failure> {
         let client = connect(global).await?;
-        let producer = client.producer(&self.topic, self.config()).await?;
+        let producer = client.producer(self.topic.topic(&client).await?, self.config()).await?;
         let last = producer.topic().partitions - 1;
         if let Some(partition) = self.partition.filter(|partition| *partition > last) {
             let topic = &self.topic;
@@ -227,7 +228,7 @@ impl Produce {
     async fn check_topic(&self, client: &Client) -> Result<(), Failure> {
         let name = &self.topic;
         // Describing may need a permission that a publisher lacks, so only a definite answer counts.
-        let Ok(topic) = client.admin().describe_topic(name).await else { return Ok(()) };
+        let Ok(topic) = client.admin().describe_topic(name.stored()).await else { return Ok(()) };
         if self.needs_queue && topic.kind() != TopicKind::Queue {
             return Err(Failure::Usage(format!("--delay and --ttl require a queue, and {name} is not one")));
         }

@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus};
 
+use lockgate_amqp::text::header_text;
 use lockgate_client::Message;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::retry_on_intr;
@@ -63,7 +64,7 @@ impl Drop for Running {
 /// Passes the message's metadata in environment variables.
 fn describe(command: &mut Command, target: &Target, message: &Message) {
     let record = message.record();
-    command.env("LOCKGATE_TOPIC", &target.topic).env("LOCKGATE_GROUP", &target.group).envs([
+    command.env("LOCKGATE_TOPIC", target.topic.stored()).env("LOCKGATE_GROUP", &target.group).envs([
         ("LOCKGATE_PARTITION", record.partition.to_string()),
         ("LOCKGATE_OFFSET", record.offset.to_string()),
         ("LOCKGATE_TIMESTAMP", record.timestamp_ms.to_string()),
@@ -81,7 +82,9 @@ fn describe(command: &mut Command, target: &Target, message: &Message) {
     for header in record.headers.iter().take(MAX_HEADERS).filter(|header| header.name.len() <= MAX_VARIABLE_BYTES) {
         let letter = |byte: &u8| if byte.is_ascii_alphanumeric() { byte.to_ascii_uppercase().into() } else { '_' };
         let name: String = HEADER_PREFIX.chars().chain(header.name.iter().map(letter)).collect();
-        command.envs(header.value.as_deref().and_then(variable).map(|value| (name, value)));
+        let text = header.value.as_deref().and_then(|value| header_text(&header.name, value));
+        let value = text.as_ref().map(String::as_bytes).or(header.value.as_deref());
+        command.envs(value.and_then(variable).map(|value| (name, value)));
     }
 }
 

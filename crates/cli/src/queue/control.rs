@@ -32,8 +32,7 @@ pub(super) async fn cancel(args: &Cancel, global: &Global) -> Result<(), Failure
     if !cancelled && !if_exists {
         return Err(Failure::Incomplete { what: format!("{text}; `queue peek --json` lists them"), unknown: false });
     }
-    let json =
-        || json!({ "topic": topic, "group": group, "partition": partition, "offset": offset, "cancelled": cancelled });
+    let json = || json!({ "topic": topic.stored(), "group": group, "partition": partition, "offset": offset, "cancelled": cancelled });
     output::confirm(global, || text, json)
 }
 
@@ -46,11 +45,11 @@ pub(super) async fn set_paused(target: &Target, paused: bool, global: &Global) -
         groups.resume(group).await?
     }
     let text = || format!("{} work group {group} of {topic}", if paused { "paused" } else { "resumed" });
-    output::confirm(global, text, || json!({ "topic": topic, "group": group, "paused": paused }))
+    output::confirm(global, text, || json!({ "topic": topic.stored(), "group": group, "paused": paused }))
 }
 
 pub(super) async fn purge(Target { topic, group }: &Target, global: &Global) -> Result<(), Failure> {
     let purged = work_groups(topic, global).await?.purge(group).await?;
     let text = || format!("purged {} from work group {group} of {topic}", output::count(purged, "message"));
-    output::confirm(global, text, || json!({ "topic": topic, "group": group, "purged": purged }))
+    output::confirm(global, text, || json!({ "topic": topic.stored(), "group": group, "purged": purged }))
 }

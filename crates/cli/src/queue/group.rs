@@ -1,13 +1,18 @@
 //! `lockgate queue group`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
+use lockgate_client::WorkGroups;
 use lockgate_client::proto::WorkGroup;
 use lockgate_wire::ErrorKind;
 use serde_json::{Value, json};
 
 use super::work_groups;
 use crate::args::{Global, parse_pair};
+use crate::connect::connect;
 use crate::failure::{Failure, tolerate};
+use crate::names::{Name, topic_settings};
 use crate::output;
 
 #[derive(Debug, Subcommand)]
@@ -15,12 +20,12 @@ pub(crate) enum GroupCommand {
     /// List a topic's work groups and the settings that they override
     List {
         /// Name of a queue or stream
-        topic: String,
+        topic: Name,
     },
     /// Create a work group unless it exists; it starts at the earliest retained message
     Create {
         #[command(flatten)]
-        name: Name,
+        name: GroupName,
         /// A setting that overrides the topic's; repeatable
         #[arg(short = 'c', long = "set", value_name = "K=V", value_parser = parse_pair)]
         settings: Vec<(String, String)>,
@@ -28,7 +33,7 @@ pub(crate) enum GroupCommand {
     /// Override the topic's settings for one work group
     Set {
         #[command(flatten)]
-        name: Name,
+        name: GroupName,
         /// New values; an empty value (`K=`) removes the override
         #[arg(value_name = "K=V", value_parser = parse_pair, required = true)]
         settings: Vec<(String, String)>,
@@ -36,7 +41,7 @@ pub(crate) enum GroupCommand {
     /// Delete a work group and end its workers
     Delete {
         #[command(flatten)]
-        name: Name,
+        name: GroupName,
         /// Succeed if the group does not exist
         #[arg(long)]
         if_exists: bool,
@@ -44,9 +49,9 @@ pub(crate) enum GroupCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Name {
+pub(crate) struct GroupName {
     /// Name of a queue or stream
-    topic: String,
+    topic: Name,
     /// Work group
     group: String,
 }
@@ -55,34 +60,45 @@ pub(super) async fn run(command: GroupCommand, global: &Global) -> Result<(), Fa
     match command {
         GroupCommand::List { topic } => {
             let groups = work_groups(&topic, global).await?.list().await?;
-            let json = || json!({ "topic": topic, "groups": groups.iter().map(group_json).collect::<Value>() });
+            let json =
+                || json!({ "topic": topic.stored(), "groups": groups.iter().map(group_json).collect::<Value>() });
             output::print(global, || output::table(["GROUP", "STATE", "OVERRIDES"], groups.iter().map(row)), json)
         }
-        GroupCommand::Create { name: Name { topic, group }, settings } => {
-            let groups = work_groups(&topic, global).await?;
+        GroupCommand::Create { name: GroupName { topic, group }, settings } => {
+            let (groups, settings) = with_settings(&topic, settings, global).await?;
             let created = groups.list().await?.iter().all(|known| known.name != group);
-            groups.create(&group, settings.into_iter().collect()).await?;
+            groups.create(&group, settings).await?;
             let text = || match created {
                 true => format!("created work group {group} of {topic}"),
                 false => format!("work group {group} of {topic} already exists"),
             };
-            output::confirm(global, text, || json!({ "topic": topic, "group": group, "created": created }))
+            output::confirm(global, text, || json!({ "topic": topic.stored(), "group": group, "created": created }))
         }
-        GroupCommand::Set { name: Name { topic, group }, settings } => {
-            work_groups(&topic, global).await?.configure(&group, settings.into_iter().collect()).await?;
+        GroupCommand::Set { name: GroupName { topic, group }, settings } => {
+            let (groups, settings) = with_settings(&topic, settings, global).await?;
+            groups.configure(&group, settings).await?;
             let text = || format!("altered work group {group} of {topic}");
-            output::confirm(global, text, || json!({ "topic": topic, "group": group }))
+            output::confirm(global, text, || json!({ "topic": topic.stored(), "group": group }))
         }
-        GroupCommand::Delete { name: Name { topic, group }, if_exists } => {
+        GroupCommand::Delete { name: GroupName { topic, group }, if_exists } => {
             let deleted = work_groups(&topic, global).await?.delete(&group).await;
             let deleted = tolerate(deleted, if_exists, ErrorKind::GroupNotFound)?.is_some();
             let text = || match deleted {
                 true => format!("deleted work group {group} of {topic}"),
                 false => format!("work group {group} of {topic} does not exist"),
             };
-            output::confirm(global, text, || json!({ "topic": topic, "group": group, "deleted": deleted }))
+            output::confirm(global, text, || json!({ "topic": topic.stored(), "group": group, "deleted": deleted }))
         }
     }
+}
+
+async fn with_settings(
+    topic: &Name,
+    settings: Vec<(String, String)>,
+    global: &Global,
+) -> Result<(WorkGroups, BTreeMap<String, String>), Failure> {
+    let client = connect(global).await?;
+    Ok((client.work_groups(topic.topic(&client).await?).await?, topic_settings(settings, &client).await?))
 }
 
 pub(super) fn state(group: &WorkGroup) -> String {

@@ -21,6 +21,7 @@ use lockgate_wire::queue::DEFAULT_GROUP;
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
+use crate::names::Name;
 use crate::topic::create;
 
 /// Deliveries follow a subscription asynchronously, so a shorter wait could miss messages that are ready.
@@ -61,7 +62,7 @@ pub(crate) enum QueueCommand {
 #[derive(Debug, Args)]
 pub(crate) struct Target {
     /// Name of a queue or stream
-    topic: String,
+    topic: Name,
     /// Work group
     #[arg(short, long, value_name = "G", default_value = DEFAULT_GROUP)]
     group: String,
@@ -90,8 +91,9 @@ pub(crate) async fn run(command: QueueCommand, global: &Global) -> Result<(), Fa
     }
 }
 
-async fn work_groups(topic: &str, global: &Global) -> Result<WorkGroups, Failure> {
-    Ok(connect(global).await?.work_groups(topic).await?)
+async fn work_groups(topic: &Name, global: &Global) -> Result<WorkGroups, Failure> {
+    let client = connect(global).await?;
+    Ok(client.work_groups(topic.topic(&client).await?).await?)
 }
 
 impl Target {
@@ -102,7 +104,8 @@ impl Target {
         client: impl Future<Output = Result<Client, Failure>>,
     ) -> Result<Worker, Failure> {
         let config = WorkerConfig::default().with_group(&self.group).with_prefetch(prefetch);
-        Ok(client.await?.worker(&self.topic, config.with_auto_extend(Duration::MAX)).await?)
+        let client = client.await?;
+        Ok(client.worker(self.topic.topic(&client).await?, config.with_auto_extend(Duration::MAX)).await?)
     }
 }
 

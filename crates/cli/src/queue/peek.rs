@@ -25,7 +25,7 @@ pub(crate) struct Peek {
 pub(super) async fn run(args: &Peek, global: &Global) -> Result<(), Failure> {
     let format = args.output.select(global)?;
     let groups = work_groups(&args.target.topic, global).await?;
-    let topic = Topic { name: args.target.topic.clone(), ..groups.topic().clone() };
+    let topic = Topic { name: args.target.topic.to_string(), ..groups.topic().clone() };
     let mut peek = groups.peek(&args.target.group).await?;
     let mut out = BufWriter::new(io::stdout().lock());
     let mut left = args.max;

@@ -1,22 +1,27 @@
 //! `lockgate queue redrive`, given either a source queue or its dead-letter topic.
 
-use std::collections::BTreeSet;
-
-use clap::Args;
-use lockgate_client::WorkGroups;
+use clap::{Args, ValueEnum};
+use lockgate_catalog::amqp::topic_name;
+use lockgate_client::{RedriveReport, WorkGroups};
 use lockgate_wire::Offset;
+use lockgate_wire::batch::Record;
+use lockgate_wire::death::{History, reason};
 use lockgate_wire::queue::{DEFAULT_GROUP, header};
 use serde_json::json;
 
 use crate::args::{Global, header_filter, parse_pair};
 use crate::connect::connect;
 use crate::failure::Failure;
+use crate::names::{Name, QueueNames};
 use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Redrive {
     /// A queue, to bring back its dead letters; or a dead-letter topic, to return each message to its source
-    topic: String,
+    topic: Name,
+    /// Which dead letters of a queue that both has and holds some, as in a retry chain; by default, its oldest message decides
+    #[arg(long, value_enum, value_name = "WHICH")]
+    letters: Option<Letters>,
     /// Only messages that died in this work group; defaults to all
     #[arg(short, long, value_name = "G")]
     group: Option<String>,
@@ -37,41 +42,50 @@ pub(crate) struct Redrive {
     dead_letter_group: String,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Letters {
+    /// Those that died in it
+    Own,
+    /// Those that it holds for other queues
+    Held,
+}
+
 pub(super) async fn run(args: &Redrive, global: &Global) -> Result<(), Failure> {
     let mut redrive = lockgate_client::Redrive::default();
     redrive.group.clone_from(&args.dead_letter_group);
     let mut filter = args.filter.clone();
     filter.extend(args.group.iter().map(|group| (header::DEAD_GROUP.into(), group.clone())));
-
-    let client = connect(global).await?;
-    let named = client.work_groups(&args.topic).await?;
-    let mut from = args.dead_letter_topics(&named).await?;
-    if from.is_empty() {
-        from.insert(args.topic.clone());
-    } else {
-        // Several queues may share a dead-letter topic.
-        filter.push((header::DEAD_TOPIC.into(), named.topic().name.clone()));
-    }
     redrive.filter = header_filter(&filter)?;
-    let from = Vec::from_iter(from);
-    if let Some(partition) = args.partition {
-        if from.len() > 1 {
-            let (topic, from) = (&args.topic, from.join(", "));
-            return Err(Failure::Usage(format!(
-                "--offset is ambiguous, because {topic} has the dead-letter topics {from}; name one of those instead"
-            )));
-        }
-        redrive.messages = Some(args.offset.iter().map(|offset| (partition, Offset(*offset))).collect());
-    }
+    redrive.max = args.max;
+    redrive.messages =
+        args.partition.map(|partition| args.offset.iter().map(|offset| (partition, Offset(*offset))).collect());
 
-    let (mut redriven, mut skipped) = (0, 0);
-    for topic in &from {
-        redrive.max = args.max.map(|max| max - redriven);
-        let report = client.work_groups(topic).await?.redrive(&redrive).await?;
-        (redriven, skipped) = (redriven + report.redriven, skipped + report.skipped);
+    let (client, topic) = (connect(global).await?, &args.topic);
+    let named = client.work_groups(topic.topic(&client).await?).await?;
+    let own = match args.letters(&named).await? {
+        Letters::Own => Some(named.dead_letters().await?).filter(|own| !own.topics().is_empty()),
+        Letters::Held => None,
+    };
+    if own.is_none() && args.letters == Some(Letters::Own) {
+        return Err(Failure::Usage(format!(
+            "{topic} has no dead-letter topic, and no visible queue behind a dead-letter exchange; name the queue that \
+             holds its dead letters, without --letters"
+        )));
     }
-    let text = || format!("redrove {} from {}", output::count(redriven, "message"), from.join(", "));
-    let json = || json!({ "topic": args.topic, "from": from, "redriven": redriven, "skipped": skipped });
+    let from = own.as_ref().map_or_else(|| vec![topic.stored().to_owned()], |own| Vec::from_iter(own.topics().clone()));
+    let names = QueueNames::of(&client, &from).await;
+    let shown = from.iter().map(|topic| names.label(topic)).collect::<Vec<_>>().join(", ");
+    if args.partition.is_some() && from.len() > 1 {
+        return Err(Failure::Usage(format!(
+            "--offset is ambiguous, because {topic} has the dead-letter topics {shown}; name one of those instead"
+        )));
+    }
+    let RedriveReport { redriven, skipped, .. } = match own {
+        Some(own) => own.redrive(&redrive).await?,
+        None => named.redrive(&redrive).await?,
+    };
+    let text = || format!("redrove {} from {shown}", output::count(redriven, "message"));
+    let json = || json!({ "topic": args.topic.stored(), "from": from, "redriven": redriven, "skipped": skipped });
     output::confirm(global, text, json)?;
     if skipped > 0 {
         let reasons =
@@ -82,19 +96,30 @@ pub(super) async fn run(args: &Redrive, global: &Global) -> Result<(), Failure> 
 }
 
 impl Redrive {
-    /// The dead-letter topics of the named topic, or none if it is a dead-letter topic itself.
-    async fn dead_letter_topics(&self, named: &WorkGroups) -> Result<BTreeSet<String>, Failure> {
-        let groups = named.list().await?;
-        let targets = groups.iter().filter_map(|group| group.settings.get("dead_letter"));
-        let targets: BTreeSet<String> = targets.filter(|target| *target != "none").cloned().collect();
-        // A dead-letter topic may have a dead-letter topic of its own; its oldest message tells it from a source.
-        if !targets.is_empty()
-            && groups.iter().any(|group| group.name == self.dead_letter_group)
-            && let Some(oldest) = named.peek(&self.dead_letter_group).await?.next().await?
-            && oldest.record.headers.iter().any(|known| known.name == header::DEAD_TOPIC)
-        {
-            return Ok(BTreeSet::new());
+    /// A dead-letter topic may have dead letters of its own; its oldest message tells it from a source.
+    async fn letters(&self, named: &WorkGroups) -> Result<Letters, Failure> {
+        if let Some(letters) = self.letters {
+            return Ok(letters);
         }
-        Ok(targets)
+        if named.list().await?.iter().all(|group| group.name != self.dead_letter_group) {
+            return Ok(Letters::Own);
+        }
+        let Some(oldest) = named.peek(&self.dead_letter_group).await?.next().await? else { return Ok(Letters::Own) };
+        let oldest = Record { headers: oldest.record.headers, ..Record::default() };
+        let (topic, History { deaths, .. }) = (&named.topic().name, History::of(&oldest));
+        let namespace = topic.rsplit_once('/').map_or("", |(namespace, _)| namespace);
+        let is_work = match deaths.first() {
+            // Expiry is also how retry and delay queues hand messages to a work queue.
+            Some(last) if last.reason == reason::EXPIRED => {
+                deaths.iter().any(|death| topic_name(namespace, &death.queue) == *topic)
+                    || has_dead_lettered(named, &self.dead_letter_group).await?
+            }
+            _ => oldest.header(header::DEAD_TOPIC).is_none(),
+        };
+        Ok(if is_work { Letters::Own } else { Letters::Held })
     }
+}
+
+async fn has_dead_lettered(topic: &WorkGroups, group: &str) -> Result<bool, Failure> {
+    Ok(topic.stats(group).await?.iter().any(|partition| partition.dead_lettered > 0))
 }

@@ -10,6 +10,7 @@ use super::group::state;
 use super::work_groups;
 use crate::args::Global;
 use crate::failure::Failure;
+use crate::names::Name;
 use crate::{escape, output, time};
 
 /// Reads one count of a partition.
@@ -44,7 +45,7 @@ const HEADER: [&str; 12] = [
 #[derive(Debug, Args)]
 pub(crate) struct Stats {
     /// Name of a queue or stream
-    topic: String,
+    topic: Name,
     /// Only this work group; defaults to all
     #[arg(short, long, value_name = "G")]
     group: Option<String>,
@@ -67,7 +68,8 @@ pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
     for group in selected {
         all.push(GroupStats { partitions: groups.stats(&group.name).await?, group });
     }
-    let json = || json!({ "topic": args.topic, "groups": all.iter().map(GroupStats::json).collect::<Value>() });
+    let json =
+        || json!({ "topic": args.topic.stored(), "groups": all.iter().map(GroupStats::json).collect::<Value>() });
     output::print(global, || output::table(HEADER, all.iter().map(GroupStats::row)), json)?;
     for stats in &all {
         for reason in waiting(&stats.partitions).into_iter().filter(|_| !global.json) {

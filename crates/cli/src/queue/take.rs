@@ -67,7 +67,7 @@ pub(super) async fn run(args: &Take, global: &Global) -> Result<(), Failure> {
 impl Take {
     /// Cancel-safe: there is no await point between printing a message and settling it.
     async fn take(&self, worker: &mut Worker, format: &Format) -> Result<(), Failure> {
-        let topic = Topic { name: self.target.topic.clone(), ..worker.topic().clone() };
+        let topic = Topic { name: self.target.topic.to_string(), ..worker.topic().clone() };
         let mut out = BufWriter::new(io::stdout().lock());
         let mut left = self.max.unwrap_or(u64::MAX);
         while left > 0

@@ -217,7 +217,7 @@ impl Jobs<'_> {
         let failed = retried + rejected;
         if self.global.json {
             let report = json!({
-                "topic": topic, "group": group,
+                "topic": topic.stored(), "group": group,
                 "acked": acked, "retried": retried, "rejected": rejected, "unsettled": unsettled,
             });
             // A command's output may not end with a newline.

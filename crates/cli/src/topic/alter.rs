@@ -1,17 +1,18 @@
 //! `lockgate topic alter`.
 
 use clap::Args;
-use lockgate_client::Admin;
+use lockgate_client::Client;
 use serde_json::json;
 
 use crate::args::{Global, parse_pair};
 use crate::failure::Failure;
+use crate::names::{Name, topic_settings};
 use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Alter {
     /// Topic name
-    name: String,
+    name: Name,
     /// New value of a setting; an empty value (`K=`) restores the default
     #[arg(short = 'c', long = "set", value_name = "K=V", value_parser = parse_pair, required_unless_present_any = ["partitions", "replicas"])]
     settings: Vec<(String, String)>,
@@ -23,22 +24,23 @@ pub(crate) struct Alter {
     replicas: Option<u32>,
 }
 
-pub(crate) async fn run(args: Alter, admin: &Admin, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn run(args: Alter, client: &Client, global: &Global) -> Result<(), Failure> {
     let Alter { name, settings, partitions, replicas } = args;
+    let (admin, stored) = (client.admin(), name.topic(client).await?);
     if !settings.is_empty() {
-        let version = admin.alter_topic(&name, settings.into_iter().collect(), None).await?;
-        output::confirm(global, || format!("altered topic {name}"), || json!({ "topic": name, "version": version }))?;
+        let version = admin.alter_topic(stored, topic_settings(settings, client).await?, None).await?;
+        output::confirm(global, || format!("altered topic {name}"), || json!({ "topic": stored, "version": version }))?;
     }
     if let Some(replicas) = replicas {
-        admin.cluster().set_replication_factor(&name, replicas).await?;
+        admin.cluster().set_replication_factor(stored, replicas).await?;
         let text =
             || format!("topic {name} has replication factor {replicas}; follow it with `lockgate cluster moves`");
-        output::confirm(global, text, || json!({ "topic": name, "replication_factor": replicas }))?;
+        output::confirm(global, text, || json!({ "topic": stored, "replication_factor": replicas }))?;
     }
     if let Some(partitions) = partitions {
-        let version = admin.add_partitions(&name, partitions).await?;
+        let version = admin.add_partitions(stored, partitions).await?;
         let text = || format!("topic {name} has {partitions} partitions");
-        let json = || json!({ "topic": name, "partitions": partitions, "partitioning_version": version });
+        let json = || json!({ "topic": stored, "partitions": partitions, "partitioning_version": version });
         output::confirm(global, text, json)?;
     }
     Ok(())

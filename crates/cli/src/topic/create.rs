@@ -1,13 +1,14 @@
 //! `lockgate topic create`.
 
 use clap::{Args, ValueEnum};
-use lockgate_client::{Client, TopicSpec};
+use lockgate_client::{Client, ClientError, TopicSpec};
 use lockgate_wire::ErrorKind;
 use lockgate_wire::proto::TopicKind;
 use serde_json::json;
 
 use crate::args::{Global, parse_pair};
 use crate::failure::{Failure, tolerate};
+use crate::names::topic_settings;
 use crate::output;
 
 #[derive(Debug, Args)]
@@ -62,16 +63,21 @@ pub(crate) async fn run(Create { kind, spec: args }: Create, client: &Client, gl
         Kind::Cache => TopicKind::Cache,
     };
     let (name, partitions) = (args.name.clone(), args.partitions);
-    let created = client
+    let mut created = client
         .admin()
         .create_topic(TopicSpec {
             name: args.name,
             kind,
             partitions,
             replication_factor: args.replicas.unwrap_or(0),
-            settings: args.settings.into_iter().collect(),
+            settings: topic_settings(args.settings, client).await?,
         })
         .await;
+    if let Err(ClientError::Refused(error)) = &mut created
+        && (kind, error.kind) == (TopicKind::Queue, ErrorKind::InvalidName)
+    {
+        error.message.push_str("; `lockgate amqp create-queue` takes any AMQP name");
+    }
     let Some(id) = tolerate(created, args.if_not_exists, ErrorKind::TopicExists)? else {
         let topic = client.topology(&name).await?;
         let json =

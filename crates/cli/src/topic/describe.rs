@@ -1,20 +1,22 @@
 //! `lockgate topic describe`.
 
 use clap::Args;
-use lockgate_client::Admin;
+use lockgate_client::Client;
 
 use super::view;
 use crate::args::Global;
 use crate::failure::Failure;
+use crate::names::{Name, QueueNames};
 use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
     /// Topic name
-    name: String,
+    name: Name,
 }
 
-pub(crate) async fn run(args: &Describe, admin: &Admin, global: &Global) -> Result<(), Failure> {
-    let topic = admin.describe_topic(&args.name).await?;
-    output::print(global, || view::describe_text(&topic), || view::describe_json(&topic))
+pub(crate) async fn run(args: &Describe, client: &Client, global: &Global) -> Result<(), Failure> {
+    let topic = client.admin().describe_topic(args.name.topic(client).await?).await?;
+    let names = QueueNames::of(client, [&topic.name]).await;
+    output::print(global, || view::describe_text(&topic, &names), || view::describe_json(&topic, &names))
 }

@@ -32,13 +32,12 @@ pub(crate) enum TopicCommand {
 
 pub(crate) async fn run(command: TopicCommand, global: &Global) -> Result<(), Failure> {
     let client = connect(global).await?;
-    let admin = client.admin();
     match command {
         TopicCommand::Create(args) => create::run(args, &client, global).await,
-        TopicCommand::List => list::run(&admin, global).await,
-        TopicCommand::Describe(args) => describe::run(&args, &admin, global).await,
-        TopicCommand::Alter(args) => alter::run(args, &admin, global).await,
+        TopicCommand::List => list::run(&client, global).await,
+        TopicCommand::Describe(args) => describe::run(&args, &client, global).await,
+        TopicCommand::Alter(args) => alter::run(args, &client, global).await,
         TopicCommand::Purge(args) => purge::run(&args, &client, global).await,
-        TopicCommand::Delete(args) => delete::run(&args, &admin, global).await,
+        TopicCommand::Delete(args) => delete::run(&args, &client, global).await,
     }
 }

@@ -8,13 +8,14 @@ use serde_json::{Value, json};
 use crate::args::Global;
 use crate::cursor::partitions;
 use crate::failure::Failure;
+use crate::names::Name;
 use crate::output;
 use crate::position::means_one_partition;
 
 #[derive(Debug, Args)]
 pub(crate) struct Purge {
     /// Topic name
-    name: String,
+    name: Name,
     /// Only this partition; defaults to all
     #[arg(short, long, value_name = "P")]
     partition: Option<u32>,
@@ -24,7 +25,7 @@ pub(crate) struct Purge {
 }
 
 pub(crate) async fn run(args: &Purge, client: &Client, global: &Global) -> Result<(), Failure> {
-    let topic = client.topology(&args.name).await?;
+    let topic = client.topology(args.name.topic(client).await?).await?;
     let chosen = partitions(&topic, args.partition);
     if args.before.is_some() && args.partition.is_none() {
         means_one_partition(&topic)?;
@@ -38,5 +39,9 @@ pub(crate) async fn run(args: &Purge, client: &Client, global: &Global) -> Resul
         output::table(["PARTITION", "EARLIEST"], rows)
     };
     let partitions = || begin.iter().map(|(partition, offset)| json!({ "partition": partition, "earliest": offset.0 }));
-    output::confirm(global, text, || json!({ "topic": args.name, "partitions": partitions().collect::<Value>() }))
+    output::confirm(
+        global,
+        text,
+        || json!({ "topic": args.name.stored(), "partitions": partitions().collect::<Value>() }),
+    )
 }

@@ -4,34 +4,37 @@ use lockgate_wire::proto::{DescribeTopicOk, PartitionDescription, Setting, Setti
 use serde_json::{Value, json};
 
 use crate::cluster::{ids, short};
+use crate::names::QueueNames;
 use crate::output;
 use crate::time::time_text;
 
-pub(super) fn list_text(topics: &[TopicSummary]) -> String {
+pub(super) fn list_text(topics: &[TopicSummary], names: &QueueNames) -> String {
     if topics.is_empty() {
         return "there are no topics; create one: lockgate topic create NAME".into();
     }
     let rows = topics.iter().map(|topic| {
         let (partitions, replicas) = (topic.partitions.to_string(), topic.replication_factor.to_string());
-        [short(&topic.name), kind(topic.kind()).into(), partitions, replicas]
+        [short(&names.label(&topic.name)), kind(topic.kind()).into(), partitions, replicas]
     });
     output::table(["TOPIC", "KIND", "PARTITIONS", "REPLICAS"], rows)
 }
 
-pub(super) fn list_json(topics: &[TopicSummary]) -> Value {
+pub(super) fn list_json(topics: &[TopicSummary], names: &QueueNames) -> Value {
     let topics = topics.iter().map(|topic| {
         json!({
             "topic": topic.name, "topic_id": topic.topic_id, "kind": kind(topic.kind()),
             "partitions": topic.partitions, "replication_factor": topic.replication_factor,
+            "amqp_name": names.get(&topic.name),
         })
     });
     topics.collect()
 }
 
-pub(super) fn describe_text(topic: &DescribeTopicOk) -> String {
+pub(super) fn describe_text(topic: &DescribeTopicOk, names: &QueueNames) -> String {
+    let stored = names.get(&topic.name).map(|_| format!(", stored as {}", short(&topic.name))).unwrap_or_default();
     let head = format!(
-        "{}: {}, id {}, version {}, {}, {}\n{}",
-        short(&topic.name),
+        "{}: {}, id {}, version {}, {}, {}{stored}\n{}",
+        short(&names.label(&topic.name)),
         kind(topic.kind()),
         topic.topic_id,
         topic.version,
@@ -45,9 +48,9 @@ pub(super) fn describe_text(topic: &DescribeTopicOk) -> String {
     });
     let settings = output::table(["SETTING", "VALUE", "FROM", "ALLOWED"], settings);
     let partitions = topic.partitions.iter().map(partition_row);
-    let names = ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "EARLIEST", "HIGH WATERMARK", "SIZE", "STATE"];
+    let header = ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "EARLIEST", "HIGH WATERMARK", "SIZE", "STATE"];
     let losses: String = topic.partitions.iter().filter_map(possible_loss).collect();
-    format!("{head}\n\n{settings}\n\n{}{losses}", output::table(names, partitions))
+    format!("{head}\n\n{settings}\n\n{}{losses}", output::table(header, partitions))
 }
 
 /// What may be missing of a partition, in a paragraph of its own.
@@ -84,7 +87,7 @@ fn partition_row(partition: &PartitionDescription) -> [String; 9] {
     ]
 }
 
-pub(super) fn describe_json(topic: &DescribeTopicOk) -> Value {
+pub(super) fn describe_json(topic: &DescribeTopicOk, names: &QueueNames) -> Value {
     let settings = topic.settings.iter().map(|setting| {
         json!({
             "name": setting.name, "value": setting.value, "from": origin(setting),
@@ -108,7 +111,7 @@ pub(super) fn describe_json(topic: &DescribeTopicOk) -> Value {
     json!({
         "topic": topic.name, "topic_id": topic.topic_id, "kind": kind(topic.kind()), "version": topic.version,
         "partitioning_version": topic.partitioning_version, "replication_factor": topic.replication_factor,
-        "created_ms": topic.created_ms, "durability": topic.durability,
+        "created_ms": topic.created_ms, "durability": topic.durability, "amqp_name": names.get(&topic.name),
         "settings": settings.collect::<Value>(), "partitions": partitions.collect::<Value>(),
     })
 }
@@ -154,11 +157,11 @@ mod tests {
         };
         let partitions = vec![partition(0, None), partition(1, Some(loss))];
         let topic = DescribeTopicOk { partitions, ..DescribeTopicOk::default() };
-        let text = describe_text(&topic);
+        let text = describe_text(&topic, &QueueNames::default());
         let (_, told) = text.split_once("\n\nPartition 1 may have lost records: ").unwrap();
         assert!(told.contains("acknowledged before 2000-02-29T00:00:00Z may be missing from offset 120 on"), "{text}");
         assert!(!text.contains("Partition 0"), "{text}");
-        let json = describe_json(&topic);
+        let json = describe_json(&topic, &QueueNames::default());
         assert_eq!(json["partitions"][0]["last_possible_loss"], Value::Null);
         assert_eq!(json["partitions"][1]["last_possible_loss"]["from_offset"], 120);
     }

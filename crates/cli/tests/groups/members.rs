@@ -201,7 +201,7 @@ fn invalid_options_are_rejected_with_the_remedy_and_create_no_group() {
     for (line, expected) in [
         ("t --group g --from cursor:c", "group reset g --topic t --to cursor:c"),
         ("t --group g --from offset:1", "--partition P --to offset:N"),
-        ("t --group a/b/c/d", "group name"),
+        ("t --group=", "group name"),
         ("t --group g --member a/b", "member id"),
         ("other/t --group g", "default/other/g"),
         ("jobs --group g", "lockgate queue take jobs --group g"),

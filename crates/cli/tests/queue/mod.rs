@@ -6,6 +6,7 @@ mod delivery;
 mod fairness;
 mod gateway;
 mod long_jobs;
+mod names;
 mod work_command;
 mod worker;
 

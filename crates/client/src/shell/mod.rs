@@ -58,5 +58,5 @@ pub use self::tls::connect_tls;
 pub use self::transactions::{
     AbortReport, Transaction, TransactionList, TransactionStatus, Transactions, UncheckedPartition,
 };
-pub use self::work_groups::{Peek, PeekedMessage, Redrive, RedriveReport, WorkGroups};
+pub use self::work_groups::{DeadLetters, Peek, PeekedMessage, Redrive, RedriveReport, WorkGroups};
 pub use self::worker::Worker;

@@ -125,6 +125,19 @@ impl Groups {
         Ok(groups)
     }
 
+    /// Returns whether a group exists. Only its coordinator has to be available.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] with the kind `forbidden`; [`ClientError::Unavailable`].
+    pub async fn exists(&self, group: &str) -> Result<bool, ClientError> {
+        let group = parse_name(group)?;
+        let Some(partition) = coordinator::find(&self.client, &group).await? else { return Ok(false) };
+        match coordinator::describe(&self.client, partition, &group).await {
+            Err(ClientError::Refused(error)) if error.kind == ErrorKind::GroupNotFound => Ok(false),
+            described => described.map(|_| true),
+        }
+    }
+
     /// Returns a group's members, committed offsets and lag.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! Administration of a topic's work groups and their messages.
 
+mod dead_letters;
+mod destinations;
 mod peek;
 mod redrive;
 
@@ -9,6 +11,7 @@ use lockgate_wire::name::check_work_group_name;
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::{Offset, proto};
 
+pub use self::dead_letters::DeadLetters;
 pub use self::peek::{Peek, PeekedMessage};
 pub use self::redrive::{Redrive, RedriveReport};
 use super::client::Client;
@@ -139,12 +142,19 @@ impl WorkGroups {
     }
 
     /// Moves dead letters from this dead-letter topic back to the topics that they came from. Each is delivered to the
-    /// group in which it died, with a fresh attempt count.
+    /// group in which it died, with a fresh attempt count. One that came through an exchange gets its original
+    /// exchange and routing keys back, and loses its death history.
     ///
     /// A message is removed only after it has been republished, so an interrupted redrive loses none. Repeating it
     /// within the source's `dedup_window_ms` duplicates none.
     pub async fn redrive(&self, redrive: &Redrive) -> Result<RedriveReport, ClientError> {
-        redrive::run(self, redrive).await
+        redrive::run(self, self.peek(&redrive.group).await?, redrive, None).await
+    }
+
+    /// Locates this topic's own dead letters: in the dead-letter topics of its groups, and in the queues behind its
+    /// dead-letter exchange. Fails with [`ClientError::InvalidArgument`] if that exchange leads to more than 1,024 queues.
+    pub async fn dead_letters(&self) -> Result<DeadLetters, ClientError> {
+        DeadLetters::locate(self).await
     }
 
     /// Discards these offsets, or all.

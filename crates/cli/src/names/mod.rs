@@ -1,0 +1,8 @@
+//! The names that applications use: AMQP queue names and Kafka group ids. They are any text, and are stored under derived
+//! names. Commands take both forms, and show the application's.
+
+mod given;
+mod shown;
+
+pub(crate) use self::given::{Name, topic_settings};
+pub(crate) use self::shown::{QueueNames, group_label, label_topics};
