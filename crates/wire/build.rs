@@ -33,8 +33,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Inline, it would enlarge every request.
     config.boxed(".lockgate.IdentityProvider.sign_in");
     config.boxed(".lockgate.CacheOp.element_op");
+    config.boxed(".lockgate.ChangeAmqp.set_policy");
+    config.boxed(".lockgate.ChangeAmqp.delete_policy");
+    config.boxed(".lockgate.WorkSubscription.details");
     // Released with these, which prost does not derive for a message with repeated messages.
     config.message_attribute(".lockgate.BlockResult", "#[derive(Eq, Hash)]");
+    config.message_attribute(".lockgate.DescribeWorkOk", "#[derive(Eq, Hash)]");
     for open in OPEN_ENUMS {
         config.enum_attribute(open, "#[non_exhaustive]");
     }

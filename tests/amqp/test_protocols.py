@@ -66,7 +66,7 @@ def test_a_stream_queue_is_refused(channel):
         channel.declare(unique("stream"), {"x-queue-type": "stream"})
 
 
-def test_only_a_longer_consumer_timeout_is_ignored(channel):
+def test_a_consumer_timeout_must_be_positive(channel):
     channel.declare(unique("patient"), {"x-consumer-timeout": 3_600_000})
     with closes(406, "x-consumer-timeout"):
-        channel.declare(unique("strict"), {"x-consumer-timeout": 60_000})
+        channel.declare(unique("strict"), {"x-consumer-timeout": 0})

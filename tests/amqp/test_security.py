@@ -5,11 +5,12 @@ from dataclasses import replace
 
 import pytest
 from launcher import HOST
-from pika.spec import Queue
+from pika.spec import Connection, Queue
 
-from harness.peer import Endpoint, Peer, closes, exists
+from harness.peer import PROTOCOL_HEADER, Closed, Endpoint, Peer, closes, exists
 from support import brokers
-from support.waiting import PATIENCE, unique
+from support.tokens import start_provider
+from support.waiting import PATIENCE, unique, until
 
 PASSWORD = "correct horse: battery"
 
@@ -78,6 +79,86 @@ def test_a_consumer_cannot_publish_through_an_exchange(with_key, channel, queue)
             with closes(403):
                 peer.channel(confirm=True).put(queue, b"forbidden", exchange)
         assert peer.channel().drain(queue) == [b"allowed"]
+
+
+def test_a_new_subscriber_does_not_break_the_publisher_of_an_exchange(with_key, channel, queue):
+    added = unique("added")
+    channel.declare(added)
+    for name in (queue, added):
+        channel.bind(name, "amq.direct", queue)
+    with with_key(f"publish:topic:{queue}") as peer, closes(403, "publish:exchange:"):
+        peer.channel(confirm=True).put(queue, b"refused", "amq.direct")
+    with with_key("publish:exchange:amq.direct") as peer:
+        peer.channel(confirm=True).put(queue, b"allowed", "amq.direct")
+        with closes(403):
+            peer.channel(confirm=True).put(queue, b"refused")
+        with closes(403):
+            peer.channel().get(queue)
+    assert [channel.drain(name) for name in (queue, added)] == [[b"allowed"]] * 2
+
+
+def test_permissions_match_the_names_that_applications_use(with_key, queue):
+    own = unique("app: é")
+    with with_key(
+        *(f"{one}:amqp:default/default/^app: |^amq[.]topic$" for one in ("configure", "write", "read"))
+    ) as peer:
+        channel = peer.channel(confirm=True)
+        channel.declare(own)
+        channel.bind(own, "amq.topic", own)
+        channel.put(own, b"allowed", "amq.topic")
+        assert channel.drain(own) == [b"allowed"]
+        with closes(403):
+            peer.channel(confirm=True).put(own, b"refused")
+        with closes(403):
+            peer.channel().consume(queue)
+        channel.call(Queue.Delete(queue=own))
+
+
+def test_external_is_not_offered_without_a_certificate(ann):
+    peer = Peer(ann, handshake=False)
+    with peer.socket:
+        peer.write(PROTOCOL_HEADER)
+        assert peer.control.response().method.mechanisms == b"PLAIN AMQPLAIN"
+
+
+def test_a_renewed_token_keeps_its_consumers_and_exchanges_through_a_gateway(tmp_path):
+    with (
+        start_provider() as provider,
+        brokers.LAYOUTS["proxied"](tmp_path, oidc_trusted_hosts=provider.host) as cluster,
+    ):
+        cluster.cli("tenant", "create", "acme")
+        grants = ["publish:exchange:acme/default/amq.fanout", "subscribe:topic:acme/*/*", "manage:topic:acme/*/*"]
+        cluster.cli("role", "create", "acme/member", *(f"--grant={grant}" for grant in grants))
+
+        def login(lifetime_ms):
+            token = provider.token(cluster.nodes[1], "acme", "member", token_lifetime_ms=lifetime_ms)
+            return Endpoint(cluster.address, "$key", token)
+
+        lasting, queues = login(600_000), ["a", "b", "c"]
+        with Peer(lasting) as peer:
+            channel = peer.channel(confirm=True)
+            for queue in queues:
+                channel.declare(queue)
+                channel.bind(queue, "amq.fanout", "")
+            channel.put("", b"before", "amq.fanout")
+        expiring = login(6000)
+
+        def has_expired():
+            try:
+                with Peer(expiring):
+                    return False
+            except (Closed, ConnectionError):
+                return True
+
+        with Peer(expiring) as peer:
+            channel = peer.channel()
+            for queue in queues:
+                channel.consume(queue)
+            peer.control.call(Connection.UpdateSecret(lasting.password, "renewal"))
+            until(has_expired)
+            peer.channel(confirm=True).put("", b"after", "amq.fanout")
+            assert peer.poll(lambda: sum(event.body == b"after" for event in channel.events) == 3, PATIENCE)
+            assert len(channel.events) == 6
 
 
 def test_a_user_id_must_name_the_user(channel, queue):

@@ -24,7 +24,9 @@ const MAX_BACKLOG_BYTES: usize = 64 << 20;
 const HANDSHAKE_TIMEOUT_MS: u64 = 30_000;
 /// How long the broker waits for `connection.close-ok`.
 const CLOSE_OK_TIMEOUT_MS: u64 = 1_000;
-/// How often an idle connection releases its view, and consumers look for new partitions.
+/// How long the client has to close the socket after `connection.close-ok`. amqp091-go takes an earlier end for an error.
+const LINGER_MS: u64 = 3_000;
+/// How often an idle connection releases its view, and consumers look for new partitions and timeouts.
 const REFRESH_MS: u64 = 5_000;
 
 /// Why a connection has to be closed, after its output.
@@ -44,6 +46,8 @@ struct Closing {
     owes_close_ok: bool,
     /// The broker has sent it, and waits until then.
     close_ok_due: Option<MonoTime>,
+    /// Set once the broker has sent `connection.close-ok`.
+    lingers_until: Option<MonoTime>,
 }
 
 enum Event {
@@ -133,6 +137,13 @@ impl Connection {
     /// The publishes that it has dropped for lack of a queue since the last call.
     pub fn take_unroutable(&mut self) -> u64 {
         std::mem::take(&mut self.cx.unroutable) + self.cx.publisher.take_dropped()
+    }
+
+    /// Passes the namespace and the exchange of the publishes since the last call, their number, and their copies.
+    pub fn take_routed(&mut self, mut count: impl FnMut(&str, &str, u64, u64)) {
+        for (exchange, published, routed) in std::mem::take(&mut self.cx.routed) {
+            count(&self.cx.client.namespace, &exchange.text(), published, routed);
+        }
     }
 
     /// The kernel has accepted this many bytes of output.
@@ -250,7 +261,7 @@ impl Connection {
         }
         if self.refresh_at <= self.cx.now.mono {
             self.refresh_at = self.cx.now.mono.plus_ms(REFRESH_MS);
-            self.channels.join_partitions(&mut self.cx);
+            self.channels.refresh(&mut self.cx);
         }
         self.cx.native.clock.has_reached(self.refresh_at);
         let is_late = !self.handshake.is_complete() && self.cx.native.clock.has_reached(self.handshake_deadline);
@@ -329,6 +340,10 @@ impl Connection {
             (_, Frame::Heartbeat) => return Err(Code::UnexpectedFrame.because("a heartbeat must be on channel 0")),
             (0, Frame::Method(Method::ConnectionClose(_))) => self.close(End::Graceful).owes_close_ok = true,
             (0, Frame::Method(method)) if !is_open => self.handshake.receive(method, &mut self.cx)?,
+            // As in RabbitMQ, a login with a password ignores the secret.
+            (0, Frame::Method(Method::ConnectionUpdateSecret(_))) if self.cx.broker.has_lasting_login() => {
+                self.cx.output.method(0, ConnectionUpdateSecretOk {});
+            }
             (0, Frame::Method(Method::ConnectionUpdateSecret(update))) => {
                 self.task = Some(Task::new(update_secret(self.cx.native.clone(), update.secret)));
             }
@@ -365,7 +380,13 @@ impl Connection {
         self.cx.is_closing = true;
         self.channels.close(&self.cx);
         let deadline = self.cx.now.mono.plus_ms(METHOD_TIMEOUT_MS);
-        self.closing.get_or_insert(Closing { end, deadline, owes_close_ok: false, close_ok_due: None })
+        self.closing.get_or_insert(Closing {
+            end,
+            deadline,
+            owes_close_ok: false,
+            close_ok_due: None,
+            lingers_until: None,
+        })
     }
 
     fn fail(&mut self, failure: &Failure) {
@@ -387,6 +408,11 @@ impl Connection {
     fn finish_closing(&mut self) {
         let Some(closing) = &self.closing else { return };
         let native = &self.cx.native;
+        if let Some(until) = closing.lingers_until {
+            let is_over = self.has_input_ended || native.is_going_away() || native.clock.has_reached(until);
+            self.end = is_over.then(|| closing.end.clone());
+            return;
+        }
         let is_acknowledged =
             self.has_input_ended || closing.close_ok_due.is_none_or(|due| native.clock.has_reached(due));
         let is_done = is_acknowledged && self.is_drained() && self.task.is_none() && !self.has_requests();
@@ -402,6 +428,11 @@ impl Connection {
         }
         if closing.owes_close_ok && unstored == 0 {
             self.cx.output.method(0, ConnectionCloseOk {});
+            self.cx.client.heartbeat_ms = 0;
+            self.closing
+                .iter_mut()
+                .for_each(|closing| closing.lingers_until = Some(self.cx.now.mono.plus_ms(LINGER_MS)));
+            return self.finish_closing();
         }
         self.end = Some(closing.end.clone());
     }

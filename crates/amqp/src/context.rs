@@ -110,6 +110,8 @@ pub(crate) struct Context {
     pub(crate) has_exclusive_queues: bool,
     /// The dropped publishes that the shard has not counted yet.
     pub(crate) unroutable: u64,
+    /// Likewise for runs of publishes: their exchange, their number, and their copies for queues.
+    pub(crate) routed: Vec<(ShortStr, u64, u64)>,
     /// The client would discard further deliveries.
     pub(crate) is_closing: bool,
 }
@@ -130,6 +132,7 @@ impl Context {
             random: Random::new(seed),
             has_exclusive_queues: false,
             unroutable: 0,
+            routed: Vec::new(),
             is_closing: false,
         }
     }

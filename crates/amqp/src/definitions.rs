@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use lockgate_tasks::{Backoff, body};
-use lockgate_wire::amqp::{NOT_FOUND, SERVER_NAMED_PREFIX};
+use lockgate_wire::amqp::{INEQUIVALENT, LOCKED, NOT_FOUND, SERVER_NAMED_PREFIX};
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::proto::{self, AmqpBinding, AmqpExchange, AmqpQueue, ChangeAmqp};
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
@@ -110,7 +110,13 @@ impl Definitions {
         let change = ChangeAmqp { passive, is_server_named: is_new, ..Change::DeclareQueue(queue).into() };
         let mut backoff = Backoff::default();
         let counts = loop {
-            let topic = self.change(change.clone()).await?;
+            let topic = match self.change(change.clone()).await {
+                Err(error) if [LOCKED, INEQUIVALENT].contains(&error.kind) => {
+                    self.await_pending_deletion(&name).await?;
+                    self.change(change.clone()).await?
+                }
+                topic => topic?,
+            };
             if is_new {
                 break Counts::default();
             }
@@ -124,6 +130,18 @@ impl Definitions {
             }
         };
         Ok(QueueDeclareOk { queue: name, message_count: saturated(counts.messages), consumer_count: counts.consumers })
+    }
+
+    /// A queue that has lost its last consumer must not conflict with the next declaration of its name.
+    async fn await_pending_deletion(&self, name: &ShortStr) -> Result<(), Error> {
+        let mut backoff = Backoff::default();
+        while let Ok(topic) = self.find_queue(name).await
+            && let Err(error) = self.count(topic, proto::DescribeWork { is_use: true, ..Default::default() }).await
+            && error.kind == NOT_FOUND
+        {
+            backoff.pause(RETRY, &self.native.clock, error).await?;
+        }
+        Ok(())
     }
 
     async fn count(&self, topic: TopicId, options: proto::DescribeWork) -> Result<Counts, Error> {

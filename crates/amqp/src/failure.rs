@@ -111,6 +111,7 @@ impl From<DecodeError> for Failure {
             DecodeError::UnknownMethod(class, method) => {
                 Code::NotImplemented.because(error.to_string()).at((class, method))
             }
+            DecodeError::ContentClass(_) => Code::UnexpectedFrame.because(error.to_string()),
             _ => Code::FrameError.because(error.to_string()),
         }
     }

@@ -3,11 +3,10 @@
 use std::rc::Rc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use lockgate_catalog::access::Grant;
 use lockgate_wire::amqp::namespace_of;
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::name::{DEFAULT_PART, check_client_id};
-use lockgate_wire::op::{ACCEPTS_GAPS, ALWAYS_FORWARD};
+use lockgate_wire::op::{ACCEPTS_GAPS, ALWAYS_FORWARD, ROUTES_PUBLISHES};
 use lockgate_wire::proto::auth::Credential;
 use lockgate_wire::{Error, ErrorKind, proto};
 
@@ -22,7 +21,9 @@ use crate::native::{Native, Task};
 /// The header of AMQP 0-9, which some 0-9-1 clients send.
 const LEGACY_HEADER: &[u8; 8] = b"AMQP\x01\x01\0\x09";
 const MECHANISMS: &str = "PLAIN AMQPLAIN EXTERNAL";
-const CAPABILITIES: [&str; 8] = [
+/// Some clients prefer EXTERNAL whenever it is offered.
+const PASSWORD_MECHANISMS: &str = "PLAIN AMQPLAIN";
+const CAPABILITIES: [&str; 9] = [
     "publisher_confirms",
     "exchange_exchange_bindings",
     "basic.nack",
@@ -30,6 +31,7 @@ const CAPABILITIES: [&str; 8] = [
     "connection.blocked",
     "authentication_failure_close",
     "per_consumer_qos",
+    "consumer_priorities",
     "direct_reply_to",
 ];
 /// RabbitMQ's defaults.
@@ -41,8 +43,6 @@ const GUEST: &str = "guest";
 #[derive(Default)]
 struct Identity {
     user: String,
-    /// `None`: everything is allowed.
-    grants: Option<Vec<Grant>>,
     /// Empty for a principal of the cluster.
     tenant: String,
 }
@@ -97,7 +97,8 @@ impl Handshake {
             .text("product", "Lockgate")
             .text("version", env!("CARGO_PKG_VERSION"))
             .build();
-        let (mechanisms, locales) = (Bytes::from(MECHANISMS), Bytes::from("en_US"));
+        let offered = if cx.broker.has_certificate { MECHANISMS } else { PASSWORD_MECHANISMS };
+        let (mechanisms, locales) = (Bytes::from(offered), Bytes::from("en_US"));
         cx.output.method(0, ConnectionStart { major: 0, minor: 9, properties, mechanisms, locales });
         self.step = Step::StartOk;
         Ok(())
@@ -142,7 +143,7 @@ impl Handshake {
             return Err(format!("access to vhost '{}' refused for user '{}'", open.virtual_host, cx.client.user));
         }
         // No queue could take its publishes, which would be confirmed and dropped.
-        if self.identity.grants.as_ref().is_some_and(|grants| !grants.iter().any(|one| one.reaches(&namespace))) {
+        if cx.broker.principal.as_ref().is_some_and(|own| !own.effective_grants().any(|one| one.reaches(&namespace))) {
             return Err(format!(
                 "access to vhost '{}' refused for user '{}', who has no grant on topics in {namespace}; check the name",
                 open.virtual_host, cx.client.user
@@ -182,7 +183,7 @@ fn start_login(start: &ConnectionStartOk, cx: &mut Context) -> Result<Task<Ident
         client_id: names.find(|name| check_client_id(name).is_ok()).unwrap_or("amqp").into(),
         client_name: "amqp".into(),
         max_frame_bytes: HARD_MAX_FRAME_BYTES,
-        features: ALWAYS_FORWARD | ACCEPTS_GAPS,
+        features: ALWAYS_FORWARD | ACCEPTS_GAPS | ROUTES_PUBLISHES,
         ..Default::default()
     };
     let (native, login, mechanism) = (cx.native.clone(), read_login(start)?, start.mechanism.to_string());
@@ -236,8 +237,7 @@ fn identity_of(identity: proto::WhoAmIOk) -> Identity {
     let description = identity.description.as_str();
     let name = ["user ", "API key "].into_iter().find_map(|kind| description.strip_prefix(kind));
     let user = if identity.is_anonymous { GUEST } else { name.unwrap_or(description) }.to_owned();
-    let grants = identity.grants.iter().filter_map(|grant| Grant::parse(grant).ok());
-    Identity { user, grants: (!identity.is_anonymous).then(|| grants.collect()), tenant: identity.tenant }
+    Identity { user, tenant: identity.tenant }
 }
 
 /// Replaces the connection's token with a newer one.

@@ -21,10 +21,12 @@ mod message;
 mod native;
 mod output;
 mod publisher;
+pub mod text;
 
 use std::sync::Arc;
 
 use lockgate_catalog::ClusterView;
+use lockgate_catalog::access::{Principal, PrincipalKind};
 use lockgate_wire::MonoTime;
 use lockgate_wire::proto::AmqpConnection;
 
@@ -34,10 +36,25 @@ pub use crate::failure::refusal;
 /// What a connection knows of its shard. The shard refreshes it before each poll.
 #[derive(Clone, Default)]
 pub struct Broker {
-    /// The shard's catalog, by which publishes are routed. It authorizes nothing.
+    /// The shard's catalog, by which publishes are routed.
     pub view: Arc<ClusterView>,
     /// From then on, the view may lack a binding or a queue that another broker has confirmed.
     pub routing_lease_end: MonoTime,
     /// Where other brokers send this connection's direct replies.
     pub address: AmqpConnection,
+    /// Whose grants authorize publishes. Without one, the engine accepts either all of them or none.
+    pub principal: Option<Arc<Principal>>,
+    /// The client's `HOST:PORT`.
+    pub client_address: Arc<str>,
+    /// Whether the client has presented a verified certificate.
+    pub has_certificate: bool,
+}
+
+impl Broker {
+    /// Whether the connection has a user's login, or needs none.
+    fn has_lasting_login(&self) -> bool {
+        self.principal.as_ref().map_or(!self.view.access.is_required, |principal| {
+            principal.kind == PrincipalKind::User && principal.token().is_none()
+        })
+    }
 }

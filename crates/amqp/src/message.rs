@@ -4,7 +4,7 @@
 //! headers are repeated as record headers for native workers.
 
 use bytes::Bytes;
-use lockgate_wire::amqp::{Arguments, REPLY_QUEUE};
+use lockgate_wire::amqp::{Arguments, DELAY_HEADER, REPLY_QUEUE};
 use lockgate_wire::batch::{Record, RecordHeader};
 use lockgate_wire::death::{Death, History};
 use lockgate_wire::proto::AmqpValue;
@@ -232,12 +232,17 @@ fn native_properties(record: &Record) -> Properties {
 /// Adds what has happened to a message since it was published. Returns whether that changes the properties.
 fn amend(properties: &mut Properties, record: &Record, failures: u32) -> bool {
     let has_lost_expiration = properties.expiration.take_if(|_| record.header(header::EXPIRATION).is_none()).is_some();
-    if failures == 0 && record.header(header::DEATHS).is_none() {
+    let delay_ms = record.header(header::DELAYED).and_then(|ms| str::from_utf8(ms).ok()?.parse::<i64>().ok());
+    if failures == 0 && delay_ms.is_none() && record.header(header::DEATHS).is_none() {
         return has_lost_expiration;
     }
     let (history, mut added) = (History::of(record), TableBuilder::default());
     if failures > 0 {
         added.integer("x-delivery-count", failures.into());
+    }
+    // It is negated, so that publishing the message again does not delay it again.
+    if let Some(ms) = delay_ms {
+        added.integer(DELAY_HEADER, ms.saturating_neg());
     }
     if !history.deaths.is_empty() {
         added.tables("x-death", history.deaths.iter().map(death_table));

@@ -16,7 +16,7 @@ use lockgate_wire::error::Advice;
 use lockgate_wire::partitioner::{ANY_PARTITIONING, partition_of_key};
 use lockgate_wire::queue::{header, is_overflow};
 use lockgate_wire::typed::{Outcome, Request};
-use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, proto};
+use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, TopicId, amqp_headers, proto};
 use rustc_hash::FxHashMap;
 
 use crate::context::ChannelId;
@@ -58,9 +58,19 @@ pub(crate) enum Call {
     Publish(PartitionId, usize),
 }
 
+/// The queues of a message.
+#[derive(Default)]
+pub(crate) struct Targets {
+    pub(crate) queues: Vec<Arc<TopicView>>,
+    /// Those behind an `x-delayed-message` exchange, in order.
+    pub(crate) delayed: Vec<TopicId>,
+}
+
 /// A message in one or more lanes. It is complete when the last of them releases it.
 struct Pending {
     record: Record,
+    /// What these queues get instead.
+    delayed: Option<Box<(Vec<TopicId>, Record)>>,
     bytes: usize,
     receipt: Option<Receipt>,
     verdict: RefCell<Verdict>,
@@ -70,6 +80,11 @@ struct Pending {
 }
 
 impl Pending {
+    fn record_for(&self, queue: TopicId) -> &Record {
+        let delayed = self.delayed.as_deref().filter(|(queues, _)| queues.binary_search(&queue).is_ok());
+        delayed.map_or(&self.record, |(_, record)| record)
+    }
+
     fn lose_queue(&self) {
         self.queues.set(self.queues.get() - 1);
         if self.queues.get() == 0 && self.receipt.is_some_and(|receipt| receipt.needs_queue) {
@@ -99,12 +114,14 @@ struct Shared {
 }
 
 impl Shared {
-    fn hold(&self, record: Record, receipt: Option<Receipt>, lanes: usize) -> Rc<Pending> {
-        let bytes = record_bytes(&record);
+    fn hold(&self, record: Record, receipt: Option<Receipt>, lanes: usize, delayed: &[TopicId]) -> Rc<Pending> {
+        let delayed = delayed.first().and_then(|_| Some(Box::new((delayed.to_vec(), amqp_headers::delayed(&record)?))));
+        let bytes = record_bytes(delayed.as_ref().map_or(&record, |delayed| &delayed.1));
         let overhead = size_of::<Pending>() + record.headers.len() * size_of::<RecordHeader>();
         let charge = self.buffered.charge(bytes + overhead + lanes * size_of::<Rc<Pending>>());
         Rc::new(Pending {
             record,
+            delayed,
             bytes,
             receipt,
             verdict: RefCell::new(Verdict::Stored),
@@ -149,9 +166,9 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     /// In a queue with several partitions, `affinity` selects the one for a record without a key.
-    pub(crate) fn submit(&mut self, record: Record, queues: &[Arc<TopicView>], receipt: Receipt, affinity: u64) {
-        let message = self.shared.hold(record, Some(receipt), queues.len());
-        for queue in queues {
+    pub(crate) fn submit(&mut self, record: Record, targets: &Targets, receipt: Receipt, affinity: u64) {
+        let message = self.shared.hold(record, Some(receipt), targets.queues.len(), &targets.delayed);
+        for queue in &targets.queues {
             let partition = match queue.open_partitions().len() as u32 {
                 0 | 1 => 0,
                 count => match message.record.routing_key() {
@@ -380,7 +397,7 @@ impl Lane {
         self.complete(1, &Verdict::Overflow, shared);
         if let Some(mut record) = copy {
             record.headers.push(RecordHeader { name: header::OVERFLOW.into(), value: Some("1".into()) });
-            self.waiting.push_front(shared.hold(record, None, 1));
+            self.waiting.push_front(shared.hold(record, None, 1, &[]));
             self.singles += 1;
         }
     }
@@ -423,7 +440,9 @@ impl Lane {
             }
             let mut builder = BatchBuilder::new(Codec::None);
             for message in &batch.messages {
-                builder.push(&message.record).expect("messages and batches are bounded far below the format's limit");
+                builder
+                    .push(message.record_for(queue.id))
+                    .expect("messages and batches are bounded far below the format's limit");
             }
             let payload = builder.build(Some(Producer { id, epoch, base_sequence: batch.sequence }));
             let request = proto::Publish {

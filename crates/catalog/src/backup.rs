@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use crate::amqp::{self, AmqpChange};
 use crate::archive::BackupAction;
 use crate::change::ClusterChange;
-use crate::features::AMQP;
+use crate::features::{self, AMQP, AMQP_POLICIES};
 use crate::plan::{self, NewTopic};
 use crate::work_group::{self, WorkGroupChange};
 use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
@@ -58,10 +58,23 @@ pub fn adopt_defaults(into: &ClusterView, backup: &ClusterView, time: WallMs) ->
 
 /// Refuses a backup with AMQP definitions while another node may be unable to read their commands.
 pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Error> {
-    if backup.amqp.version == 0 || into.nodes.len() <= 1 || into.has_features(AMQP) {
+    let is_recent =
+        backup.amqp.needs_policies_feature() || backup.topics().any(|topic| topic.config.priority_step != 1);
+    let principals = backup.access.principals().map(|principal| principal.features());
+    let roles = backup.access.roles.values().flat_map(|role| &role.grants).map(|grant| grant.feature());
+    let needed = if is_recent || principals.chain(roles).any(|features| features & AMQP_POLICIES != 0) {
+        AMQP_POLICIES
+    } else if backup.amqp.version > 0 {
+        AMQP
+    } else {
+        0
+    };
+    if into.nodes.len() <= 1 || into.has_features(needed) {
         return Ok(());
     }
-    let message = "the source has AMQP definitions, which need the cluster feature \"amqp\"; upgrade every node";
+    let name = features::names(needed);
+    let message =
+        format!("the source has AMQP definitions, which need the cluster feature \"{name}\"; upgrade every node");
     Err(Error::new(ErrorKind::NotSupported, message))
 }
 
@@ -104,7 +117,7 @@ impl Draft {
             kind: topic.kind,
             partitions: topic.partitions.len() as u32,
             replication_factor: topic.replication_factor,
-            settings: topic.config.own_settings(),
+            settings: topic.own_config().own_settings(),
         };
         let creation = plan::create_topic(&self.catalog.view, limits, new, time)?;
         self.push(match &topic.amqp {

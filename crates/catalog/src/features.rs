@@ -84,6 +84,9 @@ pub const ISOLATION: u64 = 1 << 36;
 pub const CONTINUITY: u64 = 1 << 37;
 /// Logs that refer to batches in journal files, and backups that pack partitions into common objects.
 pub const SHARED_FILES: u64 = 1 << 38;
+/// AMQP's policies, grants and password hashes, delayed and consistent-hash exchanges, consumer priorities, and
+/// `priority_step`.
+pub const AMQP_POLICIES: u64 = 1 << 39;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -115,6 +118,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | ISOLATION
     | CONTINUITY
     | SHARED_FILES
+    | AMQP_POLICIES
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -168,6 +172,7 @@ pub fn names(features: u64) -> String {
         (ISOLATION, "isolation"),
         (CONTINUITY, "continuity"),
         (SHARED_FILES, "shared files"),
+        (AMQP_POLICIES, "amqp policies"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -17,6 +17,7 @@ mod command;
 pub mod defaults;
 mod error;
 pub mod features;
+pub mod group_id;
 mod id_ranges;
 mod ids;
 pub mod limits;

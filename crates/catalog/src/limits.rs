@@ -56,6 +56,8 @@ pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=60_000;
 pub const MAX_SCRAM_SALT_BYTES: usize = 256;
 /// Grants of one user or API key.
 pub const MAX_GRANTS: usize = 100;
+/// Its `amqp` grants, which count apart: three for each virtual host.
+pub const MAX_AMQP_GRANTS: usize = 3 * 256;
 /// Roles of one user or API key. Authorization checks the grants of each.
 pub const MAX_ASSUMED_ROLES: usize = 16;
 /// Registered tenants.
@@ -82,6 +84,12 @@ pub const MAX_CERTIFICATE_RULES: usize = 10_000;
 pub const MAX_EXCHANGES: usize = 100_000;
 /// AMQP bindings of a cluster.
 pub const MAX_BINDINGS: usize = 500_000;
+/// Policies and operator policies of one namespace. A new queue is matched against all of them.
+pub const MAX_NAMESPACE_POLICIES: usize = 2_000;
+/// Those of a cluster.
+pub const MAX_POLICIES: usize = 20_000;
+/// The regular expression of a policy or a permission.
+pub const MAX_PATTERN_BYTES: usize = 4_096;
 /// The arguments of one exchange, queue or binding.
 pub const MAX_ARGUMENT_BYTES: usize = 16 << 10;
 /// The stored size of all exchanges, bindings and queue declarations: half of what a snapshot may have.

@@ -130,7 +130,7 @@ pub fn alter_topic(
     let topic = find(view, &name)?;
     // A limit that another broker accepted must not prevent unrelated changes.
     let limits = if set.contains_key("max_batch_bytes") { limits } else { &TopicLimits::WIDEST };
-    let config = settings::alter(topic.kind, &topic.config, &set, limits)?;
+    let config = settings::alter(topic.kind, topic.own_config(), &set, limits)?;
     if config.require != topic.config.require {
         check_required(view, &config, topic.replication_factor)?;
     }

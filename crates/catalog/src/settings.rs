@@ -111,8 +111,12 @@ pub fn alter(
 ) -> Result<TopicConfig, Error> {
     let altered = apply(kind, config, set, limits)?;
     // A leader tracks per priority what may have been delivered.
-    if altered.max_priority != config.max_priority {
-        let message = format!("max_priority is fixed at creation, here at {}; create a new queue", config.max_priority);
+    let fixed = [
+        ("max_priority", config.max_priority, altered.max_priority),
+        ("priority_step", config.priority_step, altered.priority_step),
+    ];
+    if let Some((name, value, _)) = fixed.into_iter().find(|(_, before, after)| before != after) {
+        let message = format!("{name} is fixed at creation, here at {value}; create a new queue");
         return Err(Error::new(ErrorKind::InvalidSetting, message));
     }
     Ok(altered)

@@ -393,7 +393,7 @@ impl From<&TopicView> for StoredTopic {
             id: topic.id.0,
             name: topic.name.clone(),
             kind: topic.kind as i32,
-            settings: topic.config.own_settings(),
+            settings: topic.own_config().own_settings(),
             partitioning_version: topic.partitioning_version,
             version: topic.version,
             replication_factor: topic.replication_factor,
@@ -457,6 +457,7 @@ impl StoredTopic {
             growths: self.growths.into_iter().map(StoredGrowth::restore).collect(),
             work_groups: self.work_groups.map_or_else(work_group::initial, |stored| Arc::new(stored.by_name)),
             amqp: self.amqp.map(Arc::new),
+            policies: None,
         };
         for group in topic.work_groups.values().filter(|group| !group.overrides.is_empty()) {
             work_group::with_overrides(&topic, &group.overrides)

@@ -152,6 +152,8 @@ pub struct TopicView {
     pub work_groups: WorkGroups,
     /// Its declaration, if an AMQP client created it.
     pub amqp: Option<Arc<QueueDeclaration>>,
+    /// The policies that are part of `config`.
+    pub policies: Option<Arc<crate::amqp::AppliedPolicies>>,
 }
 
 /// Partitions that a topic was given after its creation.

@@ -75,4 +75,4 @@ pub use recovery::resharding::{FollowError, MoveError, Moved, follow_shard_count
 pub use recovery::set_aside;
 pub use recovery::{RecoveredShard, RecoveryError, RecoveryReport, recover};
 pub use session::ConnectionUse;
-pub use shard::Shard;
+pub use shard::{SessionFacts, Shard};

@@ -218,7 +218,7 @@ impl Translated {
         let held = self.connection.held_bytes();
         self.connection.set_allowance(engine.shard.hold(connection, held));
         self.connection.poll(engine.now, engine.shard.frame_limit(connection));
-        engine.shard.count_unroutable(self.connection.take_unroutable());
+        self.connection.report_counts(engine.shard);
         if self.connection.held_bytes() != held {
             engine.shard.hold(connection, self.connection.held_bytes());
         }

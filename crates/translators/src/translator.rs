@@ -36,10 +36,8 @@ pub trait Translator {
     fn take_delivery_receipt(&mut self) -> bool {
         false
     }
-    /// The publishes that it has dropped for lack of a queue since the last call.
-    fn take_unroutable(&mut self) -> u64 {
-        0
-    }
+    /// Adds what it has counted since the last call to the shard's metrics.
+    fn report_counts(&mut self, _shard: &mut Shard) {}
     /// Lets it read the shard's state before a poll.
     fn observe(&mut self, _shard: &Shard, _connection: ConnectionId) {}
     /// Lets it answer the reads that have just arrived from the shard's state.
@@ -176,12 +174,19 @@ impl Translator for lockgate_amqp::Connection {
         Self::take_delivery_receipt(self)
     }
 
-    fn take_unroutable(&mut self) -> u64 {
-        Self::take_unroutable(self)
+    fn report_counts(&mut self, shard: &mut Shard) {
+        shard.count_unroutable(self.take_unroutable());
+        self.take_routed(|namespace, exchange, published, routed| {
+            shard.count_routed(namespace, exchange, published, routed)
+        });
     }
 
     fn observe(&mut self, shard: &Shard, connection: ConnectionId) {
+        let session = shard.session_facts(connection).unwrap_or_default();
         let broker = lockgate_amqp::Broker {
+            principal: session.principal,
+            client_address: session.address,
+            has_certificate: session.has_certificate,
             view: shard.view().clone(),
             routing_lease_end: shard.routing_lease_end(),
             address: shard.connection_address(connection),

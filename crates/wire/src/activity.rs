@@ -27,6 +27,16 @@ impl ReadActivityOk {
             sum.activity.get_or_insert_default().add(&topic.activity.unwrap_or_default());
         }
         self.groups.extend(other.groups);
+        self.exchanges.extend(other.exchanges);
+        self.exchanges.sort_by(|one, other| (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name)));
+        self.exchanges.dedup_by(|part, sum| {
+            let is_same = (&part.namespace, &part.name) == (&sum.namespace, &sum.name);
+            if is_same {
+                sum.published += part.published;
+                sum.routed += part.routed;
+            }
+            is_same
+        });
         self.is_truncated |= other.is_truncated;
         let ends = self.sampled_ms.zip(other.sampled_ms);
         other.history.iter().for_each(|(time, point)| self.history.entry(*time).or_default().add(point));

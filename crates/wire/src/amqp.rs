@@ -19,6 +19,11 @@ pub const SERVER_NAMED_PREFIX: &str = "amq.gen-";
 /// The pseudo-queue of direct reply-to. Its addresses continue with a dot.
 pub const REPLY_QUEUE: &str = "amq.rabbitmq.reply-to";
 
+/// The argument of a queue or a consumer that limits the time until an acknowledgement.
+pub const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+/// The header by which an `x-delayed-message` exchange delays a message, in milliseconds.
+pub const DELAY_HEADER: &str = "x-delay";
+
 /// The error kind for an exchange or a queue that does not exist.
 pub const NOT_FOUND: ErrorKind = ErrorKind::TopicNotFound;
 /// The error kind for a queue that is exclusive to another connection.
@@ -160,7 +165,7 @@ impl fmt::Display for ReplyAddress {
     }
 }
 
-/// Whether an `x-consumer-timeout` is below RabbitMQ's default, so that ignoring it would weaken a promise.
+/// Whether an `x-consumer-timeout` is below RabbitMQ's default. Brokers before 0.5.0 refuse such a queue.
 pub fn shortens_consumer_timeout(timeout_ms: Option<i64>) -> bool {
     const DEFAULT_MS: i64 = 30 * 60 * 1000;
     timeout_ms.is_some_and(|ms| ms < DEFAULT_MS)

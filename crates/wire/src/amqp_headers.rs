@@ -1,17 +1,13 @@
-//! The headers of a stored message, as a headers exchange matches them.
+//! The headers and properties of a stored message, as exchanges read them.
 
 use bytes::{Buf, Bytes};
 
-use crate::amqp::Arguments;
-use crate::batch::Record;
+use crate::amqp::{Arguments, DELAY_HEADER};
+use crate::batch::{Record, RecordHeader};
 use crate::death::History;
 use crate::proto::AmqpValue;
 use crate::proto::amqp_value::Value;
-use crate::queue::header;
-
-/// The property flags of `content-type` and `content-encoding`, which precede the headers.
-const LEADING_PROPERTIES: [u16; 2] = [1 << 15, 1 << 14];
-const HEADERS_PROPERTY: u16 = 1 << 13;
+use crate::queue::{MAX_DELAY_MS, header};
 
 /// A record's text headers, the table in its [`header::PROPERTIES`], and the names of its first and last death. An
 /// invalid table is read up to its fault.
@@ -22,7 +18,7 @@ pub fn of(record: &Record) -> Arguments {
             headers.insert(name.to_owned(), text.into());
         }
     }
-    if let Some(mut table) = record.header(header::PROPERTIES).and_then(|properties| table(properties)) {
+    if let Some(mut table) = record.header(header::PROPERTIES).and_then(|properties| property(properties, "headers")) {
         headers.extend(std::iter::from_fn(|| field(&mut table)));
     }
     let History { first, last, .. } = History::of(record);
@@ -35,15 +31,52 @@ pub fn of(record: &Record) -> Arguments {
     headers
 }
 
-/// The encoded fields of the `headers` property.
-fn table(mut properties: &[u8]) -> Option<&[u8]> {
-    let flags = properties.try_get_u16().ok().filter(|flags| flags & HEADERS_PROPERTY != 0)?;
-    for property in LEADING_PROPERTIES {
-        if flags & property != 0 {
-            short(&mut properties)?;
+/// The record as an `x-delayed-message` exchange passes it on. `None`: it has no positive `x-delay`, or was delayed before.
+pub fn delayed(record: &Record) -> Option<Record> {
+    let ms = match of(record).remove(DELAY_HEADER).filter(|_| record.header(header::DELAYED).is_none())?.value? {
+        Value::Integer(ms) => ms,
+        Value::Text(text) => text.parse().ok()?,
+        Value::Other(encoded) => match encoded.split_first()? {
+            (b'd', mut number) => number.try_get_f64().ok()? as i64,
+            (b'f', mut number) => number.try_get_f32().ok()? as i64,
+            _ => return None,
+        },
+        Value::Flag(_) => return None,
+    };
+    let ms = u64::try_from(ms).ok().filter(|ms| *ms > 0)?.min(MAX_DELAY_MS);
+    let mut delayed = record.clone();
+    let added = |name: &'static str| RecordHeader { name: name.into(), value: Some(ms.to_string().into()) };
+    delayed.headers.extend([header::DELAY, header::DELAYED].map(added));
+    Some(delayed)
+}
+
+/// The encoded value of one of the properties up to `timestamp`.
+pub fn property<'a>(mut properties: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
+    const NAMES: [&str; 10] = [
+        "content_type",
+        "content_encoding",
+        "headers",
+        "delivery_mode",
+        "priority",
+        "correlation_id",
+        "reply_to",
+        "expiration",
+        "message_id",
+        "timestamp",
+    ];
+    let flags = properties.try_get_u16().ok()?;
+    for (_, name) in (0..16).rev().zip(NAMES).filter(|(bit, _)| flags & (1 << bit) != 0) {
+        let value = match name {
+            "headers" => long(&mut properties)?,
+            "delivery_mode" | "priority" => properties.split_off(..1)?,
+            "timestamp" => properties.split_off(..8)?,
+            _ => short(&mut properties)?,
+        };
+        if name == wanted {
+            return Some(value);
         }
     }
-    long(&mut properties)
+    None
 }
 
 fn short<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -85,7 +118,6 @@ fn field(input: &mut &[u8]) -> Option<(String, AmqpValue)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::RecordHeader;
 
     /// A content type, and a table of a double, a short integer, a string and a boolean.
     const PROPERTIES: &[u8] =

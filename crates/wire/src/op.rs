@@ -300,6 +300,9 @@ pub const ALWAYS_FORWARD: u64 = 1;
 pub const ACCEPTS_GAPS: u64 = 2;
 /// The feature bit of a frontend within the broker whose clients may authenticate again, as any principal.
 pub const SWITCHES_PRINCIPAL: u64 = 4;
+/// A feature bit of Hello, honored only for the broker's own frontends: the sender has authorized each publish by its
+/// AMQP exchange.
+pub const ROUTES_PUBLISHES: u64 = 16;
 /// The feature bit of a client that decodes [long bodies](crate::frame::MAX_BODY_BYTES).
 pub const ACCEPTS_LONG_BODIES: u64 = 8;
 

@@ -6,23 +6,29 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use lockgate_wire::amqp::{ReplyAddress, shortens_consumer_timeout};
+use lockgate_wire::amqp::{CONSUMER_TIMEOUT, ReplyAddress};
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode};
+use lockgate_wire::proto::ConsumerDetails;
 use lockgate_wire::queue::UNLIMITED_PREFETCH;
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
 
-use crate::codec::{BasicCancel, BasicConsume, BasicDeliver, BasicGet, BasicGetOk, BasicQos, ShortStr};
+use super::ack_deadlines::{AckDeadline, AckDeadlines};
+use crate::codec::{BasicCancel, BasicConsume, BasicDeliver, BasicGet, BasicGetOk, BasicQos, ShortStr, Value};
 use crate::context::{ChannelId, Context};
 use crate::definitions::{describe, saturated};
 use crate::failure::{Code, Failure};
 use crate::gauge::Charge;
-use crate::members::{Disposition, Event, Holder, Lease, Leased, Pulled, Terms};
+use crate::members::{Disposition, Event, Holder, Lease, Leased, Pulled, Subscription, Terms};
 use crate::message::Message;
 
 /// The messages that a consumer with automatic acknowledgements leases ahead of its socket.
 const AUTOMATIC_PREFETCH: u32 = 4_096;
 /// The unsent bytes at which direct replies are dropped.
 const MAX_REPLY_BACKLOG_BYTES: usize = 32 << 20;
+/// A token's description may be longer than any name.
+const MAX_USER_BYTES: usize = 512;
+
+const PRIORITY: &str = "x-priority";
 
 struct Consumer {
     tag: ShortStr,
@@ -32,6 +38,10 @@ struct Consumer {
     members: Vec<u64>,
     no_ack: bool,
     is_sole: bool,
+    priority: i32,
+    /// Its own argument, and the acknowledgement timeout in force.
+    own_timeout_ms: Option<u64>,
+    timeout_ms: Option<u64>,
     /// 0: no limit.
     prefetch: u16,
     unacknowledged: usize,
@@ -44,17 +54,37 @@ impl Consumer {
     fn terms(&self, global_prefetch: u16) -> Terms {
         let limit = [self.prefetch, global_prefetch].into_iter().filter(|limit| *limit > 0).min();
         let prefetch = if self.no_ack { AUTOMATIC_PREFETCH } else { limit.map_or(UNLIMITED_PREFETCH, u32::from) };
-        Terms { prefetch, is_sole: self.is_sole, is_cancelled: false }
+        Terms { prefetch, is_sole: self.is_sole, is_cancelled: false, priority: self.priority }
     }
 
-    /// Subscribes to the partitions that have no member yet.
-    fn join_partitions(&mut self, holder: Holder, global_prefetch: u16, cx: &mut Context) {
+    fn details(&self, channel: ChannelId, cx: &Context) -> ConsumerDetails {
+        ConsumerDetails {
+            tag: self.tag.text().into_owned(),
+            user: cx.client.user[..cx.client.user.floor_char_boundary(MAX_USER_BYTES)].to_owned(),
+            address: cx.broker.client_address.to_string(),
+            node_id: cx.broker.address.node_id,
+            channel: channel.number.into(),
+            prefetch: self.prefetch.into(),
+            no_ack: self.no_ack,
+            is_exclusive: self.is_sole,
+            ack_timeout_ms: self.timeout_ms.unwrap_or(0),
+        }
+    }
+
+    /// Takes the queue's timeout, and subscribes to the partitions that have no member yet.
+    fn follow_queue(&mut self, holder: Holder, global_prefetch: u16, cx: &mut Context) {
+        self.timeout_ms = self.own_timeout_ms.or_else(|| timeout_ms(self.topic, cx));
         for partition in self.members.len() as u32..cx.native.partition_count(self.topic) {
             let (id, partition) = (cx.random.id(), PartitionId { topic: self.topic, partition });
-            cx.members.subscribe(id, holder, partition, self.terms(global_prefetch));
+            let subscription = Subscription::new(self.terms(global_prefetch), self.details(holder.channel, cx));
+            cx.members.subscribe(id, holder, partition, subscription);
             self.members.push(id);
         }
     }
+}
+
+fn timeout_ms(queue: TopicId, cx: &Context) -> Option<u64> {
+    cx.broker.view.topic(queue)?.consumer_timeout_ms()
 }
 
 fn is_below(count: usize, limit: u16) -> bool {
@@ -72,6 +102,7 @@ pub(super) struct Unacknowledged {
     pub(super) lease: Lease,
     /// 0 for `basic.get`.
     consumer: u64,
+    deadline: Option<Box<AckDeadline>>,
 }
 
 /// The channel number that a direct reply's token starts with.
@@ -92,6 +123,7 @@ pub(super) struct Consumers {
     /// The unacknowledged deliveries that count towards the global prefetch.
     outstanding: usize,
     last_delivery_tag: u64,
+    deadlines: AckDeadlines,
     pub(super) unacknowledged: BTreeMap<u64, Unacknowledged>,
 }
 
@@ -107,6 +139,7 @@ impl Consumers {
             global_prefetch: 0,
             outstanding: 0,
             last_delivery_tag: 0,
+            deadlines: AckDeadlines::default(),
             unacknowledged: BTreeMap::new(),
         }
     }
@@ -145,13 +178,13 @@ impl Consumers {
             return Err(Code::NotAllowed.because(format!("attempt to reuse consumer tag '{}'", method.consumer_tag)));
         }
         for (name, value) in method.arguments.entries() {
-            let feature = match name {
-                b"x-priority" if value.as_integer() != Some(0) => "consumer priorities",
-                b"x-consumer-timeout" if shortens_consumer_timeout(value.as_integer()) => "acknowledgement timeouts",
-                _ if name.starts_with(b"x-stream-") => "stream queues",
+            let problem = match (str::from_utf8(name), value.as_integer()) {
+                (Ok(PRIORITY), None) => "expected an integer",
+                (Ok(CONSUMER_TIMEOUT), Some(..1)) => "expected milliseconds above 0",
+                _ if name.starts_with(b"x-stream-") => "stream queues are not supported; remove it",
                 _ => continue,
             };
-            let cause = format!("invalid arg '{}': {feature} are not supported; remove it", name.escape_ascii());
+            let cause = format!("invalid arg '{}': {problem}", name.escape_ascii());
             return Err(Code::PreconditionFailed.because(cause));
         }
         Ok(())
@@ -174,7 +207,12 @@ impl Consumers {
     /// Returns the consumer's id. It gets no delivery until it is [announced](Self::announce).
     pub(super) fn add(&mut self, method: BasicConsume, topic: TopicId, cx: &mut Context) -> u64 {
         self.last_id += 1;
+        let [priority, timeout_ms] =
+            [PRIORITY, CONSUMER_TIMEOUT].map(|name| method.arguments.get(name).and_then(Value::as_integer));
         let mut consumer = Consumer {
+            priority: priority.unwrap_or(0).clamp(i32::MIN.into(), i32::MAX.into()) as i32,
+            own_timeout_ms: timeout_ms.map(i64::cast_unsigned),
+            timeout_ms: None,
             tag: method.consumer_tag,
             queue: method.queue,
             topic,
@@ -186,7 +224,7 @@ impl Consumers {
             waiting: VecDeque::new(),
             is_announced: false,
         };
-        consumer.join_partitions(Holder { channel: self.channel, consumer: self.last_id }, self.global_prefetch, cx);
+        consumer.follow_queue(Holder { channel: self.channel, consumer: self.last_id }, self.global_prefetch, cx);
         self.by_id.insert(self.last_id, consumer);
         self.last_id
     }
@@ -199,11 +237,12 @@ impl Consumers {
         })
     }
 
-    /// Follows the expansion of native queues.
-    pub(super) fn join_partitions(&mut self, cx: &mut Context) {
+    /// Follows changes of the queues. Fails if an acknowledgement is overdue.
+    pub(super) fn refresh(&mut self, cx: &mut Context) -> Result<(), Failure> {
         for (&id, consumer) in &mut self.by_id {
-            consumer.join_partitions(Holder { channel: self.channel, consumer: id }, self.global_prefetch, cx);
+            consumer.follow_queue(Holder { channel: self.channel, consumer: id }, self.global_prefetch, cx);
         }
+        self.deadlines.check(self.channel.number, cx.now.mono)
     }
 
     /// Returns the consumer's members. An unknown tag is no error.
@@ -283,9 +322,9 @@ impl Consumers {
             consumer.unacknowledged += usize::from(!consumer.no_ack);
             self.outstanding += usize::from(!consumer.no_ack);
             let message = Message::of(leased.record, &consumer.queue, leased.failures);
-            let (consumer_tag, no_ack) = (consumer.tag.clone(), consumer.no_ack);
+            let (consumer_tag, no_ack, timeout_ms) = (consumer.tag.clone(), consumer.no_ack, consumer.timeout_ms);
             self.send(consumer_tag, leased.is_redelivered, message, cx);
-            self.track(Unacknowledged { lease: leased.lease, consumer: id }, no_ack, cx);
+            self.track(Unacknowledged { lease: leased.lease, consumer: id, deadline: None }, no_ack, timeout_ms, cx);
         }
         self.last_delivery_tag > tag_before
     }
@@ -299,11 +338,13 @@ impl Consumers {
     }
 
     /// Records the latest delivery.
-    fn track(&mut self, delivery: Unacknowledged, no_ack: bool, cx: &mut Context) {
+    fn track(&mut self, mut delivery: Unacknowledged, no_ack: bool, timeout_ms: Option<u64>, cx: &mut Context) {
         cx.members.shown(delivery.lease);
         if no_ack {
             cx.members.settle(delivery.lease, Disposition::Ack);
         } else {
+            delivery.deadline =
+                timeout_ms.map(|ms| self.deadlines.start(self.last_delivery_tag, cx.now.mono, ms).into());
             self.unacknowledged.insert(self.last_delivery_tag, delivery);
         }
     }
@@ -327,7 +368,8 @@ impl Consumers {
             };
             cx.output.method(self.channel.number, reply);
             cx.output.content(self.channel.number, &properties, &body);
-            self.track(Unacknowledged { lease: leased.lease, consumer: 0 }, method.no_ack, cx);
+            let delivery = Unacknowledged { lease: leased.lease, consumer: 0, deadline: None };
+            self.track(delivery, method.no_ack, timeout_ms(pulled.partition.topic, cx), cx);
         }
         Ok(())
     }
@@ -370,6 +412,7 @@ impl Consumers {
     }
 
     pub(super) fn settle(&mut self, delivery: &Unacknowledged, disposition: Disposition, cx: &mut Context) {
+        delivery.deadline.iter().for_each(|deadline| self.deadlines.end(deadline));
         self.outstanding -= usize::from(delivery.consumer != 0);
         if let Some(consumer) = self.by_id.get_mut(&delivery.consumer) {
             consumer.unacknowledged -= 1;

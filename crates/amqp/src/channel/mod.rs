@@ -1,5 +1,6 @@
 //! A connection's channels: their life cycle, and the order of their commands.
 
+mod ack_deadlines;
 mod assembly;
 mod consumers;
 mod publishing;
@@ -219,11 +220,15 @@ impl Channels {
         }
     }
 
-    /// Follows the expansion of native queues.
-    pub(crate) fn join_partitions(&mut self, cx: &mut Context) {
-        for channel in self.by_number.values_mut() {
-            if let State::Open(session) = &mut channel.state {
-                session.consumers.join_partitions(cx);
+    /// Follows changes of the consumers' queues, and closes the channels with an overdue acknowledgement.
+    pub(crate) fn refresh(&mut self, cx: &mut Context) {
+        for (number, channel) in &mut self.by_number {
+            if let State::Open(session) = &mut channel.state
+                && !session.is_closing()
+                && let Err(failure) = session.consumers.refresh(cx)
+            {
+                assert!(channel.fail(failure, cx).is_ok(), "a timeout concerns only its channel");
+                self.busy.insert(*number);
             }
         }
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use lockgate_catalog::TopicView;
-use lockgate_catalog::amqp::{Envelope, check_publish, find_queue, route};
+use lockgate_catalog::access::Principal;
+use lockgate_catalog::amqp::{Envelope, Route, authorize_publish, check_publish, find_queue, route};
 use lockgate_wire::amqp::{REPLY_QUEUE, ReplyAddress};
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::typed::Request;
@@ -16,7 +16,7 @@ use crate::context::{ChannelId, Context};
 use crate::failure::{Code, Failure};
 use crate::gauge::Charge;
 use crate::message::{Message, Publication, Sender, record_bytes, to_arguments};
-use crate::publisher::{Receipt, Verdict};
+use crate::publisher::{Receipt, Targets, Verdict};
 
 /// How often a publish checks whether the broker has renewed its routing lease.
 const LEASE_POLL_MS: u64 = 20;
@@ -34,17 +34,18 @@ enum Mode {
 
 #[derive(Clone)]
 enum Destination {
-    Queues(Rc<[Arc<TopicView>]>),
+    Queues(Rc<Targets>),
     Reply(ReplyAddress),
 }
 
 impl Destination {
-    fn is_empty(&self) -> bool {
-        matches!(self, Self::Queues(queues) if queues.is_empty())
+    fn copies(&self) -> u64 {
+        if let Self::Queues(targets) = self { targets.queues.len() as u64 } else { 1 }
     }
 }
 
 struct Routed {
+    exchange: ShortStr,
     record: Record,
     destination: Destination,
     /// Set if it is mandatory and has no queue.
@@ -58,6 +59,7 @@ struct CachedRoute {
     exchange: ShortStr,
     routing_key: ShortStr,
     view_version: u64,
+    principal: Option<Arc<Principal>>,
     destination: Destination,
 }
 
@@ -144,11 +146,12 @@ impl Publishing {
             )));
         }
         let destination = self.route(&message, &publication, cx)?;
-        let is_returned = is_mandatory && destination.is_empty();
+        let is_returned = is_mandatory && destination.copies() == 0;
+        let exchange = message.exchange.clone();
         let returned = is_returned.then_some(Message { properties: publication.properties, ..message });
         // Without a routing lease, the queue may have been deleted and declared again before this publish.
         let needs_queue = is_mandatory || cx.now.mono >= cx.broker.routing_lease_end;
-        let routed = Routed { record: publication.record, destination, returned, needs_queue };
+        let routed = Routed { exchange, record: publication.record, destination, returned, needs_queue };
         if self.is_transactional() {
             self.uncommitted.push((routed, cx.memory.unfinished.charge(bytes)));
             return cx.memory.check_unfinished();
@@ -161,6 +164,7 @@ impl Publishing {
         let (view, namespace) = (&*cx.broker.view, cx.client.namespace.as_str());
         if let Some(cached) = &self.route
             && cached.view_version == view.version
+            && cached.principal.as_ref().map(Arc::as_ptr) == cx.broker.principal.as_ref().map(Arc::as_ptr)
             && cached.routing_key == message.routing_key
             && cached.exchange == message.exchange
             && publication.copies.is_empty()
@@ -174,15 +178,28 @@ impl Publishing {
         check_publish(view, namespace, &exchange)?;
         let keys: Vec<&str> = std::iter::once(&*key).chain(publication.copies.iter().map(String::as_str)).collect();
         let is_cacheable = Cell::new(publication.copies.is_empty());
-        let queues = route(view, Envelope { namespace, exchange: &exchange, routing_keys: &keys }, || {
+        let envelope =
+            Envelope { namespace, exchange: &exchange, routing_keys: &keys, properties: &publication.properties };
+        let Route { queues, delayed } = route(view, envelope, || {
             is_cacheable.set(false);
             to_arguments(&publication.headers)
         })?;
-        let destination = Destination::Queues(queues.into_iter().cloned().collect());
+        match &cx.broker.principal {
+            Some(principal) => authorize_publish(principal.effective_grants(), namespace, &exchange, &queues)
+                .map_err(|why| Code::AccessRefused.because(format!("{principal} has {why}")))?,
+            // A new secret could otherwise authorize the message while it waits.
+            None if view.access.is_required => {
+                return Err(Code::AccessRefused.because("the login has expired or was revoked; connect again"));
+            }
+            None => {}
+        }
+        let destination =
+            Destination::Queues(Rc::new(Targets { queues: queues.into_iter().cloned().collect(), delayed }));
         self.route = is_cacheable.get().then(|| CachedRoute {
             exchange: message.exchange.clone(),
             routing_key: message.routing_key.clone(),
             view_version: view.version,
+            principal: cx.broker.principal.clone(),
             destination: destination.clone(),
         });
         Ok(destination)
@@ -193,8 +210,15 @@ impl Publishing {
             let method = BasicReturn { code: NO_ROUTE, text: "NO_ROUTE".into(), exchange, routing_key };
             cx.output.method(self.channel.number, method);
             cx.output.content(self.channel.number, &properties, &body);
-        } else if routed.destination.is_empty() {
+        } else if routed.destination.copies() == 0 {
             cx.unroutable += 1;
+        }
+        let copies = routed.destination.copies();
+        match cx.routed.last_mut() {
+            Some((exchange, published, all)) if *exchange == routed.exchange => {
+                (*published, *all) = (*published + 1, *all + copies)
+            }
+            _ => cx.routed.push((routed.exchange, 1, copies)),
         }
         self.last_number += 1;
         self.incomplete.insert(self.last_number);
@@ -206,7 +230,7 @@ impl Publishing {
                 let mut batch = BatchBuilder::new(Codec::None);
                 batch.push(&routed.record).expect("a message is bounded far below the format's limit");
                 cx.native.calls.send(Request::AmqpReply(address.to_request(), batch.build(None)));
-                cx.publisher.submit(routed.record, &[], receipt, self.affinity);
+                cx.publisher.submit(routed.record, &Targets::default(), receipt, self.affinity);
             }
         }
     }

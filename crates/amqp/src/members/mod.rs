@@ -16,8 +16,7 @@ use lockgate_wire::{Error, MonoTime, PartitionId, proto};
 use rustc_hash::FxHashMap;
 
 use self::member::Member;
-use self::subscription::Subscription;
-pub(crate) use self::subscription::Terms;
+pub(crate) use self::subscription::{Subscription, Terms};
 use crate::context::ChannelId;
 use crate::failure::{Code, Failure};
 use crate::native::Native;
@@ -120,8 +119,8 @@ impl Members {
     }
 
     /// `id` is random.
-    pub(crate) fn subscribe(&mut self, id: u64, holder: Holder, partition: PartitionId, terms: Terms) {
-        self.by_id.insert(id, Member::new(id, holder, partition, Some(Subscription::new(terms))));
+    pub(crate) fn subscribe(&mut self, id: u64, holder: Holder, partition: PartitionId, subscription: Subscription) {
+        self.by_id.insert(id, Member::new(id, holder, partition, Some(subscription)));
         self.by_channel.insert((holder.channel, id));
         self.due.insert(id);
     }

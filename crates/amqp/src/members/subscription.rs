@@ -20,6 +20,7 @@ pub(crate) struct Terms {
     pub(crate) prefetch: u32,
     pub(crate) is_sole: bool,
     pub(crate) is_cancelled: bool,
+    pub(crate) priority: i32,
 }
 
 /// The latest request.
@@ -30,7 +31,8 @@ struct Attachment {
     prefetch_bytes: u64,
 }
 
-pub(super) struct Subscription {
+pub(crate) struct Subscription {
+    details: Box<proto::ConsumerDetails>,
     pub(super) terms: Terms,
     /// `None`: it has failed or ended.
     current: Option<Attachment>,
@@ -44,9 +46,9 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub(super) fn new(terms: Terms) -> Self {
-        let live = Vec::new();
-        Self { terms, current: None, live, is_requesting: false, has_started: false, sequence: 0, next_tag: 0 }
+    pub(crate) fn new(terms: Terms, details: proto::ConsumerDetails) -> Self {
+        let (live, details) = (Vec::new(), details.into());
+        Self { details, terms, current: None, live, is_requesting: false, has_started: false, sequence: 0, next_tag: 0 }
     }
 
     pub(super) fn is_current(&self, id: u64) -> bool {
@@ -92,6 +94,8 @@ impl Subscription {
             lease_ms: MAX_LEASE_MS,
             is_sole: terms.is_sole,
             is_cancelled: terms.is_cancelled,
+            priority: terms.priority,
+            details: Some(self.details.clone()),
             ..Default::default()
         };
         proto::Subscribe {

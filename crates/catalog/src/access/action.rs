@@ -52,6 +52,7 @@ impl Action {
         Self::Inspect,
         Self::All,
     ];
+    pub(super) const PERMISSIONS: &[Self] = &[Self::Configure, Self::Write, Self::Read];
     pub(super) const ON_GROUPS: &[Self] = &[Self::Read, Self::View, Self::Delete, Self::All];
     pub(super) const ON_TRANSACTIONS: &[Self] = &[Self::Publish, Self::View, Self::All];
 
@@ -116,7 +117,7 @@ impl TopicRights {
     /// Everything.
     pub const ALL: Self = Self(u8::MAX);
 
-    pub(super) fn of(action: Action) -> Self {
+    pub(crate) fn of(action: Action) -> Self {
         /// What only `manage` allows, such as changing replication and work groups.
         const MANAGE_ONLY: u8 = 0b0100_0000;
         Self(match action {

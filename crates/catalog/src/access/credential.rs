@@ -172,7 +172,7 @@ impl fmt::Debug for Verifiers {
     }
 }
 
-/// An argon2id hash, with what it was made with.
+/// An argon2id hash with its parameters, or an [imported](Self::is_imported) one.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct PasswordHash {
@@ -188,6 +188,16 @@ pub struct PasswordHash {
     /// The hash.
     #[prost(bytes = "vec", tag = "4")]
     pub hash: Vec<u8>,
+}
+
+impl PasswordHash {
+    /// The names and sizes of the hashes that can be imported.
+    pub const IMPORTED: [(&str, usize); 2] = [("RABBITMQ-SHA-256", 32), ("RABBITMQ-SHA-512", 64)];
+
+    /// Whether it is RabbitMQ's SHA-256 or SHA-512 of the salt and the password. Such a hash has no passes.
+    pub fn is_imported(&self) -> bool {
+        self.passes == 0 && Self::IMPORTED.iter().any(|(_, bytes)| *bytes == self.hash.len())
+    }
 }
 
 impl fmt::Debug for PasswordHash {

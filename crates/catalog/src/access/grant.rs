@@ -2,12 +2,14 @@
 
 use std::fmt;
 
+use lockgate_wire::amqp::full_namespace;
 use lockgate_wire::name::{DEFAULT_PART, MAX_NAME_BYTES, TopicName, check_principal_name, check_tenant_name, shown};
 use lockgate_wire::{Error, ErrorKind, NodeId};
 
 use super::action::{Action, TopicRights};
 use super::tenant::tenant_of;
-use crate::features::{PROVISIONING, TENANTS};
+use crate::amqp::Pattern;
+use crate::features::{AMQP_POLICIES, PROVISIONING, TENANTS};
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Object {
@@ -26,6 +28,12 @@ enum Object {
     Group(String),
     /// `TENANT/NAMESPACE/*`. It only records Kafka's IdempotentWrite, since every publisher gets a producer id.
     Producer(String),
+    /// A pattern of `TENANT/NAMESPACE/EXCHANGE`. The exchange's name is any text.
+    Exchange(String),
+    /// One of RabbitMQ's permissions: a full namespace, and the queues and exchanges in it. An empty pattern has none.
+    Permission(String, Pattern),
+    /// One of RabbitMQ's user tags.
+    Tag(String),
 }
 
 /// See the module. Only combinations that mean something exist.
@@ -49,8 +57,21 @@ impl Grant {
             (word, Some("transaction"), Some(ids))
                 if let Some(action) = Action::find(word, Action::ON_TRANSACTIONS) =>
             {
-                Self::on_transactions(action, ids)
+                Ok(Self { action, object: Object::Transaction(text_pattern("transactional id", ids)?) })
             }
+            ("publish", Some("exchange"), Some(names)) => {
+                Ok(Self { action: Action::Publish, object: Object::Exchange(text_pattern("exchange name", names)?) })
+            }
+            (word, Some("amqp"), Some(full))
+                if let Some(action) = Action::find(word, Action::PERMISSIONS)
+                    && full.matches('/').count() >= 2
+                    && !full.contains(char::is_control) =>
+            {
+                let (namespace, pattern) = split_namespace(full);
+                Ok(Self { action, object: Object::Permission(full_namespace(namespace)?, Pattern::new(pattern)?) })
+            }
+            ("assume", Some("tag"), Some(name)) => check_principal_name(name)
+                .map(|()| Self { action: Action::Assume, object: Object::Tag(name.to_owned()) }),
             ("publish", Some("producer"), Some(all)) if all == "*" || all.ends_with("/*") => {
                 Ok(Self { action: Action::Publish, object: Object::Producer(name_pattern(all)?) })
             }
@@ -72,28 +93,14 @@ impl Grant {
                 let message = format!(
                     "invalid permission `{}`; expected publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* \
                      in a name matches any characters), view:cluster:*, manage:cluster:*, manage:tenant:NAME, \
-                     manage:namespace:TENANT/NAME, manage:node:ID, assume:role:NAME, or a grant for a Kafka ACL, \
+                     manage:namespace:TENANT/NAME, manage:node:ID, assume:role:NAME, publish:exchange:NAME, a \
+                     RabbitMQ permission such as read:amqp:TENANT/NAMESPACE/REGEX, or a grant for a Kafka ACL, \
                      such as read:topic:NAME, read:group:NAME or publish:transaction:ID",
                     shown(text)
                 );
                 Err(Error::new(ErrorKind::InvalidRequest, message))
             }
         }
-    }
-
-    fn on_transactions(action: Action, pattern: &str) -> Result<Self, Error> {
-        let full = full_pattern(pattern);
-        let (namespace, id) = split_namespace(&full);
-        TopicName::parse(&format!("{}/x", namespace.replace('*', "x")))?;
-        if id.is_empty() || id.len() > MAX_NAME_BYTES || id.contains(char::is_control) {
-            let message = format!(
-                "invalid transactional id `{}` of {} bytes; use 1 to {MAX_NAME_BYTES} bytes without control characters",
-                shown(id),
-                id.len()
-            );
-            return Err(Error::new(ErrorKind::InvalidName, message));
-        }
-        Ok(Self { action, object: Object::Transaction(full) })
     }
 
     pub(crate) fn on_cluster(action: Action) -> Self {
@@ -122,9 +129,11 @@ impl Grant {
             | Object::Role(name)
             | Object::Group(name)
             | Object::Transaction(name)
+            | Object::Exchange(name)
+            | Object::Permission(name, _)
             | Object::Producer(name) => tenant_of(name) == Some(tenant),
             Object::Tenant(name) => name == tenant,
-            Object::Cluster | Object::Node(_) => false,
+            Object::Cluster | Object::Node(_) | Object::Tag(_) => false,
         }
     }
 
@@ -135,6 +144,7 @@ impl Grant {
             Object::Topic(_) | Object::Cluster => 0,
             Object::Tenant(_) | Object::Namespace(_) | Object::Node(_) | Object::Role(_) => TENANTS,
             Object::Group(_) | Object::Transaction(_) | Object::Producer(_) => PROVISIONING,
+            Object::Exchange(_) | Object::Permission(..) | Object::Tag(_) => AMQP_POLICIES,
         }
     }
 
@@ -166,6 +176,7 @@ impl Grant {
             (Object::Topic(pattern), Object::Topic(names))
             | (Object::Group(pattern), Object::Group(names))
             | (Object::Transaction(pattern), Object::Transaction(names))
+            | (Object::Exchange(pattern), Object::Exchange(names))
             | (Object::Producer(pattern), Object::Producer(names)) => {
                 self.action.includes(other.action) && covers(pattern, names)
             }
@@ -179,7 +190,9 @@ impl Grant {
             (Object::Topic(one), Object::Topic(two)) => {
                 TopicRights::of(self.action).overlap(TopicRights::of(other.action)) && patterns_meet(one, two)
             }
-            (Object::Group(one), Object::Group(two)) | (Object::Transaction(one), Object::Transaction(two)) => {
+            (Object::Group(one), Object::Group(two))
+            | (Object::Exchange(one), Object::Exchange(two))
+            | (Object::Transaction(one), Object::Transaction(two)) => {
                 (self.action.includes(other.action) || other.action.includes(self.action)) && patterns_meet(one, two)
             }
             (_, Object::Transaction(ids)) => self.managed_namespaces().is_some_and(|all| patterns_meet(&all, ids)),
@@ -207,8 +220,47 @@ impl Grant {
         matches!(&self.object, Object::Group(pattern) if self.action.implies(action) && covers(pattern, name))
     }
 
-    /// Whether it allows anything with some topic, existing or not, in `TENANT/NAMESPACE`.
+    /// The user tag that it stands for, if it is such a grant.
+    pub fn tag(&self) -> Option<&str> {
+        if let Object::Tag(name) = &self.object { Some(name) } else { None }
+    }
+
+    /// Whether it is one of RabbitMQ's permissions.
+    pub(crate) fn is_permission(&self) -> bool {
+        matches!(self.object, Object::Permission(..))
+    }
+
+    /// Whether it is such a permission for this action and this name, in its own namespace.
+    pub(crate) fn permits(&self, action: Action, name: &str) -> bool {
+        matches!(&self.object, Object::Permission(_, names) if self.action == action && !names.as_str().is_empty() && names.is_match(name))
+    }
+
+    /// Whether it is a grant on exchanges that covers this one.
+    pub(crate) fn allows_exchange(&self, namespace: &str, name: &str) -> bool {
+        matches!(&self.object, Object::Exchange(pattern) if covers(pattern, &format!("{namespace}/{name}")))
+    }
+
+    /// Whether it may allow publishing to some exchange.
+    pub fn is_on_exchanges(&self) -> bool {
+        matches!((self.action, &self.object), (_, Object::Exchange(_)) | (Action::Write, Object::Permission(..)))
+    }
+
+    /// Whether it is a permission or a grant on exchanges in `TENANT/NAMESPACE`.
+    pub(crate) fn is_amqp_in(&self, namespace: &str) -> bool {
+        match &self.object {
+            Object::Exchange(pattern) => covers(split_namespace(pattern).0, namespace),
+            Object::Permission(own, _) => own == namespace,
+            _ => false,
+        }
+    }
+
+    /// Whether it gives access to the virtual host `TENANT/NAMESPACE`.
     pub fn reaches(&self, namespace: &str) -> bool {
+        self.reaches_topics(namespace) || self.is_amqp_in(namespace)
+    }
+
+    /// Whether it allows anything with some topic, existing or not, in `TENANT/NAMESPACE`.
+    pub(crate) fn reaches_topics(&self, namespace: &str) -> bool {
         self.pattern().is_some_and(|pattern| patterns_meet(&pattern, &format!("{namespace}/*")))
     }
 
@@ -262,6 +314,9 @@ impl fmt::Display for Grant {
             Object::Transaction(pattern) => write!(f, "{action}:transaction:{pattern}"),
             Object::Group(pattern) => write!(f, "{action}:group:{pattern}"),
             Object::Producer(pattern) => write!(f, "{action}:producer:{pattern}"),
+            Object::Exchange(pattern) => write!(f, "{action}:exchange:{pattern}"),
+            Object::Permission(namespace, pattern) => write!(f, "{action}:amqp:{namespace}/{}", pattern.as_str()),
+            Object::Tag(name) => write!(f, "{action}:tag:{name}"),
         }
     }
 }
@@ -270,6 +325,22 @@ impl fmt::Display for Grant {
 fn name_pattern(pattern: &str) -> Result<String, Error> {
     // With letters for its stars a pattern is a name, of the same length.
     TopicName::parse(&pattern.replace('*', "x")).map(|_| full_pattern(pattern))
+}
+
+/// Validates and completes a pattern of names that are any text.
+fn text_pattern(what: &str, pattern: &str) -> Result<String, Error> {
+    let full = full_pattern(pattern);
+    let (namespace, id) = split_namespace(&full);
+    TopicName::parse(&format!("{}/x", namespace.replace('*', "x")))?;
+    if id.is_empty() || id.len() > MAX_NAME_BYTES || id.contains(char::is_control) {
+        let message = format!(
+            "invalid {what} `{}` of {} bytes; use 1 to {MAX_NAME_BYTES} bytes without control characters",
+            shown(id),
+            id.len()
+        );
+        return Err(Error::new(ErrorKind::InvalidName, message));
+    }
+    Ok(full)
 }
 
 /// Completes a pattern that omits its tenant, or also its namespace.

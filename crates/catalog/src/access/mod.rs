@@ -21,7 +21,10 @@ use lockgate_wire::proto::CertificateRule;
 use lockgate_wire::{Error, ErrorKind, NodeId, TopicName, WallMs};
 
 use self::tenant::{Role, Tenant, tenant_of};
-use crate::limits::{MAX_ASSUMED_ROLES, MAX_GRANTS};
+use crate::amqp::{Listed, Permissions, topic_name};
+use crate::features::AMQP_POLICIES;
+use crate::limits::{MAX_AMQP_GRANTS, MAX_ASSUMED_ROLES, MAX_GRANTS};
+use crate::{TopicKind, TopicView};
 pub use action::{Action, TopicRights};
 pub use credential::{ApiKey, Credential, PasswordHash, ScramMechanism, ScramVerifier, Verifiers};
 pub use grant::Grant;
@@ -49,7 +52,7 @@ pub struct Principal {
 
 impl Principal {
     /// Its own grants, and those of its roles.
-    pub fn effective_grants(&self) -> impl Iterator<Item = &Grant> {
+    pub fn effective_grants(&self) -> impl Iterator<Item = &Grant> + Clone {
         self.grants.iter().chain(self.roles.iter().flat_map(|role| &role.grants))
     }
 
@@ -74,6 +77,38 @@ impl Principal {
             return TopicRights::NONE;
         }
         self.effective_grants().fold(TopicRights::NONE, |rights, grant| rights | grant.topic_rights(name))
+    }
+
+    /// What it may do with an existing topic. RabbitMQ's permissions know a queue by its AMQP name.
+    pub fn rights_on(&self, topic: &TopicView) -> TopicRights {
+        let rights = self.topic_rights(&topic.name);
+        if topic.kind == TopicKind::Queue {
+            rights | self.permissions(topic.namespace()).queue_rights(topic.amqp_name())
+        } else {
+            rights
+        }
+    }
+
+    /// Its AMQP grants in a full namespace.
+    pub fn permissions<'a>(&'a self, namespace: &'a str) -> Permissions<'a> {
+        let is_foreign = self.is_foreign_to(namespace);
+        Permissions::new(self.effective_grants().filter(move |_| !is_foreign), namespace)
+    }
+
+    /// Whether it may see an AMQP definition of a full namespace.
+    pub fn may_view_amqp(&self, namespace: &str, listed: Listed<'_>) -> bool {
+        let topics = match listed {
+            Listed::Exchange(name) | Listed::Queue(name) => topic_name(namespace, name),
+            Listed::Policies if self.may_on_cluster(Action::Manage) => return true,
+            Listed::Policies => format!("{namespace}/*"),
+        };
+        self.topic_rights(&topics).allow(Action::View) || self.permissions(namespace).may_view(listed)
+    }
+
+    /// The cluster features that its own grants and an imported password hash need.
+    pub(crate) fn features(&self) -> u64 {
+        let is_imported = matches!(&self.credential, Credential::Password(verifiers) if verifiers.hash.is_imported());
+        self.grants.iter().fold(if is_imported { AMQP_POLICIES } else { 0 }, |all, grant| all | grant.feature())
     }
 
     /// Whether it has `publish`, `subscribe` or `manage` on any topic, existing or not, of this topic's namespace.
@@ -144,10 +179,15 @@ pub fn check_grants(grants: &BTreeSet<Grant>) -> Result<(), Error> {
         let message = format!("{roles} roles exceed the limit of {MAX_ASSUMED_ROLES} per user or API key; merge some");
         return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_ASSUMED_ROLES as u64));
     }
-    if grants.len() <= MAX_GRANTS {
+    let permissions = grants.iter().filter(|grant| grant.is_permission()).count();
+    if permissions > MAX_AMQP_GRANTS {
+        let message = format!("{permissions} amqp grants exceed the limit of {MAX_AMQP_GRANTS}; move some to a role");
+        return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_AMQP_GRANTS as u64));
+    }
+    if grants.len() - permissions <= MAX_GRANTS {
         return Ok(());
     }
-    let message = format!("{} grants, at most {MAX_GRANTS} are allowed; use patterns", grants.len());
+    let message = format!("{} grants, at most {MAX_GRANTS} are allowed; use patterns", grants.len() - permissions);
     Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_GRANTS as u64))
 }
 

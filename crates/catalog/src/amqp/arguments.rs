@@ -6,18 +6,24 @@
 use std::collections::BTreeMap;
 
 use lockgate_wire::Error;
-use lockgate_wire::amqp::{Arguments, MAX_NAME_BYTES, shortens_consumer_timeout};
+use lockgate_wire::amqp::{Arguments, CONSUMER_TIMEOUT, MAX_NAME_BYTES};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{AmqpExchange, AmqpQueue, AmqpValue};
 use prost::Message;
 
 use super::change::{described, invalid};
+use super::consistent_hash;
+use super::definitions::{CONSISTENT_HASH, DELAYED, KINDS};
+use super::policy_keys::{self, QueueType};
 use crate::limits::MAX_ARGUMENT_BYTES;
 use crate::settings::{self, TopicLimits, text_value};
 use crate::{TopicKind, TopicView};
 
 pub(super) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 pub(super) const MATCH: &str = "x-match";
+/// The default of a quorum queue, which a policy may raise.
+pub(super) const QUORUM_DELIVERY_LIMIT: u64 = 20;
+const DELAYED_TYPE: &str = "x-delayed-type";
 const QUEUE_TYPE: &str = "x-queue-type";
 const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
@@ -76,6 +82,43 @@ pub fn queue_settings(queue: &AmqpQueue) -> Result<BTreeMap<String, String>, Err
     Ok(defaults.chain(requested_settings(queue)?).collect())
 }
 
+/// What a new quorum queue has without an argument, as in RabbitMQ 4.2: a delivery limit of 20, and priorities from 5
+/// on ahead of the others. They need the cluster feature "amqp policies".
+pub fn quorum_defaults(queue: &AmqpQueue, settings: &mut BTreeMap<String, String>) {
+    if queue_type(queue) != QueueType::Quorum {
+        return;
+    }
+    let is_ordered = settings.contains_key("max_priority") || settings.contains_key("ordering");
+    let attempts = (QUORUM_DELIVERY_LIMIT + 1).to_string();
+    let limit = (!limits_attempts(queue)).then_some([("max_attempts", attempts.as_str()), ("count_requeues", "true")]);
+    let priorities = (!is_ordered).then_some([("max_priority", "1"), ("priority_step", "5")]);
+    settings.extend(limit.into_iter().chain(priorities).flatten().map(|(name, value)| (name.into(), value.into())));
+}
+
+pub(super) fn queue_type(queue: &AmqpQueue) -> QueueType {
+    match queue.arguments.get(QUEUE_TYPE).and_then(AmqpValue::as_text) {
+        Some("quorum") => QueueType::Quorum,
+        _ => QueueType::Classic,
+    }
+}
+
+/// Whether an argument sets `max_attempts`.
+pub(super) fn limits_attempts(queue: &AmqpQueue) -> bool {
+    let names = ["x-delivery-limit", "x-lockgate-max-attempts", "x-lockgate-max_attempts"];
+    names.into_iter().any(|name| queue.arguments.contains_key(name))
+}
+
+/// The settings for one key of a policy, or what is wrong with its value.
+pub(super) fn policy_settings(key: &str, value: &AmqpValue) -> Result<BTreeMap<String, String>, String> {
+    if !policy_keys::find(key).is_some_and(|key| key.is_argument) {
+        return Ok(BTreeMap::new());
+    }
+    if key == "consumer-timeout" && value.as_integer().is_none() {
+        return Err("is not an integer".into());
+    }
+    Ok(settings_of(&format!("x-{key}"), value)?.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+}
+
 /// The settings that the declaration itself asks for.
 fn requested_settings(queue: &AmqpQueue) -> Result<BTreeMap<String, String>, Error> {
     check_size(&queue.arguments)?;
@@ -85,7 +128,10 @@ fn requested_settings(queue: &AmqpQueue) -> Result<BTreeMap<String, String>, Err
             let (name, queue) = (shown(name), described("queue", &queue.namespace, &queue.name));
             invalid(format!("invalid arg '{name}' for {queue}: {} {problem}", quoted(Some(value))))
         };
-        let settings = settings_of(name, value, &queue.arguments).map_err(refuse)?;
+        if name == DEAD_LETTER_ROUTING_KEY && !queue.arguments.contains_key(DEAD_LETTER_EXCHANGE) {
+            return Err(refuse(format!("needs {DEAD_LETTER_EXCHANGE}")));
+        }
+        let settings = settings_of(name, value).map_err(refuse)?;
         set.extend(settings.into_iter().map(|(name, value)| (name.to_owned(), value)));
     }
     if queue.auto_delete {
@@ -95,7 +141,7 @@ fn requested_settings(queue: &AmqpQueue) -> Result<BTreeMap<String, String>, Err
 }
 
 /// The settings for one argument, or what is wrong with its value.
-fn settings_of(name: &str, value: &AmqpValue, all: &Arguments) -> Result<Vec<(&'static str, String)>, String> {
+fn settings_of(name: &str, value: &AmqpValue) -> Result<Vec<(&'static str, String)>, String> {
     let number = |min: i64, max: i64| {
         let number = value.as_integer().filter(|number| (min..=max).contains(number));
         number.ok_or_else(|| format!("is not an integer from {min} to {max}"))
@@ -124,17 +170,14 @@ fn settings_of(name: &str, value: &AmqpValue, all: &Arguments) -> Result<Vec<(&'
             return Ok(vec![("max_attempts", attempts.to_string()), ("count_requeues", (limit >= 0).to_string())]);
         }
         DEAD_LETTER_EXCHANGE => ("dead_letter_exchange", short_text()?),
-        DEAD_LETTER_ROUTING_KEY if all.contains_key(DEAD_LETTER_EXCHANGE) => ("dead_letter_routing_key", short_text()?),
-        DEAD_LETTER_ROUTING_KEY => return Err(format!("needs {DEAD_LETTER_EXCHANGE}")),
+        DEAD_LETTER_ROUTING_KEY => ("dead_letter_routing_key", short_text()?),
         QUEUE_TYPE if !matches!(value.as_text(), Some("classic" | "quorum")) => {
             return Err("is not supported; use classic or quorum".into());
         }
         "x-max-age" | "x-stream-max-segment-size-bytes" | "x-stream-filter-size-bytes" => {
             return Err("is for stream queues, which are not supported; use a stream topic".into());
         }
-        "x-consumer-timeout" if shortens_consumer_timeout(value.as_integer()) => {
-            return Err("is not supported, since deliveries have no acknowledgement timeout; remove it".into());
-        }
+        CONSUMER_TIMEOUT if value.as_integer().is_some_and(|ms| ms < 1) => return Err("is not above 0".into()),
         "x-message-deduplication" if value.as_flag() != Some(false) => {
             return Err("needs a RabbitMQ plugin; set the header lockgate-dedup-id instead".into());
         }
@@ -158,7 +201,23 @@ pub(super) fn check_size(arguments: &Arguments) -> Result<(), Error> {
     Err(error.with_limit(MAX_ARGUMENT_BYTES as u64))
 }
 
+/// The type by which an exchange matches its bindings.
+pub(super) fn routing_kind(exchange: &AmqpExchange) -> &str {
+    match exchange.kind.as_str() {
+        DELAYED => exchange.arguments.get(DELAYED_TYPE).and_then(AmqpValue::as_text).unwrap_or_default(),
+        kind => kind,
+    }
+}
+
 pub(super) fn check_exchange(exchange: &AmqpExchange) -> Result<(), Error> {
+    match routing_kind(exchange) {
+        CONSISTENT_HASH => consistent_hash::check_arguments(&exchange.arguments)?,
+        kind if kind != DELAYED && KINDS.contains(&kind) => {}
+        _ => {
+            let (value, known) = (quoted(exchange.arguments.get(DELAYED_TYPE)), KINDS[..KINDS.len() - 1].join(", "));
+            return Err(invalid(format!("invalid arg '{DELAYED_TYPE}': {value} is not one of {known}")));
+        }
+    }
     match exchange.arguments.get(ALTERNATE_EXCHANGE) {
         Some(value) if value.as_text().is_none() => {
             let (exchange, value) = (described("exchange", &exchange.namespace, &exchange.name), quoted(Some(value)));
@@ -181,6 +240,7 @@ pub(super) fn check_match(arguments: &Arguments) -> Result<(), Error> {
 pub(super) fn exchange_difference(received: &AmqpExchange, current: &AmqpExchange) -> Option<Difference> {
     let alternate = |exchange: &AmqpExchange| exchange.arguments.get(ALTERNATE_EXCHANGE).cloned();
     differs("type", received.kind.as_str(), current.kind.as_str())
+        .or_else(|| differs(DELAYED_TYPE, routing_kind(received), routing_kind(current)))
         .or_else(|| differs("durable", received.durable, current.durable))
         .or_else(|| differs("internal", received.internal, current.internal))
         .or_else(|| differs("auto_delete", received.auto_delete, current.auto_delete))
@@ -222,6 +282,6 @@ fn argument_differs(name: &str, received: Option<&AmqpValue>, current: Option<&A
     })
 }
 
-fn quoted(value: Option<&AmqpValue>) -> String {
+pub(super) fn quoted(value: Option<&AmqpValue>) -> String {
     value.map_or_else(|| "none".to_owned(), |value| format!("'{}'", shown(&value.to_string())))
 }

@@ -1,14 +1,18 @@
 //! What a declaration, a binding or a deletion changes in a view, or why it is refused.
 
+use lockgate_wire::amqp::{CONSUMER_TIMEOUT, full_namespace, shortens_consumer_timeout, vhost_of};
 use lockgate_wire::amqp::{INEQUIVALENT, LOCKED, MAX_NAME_BYTES, NOT_FOUND, SERVER_NAMED_PREFIX};
-use lockgate_wire::amqp::{full_namespace, vhost_of};
 use lockgate_wire::proto::change_amqp::Change;
-use lockgate_wire::proto::{AmqpBinding, AmqpConnection, AmqpExchange, AmqpQueue, ChangeAmqp, ChangeAmqpOk};
+use lockgate_wire::proto::{
+    AmqpBinding, AmqpConnection, AmqpExchange, AmqpPolicy, AmqpQueue, ChangeAmqp, ChangeAmqpOk,
+};
 use lockgate_wire::{Error, ErrorKind, NodeId, TopicId};
 use prost::Message;
 
 use super::arguments::{self, Difference};
-use super::definitions::{KINDS, stored_bytes};
+use super::consistent_hash;
+use super::definitions::{CONSISTENT_HASH, KINDS, is_plugin, stored_bytes};
+use super::policy::check_policy;
 use super::queue::{find_queue, topic_name};
 use crate::limits::{MAX_AMQP_BYTES, MAX_BINDINGS, MAX_EXCHANGES};
 use crate::settings::kind_word;
@@ -55,6 +59,10 @@ pub enum Effect<'c> {
     Bind(&'c AmqpBinding, Option<TopicId>),
     /// Removes it.
     Unbind(&'c AmqpBinding, Option<TopicId>),
+    /// Adds or replaces this policy.
+    SetPolicy(&'c AmqpPolicy),
+    /// Removes the policy of this name and kind.
+    DeletePolicy(&'c AmqpPolicy),
 }
 
 impl Effect<'_> {
@@ -67,7 +75,7 @@ impl Effect<'_> {
         match self {
             Self::Unchanged { .. } => false,
             Self::CreateExchange(exchange) => exchange.durable,
-            Self::DeleteExchange(_) => true,
+            Self::DeleteExchange(_) | Self::SetPolicy(_) | Self::DeletePolicy(_) => true,
             Self::CreateQueue(queue) => is_lasting(queue),
             Self::DeleteQueues(queues) => queues.iter().any(lasts),
             Self::Bind(_, queue) | Self::Unbind(_, queue) => queue.as_ref().is_none_or(lasts),
@@ -92,7 +100,34 @@ impl AmqpChange {
         {
             *namespace = full_namespace(namespace)?;
         }
+        let mut changes = usize::from(request.change.is_some());
+        for policy in request.set_policy.iter_mut().chain(&mut request.delete_policy) {
+            policy.namespace = full_namespace(&policy.namespace)?;
+            if policy.apply_to.is_empty() {
+                policy.apply_to = "all".into();
+            }
+            changes += 1;
+        }
+        if changes > 1 {
+            return Err(invalid(format!("the request names {changes} changes; send one at a time")));
+        }
         Ok(Self { request, ..Self::default() })
+    }
+
+    /// The policy that it sets or deletes.
+    pub fn policy(&self) -> Option<&AmqpPolicy> {
+        self.request.set_policy.as_deref().or(self.request.delete_policy.as_deref())
+    }
+
+    /// Whether a node without the cluster feature "amqp policies" would refuse it.
+    pub fn needs_policies_feature(&self) -> bool {
+        match &self.request.change {
+            Some(Change::DeclareExchange(exchange)) => is_plugin(exchange),
+            Some(Change::DeclareQueue(queue)) => {
+                shortens_consumer_timeout(queue.arguments.get(CONSUMER_TIMEOUT).and_then(|ms| ms.as_integer()))
+            }
+            _ => self.policy().is_some(),
+        }
     }
 
     /// A broker's deletion of a queue. It spares a later queue of the same name.
@@ -109,7 +144,11 @@ impl AmqpChange {
 
     /// Whether it only removes something.
     pub fn is_deletion(&self) -> bool {
-        !matches!(self.request.change, Some(Change::DeclareExchange(_) | Change::DeclareQueue(_) | Change::Bind(_)))
+        self.request.set_policy.is_none()
+            && !matches!(
+                self.request.change,
+                Some(Change::DeclareExchange(_) | Change::DeclareQueue(_) | Change::Bind(_))
+            )
     }
 
     /// Whether it may create a topic.
@@ -143,7 +182,7 @@ impl AmqpChange {
     /// The same for a restore's own changes, which do not wait for it.
     pub(crate) fn effect_in_restore(&self, view: &ClusterView) -> Result<Effect<'_>, Error> {
         let effect = match &self.request.change {
-            None => return Err(invalid("the request names no change".into())),
+            None => self.change_policy(view)?,
             Some(Change::DeclareExchange(exchange)) => self.declare_exchange(view, exchange)?,
             Some(Change::DeleteExchange(exchange)) => self.delete_exchange(view, exchange)?,
             Some(Change::DeclareQueue(queue)) => self.declare_queue(view, queue)?,
@@ -163,6 +202,20 @@ impl AmqpChange {
             _ => return Err(forbidden(self.denial.clone())),
         }
         Ok(effect)
+    }
+
+    fn change_policy(&self, view: &ClusterView) -> Result<Effect<'_>, Error> {
+        let policy = self.policy().ok_or_else(|| invalid("the request names no change".into()))?;
+        let existing = view.amqp.policies.get(&policy.namespace, policy.is_operator, &policy.name);
+        match (self.request.set_policy.is_some(), existing) {
+            (false, None) => return Ok(Effect::Unchanged { since: view.version }),
+            (false, Some(_)) => return Ok(Effect::DeletePolicy(policy)),
+            (true, Some(same)) if same.definition == *policy => return Ok(Effect::Unchanged { since: same.version }),
+            (true, Some(_)) => {}
+            (true, None) => view.amqp.policies.check_capacity(&policy.namespace)?,
+        }
+        check_policy(policy)?;
+        check_space(view, policy).map(|()| Effect::SetPolicy(policy))
     }
 
     fn declare_exchange<'c>(&self, view: &ClusterView, exchange: &'c AmqpExchange) -> Result<Effect<'c>, Error> {
@@ -264,8 +317,10 @@ impl AmqpChange {
         check_binding(binding)?;
         let exchange = view.amqp.exchange(namespace, source).ok_or_else(|| not_found("exchange", namespace, source))?;
         let queue = self.destination(view, binding)?;
-        if exchange.definition.kind == "headers" {
-            arguments::check_match(&binding.arguments)?;
+        match arguments::routing_kind(&exchange.definition) {
+            "headers" => arguments::check_match(&binding.arguments)?,
+            CONSISTENT_HASH => _ = consistent_hash::weight(&binding.routing_key)?,
+            _ => {}
         }
         if let Some(existing) = view.amqp.binding(binding, queue) {
             return Ok(Effect::Unchanged { since: existing.version });
@@ -350,7 +405,7 @@ fn check_exchange_name(namespace: &str, name: &str) -> Result<(), Error> {
     check_name("exchange name", namespace, name)
 }
 
-fn check_name(what: &str, namespace: &str, name: &str) -> Result<(), Error> {
+pub(super) fn check_name(what: &str, namespace: &str, name: &str) -> Result<(), Error> {
     if full_namespace(namespace)? != namespace {
         return Err(invalid(format!("namespace '{namespace}' is not in its full form")));
     }
@@ -368,7 +423,7 @@ fn check_unreserved(what: &str, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn check_count(what: &str, count: usize, max: usize) -> Result<(), Error> {
+pub(super) fn check_count(what: &str, count: usize, max: usize) -> Result<(), Error> {
     if count < max {
         return Ok(());
     }
@@ -382,7 +437,7 @@ fn check_space(view: &ClusterView, definition: &impl Message) -> Result<(), Erro
         return Ok(());
     }
     let message = format!(
-        "the cluster's exchanges, bindings and queue declarations would take {bytes} bytes, and at most \
+        "the cluster's exchanges, bindings, policies and queue declarations would take {bytes} bytes, and at most \
          {MAX_AMQP_BYTES} are allowed; delete unused ones"
     );
     Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_AMQP_BYTES as u64))

@@ -11,6 +11,7 @@ use lockgate_wire::{NodeId, TopicId};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+use super::policy::Policies;
 use super::queue::QueueDeclaration;
 use crate::paged_map::PagedMap;
 
@@ -24,7 +25,14 @@ pub(super) const WORD_END: u8 = 0xfd;
 const STORED_OVERHEAD_BYTES: usize = 16;
 
 /// The types of exchange.
-pub(super) const KINDS: [&str; 4] = ["direct", "fanout", "topic", "headers"];
+pub(super) const KINDS: [&str; 6] = ["direct", "fanout", "topic", "headers", CONSISTENT_HASH, DELAYED];
+pub(super) const CONSISTENT_HASH: &str = "x-consistent-hash";
+pub(super) const DELAYED: &str = "x-delayed-message";
+
+/// Whether its type needs the cluster feature "amqp policies".
+pub(super) fn is_plugin(exchange: &AmqpExchange) -> bool {
+    matches!(exchange.kind.as_str(), CONSISTENT_HASH | DELAYED)
+}
 
 /// The exchanges that every namespace has, besides the default one.
 static PREDECLARED: LazyLock<[Exchange; 5]> = LazyLock::new(|| {
@@ -72,6 +80,8 @@ type Ownership = (u32, u64, u32, u64, TopicId);
 pub struct Definitions {
     /// The log index of the last AMQP command.
     pub version: u64,
+    /// The policies and operator policies.
+    pub policies: Policies,
     /// By `tenant/namespace/name`.
     pub(super) exchanges: PagedMap<Arc<[u8]>, Arc<Exchange>>,
     pub(super) bindings: PagedMap<Arc<[u8]>, Arc<Binding>>,
@@ -95,7 +105,12 @@ impl Definitions {
 
     /// The stored size of all definitions.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.policies.bytes
+    }
+
+    /// Whether some definition needs the cluster feature "amqp policies".
+    pub(crate) fn needs_policies_feature(&self) -> bool {
+        self.policies.bytes > 0 || self.exchanges.values().any(|exchange| is_plugin(&exchange.definition))
     }
 
     /// The exclusive queues of one connection.
@@ -175,9 +190,11 @@ impl Definitions {
         self.remove_bindings(bindings);
     }
 
-    /// Removes the exchanges and bindings of a tenant or of a full namespace.
+    /// Removes the exchanges, bindings and policies of a tenant or of a full namespace.
     pub(crate) fn remove_scope(&mut self, scope: &str) {
         let prefix = format!("{scope}/");
+        let policies: Vec<_> = with_prefix(&self.policies.all, prefix.as_bytes()).cloned().collect();
+        policies.iter().for_each(|policy| self.policies.remove(&policy.definition));
         let bindings = with_prefix(&self.bindings, prefix.as_bytes()).cloned().collect();
         self.remove_bindings(bindings);
         let exchanges: Vec<_> = with_prefix(&self.exchanges, prefix.as_bytes()).cloned().collect();

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use lockgate_wire::amqp::Arguments;
 use lockgate_wire::{Error, ErrorKind, TopicId};
 
-use super::arguments::{ALTERNATE_EXCHANGE, MATCH};
+use super::arguments::{ALTERNATE_EXCHANGE, MATCH, routing_kind};
 use super::change::{described, not_found};
-use super::definitions::{Binding, KEY_END, NAME_END, WORD_END, push_routing_key, source_key, with_prefix, words};
+use super::consistent_hash;
+use super::definitions::{
+    Binding, CONSISTENT_HASH, DELAYED, KEY_END, NAME_END, WORD_END, push_routing_key, source_key, with_prefix, words,
+};
 use super::queue::find_queue;
 use crate::paged_map::PagedMap;
 use crate::{ClusterView, TopicView};
@@ -25,6 +28,17 @@ pub struct Envelope<'a> {
     pub exchange: &'a str,
     /// The routing key, and those in the headers `CC` and `BCC`.
     pub routing_keys: &'a [&'a str],
+    /// The message's encoded properties; may be empty.
+    pub properties: &'a [u8],
+}
+
+/// Where a message goes.
+#[derive(Default, Debug)]
+pub struct Route<'v> {
+    /// Each once, in the order of their ids.
+    pub queues: Vec<&'v Arc<TopicView>>,
+    /// Those that it reaches only through an `x-delayed-message` exchange, in the same order.
+    pub delayed: Vec<TopicId>,
 }
 
 /// Checks that a client may publish to an exchange: it exists, and is not internal.
@@ -40,8 +54,7 @@ pub fn check_publish(view: &ClusterView, namespace: &str, exchange: &str) -> Res
     Ok(())
 }
 
-/// The queues that get a message, each once and in the order of their ids. Each exchange is visited at most once, and
-/// `headers` is called only if one of them matches on headers.
+/// Finds the queues of a message. `headers` is called only if they depend on its headers or properties.
 ///
 /// # Errors
 /// The envelope's exchange does not exist.
@@ -49,14 +62,14 @@ pub fn route<'v>(
     view: &'v ClusterView,
     envelope: Envelope<'_>,
     headers: impl FnOnce() -> Arguments,
-) -> Result<Vec<&'v Arc<TopicView>>, Error> {
-    let Envelope { namespace, exchange: first, routing_keys } = envelope;
+) -> Result<Route<'v>, Error> {
+    let Envelope { namespace, exchange: first, routing_keys, .. } = envelope;
     let (bindings, headers) = (&view.amqp.bindings, LazyCell::new(headers));
-    let mut queues: Vec<&'v Arc<TopicView>> = Vec::new();
-    let (mut pending, mut visited) = (vec![first], BTreeSet::new());
-    while let Some(name) = pending.pop() {
+    let mut queues: Vec<(&'v Arc<TopicView>, bool)> = Vec::new();
+    let (mut pending, mut visited) = (vec![(first, false)], BTreeSet::new());
+    while let Some((name, was_delayed)) = pending.pop() {
         if name.is_empty() {
-            queues.extend(routing_keys.iter().filter_map(|key| find_queue(view, namespace, key)));
+            queues.extend(routing_keys.iter().filter_map(|key| Some((find_queue(view, namespace, key)?, was_delayed))));
             continue;
         }
         let exchange = match view.amqp.exchange(namespace, name) {
@@ -66,27 +79,35 @@ pub fn route<'v>(
             None => continue,
         };
         let (source, mut matched) = (source_key(namespace, name), Vec::new());
-        match exchange.kind.as_str() {
+        match routing_kind(exchange) {
             "direct" => routing_keys.iter().for_each(|key| match_key(bindings, &source, key, &mut matched)),
             "topic" => routing_keys.iter().for_each(|key| match_patterns(bindings, &source, key, &mut matched)),
             "headers" => matched.extend(
                 with_prefix(bindings, &source).filter(|one| match_headers(&one.definition.arguments, &headers)),
             ),
+            CONSISTENT_HASH => {
+                let key = consistent_hash::key(&exchange.arguments, envelope, || &*headers);
+                matched.extend(consistent_hash::select(with_prefix(bindings, &source), &key));
+            }
             _ => matched.extend(with_prefix(bindings, &source)),
         }
-        queues.extend(matched.iter().filter_map(|binding| view.topic(TopicId(binding.queue?))));
-        let alternate = exchange.arguments.get(ALTERNATE_EXCHANGE).filter(|_| matched.is_empty());
+        let is_delayed = was_delayed || exchange.kind == DELAYED;
+        queues.extend(matched.iter().filter_map(|binding| Some((view.topic(TopicId(binding.queue?))?, is_delayed))));
+        let by_policy = || view.amqp.policies.alternate_of(namespace, name);
+        let alternate =
+            if matched.is_empty() { exchange.arguments.get(ALTERNATE_EXCHANGE).or_else(by_policy) } else { None };
         let bound =
             matched.into_iter().filter(|one| one.queue.is_none()).map(|one| one.definition.destination.as_str());
         for next in bound.chain(alternate.and_then(|name| name.as_text())) {
-            if next != first && visited.insert(next) {
-                pending.push(next);
+            if next != first && visited.insert((next, is_delayed)) {
+                pending.push((next, is_delayed));
             }
         }
     }
-    queues.sort_unstable_by_key(|topic| topic.id);
-    queues.dedup_by_key(|topic| topic.id);
-    Ok(queues)
+    queues.sort_unstable_by_key(|(topic, is_delayed)| (topic.id, *is_delayed));
+    queues.dedup_by_key(|(topic, _)| topic.id);
+    let delayed = queues.iter().filter(|(_, is_delayed)| *is_delayed).map(|(topic, _)| topic.id).collect();
+    Ok(Route { queues: queues.into_iter().map(|(topic, _)| topic).collect(), delayed })
 }
 
 fn match_key<'v>(bindings: &'v Bindings, source: &[u8], routing_key: &str, matched: &mut Vec<&'v Arc<Binding>>) {

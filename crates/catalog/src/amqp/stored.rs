@@ -1,19 +1,21 @@
-//! Exchanges and bindings in snapshots and in restores.
+//! Exchanges, bindings and policies in snapshots and in restores.
 
 use std::collections::BTreeSet;
 
 use lockgate_wire::proto::change_amqp::Change;
+use lockgate_wire::proto::{AmqpPolicy, ChangeAmqp};
 use lockgate_wire::{TopicId, WallMs};
 use prost::Message;
 
 use super::change::{AmqpChange, check_binding, check_exchange};
 use super::definitions::{Binding, Exchange, stored_bytes};
+use super::policy::Policy;
 use crate::{CatalogError, ClusterView, Command, TopicView};
 
 /// A restore starts another command once one has this size.
 const RESTORE_COMMAND_BYTES: usize = 256 << 10;
 
-/// The stored form of exchanges and bindings.
+/// The stored form of exchanges, bindings and policies.
 #[derive(Clone, PartialEq, Message)]
 pub struct StoredDefinitions {
     #[prost(uint64, tag = "1")]
@@ -22,6 +24,49 @@ pub struct StoredDefinitions {
     exchanges: Vec<Exchange>,
     #[prost(message, repeated, tag = "3")]
     bindings: Vec<Binding>,
+    #[prost(message, repeated, tag = "4")]
+    policies: Vec<StoredPolicy>,
+    #[prost(message, repeated, tag = "5")]
+    matches: Vec<StoredMatch>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredPolicy {
+    #[prost(message, required, tag = "1")]
+    definition: AmqpPolicy,
+    #[prost(uint64, tag = "2")]
+    version: u64,
+}
+
+impl StoredPolicy {
+    fn all(view: &ClusterView) -> impl Iterator<Item = Self> {
+        view.amqp.policies.all.values().map(|one| Self { definition: one.definition.clone(), version: one.version })
+    }
+}
+
+/// The names of a queue's policies, so that loading a snapshot matches no pattern.
+#[derive(Clone, PartialEq, Message)]
+struct StoredMatch {
+    #[prost(uint64, tag = "1")]
+    topic: u64,
+    #[prost(string, tag = "2")]
+    policy: String,
+    #[prost(string, tag = "3")]
+    operator_policy: String,
+}
+
+impl StoredMatch {
+    fn of(topic: &TopicView) -> Option<Self> {
+        let [policy, operator_policy] = topic.policies.as_ref()?.names();
+        Some(Self { topic: topic.id.0, policy, operator_policy })
+    }
+
+    fn restore(&self, view: &ClusterView) -> Option<TopicView> {
+        let topic = view.topic(TopicId(self.topic))?;
+        let pair = [(false, &self.policy), (true, &self.operator_policy)]
+            .map(|(is_operator, name)| view.amqp.policies.get(topic.namespace(), is_operator, name).cloned());
+        Some(TopicView::clone(topic).with_policies(pair)).filter(|topic| Self::of(topic).as_ref() == Some(self))
+    }
 }
 
 impl Eq for StoredDefinitions {}
@@ -33,6 +78,8 @@ impl StoredDefinitions {
             version: view.amqp.version,
             exchanges: view.amqp.exchanges.values().map(|exchange| Exchange::clone(exchange)).collect(),
             bindings: view.amqp.bindings.values().map(|binding| Binding::clone(binding)).collect(),
+            policies: StoredPolicy::all(view).collect(),
+            matches: view.topics().filter_map(|topic| StoredMatch::of(topic)).collect(),
         })
     }
 
@@ -61,6 +108,15 @@ impl StoredDefinitions {
             }
             view.amqp.add_binding(definition, queue, version);
         }
+        for StoredPolicy { definition, version } in self.policies {
+            view.amqp
+                .policies
+                .put(Policy::new(definition, version).map_err(|error| CatalogError::invalid("policy", error))?);
+        }
+        for stored in self.matches {
+            let topic = stored.restore(view).ok_or_else(|| CatalogError::invalid("policy of topic", stored.topic))?;
+            view.put_topic(topic);
+        }
         Ok(())
     }
 
@@ -68,12 +124,15 @@ impl StoredDefinitions {
     pub(crate) fn changes(&self) -> impl Iterator<Item = AmqpChange> {
         let exchanges = self.exchanges.iter().map(|one| Change::DeclareExchange(one.definition.clone()));
         let bindings = self.bindings.iter().map(|one| Change::Bind(one.definition.clone()));
-        exchanges.chain(bindings).map(|change| AmqpChange { request: change.into(), ..AmqpChange::default() })
+        let set =
+            |one: &StoredPolicy| ChangeAmqp { set_policy: Some(one.definition.clone().into()), ..Default::default() };
+        let requests = exchanges.chain(bindings).map(ChangeAmqp::from).chain(self.policies.iter().map(set));
+        requests.map(|request| AmqpChange { request, ..AmqpChange::default() })
     }
 }
 
 /// The commands that add a backup's bindings to the queues that `is_restored` selects, with their source exchanges. With
-/// `is_whole`, they also add the other exchanges and the bindings among those.
+/// `is_whole`, they also add the other exchanges, the bindings among those, and the policies.
 pub fn restore_commands(
     source: &ClusterView,
     is_restored: impl Fn(&TopicView) -> bool,
@@ -98,6 +157,9 @@ pub fn restore_commands(
     }
     for binding in bindings {
         batches.with_space(stored_bytes(&binding.definition)).bindings.push(binding.clone());
+    }
+    for policy in StoredPolicy::all(source).filter(|_| is_whole) {
+        batches.with_space(stored_bytes(&policy.definition)).policies.push(policy);
     }
     batches.all.into_iter().map(|definitions| Command::RestoreAmqp { definitions, time }).collect()
 }

@@ -1,5 +1,9 @@
 //! Declarations, deletions and routing. Every step also checks the stored forms of its command and of the catalog.
 
+mod exchange_types;
+mod permissions;
+mod policies;
+
 use lockgate_wire::amqp::{Arguments, reply_code};
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::proto::{self, AmqpBinding, AmqpConnection, AmqpExchange, AmqpQueue, AmqpValue, ChangeAmqp};
@@ -59,7 +63,10 @@ impl Broker {
 
     fn route(&self, exchange: &str, routing_keys: &[&str], headers: Arguments) -> Vec<String> {
         let view = self.0.view();
-        let queues = route(&view, Envelope { namespace: NAMESPACE, exchange, routing_keys }, || headers).unwrap();
+        let queues =
+            route(&view, Envelope { namespace: NAMESPACE, exchange, routing_keys, properties: &[] }, || headers)
+                .unwrap()
+                .queues;
         queues.iter().map(|topic| topic.amqp_name().to_owned()).collect()
     }
 
@@ -371,7 +378,7 @@ fn lists_visible_bindings_in_pages() {
     let listing = proto::AmqpListing::Bindings as i32;
     let mut request = proto::ListAmqp { listing, namespace: NAMESPACE.into(), limit: 2, ..Default::default() };
     for (keys, is_last) in [(&["a", "b"][..], false), (&["c"][..], true)] {
-        let page = list(&broker.0.view(), &request, |name| !name.ends_with("hidden"));
+        let page = list(&broker.0.view(), &request, |_, listed| !matches!(listed, Listed::Queue("hidden")));
         assert_eq!(page.bindings.iter().map(|one| one.routing_key.as_str()).collect::<Vec<_>>(), keys);
         assert_eq!(page.next.is_empty(), is_last);
         request.after = page.next;

@@ -107,7 +107,7 @@ pub(super) fn check_scope(access: &Access, holder: &str, grants: &BTreeSet<Grant
         if !access.tenants.contains_key(tenant) {
             return Err(unknown_tenant(tenant));
         }
-        if let Some(grant) = grants.iter().find(|grant| !grant.is_within(tenant)) {
+        if let Some(grant) = grants.iter().find(|grant| !grant.is_within(tenant) && grant.tag().is_none()) {
             let message = format!(
                 "{holder} belongs to tenant {tenant}, and {grant} is outside it; use full names, such as \
                  publish:topic:{tenant}/NAMESPACE/TOPIC"

@@ -1,12 +1,13 @@
-//! AMQP's exchanges, bindings and queue declarations.
+//! AMQP's exchanges, bindings, queue declarations and policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use lockgate_wire::proto::AmqpPolicy;
 use lockgate_wire::{Error, NodeId, TopicId};
 
 use super::membership::invalid;
-use crate::amqp::{AmqpChange, Effect, QueueDeclaration, StoredDefinitions, topic_name};
+use crate::amqp::{AmqpChange, Effect, Policy, QueueDeclaration, StoredDefinitions, topic_name};
 use crate::features::CONTINUITY;
 use crate::node::NodeState;
 use crate::{Catalog, Command, NodeView, Outcome, TopicKind, TopicView};
@@ -29,9 +30,23 @@ impl Catalog {
             Effect::DeleteQueues(queues) => queues.into_iter().for_each(|id| self.view.delete_topic(id)),
             Effect::Bind(binding, queue) => self.view.amqp.add_binding(binding.clone(), queue, version),
             Effect::Unbind(binding, queue) => self.view.amqp.unbind(binding, queue),
+            Effect::SetPolicy(policy) => {
+                self.view.amqp.policies.put(Policy::new(policy.clone(), version)?);
+                self.follow_policy(policy);
+            }
+            Effect::DeletePolicy(policy) => {
+                self.view.amqp.policies.remove(policy);
+                self.follow_policy(policy);
+            }
         }
         self.view.amqp.version = version;
         Ok(Outcome::AmqpChanged)
+    }
+
+    fn follow_policy(&mut self, changed: &AmqpPolicy) {
+        for topic in self.view.amqp.policies.affected_by(changed, &self.view) {
+            self.view.put_topic(TopicView { version: self.applied.0, ..topic });
+        }
     }
 
     /// Skips what this catalog refuses, such as an exchange that it has with another type.
@@ -52,7 +67,7 @@ impl Catalog {
             unreachable!("that is its only outcome")
         };
         let topic = TopicView::clone(self.view.topic(id).expect("it was just created"));
-        self.view.put_topic(TopicView { amqp: Some(Arc::new(declaration)), ..topic });
+        self.view.put_topic(self.view.amqp.policies.apply_to(TopicView { amqp: Some(Arc::new(declaration)), ..topic }));
         Ok(())
     }
 

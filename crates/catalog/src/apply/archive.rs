@@ -185,7 +185,7 @@ impl Catalog {
         }
         topic.work_groups = Arc::new(restored.work_groups.clone());
         topic.amqp = restored.amqp.clone().map(Arc::new);
-        self.view.put_topic(topic);
+        self.view.put_topic(self.view.amqp.policies.apply_to(topic));
         Ok(id)
     }
 

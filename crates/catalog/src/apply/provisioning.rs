@@ -10,8 +10,8 @@ use super::access::check_scope;
 use super::membership::invalid;
 use super::tenancy::{check_room, not_found};
 use crate::access::{
-    Access, Credential, Grant, Principal, PrincipalKind, ScramMechanism, ScramVerifier, Verifiers, check_grants,
-    in_words,
+    Access, Credential, Grant, PasswordHash, Principal, PrincipalKind, ScramMechanism, ScramVerifier, Verifiers,
+    check_grants, in_words,
 };
 use crate::limits::{MAX_PRINCIPALS, MAX_SCRAM_SALT_BYTES, SCRAM_ITERATIONS};
 
@@ -34,7 +34,13 @@ pub(super) fn provision(access: &mut Access, change: &proto::ProvisionPrincipal,
     principal.grants.retain(|held| !revoke.contains(held));
     principal.grants.extend(grant);
     check_grants(&principal.grants)?;
-    if !change.scram_mechanism.is_empty() {
+    if let Some((_, bytes)) = PasswordHash::IMPORTED.into_iter().find(|(name, _)| *name == change.scram_mechanism) {
+        let imported = imported_password(change, bytes)?;
+        // A repeated import closes no connection.
+        if principal.credential != imported {
+            (principal.credential, principal.credential_version) = (imported, access.version);
+        }
+    } else if !change.scram_mechanism.is_empty() {
         change_verifier(&mut principal, change, access.version)?;
     }
     let is_mapped = || access.certificate_rules.values().any(|rule| rule.kind() == kind && rule.principal == *name);
@@ -48,6 +54,28 @@ pub(super) fn provision(access: &mut Access, change: &proto::ProvisionPrincipal,
     }
     access.put(principal);
     Ok(())
+}
+
+/// With `delete_scram`, the user is left without a password.
+fn imported_password(change: &proto::ProvisionPrincipal, bytes: usize) -> Result<Credential, Error> {
+    if change.kind() != PrincipalKind::User {
+        return Err(invalid("an API key cannot have a password; name a user".to_owned()));
+    }
+    if change.delete_scram {
+        return Ok(Credential::Password(Verifiers::default()));
+    }
+    let (salt, hash) = (change.salt.to_vec(), change.stored_key.to_vec());
+    if hash.len() != bytes {
+        return Err(invalid(format!(
+            "a password hash of {} bytes; {} needs {bytes}",
+            hash.len(),
+            change.scram_mechanism
+        )));
+    }
+    Ok(Credential::Password(Verifiers {
+        hash: PasswordHash { salt, hash, ..Default::default() },
+        ..Default::default()
+    }))
 }
 
 fn blank_user(name: &str, version: u64, time: WallMs) -> Principal {

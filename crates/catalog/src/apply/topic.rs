@@ -50,6 +50,7 @@ impl Catalog {
             growths: Vec::new(),
             work_groups: work_group::initial(),
             amqp: None,
+            policies: None,
         });
         Ok(Outcome::TopicCreated { topic: id })
     }
@@ -68,14 +69,14 @@ impl Catalog {
             error.details.version = Some(topic.version);
             return Err(error);
         }
-        let config = settings::alter(topic.kind, &topic.config, set, &TopicLimits::WIDEST)?;
+        let config = settings::alter(topic.kind, topic.own_config(), set, &TopicLimits::WIDEST)?;
         check_dead_letter(&name, &config)?;
         if config.hash_tags != topic.config.hash_tags {
             let message = "hash_tags is fixed at creation, because a change would move keys; create a new cache";
             return Err(Error::new(ErrorKind::InvalidSetting, message));
         }
         let version = self.applied.0;
-        let altered = TopicView { config, version, ..TopicView::clone(topic) };
+        let altered = TopicView { version, ..TopicView::clone(topic) }.with_own_config(config);
         self.view.put_topic(altered);
         Ok(Outcome::TopicAltered { version })
     }

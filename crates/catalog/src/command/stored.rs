@@ -100,7 +100,9 @@ impl Command {
                 Self::AlterTopic { name, set, if_version, time }
             }
             Change::WorkGroup(change) => Self::ChangeWorkGroup { change, time },
-            Change::Amqp(change) if change.request.change.is_none() => return Err(CatalogError::UnknownCommand),
+            Change::Amqp(change) if change.request.change.is_none() && change.policy().is_none() => {
+                return Err(CatalogError::UnknownCommand);
+            }
             Change::Amqp(change) => Self::ChangeAmqp { change: Box::new(change), time },
             Change::RestoreAmqp(definitions) => Self::RestoreAmqp { definitions, time },
             Change::Cluster(StoredChange { change }) => Self::ChangeCluster {

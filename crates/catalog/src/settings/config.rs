@@ -69,6 +69,8 @@ pub struct TopicConfig {
     pub overflow: Overflow,
     /// The highest priority that a queue distinguishes, at most 255; 0: it ignores priorities.
     pub max_priority: u64,
+    /// A message's priority is divided by this, at least 1.
+    pub priority_step: u64,
     /// How many ready messages a work group may have in a partition; `None`: no bound.
     pub max_ready_messages: Option<u64>,
     /// The same for the size of their values.
@@ -179,6 +181,7 @@ impl TopicConfig {
         max_messages: None,
         overflow: Overflow::Reject,
         max_priority: 0,
+        priority_step: 1,
         max_ready_messages: None,
         max_ready_bytes: None,
         ready_overflow: ReadyOverflow::DropHead,

@@ -6,7 +6,9 @@ use super::config::{
 use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
-use crate::features::{BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUEUE_POLICIES, QUOTAS};
+use crate::features::{
+    AMQP_POLICIES, BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUEUE_POLICIES, QUOTAS,
+};
 use crate::limits::BATCH_HEADROOM_BYTES;
 
 /// A setting of a topic.
@@ -325,6 +327,7 @@ pub static SETTINGS: &[Setting] = &[
     setting("max_ready_bytes", QUEUES, "none", optional!(Size, 0, PIB, max_ready_bytes), "maximum size of the values of those messages").since(QUEUE_POLICIES),
     setting("ready_overflow", QUEUES, "drop_head", choice!(ReadyOverflow, ready_overflow), "policy at those limits: the first messages die, publishes are rejected, or AMQP publishes are also dead-lettered").since(QUEUE_POLICIES),
     setting("max_priority", QUEUES, "0", number!(Count, 0, 255, max_priority), "highest message priority; 0 ignores priorities; fixed at creation").since(QUEUE_POLICIES),
+    setting("priority_step", QUEUES, "1", number!(Count, 1, 255, priority_step), "divisor of message priorities, applied before max_priority; fixed at creation").since(AMQP_POLICIES),
     setting("dead_letter_exchange", QUEUES, "none", Field::Text(at!(dead_letter_exchange)), "AMQP exchange that routes dead messages if there is no dead_letter topic").since(QUEUE_POLICIES),
     setting("dead_letter_routing_key", QUEUES, "none", Field::Text(at!(dead_letter_routing_key)), "routing key for that exchange; if unset, each message keeps its own").since(QUEUE_POLICIES),
     setting("count_requeues", QUEUES, "false", Field::Flag(at!(count_requeues)), "count a requeue, also by a worker that leaves, as a failure without a backoff").since(QUEUE_POLICIES),

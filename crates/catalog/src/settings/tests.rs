@@ -54,6 +54,7 @@ fn every_limit_is_taken_and_one_beyond_it_is_refused() {
         (TopicKind::Queue, "max_attempts", 0, 65_535),
         (TopicKind::Queue, "message_ttl_ms", 0, 36_500 * 86_400_000),
         (TopicKind::Queue, "max_priority", 0, 255),
+        (TopicKind::Queue, "priority_step", 1, 255),
         (TopicKind::Queue, "max_ready_messages", 0, 1_000_000_000_000),
         (TopicKind::Queue, "max_ready_bytes", 0, 1 << 50),
         (TopicKind::Queue, "idle_expiry_ms", 1, 36_500 * 86_400_000),

@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Access, Action, Principal, PrincipalKind, TopicRights};
+use lockgate_catalog::amqp::{Listed, Permissions};
 use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::name::shown;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, PartitionId, TopicId, TopicName, WallMs};
@@ -146,6 +148,49 @@ impl Identity {
         Err(self.forbidden(action, &format!("the topic with id {id}, if it exists")))
     }
 
+    /// Like [`Self::topic`] for a publish. One that `is_routed` has been authorized by its exchange, on this node or on
+    /// a gateway, and needs only some grant on the exchanges of its queue's namespace.
+    pub(crate) fn destination<'a>(
+        &mut self,
+        view: &'a ClusterView,
+        id: u64,
+        is_routed: bool,
+    ) -> Result<&'a Arc<TopicView>, Error> {
+        if is_routed && !self.rights(view, TopicId(id)).allow(Action::Publish) && self.has_exchange_grant() {
+            let topic = topic_by_id(view, id)?;
+            if topic.kind == TopicKind::Queue && self.permissions(topic.namespace()).may_route() {
+                return check_open(view, topic);
+            }
+        }
+        self.topic(view, id, Action::Publish)
+    }
+
+    pub(crate) fn has_exchange_grant(&self) -> bool {
+        self.principal().is_some_and(|principal| principal.effective_grants().any(|grant| grant.is_on_exchanges()))
+    }
+
+    /// Its AMQP grants in a full namespace.
+    pub(crate) fn permissions<'a>(&'a self, namespace: &'a str) -> Permissions<'a> {
+        self.principal()
+            .map_or_else(|| Permissions::new(std::iter::empty(), namespace), |one| one.permissions(namespace))
+    }
+
+    pub(crate) fn may_view_amqp(&self, namespace: &str, listed: Listed<'_>) -> bool {
+        self.principal().map_or(matches!(self.state, State::Anonymous), |one| one.may_view_amqp(namespace, listed))
+    }
+
+    pub(crate) fn may_view(&self, topic: &TopicView) -> bool {
+        self.principal().map_or(matches!(self.state, State::Anonymous), |one| one.rights_on(topic).allow(Action::View))
+    }
+
+    /// Authorizes viewing a topic, whether or not it exists.
+    pub(crate) fn check_visible(&self, view: &ClusterView, name: &TopicName) -> Result<(), Error> {
+        match view.topic_by_name(name.as_str()) {
+            Some(topic) if self.may_view(topic) => Ok(()),
+            _ => self.check_name(name, Action::View),
+        }
+    }
+
     fn rights(&mut self, view: &ClusterView, id: TopicId) -> TopicRights {
         let principal = match &self.state {
             State::Known(principal) => principal,
@@ -156,7 +201,7 @@ impl Identity {
             return *rights;
         }
         let Some(topic) = view.topic(id) else { return principal.topic_rights("*/*/*") };
-        let rights = principal.topic_rights(&topic.name);
+        let rights = principal.rights_on(topic);
         if self.topics.len() >= TOPIC_RIGHTS_KEPT {
             self.topics.clear();
         }

@@ -120,6 +120,8 @@ impl Admitted<'_> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     Client,
+    /// A frontend that has authorized each publish by its AMQP exchange.
+    Router,
     /// A client, through a gateway that has admitted the request too.
     Gateway,
     /// A broker's own request.
@@ -140,7 +142,10 @@ impl Admission<'_> {
     /// The full name of a topic on which the action is permitted.
     pub(crate) fn named(&self, name: &str, action: Action) -> Result<String, Error> {
         let name = TopicName::parse(name)?;
-        self.identity.check_name(&name, action)?;
+        match action {
+            Action::View => self.identity.check_visible(self.view, &name)?,
+            _ => self.identity.check_name(&name, action)?,
+        }
         Ok(name.to_string())
     }
 

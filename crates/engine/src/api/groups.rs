@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
 use lockgate_wire::proto::{
-    ClassicGroup, ConsumerHeartbeat, GroupOffset, SettleAction, TopicPartitions, TransactionalProducer, WorkerState,
+    ClassicGroup, ConsumerDetails, ConsumerHeartbeat, GroupOffset, SettleAction, TopicPartitions,
+    TransactionalProducer, WorkerState,
 };
 use lockgate_wire::{PartitionId, SubscriptionId, TopicId};
 
@@ -56,6 +57,7 @@ pub(crate) struct DescribeWork {
     pub(crate) keys: Range<u64>,
     pub(crate) is_use: bool,
     pub(crate) seals: bool,
+    pub(crate) lists_consumers: bool,
 }
 
 /// The messages to drop.
@@ -85,7 +87,7 @@ pub(crate) struct Pull {
     pub(crate) holds_others: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct WorkSubscription {
     pub(crate) subscription: SubscriptionId,
     pub(crate) member: u64,
@@ -97,6 +99,8 @@ pub(crate) struct WorkSubscription {
     pub(crate) lease_ms: u32,
     pub(crate) is_sole: bool,
     pub(crate) is_cancelled: bool,
+    pub(crate) priority: i32,
+    pub(crate) details: Option<Box<ConsumerDetails>>,
     /// The member keeps its leases with lower tags.
     pub(crate) keep_below: u64,
     /// Its position among the member's subscriptions; 0 if unknown.

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use lockgate_catalog::access::PrincipalKind;
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::access::{Action, PrincipalKind};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView, TopicView};
 use lockgate_catalog::work_group::{GROUP_SETTINGS, WorkGroup};
 use lockgate_catalog::{TopicKind, amqp, settings};
@@ -50,7 +50,8 @@ impl Queries<'_> {
             Query::Settings => crate::settings::list(&self.env.own, &self.view.settings).into(),
             Query::WorkGroups(ref topic) => work_groups(topic).into(),
             Query::Amqp(ref request) => {
-                amqp::list(self.view, request, |name| self.identity.rights_by_name(name).allow(Action::View)).into()
+                amqp::list(self.view, request, |namespace, listed| self.identity.may_view_amqp(namespace, listed))
+                    .into()
             }
             Query::Nodes => self.nodes().into(),
             Query::Replicas { node, after, limit } => self.replicas(node, after, limit).into(),
@@ -58,7 +59,7 @@ impl Queries<'_> {
     }
 
     fn is_visible(&self, topic: &TopicView) -> bool {
-        self.identity.rights_by_name(&topic.name).allow(Action::View)
+        self.identity.may_view(topic)
     }
 
     fn topics(&self, after: &str, limit: usize) -> proto::ListTopicsOk {

@@ -30,7 +30,7 @@ impl Queries<'_> {
             let Some((tenant, namespace)) = parts.next().zip(parts.next()).filter(|(tenant, _)| *tenant > after) else {
                 continue;
             };
-            if self.identity.oversees(Some(tenant)) || self.identity.rights_by_name(&topic.name).allow(Action::View) {
+            if self.identity.oversees(Some(tenant)) || self.identity.may_view(topic) {
                 *visible.entry(tenant).or_default().entry(namespace).or_default() += 1;
             }
         }

@@ -2,17 +2,20 @@
 //!
 //! The server asks for a sample at multiples of the interval, so the periods of all shards and nodes line up.
 
+mod exchanges;
 mod period;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use lockgate_catalog::access::{Action, Principal};
+use lockgate_catalog::amqp::Listed;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{ActivityWindow, GroupLag, ReadActivity, ReadActivityOk, RedisError};
 use lockgate_wire::{MonoTime, TopicId, WallMs};
 use prost::Message;
 
+use self::exchanges::Exchanges;
 use self::period::Period;
 use crate::api::metrics::{Sample, Traffic};
 
@@ -26,6 +29,7 @@ pub(crate) struct Monitor {
     pub(crate) sample: Arc<Sample>,
     /// The node's; only shard 0 has them.
     pub(crate) redis_errors: Vec<RedisError>,
+    pub(crate) exchanges: Exchanges,
     sampled_at: Option<MonoTime>,
     /// The last period, without a limit on its series.
     current: Period,
@@ -50,6 +54,7 @@ impl Monitor {
         }
         self.sample = Arc::new(sample);
         let Some(start) = self.sampled_at.replace(now) else { return };
+        self.exchanges.end_period(now.ms_since(start));
         self.current = Period::new(now.ms_since(start), &self.sample, traffic);
         let minute = (time.0 - 1).div_euclid(MINUTE_MS) * MINUTE_MS;
         for (periods, time_ms) in [(&mut self.recent, time.0), (&mut self.minutes, minute)] {
@@ -76,7 +81,9 @@ impl Monitor {
     }
 
     fn listing(&self) -> ReadActivityOk {
-        let mut report = ReadActivityOk { is_truncated: self.sample.unmeasured > 0, ..ReadActivityOk::default() };
+        let is_truncated = self.sample.unmeasured > 0 || self.exchanges.is_truncated();
+        let mut report =
+            ReadActivityOk { is_truncated, exchanges: self.exchanges.rates.clone(), ..ReadActivityOk::default() };
         for (id, size) in &self.sample.sizes {
             let topic = report.topics.entry(id.0).or_default();
             (topic.size_bytes, topic.replica_bytes) = (size.led_bytes, size.replica_bytes);
@@ -99,11 +106,11 @@ pub(crate) fn mark_partial(report: &mut ReadActivityOk, shards: u32) {
     report.history.values_mut().for_each(|point| point.is_partial |= (1..shards).contains(&point.shards));
 }
 
-/// Removes the topics that a principal may not view, and the groups that read any of them.
+/// Removes the topics and exchanges that a principal may not view, and the groups that read any of them.
 pub(crate) fn redact(report: &mut ReadActivityOk, view: &ClusterView, principal: &Principal) {
-    let is_visible =
-        |id| view.topic(TopicId(id)).is_some_and(|topic| principal.topic_rights(&topic.name).allow(Action::View));
+    let is_visible = |id| view.topic(TopicId(id)).is_some_and(|topic| principal.rights_on(topic).allow(Action::View));
     report.topics.retain(|id, _| is_visible(*id));
+    report.exchanges.retain(|one| principal.may_view_amqp(&one.namespace, Listed::Exchange(&one.name)));
     let hidden = report.groups.iter().filter(|lag| !is_visible(lag.topic_id));
     let hidden: BTreeSet<String> = hidden.map(|lag| lag.group.clone()).collect();
     report.groups.retain(|lag| !hidden.contains(&lag.group));
@@ -112,7 +119,7 @@ pub(crate) fn redact(report: &mut ReadActivityOk, view: &ClusterView, principal:
 /// Shortens a report to about `max_bytes`. A group keeps all of its topics or none, which [`redact`] relies on.
 pub(crate) fn truncate(report: &mut ReadActivityOk, max_bytes: usize) {
     const FRAMING_BYTES: usize = 16;
-    let (entries, mut bytes) = (report.groups.len() + report.topics.len(), 0);
+    let (entries, mut bytes) = (report.groups.len() + report.topics.len() + report.exchanges.len(), 0);
     let mut fits = |entry: usize, max| {
         bytes += entry + FRAMING_BYTES;
         bytes <= max
@@ -122,7 +129,8 @@ pub(crate) fn truncate(report: &mut ReadActivityOk, max_bytes: usize) {
         report.groups.retain(|lag| lag.group != split);
     }
     report.topics.retain(|_, topic| fits(topic.encoded_len(), max_bytes));
-    report.is_truncated |= report.groups.len() + report.topics.len() < entries;
+    report.exchanges.retain(|exchange| fits(exchange.encoded_len(), max_bytes));
+    report.is_truncated |= report.groups.len() + report.topics.len() + report.exchanges.len() < entries;
 }
 
 #[cfg(test)]

@@ -138,8 +138,11 @@ impl Quotas {
             return Some(incoming);
         };
         // An unauthorized request must neither use nor reveal a quota.
-        let action = if cost.publish.is_none() && cost.read.is_some() { Action::Subscribe } else { Action::Publish };
-        let Ok(topic) = session.identity.topic(&env.view, topic.0, action) else { return Some(incoming) };
+        let authorized = match cost.publish.is_none() && cost.read.is_some() {
+            true => session.identity.topic(&env.view, topic.0, Action::Subscribe),
+            false => session.identity.destination(&env.view, topic.0, session.routes_publishes),
+        };
+        let Ok(topic) = authorized else { return Some(incoming) };
         let lane = (key, if is_ordered { Lane::Ordered(topic.id) } else { Lane::Reads(topic.id) });
         let (tenant, account) = self.ledger.find(&topic.name).unzip();
         let Some(tenant) = tenant.or_else(|| self.lanes.tenant(lane)).cloned() else { return Some(incoming) };

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use lockgate_catalog::access::Action;
 use lockgate_catalog::settings::{MinAck, MultiPartition};
 use lockgate_catalog::view::{Assignment, ClusterView, Growth, TopicView};
 use lockgate_wire::group::GROUPS_TOPIC;
@@ -35,7 +34,7 @@ impl Router {
             let permitted = TopicName::parse(name).and_then(|name| match name.as_str() {
                 // It only locates the coordinators.
                 GROUPS_TOPIC => Ok(()),
-                _ => session.identity.check_name(&name, Action::View),
+                _ => session.identity.check_visible(view, &name),
             });
             let topic = match permitted.and_then(|()| check_open(view, find_topic(view, name)?)) {
                 Ok(topic) => {
@@ -122,9 +121,7 @@ impl Router {
             && let Some(session) = sessions.get(key)
         {
             // It may have lost the permission since it requested them.
-            let is_visible = |topic: &&Arc<TopicView>| {
-                topic.is_system() || session.identity.rights_by_name(&topic.name).allow(Action::View)
-            };
+            let is_visible = |topic: &&Arc<TopicView>| topic.is_system() || session.identity.may_view(topic);
             let (mut frames, mut bytes) = (Vec::<Vec<_>>::new(), 0);
             for topic in topics.iter().filter_map(|topic| view.topic(*topic)).filter(is_visible) {
                 let topic = self.topic_topology(view, &session.listener, topic);

@@ -103,6 +103,11 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
                 settings(&body.set)
             )
         }
+        Request::ChangeAmqp(body) if let Some(policy) = body.set_policy.as_ref().or(body.delete_policy.as_ref()) => {
+            let (verb, kind) =
+                (set_or_delete(body.set_policy.is_none()), if policy.is_operator { "operator " } else { "" });
+            format!("{verb} {kind}policy {} in namespace {}", shown(&policy.name), shown(&policy.namespace))
+        }
         Request::ChangeAmqp(body) => describe_amqp(body.change.as_ref()?),
         Request::Discard(body) => {
             let topic = &view.topic(TopicId(body.topic_id))?.name;

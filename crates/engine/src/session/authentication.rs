@@ -227,9 +227,8 @@ impl Authenticator {
         let Some(session) = sessions.get_mut(origin.key()) else { return Ok(()) };
         // Explicit credentials take precedence over a certificate, before it has been used for a subscription.
         let may_switch = session.identity.is_from_certificate() && session.subscriptions.is_unused();
-        // Kafka's clients replace a token before it expires. The old one applies until the new one is verified.
+        // Kafka and AMQP clients replace a token before it expires. The old one applies until the new one is verified.
         let may_renew = session.is_typed
-            && session.subscriptions.is_unused()
             && auth.credential.as_ref().is_some_and(is_token)
             && session.identity.principal().is_some_and(|held| held.token().is_some());
         let may_repeat = may_switch || may_renew || (session.switches_principal && session.subscriptions.is_unused());
@@ -311,8 +310,12 @@ impl Authenticator {
         let identity = Identity::known(principal);
         sessions.expiry.note(&identity);
         if let Some(session) = sessions.get_mut(origin.key()) {
+            session.is_renewed = session.identity.principal().is_some() && !session.subscriptions.is_unused();
             session.authenticate(identity);
             session.is_authenticating = false;
+            if session.is_renewed {
+                sessions.expiry.check_soon();
+            }
         }
         outbox.respond(origin, proto::AuthOk {});
     }

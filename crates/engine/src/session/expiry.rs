@@ -21,6 +21,11 @@ impl Expiry {
         self.earliest = self.earliest.into_iter().chain(expires).min();
     }
 
+    /// Makes the next check due, as if a token had expired.
+    pub(crate) fn check_soon(&mut self) {
+        self.earliest = Some(WallMs(0));
+    }
+
     /// Whether a token has expired. If so, the caller notes all remaining ones again.
     pub(crate) fn take_due(&mut self, now: Now) -> bool {
         let is_due = self.next_check <= now.mono && self.earliest.take_if(|at| *at <= now.wall).is_some();

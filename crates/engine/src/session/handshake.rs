@@ -7,7 +7,7 @@ use lockgate_catalog::access::{Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES};
 use lockgate_wire::name::{check_client_id, shown};
-use lockgate_wire::op::{ACCEPTS_GAPS, ACCEPTS_LONG_BODIES, ALWAYS_FORWARD, SWITCHES_PRINCIPAL};
+use lockgate_wire::op::{ACCEPTS_GAPS, ACCEPTS_LONG_BODIES, ALWAYS_FORWARD, ROUTES_PUBLISHES, SWITCHES_PRINCIPAL};
 use lockgate_wire::proto::{self, HelloOutcome};
 use lockgate_wire::{Error, ErrorKind, ShardId};
 
@@ -67,6 +67,7 @@ impl Sessions {
         }
         session.always_forwards = hello.features & ALWAYS_FORWARD != 0;
         session.switches_principal = session.is_typed && hello.features & SWITCHES_PRINCIPAL != 0;
+        session.routes_publishes = session.is_typed && hello.features & ROUTES_PUBLISHES != 0;
         session.needs_dense_offsets = hello.features & ACCEPTS_GAPS == 0;
         session.accepts_long_bodies = hello.features & ACCEPTS_LONG_BODIES != 0;
         let certified =

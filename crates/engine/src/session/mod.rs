@@ -413,7 +413,7 @@ impl Sessions {
         let changed = self.attached.iter_mut().filter_map(|(key, session)| {
             let has_changed = session.identity.refresh(&view.access, is_required, env.now);
             self.expiry.note(&session.identity);
-            has_changed.then_some(*key)
+            (std::mem::take(&mut session.is_renewed) || has_changed).then_some(*key)
         });
         changed.collect()
     }

@@ -93,6 +93,10 @@ pub(crate) struct Session {
     pub(crate) always_forwards: bool,
     /// The client may authenticate again, as any principal.
     pub(crate) switches_principal: bool,
+    /// See [`Source::Router`](crate::admission::Source).
+    pub(crate) routes_publishes: bool,
+    /// It has a new token, against which its subscriptions have not been checked.
+    pub(super) is_renewed: bool,
     /// The client reads neither offset gaps nor sparse batches.
     pub(crate) needs_dense_offsets: bool,
     /// In a cluster: it has sent a request for a partition.
@@ -141,6 +145,8 @@ impl Session {
             is_typed: false,
             always_forwards: false,
             switches_principal: false,
+            routes_publishes: false,
+            is_renewed: false,
             needs_dense_offsets: false,
             uses_partitions: false,
             heartbeat_ms: env.node.limits.heartbeat_ms,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lockgate_catalog::access::Principal;
 use lockgate_catalog::amqp::{AmqpChange, Effect};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{ConnectionId, MonoTime, Op, ShardId, proto};
@@ -10,9 +11,20 @@ use lockgate_wire::{ConnectionId, MonoTime, Op, ShardId, proto};
 use super::Shard;
 use crate::api::mesh::Message;
 use crate::api::metrics::DropReason;
-use crate::api::{ControllerRequest, Origin, ReplyTo, Request};
+use crate::api::{ControllerRequest, Origin, ReplyTo, Request, SessionKey};
 use crate::config::placement::METADATA_SHARD;
 use crate::metadata::Metadata;
+
+/// What a frontend may know of its connection's session.
+#[derive(Clone, Default)]
+pub struct SessionFacts {
+    /// `None`: the client is anonymous, or has no valid login.
+    pub principal: Option<Arc<Principal>>,
+    /// The client's `HOST:PORT`.
+    pub address: Arc<str>,
+    /// Whether it has presented a verified certificate.
+    pub has_certificate: bool,
+}
 
 impl Shard {
     /// The view that this shard's responses describe.
@@ -28,6 +40,21 @@ impl Shard {
     /// Identifies a connection of this shard in the cluster.
     pub fn connection_address(&self, connection: ConnectionId) -> proto::AmqpConnection {
         self.env.connection_address(connection)
+    }
+
+    /// Describes a connection's session.
+    pub fn session_facts(&self, connection: ConnectionId) -> Option<SessionFacts> {
+        let session = self.sessions.get(SessionKey::direct(connection))?;
+        Some(SessionFacts {
+            principal: session.identity.principal().cloned(),
+            address: session.client.address.clone(),
+            has_certificate: session.client.certificate.is_some(),
+        })
+    }
+
+    /// Counts publishes to an exchange, and their copies for queues.
+    pub fn count_routed(&mut self, namespace: &str, exchange: &str, published: u64, routed: u64) {
+        self.monitor.exchanges.count(namespace, exchange, published, routed);
     }
 
     /// Counts publishes that a frontend has dropped for lack of a queue.

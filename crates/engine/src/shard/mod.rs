@@ -25,6 +25,7 @@ use lockgate_consensus::{GroupStatus, Host};
 use lockgate_storage::journal::{JournalKind, JournalWriter, Journals};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, GroupId, MonoTime, Now, ReplicaId, ShardId, Term};
 
+pub use self::amqp::SessionFacts;
 use self::shutdown::{Action, Parts, Shutdown};
 use self::status::{HealthReport, Status};
 use crate::api::input::Input;

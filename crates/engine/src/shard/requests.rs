@@ -7,7 +7,7 @@ use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, PartitionId, SubscriptionId, TopicId};
 
 use super::Shard;
-use crate::admission::{Admission, Admitted, Source};
+use crate::admission::{Admission, Admitted, Query, Source};
 use crate::api::mesh::Message;
 use crate::api::{
     Closed, ControllerRequest, Departure, Incoming, Origin, Outcome, PartitionRequest, Properties, Reply, ReplyTo,
@@ -53,9 +53,10 @@ impl Shard {
 
     fn admission(&mut self, key: SessionKey) -> Option<Admission<'_>> {
         let (view, node, time) = (&*self.view, &*self.env.node, self.env.now.wall);
-        let identity = &mut self.sessions.get_mut(key)?.identity;
-        let source = if key.is_forwarded() { Source::Gateway } else { Source::Client };
-        Some(Admission { view, node, identity, source, time })
+        let session = self.sessions.get_mut(key)?;
+        let direct = if session.routes_publishes { Source::Router } else { Source::Client };
+        let source = if key.is_forwarded() { Source::Gateway } else { direct };
+        Some(Admission { view, node, identity: &mut session.identity, source, time })
     }
 
     /// Admits a request, charges its session, and dispatches it.
@@ -161,6 +162,13 @@ impl Shard {
             }
             Admitted::Query(query) => {
                 let Some(session) = sessions.get(key) else { return Ok(()) };
+                // This is how the HTTP API checks the routing lease.
+                if session.routes_publishes
+                    && matches!(query, Query::Amqp(_))
+                    && env.routing_lease_end() <= env.now.mono
+                {
+                    return Err(Error::new(ErrorKind::Recovering, "this broker may lack recent bindings; retry"));
+                }
                 let (router, peers) = (&self.router, self.peers.as_ref());
                 let queries =
                     Queries { env, view, router, peers, identity: &session.identity, listener: &session.listener };

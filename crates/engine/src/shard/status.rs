@@ -150,7 +150,12 @@ impl HealthReport<'_> {
         impairments.extend(lag.map(|message| (Severity::Warning, message)));
         let awaited = self.router.awaited.reports(self.env.now.mono, self.view);
         let awaited = awaited.map(|message| (Severity::Notice, Some(Reason::AwaitedTopic), message));
-        let impairments = impairments.into_iter().map(|(severity, message)| (severity, None, message)).chain(awaited);
+        let disk = &self.status.resources.watermarks;
+        let shortage = disk.shortage();
+        let alarm = disk.warning(self.env).filter(|_| shortage.is_full || !shortage.topic_ids.is_empty());
+        let reason = |message: &str| (alarm.as_deref() == Some(message)).then_some(Reason::DiskWatermark);
+        let impairments =
+            impairments.into_iter().map(|(severity, message)| (severity, reason(&message), message)).chain(awaited);
         node_inspection::part(self.env, self.outbox, self.sessions, impairments, max_connections)
     }
 

@@ -48,8 +48,8 @@ fn declare(brokers: &mut Brokers, client: &Client, changes: impl IntoIterator<It
 
 /// The queues that the exchange `events` has for a key.
 fn routed(view: &ClusterView, key: &str) -> Vec<String> {
-    let envelope = Envelope { namespace: "default/default", exchange: "events", routing_keys: &[key] };
-    route(view, envelope, Arguments::new).unwrap().iter().map(|topic| topic.amqp_name().to_owned()).collect()
+    let envelope = Envelope { namespace: "default/default", exchange: "events", routing_keys: &[key], properties: &[] };
+    route(view, envelope, Arguments::new).unwrap().queues.iter().map(|topic| topic.amqp_name().to_owned()).collect()
 }
 
 fn assert_routed_everywhere(brokers: &Brokers, key: &str, queues: &[&str]) {
@@ -260,9 +260,35 @@ fn a_publisher_cannot_bind_a_queue_that_it_may_only_read() {
     brokers.create_key("admin", &["manage:cluster:*", "manage:topic:*/*/*"]);
     let admin = brokers.connect_to(0);
     declare(&mut brokers, &admin, [exchange("events"), queue("jobs")]);
-    let key = brokers.create_key("app", &["publish:topic:events", "subscribe:topic:*"]);
-    let app = brokers.connect_as(("jobs", 0), &key);
-    assert_eq!(change(&mut brokers, &app, bind("jobs", "key")).unwrap_err().kind, ErrorKind::Forbidden);
+    for (name, grant) in [("app", "publish:topic:events"), ("indirect", "publish:exchange:upstream")] {
+        let key = brokers.create_key(name, &[grant, "subscribe:topic:*"]);
+        let app = brokers.connect_as(("jobs", 0), &key);
+        assert_eq!(change(&mut brokers, &app, bind("jobs", "key")).unwrap_err().kind, ErrorKind::Forbidden);
+    }
+}
+
+#[test]
+fn a_policy_needs_access_to_all_queues_and_an_operator_policy_a_manager() {
+    let mut brokers = Brokers::new(Layout::Standalone);
+    brokers.create_key("admin", &["manage:cluster:*", "manage:topic:*/*/*"]);
+    let admin = brokers.connect_to(0);
+    declare(&mut brokers, &admin, [queue("jobs")]);
+    for (name, grant, expected) in [
+        ("cluster", "manage:cluster:*", [false, true]),
+        ("tenant", "manage:tenant:default", [true, true]),
+        ("namespace", "manage:namespace:default/default", [true, false]),
+        ("topics", "manage:topic:*", [false, false]),
+    ] {
+        let key = brokers.create_key(name, &[grant]);
+        let client = brokers.connect_as(("jobs", 0), &key);
+        let allowed = [false, true].map(|is_operator| {
+            let definition = [("max-length".to_owned(), 1.into())].into();
+            let policy = proto::AmqpPolicy { name: name.into(), is_operator, definition, ..Default::default() };
+            let request = proto::ChangeAmqp { set_policy: Some(policy.into()), ..Default::default() };
+            brokers.request(&client, &request, Bytes::new()).is_ok()
+        });
+        assert_eq!(allowed, expected, "{grant}");
+    }
 }
 
 #[test]

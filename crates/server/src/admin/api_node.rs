@@ -9,17 +9,18 @@ use lockgate_http::{History, LocalConnection, Node, Reserve, SessionClient};
 use tokio::sync::watch;
 
 use crate::accept::Admission;
-use crate::status::NodeStatus;
+use crate::status::{NodeStatus, Phase};
 
 pub(super) struct ApiNode {
     status: Arc<NodeStatus>,
     /// Set once the node accepts clients.
     pub(super) admission: OnceLock<Arc<Admission>>,
+    pub(super) ports: OnceLock<Vec<u16>>,
 }
 
 impl ApiNode {
     pub(super) fn new(status: Arc<NodeStatus>) -> Self {
-        Self { status, admission: OnceLock::new() }
+        Self { status, admission: OnceLock::new(), ports: OnceLock::new() }
     }
 }
 
@@ -43,6 +44,16 @@ impl Node for ApiNode {
         // These responses are never evicted, so they must not push other connections to the limit.
         let fits = memory.total_bytes() < memory.max_bytes() / 8 * 7;
         (Bytes::from_owner(Charged { _charge: memory.another(body.len()), body }), fits)
+    }
+
+    fn is_ready(&self) -> bool {
+        matches!(self.status.phase(), Phase::Ready)
+            && self.status.unreadiness().is_none()
+            && self.status.shards.iter().all(|shard| shard.published.load().catching_up.is_none())
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        self.ports.get().cloned().unwrap_or_default()
     }
 
     fn history(&self) -> &History {

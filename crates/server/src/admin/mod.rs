@@ -194,7 +194,8 @@ impl Admin {
     }
 
     /// Lets the HTTP API reach the shards.
-    pub(crate) fn open_api(&self, admission: Arc<Admission>) {
+    pub(crate) fn open_api(&self, admission: Arc<Admission>, ports: Vec<u16>) {
+        self.node.ports.get_or_init(|| ports);
         self.node.admission.get_or_init(|| admission);
     }
 

@@ -77,8 +77,10 @@ impl Node {
         let http = self.admin.client_port(!config.is_exposed());
         let kafka_memory = lockgate_kafka::RequestMemory::new(config.kafka_request_memory_bytes);
         let (mut sockets, mut by_quic) = (Vec::new(), Vec::new());
+        let mut ports = vec![self.admin_address.port()];
         for (mut bound, one) in client_listeners.sockets.into_iter().zip(&config.listeners) {
             let address = bound.address;
+            ports.push(address.port());
             if !one.tls && !address.ip().is_loopback() {
                 tracing::warn!(
                     "{address}: TLS is off, so API keys and passwords are sent in plaintext; set tls.cert_file and \
@@ -116,7 +118,7 @@ impl Node {
             sockets.push((socket, Arc::new(listener)));
         }
         let admission = Arc::new(Admission::new(self.inboxes.clone(), self.status.clone(), limits));
-        self.admin.open_api(admission.clone());
+        self.admin.open_api(admission.clone(), ports);
         self.admin.start_sampling(config, self.status.clone(), self.inboxes.clone());
         let acceptor = Acceptor::start(sockets, admission.clone(), on_failure);
         self.acceptor = Some(acceptor.map_err(|error| Failure::of("acceptor", error))?);

@@ -43,7 +43,12 @@ fn check(password: &str, hash: Option<&PasswordHash>) -> Result<bool, String> {
     if hash.is_some_and(|hash| is_verified(password, hash)) {
         return Ok(true);
     }
-    let computed = argon2id(password, hash.unwrap_or(&DUMMY_HASH))?;
+    // An imported hash is quick to compute, but a guess must take as long as any other.
+    let mut computed = argon2id(password, hash.filter(|hash| !hash.is_imported()).unwrap_or(&DUMMY_HASH))?.to_vec();
+    if let Some(PasswordHash { salt, hash, .. }) = hash.filter(|hash| hash.is_imported()) {
+        let algorithm = if hash.len() == digest::SHA256_OUTPUT_LEN { &digest::SHA256 } else { &digest::SHA512 };
+        computed = digest::digest(algorithm, &[salt, password.as_bytes()].concat()).as_ref().to_vec();
+    }
     let matching = hash.filter(|hash| constant_time_eq(&computed, &hash.hash));
     VERIFIED.iter().zip(matching).for_each(|(verified, hash)| verified.insert(password, hash));
     Ok(matching.is_some())
@@ -140,6 +145,15 @@ mod tests {
         assert_eq!([check("first secret", Some(&old)), check("guess", Some(&old))], [Ok(true), Ok(false)]);
         assert!(is_verified("first secret", &old) && !is_verified("guess", &old));
         assert_eq!([check("first secret", Some(&new)), check("first secret", None)], [Ok(false), Ok(false)]);
+    }
+
+    #[test]
+    fn an_imported_hash_verifies_only_its_password() {
+        for algorithm in [&digest::SHA256, &digest::SHA512] {
+            let hash = digest::digest(algorithm, b"saltsecret").as_ref().to_vec();
+            let imported = PasswordHash { salt: b"salt".into(), hash, ..PasswordHash::default() };
+            assert_eq!(["guess", "secret"].map(|password| check(password, Some(&imported))), [Ok(false), Ok(true)]);
+        }
     }
 
     /// The example of RFC 7677, section 3.

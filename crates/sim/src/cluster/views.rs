@@ -16,7 +16,8 @@ use crate::history::Observation;
 use crate::invariants::follower_views_never_go_back::{self, LastViews, Published};
 use crate::invariants::{
     Verdict, constraints_are_never_broken, exclusive_queues_end_with_their_replicas, only_eligible_nodes_get_replicas,
-    partitions_stay_within_quotas, pins_stop_balancing, restores_keep_their_names, the_cluster_converges,
+    partitions_stay_within_quotas, pins_stop_balancing, queues_follow_their_policies, restores_keep_their_names,
+    the_cluster_converges,
 };
 use crate::time::Time;
 
@@ -83,6 +84,7 @@ impl Cluster {
         self.board.catalog = view.clone();
         self.views.appeared.push((view.version, self.now));
         self.enforce(partitions_stay_within_quotas::NAME, partitions_stay_within_quotas::check(view));
+        self.enforce(queues_follow_their_policies::NAME, queues_follow_their_policies::check(view));
         if view.epoch == before.epoch {
             self.enforce(restores_keep_their_names::NAME, restores_keep_their_names::check(&before, view));
             self.enforce(constraints_are_never_broken::NAME, constraints_are_never_broken::check(&before, view));

@@ -60,6 +60,7 @@ pub mod pins_stop_balancing;
 pub mod points_hold_the_committed_log;
 pub mod points_refer_to_stored_objects;
 mod purges_respect_their_offset;
+pub mod queues_follow_their_policies;
 mod readers_neither_skip_nor_go_back;
 mod redis_collections_are_linearizable;
 mod redis_increments_apply_once;

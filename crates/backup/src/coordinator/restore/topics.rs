@@ -44,7 +44,7 @@ pub(in crate::coordinator) fn creation(
     let world = port.world.borrow();
     let mut view = ClusterView::clone(&world.view);
     view.away.clone_from(&world.avoided);
-    let (mut settings, mut notes) = (topic.config.own_settings(), Vec::new());
+    let (mut settings, mut notes) = (topic.own_config().own_settings(), Vec::new());
     // A source with one or two brokers had no choice.
     let was_limited = topic.replication_factor as usize >= source.lasting_brokers().count();
     let wanted = topic.replication_factor.max(if was_limited { DEFAULT_REPLICATION_FACTOR } else { 1 });
@@ -63,6 +63,11 @@ pub(in crate::coordinator) fn creation(
     }
     if name != topic.name && remove_dead_letters(&mut settings) {
         notes.push(format!("topic {name}: dropped its dead-letter settings, so that the copy feeds no live topic"));
+    }
+    let is_single = view.backups.restore.as_ref().is_some_and(|restore| !restore.topic.is_empty());
+    let policies = topic.policies.iter().flat_map(|applied| applied.names());
+    for policy in policies.filter(|policy| is_single && !policy.is_empty()) {
+        notes.push(format!("topic {name}: its policy {policy:?} is not restored; check `lockgate topic describe`"));
     }
     let (kind, partitions) = (topic.kind, topic.partitions.len() as u32);
     let new = NewTopic { name: name.into(), kind, partitions, replication_factor, settings };

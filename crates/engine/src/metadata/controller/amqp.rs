@@ -1,6 +1,7 @@
 //! Plans AMQP's declarations, bindings and deletions.
 
-use lockgate_catalog::amqp::{AmqpChange, Effect, QueueDeclaration, queue_settings};
+use lockgate_catalog::amqp::{AmqpChange, Effect, QueueDeclaration, queue_settings, quorum_defaults};
+use lockgate_catalog::features::AMQP_POLICIES;
 use lockgate_catalog::view::ClusterView;
 use lockgate_catalog::{Command, TopicKind, plan};
 use lockgate_wire::Error;
@@ -24,6 +25,9 @@ pub(super) fn plan_change(env: &Env, view: &ClusterView, mut change: Box<AmqpCha
         Effect::Unchanged { since } => return Ok(Planned::Unchanged { since, change }),
         Effect::CreateQueue(queue) => {
             let mut settings = queue_settings(queue)?;
+            if env.has_features(AMQP_POLICIES) {
+                quorum_defaults(queue, &mut settings);
+            }
             default_batch_limit(env, TopicKind::Queue, &mut settings);
             let owner = change.connection.filter(|_| queue.exclusive);
             let (declaration, limits) =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::{DURABLE_LEASES, QUEUE_POLICIES};
+use lockgate_catalog::features::{AMQP_POLICIES, DURABLE_LEASES, QUEUE_POLICIES};
 use lockgate_catalog::settings::needed_features;
 use lockgate_catalog::view::TopicView;
 use lockgate_catalog::work_group::WorkGroupChange;
@@ -24,6 +24,8 @@ use crate::api::{
     ControllerRequest, DescribeWork, Discard, PartitionRequest, Pull, ServiceRequest, Settle, WorkRequest,
     WorkSubscription,
 };
+
+const DETAILS_BYTES_MAX: u64 = 2 << 10;
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
@@ -76,6 +78,14 @@ pub(crate) fn subscription(
     if work.prefetch == UNLIMITED_PREFETCH || work.lease_ms > 0 || work.is_sole || work.is_cancelled {
         check_feature(admission, QUEUE_POLICIES)?;
     }
+    if work.priority != 0 {
+        check_feature(admission, AMQP_POLICIES)?;
+    }
+    at_most(
+        "bytes of consumer details",
+        work.details.as_ref().map_or(0, prost::Message::encoded_len) as u64,
+        DETAILS_BYTES_MAX,
+    )?;
     let prefetch_bytes = if work.prefetch_bytes == 0 { DEFAULT_PREFETCH_BYTES } else { work.prefetch_bytes };
     let (member, prefetch) = (member(work.member)?, if work.is_cancelled { 0 } else { work.prefetch });
     let request = WorkSubscription {
@@ -88,6 +98,8 @@ pub(crate) fn subscription(
         lease_ms: work.lease_ms,
         is_sole: work.is_sole,
         is_cancelled: work.is_cancelled,
+        priority: work.priority,
+        details: work.details.clone(),
         keep_below,
         sequence: work.sequence,
         state: work.state,
@@ -173,7 +185,12 @@ pub(crate) fn describe(admission: &mut Admission<'_>, body: &proto::DescribeWork
     };
     let is_granted = |action: &&Action| admission.identity.topic(admission.view, body.topic_id, **action).is_ok();
     let action = *actions[1..].iter().find(is_granted).unwrap_or(&actions[0]);
-    let request = WorkRequest::Describe(DescribeWork { keys, is_use: body.is_use, seals: sealed.is_some() });
+    let request = WorkRequest::Describe(DescribeWork {
+        keys,
+        is_use: body.is_use,
+        seals: sealed.is_some(),
+        lists_consumers: body.lists_consumers,
+    });
     admit(admission, (body.topic_id, body.partition, &body.group), action, request)
 }
 

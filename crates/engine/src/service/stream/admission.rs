@@ -25,7 +25,8 @@ pub(crate) fn publish(
     body: &proto::Publish,
     batch: &Bytes,
 ) -> Result<Admitted<'static>, Error> {
-    let topic = with_records(admission.identity.topic(admission.view, body.topic_id, Action::Publish)?)?;
+    let is_routed = matches!(admission.source, Source::Router | Source::Gateway);
+    let topic = with_records(admission.identity.destination(admission.view, body.topic_id, is_routed)?)?;
     let partition = find_partition(topic, body.partition)?;
     let ack = Ack::try_from(body.ack)
         .map_err(|_| invalid(format!("unknown acknowledgement level {}; expected 0, 1 or 2", body.ack)))?;

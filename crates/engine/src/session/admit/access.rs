@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::{TenancyChange, tenant_of};
-use lockgate_catalog::access::{Grant, PrincipalKind, check_grants};
-use lockgate_catalog::features::PROVISIONING;
-use lockgate_catalog::limits::{MAX_GRANTS, MAX_SCRAM_SALT_BYTES};
+use lockgate_catalog::access::{Grant, PasswordHash, PrincipalKind, check_grants};
+use lockgate_catalog::features::{AMQP_POLICIES, PROVISIONING};
+use lockgate_catalog::limits::{MAX_AMQP_GRANTS, MAX_GRANTS, MAX_SCRAM_SALT_BYTES};
 use lockgate_wire::name::check_principal_name;
 use lockgate_wire::{Error, proto};
 
@@ -15,6 +15,8 @@ use crate::admission::{Admission, Admitted, Query, at_most, check_feature, inval
 use crate::api::secrets::Password;
 use crate::api::{ControllerRequest, SecretRequest};
 use crate::config::limits::PASSWORD_BYTES;
+
+const PERMISSION_BYTES_MAX: u64 = 128 << 10;
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
@@ -53,15 +55,17 @@ pub(super) fn change_grants(admission: &Admission<'_>, body: &proto::ChangeGrant
 
 /// Setting only a verifier is a password change. The catalog validates the rest; this bounds the log entry.
 pub(super) fn provision(admission: &Admission<'_>, body: &proto::ProvisionPrincipal) -> Result {
-    if body.grant.is_empty() && body.revoke.is_empty() && !body.scram_mechanism.is_empty() && !body.delete_scram {
+    let is_imported = PasswordHash::IMPORTED.iter().any(|(name, _)| *name == body.scram_mechanism);
+    let sets_verifier = !body.scram_mechanism.is_empty() && !body.delete_scram && !is_imported;
+    if body.grant.is_empty() && body.revoke.is_empty() && sets_verifier {
         admission.identity.check_password_of(&body.name)?;
     } else {
         admission.identity.check_manager_of(tenant_of(&body.name))?;
     }
     check_principal_name(&body.name)?;
-    check_feature(admission, PROVISIONING)?;
+    check_feature(admission, if is_imported { AMQP_POLICIES } else { PROVISIONING })?;
     for texts in [&body.grant, &body.revoke] {
-        at_most("grants in one request", texts.len() as u64, MAX_GRANTS as u64)?;
+        at_most("grants in one request", texts.len() as u64, (MAX_GRANTS + MAX_AMQP_GRANTS) as u64)?;
         grants(admission, texts)?;
     }
     for bytes in [body.scram_mechanism.len(), body.salt.len(), body.stored_key.len(), body.server_key.len()] {
@@ -87,6 +91,13 @@ fn kind(number: i32) -> Result<PrincipalKind> {
 }
 
 fn grants(admission: &Admission<'_>, texts: &[String]) -> Result<BTreeSet<Grant>> {
+    // Parsing compiles regular expressions.
+    let permissions = texts.iter().filter(|text| text.contains(":amqp:"));
+    at_most(
+        "bytes of amqp grants in one request",
+        permissions.map(|text| text.len() as u64).sum(),
+        PERMISSION_BYTES_MAX,
+    )?;
     let grants: BTreeSet<Grant> = texts.iter().map(|text| Grant::parse(text)).collect::<Result<_>>()?;
     check_grants(&grants)?;
     check_feature(admission, grants.iter().fold(0, |features, grant| features | grant.feature()))?;

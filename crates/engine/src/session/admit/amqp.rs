@@ -1,16 +1,17 @@
 //! Admission of AMQP's definitions and direct replies.
 //!
-//! Grants cover an exchange or a queue by its topic name. Any grant allows a request that changes nothing, because
-//! AMQP applications declare whatever they use.
+//! Grants on topics cover an exchange or a queue by its topic name, and RabbitMQ's permissions by its own. Any grant
+//! allows a request that changes nothing, because AMQP applications declare whatever they use.
 
-use lockgate_catalog::access::Action::{self, Configure, Create, Delete, Publish, Subscribe, View};
-use lockgate_catalog::amqp::{AmqpChange, topic_name};
-use lockgate_catalog::features::{AMQP, FORWARDING, QUEUE_POLICIES, STAGED_RESTORES};
-use lockgate_wire::amqp::full_namespace;
+use lockgate_catalog::access::Action::{self, Configure, Create, Delete, Publish, Read, Subscribe, View, Write};
+use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_catalog::amqp::{AmqpChange, Listed, exchange_resource, topic_name};
+use lockgate_catalog::features::{AMQP, AMQP_POLICIES, FORWARDING, QUEUE_POLICIES, STAGED_RESTORES};
+use lockgate_wire::amqp::{MAX_NAME_BYTES, full_namespace};
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::{Error, ErrorKind, TopicName, proto};
 
-use crate::admission::{Admission, Admitted, Identity, Query, invalid, page};
+use crate::admission::{Admission, Admitted, Identity, Query, at_most, check_feature, invalid, page};
 use crate::api::not_enabled;
 
 pub(super) fn change(admission: &Admission<'_>, body: &proto::ChangeAmqp) -> Result<Admitted<'static>, Error> {
@@ -18,43 +19,72 @@ pub(super) fn change(admission: &Admission<'_>, body: &proto::ChangeAmqp) -> Res
     if body.if_version != 0 && !admission.view.stages_restores() {
         return Err(not_enabled(STAGED_RESTORES, ErrorKind::NotSupported));
     }
-    let mut change = AmqpChange::new(body.clone())?;
-    let Some(requested) = &change.request.change else { return Err(invalid("the request names no change")) };
-    let identity = &*admission.identity;
-    let permitted = match requested {
-        Change::DeclareExchange(exchange) => {
-            let name = Name::visible(identity, &exchange.namespace, &exchange.name)?;
-            name.check(&[Create]).and_then(|()| check_alternate(identity, exchange))
+    let (mut change, identity) = (AmqpChange::new(body.clone())?, &*admission.identity);
+    if change.needs_policies_feature() && !body.passive {
+        check_feature(admission, AMQP_POLICIES)?;
+    }
+    let permitted = match &change.request.change {
+        None => {
+            check_policy(identity, change.policy().ok_or_else(|| invalid("the request names no change"))?)?;
+            Ok(())
         }
-        Change::DeleteExchange(exchange) => {
-            Name::visible(identity, &exchange.namespace, &exchange.name)?.check(&[Delete])
+        Some(Change::DeclareExchange(exchange)) => {
+            let name = Name::visible(identity, &exchange.namespace, &exchange.name, Listed::Exchange)?;
+            name.check(Configure, &[Create]).and_then(|()| check_alternate(&name, exchange))
         }
-        Change::DeclareQueue(queue) => {
+        Some(Change::DeleteExchange(exchange)) => {
+            Name::visible(identity, &exchange.namespace, &exchange.name, Listed::Exchange)?.check(Configure, &[Delete])
+        }
+        Some(Change::DeclareQueue(queue)) => {
             // An exclusive queue is part of consuming, and ends with its connection.
             let actions: &[Action] = if queue.exclusive { &[Create, Subscribe] } else { &[Create] };
-            let name = Name::visible(identity, &queue.namespace, &queue.name)?;
-            name.check(actions).and_then(|()| check_dead_letters(identity, queue))
+            let name = Name::visible(identity, &queue.namespace, &queue.name, Listed::Queue)?;
+            name.check(Configure, actions).and_then(|()| check_dead_letters(&name, queue))
         }
-        Change::DeleteQueue(queue) => Name::visible(identity, &queue.namespace, &queue.name)?.check(&[Delete]),
-        Change::Bind(binding) | Change::Unbind(binding) => {
-            let source = Name::visible(identity, &binding.namespace, &binding.source)?;
-            let destination = Name::visible(identity, &binding.namespace, &binding.destination)?;
-            // A publisher of the source could otherwise dead-letter into a queue that it may only read.
-            let could_write = matches!(requested, Change::Bind(_)) && source.check(&[Publish]).is_ok();
+        Some(Change::DeleteQueue(queue)) => {
+            // A sealed queue may be named by its topic.
+            let sealed = admission.view.topic_by_name(&topic_name(&queue.namespace, &queue.name));
+            let name = sealed.filter(|_| body.if_version != 0).map_or(queue.name.as_str(), |topic| topic.amqp_name());
+            Name::visible(identity, &queue.namespace, name, Listed::Queue)?.check(Configure, &[Delete])
+        }
+        Some(requested @ (Change::Bind(binding) | Change::Unbind(binding))) => {
+            let source = Name::visible(identity, &binding.namespace, &binding.source, Listed::Exchange)?;
+            let kind = if binding.to_exchange { Listed::Exchange } else { Listed::Queue };
+            let destination = Name::visible(identity, &binding.namespace, &binding.destination, kind)?;
+            // A publisher of the source, or of an exchange before it, could otherwise write to a queue that it may only read.
+            let may_route = identity.permissions(&binding.namespace).may_route();
+            let could_write =
+                matches!(requested, Change::Bind(_)) && (may_route || source.check_forward(source.name).is_ok());
             let actions: &[Action] = if could_write { &[Publish, Configure] } else { &[Subscribe, Publish, Configure] };
-            source.check(&[Subscribe, Configure]).and_then(|()| destination.check(actions))
+            source.check(Read, &[Subscribe, Configure]).and_then(|()| destination.check(Write, actions))
         }
-        Change::ReleaseConnection(_) => Ok(()),
+        Some(Change::ReleaseConnection(_)) => Ok(()),
     };
     change.denial = permitted.err().map(|error| error.message).unwrap_or_default();
     Ok(Admitted::Amqp(Box::new(change)))
+}
+
+/// A policy can drop or redirect the messages of any queue in its namespace.
+fn check_policy(identity: &Identity, policy: &proto::AmqpPolicy) -> Result<(), Error> {
+    let namespace = &policy.namespace;
+    if policy.is_operator {
+        return identity.check_manager_of(tenant_of(namespace));
+    }
+    let rights = identity.rights_by_name(&format!("{namespace}/*"));
+    if [Configure, Publish, Subscribe].into_iter().all(|one| rights.allow(one))
+        || identity.permissions(namespace).may_set_policies()
+    {
+        return Ok(());
+    }
+    let message = format!("changing a policy needs the grant manage:namespace:{namespace}, or the tag policymaker");
+    Err(Error::new(ErrorKind::Forbidden, message))
 }
 
 /// A listing needs no permission, because it has only what the principal may view.
 pub(super) fn list(body: &proto::ListAmqp) -> Result<Admitted<'static>, Error> {
     if proto::AmqpListing::try_from(body.listing).is_err() {
         return Err(invalid(format!(
-            "unknown listing {}; expected exchanges (0), bindings (1) or queues (2)",
+            "unknown listing {}; expected exchanges (0), bindings (1), queues (2) or policies (3)",
             body.listing
         )));
     }
@@ -80,59 +110,84 @@ fn check_enabled(admission: &Admission<'_>) -> Result<(), Error> {
 }
 
 /// The broker publishes dead letters with its own permissions, so the declaring principal needs them too.
-fn check_dead_letters(identity: &Identity, queue: &proto::AmqpQueue) -> Result<(), Error> {
+fn check_dead_letters(name: &Name<'_>, queue: &proto::AmqpQueue) -> Result<(), Error> {
     let argument = |name: &str| queue.arguments.get(name).and_then(proto::AmqpValue::as_text);
-    match (argument("x-dead-letter-exchange"), argument("x-dead-letter-routing-key")) {
-        (None, _) => Ok(()),
-        // A message's own routing key may name any queue.
-        (Some(""), None) if identity.rights_by_name(&format!("{}/*", queue.namespace)).allow(Publish) => Ok(()),
-        (Some(""), None) => Err(Error::new(
-            ErrorKind::Forbidden,
-            format!(
-                "dead-lettering to the default exchange needs x-dead-letter-routing-key, or the grant publish:topic:{}/*",
-                queue.namespace
-            ),
-        )),
-        (Some(""), Some(target)) | (Some(target), _) => {
-            Name::new(identity, &queue.namespace, target)?.check(&[Publish])
-        }
-    }
+    let Some(exchange) = argument("x-dead-letter-exchange") else { return Ok(()) };
+    name.check(Read, &[Create, Subscribe])?;
+    name.check_forward(exchange).or_else(|error| match argument("x-dead-letter-routing-key") {
+        _ if !exchange.is_empty() => Err(error),
+        Some(target) => name.identity.check_name(&topic(name.namespace, target)?, Publish),
+        None => Err(Error::new(error.kind, format!("{}, or x-dead-letter-routing-key", error.message))),
+    })
 }
 
 /// Dead letters follow an alternate exchange too, so naming one needs the same permission.
-fn check_alternate(identity: &Identity, exchange: &proto::AmqpExchange) -> Result<(), Error> {
-    let namespace = &exchange.namespace;
-    match exchange.arguments.get("alternate-exchange").and_then(proto::AmqpValue::as_text) {
-        None => Ok(()),
-        Some("") if identity.rights_by_name(&format!("{namespace}/*")).allow(Publish) => Ok(()),
-        Some("") => Err(Error::new(
-            ErrorKind::Forbidden,
-            format!("the default exchange as an alternate exchange needs the grant publish:topic:{namespace}/*"),
-        )),
-        Some(target) => Name::new(identity, namespace, target)?.check(&[Publish]),
-    }
+fn check_alternate(name: &Name<'_>, exchange: &proto::AmqpExchange) -> Result<(), Error> {
+    let Some(target) = exchange.arguments.get("alternate-exchange").and_then(proto::AmqpValue::as_text) else {
+        return Ok(());
+    };
+    name.check(Read, &[Create]).and_then(|()| name.check_forward(target))
+}
+
+fn topic(namespace: &str, name: &str) -> Result<TopicName, Error> {
+    TopicName::parse(&topic_name(namespace, name))
 }
 
 /// An exchange or a queue, as a principal's grants see it.
 struct Name<'a> {
     identity: &'a Identity,
+    namespace: &'a str,
+    name: &'a str,
     topic: TopicName,
 }
 
 impl<'a> Name<'a> {
-    fn new(identity: &'a Identity, namespace: &str, name: &str) -> Result<Self, Error> {
-        Ok(Self { identity, topic: TopicName::parse(&topic_name(namespace, name))? })
+    fn visible(
+        identity: &'a Identity,
+        namespace: &'a str,
+        name: &'a str,
+        kind: impl Fn(&'a str) -> Listed<'a>,
+    ) -> Result<Self, Error> {
+        check_name_length(name)?;
+        let topic = topic(namespace, name)?;
+        if !identity.may_view_amqp(namespace, kind(name)) {
+            identity.check_name(&topic, View)?;
+        }
+        Ok(Self { identity, namespace, name, topic })
     }
 
-    fn visible(identity: &'a Identity, namespace: &str, name: &str) -> Result<Self, Error> {
-        let name = Self::new(identity, namespace, name)?;
-        name.check(&[View]).map(|()| name)
-    }
-
-    /// One of the actions is enough. The error names the first.
-    fn check(&self, actions: &[Action]) -> Result<(), Error> {
+    /// RabbitMQ's permission is enough, and so is one of the actions on the topic. The error names the first.
+    fn check(&self, permission: Action, actions: &[Action]) -> Result<(), Error> {
         let rights = self.identity.rights_by_name(self.topic.as_str());
-        let allowed = actions.iter().find(|action| rights.allow(**action));
-        self.identity.check_name(&self.topic, *allowed.unwrap_or(&actions[0]))
+        if actions.iter().any(|action| rights.allow(*action))
+            || self.identity.permissions(self.namespace).has(permission, self.name)
+        {
+            return Ok(());
+        }
+        self.identity.check_name(&self.topic, actions[0])
     }
+
+    /// Authorizes passing messages on to an exchange of the same namespace.
+    fn check_forward(&self, exchange: &str) -> Result<(), Error> {
+        let Self { identity, namespace, .. } = *self;
+        check_name_length(exchange)?;
+        match exchange {
+            _ if identity.permissions(namespace).may_publish(exchange) => Ok(()),
+            // A message's routing key may name any queue.
+            "" if identity.rights_by_name(&format!("{namespace}/*")).allow(Publish) => Ok(()),
+            "" => {
+                let name = exchange_resource(exchange);
+                let message = format!(
+                    "forwarding to the default exchange needs the grant publish:topic:{namespace}/* or publish:exchange:{namespace}/{name}"
+                );
+                Err(Error::new(ErrorKind::Forbidden, message))
+            }
+            _ => identity.check_name(&topic(namespace, exchange)?, Publish),
+        }
+    }
+}
+
+/// It bounds the time for matching permissions.
+fn check_name_length(name: &str) -> Result<(), Error> {
+    at_most("bytes in the name of a queue or an exchange", name.len() as u64, MAX_NAME_BYTES as u64)
 }

@@ -116,7 +116,9 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             admission.manage_cluster(ControllerRequest::ChangeSettings { set, if_version })?
         }
         Request::InitProducer(_) => {
-            admission.identity.check_any_topic(Action::Publish)?;
+            if admission.source != Source::Router || !admission.identity.has_exchange_grant() {
+                admission.identity.check_any_topic(Action::Publish)?;
+            }
             Admitted::Controller(ControllerRequest::InitProducer)
         }
         Request::Subscribe(body @ proto::Subscribe { work: Some(work), .. }) => {

@@ -91,7 +91,7 @@ fn definitions(brokers: &mut Brokers) -> (Vec<proto::AmqpExchange>, Vec<proto::A
     let view = view(brokers);
     let list = |listing: proto::AmqpListing| {
         let request = proto::ListAmqp { listing: listing as i32, limit: 100, ..Default::default() };
-        lockgate_catalog::amqp::list(&view, &request, |_| true)
+        lockgate_catalog::amqp::list(&view, &request, |_, _| true)
     };
     (list(proto::AmqpListing::Exchanges).exchanges, list(proto::AmqpListing::Bindings).bindings)
 }

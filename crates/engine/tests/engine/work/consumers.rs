@@ -248,3 +248,12 @@ fn a_queue_that_was_never_used_expires() {
     let mut q = Queue::standalone(&[("idle_expiry_ms", "5s")]);
     assert!((2_000..5_000).contains(&await_deletion(&mut q)));
 }
+
+#[test]
+fn an_expiry_that_is_set_again_starts_anew() {
+    let mut q = Queue::standalone(&[("idle_expiry_ms", "10s")]);
+    q.alter(&[("idle_expiry_ms", "")]).unwrap();
+    q.advance(20_000);
+    q.alter(&[("idle_expiry_ms", "10s")]).unwrap();
+    assert!(await_deletion(&mut q) > 8_000);
+}

@@ -8,6 +8,7 @@ mod native;
 mod operator;
 mod owner;
 mod plan;
+mod policies;
 mod publisher;
 mod queue;
 mod removals;
@@ -33,6 +34,7 @@ use crate::time::{MS, SECOND, Time};
 
 /// The value leaves the workload out of the regression seeds that predate it.
 const STREAM: u64 = 0x6163_636f_0cf1_07f1;
+const POLICY_STREAM: u64 = 0x706f_6c69_6379_0001;
 const ACCOUNTING_PER_MILLE: u64 = 330;
 const CLIENTS: ClientNo = 2;
 const QUEUES_PER_CLIENT: usize = 4;
@@ -78,6 +80,10 @@ pub fn accounting_oracles(seed: u64, first: ClientNo, scope: AccountingScope) ->
     oracles
         .push(Program::start(next, Protocol::Amqp, SETTLING_ALLOWANCE, |host| removals::use_cache(host, rng, scope)));
     oracles.push(Program::start(next + 1, Protocol::Amqp, SETTLING_ALLOWANCE, removals::use_groups));
+    let mut rng = Rng::new(seed ^ POLICY_STREAM);
+    if rng.coin() {
+        oracles.push(Program::start(next + 2, Protocol::Amqp, SETTLING_ALLOWANCE, |host| policies::change(host, rng)));
+    }
     oracles
 }
 

@@ -1,5 +1,7 @@
 //! AMQP publishers and consumers.
 
+mod extensions;
+
 use bytes::BytesMut;
 use lockgate_amqp::codec::client::{Received, Receiver, handshake, put_publish};
 use lockgate_amqp::codec::*;

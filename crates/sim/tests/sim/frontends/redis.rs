@@ -52,6 +52,35 @@ fn a_pipeline_over_many_partitions_keeps_its_order() {
 }
 
 #[test]
+fn a_get_on_the_leaders_shard_follows_the_session() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let client = cache(&mut fixture, 6);
+    for key in 'a'..='l' {
+        // Only a GET at the start of a read is answered directly.
+        for (commands, expected) in [
+            ("GET k; SET k 1 EX 1; GET k; RPUSH {k}s x", "nil; OK; 1; 1"),
+            ("GET k; GET {k}s; GET k; SELECT 1", "1; -WRONGTYPE; 1; OK"),
+            ("GET k; SELECT 0; MULTI", "nil; OK; OK"),
+            ("GET k; EXEC", "QUEUED; [1]"),
+        ] {
+            assert_eq!(run(&mut fixture, client, &commands.replace('k', &key.to_string())), expected);
+        }
+        fixture.advance(1_010);
+        assert_eq!(run(&mut fixture, client, &format!("GET {key}")), "nil");
+    }
+}
+
+#[test]
+fn an_isolated_leader_stops_answering_gets() {
+    let mut fixture = Fixture::new(Layout::Direct);
+    let client = cache(&mut fixture, 1);
+    assert_eq!(["SET a 1", "GET a"].map(|command| run(&mut fixture, client, command)), ["OK", "1"]);
+    (0..3).for_each(|node| fixture.brokers.cluster.cut(node, (node + 1) % 3));
+    fixture.advance(1_000);
+    assert_eq!(run(&mut fixture, client, "GET a"), "-TRYAGAIN");
+}
+
+#[test]
 fn a_command_may_arrive_byte_by_byte() {
     let mut fixture = Fixture::new(Layout::Standalone);
     let client = cache(&mut fixture, 1);

@@ -233,9 +233,9 @@ impl Dispatcher {
             WorkRequest::Describe(request)
                 if request.keys.is_empty() && !request.seals && survey::is_awaited(self, cx) =>
             {
-                self.descriptions.defer(origin)
+                self.descriptions.defer(origin, request)
             }
-            WorkRequest::Describe(request) => cx.outbox.respond(origin, report::describe(self, cx, request.keys)),
+            WorkRequest::Describe(request) => cx.outbox.respond(origin, report::response(self, cx, request)),
             WorkRequest::List { from, limit } => cx.outbox.respond(origin, report::list(self, cx, from, limit)),
             WorkRequest::Redrive { source, offsets } => {
                 cx.check_space()?;
@@ -261,10 +261,11 @@ impl Dispatcher {
         let WorkSubscription { member, prefetch, prefetch_bytes, announces_starts, is_throttled, .. } = requested;
         self.members.check_sequence(member, requested.sequence)?;
         self.consumers.check(&self.members, &requested)?;
-        let WorkSubscription { is_cancelled, lease_ms, .. } = requested;
-        let kind = Kind::Subscriber { announces_starts, is_throttled, is_cancelled, lease_ms };
+        let WorkSubscription { is_cancelled, lease_ms, priority, .. } = requested;
+        let kind = Kind::Subscriber { announces_starts, is_throttled, is_cancelled, lease_ms, priority };
         self.members.attach(cx.outbox, member, (link, kind), (prefetch as usize, prefetch_bytes))?;
         self.consumers.subscribed(&requested);
+        self.members.set_details(member, requested.details);
         self.review_consumers(cx.now());
         if cx.env.has_features(LASTING_FAULTS) {
             self.members.raise_sequence(member, requested.sequence);

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use lockgate_catalog::amqp::{Envelope, route};
+use lockgate_catalog::amqp::{Envelope, Route, route};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::amqp::MAX_NAME_BYTES;
 use lockgate_wire::batch::{Record, RecordHeader};
@@ -68,7 +68,8 @@ impl Exchange {
             let Some(batch) = records.batch(cx, (group.0, Stage::DeadLetters), offset) else { break };
             let original = batch.record(offset).cloned().unwrap_or_default();
             let letter = Letter::new(cx, group, offset, original, batch.append_time);
-            let targets = self.targets.entry(offset).or_insert_with(|| letter.route(cx, &view));
+            let targets = self.targets.entry(offset).or_insert_with(|| letter.targets(cx, &view));
+            let delayed = amqp_headers::delayed(&letter.record).map(|record| (record, letter.route(cx, &view).delayed));
             targets.retain(|id| view.topic(*id).is_some());
             if targets.is_empty() {
                 self.targets.remove(&offset);
@@ -82,7 +83,8 @@ impl Exchange {
                     break 'messages;
                 }
                 let batch = batches.entry(target.id).or_insert_with(|| Batches::new(target));
-                match batch.push(cx, offset, &letter.record) {
+                let delayed = delayed.as_ref().filter(|(_, queues)| queues.binary_search(&target.id).is_ok());
+                match batch.push(cx, offset, delayed.map_or(&letter.record, |(record, _)| record)) {
                     Ok(true) => bytes += record_bytes(&letter.record),
                     Ok(false) => _ = full.insert(target.id),
                     Err(error) => unsent.error = Some(format!("message {offset} cannot be encoded: {error}")),
@@ -153,12 +155,22 @@ impl Letter {
         Self { record, history, exchange, routing_keys }
     }
 
-    /// Its queues, without those that would close a cycle. A missing exchange has none.
-    fn route(&self, cx: &Leader<'_>, view: &ClusterView) -> BTreeSet<TopicId> {
+    /// A missing exchange has no queues.
+    fn route<'v>(&self, cx: &Leader<'_>, view: &'v ClusterView) -> Route<'v> {
         let routing_keys: Vec<&str> = self.routing_keys.iter().map(String::as_str).collect();
-        let envelope =
-            Envelope { namespace: cx.topic.namespace(), exchange: &self.exchange, routing_keys: &routing_keys };
-        let queues = route(view, envelope, || amqp_headers::of(&self.record)).unwrap_or_default();
+        let properties = self.record.header(header::PROPERTIES).map_or(&[][..], |encoded| encoded);
+        let envelope = Envelope {
+            namespace: cx.topic.namespace(),
+            exchange: &self.exchange,
+            routing_keys: &routing_keys,
+            properties,
+        };
+        route(view, envelope, || amqp_headers::of(&self.record)).unwrap_or_default()
+    }
+
+    /// Its queues, without those that would close a cycle.
+    fn targets(&self, cx: &Leader<'_>, view: &ClusterView) -> BTreeSet<TopicId> {
+        let queues = self.route(cx, view).queues;
         queues.into_iter().filter(|queue| !self.history.is_cycle(queue.amqp_name())).map(|queue| queue.id).collect()
     }
 }

@@ -42,6 +42,8 @@ impl Lifetime {
     pub(super) fn review(&mut self, cx: &mut Leader<'_>, groups: &BTreeMap<u64, Dispatcher>) -> Option<MonoTime> {
         // One leader does not know the consumers of other partitions.
         if !cx.topic.config.is_temporary() || cx.topic.partitions.len() > 1 {
+            // A policy may make it temporary again.
+            (self.idle_since, self.end, self.next_request) = (None, None, None);
             return None;
         }
         let now = cx.now();

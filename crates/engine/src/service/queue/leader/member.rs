@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_wire::proto::ConsumerDetails;
 use lockgate_wire::{MonoTime, SubscriptionId};
 
+use super::ranking::Rank;
 use crate::api::{Origin, Pull, SessionRef};
 
 pub(super) type Subscription = (SessionRef, SubscriptionId);
@@ -52,6 +54,7 @@ pub(super) enum Kind {
         is_cancelled: bool,
         /// 0: the group's.
         lease_ms: u32,
+        priority: i32,
     },
     Puller(Pull),
 }
@@ -83,6 +86,8 @@ pub(super) struct Member {
     pub(super) turn: Option<u64>,
     /// Set if it reports its clock.
     pub(super) contact: Option<Contact>,
+    pub(super) rank: Rank,
+    pub(super) details: Option<Box<ConsumerDetails>>,
 }
 
 #[derive(Clone, Copy)]
@@ -124,6 +129,21 @@ impl Member {
     /// The length of its leases, if it has chosen one.
     pub(super) fn lease_ms(&self) -> Option<u64> {
         if let Kind::Subscriber { lease_ms: ms @ 1.., .. } = self.kind { Some(ms.into()) } else { None }
+    }
+
+    pub(super) fn priority(&self) -> i32 {
+        if let Kind::Subscriber { priority, .. } = self.kind { priority } else { 0 }
+    }
+
+    /// Whether it holds no message, here or in another partition.
+    pub(super) fn is_idle(&self) -> bool {
+        self.leases.is_empty() && !matches!(self.kind, Kind::Puller(Pull { holds_others: true, .. }))
+    }
+
+    /// Whether it is cancelled, or has stopped and settled everything.
+    pub(super) fn wants_none(&self) -> bool {
+        let is_throttled = matches!(self.kind, Kind::Subscriber { is_throttled: true, .. });
+        self.is_cancelled() || (self.prefetch == 0 && self.leases.is_empty() && !is_throttled)
     }
 
     pub(super) fn can_receive(&self) -> bool {

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use lockgate_wire::proto::{CloseReason, LeaseOk};
+use lockgate_wire::proto::{CloseReason, ConsumerDetails, LeaseOk};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::member::{Contact, Kind, Lease, Link, Member, Overdue, Subscription};
+use super::ranking::Ranking;
 use crate::api::{Closed, Departure, Departures, Origin, Pull, Reply, Response};
 use crate::assertions::impossible;
 use crate::runtime::{Env, Outbox};
@@ -33,6 +34,7 @@ pub(super) struct Members {
     by_age: BTreeMap<u64, u64>,
     /// The members that can take a delivery, longest wait first.
     turns: BTreeMap<u64, u64>,
+    ranking: Ranking,
     counter: u64,
     consumers: usize,
     /// Deadline, tag and member of every lease.
@@ -65,6 +67,15 @@ impl Members {
 
     pub(super) fn is_consumer(&self, id: u64) -> bool {
         self.by_id.get(&id).is_some_and(Member::is_consumer)
+    }
+
+    /// The members in the order of joining.
+    pub(super) fn by_age(&self) -> impl Iterator<Item = &Member> {
+        self.by_age.values().map(|id| &self.by_id[id])
+    }
+
+    pub(super) fn set_details(&mut self, id: u64, details: Option<Box<ConsumerDetails>>) {
+        self.by_id.entry(id).and_modify(|member| member.details = details);
     }
 
     pub(super) fn has_waiting(&self) -> bool {
@@ -238,6 +249,7 @@ impl Members {
         let Some(member) = self.by_id.get_mut(&id) else { return };
         member.is_isolated &= !member.leases.is_empty();
         member.is_reserved &= member.is_isolated;
+        self.ranking.update(member);
         let is_consumer = member.is_consumer();
         self.consumers += usize::from(is_consumer);
         self.consumers -= usize::from(std::mem::replace(&mut member.is_counted, is_consumer));
@@ -269,12 +281,11 @@ impl Members {
         }
     }
 
-    /// An exclusive group's active member is replaced if it wants no messages.
+    /// An exclusive group's active member is replaced if it wants no messages, or is outranked and holds none.
     pub(super) fn replace_stopped(&mut self) {
         let wants_none = |id: &&u64| {
             let member = &self.by_id[*id];
-            let is_throttled = matches!(member.kind, Kind::Subscriber { is_throttled: true, .. });
-            member.is_cancelled() || (member.prefetch == 0 && member.leases.is_empty() && !is_throttled)
+            member.wants_none() || (member.leases.is_empty() && self.ranking.outranks(member, true))
         };
         for id in self.by_age.values().take_while(wants_none).copied().collect::<Vec<_>>() {
             self.demote(id);
@@ -299,12 +310,13 @@ impl Members {
         let active = self.active.filter(|_| is_exclusive).map(|(id, _)| id);
         let ids = active.into_iter().chain(candidates.values().copied()).take(count).filter(|id| Some(*id) != spared);
         let mut candidates = ids.filter_map(|id| Some((id, self.by_id.get(&id)?, count)));
-        let is_idle = |member: &Member| {
-            member.leases.is_empty() && !matches!(member.kind, Kind::Puller(Pull { holds_others: true, .. }))
-        };
         let max = if self.lacks_memory || self.leases() >= MAX_LEASES { FAIR_LEASES } else { usize::MAX };
-        let found = candidates
-            .find(|(_, member, _)| member.can_receive() && member.leases.len() < max && (!alone || is_idle(member)));
+        // A priority must not hold up messages that its member may not get.
+        let is_ranked = if is_exclusive { active.is_none() } else { !alone && spared.is_none() && max == usize::MAX };
+        let found = candidates.find(|(_, member, _)| {
+            let is_outranked = is_ranked && self.ranking.outranks(member, is_exclusive);
+            member.can_receive() && member.leases.len() < max && (!alone || member.is_idle()) && !is_outranked
+        });
         found.filter(|_| self.leases() < 2 * MAX_LEASES)
     }
 

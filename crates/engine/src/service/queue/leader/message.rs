@@ -39,7 +39,7 @@ pub(super) fn priority(record: &Record, config: &TopicConfig) -> u8 {
         return 0;
     }
     let stated = record.header(header::PRIORITY).and_then(|value| parse_priority(Some(&value[..])).ok());
-    stated.unwrap_or(0).min(config.max_priority as u8)
+    (stated.unwrap_or(0) / config.priority_step as u8).min(config.max_priority as u8)
 }
 
 /// The size that counts towards `max_ready_bytes`, or 0 without that limit.
@@ -78,6 +78,10 @@ pub(super) fn schedule(
     for header in record.headers.iter().filter(|_| cx.topic.kind == TopicKind::Queue) {
         // Admission rejects an invalid value, unless the batch is too highly compressed to check. It is ignored then.
         drop(schedule.read(&header.name, header.value.as_deref(), append_time));
+    }
+    // In RabbitMQ, the message enters its queue only after the exchange's delay.
+    if schedule.not_before > append_time && record.header(header::DELAYED).is_some() {
+        schedule.expires = schedule.expires.saturating_add(schedule.not_before.saturating_sub(append_time));
     }
     // A message's own deadline applies during a hold, except in a copy for inspection.
     if let Some(until) = held_until.filter(|_| cx.env.view.backups.copies.contains(&cx.id.topic.0)) {

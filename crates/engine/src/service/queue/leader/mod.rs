@@ -22,6 +22,7 @@ mod lifetime;
 mod member;
 mod members;
 mod message;
+mod ranking;
 mod ready;
 mod records;
 mod redrive;

@@ -9,8 +9,8 @@ use super::backlog::Backlog;
 use super::dispatcher::Dispatcher;
 use super::expansion::unsettled_keys;
 use super::survey;
-use crate::api::Origin;
 use crate::api::metrics::{QueueDepth, WorkGauges};
+use crate::api::{DescribeWork, Origin};
 use crate::config::memory_pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::State;
@@ -46,15 +46,15 @@ impl Arrivals {
 
 /// The requests for counts that wait for a new leader's survey. Each holds its mesh slot, which bounds them.
 #[derive(Default)]
-pub(super) struct Descriptions(Vec<Origin>);
+pub(super) struct Descriptions(Vec<(Origin, DescribeWork)>);
 
 impl Descriptions {
-    pub(super) fn defer(&mut self, origin: Origin) {
-        self.0.push(origin);
+    pub(super) fn defer(&mut self, origin: Origin, request: DescribeWork) {
+        self.0.push((origin, request));
     }
 
     pub(super) fn end(self, outbox: &mut Outbox, error: &Error) {
-        self.0.into_iter().for_each(|origin| outbox.reject(origin, error));
+        self.0.into_iter().for_each(|(origin, _)| outbox.reject(origin, error));
     }
 }
 
@@ -64,8 +64,9 @@ pub(super) fn respond_deferred(group: &mut Dispatcher, cx: &mut Leader<'_>, is_s
     if !is_stopping && survey::is_awaited(group, cx) {
         return Some(group.survey.awaited_until);
     }
-    let description = describe(group, cx, 0..0);
-    group.descriptions.0.drain(..).for_each(|origin| cx.outbox.respond(origin, description.clone()));
+    for (origin, request) in std::mem::take(&mut group.descriptions.0) {
+        cx.outbox.respond(origin, response(group, cx, request));
+    }
     None
 }
 
@@ -105,7 +106,21 @@ pub(super) fn waiting(group: &Dispatcher, state: &State, end: u64) -> Waiting {
     Waiting { ready: group.backlog.ready.load(), unindexed, spare }
 }
 
-pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::DescribeWorkOk {
+pub(super) fn response(group: &Dispatcher, cx: &Leader<'_>, request: DescribeWork) -> proto::DescribeWorkOk {
+    const MAX_LISTED: usize = 1_000;
+    let consumers = group.members.by_age().enumerate().filter(|(_, member)| member.is_consumer());
+    let listed = consumers.take(if request.lists_consumers { MAX_LISTED } else { 0 }).map(|(place, member)| {
+        proto::ListedConsumer {
+            details: member.details.as_deref().cloned(),
+            priority: member.priority(),
+            leased: member.leases.len() as u64,
+            is_standby: group.config.exclusive && place > 0,
+        }
+    });
+    proto::DescribeWorkOk { listed_consumers: listed.collect(), ..describe(group, cx, request.keys) }
+}
+
+fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::DescribeWorkOk {
     let WorkGauges { ready, delayed, leased, blocked, dead, members } = gauges(group, cx.state);
     let (ledger, backlog) = (cx.state.work.of(group.id), &group.backlog);
     let first_unsettled = ledger.next_unsettled(0).min(cx.stable_end());
@@ -131,6 +146,7 @@ pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) ->
         ready_age_ms: group.head().map(|head| between(head.due, cx.time)),
         next_due_ms: backlog.next_due().filter(|_| delayed > 0).map(|due| between(cx.time, due)),
         waiting: reasons(group, cx),
+        listed_consumers: Vec::new(),
         keys: unsettled_keys(backlog, keys, group.config.exclusive).filter(|_| group.is_ordered()),
     }
 }

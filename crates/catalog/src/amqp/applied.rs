@@ -1,0 +1,146 @@
+//! The policies of a declared queue, and how they combine with its own settings.
+//!
+//! A topic's `config` is the result, so a queue's leader knows nothing of policies. Only the own settings are stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_wire::amqp::{Arguments, CONSUMER_TIMEOUT};
+use lockgate_wire::proto::{AmqpPolicy, AmqpQueue, AmqpValue};
+
+use super::arguments::{QUORUM_DELIVERY_LIMIT, limits_attempts, policy_settings, queue_type};
+use super::policy::{Policies, Policy};
+use super::policy_keys::QueueType;
+use crate::settings::{self, TopicLimits};
+use crate::{ClusterView, TopicConfig, TopicKind, TopicView};
+
+/// A queue's policy and its operator policy.
+type Pair = [Option<Arc<Policy>>; 2];
+
+/// See the module. At least one policy applies.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AppliedPolicies {
+    pair: Pair,
+    own: TopicConfig,
+}
+
+impl AppliedPolicies {
+    /// The names of the policy and of the operator policy; empty for none.
+    pub fn names(&self) -> [String; 2] {
+        self.pair.each_ref().map(|policy| policy.as_ref().map(|one| one.definition.name.clone()).unwrap_or_default())
+    }
+
+    /// The keys of both. The lower limit applies, and otherwise the operator's value.
+    pub fn definition(&self) -> Arguments {
+        let mut combined = Arguments::new();
+        for (key, value) in self.pair.iter().flatten().flat_map(|policy| &policy.definition.definition) {
+            if combined.get(key).is_none_or(|earlier| limit(value) <= limit(earlier)) {
+                combined.insert(key.clone(), value.clone());
+            }
+        }
+        combined
+    }
+
+    fn config(&self, queue: &AmqpQueue) -> TopicConfig {
+        const VALID: &str = "a policy's settings were checked, and conflict with no other";
+        let mut set = BTreeMap::new();
+        for (key, value) in self.definition().iter().filter(|(key, value)| self.overrides(queue, key, value)) {
+            set.extend(policy_settings(key, value).expect(VALID));
+        }
+        settings::alter(TopicKind::Queue, &self.own, &set, &TopicLimits::WIDEST).expect(VALID)
+    }
+
+    /// RabbitMQ's precedence between a policy and a queue's argument.
+    fn overrides(&self, queue: &AmqpQueue, key: &str, value: &AmqpValue) -> bool {
+        let (own, is_below) = (&self.own, |own: Option<u64>| own.is_none_or(|own| limit(value) < own));
+        match key {
+            "message-ttl" => is_below(own.message_ttl_ms),
+            "expires" => is_below(own.idle_expiry_ms),
+            "max-length" => is_below(own.max_ready_messages),
+            "max-length-bytes" => is_below(own.max_ready_bytes),
+            "delivery-limit" => is_below(
+                own.max_attempts.checked_sub(1).filter(|own| *own != QUORUM_DELIVERY_LIMIT || limits_attempts(queue)),
+            ),
+            "overflow" => queue_type(queue) == QueueType::Quorum || !own.own_settings().contains_key("ready_overflow"),
+            "dead-letter-exchange" => own.dead_letter_exchange.is_none(),
+            "dead-letter-routing-key" => own.dead_letter_routing_key.is_none(),
+            _ => false,
+        }
+    }
+}
+
+/// A negative number and a text limit nothing.
+fn limit(value: &AmqpValue) -> u64 {
+    value.as_integer().and_then(|number| number.try_into().ok()).unwrap_or(u64::MAX)
+}
+
+impl TopicView {
+    /// Its settings without any policy.
+    pub fn own_config(&self) -> &TopicConfig {
+        self.policies.as_ref().map_or(&self.config, |applied| &applied.own)
+    }
+
+    /// The time within which an AMQP client has to acknowledge a delivery.
+    pub fn consumer_timeout_ms(&self) -> Option<u64> {
+        let policy = self.policies.as_ref().and_then(|applied| applied.pair[0].as_ref());
+        let by_policy = policy.and_then(|policy| policy.definition.definition.get("consumer-timeout"));
+        let values = self.amqp.as_ref()?.queue.arguments.get(CONSUMER_TIMEOUT).into_iter().chain(by_policy);
+        values.map(limit).filter(|ms| *ms < u64::MAX).min()
+    }
+
+    /// Replaces its own settings, and keeps its policies.
+    pub(crate) fn with_own_config(self, config: TopicConfig) -> Self {
+        let pair = self.policy_pair();
+        Self { config, policies: None, ..self }.with_policies(pair)
+    }
+
+    fn policy_pair(&self) -> Pair {
+        self.policies.as_ref().map(|applied| applied.pair.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn with_policies(self, pair: Pair) -> Self {
+        let applied = AppliedPolicies { pair, own: self.own_config().clone() };
+        match self.amqp.as_ref().filter(|_| applied.pair.iter().any(Option::is_some)) {
+            Some(declaration) => {
+                let config = applied.config(&declaration.queue);
+                Self { config, policies: Some(Arc::new(applied)), ..self }
+            }
+            None => Self { config: applied.own, policies: None, ..self },
+        }
+    }
+}
+
+impl Policies {
+    /// Gives a new queue its policies.
+    pub(crate) fn apply_to(&self, topic: TopicView) -> TopicView {
+        let pair = [false, true].map(|is_operator| {
+            let queue = &topic.amqp.as_ref()?.queue;
+            self.ranked(&queue.namespace, is_operator).into_iter().find(|policy| policy.covers(queue)).cloned()
+        });
+        topic.with_policies(pair)
+    }
+
+    /// The queues that a policy gains, keeps or loses, now that it has been set or deleted.
+    pub(crate) fn affected_by(&self, changed: &AmqpPolicy, view: &ClusterView) -> Vec<TopicView> {
+        let (prefix, slot) = (format!("{}/", changed.namespace), usize::from(changed.is_operator));
+        let ranked = self.ranked(&changed.namespace, changed.is_operator);
+        let new = self.get(&changed.namespace, changed.is_operator, &changed.name);
+        let topics = view.topics_after(&prefix).take_while(|topic| topic.name.starts_with(&prefix));
+        let affected = topics.filter_map(|topic| {
+            let (queue, mut pair) = (&topic.amqp.as_ref()?.queue, topic.policy_pair());
+            let new = new.filter(|new| new.covers(queue));
+            let winner = match &pair[slot] {
+                // No other policy above the former one covers the queue.
+                Some(former) if former.definition.name == changed.name => {
+                    let lower = &ranked[ranked.partition_point(|one| one.rank() >= former.rank())..];
+                    new.filter(|new| new.rank() >= former.rank())
+                        .or_else(|| lower.iter().copied().find(|one| one.covers(queue)))
+                }
+                current => Some(new.filter(|new| current.as_ref().is_none_or(|one| new.rank() > one.rank()))?),
+            };
+            pair[slot] = winner.cloned();
+            Some(TopicView::clone(topic).with_policies(pair))
+        });
+        affected.collect()
+    }
+}

@@ -1,0 +1,151 @@
+//! Policies and operator policies: their checks, and which one a queue or an exchange gets.
+
+use std::sync::Arc;
+
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::{AmqpPolicy, AmqpQueue, AmqpValue};
+use lockgate_wire::{Error, ErrorKind};
+
+use super::arguments::{ALTERNATE_EXCHANGE, check_size, policy_settings, queue_type};
+use super::change::{check_count, check_name, described, invalid};
+use super::definitions::{stored_bytes, with_prefix};
+use super::pattern::Pattern;
+use super::policy_keys::{self, KEYS, QueueType};
+use crate::TopicKind;
+use crate::limits::{MAX_NAMESPACE_POLICIES, MAX_POLICIES};
+use crate::paged_map::PagedMap;
+use crate::settings::{self, TopicLimits};
+
+const TARGETS: [&str; 6] = ["all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges"];
+
+/// A valid policy.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Policy {
+    /// What it was set to.
+    pub definition: AmqpPolicy,
+    /// The log index at which it was set.
+    pub(super) version: u64,
+    pattern: Pattern,
+}
+
+impl Eq for Policy {}
+
+/// Checks a policy with a full namespace, without regard to a view.
+pub fn check_policy(policy: &AmqpPolicy) -> Result<(), Error> {
+    Policy::new(policy.clone(), 0).map(drop)
+}
+
+impl Policy {
+    pub(crate) fn new(definition: AmqpPolicy, version: u64) -> Result<Self, Error> {
+        let AmqpPolicy { namespace, name, apply_to, is_operator, .. } = &definition;
+        check_name("policy name", namespace, name)?;
+        check_size(&definition.definition)?;
+        let refuse = |problem: String| invalid(format!("invalid {}: {problem}", described("policy", namespace, name)));
+        if name.is_empty() || definition.definition.is_empty() {
+            return Err(refuse("it needs a name, and a definition with at least one key".into()));
+        }
+        if !apply_to.is_empty() && !TARGETS.contains(&apply_to.as_str()) {
+            return Err(refuse(format!("apply-to is '{}'; use one of {}", shown(apply_to), TARGETS.join(", "))));
+        }
+        for (key, value) in &definition.definition {
+            check_entry(key, value, *is_operator).map_err(refuse)?;
+        }
+        let pattern = Pattern::new(&definition.pattern).map_err(|error| refuse(error.message))?;
+        Ok(Self { definition, version, pattern })
+    }
+
+    /// RabbitMQ leaves ties open. Here the last name wins.
+    pub(super) fn rank(&self) -> (i32, &str) {
+        (self.definition.priority, &self.definition.name)
+    }
+
+    /// Whether a queue of its namespace may get it.
+    pub fn covers(&self, queue: &AmqpQueue) -> bool {
+        let kind = queue_type(queue);
+        let suits = |key: &String| policy_keys::find(key).is_some_and(|key| key.queue_types.contains(&kind));
+        matches!(
+            (self.definition.apply_to.as_str(), kind),
+            ("all" | "queues", _) | ("classic_queues", QueueType::Classic) | ("quorum_queues", QueueType::Quorum)
+        ) && self.definition.definition.keys().all(suits)
+            && self.pattern.is_match(&queue.name)
+    }
+}
+
+fn check_entry(name: &str, value: &AmqpValue, is_operator: bool) -> Result<(), String> {
+    let allowed = KEYS.iter().filter(|key| key.is_for_operators || !is_operator);
+    if !allowed.clone().any(|key| key.name == name) {
+        let effective = allowed.filter(|key| key.is_argument || key.name == ALTERNATE_EXCHANGE);
+        let names = Vec::from_iter(effective.map(|key| key.name)).join(", ");
+        return Err(format!("the key '{}' is not supported; use {names}", shown(name)));
+    }
+    let refuse = |problem: &str| format!("{name} '{}' {problem}", shown(&value.to_string()));
+    if name == ALTERNATE_EXCHANGE && value.as_text().is_none() {
+        return Err(refuse("is not a string"));
+    }
+    let set = policy_settings(name, value).map_err(|problem| refuse(&problem))?;
+    settings::parse(TopicKind::Queue, &set, &TopicLimits::WIDEST).map(drop).map_err(|error| error.message)
+}
+
+/// The policies of all namespaces. Cloning it copies none.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Policies {
+    /// By namespace, kind and name.
+    pub(super) all: PagedMap<Arc<[u8]>, Arc<Policy>>,
+    /// Their stored size.
+    pub(super) bytes: usize,
+}
+
+fn key(namespace: &str, is_operator: bool, name: &str) -> Vec<u8> {
+    [namespace.as_bytes(), b"/", &[u8::from(is_operator)], name.as_bytes()].concat()
+}
+
+impl Policies {
+    pub(super) fn get(&self, namespace: &str, is_operator: bool, name: &str) -> Option<&Arc<Policy>> {
+        self.all.get(&key(namespace, is_operator, name)[..])
+    }
+
+    /// A namespace's policies of one kind, the highest rank first.
+    pub fn ranked(&self, namespace: &str, is_operator: bool) -> Vec<&Arc<Policy>> {
+        let mut ranked = Vec::from_iter(with_prefix(&self.all, &key(namespace, is_operator, "")));
+        ranked.sort_unstable_by(|one, other| other.rank().cmp(&one.rank()));
+        ranked
+    }
+
+    /// The policy of an exchange.
+    pub fn of_exchange(&self, namespace: &str, name: &str) -> Option<&AmqpPolicy> {
+        let covers = |policy: &&Arc<Policy>| {
+            matches!(policy.definition.apply_to.as_str(), "all" | "exchanges") && policy.pattern.is_match(name)
+        };
+        self.ranked(namespace, false).into_iter().find(covers).map(|policy| &policy.definition)
+    }
+
+    /// The alternate exchange in an exchange's policy. Few policies have one, so this seldom has to rank them.
+    pub(super) fn alternate_of(&self, namespace: &str, name: &str) -> Option<&AmqpValue> {
+        with_prefix(&self.all, &key(namespace, false, ""))
+            .find(|one| one.definition.definition.contains_key(ALTERNATE_EXCHANGE) && one.pattern.is_match(name))?;
+        self.of_exchange(namespace, name)?.definition.get(ALTERNATE_EXCHANGE)
+    }
+
+    /// Checks that a namespace may get another one.
+    pub(super) fn check_capacity(&self, namespace: &str) -> Result<(), Error> {
+        check_count("policies", self.all.values().len(), MAX_POLICIES)?;
+        if with_prefix(&self.all, format!("{namespace}/").as_bytes()).count() < MAX_NAMESPACE_POLICIES {
+            return Ok(());
+        }
+        let message = format!("{namespace} has reached the limit of {MAX_NAMESPACE_POLICIES} policies; merge some");
+        Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_NAMESPACE_POLICIES as u64))
+    }
+
+    pub(crate) fn put(&mut self, policy: Policy) {
+        self.remove(&policy.definition);
+        self.bytes += stored_bytes(&policy.definition);
+        let AmqpPolicy { namespace, name, is_operator, .. } = &policy.definition;
+        let key = key(namespace, *is_operator, name);
+        self.all.insert(key.into(), Arc::new(policy));
+    }
+
+    pub(crate) fn remove(&mut self, AmqpPolicy { namespace, name, is_operator, .. }: &AmqpPolicy) {
+        let former = self.all.remove(&key(namespace, *is_operator, name)[..]);
+        self.bytes -= former.map_or(0, |former| stored_bytes(&former.definition));
+    }
+}
