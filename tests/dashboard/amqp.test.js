@@ -47,28 +47,28 @@ const fixture = useFixture(async (server) => {
 test("exchanges, bindings and queues are listed and searched", async (t) => {
   const page = await fixture.open(t, "amqp");
   await page.getByLabel("Search exchanges").fill("shop");
-  await rowsAre(page, ["events shop topic durable", "jobs shop fanout durable internal"]);
+  await rowsAre(page, ["events shop topic durable 0 0 Publish Delete", "jobs shop fanout durable internal 0 0 Delete"]);
 
   await page.getByRole("link", { name: "Bindings" }).click();
   await page.getByLabel("Search bindings").fill("jobs");
-  await rowsAre(page, ["events job.* jobs queue shop", "events other.* jobs exchange shop"]);
+  await rowsAre(page, ["events job.* jobs queue shop Unbind", "events other.* jobs exchange shop Unbind"]);
 
   await page.getByLabel("Views").getByRole("link", { name: "Queues" }).click();
   await page.getByLabel("Search queues").fill("shop");
-  await rowsAre(page, ["jobs shop durable 2 0 0", "mail@eu shop durable 0 0 0"]);
+  await rowsAre(page, ["jobs shop durable 2 0 0 Delete", "mail@eu shop durable 0 0 0 Delete"]);
   await page.getByRole("button", { name: "Details of default/shop/mail_eu-" }).click();
   await shown(page, "x-message-ttl = 60000");
 });
 
 test("a queue's page has only its own bindings, also under a derived topic name", async (t) => {
   const page = await fixture.open(t, "queues/default/shop/jobs?tab=bindings");
-  await rowsAre(page, ["events job.*"]);
+  await rowsAre(page, ["events job.* Unbind"]);
 
   await page.visit("amqp?tab=queues");
   await page.getByRole("link", { name: "mail@eu" }).click();
   await shown(page, "Work group");
   await page.getByRole("link", { name: "Bindings" }).click();
-  await rowsAre(page, ["events order.#"]);
+  await rowsAre(page, ["events order.# Unbind"]);
 });
 
 test("markup in names, routing keys and arguments stays text", async (t) => {
@@ -77,8 +77,8 @@ test("markup in names, routing keys and arguments stays text", async (t) => {
   await shown(page, `${MARKUP} = "${MARKUP}"`);
   assert.equal(await page.locator("main img").count(), 0);
   for (const [tab, row] of [
-    ["bindings", `${MARKUP} ${MARKUP} ${MARKUP} queue /`],
-    ["queues", `${MARKUP} / durable 0 0 0`],
+    ["bindings", `${MARKUP} ${MARKUP} ${MARKUP} queue / Unbind`],
+    ["queues", `${MARKUP} / durable 0 0 0 Delete`],
   ]) {
     await page.visit(`amqp?tab=${tab}`);
     await page.getByLabel(`Search ${tab}`).fill("<img");

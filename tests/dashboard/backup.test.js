@@ -1,9 +1,13 @@
-// The backup card. The tests replace the status in the broker's response, because most states need a failing store.
+// The backup cards. Most tests replace the status in the broker's response, because its states need a failing store.
 
 import assert from "node:assert/strict";
+import { mkdirSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
 
+import { click, notified } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
+import { directory, run, startServer } from "./support/server.js";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 const NO_POINT = {
@@ -27,6 +31,7 @@ const fixture = useFixture();
 async function openCard(t, options) {
   const page = await fixture.open(t, "topics", { key: fixture.server.key, ...options });
   const cluster = await fixture.server.api("GET", "cluster");
+  await page.route("**/v1/backups", (route) => route.fulfill({ json: { items: [] } }));
   const card = page.getByRole("region", { name: "Backup", exact: true });
   async function show(backup, hasText) {
     await page.visit("topics");
@@ -79,4 +84,21 @@ test("an overdue backup, its error, a restore and held topics are shown as text"
   assert.equal(text.split(MARKUP).length - 1, 4);
   assert.equal(await card.locator("img").count(), 0);
   assert.ok(await card.evaluate((element) => element.scrollWidth <= element.clientWidth));
+});
+
+test("a backup point is created and listed, also if it outlasts a request", async (t) => {
+  const [store, key] = ["store", "backup.key"].map((name) => join(directory, name));
+  mkdirSync(store);
+  await run(["backup", "key", "--file", key]);
+  const settings = { object_store_url: `file://${store}`, object_store_key_file: key };
+  const server = await startServer({ shards_count: 1, journal_file_bytes: "8MiB", ...settings });
+  const page = await fixture.open(t, "cluster", { server });
+  await page.route("**/v1/backups", (route) => {
+    const body = route.request().postDataJSON();
+    return route.continue(body && !body.job ? { postData: { wait_ms: 0 } } : {});
+  });
+  await click(page, "Create point");
+  await notified(page, "Created the point");
+  const [id] = (await page.getByRole("row", { name: "manual" }).innerText()).split(/\s/);
+  assert.ok((await run(["backup", "list"], server.env)).includes(id));
 });

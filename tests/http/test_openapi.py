@@ -60,6 +60,7 @@ class Fixture:
         body = {"receipts": [admin.lease(TOPIC)[0]["receipt"]], "to": "last:1", "topics": ["orders"], "settings": {}}
         body |= {"tenant": "acme", "subject_token": self.tenant.issuer.token(), "principal": "acme/victim"}
         body |= {"name": "new", "password": "a password", "grants": [], "mappings": [{"role": "member"}], "set": {}}
+        body |= {"exchange": "amq.fanout", "source": "amq.fanout", "destination": "jobs"}
         return path, {**query, "topic": "acme/shop/jobs"}, body
 
     def restore_cache(self):

@@ -25,6 +25,8 @@ declare namespace Api {
     held_topics: string[];
     restore: RestoreStatus | null;
   };
+  type BackupPoint = { id: string; time_ms: number; manual: boolean; own: boolean; damaged: boolean };
+  type BackupJob = { job: string; point: BackupPoint | null };
   type RestoreStatus = {
     point: string;
     topic: string | null;
@@ -100,7 +102,14 @@ declare namespace Api {
   type Rates = Record<"published_records" | "published_bytes" | "delivered_records" | "delivered_bytes", number>;
   type TopicActivity = { name: string; size_bytes: number; replica_bytes: number; rates: Rates; ready: number };
   type GroupLag = { group: string; topic: string; lag: number; lag_ms: number };
-  type Activity = { topics: TopicActivity[]; groups: GroupLag[]; is_truncated: boolean; unavailable_nodes: number[] };
+  type ExchangeActivity = { namespace: string; name: string; published: number; routed: number };
+  type Activity = {
+    topics: TopicActivity[];
+    groups: GroupLag[];
+    exchanges?: ExchangeActivity[];
+    is_truncated: boolean;
+    unavailable_nodes: number[];
+  };
   type ActivityPoint = { time_ms: number; rates: Rates; backlog: number; backlog_age_ms: number; is_partial: boolean };
   type History = { items: ActivityPoint[]; unavailable_nodes: number[] };
   type Problem = { severity: string; message: string; node: number | null; topic: string | null };
@@ -143,6 +152,7 @@ declare namespace Api {
   };
   type Topic = {
     name: string;
+    amqp_name?: string;
     kind: string;
     version: number;
     replication_factor: number;
@@ -165,6 +175,7 @@ declare namespace Api {
     value_bytes: number;
     is_truncated: boolean;
     headers: Header[];
+    amqp?: AmqpDelivery;
     state?: string;
     failures?: number;
   };
@@ -227,7 +238,13 @@ declare namespace Api {
   };
   type CacheEntry = CacheKey & { value: string | null; value_base64?: string };
 
-  type GroupSummary = { name: string; state: string; generation: number; members: number; protocol_type: string | null };
+  type GroupSummary = {
+    name: string;
+    state: string;
+    generation: number;
+    members: number;
+    protocol_type: string | null;
+  };
   type PartitionName = { topic: string; partition: number };
   type Progress = PartitionName & {
     owner: string | null;
@@ -260,7 +277,43 @@ declare namespace Api {
   type UncheckedPartition = { topic: string; partition: number; is_coordinator: boolean; error: string };
   type Transactions = { items: Transaction[]; unchecked: UncheckedPartition[] };
 
-  type AmqpArguments = Record<string, string | number | boolean | null>;
+  type AmqpArguments = Record<string, unknown>;
+  type Death = {
+    queue: string;
+    reason: string;
+    count: number;
+    time_ms: number;
+    exchange: string;
+    routing_keys: string[];
+  };
+  type AmqpDelivery = {
+    exchange: string;
+    routing_key: string;
+    properties: AmqpArguments & { headers?: AmqpArguments };
+    deaths: Death[];
+  };
+  type AmqpPolicy = {
+    namespace: string;
+    name: string;
+    operator: boolean;
+    pattern: string;
+    apply_to: string;
+    priority: number;
+    definition: AmqpArguments;
+  };
+  type AmqpDestination = { queue: string; topic: string; delayed: boolean };
+  type AmqpConsumer = {
+    tag: string;
+    user: string;
+    address: string;
+    node: number | null;
+    channel: number;
+    prefetch: number;
+    no_ack: boolean;
+    exclusive: boolean;
+    ack_timeout_ms: number;
+  };
+  type Consumer = { amqp: AmqpConsumer | null; priority: number; leased: number; standby: boolean };
   type AmqpDeclaration = {
     namespace: string;
     name: string;
@@ -268,13 +321,16 @@ declare namespace Api {
     auto_delete: boolean;
     arguments: AmqpArguments;
   };
-  type AmqpExchange = AmqpDeclaration & { kind: string; internal: boolean };
+  type AmqpExchange = AmqpDeclaration & { kind: string; internal: boolean; policy?: string };
   type AmqpQueueCounts = { ready: number; leased: number; waiting: number; consumers: number };
   type AmqpQueue = AmqpDeclaration & {
     topic: string;
     exclusive: boolean;
     owner_node: number | null;
     counts: AmqpQueueCounts | null;
+    policy: string | null;
+    operator_policy: string | null;
+    policy_definition: AmqpArguments;
   };
   type AmqpBinding = {
     namespace: string;
@@ -283,6 +339,7 @@ declare namespace Api {
     to_exchange: boolean;
     routing_key: string;
     arguments: AmqpArguments;
+    arguments_base64?: string;
   };
 
   type Principal = { name: string; created_ms: number; grants: string[] };

@@ -187,10 +187,9 @@ function session(scope) {
     const requested = sections.find((section) => section.id === route.section);
     const [open, name] = requested ? [requested, route.name] : [sections[0], ""];
     if (!requested) history.replaceState(null, "", href(open.id));
-    const start = (/** @type {Scope} */ page) => {
-      document.title = `${shortName(name) || open.label} · Lockgate`;
-      return pageOf(open, name).start(page, name);
-    };
+    const start = (/** @type {Scope} */ page) => pageOf(open, name).start(page, name);
+    const title = `${shortName(name) || open.label} · Lockgate`;
+    if (document.title !== title) document.title = title;
     return h(
       "div.shell",
       button("Skip to content", () => document.querySelector("main")?.focus(), { class: "skip" }),

@@ -19,6 +19,9 @@ response! {
     #[derive(Debug)]
     Assignment {
         topic: String,
+        /// The queue's name for AMQP clients, if it differs from the topic's.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        amqp_name: Option<String>,
         partition: u32,
         /// Null if the responding node knows none, or cannot reach it.
         leader: Option<u32>,
@@ -38,7 +41,15 @@ impl Assignment {
         let is_standalone = view.nodes.len() == 1 && view.founders.is_empty();
         let (term, leader) = leader.unwrap_or((Term(0), is_standalone.then_some(placed.preferred_leader)));
         let leader = leader.map(|node| node.0).filter(|node| replicas.contains(node));
-        Some(Self { topic: topic.name.clone(), partition: id.partition, leader, leader_epoch: term.0 as u32, replicas })
+        let amqp_name = crate::names::amqp_name(view, &topic.name);
+        Some(Self {
+            topic: topic.name.clone(),
+            amqp_name,
+            partition: id.partition,
+            leader,
+            leader_epoch: term.0 as u32,
+            replicas,
+        })
     }
 
     /// Those of all partitions, by topic name and number.

@@ -12,9 +12,12 @@ mod counts;
 mod dashboard;
 mod data_routes;
 mod error;
+mod exchange_publish;
 mod extract;
 mod history;
 mod leaders;
+pub mod management;
+mod names;
 mod openapi;
 pub mod outbound;
 mod publisher;
@@ -66,6 +69,12 @@ pub trait Node: Send + Sync + 'static {
 
     /// Becomes true when the node starts to shut down.
     fn draining(&self) -> watch::Receiver<bool>;
+
+    /// Whether its readiness probe succeeds.
+    fn is_ready(&self) -> bool;
+
+    /// The bound admin and client ports.
+    fn ports(&self) -> Vec<u16>;
 
     /// An empty reservation for a request's body.
     fn request_memory(&self) -> Reserve;
@@ -157,7 +166,7 @@ impl Api {
         router
             .merge(openapi::router(description))
             .merge(dashboard::router())
-            .merge(routes::management_router())
+            .merge(management::router())
             .method_not_allowed_fallback(async || ApiError::http(405, "this route does not support the method"))
             .fallback(async || ApiError::http(404, "no such route; /v1/openapi.json lists all"))
             .with_state(self.clone())

@@ -4,7 +4,7 @@
 //! same credentials and client address, which saves hashing a password for every request.
 
 use std::collections::VecDeque;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,11 +17,14 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lockgate_client::core::Resend;
-use lockgate_client::{Client, ClientConfig, Credentials, Topic};
+use lockgate_client::{Client, ClientConfig, Credentials, LocalConnection, Topic};
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
-use lockgate_wire::op::Body;
-use lockgate_wire::{ErrorKind, HostPort};
+use lockgate_wire::op::{Body, ROUTES_PUBLISHES};
+use lockgate_wire::queue::is_overflow;
+use lockgate_wire::typed::{Outcome, Request};
+use lockgate_wire::{Error, ErrorKind, HostPort};
 use ring::digest::{SHA256, digest};
+use tokio::sync::oneshot;
 
 use crate::error::{ApiError, Result};
 use crate::{Api, Peer, Port, SessionClient};
@@ -45,6 +48,8 @@ struct Key {
     listener: Option<Arc<str>>,
     /// A session that was revoked under other access rules must not reject credentials that are valid again.
     access_version: u64,
+    /// See [`Session::for_routing`].
+    routes_publishes: bool,
 }
 
 struct Idle {
@@ -89,6 +94,8 @@ impl Pool {
 pub(crate) struct Session {
     client: Client,
     key: Key,
+    address: SocketAddr,
+    credentials: Option<Credentials>,
     /// The topic of its last publish.
     topic: Option<Arc<Topic>>,
     /// Cleared while a long poll may still occupy it.
@@ -120,20 +127,30 @@ impl Session {
             credentials: authorization
                 .map(|value| digest(&SHA256, value.as_bytes()).as_ref().into())
                 .unwrap_or_default(),
-            certificate: certificate.clone(),
+            certificate,
             client: peer.address.ip(),
-            listener: listener.clone(),
+            listener,
             access_version: view.access.version,
+            routes_publishes: false,
         };
+        let session = Self::acquire(api, key, peer.address, credentials).await?;
+        peer.is_authenticated.fetch_or(authorization.is_some() || peer.port != Port::Admin, Ordering::Relaxed);
+        Ok(session)
+    }
+
+    async fn acquire(api: &Api, key: Key, address: SocketAddr, credentials: Option<Credentials>) -> Result<Self> {
         let (client, topic) = match api.0.sessions.take(&key) {
             Some(idle) => (idle.client, idle.topic),
-            None => {
-                let client = SessionClient { address: peer.address, certificate, listener };
-                (Box::pin(connect(api, client, credentials)).await?, None)
-            }
+            None => (Box::pin(connect(api, &key, address, credentials.clone())).await?, None),
         };
-        peer.is_authenticated.fetch_or(authorization.is_some() || peer.port != Port::Admin, Ordering::Relaxed);
-        Ok(Self { client, key, topic, is_reusable: true, api: api.clone() })
+        Ok(Self { client, key, address, credentials, topic, is_reusable: true, api: api.clone() })
+    }
+
+    /// Another session of the same caller, whose publishes the engine admits on a grant for any exchange of their
+    /// namespace. Each of them must first be authorized by its own exchange.
+    pub(crate) async fn for_routing(&self) -> Result<Self> {
+        let key = Key { routes_publishes: true, ..self.key.clone() };
+        Self::acquire(&self.api, key, self.address, self.credentials.clone()).await
     }
 
     /// Looks up a topic, without a request if the session has just used it and it is unchanged.
@@ -191,7 +208,36 @@ impl FromRequestParts<Api> for Session {
     }
 }
 
-async fn connect(api: &Api, client: SessionClient, credentials: Option<Credentials>) -> Result<Client> {
+/// Adds [`ROUTES_PUBLISHES`] to a session's handshake. It also gives a full queue's rejection a terminal kind,
+/// because the client would retry what AMQP reports at once.
+struct Routing(Box<dyn LocalConnection>);
+
+impl LocalConnection for Routing {
+    fn send(&self, mut request: Request, caller: oneshot::Sender<Outcome>) -> std::result::Result<(), Error> {
+        if let Request::Hello(hello) = &mut request {
+            hello.features |= ROUTES_PUBLISHES;
+        }
+        let (relay, outcome) = oneshot::channel();
+        self.0.send(request, relay)?;
+        tokio::spawn(async move {
+            let Ok(mut outcome) = outcome.await else { return };
+            if let Err(error) = &mut outcome
+                && is_overflow(error)
+            {
+                error.kind = ErrorKind::InvalidRequest;
+            }
+            drop(caller.send(outcome));
+        });
+        Ok(())
+    }
+
+    fn is_open(&self) -> bool {
+        self.0.is_open()
+    }
+}
+
+async fn connect(api: &Api, key: &Key, address: SocketAddr, credentials: Option<Credentials>) -> Result<Client> {
+    let client = SessionClient { address, certificate: key.certificate.clone(), listener: key.listener.clone() };
     let config = ClientConfig {
         seeds: vec![HostPort { host: "this-node".into(), port: 0 }],
         client_id: "http-api".into(),
@@ -203,6 +249,8 @@ async fn connect(api: &Api, client: SessionClient, credentials: Option<Credentia
     let node = api.0.node.clone();
     let opened = async { tokio::task::spawn_blocking(move || node.open_session(client)).await? };
     let connection = opened.await.map_err(|error| ApiError::http(503, format!("{error}; retry shortly")))?;
+    let connection: Box<dyn LocalConnection> =
+        if key.routes_publishes { Box::new(Routing(connection)) } else { connection };
     Ok(Client::local(config, connection).await?)
 }
 

@@ -19,7 +19,12 @@ export const PAGES = [
   ["queue-activity", "queues/default/default/emails?tab=activity", "Waiting time"],
   ["queue-settings", "queues/default/default/emails?tab=settings", "max_attempts"],
   ["queue-bindings", "queues/default/default/emails?tab=bindings", "No bindings"],
+  ["queue-consumers", "queues/default/default/emails?tab=consumers", "No consumers"],
+  ["queue-policies", "queues/default/default/emails?tab=policies", "Operator policy"],
   ["amqp", "amqp?tab=queues", "emails"],
+  ["amqp-exchanges", "amqp", "reminders"],
+  ["amqp-policies", "amqp?tab=policies", "max-length"],
+  ["amqp-routing", "amqp?tab=routing", "Preview a route"],
   ["caches", "caches", "sessions"],
   ["cache", "caches/default/default/sessions", "keys loaded"],
   ["cache-topic", "topics/default/default/sessions", "in sync"],
@@ -78,6 +83,10 @@ export async function addSampleData(server) {
   await server.publish("orders", [order(240)]);
   await server.publish("emails", times(12, email));
   await server.reject("emails", 4);
+  const amqp = "tenants/default/namespaces/default/amqp";
+  const delayed = { kind: "x-delayed-message", arguments: { "x-delayed-type": "topic" } };
+  await server.api("POST", `${amqp}/exchanges`, { name: "reminders", ...delayed });
+  await server.api("PUT", `${amqp}/policies/bounded`, { pattern: "^mail:", definition: { "max-length": 10_000 } });
   const limits = { max_bytes: "64MiB", eviction: "evict_lru" };
   await server.createTopic("sessions", { kind: "cache", partitions: 2, settings: limits });
   await server.put("sessions", [...times(30, session), { key: `page:/shop/${"category/".repeat(30)}`, value: "<p>" }]);

@@ -50,6 +50,7 @@ def on_topic(*actions):
 
 
 publisher, subscriber, topic_manager = on_topic("publish"), on_topic("subscribe"), on_topic("manage")
+policy_maker = on_topic("manage", "publish", "subscribe")
 
 
 def subscriber_or_manager(who, scope):
@@ -105,6 +106,10 @@ def of_group(allows, **options):
     return Operation(allows, "consumer_group", {"group": "$name"}, **options)
 
 
+def of_amqp(allows, **options):
+    return Operation(allows, "amqp", {"name": "$name"}, **options)
+
+
 def in_tenant(allows, needs, **options):
     return Operation(allows, needs, scopes=(OWN, OTHER), **options)
 
@@ -113,6 +118,8 @@ GRANT = {"grant": ["publish:topic:$tenant/$namespace/granted"]}
 PROVIDER = {"issuer": "$issuer/$name", "audience": "matrix", "mappings": [{"role": "member"}]}
 RECEIPTS = {"receipts": ["$receipt"]}
 SIGN_IN = {"tenant": "$tenant", "redirect_uri": "http://localhost/"}
+BINDING = {"source": "$name", "destination": "$name"}
+POLICY = {"pattern": "^unused", "definition": {"max-length": 1}}
 KEY = {"key": "k"}
 RULE = {"name": "cn:$name"}
 # The listed name of a topic, with the closing quote.
@@ -151,6 +158,9 @@ OPERATIONS = {
     "start_move": of_cluster(
         cluster_manager, body={"topic": "missing", "partition": 0, "from_node": 1, "to_node": 2}, statuses=(404,)
     ),
+    # These two pass the access check, and are refused because there is no object store.
+    "list_backup_points": of_cluster(cluster_manager, statuses=(400,)),
+    "create_backup_point": of_cluster(cluster_manager, body={}, statuses=(400,)),
     "get_node": of_node(cluster_viewer),
     "drain_node": of_node(node_manager),
     "resume_node": of_node(node_manager),
@@ -215,6 +225,7 @@ OPERATIONS = {
     # Work groups
     "list_work_groups": of_topic(any_grant),
     "get_work_group": of_topic(any_grant, "work_group"),
+    "list_consumers": of_topic(any_grant, "work_group"),
     "create_work_group": of_topic(subscriber_or_manager, body={"name": "created"}),
     "change_work_group": of_topic(topic_manager, "work_group", body={"paused": False}),
     "purge_work_group": of_topic(topic_manager, "work_group"),
@@ -243,9 +254,22 @@ OPERATIONS = {
     "get_consumer_group": of_group(any_grant),
     "reset_consumer_group": of_group(subscriber, body={"to": "earliest", "topics": ["orders"]}),
     "delete_consumer_group": of_group(subscriber),
+    # AMQP
     "list_amqp_exchanges": of_cluster(authenticated),
     "list_amqp_bindings": of_cluster(authenticated),
     "list_amqp_queues": of_cluster(authenticated),
+    "list_amqp_policies": of_cluster(authenticated),
+    "get_amqp_queue": of_amqp(any_grant, hides=True),
+    "declare_amqp_exchange": of_amqp(topic_manager, body={"name": "$name-new", "kind": "direct"}),
+    "declare_amqp_queue": of_amqp(topic_manager, body={"name": "$name-new"}),
+    "delete_amqp_exchange": of_amqp(topic_manager),
+    "delete_amqp_queue": of_amqp(topic_manager),
+    "bind_amqp": of_amqp(subscriber_or_manager, body={**BINDING, "routing_key": "new"}),
+    "unbind_amqp": of_amqp(subscriber_or_manager, body=BINDING),
+    "put_amqp_policy": of_amqp(policy_maker, body={**POLICY, "priority": 1}),
+    "delete_amqp_policy": of_amqp(policy_maker),
+    "publish_to_exchange": of_amqp(publisher, body={"exchange": "$name"}),
+    "preview_amqp_route": of_amqp(any_grant, body={"exchange": "$name"}),
     # Kafka transactions. A consumer group makes their coordinators exist.
     "list_transactions": of_cluster(authenticated),
     "abort_transaction": of_group(transaction_operator, body={"id": "unknown"}, statuses=(404,)),

@@ -7,6 +7,7 @@ from support.api import encoded, topic_path
 from support.oidc import Tenant
 from support.waiting import until
 
+from .operations import BINDING, POLICY
 from .principals import OTHER, OWN, PASSWORD, SCOPES, TOKEN, create_credentials
 
 COLLECTIONS = {"user": "/v1/users", "api_key": "/v1/api-keys", "role": "/v1/roles"}
@@ -15,6 +16,7 @@ NAMES = {
     "stream": "orders",
     "cache": "sessions",
     "spare_topic": "spare",
+    "amqp": "routed",
     **dict.fromkeys(["topic", "work_group", "message", "dead_letter"], "jobs"),
 }
 
@@ -110,6 +112,15 @@ class Target:
                 self.ensure("POST", f"{namespace}/topics", {"name": "$name", "replication_factor": 1})
             case "consumer_group":
                 self.ensure("POST", f"{namespace}/groups/$name/reset", {"to": "latest", "topics": ["orders"]})
+            case "amqp":
+                self.ensure("POST", f"{namespace}/amqp/exchanges", {"name": "$name", "kind": "direct"})
+                self.ensure("POST", f"{namespace}/amqp/queues", {"name": "$name"})
+                self.ensure("POST", f"{namespace}/amqp/bind", BINDING)
+                self.ensure("PUT", f"{namespace}/amqp/policies/$name", POLICY)
+                # Any grant allows a request that changes nothing, so what the requests create must not exist.
+                self.ensure("POST", f"{namespace}/amqp/unbind", {**BINDING, "routing_key": "new"})
+                for kind in ("exchanges", "queues"):
+                    self.ensure("DELETE", f"{namespace}/amqp/{kind}/$name-new")
             case "cache":
                 self.ensure("PUT", f"{topic}/cache/entry", {"key": "k", "value": "1"})
             case "work_group":

@@ -50,7 +50,7 @@ def check_denied(target, principal, route):
     if status not in ((401,) if not principal.is_known else (403, 404) if operation.hides else (403,)):
         return f"is not denied: {status} {text}"
     # Any grant on a topic makes it visible, and reveals which consumer groups its namespace has.
-    may_know = ("{topic}" in route[1] or "{group}" in route[1]) and any_grant(principal, target.scope)
+    may_know = any(part in route[1] for part in ("{topic}", "{group}", "/amqp/")) and any_grant(principal, target.scope)
     if operation.needs and not operation.shows and not may_know:
         other_status, other_text = send(target, principal, target.request(*route, target.missing))
         if (other_status, other_text.replace(target.missing, target.name)) != (status, text):
@@ -143,9 +143,10 @@ def test_a_tenant_admin_reaches_no_other_tenant_through_a_name_in_a_request(worl
         ("PATCH", f"{own}/topics/jobs/groups/default", {"set": {"dead_letter": foreign}}),
         ("POST", f"{own}/topics/jobs/groups", {"name": "leak", "settings": {"dead_letter": foreign}}),
         ("POST", f"{own}/groups/leak/reset", {"to": "earliest", "topics": [foreign]}),
-        ("GET", f"{own}/topics/{encoded('../../' + foreign)}/records", None),
     ]:
         assert failure(admin.send(method, path, body))[0] in (400, 403), path
+    # This is a valid AMQP name, in the tenant's own namespace.
+    assert admin.status(f"{own}/topics/{encoded('../../' + foreign)}/records") == 404
 
 
 def test_a_cluster_viewer_sees_topics_only_in_the_assignments(world):

@@ -18,7 +18,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tasks", &["wire"]),
     ("backup", &["catalog", "tasks"]),
     ("engine", &["consensus", "backup", "cache"]),
-    ("http", &["client", "catalog"]),
+    ("http", &["client", "catalog", "amqp"]),
     ("kafka", &["catalog", "tasks"]),
     ("resp", &["tasks"]),
     ("amqp", &["catalog", "tasks"]),
@@ -54,7 +54,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("storage", &["bytes", "crc32c", "rustc-hash"]),
     ("consensus", &["bytes", "raft", "rustc-hash", "slog"]),
     ("cache", &["allocator-api2", "bytes"]),
-    ("catalog", &["bytes", "prost", "sha2", "subtle"]),
+    ("catalog", &["bytes", "prost", "regex-automata", "sha2", "subtle"]),
     ("engine", &["bytes", "hmac", "prost", "regex-automata", "ring", "roaring", "rustc-hash", "sha2", "subtle"]),
 ];
 

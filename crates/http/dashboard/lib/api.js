@@ -1,5 +1,7 @@
 // Requests to the HTTP API, with the credentials of this tab.
 
+import { learnNames } from "./names.js";
+
 const STORAGE_KEY = "lockgate.authorization";
 const TIMEOUT_MS = 60_000;
 /** A listing ends after this many pages of 1,000. */
@@ -36,10 +38,10 @@ export function segment(name) {
   return encodeURIComponent(name);
 }
 
-/** Expands NAME and NAMESPACE/NAME to three parts. @param {string} name */
+/** Expands NAME and NAMESPACE/NAME to three parts. Further slashes belong to the last. @param {string} name */
 export function nameParts(name) {
   const parts = name.split("/");
-  if (parts.length > 3) throw new Error("a name has at most three parts: TENANT/NAMESPACE/NAME");
+  if (parts.length > 3) return [parts[0], parts[1], parts.slice(2).join("/")];
   return ["default", "default", ...parts].slice(-3);
 }
 
@@ -81,7 +83,7 @@ export async function send(method, path, body, signal) {
     const doubt = method === "GET" ? "" : "; the change may have been applied";
     throw new ApiError(0, "no_response", `the server did not respond${doubt}`);
   }
-  if (response.ok) return text ? JSON.parse(text) : undefined;
+  if (response.ok) return text ? learnNames(JSON.parse(text)) : undefined;
   // A late response to earlier credentials says nothing about the current ones.
   if (response.status === 401 && own.authorization === authorization().authorization) {
     credentials.dispatchEvent(new Event("rejected"));

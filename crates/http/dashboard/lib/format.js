@@ -1,5 +1,7 @@
 // Numbers, times and names as text.
 
+import { applicationName } from "./names.js";
+
 /** Stands for a value that is absent or unknown. */
 export const NONE = "–";
 
@@ -66,8 +68,8 @@ export function time(ms) {
   return `${padded(date.getFullYear(), date.getMonth() + 1, date.getDate()).join("-")} ${clock(ms)}`;
 }
 
-/** A full name without the default tenant and namespace. @param {string} name */
-export const shortName = (name) => name.replace(/^default\/default\//, "");
+/** A name as applications know it, without the default tenant and namespace. @param {string} name */
+export const shortName = (name) => applicationName(name).replace(/^default\/default\//, "");
 
 /** An internal topic has no page. @param {string} name */
 export const isInternal = (name) => /(^|\/)__[^/]*$/.test(name);

@@ -11,8 +11,8 @@ function hasGrant(allows) {
   return (
     isDevelopmentMode() ||
     grants.some((grant) => {
-      const [action, kind, pattern] = grant.split(":");
-      return allows(action, kind, pattern);
+      const [action, kind, ...pattern] = grant.split(":");
+      return allows(action, kind, pattern.join(":"));
     })
   );
 }
@@ -40,6 +40,40 @@ function matches([first, ...rest], text) {
   return text.startsWith(first) && text.slice(at).endsWith(last);
 }
 
+/**
+ * Whether one of RabbitMQ's permissions covers anything in a namespace. Only the server evaluates its expression.
+ * @param {string} wanted @param {string} [namespace] Default: any.
+ */
+const hasPermission = (wanted, namespace) =>
+  hasGrant((action, kind, pattern) => {
+    const own = /^([^/]+\/[^/]+)\/./.exec(pattern)?.[1];
+    return kind === "amqp" && action === wanted && own !== undefined && own === (namespace ?? own);
+  });
+
+/** @param {string[]} actions Those on topics that count. @param {string} [namespace] Default: any. */
+const hasTopicsIn = (actions, namespace) =>
+  hasGrant((action, kind, pattern) => {
+    const isOnNames = (kind === "topic" || kind === "exchange") && (action === "all" || actions.includes(action));
+    const applies = kind === "tenant" || kind === "namespace" || isOnNames;
+    return applies && (!namespace || covers(pattern.split("/", 2).join("/"), namespace));
+  });
+
+/** What it may do with some AMQP objects of a namespace; by default, of any. */
+export const mayAmqp = {
+  /** @param {string} [namespace] */
+  configure: (namespace) =>
+    hasPermission("configure", namespace) || hasTopicsIn(["manage", "create", "delete"], namespace),
+  /** @param {string} [namespace] */
+  bind: (namespace) =>
+    hasPermission("read", namespace) || hasTopicsIn(["manage", "configure", "subscribe", "read"], namespace),
+  /** @param {string} [namespace] */
+  publish: (namespace) => hasPermission("write", namespace) || hasTopicsIn(["publish", "write"], namespace),
+  /** @param {string} [namespace] */
+  setPolicy: (namespace) =>
+    hasTopicsIn(["manage", "configure"], namespace) ||
+    hasGrant((_, kind, tag) => kind === "tag" && ["policymaker", "administrator"].includes(tag)),
+};
+
 export const may = {
   viewCluster: () => hasGrant((_, kind) => kind === "cluster"),
   manageCluster: () => hasGrant((action, kind) => action === "manage" && kind === "cluster"),
@@ -55,6 +89,7 @@ export const may = {
     hasGrant((action, kind) => kind === "transaction" && action !== "view"),
   /** @param {"publish" | "subscribe" | "manage"} wanted @param {string} [name] Default: any topic. */
   topic: (wanted, name) =>
+    (wanted === "subscribe" && hasPermission("read", name?.split("/", 2).join("/"))) ||
     hasGrant((action, kind, pattern) => {
       const applies = kind === "tenant" || kind === "namespace" || (kind === "topic" && action === wanted);
       return applies && (!name || covers(pattern, name));

@@ -8,6 +8,7 @@ import { pollTraffic } from "../lib/traffic.js";
 import { confirm, perform } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import { badge, card, chips, facts, loaded, meter, nameLink, pageHeader, rowButton } from "../ui/widgets.js";
+import { backupPoints } from "./backup-points.js";
 import { backupCard } from "./cluster-backup.js";
 import { clusterMap, nodeState } from "./cluster-map.js";
 
@@ -162,6 +163,8 @@ export function clusterPage(scope) {
   /** @type {Resource<Api.Cluster>} */
   const cluster = scope.poll(5000, (signal) => get("cluster", signal));
   const [nodeRows, resourceRows, moveRows] = [nodeTable(nodes.refresh), resourceTable(), moveTable()];
+  /** @type {import("../lib/dom.js").View | undefined} */
+  let points;
   return () => [
     pageHeader("Cluster", "Public brokers serve clients, and forward their requests to private ones."),
     h(
@@ -172,6 +175,7 @@ export function clusterPage(scope) {
       ]),
     ),
     backupCard(cluster),
+    cluster.data?.backup?.enabled && may.manageCluster() && (points ??= backupPoints(scope, cluster.refresh))(),
     card(
       "Disk and memory",
       loaded(traffic, ({ counters }) => resourceRows.draw(counters)),

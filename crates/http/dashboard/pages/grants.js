@@ -13,6 +13,11 @@ const PERMISSIONS = {
   "subscribe:topic": "Subscribe to topics",
   "publish:topic": "Publish to topics",
   "manage:topic": "Manage topics",
+  "publish:exchange": "Publish to exchanges",
+  "configure:amqp": "AMQP: configure",
+  "write:amqp": "AMQP: write",
+  "read:amqp": "AMQP: read",
+  "assume:tag": "AMQP: user tag",
   "manage:namespace": "Manage a namespace",
   "manage:tenant": "Manage a tenant",
   "assume:role": "Assume a role",
@@ -21,8 +26,9 @@ const PERMISSIONS = {
   "manage:cluster": "Manage the cluster",
 };
 
-/** @typedef {{ placeholder: string, path: string, names: (item: any) => string[] }} Target */
-/** By kind: the listing that provides suggestions, and those of each item. @type {Record<string, Target | undefined>} */
+/** @typedef {{ placeholder: string, path?: string, names: (item: any) => string[] }} Target */
+/** By kind: the listing that provides suggestions, and those of each item, or fixed ones.
+ * @type {Record<string, Target | undefined>} */
 const TARGETS = {
   topic: {
     placeholder: "topic or pattern",
@@ -37,6 +43,17 @@ const TARGETS = {
     path: "tenants",
     names: (/** @type {Api.Tenant} */ { name, namespaces }) => namespaces.map((one) => `${name}/${one.name}`),
   },
+  exchange: {
+    placeholder: "exchange or pattern",
+    path: "amqp/exchanges",
+    names: (/** @type {Api.AmqpExchange} */ { namespace, name }) => [`${namespace}/*`, `${namespace}/${name}`],
+  },
+  amqp: {
+    placeholder: "TENANT/NAMESPACE/REGEX",
+    path: "tenants",
+    names: (/** @type {Api.Tenant} */ { name, namespaces }) => namespaces.map((one) => `${name}/${one.name}/.*`),
+  },
+  tag: { placeholder: "tag", names: () => ["management", "monitoring", "policymaker", "administrator"] },
   tenant: { placeholder: "tenant", path: "tenants", names: ({ name }) => [name] },
   role: { placeholder: "role", path: "roles", names: ({ name }) => [name] },
   node: { placeholder: "node id", path: "nodes", names: ({ id }) => [String(id)] },
@@ -60,20 +77,25 @@ export class GrantEditor {
   }
 
   get grants() {
-    return [...new Set(this.#rows.map(({ permission, target }) => `${permission}:${target.trim()}`))];
+    // Without its trailing space, a regular expression would match more.
+    const text = (/** @type {Row} */ { permission, target }) =>
+      `${permission}:${kindOf(permission) === "amqp" ? target.trimStart() : target.trim()}`;
+    return [...new Set(this.#rows.map(text))];
   }
 
   /** @param {string} principal Its name. A tenant's principal can hold only grants within that tenant. */
   draw(principal) {
     const tenant = /^([^/]+)\//.exec(principal.trim())?.[1];
     const kinds = new Set(this.#rows.map((row) => kindOf(row.permission)));
-    const disabled = this.#rows.length >= MAX_GRANTS;
+    const disabled = this.#rows.filter((row) => kindOf(row.permission) !== "amqp").length >= MAX_GRANTS;
     return h(
       "fieldset.grants",
       h("legend", "Grants"),
       this.#rows.map((row, at) => this.#row(row, `grant ${at + 1}`, tenant)),
       button("Add grant", () => this.#add("subscribe:topic:"), { class: "small", disabled }),
       kinds.has("topic") && h("small.muted", "In TENANT/NAMESPACE/TOPIC, * matches any characters within one part."),
+      kinds.has("amqp") &&
+        h("small.muted", "A REGEX matches anywhere in a name unless it has ^ or $. An empty one matches nothing."),
       [...kinds].map((kind) => this.#datalist(kind, tenant)),
     );
   }
@@ -124,7 +146,8 @@ export class GrantEditor {
   /** @param {string} kind @param {string | undefined} tenant */
   #datalist(kind, tenant) {
     if (!this.#suggestions.has(kind)) this.#loadSuggestions(kind);
-    const names = this.#suggestions.get(kind)?.filter((name) => !tenant || name.split("/")[0] === tenant);
+    const isOwn = (/** @type {string} */ name) => !tenant || kind === "tag" || name.split("/")[0] === tenant;
+    const names = this.#suggestions.get(kind)?.filter(isOwn);
     return h(
       "datalist",
       { key: kind, id: `targets-${kind}` },
@@ -135,8 +158,8 @@ export class GrantEditor {
   /** @param {string} kind */
   async #loadSuggestions(kind) {
     const target = TARGETS[kind];
-    this.#suggestions.set(kind, []);
-    if (!target) return;
+    this.#suggestions.set(kind, target && !target.path ? target.names(undefined) : []);
+    if (!target?.path) return;
     // A target can still be typed if the listing fails.
     /** @type {Api.List<unknown>} */
     const { items } = await get(target.path).catch(() => ({ items: [] }));

@@ -23,13 +23,15 @@ import {
   tabs,
   tiles,
 } from "../ui/widgets.js";
-import { queueBindingsTab } from "./amqp.js";
+import { queueBindingsTab, queuePoliciesTab } from "./amqp.js";
 import { publishRecord } from "./publish.js";
+import { consumersTab } from "./queue-consumers.js";
 import { chooseGroup, queueBadge, workFigure } from "./queues.js";
 import { deadHeader, redrive, redriveOne } from "./redrive.js";
 import { searchTab } from "./search.js";
-import { fullName } from "./topic.js";
+import { fullName, loadTopic } from "./topic.js";
 
+/** @import { View } from "../lib/dom.js" */
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
 /**
@@ -94,6 +96,19 @@ function errorCell(letter) {
   return error ? h("div.preview.key", { title: error }, error.split("\n").at(-1)) : NONE;
 }
 
+/** Where dead messages go without a dead-letter topic. @param {Queue} queue */
+function deadLetterNotice({ group, topic }) {
+  if (group.data?.settings.dead_letter !== "none" || !topic.data) return undefined;
+  const exchange = topic.data.settings.find((one) => one.name === "dead_letter_exchange")?.value ?? "none";
+  if (exchange === "none")
+    return notice(
+      "warn",
+      "This group has no dead-letter topic, so its dead messages are dropped. Set dead_letter to keep them.",
+    );
+  const target = exchange === '""' ? "the default exchange" : ["the exchange ", h("code", exchange)];
+  return notice("info", h("span", "Dead messages go to ", target, ". This list has those that wait in its queues."));
+}
+
 /** @param {Scope} scope @param {Queue} queue */
 function deadLettersTab(scope, queue) {
   const letters = peek(scope, queue, `${pathOf("topics", queue.name)}/dead-letters`);
@@ -110,17 +125,15 @@ function deadLettersTab(scope, queue) {
         title: "",
         cell: (message) =>
           may.topic("publish", queue.name) &&
-          rowButton("Redrive", recordKey(message), () => redriveOne(queue.name, message, () => announce(queue.changes))),
+          rowButton("Redrive", recordKey(message), () =>
+            redriveOne(queue.name, message, () => announce(queue.changes)),
+          ),
       },
     ],
   );
   queue.showsOtherRows = () => !scope.signal.aborted;
   return () => [
-    queue.group.data?.settings.dead_letter === "none" &&
-      notice(
-        "warn",
-        "This group has no dead-letter topic, so its dead messages are dropped. Set dead_letter to keep them.",
-      ),
+    deadLetterNotice(queue),
     h(
       "div.card",
       loaded(letters, (all) =>
@@ -240,6 +253,21 @@ const countTiles = (counts) =>
     ["Dropped", workFigure(counts, counts.dropped), "in total"],
   );
 
+/** @typedef {(scope: Scope, topic: Api.Topic) => View} TopicTab */
+
+/** Starts a tab once the topic has loaded. @param {Queue} queue @param {TopicTab} start */
+const withTopic = (queue, start) => (/** @type {Scope} */ scope) => {
+  /** @type {View | undefined} */
+  let view;
+  return () => loaded(queue.topic, (topic) => (view ??= start(scope, topic))());
+};
+
+/** A stream has work groups too, but AMQP does not reach it. @param {Queue} queue @param {TopicTab} start */
+const withQueue = (queue, start) =>
+  withTopic(queue, (scope, topic) =>
+    topic.kind === "queue" ? start(scope, topic) : () => h("div.card", empty("Only queues have bindings and policies")),
+  );
+
 /** @param {Scope} scope @param {Omit<Queue, "group">} shared @param {() => import("../lib/dom.js").Child} picker */
 function groupView(scope, shared, picker) {
   /** @type {Queue} */
@@ -251,7 +279,9 @@ function groupView(scope, shared, picker) {
     mayRead && ["dead-letters", "Dead letters", (tab) => deadLettersTab(tab, queue)],
     mayRead && ["search", "Search", (tab) => searchTab(tab, queue.name)],
     ["activity", "Activity", (tab) => activityTab(tab, queue.name, true)],
-    ["bindings", "Bindings", (tab) => queueBindingsTab(tab, queue.name)],
+    ["consumers", "Consumers", withTopic(queue, (tab, topic) => consumersTab(tab, queue.path, topic))],
+    ["bindings", "Bindings", withQueue(queue, queueBindingsTab)],
+    ["policies", "Policies", withQueue(queue, queuePoliciesTab)],
     ["settings", "Settings", () => settingsTab(queue)],
   ]);
   return () =>
@@ -277,7 +307,7 @@ function groupView(scope, shared, picker) {
 export function queuePage(scope, given) {
   const name = fullName(given);
   /** @type {Resource<Api.Topic>} */
-  const topic = scope.poll(0, (signal) => get(pathOf("topics", name), signal));
+  const topic = scope.poll(10_000, (signal) => loadTopic(name, signal));
   /** @type {Resource<Api.List<Api.WorkGroup>>} */
   const groups = scope.poll(10_000, (signal) => get(`${pathOf("topics", name)}/groups`, signal));
   const [show, changes] = [switcher(scope), new EventTarget()];

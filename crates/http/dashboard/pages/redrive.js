@@ -12,7 +12,7 @@ import { recordKey } from "../ui/record.js";
 const MAX_COUNTED = 1000;
 const MAX_REDRIVEN = 100_000;
 /** @type {[string, string][]} */
-const REASONS = ["", "rejected", "max_attempts", "expired", "malformed"].map((one) => [one, one || "Any"]);
+const REASONS = ["", "rejected", "max_attempts", "expired", "malformed", "overflow"].map((one) => [one, one || "Any"]);
 
 /** @param {Api.Message} letter @param {string} name */
 export const deadHeader = (letter, name) =>

@@ -5,7 +5,7 @@ import { isCompacted } from "../lib/compaction.js";
 import { h } from "../lib/dom.js";
 import { NONE, atLeast, bytes, count, plural, sentence, shortName, time } from "../lib/format.js";
 import { may } from "../lib/identity.js";
-import { href } from "../lib/route.js";
+import { currentRoute, href } from "../lib/route.js";
 import { activityTab } from "../ui/activity.js";
 import { confirm, field, loadThenOpen, openDialog } from "../ui/dialog.js";
 import { settingsTable } from "../ui/settings.js";
@@ -176,11 +176,24 @@ const confirmDeletion = ({ name, kind }, contents) =>
 /** The full name, if the URL has a short one. @param {string} name */
 export const fullName = (name) => (name.split("/").length < 3 ? nameParts(name).join("/") : name);
 
+/**
+ * Describes the page's topic. If the URL has its AMQP name, the page moves to the stored one, which grants match.
+ * @param {string} name @param {AbortSignal} signal
+ */
+export async function loadTopic(name, signal) {
+  /** @type {Api.Topic} */
+  const topic = await get(pathOf("topics", name), signal);
+  const route = currentRoute();
+  if (topic.name !== name && fullName(route.name) === name)
+    location.replace(href(route.section, topic.name, Object.fromEntries(route.parameters)));
+  return topic;
+}
+
 /** @param {Scope} scope @param {string} given */
 export function topicPage(scope, given) {
   const name = fullName(given);
   /** @type {Resource<Api.Topic>} */
-  const topic = scope.poll(5000, (signal) => get(pathOf("topics", name), signal));
+  const topic = scope.poll(5000, (signal) => loadTopic(name, signal));
   const published = new EventTarget();
   const onPublished = () => {
     topic.refresh();

@@ -1,11 +1,12 @@
 // Shows records: a table of previews, and each one's key, value and headers.
 
+import { exchangeName } from "../lib/amqp.js";
 import { isTombstone } from "../lib/compaction.js";
 import { h } from "../lib/dom.js";
-import { NONE, bytes, count, time } from "../lib/format.js";
+import { NONE, bytes, count, plural, time } from "../lib/format.js";
 import { copyButton } from "./dialog.js";
 import { Table } from "./table.js";
-import { badge, facts, muted } from "./widgets.js";
+import { badge, facts, muted, nameLink } from "./widgets.js";
 
 /** @import { Child } from "../lib/dom.js" */
 
@@ -14,6 +15,9 @@ export const MAX_VALUE_BYTES = 32 << 10;
 const PREVIEW_CHARS = 200;
 export const HEX_BYTES = 4096;
 const MAX_HEADERS = 100;
+/** The record headers that a record's `amqp` presents. */
+const ENCODED_HEADER = /^lockgate-(amqp-properties|deaths|exchange|routing-key|priority|expiration-ms)$/;
+const DEATH_HEADER = /^x-(death$|(first|last)-death-)/;
 const MAX_INDENT = 20;
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|[^\s{}[\],:"]+/g;
 
@@ -86,9 +90,40 @@ export function valueView({ value, value_base64: base64, value_bytes: size, is_t
   );
 }
 
+/** @param {unknown} value */
+const asText = (value) => (typeof value === "string" ? value : JSON.stringify(value));
+
+/** An AMQP message's headers, and then the record's other ones. @param {Api.Message} record @returns {Api.Header[]} */
+function headersOf({ headers, amqp }) {
+  if (!amqp) return headers;
+  const table = amqp.properties.headers ?? {};
+  const own = Object.entries(table).filter(([name]) => !(amqp.deaths.length && DEATH_HEADER.test(name)));
+  const others = headers.filter(({ name }) => !ENCODED_HEADER.test(name) && !Object.hasOwn(table, name));
+  return [...own.map(([name, value]) => ({ name, value: asText(value) })), ...others];
+}
+
+/** @param {Api.AmqpDelivery} amqp */
+function amqpDetails({ exchange, routing_key, properties, deaths }) {
+  const named = Object.entries({ exchange: exchangeName(exchange), routing_key, ...properties });
+  const death = (/** @type {Api.Death} */ one) => [
+    h("div", badge(one.reason.slice(0, 30), "bad"), ` ${plural(one.count, "time")}, first at ${time(one.time_ms)}`),
+    h("div.muted", `from ${exchangeName(one.exchange)} with ${one.routing_keys.map((key) => `"${key}"`).join(", ")}`),
+  ];
+  return [
+    h("h3", "AMQP properties"),
+    facts(named.filter(([name]) => name !== "headers").map(([name, value]) => [name, h("span.mono", asText(value))])),
+    deaths.length > 0 && [h("h3", "Death history"), facts(deaths.map((one) => [one.queue, death(one)]))],
+  ];
+}
+
+/** @param {Api.Message} record */
+function searchText({ key, value, headers, amqp }) {
+  return [key, value, ...headers.map((one) => `${one.name}=${one.value}`), JSON.stringify(amqp?.properties)].join("\n");
+}
+
 /** @param {Api.Message} record */
 function details(record) {
-  const { headers } = record;
+  const headers = headersOf(record);
   return h(
     "div.record",
     valueView(record),
@@ -97,11 +132,13 @@ function details(record) {
       h("h3", "Record"),
       facts([
         ["Key", h("span.mono", inline(record.key, record.key_base64, HEX_BYTES))],
+        ...(record.topic ? /** @type {[string, Child][]} */ ([["Kept in", nameLink("queues", record.topic)]]) : []),
         ["Position", `partition ${record.partition}, offset ${record.offset}`],
         ["Timestamp", `${time(record.timestamp_ms)} (${record.timestamp_ms})`],
         ["Size", bytes(record.value_bytes)],
         ...(record.state ? /** @type {[string, Child][]} */ ([["Failures", record.failures]]) : []),
       ]),
+      record.amqp && amqpDetails(record.amqp),
       h("h3", headers.length > MAX_HEADERS ? `Headers (first ${MAX_HEADERS} of ${count(headers.length)})` : "Headers"),
       headers.length === 0
         ? muted(NONE)
@@ -132,14 +169,15 @@ export function recordTable(noun, hint, columns = [], compaction) {
   return new Table({
     noun,
     hint,
-    key: recordKey,
+    // Dead letters come from several topics, whose offsets overlap.
+    key: (record) => (record.topic ? `${record.topic} ` : "") + recordKey(record),
+    label: recordKey,
     expand: details,
     searchLabel: "Filter loaded messages",
     searchHint:
       `The filter skips other messages, binary data and text after the first ${bytes(MAX_VALUE_BYTES)}. ` +
       "A topic's Search tab covers all of its records.",
-    search: (record) =>
-      [record.key, record.value, ...record.headers.map((one) => `${one.name}=${one.value}`)].join("\n"),
+    search: searchText,
     columns: [
       { title: "Partition", class: "num wide", cell: (record) => record.partition },
       { title: "Offset", class: "num", cell: offset },

@@ -21,6 +21,7 @@ import { button, empty } from "./widgets.js";
  * @property {string} noun What the rows are, in the plural.
  * @property {Column<T>[]} columns
  * @property {(row: T) => string} key
+ * @property {(row: T) => string} [label] Names a row for screen readers. Default: its key.
  * @property {(row: T) => string} [search] The text that the search box matches.
  * @property {string} [searchLabel]
  * @property {Child} [searchHint] Shown if no row matches.
@@ -141,7 +142,8 @@ export class Table {
       const toggles = control ? control.matches(".chevron") : getSelection()?.isCollapsed;
       if (toggles && !this.expanded.delete(key)) this.expanded.add(key);
     };
-    const toggle = { type: "button", "aria-expanded": String(isOpen), "aria-label": `Details of ${key}` };
+    const label = `Details of ${this.#options.label?.(row) ?? key}`;
+    const toggle = { type: "button", "aria-expanded": String(isOpen), "aria-label": label };
     return [
       h(
         "tr",

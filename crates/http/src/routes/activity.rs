@@ -13,21 +13,22 @@ use utoipa_axum::routes;
 use super::Routes;
 use crate::error::{ApiError, Result};
 use crate::extract::Query;
+use crate::names;
 use crate::session::{Session, TIMEOUT};
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(get_activity)).routes(routes!(get_activity_history))
 }
 
-struct Gathered {
+pub(crate) struct Gathered {
     /// The sum of the nodes' reports.
-    report: proto::ReadActivityOk,
-    unavailable_nodes: Vec<u32>,
+    pub(crate) report: proto::ReadActivityOk,
+    pub(crate) unavailable_nodes: Vec<u32>,
     /// The times of the points that a responding node lacks since its restart, or in which a removed node had a share.
     partial_times: BTreeSet<i64>,
 }
 
-async fn gather(session: &Session, request: proto::ReadActivity) -> Result<Gathered> {
+pub(crate) async fn gather(session: &Session, request: proto::ReadActivity) -> Result<Gathered> {
     let view = session.api.view()?;
     let own = session.api.0.settings.node;
     let (running, stopped): (Vec<_>, Vec<_>) =
@@ -70,6 +71,9 @@ response! {
 response! {
     TopicActivity {
         name: String,
+        /// The queue's name for AMQP clients, if it differs from the topic's.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        amqp_name: Option<String>,
         /// Of one replica per partition.
         size_bytes: u64,
         /// Of all replicas.
@@ -82,6 +86,9 @@ response! {
 response! {
     GroupLag {
         group: String,
+        /// The group's id for Kafka clients, if it differs from its name.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        group_id: Option<String>,
         topic: String,
         lag: u64,
         /// The time since the oldest record of the lag was appended.
@@ -89,10 +96,24 @@ response! {
     }
 }
 response! {
+    /// Messages per second from AMQP connections.
+    ExchangeActivity {
+        /// `TENANT/NAMESPACE`.
+        namespace: String,
+        /// Empty for the default exchange.
+        name: String,
+        published: f64,
+        /// Their copies for queues.
+        routed: f64,
+    }
+}
+response! {
     Activity {
         /// Topics that are empty and idle are left out.
         topics: Vec<TopicActivity>,
         groups: Vec<GroupLag>,
+        /// Idle ones are left out.
+        exchanges: Vec<ExchangeActivity>,
         /// A node had more topics or groups than it can report.
         is_truncated: bool,
         /// Their partitions and groups are missing.
@@ -109,8 +130,10 @@ async fn get_activity(session: Session) -> Result<Json<Activity>> {
     let topics =
         report.topics.into_iter().filter_map(|(id, proto::TopicActivity { size_bytes, replica_bytes, activity })| {
             let activity = activity.unwrap_or_default();
+            let name = name(id)?;
             Some(TopicActivity {
-                name: name(id)?,
+                amqp_name: names::amqp_name(&view, &name),
+                name,
                 size_bytes,
                 replica_bytes,
                 rates: activity.into(),
@@ -120,14 +143,32 @@ async fn get_activity(session: Session) -> Result<Json<Activity>> {
     // Two nodes may report a group whose coordinator has just moved.
     let groups: BTreeMap<_, _> = report.groups.iter().map(|lag| ((&lag.group, lag.topic_id), lag)).collect();
     let groups = groups.values().filter_map(|lag| {
-        Some(GroupLag { group: lag.group.clone(), topic: name(lag.topic_id)?, lag: lag.records, lag_ms: lag.age_ms })
+        Some(GroupLag {
+            group: lag.group.clone(),
+            group_id: names::kafka_id(&lag.group),
+            topic: name(lag.topic_id)?,
+            lag: lag.records,
+            lag_ms: lag.age_ms,
+        })
     });
     Ok(Json(Activity {
         topics: topics.collect(),
         groups: groups.collect(),
+        exchanges: sum_by_exchange(report.exchanges),
         is_truncated: report.is_truncated,
         unavailable_nodes,
     }))
+}
+
+fn sum_by_exchange(reports: Vec<proto::ExchangeActivity>) -> Vec<ExchangeActivity> {
+    let mut sums = BTreeMap::new();
+    for proto::ExchangeActivity { namespace, name, published, routed } in reports {
+        let entry = sums.entry((namespace.clone(), name.clone()));
+        let sum = entry.or_insert(ExchangeActivity { namespace, name, published: 0.0, routed: 0.0 });
+        sum.published += published;
+        sum.routed += routed;
+    }
+    sums.into_values().collect()
 }
 
 #[derive(serde::Deserialize, utoipa::ToSchema)]
@@ -176,10 +217,10 @@ async fn get_activity_history(session: Session, Query(selection): Query<Selectio
         Some(Window::Hour) | None => ActivityWindow::Hour,
     });
     for topic in &selection.topic {
-        request.topic_ids.push(session.topology(topic).await?.id.0);
+        request.topic_ids.push(session.topology(&names::topic(topic)).await?.id.0);
     }
     if let Some(group) = &selection.group {
-        request.group = TopicName::parse(group)?.to_string();
+        request.group = TopicName::parse(&names::group(group))?.to_string();
     }
     let Gathered { report, unavailable_nodes, partial_times } = gather(&session, request).await?;
     // Only its coordinator reports a group's lag.

@@ -1,26 +1,27 @@
-//! AMQP's exchanges, bindings and queues, and the one route of RabbitMQ's management API that Flower needs.
+//! AMQP's exchanges, bindings and queues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::extract::{FromRequestParts, Request, State};
-use axum::http::header;
-use axum::routing::get;
-use axum::{Json, Router};
+use axum::Json;
+use axum::http::StatusCode;
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures_util::stream::{self, StreamExt};
-use lockgate_wire::amqp::{Arguments, namespace_of};
+use lockgate_amqp::codec::Table;
+use lockgate_amqp::text::{arguments_from_json, arguments_from_table, arguments_to_json, arguments_to_table};
+use lockgate_wire::amqp::{Arguments, NOT_FOUND, vhost_of};
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::amqp_value::Value as Argument;
 use lockgate_wire::proto::{self, AmqpListing};
 use lockgate_wire::queue::DEFAULT_GROUP;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use utoipa_axum::routes;
 
-use super::{Page, Routes};
-use crate::Api;
-use crate::error::{ApiError, Result};
-use crate::extract::{Path, Query};
+use super::{NamespacePath, Page, Routes, vhost};
+use crate::error::{ApiError, Result, malformed};
+use crate::extract::{Body, Path, Query};
 use crate::json::{all, node_id, text};
 use crate::session::Session;
 
@@ -28,22 +29,23 @@ use crate::session::Session;
 const CONCURRENCY: usize = 32;
 /// The time for the message counts of one response.
 const COUNTS_TIMEOUT: Duration = Duration::from_secs(3);
-/// The `Authorization` header of `guest:guest`.
-const GUEST: &str = "Basic Z3Vlc3Q6Z3Vlc3Q=";
+/// Many JSON parsers round an integer above this.
+const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
         .routes(routes!(list_amqp_exchanges))
         .routes(routes!(list_amqp_bindings))
         .routes(routes!(list_amqp_queues))
+        .routes(routes!(declare_amqp_exchange))
+        .routes(routes!(delete_amqp_exchange))
+        .routes(routes!(declare_amqp_queue))
+        .routes(routes!(get_amqp_queue, delete_amqp_queue))
+        .routes(routes!(bind_amqp))
+        .routes(routes!(unbind_amqp))
 }
 
-/// Its format is RabbitMQ's, so it is not part of the OpenAPI description.
-pub(crate) fn management_router() -> Router<Api> {
-    // Flower leaves out the name of the default virtual host.
-    Router::new().route("/api/queues/{vhost}", get(queues_of_vhost)).route("/api/queues/", get(queues_of_default_vhost))
-}
-
+parameters! { DefinitionPath in Path { tenant: String, namespace: String, name: String, } }
 parameters! {
     AmqpPage in Query {
         /// `TENANT/NAMESPACE`. Default: all.
@@ -61,12 +63,15 @@ response! {
         /// `TENANT/NAMESPACE`.
         namespace: String,
         name: String,
-        /// `direct`, `fanout`, `topic` or `headers`.
+        /// `direct`, `fanout`, `topic`, `headers`, `x-delayed-message` or `x-consistent-hash`.
         kind: String,
         durable: bool,
         auto_delete: bool,
         internal: bool,
-        arguments: BTreeMap<String, Value> = arguments(one.arguments),
+        /// The name of the policy that applies to it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        policy: Option<String> = None,
+        arguments: BTreeMap<String, Value> = to_json(&one.arguments),
     }
 }
 response! {
@@ -78,7 +83,10 @@ response! {
         /// Whether the destination is an exchange instead of a queue.
         to_exchange: bool,
         routing_key: String,
-        arguments: BTreeMap<String, Value> = arguments(one.arguments),
+        /// The arguments as an AMQP field table, if JSON may not keep their exact values.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        arguments_base64: Option<String> = exact_arguments(&one.arguments),
+        arguments: BTreeMap<String, Value> = to_json(&one.arguments),
     }
 }
 response! {
@@ -95,6 +103,11 @@ response! {
         arguments: BTreeMap<String, Value>,
         /// The node of an exclusive queue's connection.
         owner_node: Option<u32>,
+        /// The name of the policy that applies to it.
+        policy: Option<String>,
+        operator_policy: Option<String>,
+        /// The keys of both, combined.
+        policy_definition: BTreeMap<String, Value>,
         /// Null if its leader did not respond in time.
         counts: Option<AmqpQueueCounts>,
     }
@@ -118,7 +131,12 @@ response! { AmqpQueues { items: Vec<AmqpQueue>, next: Option<String>, } }
     responses((status = 200, description = "Without the predeclared ones.", body = AmqpExchanges)))]
 async fn list_amqp_exchanges(session: Session, Query(page): Query<AmqpPage>) -> Result<Json<AmqpExchanges>> {
     let (listed, next) = read_page(&session, AmqpListing::Exchanges, page).await?;
-    Ok(Json(AmqpExchanges { items: all(listed.exchanges), next }))
+    let view = session.api.view()?;
+    let mut items: Vec<AmqpExchange> = all(listed.exchanges);
+    for one in &mut items {
+        one.policy = view.amqp.policies.of_exchange(&one.namespace, &one.name).map(|policy| policy.name.clone());
+    }
+    Ok(Json(AmqpExchanges { items, next }))
 }
 
 /// List the AMQP bindings of which the caller can see both ends
@@ -137,37 +155,166 @@ async fn list_amqp_queues(session: Session, Query(page): Query<AmqpPage>) -> Res
     Ok(Json(AmqpQueues { items: with_counts(&session, listed.queues).await, next }))
 }
 
-async fn queues_of_default_vhost(api: State<Api>, request: Request) -> Result<Json<Value>> {
-    queues_of_vhost(api, Path("/".to_owned()), request).await
+/// Describe a queue as AMQP clients know it
+#[utoipa::path(get, path = in_namespace!("/amqp/queues/{name}"), params(DefinitionPath),
+    responses((status = 200, description = "The queue.", body = AmqpQueue)))]
+async fn get_amqp_queue(session: Session, Path(path): Path<DefinitionPath>) -> Result<Json<AmqpQueue>> {
+    let namespace = vhost(&path.tenant, &path.namespace)?;
+    let missing = format!("no queue '{}' in vhost '{}'", shown(&path.name), vhost_of(&namespace));
+    let request =
+        proto::ListAmqp { listing: AmqpListing::Queues as i32, namespace, name: path.name, ..Default::default() };
+    let listed: proto::ListAmqpOk = session.read(request).await?;
+    with_counts(&session, listed.queues).await.pop().map(Json).ok_or_else(|| ApiError::new(NOT_FOUND, missing))
 }
 
-async fn queues_of_vhost(State(api): State<Api>, Path(vhost): Path<String>, request: Request) -> Result<Json<Value>> {
-    let (mut parts, _) = request.into_parts();
-    // As in AMQP, guest stands for an anonymous client while no credentials exist.
-    if parts.headers.get(header::AUTHORIZATION).is_some_and(|value| value == GUEST) && !api.view()?.access.is_required {
-        parts.headers.remove(header::AUTHORIZATION);
+body! {
+    NewAmqpExchange {
+        name: String,
+        /// `direct`, `fanout`, `topic`, `headers`, `x-delayed-message` or `x-consistent-hash`.
+        kind: String,
+        /// Default: true.
+        durable: Option<bool>,
+        #[serde(default)]
+        auto_delete: bool,
+        #[serde(default)]
+        internal: bool,
+        #[serde(default)]
+        arguments: BTreeMap<String, Value>,
     }
-    let session = Session::from_request_parts(&mut parts, &api).await?;
-    let namespace = namespace_of(&vhost, &session.amqp().tenant().await?)?;
-    let listed = session.amqp().queues(Some(&namespace)).await?;
-    let describe = |queue: AmqpQueue| {
-        let mut described = json!({
-            "name": queue.name, "vhost": vhost, "durable": queue.durable, "exclusive": queue.exclusive,
-            "auto_delete": queue.auto_delete, "arguments": queue.arguments,
-        });
-        if let Some(AmqpQueueCounts { ready, leased, waiting, consumers }) = queue.counts {
-            described["messages"] = json!(ready + leased + waiting);
-            described["messages_ready"] = json!(ready);
-            described["messages_unacknowledged"] = json!(leased);
-            described["consumers"] = json!(consumers);
-        }
-        described
+}
+
+/// Create an AMQP exchange unless an equivalent one exists
+#[utoipa::path(post, path = in_namespace!("/amqp/exchanges"), params(NamespacePath), request_body = NewAmqpExchange,
+    responses((status = 204, description = "It exists.")))]
+async fn declare_amqp_exchange(
+    session: Session,
+    Path(path): Path<NamespacePath>,
+    Body(new, _): Body<NewAmqpExchange>,
+) -> Result<StatusCode> {
+    let exchange = proto::AmqpExchange {
+        namespace: vhost(&path.tenant, &path.namespace)?,
+        name: new.name,
+        kind: new.kind,
+        durable: new.durable.unwrap_or(true),
+        auto_delete: new.auto_delete,
+        internal: new.internal,
+        arguments: from_json(new.arguments)?,
     };
-    Ok(Json(with_counts(&session, listed).await.into_iter().map(describe).collect()))
+    session.amqp().declare_exchange(exchange).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete an AMQP exchange and its bindings
+#[utoipa::path(delete, path = in_namespace!("/amqp/exchanges/{name}"), params(DefinitionPath),
+    responses((status = 204, description = "It does not exist now.")))]
+async fn delete_amqp_exchange(session: Session, Path(path): Path<DefinitionPath>) -> Result<StatusCode> {
+    session.amqp().delete_exchange(&vhost(&path.tenant, &path.namespace)?, &path.name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+body! {
+    NewAmqpQueue {
+        name: String,
+        /// Default: true.
+        durable: Option<bool>,
+        #[serde(default)]
+        auto_delete: bool,
+        #[serde(default)]
+        arguments: BTreeMap<String, Value>,
+    }
+}
+response! {
+    DeclaredAmqpQueue {
+        /// The full name of its topic.
+        topic: String,
+    }
+}
+
+/// Create an AMQP queue unless an equivalent one exists
+#[utoipa::path(post, path = in_namespace!("/amqp/queues"), params(NamespacePath), request_body = NewAmqpQueue,
+    responses((status = 200, description = "It exists.", body = DeclaredAmqpQueue)))]
+async fn declare_amqp_queue(
+    session: Session,
+    Path(path): Path<NamespacePath>,
+    Body(new, _): Body<NewAmqpQueue>,
+) -> Result<Json<DeclaredAmqpQueue>> {
+    let queue = proto::AmqpQueue {
+        namespace: vhost(&path.tenant, &path.namespace)?,
+        name: new.name,
+        durable: new.durable.unwrap_or(true),
+        exclusive: false,
+        auto_delete: new.auto_delete,
+        arguments: from_json(new.arguments)?,
+    };
+    Ok(Json(DeclaredAmqpQueue { topic: session.amqp().declare_queue(queue).await? }))
+}
+
+/// Delete an AMQP queue with its messages and bindings
+#[utoipa::path(delete, path = in_namespace!("/amqp/queues/{name}"), params(DefinitionPath),
+    responses((status = 204, description = "It does not exist now.")))]
+async fn delete_amqp_queue(session: Session, Path(path): Path<DefinitionPath>) -> Result<StatusCode> {
+    session.amqp().delete_queue(&vhost(&path.tenant, &path.namespace)?, &path.name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+body! {
+    AmqpBindingChange {
+        source: String,
+        destination: String,
+        /// Whether the destination is an exchange instead of a queue.
+        #[serde(default)]
+        to_exchange: bool,
+        #[serde(default)]
+        routing_key: String,
+        #[serde(default)]
+        arguments: BTreeMap<String, Value>,
+        /// As listed. It takes precedence over `arguments`.
+        arguments_base64: Option<String>,
+    }
+}
+
+impl AmqpBindingChange {
+    fn within(self, path: &NamespacePath) -> Result<proto::AmqpBinding> {
+        let Self { source, destination, to_exchange, routing_key, arguments, arguments_base64 } = self;
+        let arguments = match arguments_base64 {
+            Some(base64) => {
+                let encoded = STANDARD.decode(base64).map_err(|error| malformed("arguments_base64", error))?;
+                let table = Table::decode(encoded.into()).map_err(|error| malformed("arguments_base64", error))?;
+                arguments_from_table(&table)
+            }
+            None => from_json(arguments)?,
+        };
+        let namespace = vhost(&path.tenant, &path.namespace)?;
+        Ok(proto::AmqpBinding { namespace, source, destination, to_exchange, routing_key, arguments })
+    }
+}
+
+/// Bind a queue or an exchange to an exchange
+#[utoipa::path(post, path = in_namespace!("/amqp/bind"), params(NamespacePath), request_body = AmqpBindingChange,
+    responses((status = 204, description = "Every broker routes by it.")))]
+async fn bind_amqp(
+    session: Session,
+    Path(path): Path<NamespacePath>,
+    Body(binding, _): Body<AmqpBindingChange>,
+) -> Result<StatusCode> {
+    session.amqp().bind(binding.within(&path)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Remove the binding with exactly this routing key and these arguments
+#[utoipa::path(post, path = in_namespace!("/amqp/unbind"), params(NamespacePath), request_body = AmqpBindingChange,
+    responses((status = 204, description = "It does not exist now.")))]
+async fn unbind_amqp(
+    session: Session,
+    Path(path): Path<NamespacePath>,
+    Body(binding, _): Body<AmqpBindingChange>,
+) -> Result<StatusCode> {
+    session.amqp().unbind(binding.within(&path)?).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// A page, and the `next` for it.
-async fn read_page(
+pub(super) async fn read_page(
     session: &Session,
     listing: AmqpListing,
     page: AmqpPage,
@@ -175,7 +322,8 @@ async fn read_page(
     let (after, limit) = Page { after: page.after, limit: page.limit }.bounds()?;
     let after = URL_SAFE_NO_PAD.decode(after).map_err(|_| ApiError::invalid("`after` is not the `next` of a page"))?;
     let namespace = page.namespace.unwrap_or_default();
-    let request = proto::ListAmqp { listing: listing as i32, namespace, after: after.into(), limit };
+    let request =
+        proto::ListAmqp { listing: listing as i32, namespace, after: after.into(), limit, name: String::new() };
     let listed: proto::ListAmqpOk = session.read(request).await?;
     let next = text(URL_SAFE_NO_PAD.encode(&listed.next));
     Ok((listed, next))
@@ -199,7 +347,10 @@ async fn with_counts(session: &Session, queues: Vec<proto::ListedAmqpQueue>) -> 
             durable: queue.durable,
             exclusive: queue.exclusive,
             auto_delete: queue.auto_delete,
-            arguments: arguments(queue.arguments),
+            arguments: to_json(&queue.arguments),
+            policy: text(listed.policy),
+            operator_policy: text(listed.operator_policy),
+            policy_definition: to_json(&listed.policy_definition),
             owner_node: node_id(listed.owner_node),
             counts,
         }
@@ -224,10 +375,19 @@ async fn count(session: &Session, topic_id: u64, partitions: u32) -> Result<Amqp
     Ok(counts)
 }
 
-fn arguments(arguments: Arguments) -> BTreeMap<String, Value> {
-    let convert = |value: proto::AmqpValue| {
-        let typed = value.as_integer().map(Value::from).or(value.as_flag().map(Value::from));
-        typed.unwrap_or_else(|| json!(value.value.is_some().then(|| value.to_string())))
+pub(super) fn to_json(arguments: &Arguments) -> BTreeMap<String, Value> {
+    arguments_to_json(arguments).into_iter().collect()
+}
+
+pub(super) fn from_json(arguments: BTreeMap<String, Value>) -> Result<Arguments> {
+    Ok(arguments_from_json(&arguments.into_iter().collect())?)
+}
+
+fn exact_arguments(arguments: &Arguments) -> Option<String> {
+    let is_inexact = |argument: &proto::AmqpValue| match &argument.value {
+        Some(Argument::Other(_)) => true,
+        Some(Argument::Integer(number)) => number.unsigned_abs() > MAX_EXACT_INTEGER,
+        _ => false,
     };
-    arguments.into_iter().map(|(name, value)| (name, convert(value))).collect()
+    arguments.values().any(is_inexact).then(|| STANDARD.encode(arguments_to_table(arguments).as_bytes()))
 }

@@ -13,7 +13,7 @@ use utoipa_axum::routes;
 use super::nodes::{self, Node};
 use super::settings::Settings;
 use super::tenants::Tenant;
-use super::topics::TopicSummary;
+use super::topics::{TopicSummary, summaries};
 use super::{MAX_WAIT_MS, Routes};
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::Query;
@@ -84,10 +84,11 @@ async fn get_snapshot(session: Session) -> Result<Json<Snapshot>> {
     // This also checks the permission for the assignments.
     let nodes = nodes::describe(&session).await?;
     let (assignments, digest) = session.api.0.node.history().assignments();
+    let topics = session.admin().list_topics().await?;
     Ok(Json(Snapshot {
         cursor: Cursor { timeline, version, leaders: Some(digest) }.to_string(),
         nodes,
-        topics: all(session.admin().list_topics().await?),
+        topics: summaries(&*session.api.view()?, topics),
         assignments,
         tenants: all(session.tenants().list().await?),
         settings: session.admin().settings().await?.into(),

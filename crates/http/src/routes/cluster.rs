@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::extract::{Body, Query};
 use crate::json::{all, node_id, text};
 use crate::leaders::Assignment;
+use crate::names;
 use crate::session::Session;
 
 pub(super) fn routes() -> Routes {
@@ -132,7 +133,7 @@ async fn list_assignments(session: Session, Query(filter): Query<AssignmentFilte
     // This checks the permission to view the cluster.
     session.admin().settings().await?;
     let (mut items, _) = session.api.0.node.history().assignments();
-    let topic = filter.topic.as_deref().map(TopicName::parse).transpose()?;
+    let topic = filter.topic.as_deref().map(|name| TopicName::parse(&names::topic(name))).transpose()?;
     items.retain(|one| {
         (filter.leader.is_none() || filter.leader == one.leader)
             && filter.node.is_none_or(|node| one.replicas.contains(&node))
@@ -150,6 +151,9 @@ enumeration! {
 response! {
     Move from one: proto::ReplicaMove {
         topic: String,
+        /// The queue's name for AMQP clients, if it differs from the topic's.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        amqp_name: Option<String> = None,
         partition: u32,
         /// Absent if a replica is only added.
         from_node: Option<u32> = node_id(one.from_node),
@@ -177,7 +181,12 @@ response! { CancelledMoves { cancelled: u32, } }
 /// List the replica moves in flight
 #[utoipa::path(get, path = "/v1/moves", responses((status = 200, description = "The moves.", body = Moves)))]
 async fn list_moves(session: Session) -> Result<Json<Moves>> {
-    Ok(Json(session.admin().cluster().describe().await?.into()))
+    let mut moves = Moves::from(session.admin().cluster().describe().await?);
+    let view = session.api.view()?;
+    for one in &mut moves.items {
+        one.amqp_name = names::amqp_name(&view, &one.topic);
+    }
+    Ok(Json(moves))
 }
 
 /// Move a replica to another node
@@ -185,7 +194,11 @@ async fn list_moves(session: Session) -> Result<Json<Moves>> {
 /// Balancing then leaves the partition alone for a day.
 #[utoipa::path(post, path = "/v1/moves", request_body = NewMove, responses((status = 204, description = "Started.")))]
 async fn start_move(session: Session, Body(new, _): Body<NewMove>) -> Result<StatusCode> {
-    session.admin().cluster().move_replica(&new.topic, new.partition, new.from_node, new.to_node).await?;
+    session
+        .admin()
+        .cluster()
+        .move_replica(&names::topic(&new.topic), new.partition, new.from_node, new.to_node)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -195,6 +208,7 @@ async fn start_move(session: Session, Body(new, _): Body<NewMove>) -> Result<Sta
 #[utoipa::path(post, path = "/v1/moves/cancel", request_body = MoveSelection,
     responses((status = 200, description = "How many.", body = CancelledMoves)))]
 async fn cancel_moves(session: Session, Body(only, _): Body<MoveSelection>) -> Result<Json<CancelledMoves>> {
-    let cancelled = session.admin().cluster().cancel_moves(only.topic.as_deref(), only.partition).await?;
+    let topic = only.topic.as_deref().map(names::topic);
+    let cancelled = session.admin().cluster().cancel_moves(topic.as_deref(), only.partition).await?;
     Ok(Json(CancelledMoves { cancelled }))
 }

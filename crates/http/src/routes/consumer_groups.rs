@@ -11,6 +11,7 @@ use super::reading::parse_start;
 use crate::error::Result;
 use crate::extract::{Body, Path, Query};
 use crate::json::{all, text};
+use crate::names;
 use crate::session::Session;
 
 pub(super) fn routes() -> Routes {
@@ -24,13 +25,16 @@ parameters! { ConsumerGroupPath in Path { tenant: String, namespace: String, gro
 
 impl ConsumerGroupPath {
     fn name(&self) -> String {
-        format!("{}/{}/{}", self.tenant, self.namespace, self.group)
+        names::group_in(&self.tenant, &self.namespace, &self.group)
     }
 }
 
 enumeration! { GroupState { Empty, Stable, Rebalancing } }
 response! {
     ConsumerGroupSummary from group: proto::GroupSummary {
+        /// The group's id for Kafka clients, if it differs from its name.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        group_id: Option<String> = names::kafka_id(&group.name),
         /// `TENANT/NAMESPACE/GROUP`.
         name: String,
         state: GroupState,
@@ -67,6 +71,9 @@ response! {
 }
 response! {
     ConsumerGroup from group: GroupDescription {
+        /// The group's id for Kafka clients, if it differs from its name.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        group_id: Option<String> = names::kafka_id(&group.summary.name),
         name: String = group.summary.name,
         state: GroupState = group.summary.state.into(),
         generation: u64 = group.summary.generation,
@@ -94,7 +101,7 @@ parameters! {
 async fn list_consumer_groups(session: Session, Query(filter): Query<GroupFilter>) -> Result<Json<ConsumerGroups>> {
     let mut groups = session.groups().list().await?;
     if let Some(topic) = filter.topic {
-        let id = session.topology(&topic).await?.id;
+        let id = session.topology(&names::topic(&topic)).await?.id;
         groups.retain(|group| group.topics.contains(&id.0));
     }
     Ok(Json(ConsumerGroups { items: all(groups) }))

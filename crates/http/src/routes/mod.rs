@@ -21,15 +21,18 @@ macro_rules! topic_path {
 
         impl $name {
             pub(crate) fn name(&self) -> String {
-                format!("{}/{}/{}", self.tenant, self.namespace, self.topic)
+                $crate::names::topic_in(&self.tenant, &self.namespace, &self.topic)
             }
         }
     };
 }
 
 mod access;
-mod activity;
+pub(crate) mod activity;
 mod amqp;
+mod amqp_messages;
+mod amqp_policies;
+mod backups;
 mod caches;
 mod changes;
 mod cluster;
@@ -41,7 +44,7 @@ mod merge;
 mod monitoring;
 mod nodes;
 mod publishing;
-mod quotas;
+pub(crate) mod quotas;
 mod reading;
 mod record;
 mod search;
@@ -56,7 +59,6 @@ mod work_groups;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 
-pub(crate) use self::amqp::management_router;
 use crate::Api;
 
 /// Items per request of a native listing, and the most that a route returns.
@@ -87,6 +89,11 @@ impl Page {
     }
 }
 
+/// The namespace of a path, as a virtual host's full name.
+fn vhost(tenant: &str, namespace: &str) -> crate::error::Result<String> {
+    Ok(lockgate_wire::amqp::full_namespace(&format!("{tenant}/{namespace}"))?)
+}
+
 /// Where the page after these items starts, if there is one.
 fn next<T>(items: &[T], more: bool, name: impl Fn(&T) -> &String) -> Option<String> {
     items.last().filter(|_| more).map(|last| name(last).clone())
@@ -97,6 +104,9 @@ pub(crate) fn all() -> Routes {
         access::routes,
         activity::routes,
         amqp::routes,
+        amqp_messages::routes,
+        amqp_policies::routes,
+        backups::routes,
         caches::routes,
         changes::routes,
         cluster::routes,

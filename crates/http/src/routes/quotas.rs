@@ -65,12 +65,12 @@ async fn change_quotas(
 
 /// Delays a whole request, before any part of it is applied, while this rate of the topic's tenant is exhausted. It is
 /// rejected if that would take too long.
-pub(super) async fn check_rate(session: &Session, topic: &str, rate: Quota) -> Result<()> {
+pub(crate) async fn check_rate(session: &Session, topic: &str, rate: Quota) -> Result<()> {
     check_rate_for(session, topic, rate, None, &BodyMemory::default()).await
 }
 
 /// The same for a request whose size may be known, with its share of the memory for bodies.
-pub(super) async fn check_rate_for(
+pub(crate) async fn check_rate_for(
     session: &Session,
     topic: &str,
     rate: Quota,

@@ -1,11 +1,15 @@
 //! Records as JSON. Bytes that are UTF-8 appear as text, and others in a field with the suffix `_base64`.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use lockgate_amqp::text::{self, Delivered};
 use lockgate_client::{ReceivedRecord, RecordHeader};
 use lockgate_wire::{Offset, batch};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::error::{ApiError, Result};
@@ -46,11 +50,34 @@ response! {
         /// The value was cut to `max_value_bytes`.
         is_truncated: bool,
         headers: Vec<Header>,
+        /// Present if it was published over AMQP, or has passed a dead-letter exchange.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        amqp: Option<AmqpDelivery>,
+    }
+}
+response! {
+    /// What an AMQP consumer gets beside the body.
+    AmqpDelivery {
+        exchange: String,
+        routing_key: String,
+        /// Named as in RabbitMQ's management API, with the message's own `headers`.
+        properties: BTreeMap<String, Value>,
+        /// The most recent first: `queue`, `reason`, `count`, `time_ms`, `exchange`, `routing_keys` and
+        /// `original_expiration`.
+        deaths: Vec<Value>,
+    }
+}
+
+impl AmqpDelivery {
+    fn of(record: &batch::Record) -> Self {
+        let Delivered { exchange, routing_key, properties } = Delivered::of(record, "", 0);
+        Self { exchange, routing_key, properties: properties.into_iter().collect(), deaths: text::deaths(record) }
     }
 }
 
 impl Record {
     pub(super) fn new(partition: u32, offset: Offset, record: batch::Record, max_value_bytes: Option<u32>) -> Self {
+        let amqp = text::is_amqp(&record).then(|| AmqpDelivery::of(&record));
         let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
         let max = max_value_bytes.map_or(usize::MAX, |max| max as usize);
         let (key, key_base64) = encode(record.key.as_deref());
@@ -72,6 +99,7 @@ impl Record {
             value_bytes,
             is_truncated,
             headers,
+            amqp,
         }
     }
 
@@ -84,7 +112,8 @@ impl Record {
     pub(super) fn size(&self) -> usize {
         let size = |texts: [&Option<String>; 2]| texts.into_iter().flatten().map(String::len).sum::<usize>() + 32;
         let headers = self.headers.iter().map(|header| header.name.len() + size([&header.value, &header.value_base64]));
-        size([&self.key, &self.key_base64]) + size([&self.value, &self.value_base64]) + headers.sum::<usize>()
+        let amqp = self.amqp.as_ref().and_then(|amqp| serde_json::to_vec(amqp).ok()).map_or(0, |json| json.len());
+        size([&self.key, &self.key_base64]) + size([&self.value, &self.value_base64]) + headers.sum::<usize>() + amqp
     }
 }
 

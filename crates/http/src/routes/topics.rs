@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::http::StatusCode;
+use lockgate_catalog::ClusterView;
 use lockgate_wire::{Offset, proto};
 use utoipa_axum::routes;
 
@@ -12,6 +13,7 @@ use super::{NamespacePath, Page, Routes, TopicPath, next};
 use crate::error::Result;
 use crate::extract::{Body, Path, Query};
 use crate::json::{all, node_id};
+use crate::names;
 use crate::session::Session;
 
 pub(super) fn routes() -> Routes {
@@ -32,6 +34,9 @@ response! {
     TopicSummary from topic: proto::TopicSummary {
         /// `TENANT/NAMESPACE/TOPIC`.
         name: String,
+        /// The queue's name for AMQP clients, if it differs from the topic's.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        amqp_name: Option<String> = None,
         id: u64 = topic.topic_id,
         kind: TopicKind,
         partitions: u32,
@@ -78,6 +83,9 @@ response! { Partitions { items: Vec<Partition>, } }
 response! {
     Topic from topic: proto::DescribeTopicOk {
         name: String,
+        /// The queue's name for AMQP clients, if it differs from the topic's.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        amqp_name: Option<String> = None,
         id: u64 = topic.topic_id,
         kind: TopicKind,
         /// For `if_version`.
@@ -91,13 +99,17 @@ response! {
     }
 }
 
+pub(super) fn summaries(view: &ClusterView, topics: Vec<proto::TopicSummary>) -> Vec<TopicSummary> {
+    topics.into_iter().map(|one| TopicSummary { amqp_name: names::amqp_name(view, &one.name), ..one.into() }).collect()
+}
+
 async fn list(session: &Session, prefix: String, page: Page) -> Result<Json<Topics>> {
     let (after, limit) = page.bounds()?;
     let proto::ListTopicsOk { mut topics, more } =
         session.read(proto::ListTopics { after: after.max(prefix.clone()), limit }).await?;
     let more = more && topics.last().is_some_and(|last| last.name.starts_with(&prefix));
     topics.retain(|topic| topic.name.starts_with(&prefix));
-    Ok(Json(Topics { next: next(&topics, more, |topic| &topic.name), items: all(topics) }))
+    Ok(Json(Topics { next: next(&topics, more, |topic| &topic.name), items: summaries(&*session.api.view()?, topics) }))
 }
 
 /// List all topics that the caller can see
@@ -155,7 +167,8 @@ async fn create_topic(
 /// Describe a topic
 #[utoipa::path(get, path = in_topic!(""), params(TopicPath), responses((status = 200, description = "The topic.", body = Topic)))]
 async fn get_topic(session: Session, Path(path): Path<TopicPath>) -> Result<Json<Topic>> {
-    Ok(Json(session.admin().describe_topic(&path.name()).await?.into()))
+    let topic = session.admin().describe_topic(&path.name()).await?;
+    Ok(Json(Topic { amqp_name: names::amqp_name(&*session.api.view()?, &topic.name), ..topic.into() }))
 }
 
 /// Change a topic's settings

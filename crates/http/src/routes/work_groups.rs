@@ -17,7 +17,7 @@ use super::record::{MAX_RESPONSE_BYTES, Record};
 use super::{GroupPath, PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::{Body, Path, Query};
-use crate::json::text;
+use crate::json::{node_id, text};
 use crate::session::Session;
 
 /// A listing with a filter examines at most this many messages.
@@ -28,6 +28,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(list_work_groups, create_work_group))
         .routes(routes!(get_work_group, change_work_group, delete_work_group))
         .routes(routes!(list_messages))
+        .routes(routes!(list_consumers))
         .routes(routes!(purge_work_group))
         .routes(routes!(cancel_message))
 }
@@ -129,6 +130,62 @@ async fn count(session: &Session, topic: &Topic, group: &str) -> Result<WorkCoun
     Ok(sum)
 }
 
+parameters! {
+    ConsumerFilter in Query {
+        /// Default: 0.
+        partition: Option<u32>,
+    }
+}
+response! {
+    AmqpConsumer from one: proto::ConsumerDetails {
+        tag: String,
+        user: String,
+        /// The client's `HOST:PORT`.
+        address: String,
+        /// The node of its connection.
+        node: Option<u32> = node_id(one.node_id),
+        channel: u32,
+        /// 0: no limit.
+        prefetch: u32,
+        no_ack: bool,
+        exclusive: bool = one.is_exclusive,
+        /// 0: none.
+        ack_timeout_ms: u64,
+    }
+}
+response! {
+    Consumer from one: proto::ListedConsumer {
+        /// Null for a native worker.
+        amqp: Option<AmqpConsumer> = one.details.map(AmqpConsumer::from),
+        priority: i32,
+        /// The messages that it holds in this partition.
+        leased: u64,
+        /// Another consumer of an exclusive group gets the messages.
+        standby: bool = one.is_standby,
+    }
+}
+response! {
+    Consumers from work: proto::DescribeWorkOk {
+        /// The oldest 1000. A leader before 0.5.0 lists none.
+        items: Vec<Consumer> = crate::json::all(work.listed_consumers),
+        total: u32 = work.consumers,
+    }
+}
+
+/// List the consumers that are subscribed to one partition of a work group
+#[utoipa::path(get, path = in_topic!("/groups/{group}/consumers"), params(GroupPath, ConsumerFilter),
+    responses((status = 200, description = "Oldest first.", body = Consumers)))]
+async fn list_consumers(
+    session: Session,
+    Path(path): Path<GroupPath>,
+    Query(filter): Query<ConsumerFilter>,
+) -> Result<Json<Consumers>> {
+    let (topic_id, partition) = (session.topology(&path.name()).await?.id.0, filter.partition.unwrap_or(0));
+    let request =
+        proto::DescribeWork { topic_id, partition, group: path.group, lists_consumers: true, ..Default::default() };
+    Ok(Json(session.read::<_, proto::DescribeWorkOk>(request).await?.into()))
+}
+
 body! {
     NewWorkGroup {
         name: String,
@@ -195,6 +252,9 @@ response! {
     Message {
         /// The topic that has it. For a dead letter, that is the dead-letter topic.
         topic: String,
+        /// That queue's name for AMQP clients, if it differs.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        amqp_name: Option<String>,
         state: MessageState,
         failures: u32,
         #[serde(flatten)]
@@ -217,6 +277,7 @@ pub(super) async fn peek(
 ) -> Result<Messages> {
     let limit = bounded("limit", query.limit.unwrap_or(100), 1..=PAGE)? as usize;
     let mut peek = session.work_groups(topic).await?.peek(group).await?;
+    let amqp_name = crate::names::amqp_name(&*session.api.view()?, topic);
     let (mut items, mut bytes, mut examined) = (Vec::new(), 0, 0);
     while let Some(message) = peek.next().await? {
         examined += 1;
@@ -228,6 +289,7 @@ pub(super) async fn peek(
             bytes += record.size();
             items.push(Message {
                 topic: topic.to_owned(),
+                amqp_name: amqp_name.clone(),
                 state: (message.state as i32).into(),
                 failures: message.failures,
                 record,
