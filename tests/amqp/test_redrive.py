@@ -1,6 +1,7 @@
 """Reading and redriving the dead letters behind an exchange, with the CLI and over HTTP."""
 
 import json
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
@@ -97,7 +98,7 @@ def test_redrive_follows_policies_and_further_exchanges(single, channel, dead, q
         call(single, "DELETE", f"/api/policies/%2F/{name}")
 
 
-def test_copies_return_once_even_without_deduplication(single, channel, dead, queue):
+def test_a_second_queue_keeps_its_copies(single, channel, dead, queue):
     arguments = {"x-dead-letter-exchange": exchange_to(channel, dead, queue), "x-lockgate-dedup-window-ms": 0}
     source = channel.declare(unique("source"), arguments)
     for body in b"0", b"1", b"2", b"3":
@@ -109,9 +110,11 @@ def test_copies_return_once_even_without_deduplication(single, channel, dead, qu
     assert len(letters) == 4
     chosen = {name: letters[1][name] for name in ("topic", "partition", "offset")}
     assert call(single, "POST", f"{path}/redrive", {"messages": [chosen]}) == {"redriven": 1, "skipped": 0}
-    assert redrive(single, source, "--max", 1) == 1
-    assert call(single, "POST", f"{path}/redrive", {}) == {"redriven": 2, "skipped": 0}
-    assert [channel.drain(one) for one in (source, dead, queue)] == [[b"1", b"0", b"2", b"3"], [], []]
+    with pytest.raises(HTTPError, match="400"):
+        call(single, "POST", f"{path}/redrive", {})
+    assert redrive(single, chosen["topic"]) == 3
+    assert channel.drain(source) == [b"1", b"0", b"2", b"3"]
+    assert sorted(len(channel.drain(one)) for one in (dead, queue)) == [0, 4]
 
 
 def test_copies_from_each_dead_letter_queue_are_deduplicated(single, channel, dead, queue):

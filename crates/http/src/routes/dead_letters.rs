@@ -110,7 +110,7 @@ response! {
 ///
 /// Each returns to the group in which it died, with a fresh attempt count. An interrupted redrive loses no
 /// message, and repeating it within the topic's `dedup_window_ms` duplicates none. A letter from behind a dead-letter
-/// exchange gets its original exchange and routing keys back, and its copies in other queues are removed.
+/// exchange gets its original exchange and routing keys back. If several queues hold it, choose one in `messages`.
 #[utoipa::path(post, path = in_topic!("/dead-letters/redrive"), params(TopicPath), request_body = RedriveSelection,
     responses((status = 200, description = "How many.", body = Redriven)))]
 async fn redrive(

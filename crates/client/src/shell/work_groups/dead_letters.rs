@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_wire::ErrorKind;
 use lockgate_wire::batch::Record;
 use lockgate_wire::death::{History, reason};
-use lockgate_wire::proto::MessageState;
+use lockgate_wire::partitioner::fingerprint;
 use lockgate_wire::queue::{DEFAULT_GROUP, death_id, header};
 
-use super::redrive::{self, REQUEST_MESSAGES};
-use super::{Peek, Redrive, RedriveReport, WorkGroups, destinations};
+use super::{Peek, Redrive, RedriveReport, WorkGroups, destinations, redrive};
 use crate::error::ClientError;
 use crate::record::ReceivedRecord;
 
 /// The most queues behind an exchange that are searched.
 const MAX_QUEUES: usize = 1_024;
+/// The most letters that are remembered in the search for copies.
+const MAX_COMPARED: usize = 1_000_000;
 
 /// The dead letters of one topic, their source. Created by [`WorkGroups::dead_letters`].
 ///
@@ -88,17 +89,19 @@ impl DeadLetters {
             && !self.routed.get(topic).is_some_and(is_retry)
     }
 
-    /// Moves them back to the source, like [`WorkGroups::redrive`]. A letter that an exchange has copied to several queues
-    /// returns once, and its other copies are removed unless they are leased.
+    /// Moves them back to the source, like [`WorkGroups::redrive`].
     ///
-    /// With several topics, [`Redrive::messages`] is an [invalid argument](ClientError::InvalidArgument); use
-    /// [`redrive_from`](Self::redrive_from).
+    /// With several topics, [`Redrive::messages`] is an [invalid argument](ClientError::InvalidArgument), and so is a
+    /// letter that an exchange has copied to several queues; use [`redrive_from`](Self::redrive_from).
     pub async fn redrive(&self, selection: &Redrive) -> Result<RedriveReport, ClientError> {
         if selection.messages.is_some() && self.topics.len() > 1 {
             let (source, count) = (&self.source.topic.name, self.topics.len());
             let problem =
                 format!("offsets are ambiguous, because {source} has {count} dead-letter topics; use redrive_from");
             return Err(ClientError::InvalidArgument(problem));
+        }
+        if self.routed.len() > 1 {
+            self.check_unambiguous(&selection.group).await?;
         }
         // All ends are fixed first, so that a message that dies again at once is not moved twice.
         let (mut opened, mut missing) = (Vec::new(), None);
@@ -127,36 +130,26 @@ impl DeadLetters {
         redrive::run(&holder, peek, selection, Some(self)).await
     }
 
-    /// Removes the copies of the letters with these death ids, which were moved out of the topic `from`.
-    pub(super) async fn remove_copies(
-        &self,
-        from: &str,
-        group: &str,
-        ids: &BTreeSet<String>,
-    ) -> Result<(), ClientError> {
-        for topic in self.routed.keys() {
-            if topic == from {
-                continue;
-            }
-            let (holder, mut peek) = match self.open(topic, group).await {
+    /// A second queue with the same letter may be an audit trail, which must keep it.
+    async fn check_unambiguous(&self, group: &str) -> Result<(), ClientError> {
+        let mut holders = BTreeMap::new();
+        for (topic, name) in &self.routed {
+            let (_, mut peek) = match self.open(topic, group).await {
                 Err(error) if is_missing(&error) => continue,
                 result => result?,
             };
-            let mut copies: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
             while let Some(message) = peek.next().await? {
-                let record = &message.record;
-                let is_copy = death_id(&record.headers).is_some_and(|id| ids.contains(id));
-                if is_copy && message.state != MessageState::Leased && self.contains(topic, record) {
-                    let offsets = copies.entry(record.partition).or_default();
-                    offsets.push(record.offset.0);
-                    if offsets.len() == REQUEST_MESSAGES {
-                        let full = copies.remove(&record.partition).unwrap_or_default();
-                        holder.discard(group, record.partition, Some(full)).await?;
-                    }
+                let id = death_id(&message.record.headers).filter(|_| self.contains(topic, &message.record));
+                let other = id.and_then(|id| holders.insert(fingerprint(id.as_bytes()), name));
+                if let Some(other) = other.filter(|other| *other != name) {
+                    return Err(ClientError::InvalidArgument(format!(
+                        "{other:?} and {name:?} hold the same dead letters; choose one with `lockgate queue redrive NAME`"
+                    )));
                 }
-            }
-            for (partition, offsets) in copies {
-                holder.discard(group, partition, Some(offsets)).await?;
+                // The lowest fingerprints are the same sample in every queue.
+                if holders.len() > MAX_COMPARED {
+                    holders.pop_last();
+                }
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::filter::Filter;
 use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::{self, MessageState};
-use lockgate_wire::queue::{DEFAULT_GROUP, death_id, header, revive};
+use lockgate_wire::queue::{DEFAULT_GROUP, header, revive};
 use lockgate_wire::{ErrorKind, Offset, TopicName};
 
 use super::{DeadLetters, Peek, WorkGroups};
@@ -57,17 +57,9 @@ pub struct RedriveReport {
 }
 
 /// The most dead letters in one request.
-pub(super) const REQUEST_MESSAGES: usize = 1_000;
+const REQUEST_MESSAGES: usize = 1_000;
 /// The most source topics that are remembered.
 const MAX_SOURCES: usize = 1_024;
-/// The most moved letters whose copies have yet to be removed.
-const MAX_MOVED: usize = 100_000;
-
-#[derive(Default)]
-struct Selected {
-    offsets: Vec<u64>,
-    death_ids: Vec<String>,
-}
 
 struct Mover<'a> {
     dead_letters: &'a WorkGroups,
@@ -76,15 +68,13 @@ struct Mover<'a> {
     sources: BTreeMap<String, Option<Topic>>,
     /// The partition of the messages in `selected`.
     partition: u32,
-    /// By the name of their source.
-    selected: BTreeMap<String, Selected>,
-    /// The death ids of the letters that are known to be back in their source.
-    moved: BTreeSet<String>,
+    /// Offsets, by the name of their source.
+    selected: BTreeMap<String, Vec<u64>>,
     pending: usize,
     report: RedriveReport,
 }
 
-/// Moves the selected letters that `peek` finds. With an `owner`, moves only its letters, and removes their copies.
+/// Moves the selected letters that `peek` finds. With an `owner`, moves only its letters.
 pub(super) async fn run(
     dead_letters: &WorkGroups,
     mut peek: Peek,
@@ -92,9 +82,8 @@ pub(super) async fn run(
     owner: Option<&DeadLetters>,
 ) -> Result<RedriveReport, ClientError> {
     let filter = Filter::new(redrive.filter.clone()).map_err(|error| ClientError::InvalidArgument(error.message))?;
-    let (sources, selected, moved, report) = Default::default();
-    let mut mover =
-        Mover { dead_letters, group: &redrive.group, sources, partition: 0, selected, moved, pending: 0, report };
+    let (sources, selected, report) = Default::default();
+    let mut mover = Mover { dead_letters, group: &redrive.group, sources, partition: 0, selected, pending: 0, report };
     let (holder, max) = (dead_letters.topic.name.as_str(), redrive.max.unwrap_or(u64::MAX));
     redrive.messages.iter().for_each(|chosen| peek.restrict(chosen.clone()));
     while mover.report.redriven < max
@@ -116,19 +105,13 @@ pub(super) async fn run(
             mover.partition = partition;
         }
         let source = String::from_utf8_lossy(letter.header(header::DEAD_TOPIC).map_or(&[], |name| name)).into_owned();
-        let selected = mover.selected.entry(source).or_default();
-        selected.offsets.push(offset.0);
-        selected.death_ids.extend(death_id(&letter.headers).map(str::to_owned));
+        mover.selected.entry(source).or_default().push(offset.0);
         mover.pending += 1;
         if mover.pending == REQUEST_MESSAGES || mover.report.redriven + mover.pending as u64 == max {
             mover.flush().await?;
         }
-        if mover.moved.len() >= MAX_MOVED {
-            mover.remove_copies(owner).await?;
-        }
     }
     mover.flush().await?;
-    mover.remove_copies(owner).await?;
     if let Some(chosen) = &redrive.messages {
         mover.report.skipped = chosen.len() as u64 - mover.report.redriven;
     }
@@ -139,7 +122,7 @@ impl Mover<'_> {
     async fn flush(&mut self) -> Result<(), ClientError> {
         let WorkGroups { client, topic } = self.dead_letters;
         self.pending = 0;
-        for (name, Selected { offsets, death_ids }) in std::mem::take(&mut self.selected) {
+        for (name, offsets) in std::mem::take(&mut self.selected) {
             let (count, mut redriven) = (offsets.len() as u64, 0);
             if let Some(source) = self.source(name).await? {
                 let (topic_id, partition, group) = (client.id_of(topic)?, self.partition, self.group.to_owned());
@@ -153,24 +136,10 @@ impl Mover<'_> {
                     result => result.map(|ok: proto::RedriveOk| ok.redriven.min(count))?,
                 };
             }
-            // The response does not say which letters were skipped. Then all copies stay, and the source deduplicates them.
-            if redriven == count {
-                self.moved.extend(death_ids);
-            }
             self.report.redriven += redriven;
             self.report.skipped += count - redriven;
         }
         Ok(())
-    }
-
-    async fn remove_copies(&mut self, owner: Option<&DeadLetters>) -> Result<(), ClientError> {
-        let moved = std::mem::take(&mut self.moved);
-        match owner {
-            Some(owner) if !moved.is_empty() => {
-                owner.remove_copies(&self.dead_letters.topic.name, self.group, &moved).await
-            }
-            _ => Ok(()),
-        }
     }
 
     async fn source(&mut self, name: String) -> Result<Option<Topic>, ClientError> {
