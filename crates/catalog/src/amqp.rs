@@ -25,7 +25,7 @@ pub use self::definitions::Definitions;
 pub use self::listing::{Listed, list};
 pub use self::pattern::Pattern;
 pub use self::permissions::{Permissions, authorize_publish, exchange_resource};
-pub use self::policy::{Policies, Policy, check_policy};
+pub use self::policy::{DECLARATIONS, DEFAULT_QUEUE_TYPE, Policies, Policy, check_policy};
 pub use self::queue::{QueueDeclaration, find_queue, topic_name};
 pub use self::route::{Envelope, Route, check_publish, route};
 pub use self::stored::{StoredDefinitions, restore_commands};

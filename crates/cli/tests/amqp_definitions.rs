@@ -39,7 +39,8 @@ fn an_import_is_repeatable_and_lists_what_it_left_out() {
     });
     fs::write(scratch.file("export.json"), format!("\u{feff}{export:#}").replace('\n', "\r\n")).unwrap();
     for _ in 0..2 {
-        let output = scratch.lockgate(&broker, &["amqp", "import", "export.json", "--json"]).output().unwrap();
+        let output =
+            scratch.lockgate(&broker, &["amqp", "import", "export.json", "--strict", "--json"]).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
         let report = parse(std::str::from_utf8(&output.stdout).unwrap());
         assert_eq!(json!([report["exchanges"], report["queues"], report["bindings"]]), json!([1, 2, 1]), "{report}");
@@ -60,10 +61,30 @@ fn an_anonymous_import_creates_no_user() {
     let broker = scratch.broker();
     let export = json!({ "users": [{ "name": "ann", "password": "secret" }], "queues": [{ "name": "jobs" }] });
     fs::write(scratch.file("export.json"), export.to_string()).unwrap();
-    let output = scratch.lockgate(&broker, &["amqp", "import", "export.json"]).output().unwrap();
+    assert!(scratch.run(&broker, &["amqp", "import", "export.json"]).contains("not carried over"));
+    let output = scratch.lockgate(&broker, &["amqp", "import", "export.json", "--strict"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
     assert!(String::from_utf8_lossy(&output.stdout).contains("admin-key"), "{}", shown(&output));
     assert!(scratch.run(&broker, &["amqp", "import", "export.json", "--skip-users"]).contains("1 queue"));
+}
+
+#[test]
+fn a_later_queue_gets_the_default_type_and_its_policies() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker();
+    let export = json!({
+        "vhosts": [{ "name": "/", "metadata": { "default_queue_type": "quorum" } }],
+        "policies": [{ "name": "p", "pattern": "", "apply-to": "quorum_queues", "definition": { "delivery-limit": 3 } }],
+    });
+    fs::write(scratch.file("export.json"), export.to_string()).unwrap();
+    scratch.run(&broker, &["amqp", "import", "export.json"]);
+    for _ in 0..2 {
+        scratch.run(&broker, &["amqp", "create-queue", "jobs"]);
+    }
+    let get = |path: &str| parse(&broker.get(&format!("/api/{path}")).1);
+    assert_eq!(parse(&scratch.run(&broker, &["amqp", "queues", "--json"]))["queues"][0]["policy"], "p");
+    assert_eq!(get("vhosts/%2F")["default_queue_type"], "quorum");
+    assert_eq!(get("operator-policies"), json!([]));
 }
 
 #[test]

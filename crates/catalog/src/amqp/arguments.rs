@@ -24,7 +24,7 @@ pub(super) const MATCH: &str = "x-match";
 /// The default of a quorum queue, which a policy may raise.
 pub(super) const QUORUM_DELIVERY_LIMIT: u64 = 20;
 const DELAYED_TYPE: &str = "x-delayed-type";
-const QUEUE_TYPE: &str = "x-queue-type";
+pub(super) const QUEUE_TYPE: &str = "x-queue-type";
 const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use lockgate_wire::name::shown;
+use lockgate_wire::proto::amqp_value::Value;
 use lockgate_wire::proto::{AmqpPolicy, AmqpQueue, AmqpValue};
 use lockgate_wire::{Error, ErrorKind};
 
-use super::arguments::{ALTERNATE_EXCHANGE, check_size, policy_settings, queue_type};
+use super::arguments::{ALTERNATE_EXCHANGE, QUEUE_TYPE, check_size, policy_settings, queue_type};
 use super::change::{check_count, check_name, described, invalid};
 use super::definitions::{stored_bytes, with_prefix};
 use super::pattern::Pattern;
@@ -16,7 +17,11 @@ use crate::limits::{MAX_NAMESPACE_POLICIES, MAX_POLICIES};
 use crate::paged_map::PagedMap;
 use crate::settings::{self, TopicLimits};
 
-const TARGETS: [&str; 6] = ["all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges"];
+/// The target of the operator policies that have only the key [`DEFAULT_QUEUE_TYPE`].
+pub const DECLARATIONS: &str = "declarations";
+/// The type of a new, lasting queue whose declaration names none.
+pub const DEFAULT_QUEUE_TYPE: &str = "default-queue-type";
+const TARGETS: [&str; 7] = ["all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges", DECLARATIONS];
 
 /// A valid policy.
 #[derive(Clone, PartialEq, Debug)]
@@ -48,7 +53,8 @@ impl Policy {
             return Err(refuse(format!("apply-to is '{}'; use one of {}", shown(apply_to), TARGETS.join(", "))));
         }
         for (key, value) in &definition.definition {
-            check_entry(key, value, *is_operator).map_err(refuse)?;
+            let check = if apply_to == DECLARATIONS { check_default } else { check_entry };
+            check(key, value, *is_operator).map_err(refuse)?;
         }
         let pattern = Pattern::new(&definition.pattern).map_err(|error| refuse(error.message))?;
         Ok(Self { definition, version, pattern })
@@ -71,14 +77,26 @@ impl Policy {
     }
 }
 
+fn check_default(name: &str, value: &AmqpValue, is_operator: bool) -> Result<(), String> {
+    if is_operator && name == DEFAULT_QUEUE_TYPE && matches!(value.as_text(), Some("classic" | "quorum")) {
+        return Ok(());
+    }
+    Err(format!("{DECLARATIONS} take only an operator policy with {DEFAULT_QUEUE_TYPE} classic or quorum"))
+}
+
 fn check_entry(name: &str, value: &AmqpValue, is_operator: bool) -> Result<(), String> {
     let allowed = KEYS.iter().filter(|key| key.is_for_operators || !is_operator);
     if !allowed.clone().any(|key| key.name == name) {
         let effective = allowed.filter(|key| key.is_argument || key.name == ALTERNATE_EXCHANGE);
         let names = Vec::from_iter(effective.map(|key| key.name)).join(", ");
-        return Err(format!("the key '{}' is not supported; use {names}", shown(name)));
+        let place = if is_operator { " in an operator policy" } else { "" };
+        return Err(format!("the key '{}' is not supported{place}; use {names}", shown(name)));
     }
-    let refuse = |problem: &str| format!("{name} '{}' {problem}", shown(&value.to_string()));
+    let refuse = |problem: &str| match &value.value {
+        Some(Value::Text(text)) => format!("{name}: the string '{}' {problem}", shown(text)),
+        Some(Value::Other(_)) => format!("{name}: a fraction, a list or a table {problem}"),
+        _ => format!("{name}: {value} {problem}"),
+    };
     if name == ALTERNATE_EXCHANGE && value.as_text().is_none() {
         return Err(refuse("is not a string"));
     }
@@ -109,6 +127,22 @@ impl Policies {
         let mut ranked = Vec::from_iter(with_prefix(&self.all, &key(namespace, is_operator, "")));
         ranked.sort_unstable_by(|one, other| other.rank().cmp(&one.rank()));
         ranked
+    }
+
+    /// The [`DEFAULT_QUEUE_TYPE`] for a name.
+    pub fn default_queue_type(&self, namespace: &str, name: &str) -> Option<&str> {
+        let mut ranked = self.ranked(namespace, true).into_iter();
+        let policy = ranked.find(|one| one.definition.apply_to == DECLARATIONS && one.pattern.is_match(name))?;
+        policy.definition.definition.get(DEFAULT_QUEUE_TYPE)?.as_text()
+    }
+
+    /// A new queue's declaration with its default type. As in RabbitMQ, a temporary queue stays classic.
+    pub fn typed(&self, mut queue: AmqpQueue) -> AmqpQueue {
+        let is_lasting = queue.durable && !queue.exclusive && !queue.auto_delete;
+        if is_lasting && let Some(kind) = self.default_queue_type(&queue.namespace, &queue.name) {
+            queue.arguments.entry(QUEUE_TYPE.into()).or_insert_with(|| kind.into());
+        }
+        queue
     }
 
     /// The policy of an exchange.

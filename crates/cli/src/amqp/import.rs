@@ -28,6 +28,9 @@ pub(crate) struct Import {
     /// Leave out users and permissions; the first user makes authentication mandatory
     #[arg(long)]
     skip_users: bool,
+    /// Also fail if a user, a permission, a limit or a parameter is left out
+    #[arg(long)]
+    strict: bool,
 }
 
 pub(super) async fn run(args: Import, global: &Global) -> Result<(), Failure> {
@@ -37,7 +40,7 @@ pub(super) async fn run(args: Import, global: &Global) -> Result<(), Failure> {
         Some(tenant) => tenant,
         None => client.amqp().tenant().await?,
     };
-    let target = Target { tenant: &tenant, vhost: &args.vhost, skips_users: args.skip_users };
+    let target = Target { tenant: &tenant, vhost: &args.vhost, skips_users: args.skip_users, is_strict: args.strict };
     let report = Box::pin(export.import(&client, target)).await?;
     output::print(global, || text(&report), || json!(report))?;
     if report.failed.is_empty() {

@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::{escape, output};
 
 const EXCHANGE_TYPES: [&str; 6] = ["direct", "fanout", "topic", "headers", "x-delayed-message", "x-consistent-hash"];
-const POLICY_TARGETS: [&str; 5] = ["all", "queues", "classic_queues", "quorum_queues", "exchanges"];
+const POLICY_TARGETS: [&str; 6] = ["all", "queues", "classic_queues", "quorum_queues", "exchanges", "declarations"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AmqpCommand {

@@ -33,7 +33,7 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
             import(call, root, vhost).await
         }
         ("GET", ["parameters"]) => {
-            let all = call.session.amqp().policies(None).await?;
+            let all = policies::listed(call, None).await?;
             list(call, all.iter().filter(|one| one.is_operator).map(|one| policies::parameter(call, one)).collect())
         }
         // Terraform reads and clears the limits of every virtual host.
@@ -61,7 +61,7 @@ async fn export_all(call: &Call) -> Result<Value> {
     let all_users = call.session.access().list(PrincipalKind::User).await?;
     let namespaces = vhosts::visible(call).await?;
     let mut root = export(call, None).await?;
-    root["vhosts"] = namespaces.iter().map(|namespace| vhosts::definition(call, namespace)).collect();
+    root["vhosts"] = namespaces.iter().map(|namespace| vhosts::definition(call, namespace)).collect::<Result<_>>()?;
     root["users"] = all_users.iter().map(|user| users::definition(call, user)).collect();
     root["permissions"] = users::permissions(call, &all_users, None).into();
     root["topic_permissions"] = json!([]);
@@ -72,7 +72,7 @@ async fn export_all(call: &Call) -> Result<Value> {
 /// Without exclusive queues and their bindings.
 async fn export(call: &Call, namespace: Option<&str>) -> Result<Value> {
     let amqp = call.session.amqp();
-    let (all_policies, all_exchanges) = (amqp.policies(namespace).await?, amqp.exchanges(namespace).await?);
+    let (all_policies, all_exchanges) = (policies::listed(call, namespace).await?, amqp.exchanges(namespace).await?);
     let (listed, mut all_bindings) = (amqp.queues(namespace).await?, amqp.bindings(namespace).await?);
     let lasting: Vec<_> = listed.into_iter().filter_map(|one| one.queue).filter(|queue| !queue.exclusive).collect();
     let names: BTreeSet<_> = lasting.iter().map(|queue| (&queue.namespace, &queue.name)).collect();
@@ -90,7 +90,7 @@ async fn export(call: &Call, namespace: Option<&str>) -> Result<Value> {
 
 async fn import(call: &Call, root: Value, vhost: &str) -> Result<Response> {
     let export = Export::new(root).map_err(ApiError::invalid)?;
-    let target = Target { tenant: call.tenant(), vhost, skips_users: false };
+    let target = Target { tenant: call.tenant(), vhost, skips_users: false, is_strict: true };
     let report = Box::pin(export.import(&call.session, target)).await?;
     if report.failed.is_empty() {
         return Ok(if report.unsupported.is_empty() { no_content() } else { ok(json!(report)) });

@@ -26,6 +26,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
+use lockgate_wire::ErrorKind;
 use lockgate_wire::amqp::LOCKED;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
@@ -88,10 +89,11 @@ fn decode_path(path: &str) -> Result<Vec<String>> {
 }
 
 fn error_response(error: ApiError) -> Response {
-    let (reason, is_locked) = (error.error.message.clone(), error.is(LOCKED));
+    let (reason, is_precondition) =
+        (error.error.message.clone(), error.is(LOCKED) || error.is(ErrorKind::QuotaExceeded));
     let (native, _) = error.into_response().into_parts();
     let (status, name) = match native.status.as_u16() {
-        _ if is_locked => (StatusCode::BAD_REQUEST, "bad_request"),
+        _ if is_precondition => (StatusCode::BAD_REQUEST, "bad_request"),
         // RabbitMQ has both spellings.
         401 => (StatusCode::UNAUTHORIZED, "not_authorized"),
         403 => (StatusCode::UNAUTHORIZED, "not_authorised"),

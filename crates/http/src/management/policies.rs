@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use lockgate_amqp::text::arguments_to_json;
+use lockgate_catalog::amqp::DECLARATIONS;
 use lockgate_wire::proto::AmqpPolicy;
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str], is_operator:
         [vhost, ..] if is_operator && call.has_grant("manage:cluster:*") => Some(call.namespace(vhost)?),
         [vhost, ..] => Some(call.accessible(vhost)?),
     };
-    let mut found = amqp.policies(namespace.as_deref()).await?;
+    let mut found = listed(call, namespace.as_deref()).await?;
     found.retain(|policy| policy.is_operator == is_operator && path.get(1).is_none_or(|name| policy.name == *name));
     match (method, path) {
         ("GET", [] | [_]) => list(call, found.iter().map(|policy| definition(call, policy)).collect()),
@@ -34,6 +35,12 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str], is_operator:
         }
         _ => Err(unknown_route(method)),
     }
+}
+
+/// Without the default queue types, which RabbitMQ shows with its virtual hosts.
+pub(super) async fn listed(call: &Call, namespace: Option<&str>) -> Result<Vec<AmqpPolicy>> {
+    let all = call.session.amqp().policies(namespace).await?;
+    Ok(all.into_iter().filter(|policy| policy.apply_to != DECLARATIONS).collect())
 }
 
 fn rule(policy: &AmqpPolicy) -> Value {

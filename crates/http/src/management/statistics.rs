@@ -79,13 +79,14 @@ impl Counts {
             total.ready += part.ready;
             total.leased += part.leased;
             total.waiting += part.waiting;
+            total.dead += part.dead;
             total.consumers += part.consumers;
         }
         Some(total)
     }
 
     pub(super) fn write_messages(&self, row: &mut Value) {
-        row["messages"] = json!(self.ready + self.leased + self.waiting);
+        row["messages"] = json!(self.ready + self.leased + self.waiting + self.dead);
         row["messages_ready"] = json!(self.ready);
         row["messages_unacknowledged"] = json!(self.leased);
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
+use lockgate_catalog::amqp::{DECLARATIONS, DEFAULT_QUEUE_TYPE};
 use lockgate_client::{Client, ClientError};
 use lockgate_wire::ErrorKind;
 use lockgate_wire::name::{DEFAULT_PART, shown};
@@ -27,6 +28,12 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
                 if fields::flag(&call.body, field, false)? {
                     return Err(ApiError::invalid(format!("`{field}` is not supported; leave it out")));
                 }
+            }
+            let (kind, amqp) = (default_queue_type(&call.body), call.session.amqp());
+            if let Some(policy) = default_policy(namespace, kind) {
+                amqp.set_policy(policy).await?;
+            } else if kind == "classic" && definition(call, namespace)?["default_queue_type"] != kind {
+                amqp.delete_policy(namespace, DEFAULT_QUEUE_TYPE, true).await?;
             }
             register(&call.session, namespace).await?;
             Ok(stored(!found.is_empty()))
@@ -81,12 +88,30 @@ pub(super) fn fails_with(outcome: &std::result::Result<(), ClientError>, kind: E
     matches!(outcome, Err(ClientError::Refused(error) | ClientError::NotFound(error)) if error.kind == kind)
 }
 
-pub(super) fn definition(call: &Call, namespace: &str) -> Value {
-    let metadata = json!({ "description": "", "tags": [], "default_queue_type": "classic" });
+pub(super) fn default_queue_type(vhost: &Value) -> &str {
+    vhost["metadata"]["default_queue_type"].as_str().or(vhost["default_queue_type"].as_str()).unwrap_or_default()
+}
+
+/// The policy that stores a virtual host's default queue type, unless that is classic.
+pub(super) fn default_policy(namespace: &str, kind: &str) -> Option<proto::AmqpPolicy> {
+    (!matches!(kind, "" | "undefined" | "classic")).then(|| proto::AmqpPolicy {
+        namespace: namespace.into(),
+        name: DEFAULT_QUEUE_TYPE.into(),
+        is_operator: true,
+        apply_to: DECLARATIONS.into(),
+        definition: [(DEFAULT_QUEUE_TYPE.into(), kind.into())].into(),
+        ..Default::default()
+    })
+}
+
+pub(super) fn definition(call: &Call, namespace: &str) -> Result<Value> {
+    let view = call.session.api.view()?;
+    let kind = view.amqp.policies.default_queue_type(namespace, "").unwrap_or("classic");
+    let metadata = json!({ "description": "", "tags": [], "default_queue_type": kind });
     let mut row = metadata.clone();
     row["name"] = json!(call.vhost(namespace));
     row["metadata"] = metadata;
-    row
+    Ok(row)
 }
 
 async fn describe(call: &Call, namespaces: &BTreeSet<String>, only: Option<&str>) -> Result<Vec<Value>> {
@@ -99,7 +124,7 @@ async fn describe(call: &Call, namespaces: &BTreeSet<String>, only: Option<&str>
     }
     let mut rows = Vec::new();
     for namespace in namespaces {
-        let mut row = definition(call, namespace);
+        let mut row = definition(call, namespace)?;
         row["tracing"] = json!(false);
         if let Some(total) = parts.remove(namespace.as_str()).and_then(|parts| Counts::total(parts.into_iter())) {
             total.write_messages(&mut row);

@@ -67,7 +67,7 @@ pub(in crate::coordinator) fn creation(
     let is_single = view.backups.restore.as_ref().is_some_and(|restore| !restore.topic.is_empty());
     let policies = topic.policies.iter().flat_map(|applied| applied.names());
     for policy in policies.filter(|policy| is_single && !policy.is_empty()) {
-        notes.push(format!("topic {name}: its policy {policy:?} is not restored; check `lockgate topic describe`"));
+        notes.push(format!("topic {name}: this cluster's current policies apply instead of the backup's {policy:?}"));
     }
     let (kind, partitions) = (topic.kind, topic.partitions.len() as u32);
     let new = NewTopic { name: name.into(), kind, partitions, replication_factor, settings };

@@ -5,6 +5,7 @@ use lockgate_catalog::features::AMQP_POLICIES;
 use lockgate_catalog::view::ClusterView;
 use lockgate_catalog::{Command, TopicKind, plan};
 use lockgate_wire::Error;
+use lockgate_wire::proto::change_amqp::Change;
 
 use super::requests::default_batch_limit;
 use crate::runtime::Env;
@@ -24,6 +25,8 @@ pub(super) fn plan_change(env: &Env, view: &ClusterView, mut change: Box<AmqpCha
     let creation = match change.effect(view)? {
         Effect::Unchanged { since } => return Ok(Planned::Unchanged { since, change }),
         Effect::CreateQueue(queue) => {
+            let queue = &view.amqp.policies.typed(queue.clone());
+            change.request.change = Some(Change::DeclareQueue(queue.clone()));
             let mut settings = queue_settings(queue)?;
             if env.has_features(AMQP_POLICIES) {
                 quorum_defaults(queue, &mut settings);

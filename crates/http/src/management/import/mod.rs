@@ -49,6 +49,8 @@ pub struct Target<'a> {
     pub vhost: &'a str,
     /// Leaves out users and permissions.
     pub skips_users: bool,
+    /// Whether users, permissions, limits and parameters that are left out count as failed.
+    pub is_strict: bool,
 }
 
 /// A file of definitions.
@@ -86,11 +88,13 @@ impl Export {
         let import = Import { export: self, client, target, identity, spellings: self.spellings(target) };
         let mut report = Report::default();
         // Policies come first, so that no queue takes a message without them.
+        import.set_default_types(&mut report).await?;
         report.operator_policies = import.declare_all("parameters", "parameter", &mut report).await?;
         report.policies = import.declare_all("policies", "policy", &mut report).await?;
         report.exchanges = import.declare_all("exchanges", "exchange", &mut report).await?;
         report.queues = import.declare_all("queues", "queue", &mut report).await?;
         report.bindings = import.declare_all("bindings", "binding", &mut report).await?;
+        let definitions = report.failed.len();
         import.register_vhosts(&mut report).await?;
         if !target.skips_users {
             Box::pin(users::import_all(&import, &mut report)).await?;
@@ -102,6 +106,11 @@ impl Export {
             if !matches!(entry["name"].as_str(), Some("cluster_name" | "cluster_tags" | "internal_cluster_id")) {
                 report.note(label("global parameter", entry, at), "global parameters are not stored");
             }
+        }
+        if !target.is_strict {
+            let is_parameter = |one: &mut Omission| [LIMITS_REFUSAL, PARAMETERS_REFUSAL].contains(&one.reason.as_str());
+            report.unsupported.extend(report.failed.drain(definitions..));
+            report.unsupported.extend(report.failed.extract_if(.., is_parameter));
         }
         Ok(report)
     }
@@ -201,6 +210,18 @@ impl Import<'_> {
         }
     }
 
+    async fn set_default_types(&self, report: &mut Report) -> Result<(), ClientError> {
+        for (at, entry) in self.export.section("vhosts").iter().enumerate() {
+            // The registration reports an invalid name.
+            let Ok(namespace) = text(entry, "name", None).and_then(|name| self.namespace_of(name)) else { continue };
+            if let Some(policy) = vhosts::default_policy(&namespace, vhosts::default_queue_type(entry)) {
+                let outcome = self.client.amqp().set_policy(policy).await;
+                report.record(label("default queue type of vhost", entry, at), outcome)?;
+            }
+        }
+        Ok(())
+    }
+
     async fn register_vhosts(&self, report: &mut Report) -> Result<(), ClientError> {
         for (at, entry) in self.export.section("vhosts").iter().enumerate() {
             let what = label("vhost", entry, at);
@@ -214,12 +235,6 @@ impl Import<'_> {
             }
             if !fields::is_empty(&entry["limits"]) {
                 report.fail(format!("limits of {what}"), LIMITS_REFUSAL);
-            }
-            let kind = entry["metadata"]["default_queue_type"].as_str().or(entry["default_queue_type"].as_str());
-            if matches!(kind, Some("quorum" | "stream")) {
-                let reason =
-                    "every queue is replicated, but a later one without x-queue-type has no default delivery limit";
-                report.note(format!("default queue type of {what}"), reason);
             }
         }
         Ok(())
