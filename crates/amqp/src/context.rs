@@ -140,4 +140,10 @@ impl Context {
     pub(crate) fn may_deliver(&self) -> bool {
         !self.is_closing && self.output.backlog_bytes() < DELIVERY_BACKLOG_BYTES.min(self.allowance)
     }
+
+    /// Grows the output once for a run of deliveries, instead of copying it at each doubling.
+    pub(crate) fn reserve_for_deliveries(&mut self, bytes: usize) {
+        let free = DELIVERY_BACKLOG_BYTES.min(self.allowance).saturating_sub(self.output.backlog_bytes());
+        self.output.buffer.reserve(bytes.min(free));
+    }
 }

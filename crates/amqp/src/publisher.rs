@@ -439,6 +439,7 @@ impl Lane {
                 continue;
             }
             let mut builder = BatchBuilder::new(Codec::None);
+            builder.reserve(batch.messages.iter().map(|message| message.bytes).sum());
             for message in &batch.messages {
                 builder
                     .push(message.record_for(queue.id))

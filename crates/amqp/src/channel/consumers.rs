@@ -25,6 +25,8 @@ use crate::message::Message;
 const AUTOMATIC_PREFETCH: u32 = 4_096;
 /// The unsent bytes at which direct replies are dropped.
 const MAX_REPLY_BACKLOG_BYTES: usize = 32 << 20;
+/// An estimate of the frames around a message.
+const DELIVERY_FRAMING_BYTES: usize = 96;
 /// A token's description may be longer than any name.
 const MAX_USER_BYTES: usize = 512;
 
@@ -55,6 +57,14 @@ impl Consumer {
         let limit = [self.prefetch, global_prefetch].into_iter().filter(|limit| *limit > 0).min();
         let prefetch = if self.no_ack { AUTOMATIC_PREFETCH } else { limit.map_or(UNLIMITED_PREFETCH, u32::from) };
         Terms { prefetch, is_sole: self.is_sole, is_cancelled: false, priority: self.priority }
+    }
+
+    /// About the size of the frames of the waiting messages that its prefetch allows.
+    fn deliverable_bytes(&self) -> usize {
+        let is_limited = self.prefetch > 0 && !self.no_ack;
+        let credit = if is_limited { usize::from(self.prefetch) - self.unacknowledged } else { usize::MAX };
+        let each = self.waiting.front().map_or(0, |(leased, _)| leased.lease.bytes + DELIVERY_FRAMING_BYTES);
+        each * credit.min(self.waiting.len())
     }
 
     fn details(&self, channel: ChannelId, cx: &Context) -> ConsumerDetails {
@@ -313,6 +323,9 @@ impl Consumers {
                 self.turns.push_back(id);
                 blocked += 1;
                 continue;
+            }
+            if self.last_delivery_tag == tag_before && self.global_prefetch == 0 {
+                cx.reserve_for_deliveries(consumer.deliverable_bytes());
             }
             let Some((leased, _)) = consumer.waiting.pop_front() else { continue };
             blocked = 0;

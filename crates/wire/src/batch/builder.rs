@@ -45,6 +45,11 @@ impl BatchBuilder {
         Ok(())
     }
 
+    /// Allocates space for this many more bytes of records, which saves the copies of a growing buffer.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.buffer.reserve(bytes.min(MAX_DECOMPRESSED_BYTES));
+    }
+
     /// The most that the batch will take, whatever its codec: exact for [`Codec::None`].
     pub fn encoded_size(&self) -> usize {
         self.buffer.len()

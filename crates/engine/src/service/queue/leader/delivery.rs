@@ -49,6 +49,11 @@ struct Recipient {
     lease_ms: u64,
 }
 
+/// The size of a delivery whose messages resemble its first.
+fn expected_bytes(first: &Record, max_messages: usize, max_bytes: usize) -> usize {
+    record_bytes(first).saturating_mul(max_messages).min(max_bytes)
+}
+
 pub(super) struct Round<'a, 'b> {
     group: &'a mut Dispatcher,
     cx: &'a mut Leader<'b>,
@@ -398,6 +403,7 @@ impl<'a, 'b> Round<'a, 'b> {
         };
         let (append_time, alone) = (batch.append_time, self.group.backlog.isolation.messages.contains(first));
         let mut builder = builder_for(batch.record(first)?, self.max_uncompressed_bytes(&batch, first)?);
+        builder.reserve(expected_bytes(batch.record(first)?, max_messages, max_bytes.min(prefetch_bytes as usize)));
         let first_tag = *self.next_tag;
         let mut leases =
             proto::Leases { first_tag, lease_ms: lease_ms as u32, is_isolated: alone, ..proto::Leases::default() };
