@@ -2,9 +2,9 @@
 
 import os
 import random
-from fnmatch import fnmatchcase
 
 import pytest
+from pika.spec import Basic, Queue
 
 from harness.differential import record, replay, report
 from harness.peer import Closed, Endpoint
@@ -13,8 +13,23 @@ pytestmark = [pytest.mark.full, pytest.mark.xdist_group("rabbitmq")]
 SEQUENCES = int(os.environ.get("LOCKGATE_AMQP_SEQUENCES") or 100)
 # A method without a response takes a whole timeout, so the run ends after this many.
 MAX_TIMEOUTS = 4
-# Shell patterns for the signatures of intended differences, which docs/clients/amqp.md must list.
-INTENDED = ()
+
+
+def requeues_into_limited_queue(difference):
+    *earlier, last = difference.history
+    declared = [step.method for step in earlier if isinstance(step.method, Queue.Declare)]
+    arguments = [name for one in declared if one.queue.endswith(f"q{last.channel}") for name in one.arguments or {}]
+    has_consumed = any(isinstance(step.method, Basic.Consume) and step.channel == last.channel for step in earlier)
+    return getattr(last.method, "requeue", False) and has_consumed and any("length" in name for name in arguments)
+
+
+def commits_after_deletion(difference):
+    has_deleted = any(isinstance(step.method, Queue.Delete | Basic.Cancel) for step in difference.history)
+    return has_deleted and difference.signature.endswith("is Tx.CommitOk, not Channel.Close")
+
+
+# The intended differences, which docs/clients/amqp.md must list.
+INTENDED = (requeues_into_limited_queue, commits_after_deletion)
 
 
 @pytest.fixture(scope="session")
@@ -40,5 +55,5 @@ def test_generated_sequences_get_the_reference_replies(recordings, endpoint, lay
         if sum(one.signature.endswith("TimeoutError") for one in differences) >= MAX_TIMEOUTS:
             break
     intended = () if layout == "rabbitmq" else INTENDED
-    if unexpected := [one for one in differences if not any(fnmatchcase(one.signature, it) for it in intended)]:
+    if unexpected := [one for one in differences if not (one.history and any(it(one) for it in intended))]:
         pytest.fail(report(unexpected), pytrace=False)
