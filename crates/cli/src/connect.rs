@@ -10,7 +10,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::args::Global;
 use crate::credentials::{self, Login};
 use crate::failure::Failure;
-use crate::output;
+use crate::{names, output};
 
 /// When nobody answers, a command ends within two seconds; half a second of that is for everything else.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -20,6 +20,9 @@ pub(crate) fn run(global: &Global, command: impl Future<Output = Result<(), Fail
     let runtime = runtime()?;
     let result = runtime.block_on(async {
         let result = command.await;
+        if let Err(failure) = &result {
+            names::learn(global, &failure.to_string()).await;
+        }
         if let Some(client) = global.client.get() {
             client.end().await;
         }

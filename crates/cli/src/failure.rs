@@ -11,7 +11,7 @@ use lockgate_wire::ErrorKind;
 use serde_json::json;
 
 use crate::args::Global;
-use crate::output;
+use crate::{escape, names, output};
 
 /// Refused or failed.
 pub(crate) const FAILED: u8 = 1;
@@ -65,8 +65,11 @@ impl Failure {
     pub(crate) fn text(&self, global: &Global) -> String {
         if global.json {
             json!({ "error": { "kind": self.kind(), "message": self.to_string() } }).to_string()
+        } else if self.exit_code() == USAGE {
+            // It quotes the command line, or offers stored names in place of an ambiguous one.
+            format!("error: {}", escape::message(&self.to_string()))
         } else {
-            format!("error: {}", crate::escape::message(&self.to_string()))
+            format!("error: {}", escape::message(&names::relabel(&self.to_string())))
         }
     }
 

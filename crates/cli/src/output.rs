@@ -10,6 +10,7 @@ use tokio::net::unix::pipe::Sender;
 
 use crate::args::Global;
 use crate::failure::Failure;
+use crate::names::relabel;
 
 /// Prints a result, the way the user wants it.
 pub(crate) fn print(
@@ -88,7 +89,8 @@ pub(crate) fn ask(question: &str) -> Result<bool, Failure> {
 /// A note for people on standard error, unless they want none.
 pub(crate) fn note(global: &Global, text: impl Display) {
     if !global.quiet {
-        complain(text);
+        let text = text.to_string();
+        complain(if global.json { text } else { relabel(&text) });
     }
 }
 

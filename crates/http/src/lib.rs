@@ -47,6 +47,7 @@ pub use lockgate_client::{LocalConnection, Transport};
 
 pub use crate::body_memory::Reserve;
 pub use crate::history::History;
+pub use crate::names::stored_grants;
 pub use crate::session::is_local_host;
 
 use crate::error::{ApiError, Unavailable};

@@ -1,9 +1,14 @@
 //! The names that applications use, where those are not valid native names: AMQP queue names and Kafka group ids.
 //!
-//! A request's name is converted without a lookup, so its error does not reveal what exists.
+//! The name of a request's object is converted without a lookup, so its error does not reveal what exists.
 
+use std::collections::BTreeMap;
+
+use lockgate_catalog::access::Grant;
 use lockgate_catalog::amqp::topic_name;
 use lockgate_catalog::{ClusterView, group_id};
+use lockgate_client::Client;
+use lockgate_wire::TopicName;
 use lockgate_wire::amqp::MAX_NAME_BYTES;
 use lockgate_wire::name::{DEFAULT_PART, check_tenant_name};
 
@@ -42,6 +47,43 @@ pub(crate) fn amqp_name(view: &ClusterView, topic: &str) -> Option<String> {
 pub(crate) fn kafka_id(group: &str) -> Option<String> {
     let id = group_id::of_name(group);
     (id != split(group)[2]).then_some(id)
+}
+
+/// Resolves an AMQP name in `dead_letter`. Unless the caller can see that queue, the broker reports the invalid setting.
+pub(crate) async fn settings(client: &Client, mut settings: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    if let Some(value) = settings.get_mut("dead_letter").filter(|value| TopicName::parse(value).is_err()) {
+        let stored = topic(value);
+        if !stored.is_empty() && client.topology(&stored).await.is_ok() {
+            *value = stored;
+        }
+    }
+    settings
+}
+
+/// Replaces the AMQP queue names and Kafka group ids in grants with stored names. Any other text stays as it is.
+pub fn stored_grants(grants: &[String]) -> Vec<String> {
+    grants.iter().map(|grant| stored_grant(grant).unwrap_or_else(|| grant.clone())).collect()
+}
+
+fn stored_grant(grant: &str) -> Option<String> {
+    let (action, object) = grant.split_once(':')?;
+    let (kind, target) = object.split_once(':')?;
+    let [tenant, namespace, name] = split(target);
+    // A list in place of one grant has to remain an error, so a name with a separator needs its full namespace.
+    let is_list = name.contains([',', ';', ' ']) && (target.matches('/').count() < 2 || name.contains(":topic:"));
+    let is_mistyped = is_list || name.is_empty() || name.trim() != name || name.contains(char::is_control);
+    if is_mistyped || Grant::parse(grant).is_ok() {
+        return None;
+    }
+    let stored = match (kind, name.split_once('*')) {
+        _ if name.len() > lockgate_wire::name::MAX_NAME_BYTES => return None,
+        ("topic", None) => topic_in(tenant, namespace, name),
+        ("group", None) => group_in(tenant, namespace, name),
+        // Only the escaping of ids preserves prefixes. For queues, `a:*` would also cover `a_b`.
+        ("group", Some((prefix, ""))) => group_in(tenant, namespace, prefix) + "*",
+        _ => return None,
+    };
+    Some(format!("{action}:{kind}:{stored}")).filter(|grant| Grant::parse(grant).is_ok())
 }
 
 /// Further slashes belong to the last part.

@@ -11,6 +11,7 @@ pub(crate) mod token;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use lockgate_http::stored_grants;
 use lockgate_wire::ErrorKind;
 use lockgate_wire::proto::{Principal, PrincipalKind};
 use serde_json::json;
@@ -18,7 +19,7 @@ use serde_json::json;
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::{Failure, tolerate};
-use crate::output;
+use crate::{names, output};
 
 /// What is written in a list of grants.
 const GRANT: &str = "publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* matches any characters), \
@@ -118,7 +119,8 @@ pub(crate) async fn user(command: UserCommand, global: &Global) -> Result<(), Fa
     match command {
         UserCommand::Create { name, grants, password, if_not_exists } => {
             let password = password::read(&name, password.file.as_deref())?;
-            let result = connect(global).await?.access().create_user(&name, &password, grants.grants).await;
+            let result =
+                connect(global).await?.access().create_user(&name, &password, stored_grants(&grants.grants)).await;
             confirm_creation(global, "user", &name, tolerate(result, if_not_exists, ErrorKind::PrincipalExists)?)
         }
         UserCommand::Password { name, password } => {
@@ -126,7 +128,7 @@ pub(crate) async fn user(command: UserCommand, global: &Global) -> Result<(), Fa
             connect(global).await?.access().set_password(&name, &password).await?;
             done(global, &name, format!("changed the password of user {name}"))
         }
-        UserCommand::List => print_grants(global, word(KIND), &connect(global).await?.access().list(KIND).await?),
+        UserCommand::List => print_grants(global, word(KIND), &connect(global).await?.access().list(KIND).await?).await,
         UserCommand::Delete { name, if_exists } => delete(KIND, &name, if_exists, global).await,
         UserCommand::Grant(Change { name, grants }) => change(KIND, &name, grants, Vec::new(), global).await,
         UserCommand::Revoke(Change { name, grants }) => change(KIND, &name, Vec::new(), grants, global).await,
@@ -137,7 +139,7 @@ pub(crate) async fn key(command: KeyCommand, global: &Global) -> Result<(), Fail
     const KIND: PrincipalKind = PrincipalKind::ApiKey;
     match command {
         KeyCommand::Create { name, grants, if_not_exists } => {
-            let result = connect(global).await?.access().create_api_key(&name, grants.grants).await;
+            let result = connect(global).await?.access().create_api_key(&name, stored_grants(&grants.grants)).await;
             let Some(key) = tolerate(result, if_not_exists, ErrorKind::PrincipalExists)? else {
                 // Scripts capture standard output as the key, so the notice goes to standard error.
                 output::note(global, format!("API key {name} already exists"));
@@ -146,7 +148,7 @@ pub(crate) async fn key(command: KeyCommand, global: &Global) -> Result<(), Fail
             output::note(global, format!("created API key {name}; it cannot be shown again:"));
             output::print(global, || key.clone(), || json!({ "name": name, "api_key": key, "created": true }))
         }
-        KeyCommand::List => print_grants(global, word(KIND), &connect(global).await?.access().list(KIND).await?),
+        KeyCommand::List => print_grants(global, word(KIND), &connect(global).await?.access().list(KIND).await?).await,
         KeyCommand::Delete { name, if_exists } => delete(KIND, &name, if_exists, global).await,
         KeyCommand::Grant(Change { name, grants }) => change(KIND, &name, grants, Vec::new(), global).await,
         KeyCommand::Revoke(Change { name, grants }) => change(KIND, &name, Vec::new(), grants, global).await,
@@ -155,9 +157,12 @@ pub(crate) async fn key(command: KeyCommand, global: &Global) -> Result<(), Fail
 
 pub(crate) async fn who_am_i(global: &Global) -> Result<(), Failure> {
     let own = connect(global).await?.access().who_am_i().await?;
+    names::learn(global, &own.grants.join(" ")).await;
     let text = || match own.is_anonymous {
         true => "anonymous; authentication is not required, so everything is allowed".to_owned(),
-        false => own.grants.iter().fold(own.description.clone(), |text, grant| format!("{text}\n  {grant}")),
+        false => {
+            shown_grants(&own.grants).iter().fold(own.description.clone(), |text, grant| format!("{text}\n  {grant}"))
+        }
     };
     let (principal, tenant) =
         ((!own.is_anonymous).then_some(&own.description), Some(&own.tenant).filter(|name| !name.is_empty()));
@@ -195,16 +200,30 @@ async fn change(
     } else {
         format!("revoked {} from {} {name}", revoke.join(" "), word(kind))
     };
-    connect(global).await?.access().change_grants(kind, name, grant, revoke).await?;
+    connect(global).await?.access().change_grants(kind, name, stored_grants(&grant), stored_grants(&revoke)).await?;
     done(global, name, text)
 }
 
-fn print_grants(global: &Global, kind: &str, principals: &[Principal]) -> Result<(), Failure> {
+/// Grants with the applications' names, where `revoke` takes those for the same grant.
+fn shown_grants(grants: &[String]) -> Vec<String> {
+    let mut labels: Vec<String> = grants.iter().map(|grant| names::relabel(grant)).collect();
+    let meanings = stored_grants(&labels);
+    for ((label, meaning), grant) in labels.iter_mut().zip(&meanings).zip(grants) {
+        if meaning != grant {
+            label.clone_from(grant);
+        }
+    }
+    labels
+}
+
+async fn print_grants(global: &Global, kind: &str, principals: &[Principal]) -> Result<(), Failure> {
+    let all: Vec<String> = principals.iter().map(|principal| principal.grants.join(" ")).collect();
+    names::learn(global, &all.join(" ")).await;
     let text = || {
         if principals.is_empty() {
             return format!("there are no {kind}s");
         }
-        let row = |principal: &Principal| [principal.name.clone(), principal.grants.join(" ")];
+        let row = |principal: &Principal| [principal.name.clone(), shown_grants(&principal.grants).join(" ")];
         output::table(["NAME", "PERMISSIONS"], principals.iter().map(row))
     };
     let item = |principal: &Principal| json!({ "name": principal.name, "created_ms": principal.created_ms, "grants": principal.grants });

@@ -1,6 +1,7 @@
 //! `lockgate role`.
 
 use clap::{Args, Subcommand};
+use lockgate_http::stored_grants;
 use lockgate_wire::ErrorKind;
 
 use super::{GRANT, Grants, confirm_creation, confirm_deletion, done, print_grants};
@@ -49,22 +50,22 @@ pub(crate) async fn role(command: RoleCommand, global: &Global) -> Result<(), Fa
     let access = connect(global).await?.access();
     match command {
         RoleCommand::Create { name, grants, if_not_exists } => {
-            let result = access.create_role(&name, grants.grants).await;
+            let result = access.create_role(&name, stored_grants(&grants.grants)).await;
             confirm_creation(global, "role", &name, tolerate(result, if_not_exists, ErrorKind::PrincipalExists)?)
         }
-        RoleCommand::List => print_grants(global, "role", &access.list_roles().await?),
+        RoleCommand::List => print_grants(global, "role", &access.list_roles().await?).await,
         RoleCommand::Delete { name, if_exists } => {
             let result = access.delete_role(&name).await;
             confirm_deletion(global, "role", &name, tolerate(result, if_exists, ErrorKind::PrincipalNotFound)?)
         }
         RoleCommand::Grant(Change { name, grants }) => {
             let text = format!("granted {} to role {name}", grants.join(" "));
-            access.change_role(&name, grants, Vec::new()).await?;
+            access.change_role(&name, stored_grants(&grants), Vec::new()).await?;
             done(global, &name, text)
         }
         RoleCommand::Revoke(Change { name, grants }) => {
             let text = format!("revoked {} from role {name}", grants.join(" "));
-            access.change_role(&name, Vec::new(), grants).await?;
+            access.change_role(&name, Vec::new(), stored_grants(&grants)).await?;
             done(global, &name, text)
         }
     }

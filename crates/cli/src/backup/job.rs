@@ -11,7 +11,7 @@ use lockgate_wire::proto::{self, BackupAction, BackupOk, BackupStatus};
 use tokio::time::{Instant, sleep};
 
 use crate::args::Global;
-use crate::{escape, output};
+use crate::{escape, names, output};
 
 /// The pause between polls doubles from the first to the second.
 const POLL_MIN: Duration = Duration::from_millis(50);
@@ -71,11 +71,15 @@ impl<'a> Job<'a> {
         mut progress: impl FnMut(&BackupOk),
     ) -> Result<BackupOk, ClientError> {
         let mut request = proto::Backup { job: RandomState::new().hash_one(std::process::id()).max(1), ..request };
-        let mut pause = POLL_MIN;
+        let (mut pause, mut last_error) = (POLL_MIN, String::new());
         loop {
             let response = self.send(request.clone()).await?;
             if response.is_done {
                 return Ok(response);
+            }
+            if let Some(status) = response.status.as_ref().filter(|status| status.error != last_error) {
+                names::learn(self.global, &status.error).await;
+                last_error.clone_from(&status.error);
             }
             progress(&response);
             request.is_poll = true;

@@ -18,7 +18,7 @@ pub(crate) use self::view::{status_json, status_text};
 use crate::args::Global;
 use crate::connect::{self, connect};
 use crate::failure::Failure;
-use crate::names::{Name, label_topics};
+use crate::names::{self, Name, label_topics};
 use crate::output::{self, count};
 use crate::time::time_text;
 use crate::units::{self, MAX_SECONDS};
@@ -150,7 +150,7 @@ fn key(file: &Path, global: &Global) -> Result<(), Failure> {
 
 async fn status(global: &Global) -> Result<(), Failure> {
     let status = Job::new(&connect(global).await?, global).status().await?;
-    output::print(global, || status_text(&status), || status_json(&status))
+    names::print(global, || status_text(&status), || status_json(&status)).await
 }
 
 async fn create(args: &Create, global: &Global) -> Result<(), Failure> {
@@ -208,7 +208,7 @@ async fn verify(source: &Source, point: Option<String>, global: &Global) -> Resu
     let request = proto::Backup { point: point.unwrap_or_default(), ..source.request(BackupAction::Verify) };
     let response = execute(request, global).await?;
     let id = &point_of(&response)?.id;
-    output::print(global, || view::verified_text(id, &response), || view::verified_json(id, &response))?;
+    names::print(global, || view::verified_text(id, &response), || view::verified_json(id, &response)).await?;
     if response.problem_count == 0 {
         return Ok(());
     }

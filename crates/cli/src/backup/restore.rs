@@ -15,7 +15,7 @@ use super::{Source, view};
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
-use crate::{escape, output};
+use crate::{escape, names, output};
 
 /// The least time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -55,6 +55,7 @@ pub(super) async fn run(args: &Restore, global: &Global) -> Result<(), Failure> 
     let topic = args.source.topic(args.topic.clone(), &client, global).await?;
     let followed = follow(args, topic, &mut job, global).await;
     let restore = followed.map_err(|failure| if job.is_accepted { explain(failure, args) } else { failure })?;
+    names::learn(global, &format!("{} {}", restore.topic, restore.notes.join(" "))).await;
     output::confirm(global, || view::restored_text(&restore), || view::restore_json(&restore))?;
     if restore.has_failed {
         let notes = if restore.notes.is_empty() { "it was cancelled".to_owned() } else { restore.notes.join("; ") };
@@ -86,6 +87,9 @@ async fn follow(args: &Restore, topic: String, job: &mut Job<'_>, global: &Globa
         if Instant::now() >= progress_due {
             progress.note(global, &format!("restoring {}", view::subject(&restore)), &view::progress(&restore));
             progress_due = Instant::now() + PROGRESS_INTERVAL;
+        }
+        if restore.error != errors.last {
+            names::learn(global, &restore.error).await;
         }
         errors.note(global, "retrying", &restore.error);
         sleep(POLL_MAX).await;

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::short;
 use crate::escape;
+use crate::names::relabel;
 use crate::output::{self, count};
 use crate::time::{duration, time_text};
 use crate::topic::view::kind;
@@ -78,7 +79,7 @@ pub(super) fn subject(restore: &RestoreStatus) -> String {
         (Some(topic), Some(name)) if name != topic => format!("topic {topic} as {name}"),
         (Some(topic), _) => format!("topic {topic}"),
     };
-    format!("{what} from point {}", restore.point)
+    format!("{} from point {}", relabel(&what), restore.point)
 }
 
 pub(super) fn progress(restore: &RestoreStatus) -> String {

@@ -21,7 +21,7 @@ pub(crate) use self::view::{eligibility, ids, short};
 use crate::args::Global;
 use crate::connect::{self, connect};
 use crate::failure::Failure;
-use crate::output;
+use crate::names;
 
 /// The interval at which a waiting command describes the cluster.
 pub(crate) const POLL: Duration = Duration::from_millis(200);
@@ -63,7 +63,7 @@ pub(crate) fn run(command: ClusterCommand, global: &Global) -> Result<(), Failur
 
 async fn status(global: &Global) -> Result<(), Failure> {
     let health = connect(global).await?.admin().cluster().health().await?;
-    output::print(global, || view::status_text(&health), || view::status_json(&health))
+    names::print(global, || view::status_text(&health), || view::status_json(&health)).await
 }
 
 fn is_down(node: &NodeStatus) -> bool {

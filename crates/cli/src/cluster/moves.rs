@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{Selection, view};
 use crate::args::Global;
 use crate::failure::Failure;
-use crate::names::{Name, label_topics};
+use crate::names::{self, Name};
 use crate::output;
 
 #[derive(Debug, Args)]
@@ -30,9 +30,8 @@ pub(super) async fn run(args: Moves, client: &Client, global: &Global) -> Result
     let cluster = client.admin().cluster();
     match args.action {
         None => {
-            let mut status = cluster.describe().await?;
-            label_topics(client, global, status.moves.iter_mut().map(|one| &mut one.topic).collect()).await;
-            output::print(global, || view::moves_text(&status), || view::moves_json(&status))
+            let status = cluster.describe().await?;
+            names::print(global, || view::moves_text(&status), || view::moves_json(&status)).await
         }
         Some(Action::Pause) => {
             cluster.pause_moves().await?;

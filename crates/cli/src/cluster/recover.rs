@@ -15,6 +15,7 @@ use super::{POLL, Selection, is_down, view};
 use crate::args::Global;
 use crate::connect::log_in;
 use crate::failure::Failure;
+use crate::names;
 use crate::output::{self, count};
 
 /// An election, or the heartbeats that show a partition to be stalled, take less than this.
@@ -86,6 +87,7 @@ pub(super) async fn run(args: &Recover, global: &Global) -> Result<(), Failure> 
     // Each round handles partitions that no earlier round has seen.
     loop {
         status = watch(&cluster, SETTLE, is_complete).await?;
+        names::learn(global, &view::stalled_table(&status.stalled_partitions)).await;
         let is_full = status.stalled_partitions.len() >= LISTED;
         let stalled = std::mem::take(&mut status.stalled_partitions).into_iter();
         let selected = stalled.filter(|one| args.selection.contains(&one.topic, one.partition));

@@ -5,6 +5,7 @@ use lockgate_wire::TopicName;
 use lockgate_wire::proto::{DescribeClusterOk, MoveReason, NodeState, NodeStatus, ReplicaMove, StalledPartition};
 use serde_json::{Value, json};
 
+use crate::names::relabel;
 use crate::node::{intent_name, membership, state_name};
 use crate::output::{self, count};
 use crate::time::time_text;
@@ -147,7 +148,15 @@ pub(super) fn moves_text(status: &DescribeClusterOk) -> String {
     let node = |id: u32| if id == 0 { "-".into() } else { id.to_string() };
     let rows = status.moves.iter().map(|one| {
         let (from, to, started) = (node(one.from_node), node(one.to_node), time_text(one.started_ms));
-        [short(&one.topic), one.partition.to_string(), from, to, phase(one).into(), reason(one).into(), started]
+        [
+            relabel(&short(&one.topic)),
+            one.partition.to_string(),
+            from,
+            to,
+            phase(one).into(),
+            reason(one).into(),
+            started,
+        ]
     });
     let table = output::table(["TOPIC", "PARTITION", "FROM", "TO", "PHASE", "REASON", "STARTED"], rows);
     let mut parts = vec![format!("moves: {}", moves_summary(status))];
@@ -191,7 +200,7 @@ fn reason(one: &ReplicaMove) -> &'static str {
 
 fn unplaceable_table(status: &DescribeClusterOk) -> Option<String> {
     let all = &status.unplaceable_partitions;
-    let rows = all.iter().map(|one| [short(&one.topic), one.partition.to_string(), one.reason.clone()]);
+    let rows = all.iter().map(|one| [relabel(&short(&one.topic)), one.partition.to_string(), one.reason.clone()]);
     let table = output::table(["TOPIC", "PARTITION", "REASON"], rows);
     (!all.is_empty()).then(|| format!("unplaceable partitions:\n{table}"))
 }
@@ -207,7 +216,7 @@ pub(super) fn stalled_table(stalled: &[StalledPartition]) -> String {
             .survivors
             .first()
             .map_or(["none".into(), "-".into()], |best| [best.node_id.to_string(), best.high_watermark.to_string()]);
-        [short(&one.topic), one.partition.to_string(), ids(&one.replica_nodes), survivor, offset]
+        [relabel(&short(&one.topic)), one.partition.to_string(), ids(&one.replica_nodes), survivor, offset]
     });
     output::table(["TOPIC", "PARTITION", "REPLICAS", "SURVIVOR", "AT RISK FROM OFFSET"], rows)
 }

@@ -12,6 +12,7 @@ use lockgate_catalog::group_id;
 use lockgate_client::{Client, ClientError};
 use lockgate_wire::{Error, ErrorKind, TopicName};
 
+use super::messages::remember;
 use crate::escape;
 
 /// A topic or a consumer group, as the user wrote it. It is displayed that way.
@@ -61,7 +62,7 @@ impl Name {
         remedy: &str,
         exists: impl AsyncFn(&str) -> Result<bool, ClientError>,
     ) -> Result<&str, ClientError> {
-        let Some(stored) = self.find(topic_name, exists).await? else {
+        let Some(stored) = self.find(queue_name, exists).await? else {
             let message = format!("no topic or AMQP queue is named {}; {remedy}", escape::quoted(&self.given));
             return Err(ClientError::NotFound(Error::new(ErrorKind::TopicNotFound, message)));
         };
@@ -147,6 +148,13 @@ fn presence(exists: Result<bool, ClientError>) -> Result<Presence, ClientError> 
         Err(ClientError::Refused(error)) if error.kind == ErrorKind::Forbidden => Ok(Presence::Hidden),
         Err(error) => Err(error),
     }
+}
+
+/// Messages then show the name even if the queue is deleted, or hidden from the principal.
+fn queue_name(namespace: &str, name: &str) -> String {
+    let topic = topic_name(namespace, name);
+    remember(&topic, name);
+    topic
 }
 
 fn group_name(namespace: &str, id: &str) -> String {

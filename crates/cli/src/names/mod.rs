@@ -2,7 +2,9 @@
 //! names. Commands take both forms, and show the application's.
 
 mod given;
+mod messages;
 mod shown;
 
 pub(crate) use self::given::{Name, topic_settings};
+pub(crate) use self::messages::{learn, print, relabel};
 pub(crate) use self::shown::{QueueNames, group_label, label_topics};

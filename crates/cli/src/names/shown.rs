@@ -49,14 +49,14 @@ pub(crate) fn group_label(group: &str) -> String {
     label(group, &group_id::of_name(group)).unwrap_or_else(|| group.to_owned())
 }
 
-fn may_be_derived(topic: &str) -> bool {
+pub(super) fn may_be_derived(topic: &str) -> bool {
     topic
         .rsplit_once('-')
         .is_some_and(|(_, end)| end.len() == HASH_DIGITS && end.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// `None` if the text would not lead back to the stored name. A name with a slash gets its full namespace for that reason.
-fn label(stored: &str, name: &str) -> Option<String> {
+pub(super) fn label(stored: &str, name: &str) -> Option<String> {
     let stored = TopicName::parse(stored).ok()?;
     let form = if name.contains('/') { stored.as_str() } else { stored.short() };
     let label = format!("{}{name}", form.strip_suffix(stored.topic())?);

@@ -12,6 +12,7 @@ use super::intent_name;
 use crate::args::Global;
 use crate::cluster::{POLL, short};
 use crate::failure::Failure;
+use crate::names;
 use crate::output::{self, count};
 use crate::units::{self, MAX_SECONDS};
 
@@ -98,6 +99,7 @@ async fn wait(
                 Err(error) => return Err(error.into()),
             };
             if !global.json && remaining != shown && Instant::now() >= show_at {
+                names::learn(global, &remaining).await;
                 output::note(global, format!("node {node}: {remaining}"));
                 (shown, show_at) = (remaining.clone(), Instant::now() + PROGRESS_EVERY);
             }

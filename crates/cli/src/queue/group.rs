@@ -12,7 +12,7 @@ use super::work_groups;
 use crate::args::{Global, parse_pair};
 use crate::connect::connect;
 use crate::failure::{Failure, tolerate};
-use crate::names::{Name, topic_settings};
+use crate::names::{self, Name, topic_settings};
 use crate::output;
 
 #[derive(Debug, Subcommand)]
@@ -62,7 +62,7 @@ pub(super) async fn run(command: GroupCommand, global: &Global) -> Result<(), Fa
             let groups = work_groups(&topic, global).await?.list().await?;
             let json =
                 || json!({ "topic": topic.stored(), "groups": groups.iter().map(group_json).collect::<Value>() });
-            output::print(global, || output::table(["GROUP", "STATE", "OVERRIDES"], groups.iter().map(row)), json)
+            names::print(global, || output::table(["GROUP", "STATE", "OVERRIDES"], groups.iter().map(row)), json).await
         }
         GroupCommand::Create { name: GroupName { topic, group }, settings } => {
             let (groups, settings) = with_settings(&topic, settings, global).await?;

@@ -6,7 +6,7 @@ use lockgate_client::Client;
 use super::view;
 use crate::args::Global;
 use crate::failure::Failure;
-use crate::names::{Name, QueueNames};
+use crate::names::{Name, QueueNames, learn};
 use crate::output;
 
 #[derive(Debug, Args)]
@@ -17,6 +17,9 @@ pub(crate) struct Describe {
 
 pub(crate) async fn run(args: &Describe, client: &Client, global: &Global) -> Result<(), Failure> {
     let topic = client.admin().describe_topic(args.name.topic(client).await?).await?;
+    for setting in &topic.settings {
+        learn(global, &setting.value).await;
+    }
     let names = QueueNames::of(client, [&topic.name]).await;
     output::print(global, || view::describe_text(&topic, &names), || view::describe_json(&topic, &names))
 }

@@ -4,7 +4,7 @@ use lockgate_wire::proto::{DescribeTopicOk, PartitionDescription, Setting, Setti
 use serde_json::{Value, json};
 
 use crate::cluster::{ids, short};
-use crate::names::QueueNames;
+use crate::names::{QueueNames, relabel};
 use crate::output;
 use crate::time::time_text;
 
@@ -43,7 +43,7 @@ pub(super) fn describe_text(topic: &DescribeTopicOk, names: &QueueNames) -> Stri
         topic.durability,
     );
     let settings = topic.settings.iter().map(|setting| {
-        let value = if setting.value.is_empty() { "none".into() } else { setting.value.clone() };
+        let value = if setting.value.is_empty() { "none".into() } else { relabel(&setting.value) };
         [setting.name.clone(), value, origin(setting).into(), setting.bounds.clone()]
     });
     let settings = output::table(["SETTING", "VALUE", "FROM", "ALLOWED"], settings);

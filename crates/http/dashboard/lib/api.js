@@ -1,9 +1,12 @@
 // Requests to the HTTP API, with the credentials of this tab.
 
-import { learnNames } from "./names.js";
+import { redraw } from "./dom.js";
+import { learnNames, queueNames } from "./names.js";
 
 const STORAGE_KEY = "lockgate.authorization";
 const TIMEOUT_MS = 60_000;
+/** The least time between two listings that only look up names. */
+const LOOKUP_PAUSE_MS = 10_000;
 /** A listing ends after this many pages of 1,000. */
 export const MAX_PAGES = 100;
 
@@ -117,3 +120,16 @@ export async function getAll(path, signal, onPartial) {
   }
   return items;
 }
+
+let lookups = Promise.resolve();
+let isLookupQueued = false;
+queueNames.addEventListener("missing", () => {
+  if (isLookupQueued) return;
+  isLookupQueued = true;
+  lookups = lookups.then(async () => {
+    isLookupQueued = false;
+    // If this fails, the stored names remain.
+    await getAll("topics").then(redraw, () => {});
+    await new Promise((resolve) => setTimeout(resolve, LOOKUP_PAUSE_MS));
+  });
+});

@@ -1,6 +1,6 @@
 // Numbers, times and names as text.
 
-import { applicationName } from "./names.js";
+import { applicationName, relabel } from "./names.js";
 
 /** Stands for a value that is absent or unknown. */
 export const NONE = "–";
@@ -74,8 +74,11 @@ export const shortName = (name) => applicationName(name).replace(/^default\/defa
 /** An internal topic has no page. @param {string} name */
 export const isInternal = (name) => /(^|\/)__[^/]*$/.test(name);
 
-/** @param {string} text */
-export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+/** A message with the applications' names, capitalized unless it starts with one. @param {string} text */
+export function sentence(text) {
+  const [first] = text.split(" ", 1);
+  return relabel(relabel(first) === first ? text.charAt(0).toUpperCase() + text.slice(1) : text);
+}
 
 /** @param {string} text */
 export const lines = (text) =>

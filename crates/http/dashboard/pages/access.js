@@ -4,6 +4,7 @@ import { getAll, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { NONE, time } from "../lib/format.js";
 import { identity, isDevelopmentMode, may } from "../lib/identity.js";
+import { relabel } from "../lib/names.js";
 import { confirm, copyButton, field, fieldRow, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import { button, chips, loaded, notice, pageHeader, rowButton, tabs } from "../ui/widgets.js";
@@ -111,15 +112,15 @@ const principalsTab = (kind) => (/** @type {Scope} */ scope) => {
     noun: `${kind.noun}s`,
     hint: kind.hint,
     key: (one) => one.name,
-    search: (one) => `${one.name} ${one.grants.join(" ")}`,
+    search: (one) => `${one.name} ${relabel(one.grants.join(" "))}`,
     columns: [
       {
         title: "Name",
         class: "subject",
-        cell: (one) => [h("strong", one.name), h("div.narrow", chips(one.grants))],
+        cell: (one) => [h("strong", one.name), h("div.narrow", chips(one.grants.map(relabel)))],
         sort: (one) => one.name,
       },
-      { title: "Grants", class: "wide", cell: (one) => chips(one.grants) },
+      { title: "Grants", class: "wide", cell: (one) => chips(one.grants.map(relabel)) },
       {
         title: "Created",
         class: "wide nowrap",

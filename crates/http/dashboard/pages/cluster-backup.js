@@ -61,7 +61,7 @@ function status({ backup, catalog_leader }) {
   const { error, restore } = backup;
   return [
     error && notice("bad", h("span", sentence(error))),
-    restore?.error && notice("warn", h("span", `The restore is retrying: ${restore.error}`)),
+    restore?.error && notice("warn", h("span", sentence(`the restore is retrying: ${restore.error}`))),
     facts([...pointFacts(backup, hasLeader), ...(restore ? restoreFacts(restore) : []), ...holdFacts(backup)]),
   ];
 }

@@ -3,6 +3,7 @@
 import { get } from "../lib/api.js";
 import { h, redraw, withValue } from "../lib/dom.js";
 import { may } from "../lib/identity.js";
+import { relabel } from "../lib/names.js";
 import { button, options } from "../ui/widgets.js";
 
 /** @typedef {{ id: number, permission: string, target: string }} Row The permission is `ACTION:KIND`. */
@@ -35,7 +36,7 @@ const TARGETS = {
     path: "topics",
     names: (/** @type {Api.TopicSummary} */ { name }) => {
       const [tenant, namespace] = name.split("/");
-      return ["*/*/*", `${tenant}/*/*`, `${tenant}/${namespace}/*`, name];
+      return ["*/*/*", `${tenant}/*/*`, `${tenant}/${namespace}/*`, relabel(name)];
     },
   },
   namespace: {
@@ -131,7 +132,7 @@ export class GrantEditor {
         h("input", {
           key: kind,
           "aria-label": `Target ${kind} of ${label}`,
-          value: row.target,
+          value: relabel(row.target),
           placeholder: TARGETS[kind]?.placeholder,
           list: `targets-${kind}`,
           required: true,

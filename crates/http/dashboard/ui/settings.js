@@ -3,6 +3,7 @@
 import { ApiError } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
+import { relabel } from "../lib/names.js";
 import { field, openDialog } from "./dialog.js";
 import { Table } from "./table.js";
 import { badge, rowButton } from "./widgets.js";
@@ -32,7 +33,7 @@ export function settingsTable({ mayEdit, version, save, refresh }) {
       content: () => [
         h("p.muted", explain(description)),
         field("value", "Value", {
-          value,
+          value: relabel(value),
           hint: `${allowed && `Allowed: ${allowed}. `}Leave it empty for the default.`,
         }),
       ],
@@ -62,7 +63,8 @@ export function settingsTable({ mayEdit, version, save, refresh }) {
       {
         title: "Value",
         class: "setting",
-        cell: ({ value, source }) => h("span.chips", h("code", value || "none"), source && badge(source, "info")),
+        cell: ({ value, source }) =>
+          h("span.chips", h("code", relabel(value) || "none"), source && badge(source, "info")),
       },
       { title: "", cell: (setting) => mayEdit && rowButton("Edit", setting.name, () => edit(setting)) },
     ],

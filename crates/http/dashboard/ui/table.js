@@ -2,6 +2,7 @@
 
 import { h, withValue } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { relabel } from "../lib/names.js";
 import { button, empty } from "./widgets.js";
 
 /** @import { Child } from "../lib/dom.js" */
@@ -142,7 +143,7 @@ export class Table {
       const toggles = control ? control.matches(".chevron") : getSelection()?.isCollapsed;
       if (toggles && !this.expanded.delete(key)) this.expanded.add(key);
     };
-    const label = `Details of ${this.#options.label?.(row) ?? key}`;
+    const label = `Details of ${this.#options.label?.(row) ?? relabel(String(key))}`;
     const toggle = { type: "button", "aria-expanded": String(isOpen), "aria-label": label };
     return [
       h(

@@ -103,7 +103,7 @@ export function loaded({ data, error, refresh }, draw) {
 
 /** Draws a cell whose data loads separately. @template T @param {Loaded<T>} row @param {(data: T) => Child} draw */
 export function lazyCell({ data, error }, draw) {
-  if (error) return h("span.muted", { title: error.message }, "unknown");
+  if (error) return h("span.muted", { title: sentence(error.message) }, "unknown");
   return data === undefined ? h("span.skeleton", { role: "img", "aria-label": "Loading" }) : draw(data);
 }
 

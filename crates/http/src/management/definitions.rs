@@ -21,7 +21,9 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
     match (method, path) {
         ("GET", ["definitions"]) => export_all(call).await.map(ok),
         ("GET", ["definitions", vhost]) => {
-            let mut root = export(call, Some(&vhosts::existing(call, vhost).await?)).await?;
+            let namespace = vhosts::existing(call, vhost).await?;
+            let mut root = export(call, Some(&namespace)).await?;
+            root["metadata"] = vhosts::definition(call, &namespace)?["metadata"].take();
             remove_vhosts(&mut root);
             Ok(ok(root))
         }

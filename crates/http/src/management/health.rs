@@ -10,6 +10,7 @@ use lockgate_wire::{Reason, TopicId};
 use serde_json::{Value, json};
 
 use super::call::{Call, node_name, ok, unknown_route};
+use super::queues::readable_name;
 use super::vhosts;
 use crate::error::{Result, malformed};
 
@@ -81,8 +82,8 @@ async fn quorum(call: &Call, own: u32) -> Result<Response> {
     let critical: BTreeSet<TopicId> = view.topics().filter(|topic| is_critical(topic)).map(|topic| topic.id).collect();
     let named = queues.iter().filter(|listed| critical.contains(&TopicId(listed.topic_id))).filter_map(|listed| {
         let queue = listed.queue.as_ref()?;
-        let vhost = call.vhost(&queue.namespace);
-        Some(json!({ "name": queue.name, "readable_name": listed.topic, "virtual_host": vhost, "type": "quorum" }))
+        let (vhost, readable) = (call.vhost(&queue.namespace), readable_name(call, listed));
+        Some(json!({ "name": queue.name, "readable_name": readable, "virtual_host": vhost, "type": "quorum" }))
     });
     let details = json!({ "queues": named.collect::<Value>() });
     Ok(verdict(critical.is_empty(), "topics would lose their majority if this node stopped", details))

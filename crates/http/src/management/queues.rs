@@ -19,7 +19,7 @@ use crate::error::{ApiError, Result};
 
 pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Response> {
     match (method, path) {
-        ("GET", ["queues"]) => list_queues(call, None).await,
+        ("GET", ["queues"] | ["queues", "detailed"]) => list_queues(call, None).await,
         // Flower polls a virtual host before its first queue exists.
         ("GET", ["queues", vhost]) if call.parameter("page").is_none() => {
             list_queues(call, Some(call.namespace(vhost)?)).await
@@ -81,12 +81,23 @@ fn describe(call: &Call, listed: &ListedAmqpQueue) -> Value {
     if let Some(node) = leader(&call.session, listed, 0) {
         row["node"] = node_name(node).into();
     }
+    if row["type"] == "quorum" {
+        row["leader"] = json!(row.get("node"));
+        row["members"] = json!(members(call, listed));
+    }
     row["topic"] = json!(listed.topic);
     row["effective_policy_definition"] = arguments_to_json(&listed.policy_definition).into();
     for (field, name) in [("policy", &listed.policy), ("operator_policy", &listed.operator_policy)] {
         row[field] = json!((!name.is_empty()).then_some(name));
     }
     row
+}
+
+/// The nodes with a replica.
+fn members(call: &Call, listed: &ListedAmqpQueue) -> Option<BTreeSet<String>> {
+    let view = call.session.api.view().ok()?;
+    let replicas = view.topic(TopicId(listed.topic_id))?.partitions.iter().flat_map(|placed| placed.replicas.iter());
+    Some(replicas.map(|replica| node_name(replica.node.0)).collect())
 }
 
 async fn list_queues(call: &Call, namespace: Option<String>) -> Result<Response> {
@@ -124,7 +135,7 @@ async fn add_statistics(
         let Some(queue) = row["topic"].as_str().and_then(|topic| by_topic.get(topic).copied()) else { continue };
         let (counts, rate) = (counts.get(&queue.topic_id), rates.get(&queue.topic_id));
         if must_be_complete && (counts.is_none() || rate.is_none()) {
-            return Err(unavailable(queue));
+            return Err(unavailable(call, queue));
         }
         row["state"] = json!(if counts.is_some() { "running" } else { "down" });
         let Some(counts) = counts else { continue };
@@ -140,11 +151,14 @@ async fn add_statistics(
     Ok(())
 }
 
-fn unavailable(queue: &ListedAmqpQueue) -> ApiError {
-    ApiError::http(
-        503,
-        format!("the statistics of queue {} are unknown because a node did not report them; retry", queue.topic),
-    )
+pub(super) fn readable_name(call: &Call, listed: &ListedAmqpQueue) -> String {
+    let queue = listed.queue.clone().unwrap_or_default();
+    format!("queue '{}' in vhost '{}'", queue.name, call.vhost(&queue.namespace))
+}
+
+fn unavailable(call: &Call, queue: &ListedAmqpQueue) -> ApiError {
+    let name = readable_name(call, queue);
+    ApiError::http(503, format!("the statistics of {name} are unknown because a node did not report them; retry"))
 }
 
 async fn list_consumers(call: &Call, namespace: Option<String>) -> Result<Response> {
@@ -154,7 +168,7 @@ async fn list_consumers(call: &Call, namespace: Option<String>) -> Result<Respon
     for queue in &queues {
         match counts.get(&queue.topic_id) {
             Some(counts) => rows.extend(consumers(call, queue, counts)),
-            None if view.topic(TopicId(queue.topic_id)).is_some() => return Err(unavailable(queue)),
+            None if view.topic(TopicId(queue.topic_id)).is_some() => return Err(unavailable(call, queue)),
             None => {}
         }
     }

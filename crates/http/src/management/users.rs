@@ -20,6 +20,11 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
         return single(call, who_am_i(call));
     }
     let mut users = call.session.access().list(PrincipalKind::User).await?;
+    if let ("GET", ["users", "without-permissions"]) = (method, path) {
+        // Operators delete these users as unused, so a native grant also counts as a permission.
+        users.retain(|user| tags(&user.grants).len() == user.grants.len());
+        return list(call, users.iter().map(|user| definition(call, user)).collect());
+    }
     if let ["users", name, ..] | ["permissions", _, name] = path {
         let name = accounts::full_name(&call.identity.tenant, name);
         users.retain(|user| user.name == name);

@@ -185,7 +185,7 @@ fn check_only_queues(call: &Call, namespace: &str, queues: &[proto::ListedAmqpQu
         Some(topic) => Err(ApiError::invalid(format!(
             "vhost '{}' has a stream, a cache, or an exclusive or inaccessible queue: {}; delete that first",
             shown(call.vhost(namespace)),
-            topic.name
+            shown(topic.amqp_name())
         ))),
         None => Ok(()),
     }

@@ -9,6 +9,7 @@ use super::{Page, Routes, next};
 use crate::error::Result;
 use crate::extract::{Body, Path, Query};
 use crate::json::{all, text};
+use crate::names::stored_grants;
 use crate::session::Session;
 
 pub(super) fn routes() -> Routes {
@@ -112,7 +113,7 @@ async fn list_users(session: Session, Query(page): Query<Page>) -> Result<Json<P
 /// Creating the first user or API key ends development mode: every request then needs credentials.
 #[utoipa::path(post, path = "/v1/users", request_body = NewUser, responses((status = 204, description = "Created.")))]
 async fn create_user(session: Session, Body(user, _): Body<NewUser>) -> Result<StatusCode> {
-    session.access().create_user(&user.name, &user.password, user.grants).await?;
+    session.access().create_user(&user.name, &user.password, stored_grants(&user.grants)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -124,7 +125,15 @@ async fn change_user(
     Path(user): Path<Name>,
     Body(change, _): Body<GrantChange>,
 ) -> Result<StatusCode> {
-    session.access().change_grants(proto::PrincipalKind::User, &user.name, change.grant, change.revoke).await?;
+    session
+        .access()
+        .change_grants(
+            proto::PrincipalKind::User,
+            &user.name,
+            stored_grants(&change.grant),
+            stored_grants(&change.revoke),
+        )
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -156,7 +165,7 @@ async fn create_api_key(
     session: Session,
     Body(key, _): Body<NewPrincipal>,
 ) -> Result<(StatusCode, Json<CreatedApiKey>)> {
-    let api_key = session.access().create_api_key(&key.name, key.grants).await?;
+    let api_key = session.access().create_api_key(&key.name, stored_grants(&key.grants)).await?;
     Ok((StatusCode::CREATED, Json(CreatedApiKey { api_key })))
 }
 
@@ -168,7 +177,15 @@ async fn change_api_key(
     Path(key): Path<Name>,
     Body(change, _): Body<GrantChange>,
 ) -> Result<StatusCode> {
-    session.access().change_grants(proto::PrincipalKind::ApiKey, &key.name, change.grant, change.revoke).await?;
+    session
+        .access()
+        .change_grants(
+            proto::PrincipalKind::ApiKey,
+            &key.name,
+            stored_grants(&change.grant),
+            stored_grants(&change.revoke),
+        )
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -190,7 +207,7 @@ async fn list_roles(session: Session, Query(page): Query<Page>) -> Result<Json<P
 /// Create a role
 #[utoipa::path(post, path = "/v1/roles", request_body = NewPrincipal, responses((status = 204, description = "Created.")))]
 async fn create_role(session: Session, Body(role, _): Body<NewPrincipal>) -> Result<StatusCode> {
-    session.access().create_role(&role.name, role.grants).await?;
+    session.access().create_role(&role.name, stored_grants(&role.grants)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -202,7 +219,7 @@ async fn change_role(
     Path(role): Path<Name>,
     Body(change, _): Body<GrantChange>,
 ) -> Result<StatusCode> {
-    session.access().change_role(&role.name, change.grant, change.revoke).await?;
+    session.access().change_role(&role.name, stored_grants(&change.grant), stored_grants(&change.revoke)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

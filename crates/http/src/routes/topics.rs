@@ -158,7 +158,7 @@ async fn create_topic(
         kind: topic.kind.unwrap_or(TopicKind::Stream).into(),
         partitions: topic.partitions.unwrap_or_default(),
         replication_factor: topic.replication_factor.unwrap_or_default(),
-        settings: topic.settings,
+        settings: names::settings(&session, topic.settings).await,
     };
     let created: proto::CreateTopicOk = session.change(request).await?;
     Ok((StatusCode::CREATED, Json(created.into())))
@@ -180,6 +180,7 @@ async fn change_topic(
     Body(change, _): Body<SettingsChange>,
 ) -> Result<Json<Version>> {
     let SettingsChange { set, if_version } = change;
+    let set = names::settings(&session, set).await;
     let proto::AlterTopicOk { version } =
         session.change(proto::AlterTopic { name: path.name(), set, if_version }).await?;
     Ok(Json(Version { version }))

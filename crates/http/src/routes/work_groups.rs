@@ -203,7 +203,8 @@ async fn create_work_group(
     Path(path): Path<TopicPath>,
     Body(group, _): Body<NewWorkGroup>,
 ) -> Result<StatusCode> {
-    session.work_groups(&path.name()).await?.create(&group.name, group.settings).await?;
+    let settings = crate::names::settings(&session, group.settings).await;
+    session.work_groups(&path.name()).await?.create(&group.name, settings).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -226,6 +227,7 @@ async fn change_work_group(
     Body(change, _): Body<WorkGroupChange>,
 ) -> Result<StatusCode> {
     let (topic, WorkGroupChange { set, paused }) = (path.name(), change);
+    let set = crate::names::settings(&session, set).await;
     let request = proto::ChangeWorkGroup { topic, group: path.group, set, paused, ..Default::default() };
     let proto::ChangeWorkGroupOk {} = session.change(request).await?;
     Ok(StatusCode::NO_CONTENT)
