@@ -5,7 +5,9 @@ import hashlib
 import json
 from contextlib import closing
 from dataclasses import dataclass, replace
+from functools import reduce
 from http.client import HTTPConnection
+from operator import getitem
 from urllib.parse import quote
 
 import pytest
@@ -328,6 +330,107 @@ def test_an_unknown_length_is_an_error(tmp_path):
         until(lambda: api.status("GET", "queues/VHOST/jobs") == 503)
         assert api.status("GET", "queues/VHOST?page=1") == 503
         assert api.get("queues/VHOST?columns=state,messages") == [{"state": "down"}]
+
+
+def test_a_policy_error_names_the_value_and_its_type(api):
+    for kind, definition, reason in [
+        ("policies", {"max-length": "5"}, "max-length: the string '5' is not"),
+        ("policies", {"max-length": 1.5}, "max-length: a fraction, a list or a table is not"),
+        ("policies", {"alternate-exchange": 7}, "alternate-exchange: 7 is not a string"),
+        ("policies", {"unknown": 1}, "the key 'unknown' is not supported; use "),
+        ("operator-policies", {"dead-letter-exchange": "x"}, "is not supported in an operator policy; use "),
+    ]:
+        status, error = api.request("PUT", f"{kind}/VHOST/bad", {"pattern": ".*", "definition": definition})
+        assert (status, api.get(f"{kind}/VHOST")) == (400, [])
+        assert reason in error["reason"]
+
+
+def test_a_quota_refusal_is_a_bad_request(api, managed):
+    managed.cli("tenant", "create", tenant := unique("tenant"))
+    managed.cli("tenant", "quota", tenant, "partitions=1")
+    limited = api.using(vhost=f"{tenant}/default")
+    limited.declare("first")
+    status, error = limited.request("PUT", "queues/VHOST/second", {"durable": True})
+    assert (status, error["error"]) == (400, "bad_request")
+    assert "quota" in error["reason"]
+    assert limited.get("queues/VHOST?columns=name") == [{"name": "first"}]
+
+
+def test_messages_include_dead_letters_that_wait_for_their_target(api):
+    for name, arguments in [
+        ("full", {"x-max-length": 1, "x-overflow": "reject-publish"}),
+        ("jobs", {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "full"}),
+    ]:
+        api.call("PUT", f"queues/VHOST/{name}", {"durable": True, "arguments": arguments})
+        api.publish(name)
+    api.take("jobs", "reject_requeue_false")
+    counts = "queues/VHOST/jobs?columns=messages,messages_ready,messages_unacknowledged"
+    assert api.get(counts) == {"messages": 1, "messages_ready": 0, "messages_unacknowledged": 0}
+    assert api.get("vhosts/VHOST")["messages"] == 2
+    api.take("full", count=1)
+    until(lambda: [queue["messages"] for queue in api.get("queues/VHOST")] == [1, 0])
+
+
+def test_the_detailed_listing_has_the_replicas_of_a_quorum_queue(either):
+    name, node = unique("queue"), either.get("overview")["node"]
+    either.call("PUT", f"queues/VHOST/{name}", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
+    expected = {"name": name, "leader": node, "members": [node]}
+    until(lambda: expected in either.get("queues/detailed?columns=name,leader,members"))
+
+
+def test_a_user_with_a_native_grant_is_not_without_permissions(api, managed):
+    unused, permitted, native = names = [unique("user") for _ in range(3)]
+    for name in names:
+        api.call("PUT", f"users/{name}", {"tags": "management"})
+    api.call("PUT", f"permissions/VHOST/{permitted}", EVERYTHING)
+    managed.cli("user", "grant", native, "publish:topic:orders")
+    assert [user["name"] for user in api.get("users/without-permissions") if user["name"] in names] == [unused]
+
+
+def test_responses_have_the_types_that_keda_and_rabbitmqadmin_decode(api):
+    def check(row, fields):
+        for kind, names in fields.items():
+            for name in names.split():
+                assert type(reduce(getitem, name.split("."), row)) is kind, name
+
+    declared = {str: "name vhost type", bool: "durable auto_delete", dict: "arguments"}
+    scaled = {
+        int: "messages messages_ready messages_unacknowledged",
+        float: "message_stats.publish_details.rate message_stats.deliver_get_details.rate",
+    }
+    sections = "parameters policies queues exchanges bindings"
+    required = {
+        "overview": {str: "cluster_name node rabbitmq_version product_name product_version"},
+        "vhosts": {str: "name", dict: "metadata"},
+        "queues/VHOST": declared | {bool: "durable auto_delete exclusive"},
+        "queues/VHOST/jobs": scaled,
+        "exchanges/VHOST": declared,
+        "bindings/VHOST": {str: "vhost source destination destination_type routing_key", dict: "arguments"},
+        "policies/VHOST": {str: "name vhost pattern apply-to", int: "priority", dict: "definition"},
+        "users": {str: "name password_hash", list: "tags"},
+        "permissions": {str: "user vhost configure write read"},
+        "consumers/VHOST": {
+            str: "consumer_tag queue.name queue.vhost",
+            bool: "active ack_required exclusive",
+            int: "prefetch_count consumer_timeout",
+            dict: "arguments",
+        },
+        "definitions": {list: f"{sections} users vhosts permissions"},
+        "definitions/VHOST": {list: sections, str: "metadata.default_queue_type"},
+    }
+    provision(api)
+    api.call("PUT", f"users/{(user := unique('user'))}", {"tags": ""})
+    api.call("PUT", f"permissions/VHOST/{user}", EVERYTHING)
+    with Peer(api.endpoint) as peer:
+        peer.channel().consume("jobs")
+        channel = api.get("consumers/VHOST")[0]["channel_details"]
+        check(channel, {str: "name connection_name node peer_host user", int: "number peer_port"})
+        for path, fields in required.items():
+            response = api.get(path)
+            check(response[0] if isinstance(response, list) else response, fields)
+    page = api.get("queues/VHOST?page=1&use_regex=true&pagination=false&name=%5Ejob&page_size=100")
+    assert page["page_count"] == 1
+    check(page["items"][0], scaled)
 
 
 def assert_within(ours, theirs, path):

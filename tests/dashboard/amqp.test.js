@@ -56,7 +56,7 @@ test("exchanges, bindings and queues are listed and searched", async (t) => {
   await page.getByLabel("Views").getByRole("link", { name: "Queues" }).click();
   await page.getByLabel("Search queues").fill("shop");
   await rowsAre(page, ["jobs shop durable 2 0 0 Delete", "mail@eu shop durable 0 0 0 Delete"]);
-  await page.getByRole("button", { name: "Details of default/shop/mail_eu-" }).click();
+  await page.getByRole("button", { name: "Details of default/shop/mail@eu" }).click();
   await shown(page, "x-message-ttl = 60000");
 });
 

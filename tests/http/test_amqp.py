@@ -129,3 +129,21 @@ def test_a_queue_shows_the_policies_in_force(api, vhost):
     api.delete(f"{path}?operator=true")
     assert in_force() == ("limit", None, {"max-length": 9})
     assert [one["pattern"] for one in api.items("/v1/amqp/policies", namespace=vhost.name)] == ["^mail"]
+
+
+def test_grants_and_settings_take_the_names_of_applications(api, vhost):
+    stored, _ = vhost.declare("mail:high"), vhost.declare("mail_high")
+    caller = vhost.caller("subscribe:topic:{}/mail:high", "read:group:{}/a:*")
+    assert set(caller.get("/v1/whoami")["grants"]) == {
+        f"subscribe:topic:{stored}",
+        f"read:group:{vhost.name}/__k.a_3a*",
+    }
+    assert [topic["name"] for topic in caller.items("/v1/topics")] == [stored]
+    for mistake in ("mail:*", "a,b", "a b", "a ", "", "a:b/c", "t/n/a subscribe:topic:b"):
+        response = api.send("POST", "/v1/roles", {"name": unique("role"), "grants": [f"publish:topic:{mistake}"]})
+        assert failure(response) == (400, "invalid_name"), mistake
+
+    path = vhost.topic("mail_high")
+    api.patch(path, set={"dead_letter": f"{vhost.name}/mail:high"})
+    assert failure(api.send("PATCH", path, {"set": {"dead_letter": "mis:spelt"}})) == (400, "invalid_setting")
+    assert {one["name"]: one["value"] for one in api.get(path)["settings"]}["dead_letter"] == stored

@@ -1,0 +1,39 @@
+// AMQP queue names and Kafka group ids in messages and grants.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { click, fillDialog, notified } from "./support/browser.js";
+import { useFixture } from "./support/fixture.js";
+
+const QUEUE = "mail:<b>high";
+let stored;
+
+const fixture = useFixture(async (server) => {
+  stored = (await server.api("POST", "tenants/default/namespaces/shop/amqp/queues", { name: QUEUE })).topic;
+});
+
+test("problems and events have the applications' names", async (t) => {
+  const page = await fixture.open(t, "settings");
+  const problems = [{ severity: "warning", message: `${stored}: __k.a_3ab and __k.a_2a lag`, topic: stored }];
+  await page.route("**/v1/system/health", (route) => route.fulfill({ json: { status: "warning", problems } }));
+  const event = JSON.stringify({ level: "warn", time_ms: 1, message: `partition 0 of ${stored} is damaged` });
+  await page.route("**/v1/events", (route) => route.fulfill({ body: `id: 1.0\ndata: ${event}\n\n` }));
+  await page.visit("overview");
+  await page.getByText(`default/shop/${QUEUE}: a:b and __k.a_2a lag`, { exact: true }).waitFor();
+  await page.getByRole("region", { name: "Recent events" }).filter({ hasText: QUEUE }).waitFor();
+  assert.doesNotMatch(await page.locator("main").innerText(), /mail_/);
+});
+
+test("grants are shown and edited by the applications' names", async (t) => {
+  await fixture.server.api("POST", "roles", { name: "mailer", grants: [`publish:topic:${stored}`] });
+  const page = await fixture.open(t, "access?tab=roles");
+  await page.getByRole("cell", { name: `publish:topic:default/shop/${QUEUE}` }).waitFor();
+  await click(page, "Grants of mailer");
+  assert.equal(await page.getByLabel("Target topic of grant 1").inputValue(), `default/shop/${QUEUE}`);
+  await click(page, "Add grant");
+  await fillDialog(page, { "Target topic of grant 2": `shop/${QUEUE}` }, "Save");
+  await notified(page, "Saved the grants of mailer");
+  const { items } = await fixture.server.api("GET", "roles");
+  assert.deepEqual(items[0].grants, [`publish:topic:${stored}`, `subscribe:topic:${stored}`]);
+});
