@@ -5,7 +5,7 @@ from xml.etree import ElementTree
 import pytest
 
 from harness import amqp, plot
-from harness.groups import backup, http, peers, perftest, queue_latency, streams, valkey
+from harness.groups import backup, http, peers, perftest, queue_latency, streams, valkey, valkey_streams
 from harness.process import BenchError, output, parse_json
 
 
@@ -116,3 +116,10 @@ def test_a_point_counts_its_root_its_confirmation_and_its_data(tmp_path):
         (tmp_path / name).write_text("x")
         os.utime(tmp_path / name, (seconds, seconds))
     assert backup.count_objects(tmp_path, 1) == {"objects": 3, "bytes": 3}
+
+
+def test_redis_stream_ratios_are_lockgate_over_valkey():
+    rates = {name: {"rate": rate, "p99_ms": 1, "cpu_us": 9} for name, rate in [("Lockgate", 300), ("Valkey", 200)]}
+    report = {"version": "9", "jobs": rates, valkey_streams.APPEND.label: rates}
+    report["memory"] = {"Lockgate": 120, "Valkey": 100}
+    assert [figures(group, report) for group in valkey_streams.GROUPS] == [[1.5], [1.5], [1.2]]

@@ -19,6 +19,7 @@ const OPEN_ENUMS: &[&str] = &[
     ".lockgate.ChannelKind",
     ".lockgate.ElementAction",
     ".lockgate.RangeKind",
+    ".lockgate.StreamFault",
     ".lockgate.ValueType",
     ".lockgate.ConsumerOutcome",
     ".lockgate.Isolation",
@@ -28,7 +29,7 @@ const OPEN_ENUMS: &[&str] = &[
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let descriptors = protox::compile(["proto/lockgate.proto", "proto/amqp.proto"], ["proto"])?;
+    let descriptors = protox::compile(["proto/lockgate.proto", "proto/amqp.proto", "proto/streams.proto"], ["proto"])?;
     let mut config = prost_build::Config::new();
     // Inline, it would enlarge every request.
     config.boxed(".lockgate.IdentityProvider.sign_in");
@@ -36,9 +37,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     config.boxed(".lockgate.ChangeAmqp.set_policy");
     config.boxed(".lockgate.ChangeAmqp.delete_policy");
     config.boxed(".lockgate.WorkSubscription.details");
+    config.boxed(".lockgate.Listen.tracking");
+    config.message_attribute(".lockgate.StreamId", "#[derive(PartialOrd, Ord)]");
+    config.message_attribute(".lockgate.StreamCursor", "#[derive(PartialOrd, Ord)]");
     // Released with these, which prost does not derive for a message with repeated messages.
     config.message_attribute(".lockgate.BlockResult", "#[derive(Eq, Hash)]");
     config.message_attribute(".lockgate.DescribeWorkOk", "#[derive(Eq, Hash)]");
+    config.message_attribute(".lockgate.AwaitKeys", "#[derive(Eq, Hash)]");
     for open in OPEN_ENUMS {
         config.enum_attribute(open, "#[non_exhaustive]");
     }

@@ -7,22 +7,16 @@ import pytest
 from launcher import BINARY
 
 from harness.caches import Cache, create_private_cache, default_cache, leader, wait_served
-from harness.resp import encode
+from harness.resp import code
 from support import brokers
 from support.waiting import PATIENCE, until
-
-
-def block(connection, *command):
-    """The reply to PING is sent once the broker has turned to the command that follows it."""
-    connection.send(encode("PING") + encode(*command))
-    assert connection.read() == "PONG"
 
 
 def test_a_pop_waits_for_keys_in_any_partition(cache, resp):
     keys = [f"queue-{number}" for number in range(8)]
     with cache.connect() as waiter:
         for key in keys:
-            block(waiter, "BLPOP", *keys, 0)
+            waiter.block("BLPOP", *keys, 0)
             assert resp.call("RPUSH", key, "job") == 1
             assert waiter.read() == [key.encode(), b"job"]
         assert resp.pipeline(("RPUSH", key, "job") for key in keys) == [1] * 8
@@ -33,8 +27,8 @@ def test_a_pop_waits_for_keys_in_any_partition(cache, resp):
 def test_a_client_that_disconnects_while_blocked_takes_no_element(cache, resp):
     for command in [("BLPOP", "{q}", 0), ("BLMOVE", "{q}", "{q}:taken", "LEFT", "LEFT", 0)]:
         with cache.connect() as gone, cache.connect() as waiter:
-            block(gone, *command)
-            block(waiter, "BLPOP", "{q}", 0)
+            gone.block(*command)
+            waiter.block("BLPOP", "{q}", 0)
             # The broker sees the same as after a close, and its own close shows that it has noticed.
             gone.socket.shutdown(socket.SHUT_WR)
             assert gone.replies_until_closed() == []
@@ -47,9 +41,9 @@ def test_blocked_clients_keep_waiting_through_a_leader_kill(tmp_path):
     with brokers.proxied(tmp_path, placement_balance="off") as cluster:
         cache = create_private_cache(cluster)
         with cache.connect() as popper, cache.connect() as mover, cache.connect(3) as ranker, cache.connect() as writer:
-            block(popper, "BRPOP", "jobs", 0)
-            block(mover, "BLMOVE", "inbox", "running", "LEFT", "RIGHT", 0)
-            block(ranker, "BZPOPMIN", "due", 0)
+            popper.block("BRPOP", "jobs", 0)
+            mover.block("BLMOVE", "inbox", "running", "LEFT", "RIGHT", 0)
+            ranker.block("BZPOPMIN", "due", 0)
             assert writer.call("HSET", "before", "field", 1) == 1
             leader(cluster, cache).kill()
             writes = [("LPUSH", "jobs", "a", "b"), ("RPUSH", "inbox", "c"), ("ZADD", "due", 2, "e", 1.5, "d")]
@@ -58,6 +52,15 @@ def test_blocked_clients_keep_waiting_through_a_leader_kill(tmp_path):
             reads = [("LRANGE", key, 0, -1) for key in ("jobs", "inbox", "running")]
             reads += [("ZRANGE", "due", 0, -1), ("HGET", "before", "field")]
             assert writer.pipeline(reads) == [[b"b"], [], [b"c"], [b"e"], b"1"]
+
+
+def stream_changes(key, size):
+    yield "EVAL", "for at = 1, ARGV[1] do redis.call('xadd', KEYS[1], at, 'f', at) end", 1, key, min(size, 300)
+    yield "XADD", key, "MINID", 2, "*", "other", "fields"
+    yield "XGROUP", "CREATE", key, "group", 0
+    yield "XREADGROUP", "GROUP", "group", "ann", "COUNT", 200, "STREAMS", key, ">"
+    yield from [("XACK", key, "group", 2), ("XDEL", key, 3), ("XCLAIM", key, "group", "bob", 0, 4)]
+    yield "XGROUP", "CREATE", f"{key}:empty", "group", "$", "MKSTREAM"
 
 
 def fill(cache, prefix):
@@ -70,8 +73,9 @@ def fill(cache, prefix):
             commands += [("ZADD", zset, *twice), ("HINCRBY", hash_, 1, 41), ("LPOP", list_), ("SPOP", set_)]
             commands += [("ZINCRBY", zset, 0.5, 2), ("EXPIRE", zset, 3600), ("COPY", hash_, f"{hash_}:copy")]
             commands += [("HDEL", hash_, 0), ("APPEND", f"{hash_}:text", "ab"), ("SETBIT", f"{hash_}:text", 100, 1)]
-            replies = connection.pipeline(commands)
-            assert all(isinstance(reply, int | bytes) for reply in replies), replies
+            commands += [("SETRANGE", f"{hash_}:text", at * size, "cd") for at in (20, 10)]
+            commands += [("PFADD", f"{hash_}:counter", *range(size)), *stream_changes(f"{hash_}:stream", size)]
+            assert list(filter(code, connection.pipeline(commands))) == []
 
 
 def contents(cache):
@@ -82,6 +86,11 @@ def contents(cache):
             "list": lambda key: connection.call("LRANGE", key, 0, -1),
             "set": lambda key: sorted(connection.call("SMEMBERS", key)),
             "zset": lambda key: connection.call("ZRANGE", key, 0, -1, "WITHSCORES"),
+            "stream": lambda key: {
+                name: value
+                for name, value in connection.call("XINFO", "STREAM", key, "FULL", "COUNT", 0).items()
+                if not name.startswith(b"radix-tree")
+            },
         }
         keys = connection.scan("COUNT", 1000)
         return {key: (readers[connection.call("TYPE", key)](key), connection.call("PEXPIRETIME", key)) for key in keys}
@@ -94,7 +103,7 @@ def test_collections_survive_a_restart(tmp_path, stop):
         for round_ in (1, 2):
             fill(cache, round_)
             before = contents(cache)
-            assert len(before) == 12 * round_
+            assert len(before) == 18 * round_
             getattr(broker.process, stop)()
             broker.process.wait(PATIENCE)
             broker.launch()
@@ -112,7 +121,7 @@ def test_collections_are_restored_from_a_backup(tmp_path):
             fill(cache, round_)
             cluster.cli("backup", "create")
         before = contents(cache)
-        assert len(before) == 24
+        assert len(before) == 36
         cluster.cli("topic", "delete", "cache")
         until(lambda: "cache" not in cluster.topics())
         cluster.cli("backup", "restore", "--topic", "cache")

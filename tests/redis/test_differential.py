@@ -14,19 +14,24 @@ from harness.caches import create_cache
 from harness.commands import KEYS, LENGTH, PATTERNS, SCRIPTS, Generator
 from harness.comparison import Comparison, Report, entries, markers, plain, without_negative_zero
 from harness.elements import ElementGenerator
-from harness.reference import redis_server
+from harness.events import Events
+from harness.reference import redis_server, require_redis_7_2
 from harness.resp import Error, encode, to_bytes
+from harness.streams import StreamGenerator
+from harness.values import ValueGenerator
 
 full = pytest.mark.full
 # The command that reads all of a value, by type.
 READERS = {"string": ["GET"], "hash": ["HGETALL"], "set": ["SMEMBERS"], "list": ["LRANGE", 0, -1]}
-READERS |= {"zset": ["ZRANGE", 0, -1, "WITHSCORES"], "none": ["EXISTS"]}
+READERS |= {"zset": ["ZRANGE", 0, -1, "WITHSCORES"], "stream": ["XRANGE", "-", "+"], "none": ["EXISTS"]}
 # By type, the scan, the command that samples and the option that adds values to a sample.
 SAMPLERS = {"hash": ("HSCAN", "HRANDFIELD", "WITHVALUES"), "zset": ("ZSCAN", "ZRANDMEMBER", "WITHSCORES")}
 SAMPLERS |= {"set": ("SSCAN", "SRANDMEMBER", None)}
 # Without the empty name, which `*` does not match in Redis.
 CHANNELS = [b"news", b"news.1", b"n", b"\xff\r\n", b"*"]
 CHANNEL_PATTERNS = [b"*", b"news*", b"n?ws.[0-9]", b"\\*", b"news"]
+# Their replies depend on the server's credentials, settings or topology, or are random.
+NOT_COMPARED = set(b"ASKING AUTH CLUSTER CONFIG MEMORY RANDOMKEY READONLY READWRITE RESET ROLE SENTINEL WAIT".split())
 
 
 def flat(value):
@@ -51,15 +56,21 @@ class Episode:
             self.both.compare([["INFO", "server"], ["CLIENT", "INFO"], ["COMMAND", "COUNT"]])
             self.both.compare([["QUIT"]])
 
-    def commands(self, generator, depths, length):
+    def commands(self, generator, depths, length, events=None):
         self.both = both = self.connect(generator.deadlines)
-        both.compare(generator.setup())
+        both.compare(setup := generator.setup())
+        if events:
+            events.compare(both, setup)
         while length > 0:
             commands = [command for _ in range(self.random.choice(depths)) for command in generator.step()]
             length -= len(commands)
             if not both.compare(commands):
                 both.exchange([["HELLO", self.protocol], ["CLIENT", "SETNAME", ""], ["SELECT", 0], ["FLUSHALL"]])
                 both.exchange(generator.setup())
+                if events:
+                    events.take()
+            elif events:
+                events.compare(both, commands)
 
     def strings(self, depths):
         # Its HELLO commands switch between the protocol versions.
@@ -69,11 +80,29 @@ class Episode:
     def collections(self, depths):
         generator = ElementGenerator(self.random, int(time.time()))
         self.commands(generator, depths, 2 * LENGTH)
-        self.contents(generator.pool + generator.lexical, ["*", "*[hz]?"])
+        self.contents(generator.pool + generator.reserved, ["*", "*[hz]?"])
         self.both.compare(generator.setup())
         for kind in SAMPLERS:
             for number in range(3):
                 self.unpredictable(generator, kind, generator.key(kind[0], number))
+
+    def streams(self, depths):
+        generator = StreamGenerator(self.random, int(time.time()))
+        self.commands(generator, depths, 2 * LENGTH)
+        self.both.compare([["XINFO", "STREAM", key, "FULL", "COUNT", 0] for key in generator.pool])
+        self.scan(["SCAN"], ["TYPE", "stream"], 1)
+        self.contents(generator.pool + generator.reserved, ["*"])
+
+    def values(self, depths):
+        generator = ValueGenerator(self.random, int(time.time()))
+        self.commands(generator, depths, LENGTH)
+        self.contents([key for key in generator.pool + generator.reserved if key not in generator.counters], ["*"])
+
+    def notifications(self, depths):
+        events = Events(self.connect(), self.connect())
+        for kind in (Generator, ElementGenerator, StreamGenerator, ValueGenerator):
+            self.commands(kind(self.random, int(time.time())), depths, LENGTH // 2, events)
+            self.both.compare([["FLUSHALL"]])
 
     def contents(self, keys, patterns):
         both = self.both
@@ -163,9 +192,6 @@ class Episode:
             received = [side.typed()]
             while b"end" not in flat(plain(received[-1])):
                 received.append(side.typed())
-            if isinstance(error := received[0][1], Error):
-                # Lockgate has no RESET, so it does not suggest it.
-                received[0] = received[0][0], Error(error.text.replace(" / RESET", ""))
             if len(command) == 1 and "UNSUB" in command[0] and all(one[0] in b"*>" for one in received[:-1]):
                 # The channels have no order, but the counts do.
                 names = sorted((one[1][1] for one in received[:-1]), key=repr)
@@ -195,6 +221,7 @@ class Episode:
 
 
 def compare(servers, kind, depths, protocol, seeds, report):
+    require_redis_7_2(servers[1])
     for seed in seeds:
         try:
             Episode(servers, protocol, report, seed).run(kind, depths)
@@ -213,6 +240,8 @@ WORKLOADS = {
     "strings-pipelined": (Episode.strings, PIPELINED, 5),
     "collections-sequential": (Episode.collections, SEQUENTIAL, 2),
     "collections-pipelined": (Episode.collections, PIPELINED, 3),
+    "streams": (Episode.streams, SEQUENTIAL + PIPELINED, 1),
+    "values": (Episode.values, SEQUENTIAL + PIPELINED, 1),
     "pubsub": (Episode.pubsub, SEQUENTIAL, 1),
 }
 
@@ -239,6 +268,15 @@ def test_replies_equal_those_of_redis(request, tmp_path, cluster, partitions, wo
         pytest.fail(str(report), pytrace=False)
 
 
+@pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])
+def test_notifications_equal_those_of_redis(request, tmp_path, cluster):
+    report = Report()
+    with reference_server(tmp_path) as (reference, _):
+        compare((create_cache(cluster), reference), Episode.notifications, SEQUENTIAL, 2, seeds(request, 1), report)
+    if report.examples:
+        pytest.fail(str(report), pytrace=False)
+
+
 def test_the_generators_are_deterministic_and_cover_every_command(request, tmp_path, resp):
     """Two Redis servers must agree, and each of Lockgate's commands must succeed on them at least once."""
     report = Report()
@@ -247,7 +285,8 @@ def test_the_generators_are_deterministic_and_cover_every_command(request, tmp_p
             for protocol in (2, 3):
                 own = [f"{seed} in RESP {protocol}" for seed in seeds(request, 2)]
                 compare((one, other), kind, PIPELINED, protocol, own, report)
+        for kind in (Episode.streams, Episode.values):
+            compare((one, other), kind, PIPELINED, 3, seeds(request, 1), report)
     if report.examples:
         pytest.fail(str(report), pytrace=False)
-    # The reference has no password, so only an invalid AUTH is compared.
-    assert {name.upper() for name in resp.call("COMMAND", "LIST")} - report.answered == {b"AUTH"}
+    assert {name.upper() for name in resp.call("COMMAND", "LIST")} - report.answered == NOT_COMPARED

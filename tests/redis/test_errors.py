@@ -29,10 +29,12 @@ def test_info_counts_every_error_of_its_own_cache(single):
         assert client.info("stats")["total_error_replies"] == 7
         counts = {"ERR": 3, "WRONGTYPE": 3, "CUSTOM": 1}
         assert client.info("errorstats") == {f"errorstat_{name}": {"count": count} for name, count in counts.items()}
-        rejected, failed = {"rejected_calls": 1, "failed_calls": 0}, {"rejected_calls": 0, "failed_calls": 1}
+        rejected = {"calls": 0, "rejected_calls": 1, "failed_calls": 0}
+        failed = {"calls": 1, "rejected_calls": 0, "failed_calls": 1}
         expected = dict.fromkeys(["json.get", "get", "_other"], rejected)
         expected |= dict.fromkeys(["hget", "blpop", "eval", "lpush"], failed)
-        assert client.info("commandstats") == {f"cmdstat_{name}": calls for name, calls in expected.items()}
+        stats = client.info("commandstats")
+        assert {name: stats[f"cmdstat_{name}"] for name in expected} == expected
     with redis.from_url(other.url()) as client:
         assert client.info("errorstats") == {}
 
@@ -41,19 +43,19 @@ def test_operators_see_errors_by_name(tmp_path):
     with brokers.single(tmp_path, shards_count=2, metrics_sample_interval="100ms") as cluster:
         broker = cluster.nodes[1]
         with default_cache(cluster).connect() as connection:
-            assert code(connection.call("XADD", "k", "*", "f", "v")) == "ERR"
+            assert code(connection.call("JSON.GET", "k")) == "ERR"
             assert code(connection.call("EVALSHA", "0" * 40, 0)) == "NOSCRIPT"
-            connection.pipeline([("CLIENT", "SETNAME", "shop"), *[("PFADD", "k", "v")] * 50])
-        assert 'lockgate_redis_errors_total{command="pfadd",code="ERR"} 50' in fetch(broker, "/metrics")
+            connection.pipeline([("CLIENT", "SETNAME", "shop"), *[("BF.ADD", "k", "v")] * 50])
+        assert 'lockgate_redis_errors_total{command="bf.add",code="ERR"} 50' in fetch(broker, "/metrics")
 
         def listed():
             items = json.loads(fetch(broker, "/v1/redis/errors"))["items"]
             return sorted((item["cache"], item["command"], item["count"]) for item in items)
 
-        counts = {"evalsha": 1, "pfadd": 50, "xadd": 1}
+        counts = {"bf.add": 50, "evalsha": 1, "json.get": 1}
         until(lambda: listed() == [("default/default/cache", *pair) for pair in counts.items()])
-        until(lambda: "command pfadd" in broker.log())
-        [line] = [line for line in broker.log().splitlines() if "command pfadd" in line]
+        until(lambda: "command bf.add" in broker.log())
+        [line] = [line for line in broker.log().splitlines() if "command bf.add" in line]
         assert "(shop)" in line
         assert "unknown command" in line
         assert "NOSCRIPT" not in broker.log()

@@ -83,15 +83,32 @@ def test_every_type_is_copied_with_its_ttl(single, source):
 def test_skipped_keys_are_listed_and_replace_overwrites(single, source):
     cache = create_cache(single, max_batch_bytes="64KiB")
     with source.connect() as theirs, cache.connect() as ours:
-        commands = [("XADD", "stream", "*", "f", "v"), ("SET", "large", "x" * 70_000), ("SADD", "taken", "new")]
+        commands = [("XADD", "stream", "*", 1, "x" * 70_000), ("SET", "large", "x" * 70_000), ("SADD", "taken", "new")]
         commands += [("RPUSH", "list", *range(1500), "x" * 70_000), ("SELECT", 17), ("SET", "k", 1)]
         theirs.pipeline(commands)
         assert ours.call("SADD", "taken", "old") == 1
-        skipped = {"stream": "unsupported_type", "large": "too_large", "list": "too_large", 17: "unsupported_database"}
+        skipped = {"stream": "too_large", "large": "too_large", "list": "too_large", 17: "unsupported_database"}
         assert imported(single, cache.topic, whole(source)) == (0, skipped | {"taken": "exists"})
         assert contents(ours) == {b"taken": ({b"old"}, False)}
         assert imported(single, cache.topic, source.url(0), "--replace", "--match", "ta*") == (1, {})
         assert contents(ours) == {b"taken": ({b"new"}, False)}
+
+
+def test_a_stream_keeps_its_groups_and_pending_entries(single, source):
+    def state(connection):
+        pending = [(one[0], one[1], one[3]) for one in connection.call("XPENDING", "s", "g", "-", "+", 2000)]
+        heads = [connection.call("XINFO", "STREAM", key)[6:] for key in ("s", "empty")]
+        return pending, heads, connection.pipeline([("XRANGE", "s", "-", "+"), ("XINFO", "GROUPS", "s")])
+
+    cache = create_cache(single)
+    with source.connect() as theirs, cache.connect() as ours:
+        theirs.pipeline([("XADD", "s", number, b"\xff", number) for number in range(1, 1201)])
+        commands = ["XADD empty MAXLEN 0 7 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g a COUNT 700 STREAMS s >"]
+        commands += ["XACK s g 1", "XDEL s 2 1200", "XCLAIM s g b 0 3 IDLE 900000", "XGROUP CREATECONSUMER s g idle"]
+        theirs.pipeline([command.split() for command in commands])
+        assert imported(single, cache.topic, whole(source)) == (2, {})
+        assert state(ours) == state(theirs)
+        assert [one[0] for one in ours.call("XPENDING", "s", "g", "IDLE", 900_000, "-", "+", 9)] == [b"3-0"]
 
 
 def test_a_failed_import_leaves_no_partial_key(single, source):

@@ -149,11 +149,11 @@ def test_inline_commands(single):
         assert [connection.read() for _ in range(4)] == ["PONG", "OK", b"two words!", b"a b"]
 
 
-@pytest.mark.parametrize("name", ["XADD", "GEOADD", "FCALL", "JSON.GET", "SORT", "x\r\n+OK"])
+@pytest.mark.parametrize("name", ["GEOADD", "FCALL", "JSON.GET", "x\r\n+OK"])
 def test_an_unsupported_command_is_one_error(resp, name):
     error, pong = resp.pipeline([(name, "a", "b"), ("PING",)])
     assert (error.text.startswith("ERR unknown command '"), pong) == (True, "PONG")
-    assert "only those in COMMAND LIST" in error.text
+    assert "COMMAND LIST" in error.text
 
 
 def test_float_increments_are_exact_decimals(resp):

@@ -124,7 +124,7 @@ def test_too_many_watches(resp):
 
 
 def test_scripts_beyond_the_limits(resp):
-    data, loop = "x" * 40_000, "for _ = 1, ARGV[1] do end return 1"
+    data, loop = "x" * 300_000, "for _ = 1, ARGV[1] do end return 1"
     advises(resp.call("EVAL", f"return #'{data}'", 0), "pass data in ARGV")
     assert resp.call("EVAL", "return #ARGV[1]", 0, data) == len(data)
     advises(resp.call("EVAL", loop, 0, 10**9), "do less in one call")
@@ -152,8 +152,8 @@ def test_listings_beyond_the_limits(resp):
 
 
 def test_unknown_commands(resp):
-    advises(resp.call("XLEN", "k"), "COMMAND LIST")
-    advises(resp.call("EVAL", "return redis.call('xlen', 'k')", 0), "COMMAND LIST")
+    advises(resp.call("OTHER", "k"), "COMMAND LIST")
+    advises(resp.call("EVAL", "return redis.call('other', 'k')", 0), "COMMAND LIST")
     assert {b"get", b"multi", b"evalsha"} <= set(resp.call("COMMAND", "LIST"))
     supported = {
         "CLIENT": ["ID", "INFO", "GETNAME", "SETNAME app", "SETINFO lib-name app"],

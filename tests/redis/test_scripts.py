@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from harness.caches import Cache, create_cache, default_cache, wait_served
-from harness.reference import redis_server
+from harness.reference import redis_server, require_redis_7_2
 from harness.resp import code
 from harness.runaways import RUNAWAYS, SCRIPT_TIMEOUT
 from support import brokers
@@ -54,9 +54,27 @@ def test_scripts_return_what_they_return_in_redis(single, tmp_path, protocol):
     commands += [("EVAL", f"#!lua{flags}\nreturn redis.call('exists', 'k')", 0) for flags in ("", " flags=no-writes")]
     commands += [("SCRIPT", "KILL"), ("SCRIPT", "LOAD", "return ("), ("SCRIPT", "EXISTS", "0" * 40)]
     with redis_server(tmp_path) as (reference, _):
+        require_redis_7_2(reference)
         with create_cache(single).connect(protocol) as ours, reference.connect(protocol) as theirs:
             results = [(one, *((side.call(*one), side.types) for side in (ours, theirs))) for one in commands]
         assert [result for result in results if result[1] != result[2]] == []
+
+
+def test_a_script_has_up_to_256_kib(direct):
+    cache, source = create_cache(direct), "return redis.call('incr', KEYS[1])".rjust(256 << 10)
+    for number, broker in enumerate(direct.nodes.values()):
+        with cache.through(broker).connect() as connection:
+            assert connection.call("EVAL", source, 1, number) == 1
+            digest = connection.call("SCRIPT", "LOAD", source)
+            assert connection.transaction(("EVALSHA", digest, 1, number), ("EVAL", source, 1, number)) == [2, 3]
+            assert code(connection.call("EVAL", source + " ", 1, number)) == "ERR"
+            assert connection.call("GET", number) == b"3"
+
+
+def test_a_script_sets_many_bits_of_a_large_string(resp):
+    """Copying the string for each bit would exceed the script's time."""
+    script = "for at = 1, 700 do redis.call('setbit', KEYS[1], at * 13001, 1) end"
+    assert resp.pipeline([("SETBIT", "k", 9_585_057, 0), ("EVAL", script, 1, "k"), ("BITCOUNT", "k")]) == [0, None, 700]
 
 
 def test_a_script_scans_page_by_page(single):

@@ -27,6 +27,9 @@ READING_WRITES = [("INCR", "k"), ("DECRBY", "k", 0), ("INCRBYFLOAT", "k", 0), ("
 READING_WRITES += [("GETSET", "k", 1), ("SET", "k", 1, "GET"), ("GETDEL", "k")]
 READING_WRITES += [("MSETNX", "k", 1), ("RENAME", "k", "{k}2"), ("EVAL", GET_SCRIPT, 1, "k"), ("FLUSHDB",)]
 READING_WRITES += [("HINCRBY", "h", "f", 1), ("LPOP", "l"), ("SPOP", "s"), ("APPEND", "k", 1)]
+READS += [("XRANGE", "x", "-", "+"), ("XLEN", "x"), ("XREAD", "BLOCK", 1, "STREAMS", "x", 0), ("PFCOUNT", "p")]
+READS += [("SORT_RO", "l")]
+WRITES += [("XADD", "x", "*", "f", 1), ("XDEL", "x", 1), ("XTRIM", "x", "MAXLEN", 5)]
 
 
 @pytest.fixture(scope="session")
@@ -220,6 +223,24 @@ def test_grants_decide_which_commands_run(request, tmp_path, layout):
                 assert connection.call("AUTH", cache.password) == "OK"
                 outcomes = {command: code(connection.call(*command)) for command in everything}
             assert outcomes == {command: None if command in allowed else "NOPERM" for command in everything}, actions
+
+
+def test_consuming_a_stream_needs_both_grants(secured, tenant):
+    grants = [f"{action}:topic:{tenant}/default/cache" for action in ("publish", "subscribe")]
+    commands = [("XREADGROUP", "GROUP", "g", "c", *block, "STREAMS", "x", ">") for block in ([], ["BLOCK", 1])]
+    commands += [("XCLAIM", "x", "g", "c", 0, 1), ("XAUTOCLAIM", "x", "g", "c", 0, 0)]
+    with with_key(secured, f"{tenant}/both", *grants).connect() as both:
+        assert both.pipeline([("XADD", "x", 1, "f", "secret"), ("XGROUP", "CREATE", "x", "g", 0)]) == [b"1-0", "OK"]
+        forbidden = [("XINFO", "STREAM", "x"), ("XPENDING", "x", "g")], [("XACK", "x", "g", 1)]
+        for grant, others in zip(grants, forbidden, strict=True):
+            with with_key(secured, f"{tenant}/{unique('key')}", grant).connect() as connection:
+                assert set(map(code, connection.pipeline(commands + others))) == {"NOPERM"}
+        assert [b"secret" in repr(reply).encode() for reply in both.pipeline(commands)] == [True, False, True, True]
+
+
+def test_tracking_by_prefix_needs_the_subscribe_grant(secured, tenant):
+    with with_key(secured, f"{tenant}/writer", f"publish:topic:{tenant}/default/cache").connect(3) as connection:
+        assert code(connection.call("CLIENT", "TRACKING", "ON", "BCAST")) == "NOPERM"
 
 
 def test_channels_need_grants(secured, tenant):

@@ -14,6 +14,7 @@ def filled(cache, resp):
     commands = [("SET", "string", "v"), ("HSET", "hash", "f", b"\xff"), ("SADD", "set", *range(2500))]
     commands += [("ZADD", "zset", "inf", "b", 1.5, "a"), ("RPUSH", "list", *range(2500)), ("EXPIRE", "hash", 3600)]
     assert resp.pipeline(commands) == ["OK", 1, 2500, 2, 2500, 1]
+    resp.pipeline([("XADD", "stream", "1-1", "f", "v", "f", "w"), ("XGROUP", "CREATE", "stream", "g", 0)])
     return cache
 
 
@@ -22,12 +23,13 @@ def test_the_cli_prints_collections(single, filled):
         return single.cli("cache", arguments[0], filled.topic, *arguments[1:]).splitlines()
 
     assert lines("get", "zset", "string") == ["a\t1.5", "b\tinf", "v"]
+    assert lines("get", "stream") == ["1-1\tf\tv\tf\tw"]
     assert lines("get", "list") == [str(number) for number in range(2500)]
     assert sorted(map(int, lines("get", "set"))) == list(range(2500))
     [entry] = map(json.loads, lines("get", "hash", "--json"))
     assert (entry["type"], entry["element"], entry["value_base64"]) == ("hash", "f", "/w==")
     listed = {key: (kind, length) for kind, _, length, _, key in map(str.split, lines("keys", "--long"))}
-    lengths = {"string": "-", "hash": "1", "set": "2500", "zset": "2", "list": "2500"}
+    lengths = {"string": "-", "hash": "1", "set": "2500", "zset": "2", "list": "2500", "stream": "1"}
     assert listed == {key: (key, length) for key, length in lengths.items()}
 
 
@@ -46,6 +48,9 @@ def test_http_describes_collections_and_pages_through_them(single, filled):
     assert collection["ttl_ms"] > 0
     assert (string["value"], "type" in string, missing) == ("v", False, None)
     assert call("elements?key=zset")["items"] == [{"element": "a", "score": "1.5"}, {"element": "b", "score": "inf"}]
+    stream = call("elements?key=stream")
+    assert stream["items"] == [{"element": "1-1", "fields": [{"name": "f", "value": one} for one in "vw"]}]
+    assert stream["groups"] == [{"name": "g", "consumers": 0, "pending": 0, "unread": 1}]
     first = call("elements?key=list&limit=2")
     second = call(f"elements?key=list&limit=2&cursor={first['next']}")
     assert [item["element"] for item in first["items"] + second["items"]] == ["0", "1", "2", "3"]

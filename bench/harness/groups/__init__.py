@@ -15,6 +15,7 @@ from harness.groups import (
     search,
     streams,
     valkey,
+    valkey_streams,
     volumes,
     workers,
 )
@@ -39,6 +40,7 @@ ALL = {
         workers,
         volumes,
         valkey,
+        valkey_streams,
         perftest,
         backup,
     )

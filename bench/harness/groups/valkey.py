@@ -1,7 +1,9 @@
 """Caches against Valkey, under redis-benchmark. Both servers have the same durability, and take turns."""
 
+import contextlib
 import csv
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 
@@ -23,6 +25,7 @@ FSYNC = {"always": "always", "everysec": "interval(1s)"}
 @dataclass(frozen=True)
 class Load:
     label: str
+    # One of redis-benchmark's tests, or a command with its arguments.
     command: str
     target: float
     clients: int = 50
@@ -40,7 +43,8 @@ def parse_benchmark(text: str) -> dict[str, float]:
 def benchmark(address: str, load: Load, requests: int) -> dict[str, float]:
     """redis-benchmark fails at the first error reply."""
     host, port = address.split(":")
-    shape = ("-t", load.command, "-c", load.clients, "-P", load.pipeline, "-r", KEYS, "-d", VALUE_BYTES)
+    command = load.command.split() if " " in load.command else ["-t", load.command]
+    shape = ("-c", load.clients, "-P", load.pipeline, "-r", KEYS, "-d", VALUE_BYTES, *command)
     return parse_benchmark(output(["redis-benchmark", "--csv", "-h", host, "-p", port, "-n", requests, *shape]))
 
 
@@ -53,7 +57,9 @@ def timed(address: str, pid: int, load: Load, seconds: int) -> dict[str, float]:
     return result | {"cpu_us": (usage.cpu_seconds([pid]) - before) * 1e6 / requests}
 
 
-def measure(appendfsync: str, loads: tuple[Load, ...], context: Context) -> Report:
+@contextlib.contextmanager
+def both(appendfsync: str, context: Context) -> Iterator[tuple[str, list[tuple[str, str, int]]]]:
+    """Yields Valkey's version, and each server's name, address and process ID in the order of this run."""
     create = partial(peer_servers.Valkey, settings={"appendonly": "yes", "appendfsync": appendfsync})
     with servers.single(context.lockgate) as (broker, address), peer_servers.started(create) as valkey:
         assert broker.process
@@ -61,13 +67,17 @@ def measure(appendfsync: str, loads: tuple[Load, ...], context: Context) -> Repo
         cache = ("topic", "create", "cache", "--kind", "cache", "--set", f"fsync={FSYNC[appendfsync]}")
         output([context.lockgate, "--json", "--server", address, *cache])
         systems = [(LOCKGATE, address, broker.process.pid), (VALKEY, valkey.address, valkey.process.pid)]
+        yield re.findall(r"version=([\d.]+)", valkey.log())[0], systems if context.run % 2 else systems[::-1]
+
+
+def measure(appendfsync: str, loads: tuple[Load, ...], context: Context) -> Report:
+    with both(appendfsync, context) as (version, systems):
         for _, where, _ in systems:
             # Every GET is a hit, and every SET an overwrite.
             resp.store(where, (KEY % index for index in range(KEYS)), b"x" * VALUE_BYTES)
-        report: Report = {"version": re.findall(r"version=([\d.]+)", valkey.log())[0]}
-        order = systems if context.run % 2 else systems[::-1]
+        report: Report = {"version": version}
         for load in loads:
-            report[load.label] = {name: timed(where, pid, load, context.seconds) for name, where, pid in order}
+            report[load.label] = {name: timed(where, pid, load, context.seconds) for name, where, pid in systems}
     return report
 
 

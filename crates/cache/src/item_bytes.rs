@@ -10,6 +10,7 @@ use std::sync::Arc;
 use allocator_api2::vec::Vec;
 
 use super::collection::Collection;
+use super::paged::Paged;
 
 /// Below these sizes, the second allocation costs more than the rounding. Above them, the system allocator would map each
 /// item separately.
@@ -26,7 +27,14 @@ pub(super) enum ItemBytes {
 pub(super) enum Indirect {
     Exact(allocator_api2::boxed::Box<[u8], System>),
     /// With its key.
-    Collection(Box<(Box<[u8]>, Collection)>),
+    Structured(Box<(Box<[u8]>, Structure)>),
+}
+
+/// A value that is not one run of bytes.
+#[derive(Clone)]
+pub(super) enum Structure {
+    Collection(Collection),
+    Paged(Paged),
 }
 
 const _: () = assert!(size_of::<ItemBytes>() == size_of::<Arc<[u8]>>());
@@ -50,19 +58,19 @@ impl ItemBytes {
         Self::Rounded(bytes)
     }
 
-    pub(super) fn of_collection(key: &[u8], collection: Collection) -> Self {
-        Self::Indirect(Arc::new(Indirect::Collection(Box::new((key.into(), collection)))))
+    pub(super) fn structured(key: &[u8], structure: Structure) -> Self {
+        Self::Indirect(Arc::new(Indirect::Structured(Box::new((key.into(), structure)))))
     }
 
-    pub(super) fn collection(&self) -> Option<&Collection> {
+    pub(super) fn structure(&self) -> Option<&Structure> {
         let Self::Indirect(indirect) = self else { return None };
-        if let Indirect::Collection(keyed) = &**indirect { Some(&keyed.1) } else { None }
+        if let Indirect::Structured(keyed) = &**indirect { Some(&keyed.1) } else { None }
     }
 
-    pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
-        self.collection()?;
+    pub(super) fn structure_mut(&mut self) -> Option<&mut Structure> {
+        self.structure()?;
         let Self::Indirect(indirect) = self else { return None };
-        if let Indirect::Collection(keyed) = Arc::make_mut(indirect) { Some(&mut keyed.1) } else { None }
+        if let Indirect::Structured(keyed) = Arc::make_mut(indirect) { Some(&mut keyed.1) } else { None }
     }
 }
 
@@ -72,7 +80,7 @@ impl AsRef<[u8]> for ItemBytes {
             Self::Rounded(bytes) => bytes,
             Self::Indirect(indirect) => match &**indirect {
                 Indirect::Exact(bytes) => bytes,
-                Indirect::Collection(keyed) => &keyed.0,
+                Indirect::Structured(keyed) => &keyed.0,
             },
         }
     }

@@ -7,6 +7,7 @@ pub mod collection;
 pub mod decimal;
 mod item_bytes;
 pub mod number;
+mod paged;
 mod table;
 
 pub use self::table::{ITEM_OVERHEAD_BYTES, Item, NEVER, Page, Table};

@@ -4,23 +4,24 @@
 //! failover. Growth never rehashes, colliding hashes cost no more than a key comparison, and a snapshot copies only
 //! the page pointers.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+pub use lockgate_wire::cache::ITEM_OVERHEAD_BYTES;
 use lockgate_wire::cache::split_database;
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::{CacheDatabase, ValueType};
 
 use super::collection::Collection;
-use super::item_bytes::ItemBytes;
+use super::item_bytes::{ItemBytes, Structure};
+use super::paged::Paged;
 
 /// The expiry of an item that has none.
 pub const NEVER: i64 = i64::MAX;
-/// What an item counts against `max_bytes` beyond its key and value. Replicas must agree on it.
-pub const ITEM_OVERHEAD_BYTES: u64 = 80;
 /// Set in the version that an item is created with if its expiry comes from the topic's `ttl_ms`.
 const DEFAULT_TTL_MARK: u64 = 1 << 48;
 /// Leaves 48 bits for versions: nearly 9 years of a million changes per second in one partition.
@@ -30,6 +31,8 @@ const _: () = assert!(lockgate_wire::cache::MAX_KEY_BYTES < 1 << LENGTH_BITS);
 const PAGE_ITEMS: usize = 256;
 /// Pages grow by this many items, since doubling would waste a third of their memory.
 const GROWTH_ITEMS: usize = 16;
+/// A partial write divides a longer string into pages.
+const PAGED_ABOVE_BYTES: usize = 16 << 10;
 /// Shorter byte strings are cheaper to copy than to share.
 const SHARED_FROM_BYTES: usize = 512;
 
@@ -66,7 +69,7 @@ impl Item {
 
     /// An item with a collection.
     pub fn of_collection(key: &[u8], collection: Collection, version: u64, expires: i64) -> Self {
-        Self::with_data(key, ItemBytes::of_collection(key, collection), version, expires)
+        Self::with_data(key, ItemBytes::structured(key, Structure::Collection(collection)), version, expires)
     }
 
     fn with_data(key: &[u8], data: ItemBytes, version: u64, expires: i64) -> Self {
@@ -79,9 +82,37 @@ impl Item {
         Self { version_and_length: version << LENGTH_BITS | self.key_bytes() as u64, expires, ..self.clone() }
     }
 
-    /// Replaces the value with a string.
-    pub fn set_value(&mut self, value: &[u8]) {
-        self.data = ItemBytes::concat(self.key(), value);
+    /// Overwrites a part of the string, which is padded with zeros up to the offset.
+    pub fn write_bytes(&mut self, offset: usize, bytes: &[u8]) {
+        assert!(self.collection().is_none());
+        let len = self.string_len().max(offset + bytes.len());
+        if let Some(Structure::Paged(paged)) = self.data.structure_mut() {
+            paged.write(offset, bytes);
+        } else if len > PAGED_ABOVE_BYTES {
+            let mut paged = Paged::default();
+            paged.write(0, self.flat());
+            paged.write(offset, bytes);
+            self.data = ItemBytes::structured(self.key(), Structure::Paged(paged));
+        } else {
+            let mut value = self.flat().to_vec();
+            value.resize(len, 0);
+            value[offset..][..bytes.len()].copy_from_slice(bytes);
+            self.data = ItemBytes::concat(self.key(), &value);
+        }
+    }
+
+    /// The bytes that [`Self::write_bytes`] copies beyond the pages that it changes. Replicas may differ in it.
+    pub fn copied_by_write(&self) -> usize {
+        self.flat().len()
+    }
+
+    /// Up to `count` bytes of the string.
+    pub fn read_bytes(&self, offset: usize, count: usize) -> Vec<u8> {
+        let range = offset.min(self.string_len())..offset.saturating_add(count).min(self.string_len());
+        match self.paged() {
+            Some(paged) => paged.read(range),
+            None => self.flat()[range].to_vec(),
+        }
     }
 
     /// Keeps the mark of a default TTL.
@@ -92,12 +123,12 @@ impl Item {
 
     /// `None` for a string.
     pub fn collection(&self) -> Option<&Collection> {
-        self.data.collection()
+        if let Structure::Collection(collection) = self.data.structure()? { Some(collection) } else { None }
     }
 
     /// Copies the root of a shared collection first. `None` for a string.
     pub fn collection_mut(&mut self) -> Option<&mut Collection> {
-        self.data.collection_mut()
+        if let Structure::Collection(collection) = self.data.structure_mut()? { Some(collection) } else { None }
     }
 
     /// The type of the value.
@@ -107,7 +138,7 @@ impl Item {
 
     /// The size of a string, or what a collection counts against `max_bytes`.
     pub fn value_bytes(&self) -> u32 {
-        self.collection().map_or(self.value().len() as u32, |one| one.bytes().try_into().unwrap_or(u32::MAX))
+        self.collection().map_or(self.string_len() as u32, |one| one.bytes().try_into().unwrap_or(u32::MAX))
     }
 
     /// Records whether a new item's expiry comes from the topic's `ttl_ms`.
@@ -140,22 +171,44 @@ impl Item {
         &self.data.as_ref()[..self.key_bytes()]
     }
 
-    /// The string. It is empty for a collection.
-    pub fn value(&self) -> &[u8] {
+    fn flat(&self) -> &[u8] {
         &self.data.as_ref()[self.key_bytes()..]
     }
 
-    /// The string, copied only if it is short.
+    fn paged(&self) -> Option<&Paged> {
+        if let Structure::Paged(paged) = self.data.structure()? { Some(paged) } else { None }
+    }
+
+    /// 0 for a collection.
+    pub fn string_len(&self) -> usize {
+        self.paged().map_or(self.flat().len(), Paged::len)
+    }
+
+    /// The string, if it is stored in one piece.
+    pub fn flat_value(&self) -> Option<&[u8]> {
+        self.data.structure().is_none().then(|| self.flat())
+    }
+
+    /// The string. It is empty for a collection.
+    pub fn value(&self) -> Cow<'_, [u8]> {
+        self.paged().map_or(self.flat().into(), |paged| paged.read(0..paged.len()).into())
+    }
+
+    /// The string, copied only if it is short or in pages.
     pub fn shared_value(&self) -> Bytes {
         match self.value() {
-            value if value.len() < SHARED_FROM_BYTES => Bytes::copy_from_slice(value),
-            _ => Bytes::from_owner(self.data.clone()).slice(self.key_bytes()..),
+            Cow::Borrowed(value) if value.len() >= SHARED_FROM_BYTES => {
+                Bytes::from_owner(self.data.clone()).slice(self.key_bytes()..)
+            }
+            value => value.into_owned().into(),
         }
     }
 
     /// What it counts against `max_bytes`.
     pub fn size(&self) -> u64 {
-        self.data.as_ref().len() as u64 + ITEM_OVERHEAD_BYTES + self.collection().map_or(0, Collection::bytes)
+        (self.key_bytes() + self.string_len()) as u64
+            + ITEM_OVERHEAD_BYTES
+            + self.collection().map_or(0, Collection::bytes)
     }
 
     /// `None`: it does not expire.

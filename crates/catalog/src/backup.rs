@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use crate::amqp::{self, AmqpChange};
 use crate::archive::BackupAction;
 use crate::change::ClusterChange;
-use crate::features::{self, AMQP, AMQP_POLICIES};
+use crate::features::{self, AMQP, AMQP_POLICIES, REDIS_STREAMS};
 use crate::plan::{self, NewTopic};
 use crate::work_group::{self, WorkGroupChange};
 use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
@@ -56,13 +56,16 @@ pub fn adopt_defaults(into: &ClusterView, backup: &ClusterView, time: WallMs) ->
     is_needed.then(|| BackupAction::AdoptDefaults(backup.defaults_version).at(time))
 }
 
-/// Refuses a backup with AMQP definitions while another node may be unable to read their commands.
+/// Refuses a backup with AMQP definitions or caches while another node may be unable to read them.
 pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Error> {
     let is_recent =
         backup.amqp.needs_policies_feature() || backup.topics().any(|topic| topic.config.priority_step != 1);
     let principals = backup.access.principals().map(|principal| principal.features());
     let roles = backup.access.roles.values().flat_map(|role| &role.grants).map(|grant| grant.feature());
-    let needed = if is_recent || principals.chain(roles).any(|features| features & AMQP_POLICIES != 0) {
+    let has_caches = backup.topics().any(|topic| topic.kind == crate::TopicKind::Cache);
+    let needed = if has_caches && backup.has_features(REDIS_STREAMS) {
+        REDIS_STREAMS
+    } else if is_recent || principals.chain(roles).any(|features| features & AMQP_POLICIES != 0) {
         AMQP_POLICIES
     } else if backup.amqp.version > 0 {
         AMQP
@@ -73,8 +76,8 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
         return Ok(());
     }
     let name = features::names(needed);
-    let message =
-        format!("the source has AMQP definitions, which need the cluster feature \"{name}\"; upgrade every node");
+    let what = if needed == REDIS_STREAMS { "caches" } else { "AMQP definitions" };
+    let message = format!("the source has {what}, which need the cluster feature \"{name}\"; upgrade every node");
     Err(Error::new(ErrorKind::NotSupported, message))
 }
 

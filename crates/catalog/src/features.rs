@@ -87,6 +87,8 @@ pub const SHARED_FILES: u64 = 1 << 38;
 /// AMQP's policies, grants and password hashes, delayed and consistent-hash exchanges, consumer priorities, and
 /// `priority_step`.
 pub const AMQP_POLICIES: u64 = 1 << 39;
+/// Streams in caches, keyspace notifications and client tracking.
+pub const REDIS_STREAMS: u64 = 1 << 40;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -119,6 +121,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | CONTINUITY
     | SHARED_FILES
     | AMQP_POLICIES
+    | REDIS_STREAMS
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -173,6 +176,7 @@ pub fn names(features: u64) -> String {
         (CONTINUITY, "continuity"),
         (SHARED_FILES, "shared files"),
         (AMQP_POLICIES, "amqp policies"),
+        (REDIS_STREAMS, "redis streams"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

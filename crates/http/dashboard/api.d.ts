@@ -223,9 +223,11 @@ declare namespace Api {
     element_base64?: string;
     value?: string;
     value_base64?: string;
-    score?: string;
+    score?: string; fields?: CacheField[];
   };
-  type CacheElements = { type: string; elements: number; items: CacheElement[]; next: string | null };
+  type CacheField = { name: string | null; name_base64?: string; value: string | null; value_base64?: string };
+  type CacheStreamGroup = { name: string | null; name_base64?: string; consumers: number; pending: number; unread: number };
+  type CacheElements = { type: string; elements: number; items: CacheElement[]; groups?: CacheStreamGroup[]; next: string | null };
   type RedisError = {
     node: number;
     cache: string | null;

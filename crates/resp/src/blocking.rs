@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lockgate_tasks::{Backoff, body};
 use lockgate_wire::cache::{MAX_WAIT_MS, stored_key};
-use lockgate_wire::proto::{AwaitKeys, AwaitKeysOk};
+use lockgate_wire::proto::{AwaitKeys, AwaitKeysOk, StreamCursor, ValueType};
 use lockgate_wire::{Error, MonoTime};
 
 use crate::composite::{Composite, KeySpec, Wait};
@@ -34,7 +34,7 @@ struct Lane {
     backoff: Backoff,
 }
 
-enum Woken {
+pub(crate) enum Woken {
     /// With the position of the key.
     Ready(usize),
     Empty,
@@ -42,7 +42,7 @@ enum Woken {
     Gone,
 }
 
-struct Waiter {
+pub(crate) struct Waiter {
     lanes: Vec<Lane>,
     started: MonoTime,
     deadline: Option<MonoTime>,
@@ -60,7 +60,8 @@ pub(crate) async fn pop(
     if composite.stores {
         runner.check_one(words.to_vec())?;
     }
-    let mut waiter = Waiter::new(runner, wait, keys, timeout_ms);
+    let stored = keys.iter().map(|key| (stored_key(runner.target.database, key.clone()), None));
+    let mut waiter = Waiter::new(runner, wait.value_type, stored, timeout_ms);
     let spans_partitions = waiter.lanes.len() > 1;
     loop {
         // The first partition to respond may not have the first key, and a client may half-close after its command.
@@ -95,11 +96,16 @@ fn with_one_key(words: &[Bytes], sources: KeySpec, key: &Bytes) -> Vec<Bytes> {
 }
 
 impl Waiter {
-    fn new(runner: &Runner<'_>, wait: Wait, keys: &[Bytes], timeout_ms: Option<u64>) -> Self {
+    /// Takes stored keys, each with a cursor if they are streams.
+    pub(crate) fn new(
+        runner: &Runner<'_>,
+        value_type: ValueType,
+        keys: impl Iterator<Item = (Bytes, Option<StreamCursor>)>,
+        timeout_ms: Option<u64>,
+    ) -> Self {
         let (topic, started, mut lanes) = (runner.target.topic, runner.io.with(|io| io.now.mono), BTreeMap::new());
-        for (at, key) in keys.iter().enumerate() {
-            let key = stored_key(runner.target.database, key.clone());
-            let (partition, value_type) = (topic.partition_of(&key), wait.value_type as i32);
+        for (at, (key, cursor)) in keys.enumerate() {
+            let (partition, value_type) = (topic.partition_of(&key), value_type as i32);
             let lane = lanes.entry(partition).or_insert_with(|| Lane {
                 request: AwaitKeys { topic_id: topic.id, partition, value_type, ..AwaitKeys::default() },
                 positions: Vec::new(),
@@ -107,13 +113,14 @@ impl Waiter {
                 backoff: Backoff::default(),
             });
             lane.request.keys.push(key);
+            lane.request.cursors.extend(cursor);
             lane.positions.push(at);
         }
         Self { lanes: lanes.into_values().collect(), started, deadline: timeout_ms.map(|ms| started.plus_ms(ms)) }
     }
 
     /// Asks every partition once or, if it `waits`, until one has elements or the deadline has passed.
-    async fn round(&mut self, runner: &Runner<'_>, waits: bool) -> Result<Woken, Error> {
+    pub(crate) async fn round(&mut self, runner: &Runner<'_>, waits: bool) -> Result<Woken, Error> {
         self.lanes.iter_mut().for_each(|lane| lane.state = State::Due(self.started));
         runner.io.with(|io| io.is_blocked = waits);
         let woken = runner.io.until(|io| self.advance(io, waits).transpose()).await;

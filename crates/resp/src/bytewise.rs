@@ -17,7 +17,7 @@ const BAD_OFFSET: &str = "bit offset is not an integer or out of range";
 
 pub(crate) static COMMANDS: &[Command] = &[
     storing("append", 3, KEY, |run, words, replies| {
-        let len = run.string(&words[0])?.unwrap_or_default().len();
+        let len = length(run, &words[0])?;
         run.write_bytes(&words[0], len, &words[1]).map(|len| replies.integer(len))
     }),
     reading("getrange", 4, KEY, get_range),
@@ -25,7 +25,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     storing("setrange", 4, KEY, |run, words, replies| {
         let offset = usize::try_from(integer(&words[1])?).map_err(|_| Failure::from("offset is out of range"))?;
         let len = match &words[2][..] {
-            [] => run.string(&words[0])?.unwrap_or_default().len() as i64,
+            [] => length(run, &words[0])? as i64,
             bytes => run.write_bytes(&words[0], offset, bytes)?,
         };
         replies.integer(len);
@@ -33,7 +33,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     }),
     reading("getbit", 3, KEY, |run, words, replies| {
         let at = bit_offset(parse_integer(&words[1]))?;
-        replies.integer(bit(&run.string(&words[0])?.unwrap_or_default(), at).into());
+        replies.integer(Window::read(run, &words[0], at..at + 1)?.number().cast_signed());
         Ok(())
     }),
     storing("setbit", 4, KEY, set_bit),
@@ -51,10 +51,14 @@ fn span(start: i64, stop: i64, len: usize) -> Range<usize> {
     absolute(start).min(end)..end
 }
 
+fn length(run: &mut Execution<'_>, key: &Bytes) -> Result<usize, Stop> {
+    Ok(run.read_bytes(key, 0..0)?.map_or(0, |(len, _)| len))
+}
+
 fn get_range(run: &mut Execution<'_>, words: &[Bytes], replies: &mut Replies) -> Ran {
     let (start, stop) = (integer(&words[1])?, integer(&words[2])?);
-    let value = run.string(&words[0])?.unwrap_or_default();
-    replies.bulk(if stop < start && start < 0 { &[] } else { &value[span(start, stop, value.len())] });
+    let range = if stop < start && start < 0 { 0..0 } else { span(start, stop, length(run, &words[0])?) };
+    replies.bulk(run.read_bytes(&words[0], range)?.unwrap_or_default().1);
     Ok(())
 }
 
@@ -71,24 +75,46 @@ fn set_bit(run: &mut Execution<'_>, words: &[Bytes], replies: &mut Replies) -> R
     let Some(new @ 0..=1) = parse_integer(&words[2]) else {
         return Err(Stop::Fail("bit is not an integer or out of range".into()));
     };
-    let value = run.string(&words[0])?.unwrap_or_default();
-    write_bits(run, &words[0], &value, at..at + 1, new.cast_unsigned())?;
-    replies.integer(bit(&value, at).into());
+    let window = Window::read(run, &words[0], at..at + 1)?;
+    window.write(run, new.cast_unsigned())?;
+    replies.integer(window.number().cast_signed());
     Ok(())
 }
 
-/// Stores the low bits of a number, unless the value has them already.
-fn write_bits(run: &mut Execution<'_>, key: &Bytes, value: &[u8], bits: Range<usize>, number: u64) -> Ran {
-    let bytes = bits.start / 8..bits.end.div_ceil(8);
-    let mut written = Vec::from_iter(bytes.clone().map(|at| value.get(at).copied().unwrap_or(0)));
-    for (shift, at) in bits.rev().enumerate() {
-        let (byte, mask) = (&mut written[at / 8 - bytes.start], 0x80 >> (at % 8));
-        *byte = if number >> shift & 1 == 1 { *byte | mask } else { *byte & !mask };
+/// Up to 64 bits of a string, with the bytes that hold them.
+struct Window<'a> {
+    key: &'a Bytes,
+    offset: usize,
+    /// Counted from that offset.
+    bits: Range<usize>,
+    /// Fewer at the end of the string.
+    bytes: Bytes,
+}
+
+impl<'a> Window<'a> {
+    fn read(run: &mut Execution<'_>, key: &'a Bytes, bits: Range<usize>) -> Result<Self, Stop> {
+        let offset = bits.start / 8;
+        let (_, bytes) = run.read_bytes(key, offset..bits.end.div_ceil(8))?.unwrap_or_default();
+        Ok(Self { key, offset, bits: bits.start - 8 * offset..bits.end - 8 * offset, bytes })
     }
-    if value.get(bytes.clone()) != Some(&written[..]) {
-        run.write_bytes(key, bytes.start, &written)?;
+
+    fn number(&self) -> u64 {
+        self.bits.clone().fold(0, |number, at| number << 1 | u64::from(bit(&self.bytes, at)))
     }
-    Ok(())
+
+    /// Stores the low bits of a number, unless the string has them already.
+    fn write(&self, run: &mut Execution<'_>, number: u64) -> Ran {
+        let mut written = self.bytes.to_vec();
+        written.resize(self.bits.end.div_ceil(8), 0);
+        for (shift, at) in self.bits.clone().rev().enumerate() {
+            let (byte, mask) = (&mut written[at / 8], 0x80 >> (at % 8));
+            *byte = if number >> shift & 1 == 1 { *byte | mask } else { *byte & !mask };
+        }
+        if self.bytes != written {
+            run.write_bytes(self.key, self.offset, &written)?;
+        }
+        Ok(())
+    }
 }
 
 /// The bits that `[start [stop [BYTE|BIT]]]` select in a value of this length.
@@ -106,23 +132,28 @@ fn bit_span(words: &[Bytes], len: usize) -> Result<Range<usize>, Failure> {
 }
 
 /// The bytes that have these bits, each with its position and the mask of those bits.
-fn masked(value: &[u8], bits: Range<usize>) -> impl Iterator<Item = (usize, u8, u8)> {
+fn masked(
+    run: &mut Execution<'_>,
+    key: &Bytes,
+    bits: Range<usize>,
+) -> Result<impl Iterator<Item = (usize, u8, u8)> + use<>, Stop> {
     let bytes = if bits.is_empty() { 0..0 } else { bits.start / 8..bits.end.div_ceil(8) };
-    bytes.map(move |at| {
+    let value = Vec::from(run.read_bytes(key, bytes.clone())?.unwrap_or_default().1);
+    Ok(bytes.zip(value).map(move |(at, byte)| {
         let (before, after) = (bits.start.saturating_sub(8 * at), (8 * at + 8).saturating_sub(bits.end));
-        (at, value[at], (0xff >> before) & (0xff << after))
-    })
+        (at, byte, (0xff >> before) & (0xff << after))
+    }))
 }
 
 fn count_bits(run: &mut Execution<'_>, words: &[Bytes], replies: &mut Replies) -> Ran {
     let mut count = 0;
-    if let Some(value) = run.string(&words[0])? {
+    if let Some((len, _)) = run.read_bytes(&words[0], 0..0)? {
         if words.len() == 2 || words.len() > 4 {
             return Err(Stop::Fail(SYNTAX_ERROR.into()));
         }
         let ends = words.get(1..3).map(|ends| [&ends[0], &ends[1]].map(|word| parse_integer(word)));
         if !matches!(ends, Some([Some(start @ ..0), Some(stop)]) if stop < start) {
-            let bytes = masked(&value, bit_span(&words[1..], value.len())?);
+            let bytes = masked(run, &words[0], bit_span(&words[1..], len)?)?;
             count = bytes.map(|(_, byte, mask)| i64::from((byte & mask).count_ones())).sum();
         }
     }
@@ -133,9 +164,9 @@ fn count_bits(run: &mut Execution<'_>, words: &[Bytes], replies: &mut Replies) -
 fn find_bit(run: &mut Execution<'_>, words: &[Bytes], replies: &mut Replies) -> Ran {
     let wanted @ 0..=1 = integer(&words[1])? else { return Err(Stop::Fail("The bit argument must be 1 or 0.".into())) };
     let mut position = -wanted;
-    if let Some(value) = run.string(&words[0])? {
-        let bits = bit_span(&words[2..], value.len())?;
-        let found = masked(&value, bits.clone()).find_map(|(at, byte, mask)| {
+    if let Some((len, _)) = run.read_bytes(&words[0], 0..0)? {
+        let bits = bit_span(&words[2..], len)?;
+        let found = masked(run, &words[0], bits.clone())?.find_map(|(at, byte, mask)| {
             let hits = (if wanted == 1 { byte } else { !byte }) & mask;
             (hits != 0).then(|| 8 * at + hits.leading_zeros() as usize)
         });
@@ -216,10 +247,6 @@ impl Field {
         }
     }
 
-    fn read(&self, value: &[u8]) -> i128 {
-        self.wrapped(self.bits.clone().fold(0, |number, at| number << 1 | i128::from(bit(value, at))))
-    }
-
     /// `None`: it overflows, and fails.
     fn fitted(&self, number: i128) -> Option<i128> {
         let max = (1 << (self.bits.len() - usize::from(self.is_signed))) - 1;
@@ -261,12 +288,13 @@ fn fields(run: &mut Execution<'_>, words: &[Bytes], may_write: bool, replies: &m
     if written_bytes.is_some() && !may_write {
         return Err(Stop::Fail("BITFIELD_RO only supports the GET subcommand".into()));
     }
-    let (mut value, mut results) = (run.string(key)?.unwrap_or_default(), Vec::new());
-    if let Some(len) = written_bytes.filter(|len| *len > value.len()) {
+    let (stored_bytes, mut results) = (length(run, key)?, Vec::new());
+    if let Some(len) = written_bytes.filter(|len| *len > stored_bytes) {
         run.write_bytes(key, len, &[])?;
     }
     for field in fields {
-        let old = field.read(&value);
+        let window = Window::read(run, key, field.bits.clone())?;
+        let old = field.wrapped(window.number().into());
         let Some((operand, adds)) = field.write else {
             results.push(Some(old));
             continue;
@@ -275,8 +303,7 @@ fn fields(run: &mut Execution<'_>, words: &[Bytes], may_write: bool, replies: &m
         let operand = if adds || field.is_signed { i128::from(operand) } else { operand.cast_unsigned().into() };
         let new = field.fitted(if adds { old + operand } else { operand });
         if let Some(new) = new {
-            write_bits(run, key, &value, field.bits, new as u64)?;
-            value = run.string(key)?.unwrap_or_default();
+            window.write(run, new as u64)?;
         }
         results.push(new.map(|new| if adds { new } else { old }));
     }

@@ -1,4 +1,4 @@
-//! The CLIENT command, and what a client says about itself.
+//! The CLIENT command, and what a client says about itio.client.
 
 use bytes::Bytes;
 use lockgate_wire::MonoTime;
@@ -17,6 +17,23 @@ pub(crate) struct Client {
     pub(crate) connected_at: MonoTime,
     library: String,
     library_version: String,
+    /// It has sent the probes of StackExchange.Redis.
+    pub(crate) has_probed: bool,
+    /// This and the next are the session's, as of its last command.
+    pub(crate) database: u32,
+    pub(crate) queued_commands: Option<usize>,
+}
+
+impl Client {
+    /// Whether it sends this command, `cluster` or `sentinel`, to any server, and would leave its standalone mode if
+    /// that succeeded. It would then refuse databases and commands on several slots.
+    pub(crate) fn detects(&self, command: &str) -> bool {
+        let library = self.library.split('(').next().unwrap_or_default();
+        self.has_probed
+            || library.starts_with("SE.Redis")
+            || self.name.starts_with("redisinsight")
+            || (command == "cluster" && matches!(library, "rueidis" | "valkey" | "valkey-go"))
+    }
 }
 
 pub(crate) fn name(word: &[u8]) -> Result<String, Failure> {
@@ -29,57 +46,63 @@ pub(crate) fn name(word: &[u8]) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(word).into())
 }
 
-impl Client {
-    pub(crate) fn command(&mut self, io: &mut Io, database: u32, arguments: &[Bytes]) -> Result<(), Failure> {
-        match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
-            (b"id", []) => io.replies.integer(self.id.cast_signed()),
-            (b"getname", []) if self.name.is_empty() => io.replies.null(),
-            (b"getname", []) => io.replies.bulk(&self.name),
-            (b"setname", [word]) => {
-                self.name = name(word)?;
-                io.errors.client_name.clone_from(&self.name);
-                io.replies.status("OK");
-            }
-            (b"setinfo", [field, word]) => {
-                let slot =
-                    if field.eq_ignore_ascii_case(b"lib-ver") { &mut self.library_version } else { &mut self.library };
-                // Libraries send it unasked, so an odd value must not fail their connection.
-                *slot = name(word).unwrap_or_default();
-                io.replies.status("OK");
-            }
-            // redis-py probes for this on every connection, so the error is not counted.
-            (b"maint_notifications", _) => io.replies.error(&unknown_subcommand(arguments, "no notifications")),
-            (b"info", []) => {
-                let text = self.describe(io, database);
-                io.replies.text(&text);
-            }
-            (name @ (b"id" | b"getname" | b"setname" | b"setinfo" | b"info"), _) => {
-                return Err(wrong_arity(&format!("client|{}", quoted(name))));
-            }
-            _ => {
-                return Err(unknown_subcommand(
-                    arguments,
-                    "CLIENT ID, INFO, GETNAME, SETNAME name and SETINFO name value",
-                ));
-            }
+pub(crate) fn command(io: &mut Io, arguments: &[Bytes]) -> Result<(), Failure> {
+    match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
+        (b"id", []) => io.replies.integer(io.client.id.cast_signed()),
+        (b"getname", []) if io.client.name.is_empty() => io.replies.null(),
+        (b"getname", []) => io.replies.bulk(&io.client.name),
+        (b"setname", [word]) => {
+            io.client.name = name(word)?;
+            io.errors.client_name.clone_from(&io.client.name);
+            io.replies.status("OK");
         }
-        Ok(())
+        (b"setinfo", [field, word]) => {
+            let slot = if field.eq_ignore_ascii_case(b"lib-ver") {
+                &mut io.client.library_version
+            } else {
+                &mut io.client.library
+            };
+            // Libraries send it unasked, so an odd value must not fail their connection.
+            *slot = name(word).unwrap_or_default();
+            io.replies.status("OK");
+        }
+        // redis-py probes for this on every connection, so the error is not counted.
+        (b"maint_notifications", _) => io.replies.error(&unknown_subcommand(arguments, "no notifications")),
+        (b"info", []) => {
+            io.tally.last_command_at = io.now.mono;
+            let text = describe(io, io.now.mono).replace(" cmd=client ", " cmd=client|info ");
+            io.replies.text(&text);
+        }
+        (name @ (b"id" | b"getname" | b"setname" | b"setinfo" | b"info"), _) => {
+            return Err(wrong_arity(&format!("client|{}", quoted(name))));
+        }
+        _ => {
+            return Err(unknown_subcommand(
+                arguments,
+                "CLIENT ID, INFO, LIST, GETNAME, SETNAME, SETINFO, TRACKING, TRACKINGINFO, CACHING and GETREDIR",
+            ));
+        }
     }
+    Ok(())
+}
 
-    /// Libraries expect every numeric field of Redis 7.0. Those about its buffers have no counterpart, and are zero.
-    fn describe(&self, io: &Io, database: u32) -> String {
-        let Self { id, name, library, library_version, .. } = self;
-        let ([peer, local], age) = (&io.addresses, io.now.mono.ms_since(self.connected_at) / 1000);
-        let [channels, patterns, sharded] = [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Sharded]
-            .map(|kind| io.subscriber.as_ref().map_or(0, |subscriber| subscriber.count(kind)));
-        let (flags, protocol) = (if io.subscriber.is_some() { 'P' } else { 'N' }, 2 + u8::from(io.replies.is_resp3));
-        let (input, output) = (io.parser.buffered_bytes(), io.unsent_bytes + io.replies.bytes.len());
-        format!(
-            "id={id} addr={peer} laddr={local} fd=-1 name={name} age={age} idle=0 flags={flags} db={database} \
-             sub={channels} psub={patterns} ssub={sharded} multi=-1 qbuf={input} qbuf-free=0 argv-mem=0 multi-mem=0 \
-             obl=0 oll=0 omem={output} tot-mem={} events=r cmd=client|info redir=-1 resp={protocol} lib-name={library} \
-             lib-ver={library_version}\n",
-            input + output
-        )
-    }
+/// Libraries expect every numeric field of Redis 7.0. Those about its buffers have no counterpart, and are zero.
+pub(crate) fn describe(io: &Io, now: MonoTime) -> String {
+    let Client { id, name, library, library_version, database, queued_commands, connected_at, .. } = &io.client;
+    let ([peer, local], command, redirect) = (&io.addresses, io.tally.last_command, io.tracker.redirect());
+    let [age, idle] = [*connected_at, io.tally.last_command_at.max(*connected_at)].map(|at| now.ms_since(at) / 1000);
+    let [channels, patterns, sharded] = [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Sharded]
+        .map(|kind| io.subscriber.as_ref().map_or(0, |subscriber| subscriber.count(kind)));
+    let states = [io.subscriber.is_some(), queued_commands.is_some(), io.is_blocked, io.tracker.is_on()];
+    let flags: String = "Pxbt".chars().zip(states).filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
+    let (flags, protocol) = (if flags.is_empty() { "N" } else { &flags }, 2 + u8::from(io.replies.is_resp3));
+    let (input, output) = (io.parser.buffered_bytes(), io.unsent_bytes + io.replies.bytes.len());
+    let (queued, queued_bytes) = (queued_commands.map_or(-1, |count| count as i64), io.queued_bytes);
+    format!(
+        "id={id} addr={peer} laddr={local} fd=-1 name={name} age={age} idle={idle} flags={flags} db={database} \
+         sub={channels} psub={patterns} ssub={sharded} multi={queued} qbuf={input} qbuf-free=0 argv-mem=0 \
+         multi-mem={queued_bytes} obl=0 oll=0 omem={output} tot-mem={} events=r cmd={command} redir={redirect} \
+         resp={protocol} lib-name={library} lib-ver={library_version}\n",
+        input + output + queued_bytes
+    )
 }

@@ -9,9 +9,9 @@ use lockgate_wire::proto::{CacheAction, CacheOp, ChannelKind};
 
 use self::Handler::{Atomic, Keys, Session};
 use crate::collections::{hash, list, set as sets, sorted_set};
-use crate::composite::Composite;
+use crate::composite::{Composite, KeySpec, reading};
 use crate::reply::{Failure, NOT_AN_INTEGER, Shape};
-use crate::{bytewise, moves};
+use crate::{bytewise, hyperloglog, info, moves, sort, streams};
 
 pub(crate) const SYNTAX_ERROR: &str = "syntax error";
 const SECONDS: u64 = 1000;
@@ -35,8 +35,11 @@ pub(crate) enum SessionCommand {
     Auth,
     Client,
     Command,
+    Config,
     DbSize,
     Discard,
+    /// SENTINEL or CLUSTER.
+    Discover,
     Echo,
     Exec,
     Flush,
@@ -47,6 +50,11 @@ pub(crate) enum SessionCommand {
     Ping,
     PubSub,
     Quit,
+    RandomKey,
+    Reset,
+    Role,
+    /// A hint of a cluster client, which has no effect with one primary.
+    Routing,
     Scan,
     Script,
     Select,
@@ -54,6 +62,7 @@ pub(crate) enum SessionCommand {
     Time,
     Unsubscribe(ChannelKind),
     Unwatch,
+    Wait,
     Watch,
 }
 
@@ -103,8 +112,9 @@ const fn eval(name: &'static str, by_digest: bool, is_read_only: bool) -> Comman
 
 /// Every command.
 pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
-    let collections = [hash::COMMANDS, list::COMMANDS, sorted_set::COMMANDS, sets::COMMANDS];
-    [GENERAL].into_iter().chain(collections).chain([bytewise::COMMANDS, moves::COMMANDS]).flatten()
+    let collections = [hash::COMMANDS, list::COMMANDS, sorted_set::COMMANDS, sets::COMMANDS, streams::COMMANDS];
+    let others = [bytewise::COMMANDS, moves::COMMANDS, hyperloglog::COMMANDS, sort::COMMANDS];
+    [GENERAL].into_iter().chain(collections).chain(others).flatten()
 }
 
 static GENERAL: &[Command] = &[
@@ -177,6 +187,17 @@ static GENERAL: &[Command] = &[
     session("punsubscribe", -1, SessionCommand::Unsubscribe(ChannelKind::Pattern)),
     session("sunsubscribe", -1, SessionCommand::Unsubscribe(ChannelKind::Sharded)),
     session("pubsub", -2, SessionCommand::PubSub),
+    session("config", -2, SessionCommand::Config),
+    session("randomkey", 1, SessionCommand::RandomKey),
+    session("reset", 1, SessionCommand::Reset),
+    session("wait", 3, SessionCommand::Wait),
+    session("role", 1, SessionCommand::Role),
+    session("sentinel", -2, SessionCommand::Discover),
+    session("cluster", -2, SessionCommand::Discover),
+    session("readonly", 1, SessionCommand::Routing),
+    session("readwrite", 1, SessionCommand::Routing),
+    session("asking", 1, SessionCommand::Routing),
+    reading("memory", -2, KeySpec::Second, info::memory_usage),
 ];
 
 impl Command {
@@ -201,6 +222,7 @@ impl Command {
         use SessionCommand::{DbSize, Echo, Flush, Ping, Scan, Script, Select, Time, Unwatch};
         match self.handler {
             Keys(_) | Atomic(_) | Handler::Composite(_) | Handler::Publish { .. } => true,
+            Session(SessionCommand::RandomKey) => true,
             Session(Script) => is(&words[1], "load") && words.len() == 3,
             Session(command) => {
                 matches!(command, DbSize | Echo | Flush | SessionCommand::Keys | Ping | Scan | Select | Time | Unwatch)
@@ -231,10 +253,13 @@ pub(crate) fn quoted(word: &[u8]) -> String {
     word[..word.len().min(128)].escape_ascii().to_string()
 }
 
+/// A command with its position in [`all`].
+type Indexed = (usize, &'static Command);
+
 /// The commands by the [`bucket`] of their names.
-static BUCKETS: LazyLock<[Vec<&Command>; 256]> = LazyLock::new(|| {
+static BUCKETS: LazyLock<[Vec<Indexed>; 256]> = LazyLock::new(|| {
     let mut buckets = [const { Vec::new() }; 256];
-    all().for_each(|command| buckets[bucket(command.name.as_bytes())].push(command));
+    all().enumerate().for_each(|(at, command)| buckets[bucket(command.name.as_bytes())].push((at, command)));
     buckets
 });
 
@@ -244,20 +269,32 @@ fn bucket(name: &[u8]) -> usize {
 }
 
 pub(crate) fn named(name: &[u8]) -> Option<&'static Command> {
-    BUCKETS[bucket(name)].iter().copied().find(|command| is(name, command.name))
+    indexed(name).map(|(_, command)| command)
+}
+
+pub(crate) fn indexed(name: &[u8]) -> Option<Indexed> {
+    BUCKETS[bucket(name)].iter().copied().find(|(_, command)| is(name, command.name))
+}
+
+fn unknown(name: &[u8]) -> Failure {
+    let name = quoted(name);
+    let why = match name.to_ascii_lowercase().as_str() {
+        "function" | "fcall" | "fcall_ro" => "no functions; use EVAL, or see COMMAND LIST",
+        name if name.starts_with("geo") => "no geo commands; see COMMAND LIST",
+        name if name == "module" || name.contains('.') => "no modules; see COMMAND LIST",
+        _ => "only those in COMMAND LIST",
+    };
+    format!("unknown command '{name}': Lockgate has {why}").into()
 }
 
 /// Looks up a command and checks the number of its arguments.
 pub(crate) fn find(words: &[Bytes]) -> Result<&'static Command, Failure> {
-    let Some(command) = named(&words[0]) else {
-        let name = quoted(&words[0]);
-        let missing = "streams, functions, geo commands, HyperLogLogs or modules";
-        return Err(
-            format!("unknown command '{name}': Lockgate has only those in COMMAND LIST, and no {missing}").into()
-        );
-    };
+    let command = named(&words[0]).ok_or_else(|| unknown(&words[0]))?;
     let count = usize::from(command.arity.unsigned_abs());
     let fits = if command.arity < 0 { words.len() >= count } else { words.len() == count };
+    if fits && matches!(command.name, "xgroup" | "xinfo") {
+        crate::streams::check_subcommand(command.name, words)?;
+    }
     if fits { Ok(command) } else { Err(wrong_arity(command.name)) }
 }
 

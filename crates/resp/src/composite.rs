@@ -23,15 +23,24 @@ pub(crate) enum KeySpec {
     Counted(usize),
     /// A destination, and then like `Counted(1)`.
     Stored,
+    /// The first half of what follows `STREAMS`.
+    Streams,
+    /// After a subcommand.
+    Second,
+    /// The first, and a destination after `STORE`.
+    Sort,
 }
 
 impl KeySpec {
-    /// Without the destination of `Stored`. There are none if their number is invalid.
+    /// Without the destination of `Stored` or `Sort`. There are none if their number is invalid.
     pub(crate) fn of(self, arguments: &[Bytes]) -> &[Bytes] {
         match self {
             Self::First(count) => &arguments[..count],
+            Self::Second => arguments.get(1..2).unwrap_or_default(),
+            Self::Sort => &arguments[..1],
             Self::From(first) => &arguments[first..],
             Self::AllButLast => &arguments[..arguments.len() - 1],
+            Self::Streams => crate::streams::reads::keys(arguments),
             Self::Stored => Self::Counted(1).of(arguments),
             Self::Counted(at) => {
                 let count = parse_integer(&arguments[at]).and_then(|count| usize::try_from(count).ok());
@@ -41,7 +50,8 @@ impl KeySpec {
     }
 
     pub(crate) fn all(self, arguments: &[Bytes]) -> impl Iterator<Item = &Bytes> {
-        arguments.first().filter(|_| self == Self::Stored).into_iter().chain(self.of(arguments))
+        let last = if self == Self::Sort { crate::sort::destination(arguments) } else { None };
+        arguments.first().filter(|_| self == Self::Stored).into_iter().chain(self.of(arguments)).chain(last)
     }
 
     /// The first key, the last and the step, as COMMAND reports them.
@@ -50,8 +60,9 @@ impl KeySpec {
             Self::First(count) => [1, count as i64, 1],
             Self::From(first) => [first as i64 + 1, -1, 1],
             Self::AllButLast => [1, -2, 1],
-            Self::Counted(_) => [0, 0, 0],
-            Self::Stored => [1, 1, 1],
+            Self::Counted(_) | Self::Streams => [0, 0, 0],
+            Self::Stored | Self::Sort => [1, 1, 1],
+            Self::Second => [2, 2, 1],
         }
     }
 }

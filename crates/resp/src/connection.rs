@@ -14,7 +14,7 @@ use lockgate_wire::{MonoTime, Now, OutFrame, PartitionId};
 use crate::io::{Io, Shared};
 use crate::pubsub::subscriber;
 use crate::session::Session;
-use crate::{Environment, ErrorStats, Fanout, Microclock, direct_reads};
+use crate::{Directory, Environment, ErrorStats, Fanout, Microclock, direct_reads, tracking};
 
 /// How far reading runs ahead of the commands that are executing.
 const READ_AHEAD_BYTES: usize = 256 << 10;
@@ -66,6 +66,12 @@ impl Connection {
     /// Sets the client's address and the broker's, for CLIENT INFO.
     pub fn with_addresses(self, peer: String, local: String) -> Self {
         self.io.with(|io| io.addresses = [peer, local]);
+        self
+    }
+
+    /// Lists it in its shard's directory, once it has logged in.
+    pub fn with_directory(self, directory: Rc<Directory>) -> Self {
+        self.io.with(|io| io.entry.directory = directory);
         self
     }
 
@@ -140,6 +146,7 @@ impl Connection {
                 Some(subscriber) => subscriber.take(request_id, outcome),
                 None => Some(outcome),
             };
+            let unclaimed = unclaimed.and_then(|outcome| io.tracker.take(request_id, outcome));
             io.responses.extend(unclaimed.map(|outcome| (request_id, outcome)));
         });
     }
@@ -188,7 +195,9 @@ impl Connection {
             self.end = Some(end);
         } else {
             self.io.with(subscriber::advance);
+            self.io.with(tracking::advance);
         }
+        self.io.with(|io| io.tally.report(now.mono, io.is_blocked));
         self.io.with(|io| io.shares.others_bytes() > 0 && io.clock.has_reached(now.mono.plus_ms(RECOUNT_MS)));
         self.end = self.io.with(|io| io.failure.take()).map(End::Failed).or(self.end.take());
     }

@@ -27,7 +27,8 @@ impl Source {
 
 /// The partition of the next command, if that is a GET which may start now.
 pub(crate) fn partition(io: &Io) -> Option<PartitionId> {
-    let source = io.idle_source.filter(|_| io.subscriber.is_none() && !io.is_going_away && io.failure.is_none())?;
+    let is_plain = io.subscriber.is_none() && !io.tracker.is_on();
+    let source = io.idle_source.filter(|_| is_plain && !io.is_going_away && io.failure.is_none())?;
     let (key, _) = io.parser.peek_get()?;
     Some(PartitionId { topic: TopicId(source.topic.id), partition: source.topic.partition_of(&source.stored(key)) })
 }
@@ -44,6 +45,7 @@ pub(crate) fn answer(io: &mut Io, strings: &mut dyn Strings) -> (usize, usize) {
             _ => break,
         }
         io.parser.skip(bytes);
+        io.tally.count(b"get");
         received += bytes;
     }
     (received, io.replies.bytes.len() - before)

@@ -1,18 +1,23 @@
-//! The INFO command.
+//! INFO and MEMORY USAGE.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use lockgate_wire::cache::DATABASES;
-use lockgate_wire::proto::{self, CacheUsage, ScanCache, ScanCacheOk};
+use lockgate_wire::cache::{DATABASES, ITEM_OVERHEAD_BYTES};
+use lockgate_wire::proto::{self, CacheAction, CacheUsage, ScanCache, ScanCacheOk};
 use lockgate_wire::{Error, ErrorKind};
 
-use crate::commands::is;
+use crate::commands::{SYNTAX_ERROR, integer, is, unknown_subcommand, wrong_arity};
+use crate::composite::Ran;
 use crate::errors::Summary;
+use crate::interpreter::{Execution, Stop};
 use crate::io::Shared;
+use crate::reply::Replies;
 
 /// The Redis version whose behavior the supported commands have. Clients choose features by it.
-pub(crate) const REDIS_VERSION: &str = "7.0.0";
+pub(crate) const REDIS_VERSION: &str = "7.2.0";
 /// Clients send INFO when they connect, so a partition without a leader must not hold it up.
 const WAIT_MS: u64 = 2_000;
 
@@ -21,24 +26,41 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     let is_wanted = |name| sections.is_empty() || [name, "all", "default", "everything"].into_iter().any(is_named);
     let needs_totals = ["memory", "stats", "keyspace"].into_iter().any(is_wanted);
     let totals = if needs_totals { Totals::gather(io, topic_name).await } else { Totals::default() };
-    let needs_errors = ["stats", "commandstats", "errorstats"].into_iter().any(is_wanted);
-    let shows_errors = needs_errors && (!totals.usages.is_empty() || may_view(io, topic_name).await);
-    let errors = if shows_errors { io.with(|io| io.errors.summary()) } else { Summary::default() };
+    let needs_counts = ["clients", "stats", "commandstats", "errorstats"].into_iter().any(is_wanted);
+    let shows_counts = needs_counts && (!totals.usages.is_empty() || may_view(io, topic_name).await);
+    let errors = if shows_counts { io.with(|io| io.errors.summary()) } else { Summary::default() };
     let by_code = errors.by_code.iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n"));
-    let by_command = errors.by_command.iter().map(|(command, (rejected, failed))| {
-        format!("cmdstat_{command}:rejected_calls={rejected},failed_calls={failed}\r\n")
+    let counters = io.with(|io| io.tally.counters.clone()).filter(|_| shows_counts).unwrap_or_default();
+    let [accepted, connected, blocked] =
+        [&counters.accepted, &counters.connected, &counters.blocked].map(|count| count.load(Relaxed));
+    let calls = counters.calls();
+    let stats = format!(
+        "total_connections_received:{accepted}\r\ntotal_commands_processed:{}\r\n{}total_error_replies:{}\r\n",
+        calls.values().sum::<u64>(),
+        totals.stats(),
+        errors.by_code.values().sum::<u64>()
+    );
+    let mut commands = BTreeSet::from_iter(errors.by_command.keys().map(String::as_str));
+    commands.extend(calls.keys());
+    let by_command = commands.into_iter().map(|command| {
+        let (rejected, failed) = errors.by_command.get(command).copied().unwrap_or_default();
+        let calls = calls.get(command).map_or(0, |received| received.saturating_sub(rejected));
+        format!("cmdstat_{command}:calls={calls},rejected_calls={rejected},failed_calls={failed}\r\n")
     });
     let proto::HelloOk { server_version, node_id, .. } = hello;
+    let uptime = io.with(|io| io.now.mono.ms_since(io.entry.directory.started_at)) / 1000;
     let server = format!(
         "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nlockgate_version:{server_version}\r\n\
-         lockgate_node_id:{node_id}\r\n"
+         lockgate_node_id:{node_id}\r\nuptime_in_seconds:{uptime}\r\nuptime_in_days:{}\r\n",
+        uptime / 86_400
     );
     let all = [
         ("Server", server),
+        ("Clients", format!("connected_clients:{connected}\r\nblocked_clients:{blocked}\r\n")),
         ("Memory", totals.memory()),
         ("Persistence", "loading:0\r\n".into()),
-        ("Stats", format!("{}total_error_replies:{}\r\n", totals.stats(), errors.by_code.values().sum::<u64>())),
-        ("Replication", "role:master\r\n".into()),
+        ("Stats", stats),
+        ("Replication", "role:master\r\nconnected_slaves:0\r\n".into()),
         ("Commandstats", by_command.collect()),
         ("Errorstats", by_code.collect()),
         ("Cluster", "cluster_enabled:0\r\n".into()),
@@ -48,7 +70,30 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     wanted.map(|(name, fields)| format!("# {name}\r\n{fields}")).collect::<Vec<_>>().join("\r\n")
 }
 
-/// A client chooses its namespace, so the errors of a cache need the same grant as its totals.
+/// The limit that the leaders apply.
+pub(crate) async fn max_bytes(io: &Shared, topic_name: &str) -> u64 {
+    Totals::gather(io, topic_name).await.sum(|usage| usage.max_bytes)
+}
+
+/// What a key counts against `max_bytes`. That is exact, so `SAMPLES` has no effect.
+pub(crate) fn memory_usage(run: &mut Execution<'_>, arguments: &[Bytes], replies: &mut Replies) -> Ran {
+    let key = match arguments {
+        [name, ..] if !is(name, "usage") => return Err(unknown_subcommand(arguments, "MEMORY USAGE").into()),
+        [_] => return Err(wrong_arity("memory|usage").into()),
+        [_, key] => key,
+        [_, key, name, count] if is(name, "samples") && integer(count)? >= 0 => key,
+        _ => return Err(Stop::Fail(SYNTAX_ERROR.into())),
+    };
+    let get = run.op(CacheAction::Get, key);
+    let (key_bytes, found) = (get.key.len() as u64, run.execute(get)?);
+    match found.existed {
+        true => replies.integer((key_bytes + u64::from(found.value_bytes) + ITEM_OVERHEAD_BYTES).cast_signed()),
+        false => replies.null(),
+    }
+    Ok(())
+}
+
+/// A client chooses its namespace, so the counts of a cache need the same grant as its totals.
 async fn may_view(io: &Shared, topic_name: &str) -> bool {
     let deadline = io.with(|io| io.now.mono.plus_ms(WAIT_MS));
     let found = io.gather::<proto::TopologyOk>(vec![proto::Topology { topics: vec![topic_name.into()] }], deadline);

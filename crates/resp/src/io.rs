@@ -12,13 +12,17 @@ use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 
 use crate::Microclock;
+use crate::client::Client;
 use crate::direct_reads::Source;
+use crate::directory::Entry;
 use crate::errors::Reporter;
 use crate::parser::Parser;
 use crate::pubsub::fanout::Shares;
 use crate::pubsub::subscriber::Subscriber;
 use crate::reply::{Failure, Replies, is_connection_limit};
+use crate::stats::Tally;
 use crate::throttle::Throttle;
+use crate::tracking::Tracker;
 
 /// The timeout covers an election and the detection of a dead node.
 const RETRY: RetryPolicy = RetryPolicy { min_pause_ms: 2, max_pause_ms: 100, timeout_ms: 10_000 };
@@ -73,6 +77,7 @@ pub(crate) struct Io {
     pub(crate) responses: Vec<(u64, Outcome)>,
     pub(crate) throttle: Throttle,
     pub(crate) subscriber: Option<Box<Subscriber>>,
+    pub(crate) tracker: Tracker,
     /// A reply is written in part, so no message may follow.
     pub(crate) is_within_reply: bool,
     /// Why the connection has to be closed, whatever the session is doing.
@@ -80,6 +85,9 @@ pub(crate) struct Io {
     /// The client's address and the broker's.
     pub(crate) addresses: [String; 2],
     pub(crate) errors: Reporter,
+    pub(crate) client: Client,
+    pub(crate) entry: Entry,
+    pub(crate) tally: Tally,
 }
 
 impl Io {
@@ -107,10 +115,14 @@ impl Io {
             responses: Vec::new(),
             throttle: Throttle::default(),
             subscriber: None,
+            tracker: Tracker::default(),
             is_within_reply: false,
             failure: None,
             addresses: Default::default(),
             errors: Reporter::default(),
+            client: Client::default(),
+            entry: Entry::default(),
+            tally: Tally::default(),
         }
     }
 
@@ -168,7 +180,10 @@ impl Io {
         }
         self.throttle.progressed(self.now.mono);
         match self.parser.next(self.limit) {
-            Ok(Some(words)) => Some(Input::Command(words)),
+            Ok(Some(words)) => {
+                self.tally.count(&words[0]);
+                Some(Input::Command(words))
+            }
             Err(why) => Some(Input::Violation(why)),
             Ok(None) if self.has_input_ended => Some(Input::End),
             Ok(None) => {
@@ -178,15 +193,29 @@ impl Io {
         }
     }
 
+    fn stamped(&mut self, mut request: Request) -> Request {
+        if let Err(why) = self.tracker.stamp(self.subscriber_id, &mut request) {
+            self.failure = Some(why);
+        }
+        self.throttle.stamp(self.now.mono, request)
+    }
+
+    /// Whether the next pipelined command may join the current ones.
+    pub(crate) fn admits_more(&mut self) -> bool {
+        !self.tracker.is_excepted && self.throttle.admit()
+    }
+
     /// Queues a native request, and returns its id.
     pub(crate) fn send(&mut self, request: impl Into<Request>) -> u64 {
-        self.calls.send(self.throttle.stamp(self.now.mono, request.into()))
+        let request = self.stamped(request.into());
+        self.calls.send(request)
     }
 
     /// The session does one thing at a time, so the responses that it has left behind are stale.
     fn call(&mut self, request: impl Into<Request>) -> Call<Outcome> {
         self.responses.clear();
-        self.calls.call(self.throttle.stamp(self.now.mono, request.into()))
+        let request = self.stamped(request.into());
+        self.calls.call(request)
     }
 
     fn is_transient(&self, error: &Error) -> bool {

@@ -1,5 +1,7 @@
 //! Finding the cache topic, and the commands about all of its keys.
 
+use std::hash::{DefaultHasher, Hasher};
+
 use bytes::Bytes;
 use lockgate_wire::cache::{MAX_OPS, MAX_SCAN_KEYS, RESPONSE_BYTES, partition_of, split_database, stored_key};
 use lockgate_wire::error::Advice;
@@ -8,13 +10,15 @@ use lockgate_wire::{Error, ErrorKind, glob};
 
 use crate::commands::{SYNTAX_ERROR, integer, is};
 use crate::io::Shared;
-use crate::reply::Failure;
+use crate::reply::{Failure, Replies};
 
 /// Steps of pattern matching per page of keys, a few milliseconds' worth.
 const MATCH_STEPS: usize = 8 << 20;
 /// The limits of a reply to KEYS.
 const MAX_LISTED_KEYS: usize = 100_000;
 const MAX_LISTED_BYTES: usize = 16 << 20;
+/// RANDOMKEY chooses among this many neighbors, which evens out the gaps between their hashes.
+const SAMPLED_KEYS: u32 = 16;
 /// The pause between the pages of a whole listing, in which the shard does its other work.
 const PAGE_PAUSE_MS: u64 = 1;
 
@@ -125,6 +129,14 @@ pub(crate) async fn find(io: &Shared, name: &str) -> Result<Topic, Error> {
     }
 }
 
+/// A cache that does not exist has no settings and no partitions.
+pub(crate) async fn describe(io: &Shared, name: &str) -> Result<proto::DescribeTopicOk, Error> {
+    match io.call(proto::DescribeTopic { name: name.into() }).await {
+        Err(error) if error.kind == ErrorKind::TopicNotFound => Ok(proto::DescribeTopicOk::default()),
+        described => described,
+    }
+}
+
 pub(crate) async fn dbsize(io: &Shared, topic: Topic, database: u32) -> Result<(), Failure> {
     let mut keys = 0_u64;
     for partition in 0..topic.partitions {
@@ -149,6 +161,12 @@ pub(crate) struct Scan {
 impl Scan {
     fn whole(selection: Selection) -> Self {
         Self { selection, value_type: None, partition: 0, position: 0, limit: MAX_SCAN_KEYS }
+    }
+
+    /// Starts at a random place.
+    pub(crate) fn sample(database: u32, partitions: u32, random: u64) -> Self {
+        let (partition, position) = ((random >> 32) as u32 % partitions.max(1), random as u32);
+        Self { partition, position, limit: SAMPLED_KEYS, ..Self::whole(Selection::matching(database, "*".into())) }
     }
 
     /// A cursor is a partition and a position in it, and stays below 2^53 for JavaScript clients.
@@ -236,6 +254,33 @@ pub(crate) async fn keys(io: &Shared, topic: Topic, selection: Selection) -> Res
     Ok(())
 }
 
+pub(crate) fn scramble(seed: u64) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write_u64(seed);
+    hasher.finish()
+}
+
+pub(crate) fn reply_with_any(stored_keys: &[Bytes], random: u64, replies: &mut Replies) {
+    match (random as usize).checked_rem(stored_keys.len()) {
+        Some(at) => replies.bulk(split_database(&stored_keys[at]).1),
+        None => replies.null(),
+    }
+}
+
+pub(crate) async fn random_key(io: &Shared, topic: Topic, database: u32, random: u64) -> Result<(), Failure> {
+    let (mut scan, mut keys) = (Scan::sample(database, topic.partitions, random), Vec::new());
+    // To the end, and then from the start.
+    for _ in 0..2 {
+        while keys.is_empty() && scan.has_more(topic) {
+            keys = scan.selected_page(io, topic).await?;
+            scan.limit = MAX_SCAN_KEYS;
+        }
+        scan.partition = 0;
+    }
+    io.reply(|replies| reply_with_any(&keys, random, replies));
+    Ok(())
+}
+
 /// Deletes page by page, so that a large cache stalls no replica. Keys that are written meanwhile may remain.
 pub(crate) async fn flush(
     io: &Shared,
@@ -249,9 +294,13 @@ pub(crate) async fn flush(
         for keys in scan.selected_page(io, topic).await?.chunks(MAX_OPS) {
             writer.sequence += 1;
             let request = |resent_after_ms| {
-                let ops = keys.iter().map(|key| CacheOp::new(CacheAction::Delete, key.clone())).collect();
+                let ops = keys
+                    .iter()
+                    .map(|key| CacheOp { is_flush: true, ..CacheOp::new(CacheAction::Delete, key.clone()) })
+                    .collect();
                 proto::Cache {
                     waited_ms: 0,
+                    tracker_id: 0,
                     accepts_faults: true,
                     topic_id: topic.id,
                     partition,

@@ -12,10 +12,13 @@ mod client;
 mod collections;
 mod commands;
 mod composite;
+mod config;
 mod connection;
 mod describe;
 mod direct_reads;
+mod directory;
 mod errors;
+mod hyperloglog;
 mod info;
 mod interpreter;
 mod io;
@@ -26,19 +29,26 @@ mod pubsub;
 mod reply;
 mod scripts;
 mod session;
+mod sort;
+mod stats;
+mod streams;
 mod throttle;
 mod time;
+mod topology;
+mod tracking;
 mod transaction;
 mod wave;
 
 use std::sync::Arc;
 
 pub use crate::connection::{Connection, End};
+pub use crate::directory::Directory;
 pub use crate::errors::ErrorStats;
 pub use crate::interpreter::Interpreter;
 pub use crate::parser::is_resp;
 pub use crate::pubsub::fanout::Fanout;
 pub use crate::scripts::Scripts;
+pub use crate::stats::ClientStats;
 pub use crate::time::Microclock;
 
 /// What a connection knows of its surroundings.

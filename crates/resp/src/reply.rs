@@ -3,11 +3,11 @@
 use bytes::{BufMut, BytesMut};
 use lockgate_wire::elements::MAX_RESULT_BYTES;
 use lockgate_wire::error::Advice;
-use lockgate_wire::proto::{CacheFault, CacheResult, CacheStatus, ValueType};
+use lockgate_wire::proto::{CacheFault, CacheOp, CacheResult, CacheStatus, ValueType};
 use lockgate_wire::{Error, ErrorKind, Reason};
 
 use crate::collections::Form;
-use crate::interpreter::format_number;
+use crate::streams;
 
 /// The text of an error reply, starting with its code.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,6 +70,10 @@ pub(crate) enum Shape {
     Length,
     Type,
     Elements(Form),
+    RankAndScore,
+    Stream(streams::Form),
+    /// These lines. The command has no operation.
+    Help(&'static [&'static str]),
     /// In this unit.
     Ttl {
         unit_ms: u64,
@@ -188,12 +192,13 @@ impl Replies {
         if result.existed && result.fault() == CacheFault::None { self.bulk(&result.value) } else { self.null() }
     }
 
-    /// The reply of a command with at least one operation.
-    pub(crate) fn results(&mut self, shape: Shape, results: &[CacheResult]) {
+    /// The reply of a command. Only that on a stream needs its operations.
+    pub(crate) fn results(&mut self, shape: Shape, ops: &[CacheOp], results: &[CacheResult]) {
         if let Some(failure) = results.iter().find_map(|result| failure_of(shape, result)) {
             return self.error(&failure);
         }
-        let first = &results[0];
+        let none = CacheResult::default();
+        let first = results.first().unwrap_or(&none);
         let time = |ms: Option<u64>, unit_ms: u64| match ms {
             _ if !first.existed => -2,
             None => -1,
@@ -213,15 +218,38 @@ impl Replies {
             Shape::Length => self.integer(first.value_bytes.into()),
             Shape::Type => self.status(if first.existed { first.value_type().name() } else { "none" }),
             Shape::Elements(form) => form.write(first, self),
+            Shape::RankAndScore if first.number() < 0 => self.null_array(),
+            Shape::RankAndScore => {
+                self.array(2);
+                [Form::Rank, Form::Value].into_iter().zip(results).for_each(|(form, result)| form.write(result, self));
+            }
+            Shape::Stream(form) => form.write(&ops[0], first, self).unwrap_or_else(|failure| self.error(&failure)),
+            Shape::Help(lines) => {
+                self.array(lines.len());
+                lines.iter().for_each(|line| self.status(line));
+            }
             Shape::Ttl { unit_ms } => self.integer(time(first.ttl_ms, unit_ms)),
             Shape::ExpireTime { unit_ms } => self.integer(time(first.expires_ms.map(i64::unsigned_abs), unit_ms)),
         }
     }
 }
 
-/// As Redis 7.0 prints it.
-fn format_double(number: f64) -> String {
-    if number.fract() == 0.0 && number.abs() < 1e15 { (number as i64).to_string() } else { format_number(number, 17) }
+/// As Redis 7.2 prints it: the shortest digits that identify the number, with an exponent instead of many zeros.
+pub(crate) fn format_double(number: f64) -> String {
+    if number.fract() == 0.0 && number.abs() <= (i64::MAX / 2) as f64 {
+        return (number as i64).to_string();
+    }
+    let scientific = format!("{number:e}");
+    let Some((mantissa, Ok(exponent))) = scientific.split_once('e').map(|(left, right)| (left, right.parse::<i32>()))
+    else {
+        return scientific;
+    };
+    let last_place = exponent + 1 - mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    if (-6..8).contains(&last_place) || exponent.abs() < 4 {
+        number.to_string()
+    } else {
+        format!("{mantissa}e{exponent:+}")
+    }
 }
 
 pub(crate) fn failure_of(shape: Shape, result: &CacheResult) -> Option<Failure> {

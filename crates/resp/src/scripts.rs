@@ -3,14 +3,16 @@
 //! SCRIPT LOAD also reaches the leader of partition 0, where other brokers fetch what they miss. A client's pool may
 //! load a script through one broker and call it through another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
 
 /// Lua's compiler cannot be interrupted, and takes quadratic time for some expressions.
-pub(crate) const MAX_SOURCE_BYTES: usize = 32 << 10;
+pub(crate) const MAX_SOURCE_BYTES: usize = 256 << 10;
+/// Beyond this many, all scripts have to prove again that they compile quickly.
+const MAX_QUICK: usize = 4_096;
 /// Beyond it, the cache with the most bytes loses the less recently used half of its scripts.
 const MAX_BYTES: usize = 16 << 20;
 /// Also bounds the number of scripts.
@@ -39,6 +41,8 @@ struct Store {
     topics: BTreeMap<u64, BTreeMap<Vec<u8>, Script>>,
     bytes: usize,
     uses: u64,
+    /// The digests of long scripts that a worker thread has compiled quickly.
+    quick: BTreeSet<String>,
 }
 
 struct Script {
@@ -69,7 +73,7 @@ impl Scripts {
             return;
         }
         let digest = digest(source).into_bytes();
-        let Store { topics, bytes, uses } = &mut *self.store();
+        let Store { topics, bytes, uses, .. } = &mut *self.store();
         *uses += 1;
         let script = Script { source: Bytes::copy_from_slice(source), last_use: *uses };
         *bytes += source.len() + OVERHEAD_BYTES;
@@ -92,6 +96,20 @@ impl Scripts {
         let removed = topics.get_mut(&topic_id).and_then(|scripts| scripts.remove(digest.as_bytes()));
         *bytes -= removed.map_or(0, |script| script.source.len() + OVERHEAD_BYTES);
         topics.retain(|_, scripts| !scripts.is_empty());
+    }
+
+    pub(crate) fn compiles_quickly(&self, source: &[u8]) -> bool {
+        let digest = digest(source);
+        self.store().quick.contains(&digest)
+    }
+
+    pub(crate) fn note_quick(&self, source: &[u8]) {
+        let digest = digest(source);
+        let Store { quick, .. } = &mut *self.store();
+        if quick.len() == MAX_QUICK {
+            quick.clear();
+        }
+        quick.insert(digest);
     }
 
     pub(crate) fn flush(&self, topic_id: u64) {

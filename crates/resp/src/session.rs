@@ -9,31 +9,42 @@ use lockgate_wire::proto::{self, CacheOp, CacheWriter};
 use lockgate_wire::transaction::MAX_BLOCKS;
 use lockgate_wire::{Error, ErrorKind};
 
-use crate::client::{self, Client};
 use crate::commands::{
     self, Command, Handler, SYNTAX_ERROR, SessionCommand, integer, is, quoted, unknown_subcommand, wrong_arity,
 };
-use crate::composite::Composite;
+use crate::composite::{Composite, KeySpec};
 use crate::describe::describe_commands;
 use crate::direct_reads::Source;
 use crate::info::{REDIS_VERSION, info};
 use crate::io::{Input, Io, Shared};
 use crate::keyspace::{self, Scan, Selection, Topic};
 use crate::reply::Failure;
+use crate::streams::reads;
 use crate::transaction::{Executed, Queue, Runner, Step, Target, Watches};
 use crate::wave::{Progress, Wave, is_divided};
-use crate::{End, Environment, blocking, pubsub};
+use crate::{End, Environment, blocking, client, config, directory, pubsub, topology, tracking};
 
 /// Pipelined scripts are taken together until their arguments have this size.
 const PIPELINED_BYTES: usize = 256 << 10;
 
 type Outcome = Result<(), Failure>;
 
+#[derive(Clone, Copy, PartialEq)]
+enum Login {
+    /// None, or that of a certificate.
+    Implicit,
+    Explicit,
+    /// RESET has ended an explicit one. The engine keeps its principal until the next.
+    Ended,
+}
+
 pub(crate) struct Session {
     io: Shared,
     environment: Environment,
     hello: proto::HelloOk,
-    client: Client,
+    login: Login,
+    /// The last random number.
+    random: u64,
     namespace: String,
     /// The cache's full name. Known once the engine has accepted the session's principal.
     topic_name: Option<String>,
@@ -51,9 +62,10 @@ impl Session {
         Self {
             io,
             writer: CacheWriter { id: environment.writer_id, ..CacheWriter::default() },
+            random: environment.writer_id,
             environment,
             hello: proto::HelloOk::default(),
-            client: Client::default(),
+            login: Login::Implicit,
             namespace: DEFAULT_PART.into(),
             topic_name: None,
             topic: None,
@@ -75,9 +87,11 @@ impl Session {
             Ok(response) => self.hello = response,
             Err(error) => return End::Failed(error.message),
         }
-        (self.client.id, self.client.connected_at) = (self.hello.session_id, self.io.with(|io| io.now.mono));
+        self.io.with(|io| (io.client.id, io.client.connected_at) = (self.hello.session_id, io.now.mono));
+        self.io.with(|io| io.tracker.client_id = io.client.id);
         let mut lookahead = None;
         loop {
+            self.show_state();
             let topic = self.topic.filter(|_| self.queue.is_none() && self.topic_name.is_some());
             self.io.with(|io| io.idle_source = topic.map(|topic| Source { topic, database: self.database }));
             let input = self.io.until(|io| lookahead.take().or_else(|| io.next_input())).await;
@@ -95,16 +109,19 @@ impl Session {
                 Ok(()) => {}
                 Err(failure) => self.io.with(|io| io.fail(&words[0], &failure)),
             }
+            self.io.with(|io| tracking::replied(io, self.queue.is_some() || is(&words[0], "client")));
         }
         self.io.with(pubsub::subscriber::close);
+        self.io.with(tracking::close);
         self.io.until(|io| (io.unsent_bytes == 0 && io.replies.bytes.is_empty()).then_some(End::Graceful)).await
     }
 
     async fn execute(&mut self, words: &[Bytes], lookahead: &mut Option<Input>) -> Outcome {
-        use SessionCommand::{Auth, Discard, Exec, Hello, Multi, Quit, Watch};
+        use SessionCommand::{Auth, Discard, Exec, Hello, Multi, Quit, Reset, Watch};
         let found = commands::find(words);
-        let is_immediate =
-            |command: &&Command| matches!(command.handler, Handler::Session(Discard | Exec | Multi | Quit | Watch));
+        let is_immediate = |command: &&Command| {
+            matches!(command.handler, Handler::Session(Discard | Exec | Multi | Quit | Reset | Watch))
+        };
         self.io.with(|io| io.queued_bytes = 0);
         if let Some(queue) = self.queue.as_mut().filter(|_| !found.as_ref().is_ok_and(is_immediate)) {
             let queued = found.and_then(|command| match command.may_be_queued() {
@@ -122,7 +139,7 @@ impl Session {
             self.identify().await.ok();
         }
         let command = found?;
-        if self.topic_name.is_none() && !matches!(command.handler, Handler::Session(Auth | Hello | Quit)) {
+        if self.topic_name.is_none() && !matches!(command.handler, Handler::Session(Auth | Hello | Quit | Reset)) {
             self.identify().await?;
         }
         if self.is_listening() {
@@ -140,6 +157,10 @@ impl Session {
             }
             Handler::Composite(composite @ Composite { wait: Some(wait), .. }) => {
                 blocking::pop(&mut self.runner().await?, composite, wait, words).await?
+            }
+            Handler::Composite(Composite { keys: KeySpec::Streams, .. }) => {
+                let topic = if reads::blocks(words) { self.open_topic().await? } else { self.find_topic().await? };
+                reads::run(&mut self.runner_on(topic), words).await?
             }
             Handler::Atomic(_) | Handler::Composite(_) => {
                 let (mut runner, mut commands) = (self.runner().await?, vec![words.to_vec()]);
@@ -165,6 +186,16 @@ impl Session {
         Ok(())
     }
 
+    /// Updates what CLIENT LIST shows.
+    fn show_state(&self) {
+        let queued = self.queue.as_ref().map(|queue| queue.count);
+        self.io.with(|io| (io.client.database, io.client.queued_commands) = (self.database, queued));
+    }
+
+    fn cache(&self) -> &str {
+        self.topic_name.as_deref().unwrap_or_default()
+    }
+
     /// Whether it has subscriptions in RESP 2.
     fn is_listening(&self) -> bool {
         self.io.with(|io| io.subscriber.is_some() && !io.replies.is_resp3)
@@ -173,8 +204,12 @@ impl Session {
     /// Looks the topic up again, since its settings matter.
     async fn runner(&mut self) -> Result<Runner<'_>, Failure> {
         let topic = self.open_topic().await?;
+        Ok(self.runner_on(topic))
+    }
+
+    fn runner_on(&mut self, topic: Topic) -> Runner<'_> {
         let target = Target { topic, database: self.database, scripts: &self.environment.scripts };
-        Ok(Runner { io: &self.io, target, writer: &mut self.writer })
+        Runner { io: &self.io, target, writer: &mut self.writer }
     }
 
     /// Returns whether every command has its reply.
@@ -199,7 +234,7 @@ impl Session {
     }
 
     async fn find_topic(&mut self) -> Result<Topic, Failure> {
-        let topic = keyspace::find(&self.io, self.topic_name.as_deref().unwrap_or_default()).await;
+        let topic = keyspace::find(&self.io, self.cache()).await;
         self.topic = topic.as_ref().ok().copied();
         match topic {
             Err(error) if error.kind == ErrorKind::TopicNotFound => Ok(Topic::MISSING),
@@ -209,7 +244,7 @@ impl Session {
 
     /// Creates the cache if it is missing.
     async fn open_topic(&mut self) -> Result<Topic, Failure> {
-        let topic = keyspace::find_or_create(&self.io, self.topic_name.as_deref().unwrap_or_default()).await;
+        let topic = keyspace::find_or_create(&self.io, self.cache()).await;
         self.topic = topic.as_ref().ok().copied();
         Ok(topic?)
     }
@@ -218,9 +253,13 @@ impl Session {
     async fn identify(&mut self) -> Result<(), Error> {
         (self.topic_name, self.topic) = (None, None);
         let identity: proto::WhoAmIOk = self.io.call(proto::WhoAmI {}).await?;
+        if self.login == Login::Ended && !identity.is_anonymous {
+            return Err(Error::new(ErrorKind::Unauthenticated, "RESET has ended the login"));
+        }
         let tenant = if identity.tenant.is_empty() { DEFAULT_PART } else { &identity.tenant };
         let name = format!("{tenant}/{}/{}", self.namespace, self.environment.topic);
         self.io.with(|io| io.errors.cache.clone_from(&name));
+        directory::register(&self.io, &name);
         self.topic_name = Some(name);
         Ok(())
     }
@@ -248,7 +287,24 @@ impl Session {
             }
             (SessionCommand::DbSize, _) => keyspace::dbsize(&io, self.find_topic().await?, database).await?,
             (SessionCommand::Hello, _) => self.hello(arguments).await?,
-            (SessionCommand::Client, _) => io.with(|io| self.client.command(io, database, arguments))?,
+            (SessionCommand::Client, _) if tracking::handles(&arguments[0]) => {
+                Box::pin(tracking::command(&io, arguments, self.open_topic())).await?;
+            }
+            (SessionCommand::Client, [word, rest @ ..]) if is(word, "list") => {
+                Box::pin(directory::list(&io, self.cache(), rest)).await?;
+            }
+            (SessionCommand::Client, _) => io.with(|io| client::command(io, arguments))?,
+            (SessionCommand::Config, _) => Box::pin(config::command(&io, self.cache(), arguments)).await?,
+            (SessionCommand::Discover, _) => {
+                Box::pin(topology::discover(&io, &self.hello, &self.environment.topic, name, arguments)).await?;
+            }
+            (SessionCommand::Role, _) => io.reply(topology::role),
+            (SessionCommand::Wait, _) => Box::pin(topology::wait(&io, self.cache(), arguments)).await?,
+            (SessionCommand::Reset, _) => Box::pin(self.reset()).await?,
+            (SessionCommand::RandomKey, _) => {
+                self.random = keyspace::scramble(self.random);
+                keyspace::random_key(&io, self.find_topic().await?, database, self.random).await?;
+            }
             (SessionCommand::Subscribe(kind), _) => {
                 pubsub::subscribe(&io, self.open_topic().await?, name, kind, arguments).await?
             }
@@ -256,7 +312,7 @@ impl Session {
             (SessionCommand::PubSub, _) => pubsub::inspect(&io, self.find_topic().await?, arguments).await?,
             (SessionCommand::Script, _) => self.script(words).await?,
             (SessionCommand::Info, _) => {
-                let text = info(&io, &self.hello, self.topic_name.as_deref().unwrap_or_default(), arguments).await;
+                let text = info(&io, &self.hello, self.cache(), arguments).await;
                 io.reply(|replies| replies.text(&text));
             }
             (SessionCommand::Command, _) => io.with(|io| describe_commands(&mut io.replies, arguments))?,
@@ -287,7 +343,7 @@ impl Session {
                 self.confirm();
             }
             (SessionCommand::Auth, _) => return Err(SYNTAX_ERROR.into()),
-            (SessionCommand::Quit, _) => _ = self.confirm(),
+            (SessionCommand::Quit | SessionCommand::Routing, _) => _ = self.confirm(),
         }
         Ok(())
     }
@@ -295,6 +351,7 @@ impl Session {
     /// Writes the reply to EXEC, and runs the commands that no leader could.
     async fn finish(&mut self, Executed { steps, database }: Executed) {
         self.database = database;
+        self.show_state();
         self.io.reply(|replies| replies.array(steps.len()));
         self.io.with(|io| io.is_within_reply = true);
         for step in steps {
@@ -308,6 +365,25 @@ impl Session {
             }
         }
         self.io.with(|io| io.is_within_reply = false);
+    }
+
+    async fn reset(&mut self) -> Outcome {
+        (self.queue, self.watches, self.database) = (None, Watches::default(), 0);
+        if self.login == Login::Explicit {
+            (self.login, self.namespace, self.topic_name, self.topic) = (Login::Ended, DEFAULT_PART.into(), None, None);
+            self.io.with(|io| {
+                io.entry.remove();
+                io.tally.leave();
+                io.errors.cache.clear();
+            });
+        }
+        pubsub::reset(&self.io).await?;
+        tracking::stop(&self.io).await?;
+        self.io.with(|io| {
+            (io.client.name, io.errors.client_name, io.replies.is_resp3) = (String::new(), String::new(), false);
+            io.replies.status("RESET");
+        });
+        Ok(())
     }
 
     /// Replies with OK.
@@ -366,7 +442,7 @@ impl Session {
             false => Credential::Login(proto::Login { user: user.into(), password: secret.into() }),
         });
         match self.io.call(proto::Auth { credential }).await {
-            Ok(proto::AuthOk {}) => self.namespace = namespace.into(),
+            Ok(proto::AuthOk {}) => (self.namespace, self.login) = (namespace.into(), Login::Explicit),
             Err(error) if error.kind == ErrorKind::Unauthenticated => return Err(wrong(&error.message)),
             Err(error) => return Err(error.into()),
         }
@@ -392,8 +468,8 @@ impl Session {
             Some((user, secret)) => self.authenticate(user, secret).await?,
             None => self.identify().await?,
         }
-        name.into_iter().for_each(|name| self.client.name = name);
-        self.io.with(|io| io.errors.client_name.clone_from(&self.client.name));
+        name.into_iter().for_each(|name| self.io.with(|io| io.client.name = name));
+        self.io.with(|io| io.errors.client_name.clone_from(&io.client.name));
         self.io.reply(|replies| {
             replies.is_resp3 = version.map_or(replies.is_resp3, |version| version == 3);
             replies.map(7);
@@ -411,7 +487,7 @@ impl Session {
 /// Adds the commands on keys that have already arrived. Returns the first input that is something else.
 fn fill(wave: &mut Wave, io: &mut Io, database: u32) -> Option<Input> {
     io.throttle.start_group();
-    while wave.has_room() && io.throttle.admit() {
+    while wave.has_room() && io.admits_more() {
         let (input, first) = (io.next_input()?, wave.ops.len());
         if let Input::Command(words) = &input
             && let Ok(command) = commands::find(words)
@@ -429,12 +505,13 @@ fn fill(wave: &mut Wave, io: &mut Io, database: u32) -> Option<Input> {
 
 /// Like [`fill`], for commands that are each a transaction.
 fn take_atomic(taken: &mut Vec<Vec<Bytes>>, io: &mut Io) -> Option<Input> {
-    let is_atomic = |command: &Command| {
-        matches!(command.handler, Handler::Atomic(_) | Handler::Composite(Composite { wait: None, .. }))
+    let is_atomic = |command: &Command| match command.handler {
+        Handler::Composite(Composite { wait, keys, .. }) => wait.is_none() && keys != KeySpec::Streams,
+        handler => matches!(handler, Handler::Atomic(_)),
     };
     let mut bytes = 0;
     io.throttle.start_group();
-    while taken.len() < MAX_BLOCKS && bytes < PIPELINED_BYTES && io.throttle.admit() {
+    while taken.len() < MAX_BLOCKS && bytes < PIPELINED_BYTES && io.admits_more() {
         match io.next_input()? {
             Input::Command(words) if commands::find(&words).is_ok_and(is_atomic) => {
                 bytes += words.iter().map(|word| size_of::<Bytes>() + word.len()).sum::<usize>();

@@ -158,7 +158,8 @@ impl Wave {
                 let resent_after_ms = attempt.may_be_applied.then(|| io.now.mono.ms_since(attempt.first_sent) as u32);
                 let writer = CacheWriter { id: writer.id, sequence: attempt.sequence, resent_after_ms };
                 let writer = ops.iter().any(CacheOp::is_write).then_some(writer);
-                let request = proto::Cache { topic_id, partition, ops, writer, waited_ms: 0, accepts_faults: true };
+                let request =
+                    proto::Cache { topic_id, partition, ops, writer, accepts_faults: true, ..Default::default() };
                 attempt.state = State::Sent(io.send(request));
             }
         }
@@ -246,7 +247,7 @@ impl Wave {
             let results = &mut self.results[command.ops.clone()];
             let start = io.replies.bytes.len();
             match &command.reply {
-                Ok(shape) => io.replies.results(*shape, results),
+                Ok(shape) => io.replies.results(*shape, &self.ops[command.ops.clone()], results),
                 Err(failure) => io.replies.error(failure),
             }
             io.count_error(command.name.as_bytes(), &io.replies.bytes[start..]);

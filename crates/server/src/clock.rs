@@ -7,7 +7,7 @@ use lockgate_wire::{MonoTime, Now, WallMs};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 /// The initial monotonic time. It is positive so that "a minute ago" is representable right after startup.
-const START: Duration = Duration::from_secs(3600);
+pub(crate) const START: Duration = Duration::from_secs(3600);
 
 /// The CPU time of this thread. Reading it is a system call, so it is extrapolated for up to half a millisecond.
 pub(crate) fn thread_cpu_time() -> Duration {

@@ -8,6 +8,10 @@ use crate::proto::{CacheAction, CacheOp};
 
 /// The longest key.
 pub const MAX_KEY_BYTES: usize = 16 << 10;
+/// What an item counts against `max_bytes` beyond its key and value. Replicas must agree on it.
+pub const ITEM_OVERHEAD_BYTES: u64 = 80;
+/// The most Redis clients of a cache that a broker lists.
+pub const MAX_LISTED_CLIENTS: u32 = 10_000;
 /// The largest key and value together, whatever the topic's `max_batch_bytes`.
 pub const MAX_ITEM_BYTES: usize = 48 << 20;
 /// The most bytes of replies, and of published messages, in a transaction.

@@ -11,6 +11,8 @@ pub const MAX_NAME_BYTES: usize = 4 << 10;
 pub const MAX_PAYLOAD_BYTES: usize = 16 << 20;
 /// The most messages, changes or names in a request.
 pub const MAX_PER_REQUEST: usize = 1024;
+/// The most prefixes that one client tracks.
+pub const MAX_TRACKED_PREFIXES: usize = 256;
 
 /// Checks the length of a channel or pattern.
 pub fn check_name(name: &[u8]) -> Result<(), Error> {

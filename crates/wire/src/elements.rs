@@ -74,6 +74,7 @@ impl ValueType {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::List => "list",
+            Self::Stream => "stream",
         }
     }
 
@@ -96,26 +97,35 @@ impl ElementOp {
 
     /// Whether it can change its key.
     pub fn is_write(&self) -> bool {
-        use ElementAction::{Count, Find, Get, Range, Rank, Sample, Scan};
-        !matches!(self.action(), Count | Get | Range | Rank | Find | Scan | Sample)
+        use ElementAction::{
+            Count, Find, Get, GroupInfo, GroupList, GroupPending, Range, Rank, ReadBytes, Sample, Scan, StreamInfo,
+            StreamRange,
+        };
+        !matches!(self.action(), Count | Get | Range | Rank | Find | Scan | Sample | ReadBytes)
+            && !matches!(self.action(), StreamRange | StreamInfo | GroupList | GroupInfo | GroupPending)
     }
 
     /// Whether it reveals elements.
     pub fn is_read(&self) -> bool {
         use ElementAction::{Copy, Increment, IncrementDecimal, Move, Pop};
-        !self.is_write() || matches!(self.action(), Increment | IncrementDecimal | Pop | Copy | Move)
+        !self.is_write()
+            || self.action().is_delivery()
+            || matches!(self.action(), Increment | IncrementDecimal | Pop | Copy | Move)
     }
 
-    /// Whether it can make the cache larger.
+    /// Whether it can make the cache larger. A stream's deliveries do not count, since they drain a full cache.
     pub fn stores_data(&self) -> bool {
-        use ElementAction::{Pop, Remove, RemoveRange, Trim};
+        use ElementAction::{ConsumerCreate, GroupCreate, Pop, Remove, RemoveRange, StreamAdd, Trim};
+        if self.action().is_for_streams() {
+            return matches!(self.action(), StreamAdd | GroupCreate | ConsumerCreate);
+        }
         self.is_write() && !matches!(self.action(), Remove | RemoveRange | Trim | Pop)
     }
 
     /// Whether the action, the type, the range and these packed arguments fit together.
     pub fn is_valid(&self, arguments: &[u8]) -> bool {
         use ElementAction as Action;
-        use ValueType::{Hash, List, Set, SortedSet, String};
+        use ValueType::{Hash, List, Set, SortedSet, Stream, String};
         let mut rest = Unpack(arguments);
         let (count, all) = (rest.by_ref().count(), Unpack(arguments));
         let (Ok(action), Ok(value_type), Ok(range), []) = (
@@ -133,7 +143,11 @@ impl ElementOp {
         let has_scores = || value_type != SortedSet || all.skip(1).step_by(2).all(is_score);
         match (action, value_type) {
             (Action::WriteBytes, _) => value_type == String && count == 1,
+            (Action::ReadBytes, _) => value_type == String && count == 0,
             (_, String) => false,
+            (Action::Count, Stream) => range == RangeKind::All && count == 0,
+            (Action::Copy | Action::Move, _) => count == 1,
+            (_, Stream) => action.is_for_streams() && crate::streams::is_valid(action, all),
             (Action::Count | Action::Range | Action::RemoveRange, _) | (Action::Trim, List) => match range {
                 RangeKind::All | RangeKind::Rank => count == 0,
                 RangeKind::Score | RangeKind::Element => {
@@ -147,8 +161,7 @@ impl ElementOp {
             }
             (Action::Rank, SortedSet)
             | (Action::Find | Action::Remove | Action::Replace, List)
-            | (Action::Scan, Hash | Set | SortedSet)
-            | (Action::Copy | Action::Move, _) => count == 1,
+            | (Action::Scan, Hash | Set | SortedSet) => count == 1,
             (Action::Sample, _) | (Action::Pop, Set | SortedSet | List) => count == 0,
             _ => false,
         }

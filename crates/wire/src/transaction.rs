@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::Error;
+use crate::key_events::KeyEvent;
 use crate::proto::{CacheOp, CacheResult, CacheTransaction, ChannelMessage, ScanCache, ScanCacheOk};
 
 /// The most blocks in a request.
@@ -20,12 +21,19 @@ pub struct Budget {
     pub time_us: u64,
     /// The interpreter's memory.
     pub memory_bytes: usize,
+    /// The block runs on a shard, and again on a worker thread if it exceeds this budget.
+    pub is_inline: bool,
 }
 
 impl Budget {
     /// A budget with these limits.
     pub const fn new(time_us: u64, memory_bytes: usize) -> Self {
-        Self { time_us, memory_bytes }
+        Self { time_us, memory_bytes, is_inline: false }
+    }
+
+    /// The budget of a block on a shard.
+    pub fn inline(time_us: u64) -> Self {
+        Self { time_us, is_inline: true, ..Self::default() }
     }
 }
 
@@ -54,6 +62,11 @@ pub trait Keyspace {
 
     /// The Unix time, which does not advance during a block.
     fn wall_ms(&self) -> i64;
+
+    /// The events of the operations so far, if they have subscribers. A command may replace its own.
+    fn events(&mut self) -> Option<&mut Vec<KeyEvent>> {
+        None
+    }
 
     /// The limits of the block.
     fn budget(&self) -> Budget {

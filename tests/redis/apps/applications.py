@@ -1,4 +1,4 @@
-"""Realtime and job libraries, each configured with nothing but a URL.
+"""Job, session and realtime libraries, each configured with nothing but a URL.
 
 An application gets the URL, a function that causes a fault, and a directory for logs. It works before and after the
 fault with the same clients and workers, and yields results that must be the same on every server.
@@ -12,12 +12,16 @@ import select
 import signal
 import subprocess
 import sys
+import threading
+from datetime import timedelta
 from pathlib import Path
 
 from support.brokers import ENVIRONMENT
 from support.waiting import PATIENCE, until
 
 HERE = Path(__file__).parent
+# install.sh fills it.
+BUILT = Path(os.environ.get("LOCKGATE_REDIS_APPS", ""))
 
 
 @contextlib.contextmanager
@@ -85,6 +89,58 @@ def socket_io(url, fault, directory):
         yield work("before")
         fault()
         yield work("after")
+
+
+def rq(url, fault, directory):
+    from redis import Redis
+    from rq import Queue, Retry
+
+    command = [Path(sys.executable).with_name("rq"), "worker", "--with-scheduler", "--url", url]
+    with Redis.from_url(url) as connection, running(command, url, directory / "rq.log"):
+        queue = Queue(connection=connection)
+
+        def result(job):
+            """Waits in XREAD."""
+            return until(lambda: job.latest_result(timeout=1))
+
+        assert result(queue.enqueue("operator.neg", 1)).return_value == -1
+        jobs = [queue.enqueue_in(timedelta(seconds=1), "operator.neg", 0)]
+        jobs += [queue.enqueue("operator.neg", 1, depends_on=jobs[0])]
+        jobs += [queue.enqueue("operator.neg", number) for number in range(2, 15)]
+        fault()
+        jobs += [queue.enqueue("operator.neg", number) for number in range(15, 20)]
+        failing = queue.enqueue("operator.floordiv", 1, 0, retry=Retry(max=1))
+        assert [-result(job).return_value for job in jobs] == list(range(20))
+        yield [len(job.results()) for job in jobs]
+        until(lambda: failing.is_failed)
+        yield result(failing).exc_string.splitlines()[-1]
+        yield queue.count, queue.finished_job_registry.count, queue.failed_job_registry.count
+
+
+def program(*command):
+    """A program that reads REDIS_URL and prints its results as lines of JSON.
+
+    It requests the fault with the result "fault", and gets a line of input afterwards.
+    """
+
+    def run(url, fault, directory):
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        with running(command, url, directory / "program.log", **pipes) as process:
+            deadline, results = threading.Timer(2 * PATIENCE, process.kill), []
+            deadline.start()
+            try:
+                for line in process.stdout:
+                    results.append(json.loads(line))
+                    if results[-1] == "fault":
+                        fault()
+                        print(file=process.stdin, flush=True)
+                assert process.wait() == 0, results
+            finally:
+                deadline.cancel()
+            assert "fault" in results
+            return results
+
+    return run
 
 
 def in_asyncio(application):
@@ -169,5 +225,13 @@ async def cashews(url, fault):
     await cache.close()
 
 
-APPLICATIONS = {one.__name__: one for one in (celery, sidekiq, socket_io)}
+APPLICATIONS = {one.__name__: one for one in (celery, sidekiq, socket_io, rq)}
 APPLICATIONS |= {one.__name__: in_asyncio(one) for one in (channels_core, channels_pubsub, cashews)}
+APPLICATIONS |= {
+    "bullmq": program("node", HERE / "bullmq.js"),
+    "symfony_messenger": program("php", HERE / "messenger.php"),
+    "spring_session": program(
+        "java", "-XX:TieredStopAtLevel=1", "-cp", f"{BUILT}/spring-classes:{BUILT}/spring-jars/*", "Sessions"
+    ),
+    "rueidis": program(BUILT / "rueidis"),
+}

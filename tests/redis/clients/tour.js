@@ -31,7 +31,7 @@ assert.match(results[1][0].message, /not an integer/);
 
 assert.deepEqual((await redis.multi().incr(missing).getdel(missing).exec()).flat(), [null, 1, null, "1"]);
 await assert.rejects(redis.hset(text, "field", "1"), /WRONGTYPE/);
-await assert.rejects(redis.xadd(missing, "*", "field", "1"), /unknown command/);
+await assert.rejects(redis.call("OTHER", missing), /unknown command/);
 
 const found = (await redis.scanStream({ match: `${prefix}*`, count: 100 }).toArray()).flat();
 assert.deepEqual(new Set(found), new Set([text, binary, counter]));

@@ -9,6 +9,7 @@ from collections import Counter
 
 from .commands import INVALID_TIMES, MAX, SCRIPTS
 from .resp import Error, encode, to_bytes
+from .streams import HOUR_MS
 
 # Units per second of the replies that depend on when a command ran.
 TIMES = {b"TTL": 1, b"PTTL": 1000, b"EXPIRETIME": 1, b"PEXPIRETIME": 1000}
@@ -17,6 +18,12 @@ UNORDERED = dict.fromkeys(b"SMEMBERS SINTER SUNION SDIFF HKEYS HVALS KEYS".split
 # Their values describe the server.
 DESCRIPTIONS = ([b"INFO"], [b"TIME"], [b"COMMAND"], [b"CLIENT", b"INFO"], [b"CLIENT", b"ID"])
 CHECK_ARGUMENTS_FIRST = re.compile(rb"LINDEX|LSET|[HSZ]SCAN|Z(UNION|INTER|DIFF)(STORE|CARD)?")
+READ_ONLY = "not allowed from read-only scripts"
+# A stream command with two mistakes can report either.
+INVALID_STREAM_ARGUMENT = re.compile(
+    "ERR (Invalid|Unrecognized|Unbalanced|The . ID|timeout is|value |syntax|unknown subcommand|.* with BLOCK)"
+)
+FOUND_FIRST_BY_REDIS = re.compile(f"^NOGROUP|^WRONGTYPE|no such key|requires the key to exist|with BLOCK|{READ_ONLY}")
 
 
 def plain(reply):
@@ -45,8 +52,26 @@ def without_negative_zero(reply):
     return marker, b"0" if value == b"-0" else value
 
 
+def in_hours(reply, label=None):
+    """A reply to XINFO or XPENDING with its times rounded, and without the shape of Redis's radix tree."""
+    marker, value = reply
+    if isinstance(value, list):
+        is_pending_entry = markers(reply) == b"*$$::"
+        labels = [None, None, b"idle", None] if is_pending_entry else [None, *(one[1] for one in value)]
+        return marker, list(map(in_hours, value, labels))
+    if label in (b"radix-tree-keys", b"radix-tree-nodes"):
+        return marker, None
+    if marker == b":" and value > 10**12:
+        return marker, f"{round((time.time() * 1000 - value) / HOUR_MS)} hours ago"
+    if marker == b":" and value >= 0 and label in (b"idle", b"inactive"):
+        return marker, round(value / HOUR_MS)
+    return reply
+
+
 def is_known_difference(command, ours, theirs):
     """The errors that docs/clients/redis.md lists as different from Redis's."""
+    if command[0] == b"PFCOUNT" and READ_ONLY in str(theirs):
+        return True
     if not isinstance(ours, Error):
         return False
     match command[0]:
@@ -55,6 +80,10 @@ def is_known_difference(command, ours, theirs):
         case b"GETEX" if command[-1] in map(to_bytes, [*INVALID_TIMES, MAX]):
             # Redis checks the time only if the key exists.
             return theirs is None and ours.text.startswith(("ERR invalid expire time", "ERR value is not an integer"))
+        case name if name.startswith(b"X") and INVALID_STREAM_ARGUMENT.match(ours.text):
+            if isinstance(theirs, Error):
+                return bool(FOUND_FIRST_BY_REDIS.search(theirs.text))
+            return name in (b"XACK", b"XDEL") and theirs == 0
         case name if CHECK_ARGUMENTS_FIRST.fullmatch(name):
             is_invalid = re.match("ERR (syntax error|value is not an integer|weight value|LIMIT can't)", ours.text)
             if isinstance(theirs, Error):
@@ -76,7 +105,10 @@ class Report:
         key = (name, kind(ours), kind(theirs))
         self.counts[key] += 1
         sides = [("Lockgate", ours), ("Redis", theirs)]
-        lines = [f"  {side}: {markers(reply)[:12].decode()} {plain(reply)!r:.300}" for side, reply in sides]
+        # Long replies are shown from shortly before their first difference.
+        pairs = enumerate(zip(repr(plain(ours)), repr(plain(theirs)), strict=False))
+        start = next((max(0, at - 150) for at, (one, other) in pairs if one != other), 0)
+        lines = [f"  {side}: {markers(reply)[:12].decode()} {repr(plain(reply))[start:]:.300}" for side, reply in sides]
         self.examples.setdefault(key, "\n".join([context[0], *lines, *context[1:]]))
 
     def __str__(self):
@@ -143,6 +175,8 @@ class Comparison:
 
     def check(self, command, ours, theirs, place):
         inner = effective(command)
+        if inner[0] in (b"XINFO", b"XPENDING"):
+            ours, theirs = in_hours(ours), in_hours(theirs)
         is_same = self.agree(inner, ours, theirs)
         if not is_same:
             self.differ(command, ours, theirs, place)

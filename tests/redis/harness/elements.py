@@ -4,6 +4,7 @@ All keys of an episode share a hash tag. Each mostly holds the type that its nam
 with more than 128 elements, beyond the compact encodings of both servers.
 """
 
+import functools
 import hashlib
 import re
 
@@ -50,7 +51,8 @@ FORMS = {
     "ZADD": "<z> [(NX|xx)] [(GT|LT)] [CH] ({<score> <m>}|{<score> <m>}|INCR <score> <m>|NX XX 1 a|INCR 1 a 2 b)",
     "ZINCRBY": "<z> <score> <m>",
     "ZREM ZMSCORE": "<z> {<m>}",
-    "ZSCORE ZRANK ZREVRANK": "<z> <m>",
+    "ZSCORE": "<z> <m>",
+    "ZRANK ZREVRANK": "<z> <m> [WITHSCORE]",
     "ZCARD": "<z>",
     "ZRANGE": f"(<z> {RANGE}|<z> {RANGE}|<lexical> <lex> <lex> BYLEX [REV] [<limit>]) [WITHSCORES]",
     "ZRANGESTORE": f"<z> (<z> {RANGE}|<lexical> <lex> <lex> BYLEX [REV] [<limit>])",
@@ -94,7 +96,6 @@ FORMS = {
     "PEXPIREAT": "<k> <deadline>",
     "PUBLISH SPUBLISH": "<m> <m>",
 }
-FORM_OF = {name: form for names, form in FORMS.items() for name in names.split()}
 # The choices of a placeholder, and its invalid ones.
 WORDS = {
     "m": (MEMBERS, MEMBERS),
@@ -131,26 +132,39 @@ def parse(tokens):
     return alternatives
 
 
-GRAMMAR = {name: parse(iter(re.findall(r"[][(){}|]|[^][(){}| ]+", form))) for name, form in FORM_OF.items()}
+@functools.cache
+def grammar(form):
+    return parse(iter(re.findall(r"[][(){}|]|[^][(){}| ]+", form)))
+
+
+def by_name(forms):
+    return {name: form for names, form in forms.items() for name in names.split()}
 
 
 class ElementGenerator(Generator):
+    forms, words = by_name(FORMS), WORDS
+    # A name that is repeated occurs more often.
+    names = tuple(forms)
+
     def __init__(self, random, now):
         super().__init__(random, now)
         self.tag, self.deck, self.inputs = f"{{{random.randrange(100)}}}", [], 0
         self.pool = [self.key(kind, number) for kind in "hlszb" for number in range(3)]
         # Ranges of members are defined only among equal scores, so no command adds to these two.
-        self.lexical = [self.key("lexical", number) for number in (1, 2)]
+        self.reserved = [self.key("lexical", number) for number in (1, 2)]
 
     def key(self, kind, number):
         return f"{self.tag}{kind}{number}".encode()
 
     def setup(self):
         """Fills the keys anew. Those that end in 0 are missing."""
-        commands = [["DEL", *self.pool, *self.lexical], ["RPUSH", self.key("lexical", "-list"), 1]]
+        return [list(map(to_bytes, command)) for command in (["DEL", *self.pool, *self.reserved], *self.fill())]
+
+    def fill(self):
+        yield ["RPUSH", self.key("lexical", "-list"), 1]
         for number, members in [(1, MEMBERS[:6]), (2, [*MEMBERS, *(f"m{at:03}" for at in range(LARGE))])]:
             scored = [word for at, member in enumerate(members) for word in (at // 2 - 2, member)]
-            commands += [
+            yield from [
                 ["HSET", self.key("h", number), *reversed(scored)],
                 ["RPUSH", self.key("l", number), *members, *members[:4]],
                 ["SADD", self.key("s", number), *members],
@@ -158,14 +172,13 @@ class ElementGenerator(Generator):
                 ["ZADD", self.key("lexical", number), *(word for member in members for word in (0, member))],
                 ["SET", self.key("b", number), self.random.randbytes(len(members))],
             ]
-        return [list(map(to_bytes, command)) for command in commands]
 
     def any_key(self, kinds):
         return self.pick(self.pool) if self.chance(0.1) else self.key(self.pick(kinds), self.pick([0, 1, 1, 2, 2]))
 
     def placeholder(self, name):
-        if name in WORDS:
-            return [self.pick(WORDS[name][self.chance(0.05)])]
+        if name in self.words:
+            return [self.pick(self.words[name][self.chance(0.05)])]
         if name in COUNTED:
             self.inputs = self.random.randint(1, 3)
             keys = [self.any_key(COUNTED[name]) for _ in range(self.inputs)]
@@ -176,7 +189,7 @@ class ElementGenerator(Generator):
             case "limit":
                 return ["LIMIT", *self.placeholder("i"), *self.placeholder("i")]
             case "lexical":
-                return [self.pick([*self.lexical * 4, self.key("lexical", 0), self.key("lexical", "-list")])]
+                return [self.pick([*self.reserved * 4, self.key("lexical", 0), self.key("lexical", "-list")])]
             case "deadline":
                 return [self.pick([*self.deadlines, 1])]
         return [self.any_key("hlszb" if name == "k" else name)]
@@ -190,14 +203,14 @@ class ElementGenerator(Generator):
                 yield from self.placeholder(item[1:-1]) if item.startswith("<") else [item]
 
     def dealt(self):
-        """Every command occurs once before any repeats."""
-        self.deck = self.deck or self.random.sample(list(GRAMMAR), len(GRAMMAR))
+        """Deals all of `names` before it shuffles them again."""
+        self.deck = self.deck or self.random.sample(self.names, len(self.names))
         name = self.deck.pop()
-        arguments = list(self.expand(GRAMMAR[name]))
+        arguments = list(self.expand(grammar(self.forms[name])))
         # Neither change may make a call random, or turn a timeout into a key of another partition.
         if self.chance(0.04) and not re.search("RAND|SPOP|SCAN", name):
             arguments.pop()
-        elif self.chance(0.04) and "<timeout>" not in FORM_OF[name]:
+        elif self.chance(0.04) and "<timeout>" not in self.forms[name]:
             arguments.append(f"{self.tag}extra")
         return [to_bytes(one) for one in (name.lower() if self.chance(0.2) else name, *arguments)]
 

@@ -92,6 +92,11 @@ class Connection:
         self.send(b"".join(encoded))
         return [self.read() for _ in encoded]
 
+    def block(self, *command):
+        """The reply to PING is sent once the broker has turned to the command that follows it."""
+        self.send(encode("PING") + encode(*command))
+        assert self.read() == "PONG"
+
     def typed(self):
         """Reads a reply as a pair of its type marker and its value. An aggregate's value is a list of such pairs."""
         if (marker := self.file.peek(1)[:1]) not in (b"*", b"~", b">", b"%"):

@@ -3,8 +3,8 @@
 use lockgate_wire::elements::Unpack;
 use lockgate_wire::proto::{ElementAction, ElementOp, ValueType};
 
-use super::Collection;
 use super::read::{MAX_SCANNED, limit, positions, ranks};
+use super::{Collection, stream};
 use crate::Item;
 
 /// The times for one element: to pass it, to return it to a client, and to find or change it in a tree.
@@ -25,7 +25,11 @@ pub fn cost_ns<'a>(op: &ElementOp, arguments: Unpack<'_>, item: impl FnOnce() ->
         Action::Add if is_list => return arguments.count() as u64 * RETURN_NS,
         Action::Add | Action::Get | Action::Remove if !is_list => return arguments.count() as u64 * SEEK_NS,
         Action::WriteBytes => {
-            return op.offset.max(item().map_or(0, |item| item.value().len() as u64)) / COPIED_BYTES_PER_NS;
+            let (len, copied) = item().map_or((0, 0), |item| (item.string_len(), item.copied_by_write()));
+            return SEEK_NS + (op.offset.saturating_sub(len as u64) + copied as u64) / COPIED_BYTES_PER_NS;
+        }
+        Action::ReadBytes => {
+            return limit(op, usize::MAX).min(item().map_or(0, Item::string_len)) as u64 / COPIED_BYTES_PER_NS;
         }
         _ => {}
     }
@@ -34,6 +38,14 @@ pub fn cost_ns<'a>(op: &ElementOp, arguments: Unpack<'_>, item: impl FnOnce() ->
     };
     let len = stored.len();
     let copy_ns = stored.bytes / len.max(1) as u64 / COPIED_BYTES_PER_NS;
+    if value_type == ValueType::Stream {
+        let each_ns = match action {
+            Action::StreamAdd | Action::StreamTrim | Action::GroupDestroy => 2 * PASS_NS,
+            Action::StreamRange => SEEK_NS + copy_ns,
+            _ => 4 * SEEK_NS + copy_ns,
+        };
+        return 2 * SEEK_NS + stream::visited(stored, op, arguments) as u64 * each_ns;
+    }
     let removal_ns = if is_list { PASS_NS } else { 2 * SEEK_NS };
     let selected = || if stored.is_small() { len } else { ranks(stored, op, arguments).len() };
     let (count, each_ns) = match action {

@@ -1,21 +1,24 @@
-//! Hashes, sets, sorted sets and lists. All are sequences of (element, value) pairs with ranks.
+//! Hashes, sets, sorted sets, lists and streams. All are sequences of (element, value) pairs with ranks.
 //!
 //! A list's tree has its elements. The others' has `hash, packed element, value`, sorted, so a scan cursor is a hash
 //! that is valid on every replica. A sorted set has a second tree of `score, element`, which gives the ranks.
+//! A stream's elements are its [records](stream).
 
 mod cost;
 mod read;
-mod tree;
+mod stream;
+pub(crate) mod tree;
 mod write;
 
 use std::ops::Range;
 
 use lockgate_wire::elements::{Unpack, push};
 use lockgate_wire::partitioner::murmur2;
-use lockgate_wire::proto::{CacheFault, CacheStatus, ValueType};
+use lockgate_wire::proto::{CacheFault, CacheStatus, ElementAction, ElementOp, ValueType};
 
 pub use self::cost::cost_ns;
 pub use self::read::read;
+pub use self::stream::unread;
 use self::tree::Tree;
 pub use self::write::{growth_bytes, write};
 
@@ -49,7 +52,7 @@ pub enum Refusal {
     Fault(CacheFault),
 }
 
-/// A hash, set, sorted set or list. Clones share their nodes.
+/// A hash, set, sorted set, list or stream. Clones share their nodes.
 #[derive(Clone)]
 pub struct Collection {
     value_type: ValueType,
@@ -62,7 +65,7 @@ pub struct Collection {
 /// What an entry counts against `max_bytes`, with its share of the leaves' and the allocator's overhead.
 fn entry_bytes(value_type: ValueType, (element, value): Pair<'_>) -> u64 {
     let stored = match value_type {
-        ValueType::List => 1 + element.len(),
+        ValueType::List | ValueType::Stream => 1 + element.len(),
         ValueType::SortedSet => 3 + HASH_BYTES + 2 * (element.len() + SCORE_BYTES),
         _ => 2 + HASH_BYTES + element.len() + value.len(),
     };
@@ -117,6 +120,20 @@ impl Collection {
         self.entries.len()
     }
 
+    /// The length that clients see, which leaves out a stream's metadata.
+    pub fn visible_len(&self) -> usize {
+        if self.value_type == ValueType::Stream { stream::length(self) } else { self.len() }
+    }
+
+    /// Adds the next [packed](Self::pack) entries of a snapshot. `None`: they are malformed.
+    pub fn restore(&mut self, entries: &[u8]) -> Option<()> {
+        if self.value_type == ValueType::Stream {
+            return stream::restore(self, Unpack(entries));
+        }
+        let add = ElementOp::new(ElementAction::Add, self.value_type);
+        add.is_valid(entries).then(|| write(self, &add, Unpack(entries)))?.ok().map(drop)
+    }
+
     /// Whether there is no entry.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -137,7 +154,7 @@ impl Collection {
 
     fn pair<'a>(&self, ranked: &'a [u8]) -> Pair<'a> {
         match self.value_type {
-            ValueType::List => (ranked, &[]),
+            ValueType::List | ValueType::Stream => (ranked, &[]),
             ValueType::SortedSet => (&ranked[SCORE_BYTES..], &ranked[..SCORE_BYTES]),
             _ => split_entry(ranked),
         }
@@ -227,7 +244,7 @@ impl Collection {
         by_score.remove(ranks);
     }
 
-    /// Only for lists.
+    /// Only for lists and streams.
     fn insert(&mut self, rank: usize, element: &[u8]) {
         self.entries.put(rank, false, &packed(&[element]));
         self.bytes += entry_bytes(ValueType::List, (element, &[]));

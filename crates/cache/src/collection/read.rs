@@ -6,9 +6,9 @@ use std::ops::Range;
 use lockgate_wire::cache::RESPONSE_BYTES;
 use lockgate_wire::elements::{MAX_RESULT_BYTES, Unpack, push};
 use lockgate_wire::glob;
-use lockgate_wire::proto::{CacheFault, ElementAction, ElementOp, RangeKind};
+use lockgate_wire::proto::{CacheFault, ElementAction, ElementOp, RangeKind, ValueType};
 
-use super::{Collection, HASH_BYTES, Outcome, Pair, Refusal, SCORE_BYTES, split_entry};
+use super::{Collection, HASH_BYTES, Outcome, Pair, Refusal, SCORE_BYTES, split_entry, stream};
 
 /// The most entries that one page of a scan examines.
 pub(super) const MAX_SCANNED: u64 = 10_000;
@@ -17,7 +17,7 @@ const MATCH_STEPS: usize = 8 << 20;
 /// The most random elements in a result.
 const MAX_SAMPLED: u64 = 1 << 20;
 
-const TOO_LARGE: Refusal = Refusal::Fault(CacheFault::TooLarge);
+pub(super) const TOO_LARGE: Refusal = Refusal::Fault(CacheFault::TooLarge);
 
 pub(super) fn number(number: usize) -> Outcome {
     Outcome { number: number as i64, ..Outcome::default() }
@@ -72,6 +72,8 @@ pub fn read(
 ) -> Result<Outcome, Refusal> {
     let len = from.len();
     match op.action() {
+        action if action.is_for_streams() => stream::read(from, op, arguments, max_bytes),
+        _ if from.value_type == ValueType::Stream => Ok(number(from.visible_len())),
         ElementAction::Range => {
             listed_within(from, op, from.pairs_from(ranks(from, op, arguments), op.reverse), max_bytes)
         }

@@ -28,7 +28,7 @@ enum Body {
 
 /// Only a root is ever empty.
 #[derive(Clone)]
-pub(super) struct Tree {
+pub(crate) struct Tree {
     /// The start of the first entry, which saves most descents during a search.
     prefix: u64,
     len: usize,
@@ -90,7 +90,7 @@ impl Tree {
         Self { prefix: children[0].prefix, len, body: Body::Branch(Arc::new(children)) }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
@@ -102,7 +102,7 @@ impl Tree {
     }
 
     /// The first entry that is not below `key`, and its rank.
-    pub(super) fn seek(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
+    pub(crate) fn seek(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
         let (prefix, mut node, mut next, mut rank) = (prefix_of(key), self, None, 0);
         let starts_below = |child: &Self| match child.prefix.cmp(&prefix) {
             Ordering::Equal => child.first() < Some(key),
@@ -139,7 +139,7 @@ impl Tree {
         }
     }
 
-    pub(super) fn range(&self, mut ranks: Range<usize>) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn range(&self, mut ranks: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let mut leaf = Unpack::default();
         ranks.end = ranks.end.min(self.len);
         from_fn(move || {
@@ -151,14 +151,14 @@ impl Tree {
         })
     }
 
-    pub(super) fn range_backward(&self, ranks: Range<usize>) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn range_backward(&self, ranks: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let end = ranks.end;
         let part = move |start: usize| Vec::from_iter(self.range(start..end.min(start + BACKWARD_ENTRIES)));
         ranks.step_by(BACKWARD_ENTRIES).rev().flat_map(move |start| part(start).into_iter().rev())
     }
 
     /// Replaces the entry at `rank`, or inserts before it. `packed` is one packed entry.
-    pub(super) fn put(&mut self, rank: usize, replaces: bool, packed: &[u8]) {
+    pub(crate) fn put(&mut self, rank: usize, replaces: bool, packed: &[u8]) {
         assert!(rank + usize::from(replaces) <= self.len && !packed.is_empty());
         let mut siblings = self.splice(rank..rank + usize::from(replaces), packed);
         if !siblings.is_empty() {
@@ -167,7 +167,7 @@ impl Tree {
         }
     }
 
-    pub(super) fn remove(&mut self, ranks: Range<usize>) {
+    pub(crate) fn remove(&mut self, ranks: Range<usize>) {
         assert!(ranks.end <= self.len);
         if ranks.len() == self.len {
             *self = Self::default();

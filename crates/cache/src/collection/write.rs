@@ -9,7 +9,7 @@ use lockgate_wire::elements::{Unpack, decode_score, encode_score};
 use lockgate_wire::proto::{CacheStatus, ElementAction, ElementOp, ValueType};
 
 use super::read::{limit, listed, number, positions, random_ranks, ranks};
-use super::{Collection, Outcome, Pair, Refusal, entry_bytes};
+use super::{Collection, Outcome, Pair, Refusal, entry_bytes, stream};
 use crate::decimal;
 use crate::number::{MAX_NUMBER_BYTES, add as checked_sum};
 
@@ -18,11 +18,15 @@ fn entries(value_type: ValueType, mut arguments: Unpack<'_>) -> impl Iterator<It
     from_fn(move || Some((arguments.next()?, if value_type.has_values() { arguments.next()? } else { &[] })))
 }
 
-/// The most that an operation can add to a collection's size.
-pub fn growth_bytes(op: &ElementOp, arguments: Unpack<'_>) -> u64 {
+/// The most that an operation can add to a collection's size. `None`: it needs no capacity.
+pub fn growth_bytes(of: &Collection, op: &ElementOp, arguments: Unpack<'_>) -> Option<u64> {
+    if op.action().is_for_streams() {
+        return stream::growth_bytes(of, op, arguments);
+    }
     let value_type = op.value_type();
     let sum = if op.action() == ElementAction::Add { 0 } else { 2 * MAX_NUMBER_BYTES };
-    entries(value_type, arguments).map(|pair| entry_bytes(value_type, pair)).sum::<u64>() + sum
+    op.stores_data()
+        .then(|| entries(value_type, arguments).map(|pair| entry_bytes(value_type, pair)).sum::<u64>() + sum)
 }
 
 fn changed(count: usize, outcome: Outcome) -> Outcome {
@@ -33,6 +37,7 @@ fn changed(count: usize, outcome: Outcome) -> Outcome {
 pub fn write(to: &mut Collection, op: &ElementOp, mut arguments: Unpack<'_>) -> Result<Outcome, Refusal> {
     let (len, is_list) = (to.len(), to.value_type == ValueType::List);
     Ok(match op.action() {
+        action if action.is_for_streams() => stream::write(to, op, arguments),
         ElementAction::Add if is_list => {
             arguments.for_each(|element| to.insert(if op.reverse { 0 } else { to.len() }, element));
             changed(to.len() - len, number(to.len()))

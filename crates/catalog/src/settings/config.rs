@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use lockgate_wire::key_events::EventFlags;
+
 use crate::Selector;
 
 /// The typed settings of a topic. Those of another kind have their defaults and mean nothing.
@@ -97,6 +99,8 @@ pub struct TopicConfig {
     pub hash_tags: bool,
     /// The policy for a transaction whose keys span partitions.
     pub multi_partition: MultiPartition,
+    /// The keyspace notifications that a cache sends.
+    pub notify_keyspace_events: EventFlags,
     /// The nodes that may hold replicas; `None`: all brokers.
     pub require: Option<Selector>,
     /// The nodes that should lead; `None`: any.
@@ -195,6 +199,7 @@ impl TopicConfig {
         eviction: Eviction::Reject,
         hash_tags: false,
         multi_partition: MultiPartition::Reject,
+        notify_keyspace_events: EventFlags::NONE,
         require: None,
         prefer_leader: None,
         own: BTreeSet::new(),

@@ -1,5 +1,6 @@
 //! How one setting is read, checked, shown, and where in the config it lives.
 
+use lockgate_wire::key_events::EventFlags;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::value;
 
@@ -45,6 +46,8 @@ pub(super) enum Field {
     Text(At<Option<String>>),
     /// A node selector, or `none`.
     Nodes(At<Option<Selector>>),
+    /// Redis's flags for keyspace notifications, or `none`.
+    Events(At<EventFlags>),
 }
 
 impl Field {
@@ -72,6 +75,10 @@ impl Field {
                     return Err("too long, or has a control character".into());
                 }
                 (at.set)(config, Some(text.into()));
+            }
+            Self::Events(at) if is_none(text) => (at.set)(config, EventFlags::NONE),
+            Self::Events(at) => {
+                (at.set)(config, EventFlags::parse(text).map_err(|flag| format!("has the unsupported flag {flag:?}"))?);
             }
             Self::Nodes(at) if is_none(text) => (at.set)(config, None),
             Self::Nodes(at) => (at.set)(config, Some(Selector::parse(text)?)),
@@ -102,6 +109,7 @@ impl Field {
             Self::Choice { get, .. } => get(config).into(),
             Self::Ratio(at) => ((at.get)(config) as f64 / 1e6).to_string(),
             Self::Flag(at) => (at.get)(config).to_string(),
+            Self::Events(at) => or_none(Some((at.get)(config).to_string()).filter(|flags| !flags.is_empty())),
             Self::Nodes(at) => or_none((at.get)(config).map(|selector| selector.to_string())),
             Self::Text(at) => or_none((at.get)(config).as_deref().map(text_value)),
             Self::Topic(at) | Self::Pairs(at) => or_none((at.get)(config)),
@@ -121,6 +129,7 @@ impl Field {
             Self::Choice { words, .. } => words.join(", "),
             Self::Ratio(_) => "0 to 1".into(),
             Self::Flag(_) => "true, false".into(),
+            Self::Events(_) => "K, E or both with flags of Ag$lshzxetn, or none".into(),
             Self::Nodes(_) => "conditions such as region=eu,tier=hot, or none".into(),
             Self::Pairs(_) => "NAME=VALUE pairs between semicolons, or none".into(),
             Self::Text(_) => format!("up to {MAX_TEXT_BYTES} bytes of text, \"\" for the empty text, or none"),

@@ -8,6 +8,7 @@ use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
 use crate::features::{
     AMQP_POLICIES, BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUEUE_POLICIES, QUOTAS,
+    REDIS_STREAMS,
 };
 use crate::limits::BATCH_HEADROOM_BYTES;
 
@@ -364,6 +365,14 @@ pub static SETTINGS: &[Setting] = &[
         "policy for a MULTI block whose keys span partitions: reject it or run it partition by partition",
     )
     .since(CACHE_TRANSACTIONS),
+    setting(
+        "notify_keyspace_events",
+        CACHES,
+        "none",
+        Field::Events(at!(notify_keyspace_events)),
+        "keyspace notifications that Redis subscribers get",
+    )
+    .since(REDIS_STREAMS),
     setting(
         "require",
         ALL,

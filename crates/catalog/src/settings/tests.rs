@@ -220,6 +220,7 @@ fn a_kind_has_its_own_settings_and_no_others() {
             "eviction",
             "hash_tags",
             "multi_partition",
+            "notify_keyspace_events",
             "require",
             "prefer_leader"
         ],

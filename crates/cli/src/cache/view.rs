@@ -57,18 +57,23 @@ pub(super) fn entry(global: &Global, key: &[u8], entry: &CacheValue) -> Result<(
     })
 }
 
-/// One entry of a collection. The text has its value or score after a tab.
+/// One entry of a collection. The text has its value, its score or its fields after tabs.
 pub(super) fn element(global: &Global, key: &[u8], about: &CacheValue, entry: &CacheElement) -> Result<(), Failure> {
     let score = entry.score.map(format_score);
     if !global.json {
         let second = entry.value.as_deref().or(score.as_deref().map(str::as_bytes));
-        return fields(&[&entry.element[..]].into_iter().chain(second).collect::<Vec<_>>());
+        let pairs = entry.fields.iter().flat_map(|(name, value)| [&name[..], &value[..]]);
+        return fields(&[&entry.element[..]].into_iter().chain(second).chain(pairs).collect::<Vec<_>>());
     }
     let object = json!({ "version": about.version, "ttl_ms": about.ttl.map(|ttl| ttl.as_millis() as u64) });
     let mut object = with(with(typed(object, about.value_type), "key", key), "element", &entry.element);
     if let Some(score) = score {
         // JSON has no number for an infinite score.
         object["score"] = score.into();
+    }
+    if !entry.fields.is_empty() {
+        object["fields"] =
+            entry.fields.iter().map(|(name, value)| with(with(json!({}), "name", name), "value", value)).collect();
     }
     raw_line(entry.value.iter().fold(object, |object, value| with(object, "value", value)).to_string().as_bytes())
 }

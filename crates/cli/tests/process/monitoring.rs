@@ -138,7 +138,8 @@ fn an_operator_closes_exactly_the_named_connection() {
         raw.ask::<_, proto::HelloOk>(&hello).unwrap();
         raw
     });
-    let node: proto::InspectNodeOk = clients[0].ask(&proto::InspectNode { node_id: 0, max_connections: 10 }).unwrap();
+    let node: proto::InspectNodeOk =
+        clients[0].ask(&proto::InspectNode { node_id: 0, max_connections: 10, ..Default::default() }).unwrap();
     let target = node.connections.iter().find(|one| one.client_id == "target").unwrap();
     assert!(target.protocol == "native" && target.requests == 1 && target.sent_bytes > 0, "{target:?}");
     let existed = [node.incarnation + 1, node.incarnation, node.incarnation].map(|incarnation| {

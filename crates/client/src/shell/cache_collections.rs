@@ -1,11 +1,14 @@
-//! Reading the hashes, sets, sorted sets and lists that Redis clients store in a cache.
+//! Reading the hashes, sets, sorted sets, lists and streams that Redis clients store in a cache.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use lockgate_wire::elements::{Unpack, decode_score, pack};
 use lockgate_wire::name::shown;
-use lockgate_wire::proto::{CacheAction, CacheFault, CacheOp, CacheResult, ElementAction, ElementOp, ValueType};
+use lockgate_wire::proto::{
+    CacheAction, CacheFault, CacheOp, CacheResult, ElementAction, ElementOp, StreamEntry, StreamGroup, StreamOptions,
+    StreamResult, ValueType,
+};
 use lockgate_wire::{Error, ErrorKind};
 
 use super::Cache;
@@ -35,12 +38,14 @@ pub struct CacheValue {
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct CacheElement {
-    /// A hash's field, a set's member or a list's element.
+    /// A hash's field, a set's member, a list's element or the id of a stream's entry.
     pub element: Bytes,
     /// Only in a hash.
     pub value: Option<Bytes>,
     /// Only in a sorted set.
     pub score: Option<f64>,
+    /// Only in a stream: names and values.
+    pub fields: Vec<(Bytes, Bytes)>,
 }
 
 /// A position in a collection; the default is its start.
@@ -51,7 +56,7 @@ pub struct ElementCursor(pub u64);
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct ElementPage {
-    /// Those of a list or a sorted set are in order.
+    /// Those of a list, a sorted set or a stream are in order.
     pub elements: Vec<CacheElement>,
     /// `None` at the end.
     pub next: Option<ElementCursor>,
@@ -72,12 +77,35 @@ fn unpack(packed: &Bytes, value_type: ValueType) -> Vec<CacheElement> {
             element: packed.slice_ref(element),
             value: second.filter(|_| value_type == ValueType::Hash).map(|value| packed.slice_ref(value)),
             score: second.filter(|_| value_type == ValueType::SortedSet).map(decode_score),
+            fields: Vec::new(),
         });
     }
     elements
 }
 
+fn decode_stream(result: &CacheResult) -> Result<StreamResult, ClientError> {
+    StreamResult::of(result).ok_or_else(|| ClientError::Protocol("the result for a stream is malformed".into()))
+}
+
+fn stream_element(entry: &StreamEntry) -> CacheElement {
+    let mut parts = Unpack(&entry.fields).map(|part| entry.fields.slice_ref(part));
+    let fields = std::iter::from_fn(|| parts.next().zip(parts.next())).collect();
+    CacheElement { element: entry.id.unwrap_or_default().to_string().into(), value: None, score: None, fields }
+}
+
 impl Cache {
+    /// The groups of a Redis stream, by name and without their consumers. A missing key has none.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] with the kind `invalid_request` if the key has another type.
+    pub async fn stream_groups(&self, key: impl AsRef<[u8]>) -> Result<Vec<StreamGroup>, ClientError> {
+        let (key, list) =
+            (Bytes::copy_from_slice(key.as_ref()), ElementOp::new(ElementAction::GroupList, ValueType::Stream));
+        let results =
+            self.execute(self.partition_of(&key), vec![list.on(key, StreamOptions::default().pack())]).await?;
+        Ok(decode_stream(&results[0])?.groups)
+    }
+
     /// Like [`Self::get_many`], but describes a collection instead of failing.
     pub async fn inspect<K: AsRef<[u8]>>(
         &self,
@@ -108,7 +136,7 @@ impl Cache {
     }
 
     /// Returns about `limit` entries of a collection, 1 to 1000. A missing key is empty. The pages are no snapshot: if
-    /// a list or a sorted set changes meanwhile, they may skip or repeat entries.
+    /// an ordered collection changes meanwhile, they may skip or repeat entries.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the kind `invalid_request` if the key has another type.
@@ -127,6 +155,7 @@ impl Cache {
         let (action, arguments) = match value_type {
             ValueType::String => return Err(ClientError::InvalidArgument("a string has no elements".into())),
             ValueType::Hash | ValueType::Set => (ElementAction::Scan, pack(["*"])),
+            ValueType::Stream => (ElementAction::StreamRange, StreamOptions::default().pack()),
             _ => (ElementAction::Range, Bytes::new()),
         };
         let mut limit = u64::from(limit.clamp(1, MAX_PAGE_ELEMENTS));
@@ -135,6 +164,11 @@ impl Cache {
             let ops = vec![op.on(key.clone(), arguments.clone())];
             let result = cache.execute(self.partition_of(&key), ops).await?.swap_remove(0);
             match result.fault() {
+                CacheFault::None if value_type == ValueType::Stream => {
+                    let elements = Vec::from_iter(decode_stream(&result)?.entries.iter().map(stream_element));
+                    let next = (elements.len() as u64 == limit).then_some(ElementCursor(offset.saturating_add(limit)));
+                    return Ok(ElementPage { elements, next });
+                }
                 CacheFault::None => {
                     let number = result.number.unwrap_or(0).unsigned_abs();
                     let next = match action {

@@ -165,8 +165,13 @@ impl ClusterAdmin {
 }
 
 async fn inspect(client: Client, node_id: u32) -> (u32, Result<proto::InspectNodeOk, (Severity, String)>) {
-    let report =
-        client.request(&proto::InspectNode { node_id, max_connections: 0 }, INSPECTION_TIMEOUT, Resend::Safe).await;
+    let report = client
+        .request(
+            &proto::InspectNode { node_id, max_connections: 0, ..Default::default() },
+            INSPECTION_TIMEOUT,
+            Resend::Safe,
+        )
+        .await;
     let problem = |error: ClientError| {
         // Expected until an upgrade is finalized.
         let is_unsupported =

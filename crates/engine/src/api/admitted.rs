@@ -239,7 +239,7 @@ impl PartitionRequest {
 /// A request for a cache partition.
 #[derive(Debug)]
 pub(crate) enum CacheRequest {
-    Execute { ops: Vec<proto::CacheOp>, writer: Option<proto::CacheWriter>, accepts_faults: bool },
+    Execute { ops: Vec<proto::CacheOp>, writer: Option<proto::CacheWriter>, accepts_faults: bool, tracker_id: u64 },
     Await(proto::AwaitKeys),
     Broadcast(proto::Broadcast),
     Listen(proto::Listen),

@@ -23,12 +23,15 @@ use crate::api::metrics::{Sample, Traffic};
 const PERIODS: usize = 61;
 const MINUTE_MS: i64 = 60_000;
 
+pub(crate) type ListClients = fn(&str, usize, MonoTime) -> Vec<String>;
+
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Monitor {
     pub(crate) sample: Arc<Sample>,
     /// The node's; only shard 0 has them.
     pub(crate) redis_errors: Vec<RedisError>,
+    pub(crate) redis_clients: Option<ListClients>,
     pub(crate) exchanges: Exchanges,
     sampled_at: Option<MonoTime>,
     /// The last period, without a limit on its series.

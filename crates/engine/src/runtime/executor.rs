@@ -13,6 +13,8 @@ use super::Env;
 
 /// A block is charged this multiple of its CPU time, which leaves half of the time to other work.
 const CHARGE_FACTOR: u64 = 2;
+/// A block that writes within this time is charged only once, since its partition then waits for the commit.
+const SHORT_BLOCK_US: u64 = 500;
 /// The unused time that can be saved up.
 const BURST_US: u64 = 2_000;
 /// After this much unused time, the first partition in the queue loses its turn. It may have stopped leading.
@@ -113,7 +115,8 @@ impl Executor {
     ) -> Result<Vec<Bytes>, Error> {
         let interpreter = self.interpreter.as_mut().ok_or_else(no_interpreter)?;
         let (outcome, cost_us) = (interpreter.run(request, block, keys), interpreter.last_cost_us());
-        self.charge(now, cost_us);
+        let is_short_write = request.writer.is_some() && cost_us <= SHORT_BLOCK_US;
+        self.charge(now, if is_short_write { cost_us / CHARGE_FACTOR } else { cost_us });
         outcome
     }
 

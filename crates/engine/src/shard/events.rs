@@ -258,9 +258,18 @@ impl Shard {
         }
     }
 
+    /// Sets what lists this shard's Redis clients, given a cache's full name, a limit and the time.
+    pub fn with_redis_clients(mut self, list: crate::monitor::ListClients) -> Self {
+        self.monitor.redis_clients = Some(list);
+        self
+    }
+
     /// This shard's part of the response.
     pub(super) fn inspect_shard(&mut self, request: &NodeRequest) -> Response {
         match request {
+            NodeRequest::Inspect(body) if body.cache_id != 0 => {
+                super::node_inspection::cache_part(&self.env, self.monitor.redis_clients, body).into()
+            }
             NodeRequest::Inspect(body) => {
                 let Resources { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes } =
                     self.monitor.sample.resources;

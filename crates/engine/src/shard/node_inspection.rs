@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
-use lockgate_catalog::features::{self, INSPECTION, MONITORING};
-use lockgate_wire::proto::{InspectNodeOk, Severity};
+use lockgate_catalog::features::{self, INSPECTION, MONITORING, REDIS_STREAMS};
+use lockgate_wire::proto::{CacheInspection, InspectNode, InspectNodeOk, Severity};
 use lockgate_wire::{Error, ErrorKind, NodeId, Reason};
 use prost::Message as _;
 
@@ -63,6 +63,10 @@ impl NodeInspections {
         request: &NodeRequest,
     ) -> Result<Option<u64>, Error> {
         let (node, feature, max_connections) = match request {
+            // An older node would send its whole report.
+            NodeRequest::Inspect(body) if body.cache_id != 0 => {
+                (NodeId(body.node_id), REDIS_STREAMS, body.max_connections as usize)
+            }
             NodeRequest::Inspect(body) => (NodeId(body.node_id), INSPECTION, body.max_connections as usize),
             NodeRequest::Activity(body) => (NodeId(body.node_id), MONITORING, 0),
             NodeRequest::Close(body) => (NodeId(body.node_id), MONITORING, 0),
@@ -71,8 +75,9 @@ impl NodeInspections {
         // Counted per node, so that a silent one does not keep the others from being inspected.
         let pending =
             if is_local { self.local.len() } else { self.remote.values().filter(|(to, _)| *to == node).count() };
-        // Any principal may read activity, and must not crowd out the health checks.
-        let max = if matches!(request, NodeRequest::Activity(_)) { GATHERS / 2 } else { GATHERS };
+        // Any principal may read activity or inspect its cache, and must not crowd out the health checks.
+        let is_of_cache = matches!(request, NodeRequest::Inspect(body) if body.cache_id != 0);
+        let max = if is_of_cache || matches!(request, NodeRequest::Activity(_)) { GATHERS / 2 } else { GATHERS };
         if pending >= max {
             let message = format!("the limit of {max} concurrent inspections of a node is reached; retry shortly");
             return Err(Error::new(ErrorKind::Overloaded, message).with_limit(max as u64));
@@ -112,6 +117,13 @@ impl NodeInspections {
         }
         if let Response::InspectNode(sum) = &mut part {
             let (mut bytes, max_bytes) = (0, env.node.limits.listing_bytes());
+            if let Some(CacheInspection { clients, .. }) = &mut sum.cache {
+                clients.truncate(gather.max_connections);
+                clients.retain(|line| {
+                    bytes += line.encoded_len();
+                    bytes <= max_bytes
+                });
+            }
             merge_http_sessions(sum);
             sum.connections.truncate(gather.max_connections);
             sum.connections.retain(|connection| {
@@ -179,7 +191,24 @@ pub(crate) fn part(
     }
 }
 
+/// One shard's part of the inspection of a cache.
+pub(crate) fn cache_part(env: &Env, list: Option<monitor::ListClients>, request: &InspectNode) -> InspectNodeOk {
+    let topic = env.view.topic(lockgate_wire::TopicId(request.cache_id));
+    let clients =
+        list.zip(topic).map(|(list, topic)| list(&topic.name, request.max_connections as usize, env.now.mono));
+    let cache = CacheInspection {
+        topic_version: topic.map_or(0, |topic| topic.version),
+        clients: clients.unwrap_or_default(),
+        other_nodes: env.view.nodes.keys().filter(|node| **node != env.node.node).map(|node| node.0).collect(),
+    };
+    InspectNodeOk { cache: Some(cache), ..InspectNodeOk::default() }
+}
+
 fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
+    if let Some((sum, other)) = sum.cache.as_mut().zip(other.cache) {
+        sum.topic_version = sum.topic_version.min(other.topic_version);
+        sum.clients.extend(other.clients);
+    }
     sum.published_records += other.published_records;
     sum.published_bytes += other.published_bytes;
     sum.delivered_records += other.delivered_records;

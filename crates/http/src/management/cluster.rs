@@ -75,7 +75,7 @@ async fn describe(call: &Call, node: &proto::NodeSummary, has_disk_alarm: bool) 
         "name": node_name(node.node_id), "type": "disc", "running": node.is_reached,
         "being_drained": node.intent() != proto::NodeIntent::Serve,
     });
-    let request = proto::InspectNode { node_id: node.node_id, max_connections: 0 };
+    let request = proto::InspectNode { node_id: node.node_id, max_connections: 0, ..Default::default() };
     if node.is_reached
         && let Ok((report, _)) =
             call.session.request::<_, proto::InspectNodeOk>(&request, INSPECTION_TIMEOUT, Resend::Safe).await

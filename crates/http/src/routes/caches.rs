@@ -134,7 +134,7 @@ response! {
         version: u64,
         /// Null if the key does not expire.
         ttl_ms: Option<u64>,
-        /// Only for a collection: `hash`, `set`, `zset` or `list`.
+        /// Only for a collection: `hash`, `set`, `zset`, `list` or `stream`.
         #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
         value_type: Option<&'static str>,
         /// The length of a collection.
@@ -144,7 +144,7 @@ response! {
 }
 response! {
     CacheElement {
-        /// A hash's field, a set's member or a list's element. Null if it is in `element_base64`.
+        /// A hash's field, a set's member, a list's element or an entry's id. Null if it is in `element_base64`.
         element: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         element_base64: Option<String>,
@@ -156,17 +156,44 @@ response! {
         /// Only in a sorted set: a decimal number, `inf` or `-inf`.
         #[serde(skip_serializing_if = "Option::is_none")]
         score: Option<String>,
+        /// Only in a stream.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        fields: Option<Vec<CacheField>>,
     }
 }
 response! {
     CacheElements {
-        /// `hash`, `set`, `zset` or `list`.
+        /// `hash`, `set`, `zset`, `list` or `stream`.
         #[serde(rename = "type")]
         value_type: &'static str,
         /// The length of the whole collection.
         elements: u64,
         items: Vec<CacheElement>,
         next: Option<String>,
+        /// Only for a stream.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        groups: Option<Vec<CacheStreamGroup>>,
+    }
+}
+response! {
+    CacheField {
+        name: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        name_base64: Option<String>,
+        value: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value_base64: Option<String>,
+    }
+}
+response! {
+    CacheStreamGroup {
+        name: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        name_base64: Option<String>,
+        consumers: u64,
+        /// The entries that are delivered and not acknowledged.
+        pending: u64,
+        unread: u64,
     }
 }
 response! { CacheKeys { items: Vec<CacheItem>, next: Option<String>, } }
@@ -186,7 +213,7 @@ response! {
         #[serde(skip_serializing_if = "Option::is_none")]
         value_base64: Option<String>,
         version: u64,
-        /// Only for a collection: `hash`, `set`, `zset` or `list`.
+        /// Only for a collection: `hash`, `set`, `zset`, `list` or `stream`.
         #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
         value_type: Option<&'static str>,
     }
@@ -375,9 +402,9 @@ async fn get_cache_entries(
     Ok(Json(CacheItems { items }))
 }
 
-/// List the entries of a hash, set, sorted set or list
+/// List the entries of a hash, set, sorted set, list or stream
 #[utoipa::path(get, path = in_topic!("/cache/elements"), params(TopicPath, ElementListing),
-    responses((status = 200, description = "In order for a list or a sorted set.", body = CacheElements)))]
+    responses((status = 200, description = "In order for a list, a sorted set or a stream.", body = CacheElements)))]
 async fn list_cache_elements(
     session: Session,
     Path(path): Path<TopicPath>,
@@ -393,14 +420,32 @@ async fn list_cache_elements(
         let key = shown(&String::from_utf8_lossy(&key));
         return Err(ApiError::invalid(format!("key `{key}` holds a string; read it from cache/entry")));
     };
+    let is_stream = found.value_type == ValueType::Stream;
+    let groups = if is_stream { cache.stream_groups(key.clone()).await? } else { Vec::new() };
+    let groups = groups.into_iter().map(|one| {
+        let (name, name_base64) = encode(Some(&one.name[..]));
+        CacheStreamGroup {
+            name,
+            name_base64,
+            consumers: one.consumer_count,
+            pending: one.pending_count,
+            unread: one.unread,
+        }
+    });
+    let groups = is_stream.then(|| groups.collect());
     let page = cache.elements(key, found.value_type, from, limit).await?;
     let items = page.elements.into_iter().map(|one| {
         let (element, element_base64) = encode(Some(&one.element[..]));
         let (value, value_base64) = encode(one.value.as_deref());
-        CacheElement { element, element_base64, value, value_base64, score: one.score.map(format_score) }
+        let fields = one.fields.iter().map(|(name, value)| {
+            let [(name, name_base64), (value, value_base64)] = [name, value].map(|part| encode(Some(&part[..])));
+            CacheField { name, name_base64, value, value_base64 }
+        });
+        let fields = is_stream.then(|| fields.collect());
+        CacheElement { element, element_base64, value, value_base64, score: one.score.map(format_score), fields }
     });
     let next = page.next.map(|next| next.0.to_string());
-    Ok(Json(CacheElements { value_type, elements: found.elements, items: items.collect(), next }))
+    Ok(Json(CacheElements { value_type, elements: found.elements, items: items.collect(), next, groups }))
 }
 
 /// Add to an integer

@@ -35,7 +35,7 @@ async fn inspect(
     max_connections: u32,
 ) -> (Vec<proto::InspectNodeOk>, Vec<u32>) {
     let reports = join_all(nodes.iter().filter(|node| node.is_reached).map(|node| async move {
-        let request = proto::InspectNode { node_id: node.node_id, max_connections };
+        let request = proto::InspectNode { node_id: node.node_id, max_connections, ..Default::default() };
         session.request::<_, proto::InspectNodeOk>(&request, INSPECTION_TIMEOUT, Resend::Safe).await
     }));
     let reports: Vec<_> = reports.await.into_iter().flatten().map(|(report, _)| report).collect();

@@ -7,10 +7,10 @@ use lockgate_wire::proto::{ElementOp, RangeKind, ValueType};
 
 use super::algebra::{Combination, Operator, cardinality, counted_keys, replace, unpack_members};
 use super::{Form, multiple_pop, on, pop_count, sample, scan, with};
-use crate::commands::{Call, Command, SYNTAX_ERROR, Translated, integer, is, read, write};
+use crate::commands::{Call, Command, SYNTAX_ERROR, Translated, integer, is, read, write, wrong_arity};
 use crate::composite::{KeySpec, Ran, Wait, blocking, reading, removing, storing};
 use crate::interpreter::Execution;
-use crate::reply::{Failure, Replies};
+use crate::reply::{Failure, Replies, Shape};
 
 pub(super) const NOT_A_FLOAT: &str = "value is not a valid float";
 const TYPE: ValueType = ValueType::SortedSet;
@@ -35,8 +35,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     write("zremrangebyscore", 4, |call| counted(call, RemoveRange, RangeKind::Score)),
     write("zremrangebyrank", 4, |call| counted(call, RemoveRange, RangeKind::Rank)),
     write("zremrangebylex", 4, |call| counted(call, RemoveRange, RangeKind::Element)),
-    read("zrank", 3, |call| on(call, op(Rank), Form::Rank)),
-    read("zrevrank", 3, |call| on(call, ElementOp { reverse: true, ..op(Rank) }, Form::Rank)),
+    read("zrank", -3, |call| rank(call, false)),
+    read("zrevrank", -3, |call| rank(call, true)),
     write("zpopmin", -2, |call| pop(call, false)),
     write("zpopmax", -2, |call| pop(call, true)),
     read("zscan", -3, |call| scan(call, TYPE)),
@@ -64,6 +64,19 @@ fn op(action: ElementAction) -> ElementOp {
 
 fn with_scores(action: ElementAction) -> ElementOp {
     ElementOp { with_values: true, ..op(action) }
+}
+
+fn rank(call: &mut Call<'_>, reverse: bool) -> Translated {
+    let (rank, member) = (ElementOp { reverse, ..op(Rank) }, pack(&call.arguments[1..2]));
+    match &call.arguments[2..] {
+        [] => with(call, rank, member, Form::Rank),
+        [word] if is(word, "withscore") => {
+            with(call, rank, member.clone(), Form::Rank)?;
+            with(call, with_scores(Get), member, Form::Value).and(Ok(Shape::RankAndScore))
+        }
+        [_] => Err(SYNTAX_ERROR.into()),
+        _ => Err(wrong_arity(call.name)),
+    }
 }
 
 fn float(word: &[u8]) -> Option<f64> {

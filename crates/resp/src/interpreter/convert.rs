@@ -6,7 +6,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 
 use super::execution::{Stop, check_reply_size};
 use super::meter::Meter;
-use crate::reply::{Failure, Replies};
+use crate::reply::{Failure, Replies, format_double};
 
 /// The deepest nesting of a reply or a JSON document.
 pub(super) const MAX_DEPTH: usize = 100;
@@ -17,7 +17,7 @@ pub(super) fn as_number(value: &Value) -> Option<f64> {
 }
 
 /// Formats a number like C's `%g` with this many significant digits.
-pub(crate) fn format_number(number: f64, digits: usize) -> String {
+pub(super) fn format_number(number: f64, digits: usize) -> String {
     let scientific = format!("{number:.*e}", digits - 1);
     let Some((mantissa, Ok(exponent))) = scientific.split_once('e').map(|(left, right)| (left, right.parse::<i32>()))
     else {
@@ -49,7 +49,7 @@ pub(super) fn to_words(meter: &Meter, arguments: MultiValue) -> Result<Vec<Bytes
         let word: Bytes = match (&argument, as_number(&argument)) {
             (Value::String(text), _) => text.as_bytes().to_vec().into(),
             (Value::Integer(integer), Some(number)) if number.abs() < 1e17 => integer.to_string().into(),
-            (_, Some(number)) => format_number(number, 17).into(),
+            (_, Some(number)) => format_double(number).into(),
             _ => return Err(Stop::Fail("Lua redis lib command arguments must be strings or integers".into())),
         };
         bytes += word.len();

@@ -1,5 +1,7 @@
 //! The commands that a block or a script can run, other than scripts.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use lockgate_wire::cache::{MAX_TRANSACTION_BYTES, stored_key};
 use lockgate_wire::elements::pack;
@@ -7,9 +9,10 @@ use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, ElementAction, Ele
 use lockgate_wire::transaction::Keyspace;
 use lockgate_wire::{Error, ErrorKind};
 
+use super::events::restate;
 use crate::collections::Form;
 use crate::commands::{self, AtomicCommand, Command, Handler, SessionCommand, wrong_arity};
-use crate::keyspace::{Scan, Selection, names};
+use crate::keyspace::{Scan, Selection, names, reply_with_any, scramble};
 use crate::pubsub::message;
 use crate::reply::{Failure, Replies, Shape, failure_of};
 
@@ -52,6 +55,7 @@ impl Execution<'_> {
         let mut ops = Vec::new();
         if let Some(shape) = command.translate(words, self.database, self.keys.wall_ms(), &mut ops) {
             let (shape, mut results, mut bytes) = (shape?, Vec::new(), 0);
+            let kept = if matches!(shape, Shape::Stream(_)) { ops.clone() } else { Vec::new() };
             for op in ops {
                 let result = self.keys.execute(op)?;
                 bytes += result.value.len();
@@ -59,14 +63,16 @@ impl Execution<'_> {
                 check_reply_size(bytes, self.memory_bytes().max(MAX_TRANSACTION_BYTES))?;
                 results.push(result);
             }
-            replies.results(shape, &results);
+            replies.results(shape, &kept, &results);
             return Ok(());
         }
         use Handler::{Atomic, Session};
         match (command.handler, &words[1..]) {
             (Handler::Composite(composite), arguments) => {
                 composite.wait.map(|wait| wait.timeout_ms(arguments)).transpose()?;
+                let start = self.keys.events().map_or(0, |events| events.len());
                 (composite.run)(self, arguments, replies)?;
+                self.keys.events().into_iter().for_each(|events| restate(command.name, events, start));
             }
             (Handler::Publish { is_sharded }, _) => {
                 replies.integer(self.keys.publish(message(words, is_sharded))?.into())
@@ -94,9 +100,16 @@ impl Execution<'_> {
                 replies.bulk(cursor.to_string());
                 replies.strings(&names(&keys));
             }
+            (Session(SessionCommand::RandomKey), _) => {
+                let random = scramble((self.time_us)(self.keys.wall_ms()).cast_unsigned());
+                let mut scan = Scan::sample(self.database, 1, random);
+                let page = scan.advance(self.keys.scan(&scan.request(0))?);
+                let keys = scan.selection.filter(page)?;
+                reply_with_any(&if keys.is_empty() { self.list(&scan.selection)? } else { keys }, random, replies);
+            }
             (Session(SessionCommand::Flush), _) => {
                 for key in self.list(&Selection::flushed(self.database, words)?)? {
-                    self.keys.execute(CacheOp::new(CacheAction::Delete, key))?;
+                    self.keys.execute(CacheOp { is_flush: true, ..CacheOp::new(CacheAction::Delete, key) })?;
                 }
                 replies.status("OK");
             }
@@ -110,11 +123,22 @@ impl Execution<'_> {
         self.keys.budget().memory_bytes
     }
 
+    /// Precedes work outside the keyspace, which cannot be interrupted.
+    pub(crate) fn check_budget(&self, cost_ns: usize, bytes: usize) -> Result<(), Stop> {
+        let (max_us, max_bytes) = (self.keys.budget().time_us, self.memory_bytes());
+        if cost_ns as u64 / 1_000 <= max_us && bytes <= max_bytes {
+            return Ok(());
+        }
+        let limits = format!("{} ms of estimated CPU time or {max_bytes} bytes of memory", max_us / 1_000);
+        let message = format!("the command exceeds {limits}, and had no effect; use fewer keys or elements");
+        Err(Error::new(ErrorKind::RequestTooLarge, message).into())
+    }
+
     fn list(&mut self, selection: &Selection) -> Result<Vec<Bytes>, Stop> {
         Ok(selection.filter(self.keys.keys(&selection.prefix())?)?)
     }
 
-    fn op(&self, action: CacheAction, key: &Bytes) -> CacheOp {
+    pub(crate) fn op(&self, action: CacheAction, key: &Bytes) -> CacheOp {
         CacheOp::new(action, stored_key(self.database, key.clone()))
     }
 
@@ -138,6 +162,14 @@ impl Execution<'_> {
     pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Stop> {
         let result = self.execute(CacheOp { return_value: true, ..self.op(CacheAction::Get, key) })?;
         Ok(result.existed.then_some(result.value))
+    }
+
+    /// A string's length, and its bytes within a range. `None`: the key does not exist.
+    pub(crate) fn read_bytes(&mut self, key: &Bytes, range: Range<usize>) -> Result<Option<(usize, Bytes)>, Stop> {
+        let read = ElementOp::new(ElementAction::ReadBytes, ValueType::String);
+        let read = ElementOp { offset: range.start as u64, limit: Some(range.len() as u64), ..read };
+        let result = self.elements(read, key, Bytes::new())?;
+        Ok(result.existed.then(|| (result.number() as usize, result.value)))
     }
 
     /// Returns the string's new length.

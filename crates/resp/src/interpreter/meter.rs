@@ -82,6 +82,10 @@ impl Meter {
         self.aborted.take();
     }
 
+    pub(super) fn is_inline(&self) -> bool {
+        self.budget.get().is_inline
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.budget.get().memory_bytes
     }

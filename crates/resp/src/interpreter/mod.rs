@@ -1,6 +1,7 @@
 //! Runs the blocks of transactions on a partition's leader: Redis commands, and Lua scripts that call them.
 
 mod convert;
+mod events;
 mod execution;
 mod header;
 mod json;
@@ -24,7 +25,6 @@ use lockgate_wire::proto::CacheTransaction;
 use lockgate_wire::transaction::{self, Keyspace};
 use lockgate_wire::{Error, ErrorKind};
 
-pub(crate) use self::convert::format_number;
 use self::execution::check_reply_size;
 pub(crate) use self::execution::{Execution, Stop};
 use self::meter::Meter;
@@ -151,7 +151,7 @@ impl Interpreter {
     fn with_sandbox(&mut self, topic_id: u64, act: impl FnOnce(&mut Sandbox) -> Result<(), Stop>) -> Result<(), Stop> {
         let mut sandbox = match self.sandboxes.iter().position(|(id, _)| *id == topic_id) {
             Some(at) => self.sandboxes.remove(at).1,
-            None => Sandbox::new(&self.meter)?,
+            None => Sandbox::new(&self.meter, self.scripts.clone())?,
         };
         // mlua panics if it cannot allocate a reference at the memory limit. The state and the block are then discarded.
         let outcome = catch_unwind(AssertUnwindSafe(|| act(&mut sandbox))).map_err(|_| meter::out_of_memory())?;

@@ -97,7 +97,7 @@ local command
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_REPLICA = 2, REPL_SLAVE = 2, REPL_ALL = 3,
-  REDIS_VERSION = "7.0.0", REDIS_VERSION_NUM = 0x070000,
+  REDIS_VERSION = "7.2.0", REDIS_VERSION_NUM = 0x070200,
   sha1hex = host.sha1hex,
   log = function() end,
   replicate_commands = function() return true end,

@@ -3,8 +3,11 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use lockgate_wire::{Error, ErrorKind};
 use mlua::chunk::ChunkMode;
 use mlua::debug::HookTriggers;
 use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
@@ -16,7 +19,8 @@ use super::{convert, json, library, msgpack, strings, structs};
 use crate::commands::{self, Handler, quoted};
 use crate::composite::{Composite, KeySpec};
 use crate::reply::{Failure, Replies};
-use crate::scripts::{MAX_SOURCE_BYTES, digest};
+use crate::scripts::{MAX_SOURCE_BYTES, Scripts, digest};
+use crate::streams::reads;
 
 /// How the error for an invalid script starts.
 pub(crate) const COMPILE_ERROR: &str = "Error compiling script";
@@ -24,10 +28,14 @@ const CHUNK_NAME: &str = "@user_script";
 /// Few, because one instruction can take milliseconds.
 const INSTRUCTIONS_PER_CHECK: u32 = 16;
 /// A state that has grown beyond this is replaced, so that every script has about the same memory.
-const REUSED_BYTES: usize = 1 << 20;
+const REUSED_BYTES: usize = 3 << 20;
+/// A shard compiles a longer script only after a worker thread has done so within this time.
+const INLINE_SOURCE_BYTES: usize = 32 << 10;
+const QUICK_COMPILE: Duration = Duration::from_millis(20);
 
 pub(super) struct Sandbox {
     meter: Rc<Meter>,
+    scripts: Arc<Scripts>,
     environment: Table,
     run: Function,
     compiled: BTreeMap<Vec<u8>, Function>,
@@ -38,7 +46,7 @@ pub(super) struct Sandbox {
 }
 
 impl Sandbox {
-    pub(super) fn new(meter: &Rc<Meter>) -> mlua::Result<Self> {
+    pub(super) fn new(meter: &Rc<Meter>, scripts: Arc<Scripts>) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let (host, error_line) = (lua.create_table()?, Rc::new(Cell::new(None)));
         library::install(&lua, &host, meter)?;
@@ -58,7 +66,16 @@ impl Sandbox {
         lua.set_global_hook(triggers, move |_, _| {
             hooked.charge(INSTRUCTIONS_PER_CHECK as usize).map(|()| VmState::Continue)
         })?;
-        Ok(Self { meter: meter.clone(), environment, run, compiled: BTreeMap::new(), source_bytes: 0, error_line, lua })
+        Ok(Self {
+            meter: meter.clone(),
+            scripts,
+            environment,
+            run,
+            compiled: BTreeMap::new(),
+            source_bytes: 0,
+            error_line,
+            lua,
+        })
     }
 
     pub(super) fn is_reusable(&self) -> bool {
@@ -78,7 +95,11 @@ impl Sandbox {
                 format!("a script of {bytes} bytes exceeds the limit of {MAX_SOURCE_BYTES}; pass data in ARGV").into(),
             ));
         }
-        let code = Script::parse(source)?.code;
+        let is_unproven = source.len() > INLINE_SOURCE_BYTES && !self.scripts.compiles_quickly(source);
+        if is_unproven && self.meter.is_inline() {
+            return Err(Error::new(ErrorKind::RequestTooLarge, "the script is too long for the shard").into());
+        }
+        let (code, started) = (Script::parse(source)?.code, self.meter.elapsed());
         // Lua 5.1's parser does not anchor the chunk's name, which a collection could free.
         self.lua.gc_stop();
         let chunk = self.lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
@@ -86,6 +107,9 @@ impl Sandbox {
         self.lua.gc_restart();
         let function =
             compiled.map_err(|error| Failure::from(format!("{COMPILE_ERROR} (new function): {}", message(&error))))?;
+        if is_unproven && self.meter.elapsed().saturating_sub(started) <= QUICK_COMPILE {
+            self.scripts.note_quick(source);
+        }
         self.source_bytes += source.len();
         self.compiled.insert(source.to_vec(), function.clone());
         self.meter.charge(0)?;
@@ -151,11 +175,11 @@ fn call(
         true => Failure::from("Wrong number of args calling Redis command from script"),
         false => format!("Unknown Redis command called from script: '{}'; see COMMAND LIST", quoted(name)).into(),
     })?;
-    // Redis 7.0 allows only the blocking pops that name their number of keys.
-    if let Handler::Composite(Composite { wait: Some(wait), .. }) = command.handler
-        && !matches!(wait.sources, KeySpec::Counted(_))
+    if matches!(command.handler, Handler::Composite(Composite { keys: KeySpec::Streams, .. })) && reads::blocks(&words)
     {
-        return Err(Stop::Fail("This Redis command is not allowed from script".into()));
+        return Err(Stop::Fail(
+            format!("{} command is not allowed with BLOCK option from scripts", quoted(name)).into(),
+        ));
     }
     if is_read_only && matches!(command.flag, "write" | "pubsub") {
         return Err(Stop::Fail("Write commands are not allowed from read-only scripts.".into()));

@@ -2,9 +2,11 @@
 
 pub(crate) mod fanout;
 pub(crate) mod subscriber;
+mod upgrade;
 
 use bytes::Bytes;
 use lockgate_wire::channel::{HUB_PARTITION, MAX_PAYLOAD_BYTES, MAX_PER_REQUEST, check_name};
+use lockgate_wire::key_events::may_be_notified;
 use lockgate_wire::proto::{
     Broadcast, BroadcastOk, CacheWriter, Channel, ChannelKind, ChannelMessage, ListChannels, ListChannelsOk, Listen,
     ListenOk,
@@ -16,6 +18,7 @@ use crate::commands::{self, Handler, SessionCommand, unknown_subcommand, wrong_a
 use crate::io::{Input, Io, Shared};
 use crate::keyspace::Topic;
 use crate::reply::{Failure, Replies};
+use crate::tracking;
 use crate::transaction::Runner;
 
 /// Pipelined messages are taken together until they have this size.
@@ -109,28 +112,56 @@ fn confirm(io: &mut Io, command: &str, kind: ChannelKind, name: Option<&Bytes>) 
     io.replies.integer(count as i64);
 }
 
-/// Makes a change on the leader, and returns the position after the messages that precede it. After a failure, the
-/// leader's channels are unknown, so a connection that has any is closed.
-async fn change(io: &Shared, add: Vec<Channel>, remove: Vec<Channel>) -> Result<u64, Error> {
-    let request = io.with(|io| {
-        let subscriber = io.subscriber.as_mut()?;
-        subscriber.poll = Poll::Paused;
-        Some(Listen { add, remove, ..subscriber.request() })
-    });
-    let request = request.ok_or_else(|| Error::new(ErrorKind::VersionMismatch, "the subscriptions have ended"))?;
-    let outcome = io.call::<ListenOk>(request).await;
-    io.with(|io| match (&outcome, &mut io.subscriber) {
-        (Ok(_), Some(subscriber)) => {
-            (subscriber.position, subscriber.poll) = (subscriber.position.or(Some(0)), Poll::Due(io.now.mono));
+/// Adds or removes names on every leader that can have their messages. Returns each partition with the position after the
+/// messages that precede the change.
+async fn change(io: &Shared, kind: ChannelKind, names: &[Bytes], adds: bool) -> Result<Vec<(u32, u64)>, Error> {
+    let (partitions, mut ends) =
+        (io.with(|io| io.subscriber.as_ref().map_or(1, |one| one.topic.partitions)), Vec::new());
+    for partition in 0..partitions {
+        let own = names.iter().filter(|name| partition == HUB_PARTITION || may_be_notified(kind, name));
+        let own = Vec::from_iter(own.map(|name| Channel { kind: kind as i32, name: name.clone() }));
+        if own.is_empty() {
+            break;
         }
-        (Err(error), Some(subscriber)) if subscriber.position.is_some() => disconnect(io, &error.message),
-        _ => io.subscriber = None,
+        let (add, remove) = if adds { (own, Vec::new()) } else { (Vec::new(), own) };
+        match change_in(io, partition, add, remove).await {
+            Ok(end) => ends.push((partition, end)),
+            // The cluster has no notifications yet.
+            Err(error) if error.kind == ErrorKind::NotSupported && partition != HUB_PARTITION => {
+                io.with(upgrade::start_probing);
+                break;
+            }
+            Err(error) => return Err(io.with(|io| abandon(io, error))),
+        }
+    }
+    // Messages follow their subscription's confirmation, so the polls resume together.
+    io.with(|io| {
+        let lanes = io.subscriber.iter_mut().flat_map(|subscriber| subscriber.lanes.values_mut());
+        let paused = lanes.filter(|lane| matches!(lane.poll, Poll::Paused) && lane.position.is_some());
+        paused.for_each(|lane| lane.poll = Poll::Due(io.now.mono));
     });
-    outcome.map(|response| response.end)
+    Ok(ends)
 }
 
-fn channels(kind: ChannelKind, names: &[Bytes]) -> Vec<Channel> {
-    names.iter().map(|name| Channel { kind: kind as i32, name: name.clone() }).collect()
+async fn change_in(io: &Shared, partition: u32, add: Vec<Channel>, remove: Vec<Channel>) -> Result<u64, Error> {
+    let request = io.with(|io| {
+        let subscriber = io.subscriber.as_mut()?;
+        let lane = subscriber.lanes.entry(partition).or_default();
+        lane.poll = Poll::Paused;
+        Some(Listen { add, remove, ..lane.request(io.subscriber_id, subscriber.topic.id, partition) })
+    });
+    let request = request.ok_or_else(|| Error::new(ErrorKind::VersionMismatch, "the subscriptions have ended"))?;
+    let response = io.call::<ListenOk>(request).await?;
+    io.with(|io| Some(*io.subscriber.as_mut()?.lanes.get_mut(&partition)?.position.get_or_insert(0)));
+    Ok(response.end)
+}
+
+/// After a failed change, the leaders' channels are unknown, so a connection that has any is closed.
+fn abandon(io: &mut Io, error: Error) -> Error {
+    if io.subscriber.take().is_some_and(|subscriber| subscriber.lanes.values().any(|lane| lane.position.is_some())) {
+        disconnect(io, &error.message);
+    }
+    error
 }
 
 pub(crate) async fn subscribe(
@@ -145,14 +176,17 @@ pub(crate) async fn subscribe(
     {
         return Err(format!("a connection has at most {MAX_CHANNELS} subscriptions; use another connection").into());
     }
+    let is_target = kind == ChannelKind::Plain && names.iter().any(|name| name == tracking::CHANNEL);
+    let lacks_feed = is_target && !tracking::receive_redirected(io, topic).await?;
     io.with(|io| {
-        let id = io.subscriber_id;
-        if io.subscriber.get_or_insert_with(|| Box::new(Subscriber::new(topic.id, id))).topic_id != topic.id {
+        if io.subscriber.get_or_insert_with(|| Box::new(Subscriber::new(topic))).topic.id != topic.id {
             disconnect(io, "the connection uses another cache");
+        } else if lacks_feed {
+            upgrade::start_probing(io);
         }
     });
     for names in names.chunks(MAX_PER_REQUEST) {
-        change(io, channels(kind, names), Vec::new()).await?;
+        change(io, kind, names, true).await?;
         for name in names {
             io.with(|io| {
                 // A slice would keep its whole buffer in memory.
@@ -179,11 +213,13 @@ pub(crate) async fn unsubscribe(io: &Shared, command: &str, kind: ChannelKind, n
             Vec::from_iter(names.iter().filter(has).cloned())
         });
         if !subscribed.is_empty() {
-            let end = change(io, Vec::new(), channels(kind, &subscribed)).await?;
+            let ends = change(io, kind, &subscribed, false).await?;
             // No message of a channel may follow its confirmation.
             let is_drained = |io: &mut Io| {
                 subscriber::advance(io);
-                io.subscriber.as_ref().is_none_or(|subscriber| subscriber.position >= Some(end)).then_some(())
+                let has_all =
+                    |one: &Subscriber| ends.iter().all(|(partition, end)| one.lanes[partition].position >= Some(*end));
+                io.subscriber.as_deref().is_none_or(has_all).then_some(())
             };
             io.until(is_drained).await;
         }
@@ -198,13 +234,27 @@ pub(crate) async fn unsubscribe(io: &Shared, command: &str, kind: ChannelKind, n
     Ok(())
 }
 
+/// Ends all subscriptions, without confirmations.
+pub(crate) async fn reset(io: &Shared) -> Result<(), Error> {
+    for kind in [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Sharded] {
+        let names: Vec<Bytes> =
+            io.with(|io| io.subscriber.iter().flat_map(|one| &one.channels[kind as usize]).cloned().collect());
+        for names in names.chunks(MAX_PER_REQUEST) {
+            change(io, kind, names, false).await?;
+        }
+    }
+    io.with(subscriber::close);
+    Ok(())
+}
+
 /// In RESP 2, a subscribed connection cannot tell replies from messages, and takes few commands.
 pub(crate) fn check_allowed(command: &commands::Command) -> Result<(), Failure> {
-    use SessionCommand::{Ping, Quit, Subscribe, Unsubscribe};
+    use SessionCommand::{Ping, Quit, Reset, Subscribe, Unsubscribe};
     match command.handler {
-        Handler::Session(Ping | Quit | Subscribe(_) | Unsubscribe(_)) => Ok(()),
+        Handler::Session(Ping | Quit | Reset | Subscribe(_) | Unsubscribe(_)) => Ok(()),
         _ => Err(format!(
-            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT are allowed in this context",
+            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
+             context",
             command.name
         )
         .into()),

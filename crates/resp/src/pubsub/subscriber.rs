@@ -1,24 +1,27 @@
 //! Fetches a connection's messages, whatever its session is doing, and writes them between replies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use lockgate_tasks::{Backoff, body};
 use lockgate_wire::MonoTime;
 use lockgate_wire::cache::MAX_WAIT_MS;
-use lockgate_wire::channel::HUB_PARTITION;
 use lockgate_wire::proto::{Channel, ChannelKind, Listen, ListenOk, ReceivedMessage};
 use lockgate_wire::typed::Outcome;
 
+use super::upgrade;
 use crate::io::Io;
+use crate::keyspace::Topic;
 
 /// No messages are fetched while this much is unsent. They wait on the leader, where all subscribers share them.
 const UNSENT_BYTES: usize = 256 << 10;
 /// A poll without a response by then has met a silent leader or link.
 const SILENCE_MS: u64 = MAX_WAIT_MS as u64 + 25_000;
 
+#[derive(Default)]
 pub(crate) enum Poll {
     /// The session is changing the channels, and its request replaces the poll.
+    #[default]
     Paused,
     Due(MonoTime),
     Sent {
@@ -28,57 +31,71 @@ pub(crate) enum Poll {
     Responded(Outcome),
 }
 
+impl Poll {
+    /// Takes the response to this poll, and returns any other.
+    pub(crate) fn take(&mut self, request_id: u64, outcome: Outcome) -> Option<Outcome> {
+        if !matches!(self, Self::Sent { id, .. } if *id == request_id) {
+            return Some(outcome);
+        }
+        *self = Self::Responded(outcome);
+        None
+    }
+}
+
+/// What a connection fetches from one partition.
+#[derive(Default)]
+pub(crate) struct Lane {
+    /// How many messages have been written. `None` until the leader knows the subscriber.
+    pub(crate) position: Option<u64>,
+    pub(crate) poll: Poll,
+    pub(crate) backoff: Backoff,
+}
+
 pub(crate) struct Subscriber {
-    pub(super) topic_id: u64,
-    /// Identifies it to the next leader.
-    id: u64,
+    pub(super) topic: Topic,
     /// The confirmed names, by kind.
     pub(super) channels: [BTreeSet<Bytes>; 3],
-    /// How many messages have been written. `None` until the leader knows the subscriber.
-    pub(super) position: Option<u64>,
-    pub(super) poll: Poll,
-    backoff: Backoff,
+    /// By partition. Those after the first have only keyspace notifications.
+    pub(super) lanes: BTreeMap<u32, Lane>,
+    /// See [`upgrade`].
+    pub(super) probe: Poll,
 }
 
 impl Subscriber {
-    pub(super) fn new(topic_id: u64, id: u64) -> Self {
-        Self {
-            topic_id,
-            id,
-            channels: Default::default(),
-            position: None,
-            poll: Poll::Paused,
-            backoff: Backoff::default(),
-        }
+    pub(super) fn new(topic: Topic) -> Self {
+        Self { topic, channels: Default::default(), lanes: BTreeMap::new(), probe: Poll::Paused }
     }
 
     pub(crate) fn count(&self, kind: ChannelKind) -> usize {
         self.channels[kind as usize].len()
     }
 
-    pub(super) fn request(&self) -> Listen {
-        Listen {
-            topic_id: self.topic_id,
-            partition: HUB_PARTITION,
-            position: self.position,
-            subscriber_id: self.id,
-            ..Listen::default()
-        }
+    pub(crate) fn has_channel(&self, name: &[u8]) -> bool {
+        self.channels[ChannelKind::Plain as usize].contains(name)
     }
 
-    /// Takes the response to its poll, and returns any other.
+    /// Takes the response to one of its polls, and returns any other.
     pub(crate) fn take(&mut self, request_id: u64, outcome: Outcome) -> Option<Outcome> {
-        if !matches!(self.poll, Poll::Sent { id, .. } if id == request_id) {
-            return Some(outcome);
-        }
-        self.poll = Poll::Responded(outcome);
-        None
+        let outcome = self.probe.take(request_id, outcome)?;
+        self.lanes.values_mut().try_fold(outcome, |outcome, lane| lane.poll.take(request_id, outcome))
+    }
+}
+
+impl Lane {
+    pub(crate) fn request(&self, subscriber_id: u64, topic_id: u64, partition: u32) -> Listen {
+        Listen { topic_id, partition, position: self.position, subscriber_id, ..Listen::default() }
+    }
+
+    /// Whether its next poll is due, and the client takes its output.
+    pub(crate) fn is_due(&self, io: &Io) -> bool {
+        let has_space = io.unsent_bytes + io.replies.bytes.len() < UNSENT_BYTES && io.may_reply();
+        matches!(self.poll, Poll::Due(at) if has_space && io.clock.has_reached(at))
     }
 
     /// The error is why the connection has to be closed.
-    fn advance(&mut self, io: &mut Io) -> Result<(), String> {
+    fn advance(&mut self, io: &mut Io, topic_id: u64, partition: u32) -> Result<(), String> {
         let now = io.now.mono;
-        self.poll = match std::mem::replace(&mut self.poll, Poll::Paused) {
+        self.poll = match std::mem::take(&mut self.poll) {
             Poll::Responded(outcome) if !io.is_within_reply => match body(outcome) {
                 Ok(ListenOk { messages, .. }) => {
                     messages.iter().for_each(|message| write(io, message));
@@ -91,9 +108,8 @@ impl Subscriber {
             },
             other => other,
         };
-        let has_space = io.unsent_bytes + io.replies.bytes.len() < UNSENT_BYTES && io.may_reply();
-        if matches!(self.poll, Poll::Due(at) if has_space && io.clock.has_reached(at)) {
-            self.poll = Poll::Sent { id: io.send(self.request()), at: now };
+        if self.is_due(io) {
+            self.poll = Poll::Sent { id: io.send(self.request(io.subscriber_id, topic_id, partition)), at: now };
         }
         match self.poll {
             Poll::Sent { at, .. } if io.clock.has_reached(at.plus_ms(SILENCE_MS)) => {
@@ -107,7 +123,9 @@ impl Subscriber {
 /// Advances the connection's subscriber, if it has one.
 pub(crate) fn advance(io: &mut Io) {
     let Some(mut subscriber) = io.subscriber.take() else { return };
-    match subscriber.advance(io) {
+    let topic_id = subscriber.topic.id;
+    let polled = subscriber.lanes.iter_mut().try_for_each(|(partition, lane)| lane.advance(io, topic_id, *partition));
+    match polled.and_then(|()| upgrade::advance(&mut subscriber.probe, io, topic_id)) {
         Ok(()) => io.subscriber = Some(subscriber),
         Err(why) => super::disconnect(io, &why),
     }
@@ -117,8 +135,11 @@ pub(crate) fn advance(io: &mut Io) {
 /// so that is replaced by a change, which does not wait.
 pub(crate) fn close(io: &mut Io) {
     let Some(subscriber) = io.subscriber.take() else { return };
-    if matches!(subscriber.poll, Poll::Sent { .. }) && !io.is_going_away {
-        io.send(Listen { remove: vec![Channel::default()], ..subscriber.request() });
+    for (&partition, lane) in &subscriber.lanes {
+        if matches!(lane.poll, Poll::Sent { .. }) && !io.is_going_away {
+            let request = lane.request(io.subscriber_id, subscriber.topic.id, partition);
+            io.send(Listen { remove: vec![Channel::default()], ..request });
+        }
     }
 }
 

@@ -36,7 +36,7 @@ const FETCH_WAIT_MS: u64 = 5_000;
 #[derive(Default)]
 pub(crate) struct Queue {
     commands: Replies,
-    count: usize,
+    pub(crate) count: usize,
     /// A command was rejected, so EXEC runs none.
     pub(crate) has_failed: bool,
 }
@@ -130,6 +130,7 @@ impl Runner<'_> {
             write_only: needs.writes && !needs.reads,
             stores_nothing: !needs.stores,
             waited_ms: 0,
+            tracker_id: 0,
             accepts_large_reply: true,
         };
         let response: CacheTransactionOk = if needs.writes {
@@ -152,7 +153,7 @@ impl Runner<'_> {
 
     /// Whether a shutdown kept a request from running. The connection then closes without a reply, and the client can
     /// send it elsewhere.
-    fn is_abandoned(&self, error: &Error) -> bool {
+    pub(crate) fn is_abandoned(&self, error: &Error) -> bool {
         matches!(error.advice(), Advice::Retry | Advice::Redirect) && self.io.with(|io| io.is_going_away)
     }
 

@@ -7,9 +7,11 @@ use lockgate_wire::cache::{MAX_ITEM_BYTES, parse_integer, stored_key};
 use lockgate_wire::proto::CacheOp;
 
 use crate::commands::{self, AtomicCommand, Handler, SessionCommand, is, script_arguments};
+use crate::composite::KeySpec;
 use crate::keyspace::Topic;
 use crate::reply::{Failure, Replies};
 use crate::scripts::Scripts;
+use crate::sort;
 
 /// The most bytes of commands in a block, with the sources of its scripts.
 pub(super) const MAX_BLOCK_BYTES: usize = MAX_ITEM_BYTES;
@@ -67,16 +69,17 @@ impl Statement {
             }
             Handler::Composite(composite) => {
                 let partitions = composite.keys.all(&words[1..]).map(partition).collect();
-                (needs(true, command.flag == "write", composite.stores), partitions)
+                let only_sorts = composite.keys == KeySpec::Sort && sort::destination(&words[1..]).is_none();
+                (needs(true, command.flag == "write" && !only_sorts, composite.stores && !only_sorts), partitions)
             }
             Handler::Publish { .. } => (needs(false, true, false), BTreeSet::new()),
             Handler::Session(command) => {
-                use SessionCommand::{DbSize, Flush, Keys, Scan, Script};
+                use SessionCommand::{DbSize, Flush, Keys, RandomKey, Scan, Script};
                 if let (Script, [_, _, source]) = (command, &words[..]) {
                     scripts.insert(topic.id, source);
                 }
                 let writes = command == Flush || flushes_scripts(&words);
-                (needs(matches!(command, DbSize | Flush | Keys | Scan), writes, false), BTreeSet::new())
+                (needs(matches!(command, DbSize | Flush | Keys | RandomKey | Scan), writes, false), BTreeSet::new())
             }
         };
         Ok(Self { words, needs, partitions })

@@ -1,14 +1,15 @@
 //! Gives the protocol frontends what they need from the process: random bytes, the catalog, scripts and sockets.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use lockgate_resp::{Fanout, Interpreter, Microclock, Scripts};
+use lockgate_resp::{ClientStats, Directory, Fanout, Interpreter, Microclock, Scripts};
 use lockgate_translators::{Sockets, Translator};
-use lockgate_wire::{ConnectionId, HostPort, Now, OutFrame};
+use lockgate_wire::{ConnectionId, HostPort, MonoTime, Now, OutFrame};
 
-use crate::clock::thread_cpu_time;
+use crate::clock::{START, thread_cpu_time};
 use crate::config::Protocol;
 use crate::driver::Driver;
 use crate::net::Listener;
@@ -18,9 +19,19 @@ use crate::status::NodeStatus;
 static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
 /// Shared by all shards, because a client may load a script on one connection and call it on another.
 static SCRIPTS: LazyLock<Arc<Scripts>> = LazyLock::new(Arc::default);
+static CLIENT_STATS: LazyLock<Arc<ClientStats>> = LazyLock::new(Arc::default);
 static FANOUT: LazyLock<Arc<Fanout>> = LazyLock::new(Arc::default);
 static MICROCLOCK: LazyLock<Arc<Microclock>> =
     LazyLock::new(|| Arc::new(Microclock::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros())));
+
+thread_local! {
+    static DIRECTORY: Rc<Directory> = Rc::new(Directory::new(CLIENT_STATS.clone(), MonoTime(START.as_nanos() as u64)));
+}
+
+/// A cache's Redis clients on the calling shard.
+pub(super) fn redis_clients(cache: &str, limit: usize, now: MonoTime) -> Vec<String> {
+    DIRECTORY.with(|directory| directory.list(cache, limit, now))
+}
 
 /// What runs Redis transactions in the partitions that a shard leads.
 pub(super) fn interpreter() -> Interpreter {
@@ -51,6 +62,7 @@ impl Candidate {
             let connection = lockgate_resp::Connection::new(environment, now)
                 .with_addresses(peer.to_string(), local.map(|local| local.to_string()).unwrap_or_default())
                 .with_microclock(MICROCLOCK.clone())
+                .with_directory(DIRECTORY.with(Rc::clone))
                 .with_fanout(FANOUT.clone())
                 .with_errors(status.redis_errors.clone(), |line| tracing::warn!("{line}"));
             return Some(Box::new(connection));

@@ -160,7 +160,8 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
     let running_token = Some(setup.status.running_token.clone());
     let peers = Peers::new(setup.id, &setup.node, setup.dialler);
     let shard = Shard::start(setup.node.clone(), setup.id, recovered, setup.seed, now, &mut out)
-        .with_interpreter(frontends::interpreter());
+        .with_interpreter(frontends::interpreter())
+        .with_redis_clients(frontends::redis_clients);
     let shard_loop = ShardLoop {
         id: setup.id,
         shard,

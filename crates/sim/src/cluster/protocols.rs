@@ -7,12 +7,12 @@ use super::{Cluster, SimEvent};
 use crate::frontends::Protocol;
 use crate::history::{
     AccountingEvent, AmqpEvent, AmqpQueue, ChannelEvent, ClientNo, CounterEvent, KafkaTransactionEvent, ListEvent,
-    MessageStep, Observation, RedisEvent,
+    MessageStep, Observation, RedisEvent, StreamEvent,
 };
 use crate::invariants::{Verdict, no_temporary_queue_is_left};
 use crate::oracle::{
     AMQP_WORKLOAD, AccountingScope, COLLECTIONS_WORKLOAD, accounting_oracles, amqp_oracles, channel_oracles,
-    collection_oracles, has_amqp, has_collections,
+    collection_oracles, has_amqp, has_collections, stream_oracles,
 };
 use crate::time::{SECOND, Time};
 
@@ -38,6 +38,7 @@ pub(super) fn add_oracles(cluster: &mut Cluster) {
         cluster.has_accounting = !accounting.is_empty();
         oracles.extend(accounting);
     }
+    oracles.extend(stream_oracles(seed, first + oracles.len() as ClientNo));
     oracles.into_iter().for_each(|actor| cluster.add_client(actor));
 }
 
@@ -109,6 +110,8 @@ pub(super) fn counted_as(observation: &Observation) -> Option<&'static str> {
         Observation::Redis(RedisEvent::Counter(_, _, CounterEvent::Returned(_))) => "collection replies",
         Observation::Redis(RedisEvent::List(ListEvent::Popped(Some(_)))) => "list pops",
         Observation::Redis(RedisEvent::List(ListEvent::Drained)) => "list drains",
+        Observation::Redis(RedisEvent::Stream(StreamEvent::Claimed(..))) => "stream claims",
+        Observation::Redis(RedisEvent::Stream(StreamEvent::Drained)) => "stream drains",
         Observation::Redis(RedisEvent::Channel(ChannelEvent::Received(..))) => "channel messages",
         Observation::Accounting(AccountingEvent::Message(_, _, MessageStep::Confirmed)) => "accounted confirms",
         Observation::Accounting(AccountingEvent::Message(_, _, MessageStep::DeadLettered)) => "accounted dead letters",

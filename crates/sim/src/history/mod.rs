@@ -30,7 +30,7 @@ pub use groups::{
 };
 pub use kafka_transactions::{KafkaTransaction, KafkaTransactionEvent, TransactionalRecord};
 pub use losses::Losses;
-pub use redis::{ChannelEvent, Collection, ListEvent, RedisEvent};
+pub use redis::{ChannelEvent, Collection, ListEvent, RedisEvent, StreamEvent};
 pub use table::{TableEvent, TableWrite};
 
 /// An oracle client of the run.

@@ -1,5 +1,7 @@
 //! The events of the Redis clients that use collections and Pub/Sub. Elements and messages are unique in the run.
 
+use lockgate_wire::proto::StreamId;
+
 use super::{ClientNo, CounterEvent};
 
 /// The type of a collection that serves as a counter.
@@ -45,6 +47,23 @@ pub enum ChannelEvent {
     Received(ClientNo, u64),
 }
 
+/// What a client has done with the stream of jobs and its one group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StreamEvent {
+    /// The addition of this element was confirmed.
+    Added(u64, StreamId),
+    /// The group has delivered it as new.
+    Read(u64, StreamId),
+    /// This client has sent a claim.
+    Claiming(ClientNo),
+    /// The claim has returned this element.
+    Claimed(ClientNo, u64, StreamId),
+    /// Its acknowledgement was confirmed.
+    Acknowledged(u64),
+    /// The other clients have finished, and the group has neither new nor pending entries.
+    Drained,
+}
+
 /// What such a client has done or seen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RedisEvent {
@@ -52,6 +71,8 @@ pub enum RedisEvent {
     Counter(Collection, u64, CounterEvent),
     /// An event of the lists of jobs.
     List(ListEvent),
+    /// An event of the stream of jobs.
+    Stream(StreamEvent),
     /// An event of the channel.
     Channel(ChannelEvent),
 }

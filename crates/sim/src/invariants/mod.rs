@@ -75,6 +75,7 @@ pub mod scrubs_find_damage_only;
 mod settings_change_one_at_a_time;
 mod settles_are_final;
 mod stable_offsets_catch_up;
+mod stream_entries_are_delivered_once;
 mod subscribers_miss_no_message;
 mod tenants_give_no_cluster_roles;
 #[cfg(test)]
@@ -223,6 +224,7 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<amqp_consumers_are_never_cancelled::AmqpConsumersAreNeverCancelled>::default(),
         Box::<amqp_messages_are_stored_once::AmqpMessagesAreStoredOnce>::default(),
         Box::<every_message_is_accounted_for::EveryMessageIsAccountedFor>::default(),
+        Box::<stream_entries_are_delivered_once::StreamEntriesAreDeliveredOnce>::default(),
         Box::<list_elements_are_popped_once::ListElementsArePoppedOnce>::default(),
         Box::<redis_collections_are_linearizable::RedisCollectionsAreLinearizable>::default(),
         Box::<subscribers_miss_no_message::SubscribersMissNoMessage>::default(),

@@ -51,6 +51,7 @@ pub use payload::read_batches;
 pub use providers::provider_oracles;
 pub use redis::{
     COLLECTIONS_WORKLOAD, REDIS_WORKLOAD, channel_oracles, collection_oracles, has_collections, redis_oracles,
+    stream_oracles,
 };
 pub use table::{TABLE_WORKLOAD, table_oracle};
 pub use topic_creator::{TopicPlan, full_name};

@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 54] = [
+const REQUIRED_FAULTS: [&str; 56] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -50,6 +50,8 @@ const REQUIRED_FAULTS: [&str; 54] = [
     "collection replies",
     "list pops",
     "list drains",
+    "stream claims",
+    "stream drains",
     "channel messages",
     "clusters from a sole founder",
     "clusters from a standalone node",

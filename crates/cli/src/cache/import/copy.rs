@@ -10,6 +10,7 @@ use lockgate_wire::proto::{CacheAction, CacheOp, CacheStatus, ValueType};
 
 use super::report::{Report, Skip};
 use super::source::{Command, Reply, Source, scanned};
+use super::stream::{self, Stop, StreamCopy};
 use super::target::{Group, REQUEST_BYTES, STAGING_KEY_BYTES, Target, delete, stage};
 use super::watch::Watch;
 use crate::failure::Failure;
@@ -26,12 +27,13 @@ const ESTIMATED_ELEMENT_BYTES: usize = 512;
 const PACKING_BYTES: usize = 10;
 
 /// Each type with the commands that give its length and read it.
-const TYPES: [(ValueType, &str, &str); 5] = [
+const TYPES: [(ValueType, &str, &str); 6] = [
     (ValueType::String, "STRLEN", "GET"),
     (ValueType::Hash, "HLEN", "HSCAN"),
     (ValueType::Set, "SCARD", "SSCAN"),
     (ValueType::SortedSet, "ZCARD", "ZSCAN"),
     (ValueType::List, "LLEN", "LRANGE"),
+    (ValueType::Stream, "XLEN", "XRANGE"),
 ];
 
 /// A key that is being copied.
@@ -78,9 +80,17 @@ impl Key {
 
     /// Commands whose replies change with most changes of the collection.
     fn probes(&self) -> Vec<Command> {
+        if self.value_type == ValueType::Stream {
+            return stream::probes(&self.name);
+        }
         let head = vec!["LRANGE".into(), self.name.clone(), number(0), number(PAGE_ELEMENTS - 1)];
         let length = vec![self.length_command.into(), self.name.clone()];
         [length].into_iter().chain((self.value_type == ValueType::List).then_some(head)).collect()
+    }
+
+    /// Whether [`Self::next_read`] applies to it. A stream is copied in one step.
+    fn has_pages(&self) -> bool {
+        matches!(self.state, State::Reading) && self.value_type != ValueType::Stream
     }
 
     fn estimated_page_bytes(&self) -> usize {
@@ -298,7 +308,10 @@ impl Copier<'_, '_> {
             self.report.bytes -= key.staged_bytes;
             let watch = Watch::start(self.source, &key.name, key.probes()).await?;
             let mut keys = self.describe(vec![key.name]).await?;
-            while keys.iter().any(|key| matches!(key.state, State::Reading)) {
+            for key in keys.iter_mut().filter(|key| matches!(key.state, State::Reading) && !key.has_pages()) {
+                self.stage_stream(key).await?;
+            }
+            while keys.iter().any(Key::has_pages) {
                 self.stage_pages(&mut keys).await?;
                 self.report.progress();
             }
@@ -312,8 +325,21 @@ impl Copier<'_, '_> {
         self.publish(vec![Key { state: State::Skipped(Skip::Busy), ..key }]).await
     }
 
+    async fn stage_stream(&mut self, key: &mut Key) -> Result<(), Failure> {
+        let staging = key.staging.insert(self.target.staging_key(&key.stored));
+        let copied = StreamCopy { source: self.source, target: self.target, name: &key.name, staging }.run().await;
+        (key.state, key.staged_bytes) = match copied {
+            Ok(bytes) => (State::Read(Bytes::new()), bytes),
+            Err(Stop::Skipped(skip)) => (State::Skipped(skip), 0),
+            Err(Stop::Refused(reply)) => (State::Skipped(self.reason(&reply)?), 0),
+            Err(Stop::Failed(failure)) => return Err(failure),
+        };
+        self.report.bytes += key.staged_bytes;
+        Ok(())
+    }
+
     async fn stage_pages(&mut self, keys: &mut [Key]) -> Result<(), Failure> {
-        let reading: Vec<usize> = (0..keys.len()).filter(|at| matches!(keys[*at].state, State::Reading)).collect();
+        let reading: Vec<usize> = (0..keys.len()).filter(|at| keys[*at].has_pages()).collect();
         let commands: Vec<Command> = reading.iter().map(|at| keys[*at].next_read()).collect();
         let (mut groups, mut owners) = (Vec::new(), Vec::new());
         for (at, reply) in reading.into_iter().zip(self.source.pipeline(&commands).await?) {

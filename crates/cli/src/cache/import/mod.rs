@@ -3,6 +3,7 @@
 mod copy;
 mod report;
 mod source;
+mod stream;
 mod target;
 mod url;
 mod watch;

@@ -16,8 +16,8 @@ use crate::failure::Failure;
 
 const BUFFER_BYTES: usize = 64 << 10;
 const MAX_LINE_BYTES: u64 = 16 << 10;
-/// A scan's reply is the deepest.
-const MAX_DEPTH: u8 = 2;
+/// A stream's entries are the deepest.
+const MAX_DEPTH: u8 = 3;
 /// The memory for the replies of one pipeline. Further strings are dropped.
 const MAX_HELD_BYTES: usize = 512 << 20;
 const MAX_ARRAY_LENGTH: i64 = 4 << 20;

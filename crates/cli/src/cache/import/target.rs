@@ -22,7 +22,7 @@ pub(super) const REQUEST_BYTES: usize = 512 << 10;
 /// More than the length of a temporary key, even if it is packed.
 pub(super) const STAGING_KEY_BYTES: usize = 64;
 /// Renewed with every page.
-const STAGING_TTL: Expiry = Expiry::TtlMs(10 * 60_000);
+pub(super) const STAGING_TTL: Expiry = Expiry::TtlMs(10 * 60_000);
 
 /// Operations in one partition that are sent in one request.
 pub(super) type Group = Vec<CacheOp>;
@@ -35,7 +35,7 @@ pub(super) struct Target {
     staged: u64,
 }
 
-fn touch(key: &Bytes, expiry: Expiry) -> CacheOp {
+pub(super) fn touch(key: &Bytes, expiry: Expiry) -> CacheOp {
     CacheOp { expiry: Some(expiry), ..CacheOp::new(CacheAction::Touch, key.clone()) }
 }
 

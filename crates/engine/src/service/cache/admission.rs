@@ -2,11 +2,12 @@
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS};
+use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, REDIS_STREAMS};
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::cache::{DATABASES, MAX_ITEM_BYTES, MAX_KEY_BYTES, MAX_OPS, MAX_SCAN_KEYS, partition_of};
-use lockgate_wire::channel::{self, HUB_PARTITION, MAX_PER_REQUEST};
+use lockgate_wire::channel::{self, HUB_PARTITION, MAX_PER_REQUEST, MAX_TRACKED_PREFIXES};
 use lockgate_wire::elements::Unpack;
+use lockgate_wire::key_events::may_be_notified;
 use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::{self, CacheAction, CacheOp, ChannelKind, ElementAction, ValueType};
 use lockgate_wire::transaction::{MAX_BLOCKS, MAX_WATCHES};
@@ -52,6 +53,10 @@ pub(crate) fn execute(admission: &mut Admission<'_>, body: &proto::Cache) -> Res
     if body.ops.iter().any(|op| op.element_op.is_some()) {
         check_feature(admission, COLLECTIONS)?;
     }
+    let mut element_ops = body.ops.iter().filter_map(|op| op.element_op.as_deref());
+    if element_ops.any(|op| op.value_type() == ValueType::Stream || op.action() == ElementAction::ReadBytes) {
+        check_feature(admission, REDIS_STREAMS)?;
+    }
     let takes_large = has_large_values(admission);
     body.ops.iter().try_for_each(|op| check(op, topic, takes_large))?;
     let bytes = body.ops.iter().map(CacheOp::item_bytes).sum::<usize>() as u64;
@@ -63,6 +68,7 @@ pub(crate) fn execute(admission: &mut Admission<'_>, body: &proto::Cache) -> Res
         ops: ops.to_vec(),
         writer: body.writer.filter(|_| is_write),
         accepts_faults: body.accepts_faults,
+        tracker_id: body.tracker_id,
     };
     let partition = PartitionId { partition: number, ..partition };
     admitted(partition, request)
@@ -167,7 +173,15 @@ pub(crate) fn await_keys(admission: &mut Admission<'_>, body: &proto::AwaitKeys)
     let (_, partition) = locate(admission, (body.topic_id, body.partition), Action::Subscribe)?;
     check_feature(admission, COLLECTIONS)?;
     at_most("keys to wait for", body.keys.len() as u64, MAX_OPS as u64)?;
-    at_most("bytes of keys to wait for", body.keys.iter().map(|key| key.len() as u64).sum(), MAX_AWAITED_BYTES)?;
+    let is_stream = body.value_type() == ValueType::Stream;
+    if is_stream {
+        check_feature(admission, REDIS_STREAMS)?;
+    }
+    if body.cursors.len() != if is_stream { body.keys.len() } else { 0 } {
+        return Err(invalid("a wait for streams needs one cursor per key, and any other wait none"));
+    }
+    let names = body.keys.iter().chain(body.cursors.iter().flat_map(|cursor| &cursor.group));
+    at_most("bytes of keys to wait for", names.map(|key| key.len() as u64).sum(), MAX_AWAITED_BYTES)?;
     admitted(partition, CacheRequest::Await(body.clone()))
 }
 
@@ -189,7 +203,24 @@ pub(crate) fn broadcast(admission: &mut Admission<'_>, body: &proto::Broadcast) 
 
 pub(crate) fn listen(admission: &mut Admission<'_>, body: &proto::Listen) -> Result {
     let changes = body.add.len() + body.remove.len();
-    let partition = locate_hub(admission, (body.topic_id, body.partition), Action::Subscribe, changes)?;
+    let is_about_keys =
+        body.partition != HUB_PARTITION && body.add.iter().all(|one| may_be_notified(one.kind(), &one.name));
+    let partition = if is_about_keys || body.tracking.is_some() {
+        let (_, partition) = locate(admission, (body.topic_id, body.partition), Action::Subscribe)?;
+        check_feature(admission, REDIS_STREAMS)?;
+        at_most("channels in one request", changes as u64, MAX_PER_REQUEST as u64)?;
+        partition
+    } else {
+        locate_hub(admission, (body.topic_id, body.partition), Action::Subscribe, changes)?
+    };
+    if let Some(tracking) = &body.tracking {
+        at_most("tracked prefixes", tracking.prefixes.len() as u64, MAX_TRACKED_PREFIXES as u64)?;
+        at_most(
+            "bytes of tracked prefixes",
+            tracking.prefixes.iter().map(|one| one.len() as u64).sum(),
+            MAX_AWAITED_BYTES,
+        )?;
+    }
     for channel in &body.add {
         ChannelKind::try_from(channel.kind).map_err(|_| invalid(format!("unknown channel kind {}", channel.kind)))?;
         channel::check_name(&channel.name)?;

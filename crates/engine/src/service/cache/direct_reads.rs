@@ -44,12 +44,14 @@ impl Strings for Turn<'_, '_> {
                 Lookup::Missing
             }
             Some(item)
-                if item.expires > cx.time && item.collection().is_none() && item.value().len() <= VALUE_BYTES_MAX =>
+                if item.expires > cx.time
+                    && let Some(value) = item.flat_value()
+                    && value.len() <= VALUE_BYTES_MAX =>
             {
                 table.mark_used(item);
                 counts.hits += 1;
-                counts.read_bytes += item.value().len() as u64;
-                Lookup::Found(item.value())
+                counts.read_bytes += value.len() as u64;
+                Lookup::Found(value)
             }
             Some(_) => return Lookup::NeedsRequest,
         };

@@ -69,6 +69,12 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             let after = PartitionId { topic: TopicId(body.after_topic_id), partition: body.after_partition };
             admission.view_cluster(Query::Replicas { node: NodeId(body.node_id), after, limit: page(body.limit) })?
         }
+        Request::InspectNode(body) if body.cache_id != 0 => {
+            let action = if body.max_connections == 0 { Action::View } else { Action::Subscribe };
+            admission.identity.topic(admission.view, body.cache_id, action)?;
+            at_most("connections", body.max_connections.into(), lockgate_wire::cache::MAX_LISTED_CLIENTS.into())?;
+            Admitted::Inspect(NodeRequest::Inspect(*body))
+        }
         Request::InspectNode(body) => {
             admission.identity.check_cluster(Action::View)?;
             at_most("connections", body.max_connections.into(), PAGE as u64)?;

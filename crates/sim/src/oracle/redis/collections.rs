@@ -28,14 +28,14 @@ const COUNTER_LIFETIME: Time = 6 * SECOND;
 const READY: &str = "ready";
 const CHANNEL: &str = "news";
 /// The stride between the elements of two workers.
-const ELEMENTS_APART: u64 = 1_000_000;
+pub(super) const ELEMENTS_APART: u64 = 1_000_000;
 
-const CONNECT_TIMEOUT: Time = 5 * SECOND;
+pub(super) const CONNECT_TIMEOUT: Time = 5 * SECOND;
 /// Longer than the frontend's retries, so that most commands have a known outcome.
-const COMMAND_TIMEOUT: Time = 12 * SECOND;
+pub(super) const COMMAND_TIMEOUT: Time = 12 * SECOND;
 /// The subscriber replaces a connection that is silent for this long.
 const SILENCE: Time = 8 * SECOND;
-const RETRY_PAUSE: Time = 200 * MS;
+pub(super) const RETRY_PAUSE: Time = 200 * MS;
 
 /// Whether the seed has this workload. Half of those with a cache do.
 pub fn has_collections(seed: u64) -> bool {

@@ -3,9 +3,11 @@
 
 mod collections;
 mod session;
+mod streams;
 
 pub use self::collections::{COLLECTIONS_WORKLOAD, channel_oracles, collection_oracles, has_collections};
 use self::session::{Session, last, number};
+pub use self::streams::stream_oracles;
 use super::Actor;
 use super::program::{Host, Program};
 use crate::frontends::Protocol;

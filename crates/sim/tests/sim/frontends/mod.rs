@@ -11,7 +11,9 @@ mod quotas;
 mod redis;
 mod redis_collections;
 mod redis_isolation;
+mod redis_observers;
 mod redis_pubsub;
+mod redis_streams;
 
 use std::marker::PhantomData;
 

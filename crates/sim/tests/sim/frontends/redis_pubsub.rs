@@ -98,7 +98,7 @@ fn assert_all_receive(fixture: &mut Fixture, publisher: Client, subscribers: [Cl
     subscribers.into_iter().for_each(|one| assert_eq!(replies(fixture, one, messages as usize), expected));
 }
 
-fn drain(fixture: &mut Fixture, node: usize) {
+pub(super) fn drain(fixture: &mut Fixture, node: usize) {
     let client = fixture.brokers.connect_to(node);
     let drain = proto::ChangeNode { node_id: node as u32 + 1, intent: proto::NodeIntent::Drain as i32 };
     fixture.brokers.send(&client, &drain, Default::default());

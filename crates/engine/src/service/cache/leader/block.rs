@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_catalog::TopicView;
-use lockgate_catalog::features::COLLECTIONS;
+use lockgate_catalog::features::{COLLECTIONS, REDIS_STREAMS};
 use lockgate_wire::cache::MAX_TRANSACTION_BYTES;
+use lockgate_wire::key_events::KeyEvent;
 use lockgate_wire::proto::{
     BlockResult, CacheFault, CacheOp, CacheResult, CacheStatus, CacheTransaction, ChannelMessage, ElementAction,
-    ScanCache, ScanCacheOk,
+    ScanCache, ScanCacheOk, ValueType,
 };
 use lockgate_wire::transaction::{Budget, Keyspace};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
@@ -20,7 +21,8 @@ use super::wall_time::{result_to_wall_time, to_partition_time};
 use crate::admission::{invalid, missing_feature};
 use crate::api::metrics::CacheMetrics;
 use crate::service::cache::admission::{check, owner};
-use crate::service::cache::state::Draft;
+use crate::service::cache::state::cost::COPIED_BYTES_PER_NS;
+use crate::service::cache::state::{Draft, rewritten_bytes};
 use crate::service::leader::Leader;
 
 /// The memory of an operation that writes, beyond its key and value.
@@ -40,6 +42,9 @@ pub(super) struct Scope {
     clock_offset_ms: i64,
     has_large_values: bool,
     has_collections: bool,
+    has_streams: bool,
+    /// Whether keyspace notifications are on. Their first subscriber may arrive before the commit.
+    notifies: bool,
     /// See [`Draft::with_overdraft`].
     pub(super) ceiling_bytes: u64,
     pub(super) budget: Budget,
@@ -53,15 +58,17 @@ impl Scope {
         let (_, topic) = cx.replica.placed.as_ref().expect("a leader has a topic");
         Self {
             topic: topic.clone(),
+            notifies: topic.config.notify_keyspace_events != Default::default(),
             channels,
             now: cx.now(),
             time: cx.time,
             clock_offset_ms: cx.clock_offset_ms(),
             has_large_values: cx.env.has_large_values(),
             has_collections: cx.env.has_features(COLLECTIONS),
+            has_streams: cx.env.has_features(REDIS_STREAMS),
             ceiling_bytes,
             max_cost_us: cx.env.node.limits.work.inline_us,
-            budget: Budget::new(cx.env.node.limits.work.inline_us, Budget::default().memory_bytes),
+            budget: Budget::inline(cx.env.node.limits.work.inline_us),
         }
     }
 }
@@ -106,6 +113,9 @@ impl<'a, 'b> Block<'a, 'b> {
         draft: &'a mut Draft<'b>,
         counts: &'a mut CacheMetrics,
     ) -> Self {
+        if scope.notifies {
+            draft.trail.events.get_or_insert_default();
+        }
         Self { scope, request, draft, counts, cost_ns: 0, bytes: 0, messages: Vec::new(), message_bytes: 0 }
     }
 
@@ -166,6 +176,9 @@ impl<'a, 'b> Block<'a, 'b> {
         if op.element_op.is_some() {
             self.require_collections()?;
         }
+        if !self.scope.has_streams && op.element_op.as_ref().is_some_and(|op| op.value_type() == ValueType::Stream) {
+            return Err(missing_feature(REDIS_STREAMS));
+        }
         let own = owner(&op.key, &self.scope.topic);
         if own != partition {
             return Err(invalid(format!(
@@ -180,9 +193,18 @@ impl<'a, 'b> Block<'a, 'b> {
 impl Keyspace for Block<'_, '_> {
     fn execute(&mut self, mut op: CacheOp) -> Result<CacheResult, Error> {
         self.admit(&op)?;
-        to_partition_time(std::slice::from_mut(&mut op), self.scope.clock_offset_ms);
+        to_partition_time(std::slice::from_mut(&mut op), self.scope.time, self.scope.clock_offset_ms);
         seed(std::slice::from_mut(&mut op), self.scope.now, self.counts.read_bytes + self.cost_ns);
+        if self.request.tracker_id != 0 && !op.is_write() {
+            self.charge(0, op.key.len() + size_of::<(u64, Bytes)>())?;
+            self.draft.trail.reads.push((self.request.tracker_id, op.key.clone()));
+        }
         let mut result = self.draft.execute(&op);
+        if !self.scope.has_streams
+            && let bytes @ 1.. = rewritten_bytes(&op, &result)
+        {
+            self.charge(bytes as u64 / COPIED_BYTES_PER_NS, 0)?;
+        }
         // The shard's limit is far above what its time allows, so only a worker gets here.
         let is_range = op.element_op.as_ref().is_some_and(|op| op.action() == ElementAction::Range);
         if is_range && result.fault() == CacheFault::TooLarge {
@@ -237,6 +259,10 @@ impl Keyspace for Block<'_, '_> {
         let receivers = self.scope.channels.receivers(&message);
         self.messages.push(message);
         Ok(receivers)
+    }
+
+    fn events(&mut self) -> Option<&mut Vec<KeyEvent>> {
+        self.draft.trail.events.as_mut()
     }
 
     fn budget(&self) -> Budget {

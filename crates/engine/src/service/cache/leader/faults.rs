@@ -13,6 +13,7 @@ use crate::service::leader::Leader;
 pub(super) struct Requester {
     pub(super) origin: Origin,
     pub(super) accepts_faults: bool,
+    pub(super) tracker_id: u64,
 }
 
 impl Requester {

@@ -18,7 +18,7 @@ use crate::api::metrics::CacheMetrics;
 use crate::config::memory_pools::{Footprint, Pool};
 use crate::runtime::executor::no_interpreter;
 use crate::service::Change;
-use crate::service::cache::state::{CacheChange, Draft, Staged};
+use crate::service::cache::state::{CacheChange, Draft, Staged, Trail};
 use crate::service::leader::Leader;
 
 /// A script holds its data in Lua, in its operations and in the draft.
@@ -44,6 +44,7 @@ pub(super) struct Ran {
     pub(super) writes: Staged,
     pub(super) counts: CacheMetrics,
     pub(super) has_seen_expiry: bool,
+    pub(super) trail: Trail,
     memory: Footprint,
 }
 
@@ -118,7 +119,7 @@ impl LongBlock {
             let writes = Staged::encode(draft.take_writes(), part_bytes);
             let reply_bytes = result.replies.iter().map(|reply| reply.len() as u64).sum::<u64>();
             memory.set(&pools, Pool::Scripts, writes.bytes() + reply_bytes);
-            Ran { result, writes, counts, has_seen_expiry: draft.has_seen_expiry, memory }
+            Ran { result, writes, counts, has_seen_expiry: draft.has_seen_expiry, trail: draft.trail, memory }
         }));
     }
 

@@ -10,6 +10,7 @@ mod long_reads;
 mod overdraft;
 mod removals;
 mod scan;
+mod trackers;
 mod transactions;
 mod waiters;
 mod wall_time;
@@ -18,7 +19,7 @@ mod watch;
 use std::collections::VecDeque;
 
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, ISOLATION};
+use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, ISOLATION, REDIS_STREAMS};
 use lockgate_catalog::settings::Eviction;
 use lockgate_consensus::LARGE_ENTRY_BYTES;
 use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ElementAction, ScanCacheOk, ValueType};
@@ -31,6 +32,7 @@ use self::faults::Requester;
 use self::long_reads::{LongRead, LongReads};
 use self::overdraft::Overdraft;
 use self::removals::Sweeper;
+use self::trackers::Trackers;
 use self::transactions::Transactions;
 use self::waiters::Waiters;
 use self::wall_time::to_partition_time;
@@ -88,6 +90,7 @@ pub(crate) struct CacheLeader {
     waiters: Waiters,
     channels: Channels,
     handoffs: Handoffs,
+    trackers: Trackers,
     transactions: Transactions,
     overdraft: Overdraft,
     reads: LongReads,
@@ -136,11 +139,33 @@ impl CacheLeader {
         if !is_held && cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
             let change = entry(cx);
             let ceiling_bytes = self.overdraft.ceiling_bytes(change.max_bytes, cx.state.cache.table.bytes());
-            let scope = Scope::new(cx, self.channels.index(), ceiling_bytes);
+            let scope = Scope::new(cx, self.channels.index().clone(), ceiling_bytes);
             let counts = self.transactions.propose(cx, change, &scope);
-            self.count(cx, &counts);
+            self.ran(cx, &counts);
         }
         self.next_turn = if self.transactions.are_waiting() { cx.now().plus_ms(TURN_AGAIN_MS) } else { cx.now() };
+    }
+
+    /// Follows a run of transactions.
+    fn ran(&mut self, cx: &mut Leader<'_>, counts: &CacheMetrics) {
+        let is_proposed = self.transactions.is_proposed();
+        self.transactions.trail.reads.retain(|(id, key)| {
+            self.trackers.track(*id, key);
+            is_proposed && self.trackers.redirects(*id)
+        });
+        self.count(cx, counts);
+    }
+
+    fn run_handoffs(&mut self, cx: &mut Leader<'_>) {
+        self.handoffs.start(cx, &mut self.channels);
+        let may_notify =
+            (!self.proposed.is_empty() || self.removing.is_some()) && self.channels.index().is_notified(cx);
+        self.handoffs.run(cx, &self.channels, may_notify || self.transactions.is_proposed());
+    }
+
+    /// Whether a change would notify subscribers that are moving to the next leader.
+    fn awaits_handoff(&self, cx: &Leader<'_>) -> bool {
+        self.channels.index().is_notified(cx) && (self.handoffs.is_frozen() || cx.is_transferring())
     }
 
     fn count(&mut self, cx: &mut Leader<'_>, counts: &CacheMetrics) {
@@ -161,6 +186,7 @@ impl CacheLeader {
             || cx.holds_proposals()
             || (lacks_result_memory(cx) && !self.is_stopping)
             || self.is_gathering(cx)
+            || self.awaits_handoff(cx)
             || self.awaits_large_entry()
     }
 
@@ -236,7 +262,7 @@ fn entry(cx: &Leader<'_>) -> CacheChange {
 /// Polls only confirm messages, so they continue during a handoff.
 fn changes_channels(request: &CacheRequest) -> bool {
     match request {
-        CacheRequest::Listen(listen) => {
+        CacheRequest::Listen(listen) if listen.tracking.is_none() => {
             listen.position.is_none() || !listen.add.is_empty() || !listen.remove.is_empty()
         }
         request => matches!(request, CacheRequest::Broadcast(_)),
@@ -267,12 +293,16 @@ impl Service for CacheLeader {
             return cx.outbox.reject(origin, &Error::new(ErrorKind::LeaderUnknown, message));
         }
         match request {
-            CacheRequest::Execute { mut ops, writer, accepts_faults } => {
-                let requester = Requester { origin, accepts_faults };
-                to_partition_time(&mut ops, cx.clock_offset_ms());
+            CacheRequest::Execute { mut ops, writer, accepts_faults, tracker_id } => {
+                self.trackers.track_reads(tracker_id, &ops);
+                let requester = Requester { origin, accepts_faults, tracker_id };
+                to_partition_time(&mut ops, cx.time, cx.clock_offset_ms());
                 seed(&mut ops, cx.now(), self.counts.read_bytes + self.waiting.len() as u64);
                 if !cx.env.has_features(CACHE_TRANSACTIONS) {
                     ops.iter_mut().for_each(|op| op.with_next = false);
+                }
+                if !cx.env.has_features(REDIS_STREAMS) {
+                    ops.iter_mut().for_each(|op| op.is_flush = false);
                 }
                 let batch = Batch { ops, writer };
                 let is_write = batch.ops.iter().any(CacheOp::is_write);
@@ -300,6 +330,7 @@ impl Service for CacheLeader {
             CacheRequest::Watch(request) => self.watchers.add(cx, origin, request),
             CacheRequest::Await(request) => self.waiters.add(cx, origin, request),
             CacheRequest::Broadcast(request) => self.channels.broadcast(cx, origin, request),
+            CacheRequest::Listen(request) if request.tracking.is_some() => self.trackers.listen(cx, origin, request),
             CacheRequest::Listen(request) => self.channels.listen(cx, origin, request),
             CacheRequest::ListChannels(request) => self.channels.list(cx.outbox, origin, &request),
         }
@@ -313,13 +344,12 @@ impl Service for CacheLeader {
     fn propose(&mut self, cx: &mut Leader<'_>) {
         let shared_bytes = shared_entry_bytes(cx);
         self.due = None;
-        self.handoffs.start(cx, &mut self.channels);
-        self.handoffs.run(cx, &self.channels, self.transactions.is_proposed());
+        self.run_handoffs(cx);
         // The writes that have waited for a long block go before the next one.
         if !self.handoffs.is_frozen()
             && let Some(counts) = self.transactions.advance_long(cx)
         {
-            self.count(cx, &counts);
+            self.ran(cx, &counts);
         } else if self.is_draining() {
             return;
         } else if self.transactions.are_waiting() {
@@ -328,7 +358,10 @@ impl Service for CacheLeader {
         if self.transactions.long.is_some() {
             return;
         }
-        if self.removing.is_none() && !self.is_stopping {
+        if self.awaits_handoff(cx) {
+            self.next_sweep = cx.now().plus_ms(PROPOSE_AGAIN_MS);
+            self.due = Some(self.next_sweep);
+        } else if self.removing.is_none() && !self.is_stopping {
             self.propose_removals(cx, shared_bytes);
         }
         while !self.waiting.is_empty() && !self.is_held(cx) {
@@ -352,19 +385,35 @@ impl Service for CacheLeader {
         let (Change::Cache(change), Effects::Cache(effects)) = (change, effects) else {
             return impossible("a cache's leader got another machine's effects");
         };
+        // A client should have its invalidations by the time that its own write returns.
+        self.trackers.applied(cx.outbox, effects.events.as_deref());
+        self.transactions.trail.reads.drain(..).for_each(|(id, key)| self.trackers.track(id, &key));
+        // A worker thread has started on the entry before the first subscriber.
+        if effects.events.is_none() && self.channels.index().is_notified(cx) {
+            self.channels.drop_notified(cx.outbox);
+        }
+        let lacks_values = effects.lacks_values();
         let requesters = self.proposed.pop_front_if(|proposed| proposed.index == index).map(|one| one.requesters);
         for ((requester, batch), outcome) in requesters.into_iter().flatten().zip(&change.batches).zip(effects.outcomes)
         {
+            if self.trackers.redirects(requester.tracker_id) {
+                self.trackers.track_reads(requester.tracker_id, &batch.ops);
+            }
             match outcome {
                 Ok(response) => requester.respond(cx, &batch.ops, response),
                 Err(error) => cx.outbox.reject(requester.origin, &error),
             }
         }
-        let messages = self.transactions.applied(cx.outbox, index, effects.is_stale);
+        let (events, messages) = self.transactions.applied(cx.outbox, index, effects.is_stale).unwrap_or_default();
+        self.channels.notify(cx, &effects.key_events);
+        self.channels.notify(cx, &events);
         messages.into_iter().for_each(|message| _ = self.channels.send(cx.outbox, message));
         self.waiters.applied(cx, change);
         self.count(cx, &effects.counts);
         self.watchers.record(cx, effects.events.unwrap_or_default());
+        if lacks_values {
+            self.watchers.forget_history();
+        }
         self.removing.take_if(|removing| *removing <= index);
         // The entry may have brought an earlier expiry.
         self.sweeper.next_expiry = Some(self.next_sweep);
@@ -381,8 +430,8 @@ impl Service for CacheLeader {
         self.watchers.run(cx);
         self.waiters.run(cx);
         self.channels.run(cx);
-        self.handoffs.start(cx, &mut self.channels);
-        self.handoffs.run(cx, &self.channels, self.transactions.is_proposed());
+        self.trackers.run(cx);
+        self.run_handoffs(cx);
         self.reads.start(cx);
         // Requests can arrive after the round's proposals.
         if !self.waiting.is_empty() && !self.is_held(cx) && !self.is_draining() {
@@ -399,6 +448,7 @@ impl Service for CacheLeader {
             self.waiters.deadline(),
             self.channels.deadline(),
             self.handoffs.deadline(),
+            self.trackers.next_deadline,
         ];
         let polls = polls.into_iter().flatten().min();
         if self.is_draining() {
@@ -418,10 +468,12 @@ impl Service for CacheLeader {
         self.watchers.stop_waiting(outbox, matches);
         self.waiters.stop_waiting(outbox, matches);
         self.channels.stop_waiting(outbox, matches);
+        self.trackers.stop_waiting(outbox, matches);
     }
 
     fn sessions_detached(&mut self, _: &Env, outbox: &mut Outbox, departures: &Departures) {
         self.watchers.stop_waiting(outbox, |origin| departures.contains_key(&origin.session()));
+        self.trackers.sessions_ended(outbox, departures);
         for session in departures.keys() {
             self.waiters.complete(outbox, *session, None);
             self.channels.session_ended(outbox, *session);
@@ -437,7 +489,12 @@ impl Service for CacheLeader {
             .flat_map(|proposed| proposed.requesters)
             .for_each(|requester| outbox.reject(requester.origin, &unknown));
         let waiting = self.waiting.into_iter().map(|(requester, _)| requester.origin);
-        let polls = self.watchers.into_origins().chain(self.waiters.into_origins()).chain(self.channels.into_origins());
+        let polls = self
+            .watchers
+            .into_origins()
+            .chain(self.waiters.into_origins())
+            .chain(self.channels.into_origins())
+            .chain(self.trackers.into_origins());
         waiting.chain(polls).chain(self.reads.into_origins()).for_each(|origin| outbox.reject(origin, error));
     }
 
@@ -456,7 +513,8 @@ impl Service for CacheLeader {
     }
 
     fn measure_memory(&self, usage: &mut Usage) {
-        usage[Pool::Channels] += self.channels.memory_bytes() as u64 + self.watchers.history_bytes;
+        usage[Pool::Channels] +=
+            (self.channels.memory_bytes() + self.trackers.bytes) as u64 + self.watchers.history_bytes;
     }
 
     fn is_runnable(&self) -> bool {
@@ -464,7 +522,7 @@ impl Service for CacheLeader {
     }
 
     fn wants_events(&self) -> bool {
-        self.watchers.are_present()
+        self.watchers.are_present() || self.trackers.are_present() || self.channels.index().may_be_notified()
     }
 
     fn is_storing(&self) -> bool {

@@ -36,7 +36,7 @@ pub(super) fn scan<'a>(items: impl Iterator<Item = &'a Item>, request: &ScanCach
                 value_bytes: item.value_bytes(),
                 ttl_ms: item.ttl_ms(time),
                 value_type: item.value_type() as i32,
-                elements: item.collection().map_or(0, |collection| collection.len() as u64),
+                elements: item.collection().map_or(0, |collection| collection.visible_len() as u64),
             });
         }
     }

@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use lockgate_catalog::features::{COLLECTIONS, ISOLATION};
 use lockgate_wire::channel::HUB_PARTITION;
+use lockgate_wire::key_events::KeyEvent;
 use lockgate_wire::proto::{
     BlockResult, CacheTransaction, CacheTransactionOk, CacheWriter, ChannelMessage, WatchedKey,
 };
@@ -21,7 +22,7 @@ use crate::api::Origin;
 use crate::api::metrics::CacheMetrics;
 use crate::runtime::Outbox;
 use crate::service::Change;
-use crate::service::cache::state::{CacheChange, Commit, Draft, Write, remembered};
+use crate::service::cache::state::{CacheChange, Commit, Draft, Trail, Write, remembered};
 use crate::service::leader::Leader;
 
 /// A response takes no further block beyond this size, so that it can usually be remembered for a resend.
@@ -37,6 +38,8 @@ pub(super) struct Transactions {
     proposed: Option<(LogIndex, Vec<(Origin, CacheTransactionOk)>)>,
     /// What the entry in flight publishes to this partition's channels.
     messages: Vec<ChannelMessage>,
+    /// That of the last blocks. Its events wait for the entry in flight.
+    pub(super) trail: Trail,
     pub(super) long: Option<Box<LongBlock>>,
 }
 
@@ -102,6 +105,7 @@ impl Transactions {
             }
         }
         self.submit(cx, change, responses, run.draft.has_seen_expiry);
+        self.trail = run.draft.trail;
         run.counts
     }
 
@@ -109,16 +113,21 @@ impl Transactions {
     pub(super) fn advance_long(&mut self, cx: &mut Leader<'_>) -> Option<CacheMetrics> {
         let staged = self.long.as_mut()?.stage(cx);
         let LongBlock { origin, writer, mut change, ran, .. } = *self.long.take_if(|_| staged != Ok(false))?;
-        let Ran { result, writes, counts, has_seen_expiry, .. } = ran.expect("only a block that has run is staged");
+        let Ran { result, writes, counts, has_seen_expiry, trail, .. } =
+            ran.expect("only a block that has run is staged");
         if let Err(error) = staged {
             cx.outbox.reject(origin, &error);
             return Some(counts);
         }
+        self.trail = trail;
         // An entry has a tag before each write.
         let writes = check_size(cx, writes.bytes() as usize).map(|()| Vec::from_iter(writes.into_writes()));
         let (result, writes) = match writes.and_then(|writes| check_size(cx, encoded_bytes(&writes)).map(|()| writes)) {
             Ok(writes) => (result, writes),
-            Err(error) => (failed(&error), Vec::new()),
+            Err(error) => {
+                self.trail.events = None;
+                (failed(&error), Vec::new())
+            }
         };
         let mut response = CacheTransactionOk { results: vec![result], watches: Vec::new() };
         change.commits.extend(self.commit(cx, writer, writes, &mut response, change.staged_bytes > 0));
@@ -160,9 +169,14 @@ impl Transactions {
         }
     }
 
-    /// Returns the messages to send.
-    pub(super) fn applied(&mut self, outbox: &mut Outbox, index: LogIndex, is_stale: bool) -> Vec<ChannelMessage> {
-        let Some((_, responses)) = self.proposed.take_if(|(proposed, _)| *proposed == index) else { return Vec::new() };
+    /// Returns the events and the messages to send.
+    pub(super) fn applied(
+        &mut self,
+        outbox: &mut Outbox,
+        index: LogIndex,
+        is_stale: bool,
+    ) -> Option<(Vec<KeyEvent>, Vec<ChannelMessage>)> {
+        let (_, responses) = self.proposed.take_if(|(proposed, _)| *proposed == index)?;
         for (origin, response) in responses {
             if is_stale {
                 outbox.reject(origin, &Error::new(ErrorKind::Overloaded, "another write came first; retry"));
@@ -170,7 +184,7 @@ impl Transactions {
                 outbox.respond(origin, response);
             }
         }
-        Some(std::mem::take(&mut self.messages)).filter(|_| !is_stale).unwrap_or_default()
+        Some((self.trail.events.take().unwrap_or_default(), std::mem::take(&mut self.messages))).filter(|_| !is_stale)
     }
 
     pub(super) fn step_down(self, outbox: &mut Outbox, unknown: &Error, error: &Error) {

@@ -1,4 +1,4 @@
-//! Clients that wait to pop from a collection.
+//! Clients that wait to pop from a collection, or to read from a stream.
 //!
 //! A waiter is only woken, and then pops like any client, so nothing is taken for a client that has gone and nothing
 //! here is replicated. Each element wakes one waiter, the one that has waited longest.
@@ -7,9 +7,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use lockgate_cache::collection::unread;
 use lockgate_wire::MonoTime;
 use lockgate_wire::cache::MAX_WAIT_MS;
-use lockgate_wire::proto::{AwaitKeys, AwaitKeysOk, ElementAction, ValueType};
+use lockgate_wire::proto::{AwaitKeys, AwaitKeysOk, ElementAction, StreamCursor, ValueType};
 
 use crate::api::{Origin, SessionRef};
 use crate::runtime::Outbox;
@@ -19,12 +20,14 @@ use crate::service::leader::Leader;
 /// How long a woken waiter has to pop, before its element wakes the next one.
 const CLAIM_MS: u64 = 100;
 
+/// A key, with a cursor if it is a stream.
+type Awaited = (Bytes, Option<StreamCursor>);
 /// Orders waiters, the longest waiting first.
 type Seniority = Reverse<i128>;
 
 struct Waiter {
     origin: Origin,
-    keys: Vec<Bytes>,
+    keys: Vec<Awaited>,
     value_type: ValueType,
     seniority: Seniority,
     deadline: MonoTime,
@@ -43,28 +46,43 @@ struct Line {
 pub(super) struct Waiters {
     /// A session has at most one.
     waiters: BTreeMap<SessionRef, Waiter>,
-    lines: BTreeMap<Bytes, Line>,
+    lines: BTreeMap<Awaited, Line>,
     deadlines: BTreeSet<(MonoTime, SessionRef)>,
     /// When the claims on a key lapse.
-    lapses: BTreeSet<(MonoTime, Bytes)>,
+    lapses: BTreeSet<(MonoTime, Awaited)>,
 }
 
-/// The type and the length of a key.
-fn contents(cx: &Leader<'_>, key: &[u8]) -> Option<(ValueType, usize)> {
-    let item = cx.state.cache.table.get(key).filter(|item| item.expires > cx.time)?;
-    Some((item.value_type(), item.collection().map_or(0, |collection| collection.len())))
+/// The type of a key, and how many waiters it can serve.
+fn contents(cx: &Leader<'_>, (key, cursor): &Awaited) -> Option<(ValueType, usize)> {
+    let item = cx.state.cache.table.get(key).filter(|item| item.expires > cx.time);
+    let Some(cursor) = cursor else {
+        return item.map(|item| (item.value_type(), item.collection().map_or(0, |collection| collection.len())));
+    };
+    let count = match (item.and_then(|item| unread(item.collection()?, cursor)), &cursor.group) {
+        (None, None) | (Some(0), _) => 0,
+        (Some(count), Some(_)) => count,
+        // All of them get the entries, or the error for a missing group.
+        _ => usize::MAX,
+    };
+    Some((ValueType::Stream, count))
 }
 
 impl Waiters {
     pub(super) fn add(&mut self, cx: &mut Leader<'_>, mut origin: Origin, request: AwaitKeys) {
         let (session, value_type) = (origin.session(), request.value_type());
         self.complete(cx.outbox, session, None);
-        let is_ready = |key: &Bytes| match (contents(cx, key), self.lines.get(key)) {
+        // A slice would keep its whole buffer in memory.
+        let mut cursors = request
+            .cursors
+            .iter()
+            .map(|one| StreamCursor { group: one.group.as_deref().map(Bytes::copy_from_slice), ..*one });
+        let keys = Vec::from_iter(request.keys.iter().map(|key| (Bytes::copy_from_slice(key), cursors.next())));
+        let is_ready = |key: &Awaited| match (contents(cx, key), self.lines.get(key)) {
             (None, _) => false,
             (Some((found, _)), _) if found != value_type => request.waited_ms.is_none(),
             (Some((_, len)), line) => len > line.map_or(0, |line| line.claims),
         };
-        let ready = request.keys.iter().position(is_ready).map(|at| at as u32);
+        let ready = keys.iter().position(is_ready).map(|at| at as u32);
         if ready.is_some() || request.max_wait_ms == 0 {
             return cx.outbox.respond(origin, AwaitKeysOk { ready });
         }
@@ -72,15 +90,13 @@ impl Waiters {
         let waited_ns = i128::from(request.waited_ms.unwrap_or(0)) * 1_000_000;
         let seniority = Reverse(waited_ns - i128::from(cx.now().0));
         let deadline = cx.now().plus_ms(request.max_wait_ms.min(MAX_WAIT_MS).into());
-        // A slice would keep its whole buffer in memory.
-        let keys = Vec::from_iter(request.keys.iter().map(|key| Bytes::copy_from_slice(key)));
         keys.iter().for_each(|key| _ = self.lines.entry(key.clone()).or_default().waiters.insert((seniority, session)));
         self.deadlines.insert((deadline, session));
         self.waiters.insert(session, Waiter { origin, keys, value_type, seniority, deadline });
     }
 
     /// Ends a session's wait, if it has one.
-    pub(super) fn complete(&mut self, outbox: &mut Outbox, session: SessionRef, ready: Option<&Bytes>) {
+    pub(super) fn complete(&mut self, outbox: &mut Outbox, session: SessionRef, ready: Option<&Awaited>) {
         let Some(Waiter { origin, keys, seniority, deadline, .. }) = self.waiters.remove(&session) else { return };
         self.deadlines.remove(&(deadline, session));
         for key in &keys {
@@ -100,17 +116,24 @@ impl Waiters {
         if change.completes_staged() {
             return Vec::from_iter(self.lines.keys().cloned()).iter().for_each(|key| self.wake(cx, key));
         }
-        let mut changed = BTreeSet::new();
-        for (key, op) in change.element_ops() {
-            if let Some(line) = self.lines.get_mut(key) {
-                line.claims = line.claims.saturating_sub((op.action() == ElementAction::Pop).into());
-                changed.insert(key);
-            }
+        for (key, op) in
+            change.element_ops().filter(|(_, op)| matches!(op.action(), ElementAction::Pop | ElementAction::GroupRead))
+        {
+            // A read may take the entries of all who were woken.
+            let taken = if op.action() == ElementAction::Pop { 1 } else { op.limit.unwrap_or(u64::MAX) as usize };
+            let lines = self.lines.range_mut((key.clone(), None)..).take_while(|((own, _), _)| own == key);
+            lines.for_each(|(_, line)| line.claims = line.claims.saturating_sub(taken));
         }
-        changed.into_iter().for_each(|key| self.wake(cx, key));
+        let mut changed = BTreeSet::new();
+        for key in change.keys() {
+            let lines = self.lines.range((key.clone(), None)..).map(|(awaited, _)| awaited);
+            // A key that the entry repeats has all of its lines in the set.
+            lines.take_while(|awaited| awaited.0 == key && changed.insert((*awaited).clone())).for_each(drop);
+        }
+        changed.iter().for_each(|key| self.wake(cx, key));
     }
 
-    fn wake(&mut self, cx: &mut Leader<'_>, key: &Bytes) {
+    fn wake(&mut self, cx: &mut Leader<'_>, key: &Awaited) {
         let (value_type, len) = contents(cx, key).unwrap_or((ValueType::String, 0));
         let Some(line) = self.lines.get_mut(key) else { return };
         line.claims = if line.claimed_until <= cx.now() { 0 } else { line.claims.min(len) };
@@ -121,7 +144,7 @@ impl Waiters {
             self.lapses.remove(&(line.claimed_until, key.clone()));
             (line.claims, line.claimed_until) = (line.claims + woken.len(), cx.now().plus_ms(CLAIM_MS));
             if line.waiters.len() > woken.len() {
-                self.lapses.insert((line.claimed_until, Bytes::copy_from_slice(key)));
+                self.lapses.insert((line.claimed_until, key.clone()));
             }
         }
         woken.into_iter().for_each(|session| self.complete(cx.outbox, session, Some(key)));

@@ -54,7 +54,15 @@ impl Watchers {
         }
     }
 
+    /// Makes every watcher start again from the current state.
+    pub(super) fn forget_history(&mut self) {
+        (self.history, self.history_bytes) = Default::default();
+    }
+
     pub(super) fn record(&mut self, cx: &Leader<'_>, events: Vec<Event>) {
+        if !self.are_present() {
+            return;
+        }
         let (least, most) = PARTITION_HISTORY_BYTES;
         let max = (TOPIC_HISTORY_BYTES / cx.topic.partitions.len() as u64).clamp(least, most);
         let max = if cx.env.memory().is_exhausted(Pool::Channels) { least } else { max };
@@ -101,7 +109,7 @@ impl Poll {
             cx.outbox.respond(self.origin, WatchCacheOk { events, position: current, resync: true });
             return true;
         };
-        for Event { kind, item, value_type } in history.range(history.len() - unseen as usize..) {
+        for Event { kind, item, value_type, .. } in history.range(history.len() - unseen as usize..) {
             if *bytes >= RESPONSE_BYTES as u64 {
                 break;
             }

@@ -9,12 +9,19 @@ use super::elements::source_key;
 
 /// Copying a shorter value takes no longer than receiving it.
 const LARGE_VALUE_BYTES: usize = 1 << 20;
-const COPIED_BYTES_PER_NS: u64 = 2;
+pub(crate) const COPIED_BYTES_PER_NS: u64 = 2;
 
 /// `item` returns the key's item.
 pub(super) fn of_op<'a>(op: &CacheOp, item: impl FnOnce() -> Option<&'a Item>) -> u64 {
     let copy_ns = if op.value.len() > LARGE_VALUE_BYTES { op.value.len() as u64 / COPIED_BYTES_PER_NS } else { 0 };
-    copy_ns + op.element_op.as_ref().map_or(0, |element_op| collection::cost_ns(element_op, Unpack(&op.value), item))
+    let joined = |item: &Item| if item.flat_value().is_none() { item.string_len() as u64 } else { 0 };
+    copy_ns
+        + match &op.element_op {
+            Some(element_op) => collection::cost_ns(element_op, Unpack(&op.value), item),
+            // Returning a string in pages copies it.
+            None if op.return_value => item().map_or(0, joined) / COPIED_BYTES_PER_NS,
+            None => 0,
+        }
 }
 
 /// In nanoseconds.

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use lockgate_cache::{Item, NEVER, Table};
 use lockgate_wire::cache::{MAX_TRANSACTION_BYTES, split_database};
 use lockgate_wire::elements::MAX_RESULT_BYTES;
+use lockgate_wire::key_events::KeyEvent;
 use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, ElementOp};
 
 use super::elements::{self, Edited};
+use super::key_events;
 use super::rules::{self, Rules, Verdict};
 
 /// A block's effect on one key. It is applied unconditionally.
@@ -43,6 +45,17 @@ struct Changed {
     has_new_value: bool,
 }
 
+/// What blocks leave for the clients that observe keys.
+#[derive(Default)]
+pub(crate) struct Trail {
+    /// `None`: notifications are off.
+    pub(crate) events: Option<Vec<KeyEvent>>,
+    /// How many of them belong to kept blocks.
+    kept_events: usize,
+    /// Trackers' ids, with the keys that they have read.
+    pub(crate) reads: Vec<(u64, Bytes)>,
+}
+
 pub(crate) struct Draft<'a> {
     table: &'a Table,
     rules: Rules,
@@ -61,6 +74,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) max_read_bytes: usize,
     /// An expired key was treated as missing, which may be reported only once the time is replicated.
     pub(crate) has_seen_expiry: bool,
+    pub(crate) trail: Trail,
 }
 
 impl<'a> Draft<'a> {
@@ -78,6 +92,7 @@ impl<'a> Draft<'a> {
             freed_bytes: 0,
             max_read_bytes: MAX_RESULT_BYTES,
             has_seen_expiry: false,
+            trail: Trail::default(),
         }
     }
 
@@ -122,6 +137,14 @@ impl<'a> Draft<'a> {
 
     /// Changed keys get their versions only when the writes are applied.
     pub(crate) fn execute(&mut self, op: &CacheOp) -> CacheResult {
+        let (changes, result) = (self.ops.len(), self.perform(op));
+        if let Some(events) = self.trail.events.as_mut().filter(|_| self.ops.len() > changes) {
+            key_events::add(op, &result, self.block[&op.key].item.is_some(), events);
+        }
+        result
+    }
+
+    fn perform(&mut self, op: &CacheOp) -> CacheResult {
         let changed = self.block.get(&op.key).or_else(|| self.kept.get(&op.key));
         let stored = changed.map_or_else(|| self.table.get(&op.key), |changed| changed.item.as_ref());
         let live = stored.filter(|item| item.expires > self.rules.time);
@@ -133,7 +156,9 @@ impl<'a> Draft<'a> {
         if let Some(element_op) = &op.element_op {
             let (live, before) = (live.cloned(), self.bytes);
             let result = self.edit(op, element_op, live, others);
-            self.freed_bytes += before.saturating_sub(self.bytes);
+            // What a stream's consumer adds is part of draining the cache, like a move.
+            self.freed_bytes +=
+                if op.stores_data() { before.saturating_sub(self.bytes) } else { before.abs_diff(self.bytes) };
             return result;
         }
         let (result, verdict) = self.rules.write(op, live, 0, others + live.map_or(0, Item::size));
@@ -236,6 +261,7 @@ impl<'a> Draft<'a> {
         self.ops.clear();
         self.freed_bytes = 0;
         self.kept_bytes = self.bytes;
+        self.trail.kept_events = self.trail.events.as_ref().map_or(0, Vec::len);
     }
 
     pub(crate) fn discard_block(&mut self) {
@@ -243,5 +269,6 @@ impl<'a> Draft<'a> {
         self.ops.clear();
         self.freed_bytes = 0;
         self.bytes = self.kept_bytes;
+        self.trail.events.iter_mut().for_each(|events| events.truncate(self.trail.kept_events));
     }
 }

@@ -1,4 +1,4 @@
-//! What an operation on elements does to its key. A collection exists only while it has elements.
+//! What an operation on elements does to its key. A collection other than a stream exists only while it has elements.
 
 use lockgate_cache::collection::{self, Collection, Outcome, Refusal};
 use lockgate_cache::{ITEM_OVERHEAD_BYTES, Item};
@@ -37,6 +37,9 @@ fn wrong_type(item: &Item) -> CacheResult {
 }
 
 pub(super) fn read(op: &CacheOp, element_op: &ElementOp, item: Option<&Item>, max_bytes: usize) -> CacheResult {
+    if element_op.action() == ElementAction::ReadBytes {
+        return read_bytes(element_op, item);
+    }
     let read = |collection: &Collection| collection::read(collection, element_op, Unpack(&op.value), max_bytes);
     let Some(item) = item else {
         let about = CacheResult { status: CacheStatus::NotFound as i32, ..CacheResult::default() };
@@ -45,6 +48,17 @@ pub(super) fn read(op: &CacheOp, element_op: &ElementOp, item: Option<&Item>, ma
     match item.collection().filter(|collection| collection.value_type() == element_op.value_type()) {
         Some(collection) => completed(about(Some(item)), read(collection)),
         None => wrong_type(item),
+    }
+}
+
+fn read_bytes(op: &ElementOp, item: Option<&Item>) -> CacheResult {
+    match item {
+        None => completed(about(None), Err(Refusal::Status(CacheStatus::NotFound))),
+        Some(item) if item.collection().is_some() => wrong_type(item),
+        Some(item) => {
+            let packed = item.read_bytes(op.offset as usize, op.limit.unwrap_or(u64::MAX) as usize);
+            completed(about(Some(item)), Ok(Outcome { number: item.string_len() as i64, packed, is_changed: false }))
+        }
     }
 }
 
@@ -129,23 +143,26 @@ impl Edit<'_> {
         let (size, mut arguments) = (item.size(), Unpack(&self.op.value));
         let fits = |new_size| self.rules.fits(self.used - counted, new_size);
         if let Some(collection) = item.collection_mut() {
-            if self.element_op.stores_data() && !fits(size + collection::growth_bytes(self.element_op, arguments)) {
+            if collection::growth_bytes(collection, self.element_op, arguments).is_some_and(|bytes| !fits(size + bytes))
+            {
+                return Err(FULL);
+            }
+            let action = self.element_op.action();
+            if (action.is_delivery() || action == ElementAction::ConsumerCreate)
+                && self.rules.exceeds_reserve(self.used)
+            {
                 return Err(FULL);
             }
             return collection::write(collection, self.element_op, arguments);
         }
         // Admission has bounded the offset.
         let (start, written) = (self.element_op.offset as usize, arguments.next().unwrap_or_default());
-        let len = item.value().len().max(start + written.len());
+        let len = item.string_len().max(start + written.len());
         let new_size = (item.key().len() + len) as u64 + ITEM_OVERHEAD_BYTES;
         if new_size > counted && !fits(new_size) {
             return Err(FULL);
         }
-        let mut value = Vec::with_capacity(len);
-        value.extend_from_slice(item.value());
-        value.resize(len, 0);
-        value[start..start + written.len()].copy_from_slice(written);
-        item.set_value(&value);
+        item.write_bytes(start, written);
         Ok(Outcome { number: len as i64, packed: Vec::new(), is_changed: true })
     }
 }

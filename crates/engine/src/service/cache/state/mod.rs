@@ -5,42 +5,38 @@ pub(crate) mod cost;
 mod draft;
 mod elements;
 mod handoff;
+mod key_events;
 mod large_results;
 mod rules;
 mod staged;
+mod step;
 mod stored;
 mod writers;
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use lockgate_cache::ITEM_OVERHEAD_BYTES;
-use lockgate_cache::number::MAX_NUMBER_BYTES;
 pub(crate) use lockgate_cache::{Item, NEVER, Table};
 use lockgate_wire::Error;
 use lockgate_wire::cache::RESPONSE_BYTES;
 use lockgate_wire::elements::{MAX_RESULT_BYTES, pack};
+use lockgate_wire::key_events::KeyEvent;
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::{
-    CacheAction, CacheEventKind, CacheFault, CacheOk, CacheOp, CacheResult, CacheStatus, CacheWriter, ElementAction,
-    ElementOp, ValueType, WatchedKey,
+    CacheEventKind, CacheFault, CacheOk, CacheOp, CacheResult, CacheWriter, ElementAction, ElementOp, ValueType,
+    WatchedKey,
 };
 
-pub(crate) use self::draft::{Draft, Write};
-use self::elements::Edited;
+pub(crate) use self::draft::{Draft, Trail, Write};
 pub(crate) use self::handoff::{HandedPublisher, HandedSubscriber, Handoff};
-use self::rules::{Rules, Verdict};
+use self::rules::Rules;
 pub(crate) use self::staged::Staged;
+use self::step::Step;
 pub(crate) use self::stored::CacheItem;
 use self::writers::Writers;
 pub(crate) use self::writers::remembered;
 use crate::api::metrics::CacheMetrics;
 use crate::service::machine::{Applying, Items, Machine};
-
-/// How many removals are remembered for WATCH.
-const RECENT_REMOVALS: usize = 512;
-/// A larger collection is freed on a worker thread.
-const FREED_INLINE_BYTES: u64 = 1 << 20;
 
 /// A log entry: the leader's removals, the requests of one round, or the effects of its transactions.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -97,6 +93,14 @@ impl CacheChange {
         self.ops().filter_map(|op| Some((&op.key, op.element_op.as_deref()?)))
     }
 
+    /// The keys that it may change, without those of staged writes.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Bytes> {
+        let written = self.commits.iter().flat_map(|commit| &commit.writes).filter(|write| write.op.is_none());
+        let moved = self.ops().filter_map(|op| Some(op.value.slice_ref(elements::moved_key(op)?)));
+        let named = self.ops().map(|op| &op.key).chain(written.map(|write| &write.key));
+        named.chain(self.removals.iter().map(|removal| &removal.key)).cloned().chain(moved)
+    }
+
     pub(crate) fn completes_staged(&self) -> bool {
         self.staged_bytes > 0 && self.part.is_empty()
     }
@@ -142,16 +146,18 @@ pub(crate) struct Event {
     pub(crate) kind: CacheEventKind,
     pub(crate) item: Item,
     pub(crate) value_type: ValueType,
+    /// The id of the client that has caused it, if any.
+    pub(crate) writer: Option<u64>,
 }
 
 impl Event {
     /// Watchers get no elements, so to them every change of a collection is a touch.
-    fn stored(kind: CacheEventKind, item: &Item) -> Self {
+    fn stored(kind: CacheEventKind, item: &Item, writer: Option<u64>) -> Self {
         match item.value_type() {
-            ValueType::String => Self { kind, item: item.clone(), value_type: ValueType::String },
+            ValueType::String => Self { kind, item: item.clone(), value_type: ValueType::String, writer },
             value_type => {
                 let item = Item::new(item.key(), &[], item.version(), item.expires);
-                Self { kind: CacheEventKind::Touch, item, value_type }
+                Self { kind: CacheEventKind::Touch, item, value_type, writer }
             }
         }
     }
@@ -164,11 +170,32 @@ pub(crate) struct Effects {
     pub(crate) outcomes: Vec<Result<CacheOk, Error>>,
     /// `None`: nobody watches.
     pub(crate) events: Option<Vec<Event>>,
+    /// Collected together with `events`. Transactions have named their own, except for expiries.
+    pub(crate) key_events: Vec<KeyEvent>,
     pub(crate) counts: CacheMetrics,
     /// The transactions ran on another state, and were not applied.
     pub(crate) is_stale: bool,
     /// The large collections that it has removed.
     pub(crate) garbage: Vec<Item>,
+    /// About how much its events keep of strings that were changed in part.
+    edited_bytes: usize,
+}
+
+impl Effects {
+    /// Whether some events were given no value, so that watchers have to start again.
+    pub(crate) fn lacks_values(&self) -> bool {
+        const MAX_EDITED_BYTES: usize = 32 << 20;
+        self.edited_bytes > MAX_EDITED_BYTES
+    }
+
+    fn add_edit(&mut self, item: &Item, writer: Option<u64>) {
+        /// Versions of a longer string share all but the changed page.
+        const UNSHARED_BYTES: usize = 32 << 10;
+        self.edited_bytes += item.string_len().min(UNSHARED_BYTES);
+        let bare = self.lacks_values().then(|| Item::new(item.key(), &[], item.version(), item.expires));
+        let event = Event::stored(CacheEventKind::Put, bare.as_ref().unwrap_or(item), writer);
+        self.events.get_or_insert_default().push(event);
+    }
 }
 
 /// Clones share their data.
@@ -215,7 +242,7 @@ impl Cache {
     pub(crate) fn export(&self, pass: &mut dyn FnMut(&[u8], &[u8])) {
         for item in self.table.items_from(0) {
             let Some(collection) = item.collection() else {
-                pass(item.key(), item.value());
+                pass(item.key(), &item.value());
                 continue;
             };
             for pair in collection.pairs(0..collection.len()) {
@@ -255,13 +282,13 @@ impl PlannedRead {
     }
 }
 
-/// The size of the string that an operation has copied in order to change a part of it.
+/// The size of the string of which an operation has changed a part. Older builds copy all of it.
 pub(crate) fn rewritten_bytes(op: &CacheOp, result: &CacheResult) -> usize {
     let is_rewrite = op.element_op.as_ref().is_some_and(|op| op.action() == ElementAction::WriteBytes);
     if is_rewrite { result.number.unwrap_or(0) as usize } else { 0 }
 }
 
-/// Executes operations until their values fill a response, or they have copied as much without returning it.
+/// Executes operations until their values fill a response, or they have rewritten as much. Replicas must agree on that.
 fn execute(ops: &[CacheOp], mut one: impl FnMut(usize, &CacheOp) -> CacheResult) -> CacheOk {
     let (mut results, mut bytes) = (Vec::with_capacity(ops.len()), 0);
     for op in ops {
@@ -274,147 +301,6 @@ fn execute(ops: &[CacheOp], mut one: impl FnMut(usize, &CacheOp) -> CacheResult)
         }
     }
     CacheOk { results }
-}
-
-/// The application of one entry.
-struct Step<'a> {
-    cache: &'a mut Cache,
-    rules: Rules,
-    effects: &'a mut Effects,
-}
-
-impl Step<'_> {
-    fn removal(&mut self, Removal { key, version }: &Removal) {
-        if let Some(item) = self.cache.table.get(key).filter(|item| item.version() == *version) {
-            self.remove(
-                key,
-                if item.expires <= self.rules.time { CacheEventKind::Expire } else { CacheEventKind::Evict },
-            );
-        }
-    }
-
-    fn batch(&mut self, Batch { ops, writer }: &Batch) -> Result<CacheOk, Error> {
-        if let Some(outcome) =
-            writer.as_ref().and_then(|writer| self.cache.writers.earlier_outcome(writer, self.rules.time))
-        {
-            return outcome;
-        }
-        let mut is_full = false;
-        let response = execute(ops, |at, op| {
-            if at == 0 || !ops[at - 1].with_next {
-                is_full = op.with_next && !self.chain_fits(&ops[at..]);
-            }
-            if is_full { CacheResult { status: CacheStatus::Full as i32, ..Default::default() } } else { self.op(op) }
-        });
-        self.effects.counts.count(ops, &response);
-        if let Some(writer) = writer {
-            let returns_data = |(op, result): (&CacheOp, &CacheResult)| op.is_write() && !result.value.is_empty();
-            let is_kept = self.rules.keeps_large_results && ops.iter().zip(&response.results).any(returns_data);
-            let result = remembered(&response, if is_kept { usize::MAX } else { 0 });
-            self.cache.writers.remember(writer, self.rules.time, result);
-        }
-        Ok(response)
-    }
-
-    /// Whether there is capacity for the whole chain that `ops` start with.
-    fn chain_fits(&self, ops: &[CacheOp]) -> bool {
-        let chain = ops.split_inclusive(|op| !op.with_next).next().unwrap_or_default();
-        let most = chain.iter().map(|op| op.item_bytes() as u64 + ITEM_OVERHEAD_BYTES + MAX_NUMBER_BYTES).sum();
-        let mut draft = Draft::new(&self.cache.table, self.rules);
-        self.rules.fits(self.cache.table.bytes(), most)
-            || chain.iter().all(|op| draft.execute(op).status() != CacheStatus::Full)
-    }
-
-    fn op(&mut self, op: &CacheOp) -> CacheResult {
-        let mut item = self.cache.table.get(&op.key);
-        if item.is_some_and(|item| item.expires <= self.rules.time) {
-            self.remove(&op.key, CacheEventKind::Expire);
-            item = None;
-        }
-        if !op.is_write() {
-            return rules::read(&self.cache.table, op, item, self.rules.time, MAX_RESULT_BYTES);
-        }
-        if let Some(element_op) = &op.element_op {
-            return self.edit(op, element_op);
-        }
-        let (result, verdict) = self.rules.write(op, item, self.cache.version + 1, self.cache.table.bytes());
-        match verdict {
-            Verdict::Keep => {}
-            Verdict::Store(item) if op.action() == CacheAction::Touch => self.store(item, CacheEventKind::Touch),
-            Verdict::Store(item) => self.store(item, CacheEventKind::Put),
-            Verdict::Remove => self.remove(&op.key, CacheEventKind::Delete),
-        }
-        result
-    }
-
-    /// Changes a collection in place, since a copy would cost a path of its tree.
-    fn edit(&mut self, op: &CacheOp, element_op: &ElementOp) -> CacheResult {
-        let (rules, version, table) = (self.rules, self.cache.version + 1, &mut self.cache.table);
-        let (used, source) = (table.bytes(), elements::source_key(op).and_then(|key| table.get(key)).cloned());
-        let edit = rules.edit(op, element_op, source.as_ref(), used);
-        let in_place = table.modify(&op.key, |item| edit.existing(item, version));
-        let Edited { result, is_changed, created } = in_place.unwrap_or_else(|| edit.missing(version));
-        if let Some(item) = created {
-            self.store(item, CacheEventKind::Put);
-            elements::moved_key(op).into_iter().for_each(|key| self.remove(key, CacheEventKind::Delete));
-        } else if is_changed && result.version == 0 {
-            self.remove(&op.key, CacheEventKind::Delete);
-        } else if is_changed {
-            self.cache.version = version;
-            if let Some(events) = &mut self.effects.events {
-                events.extend(self.cache.table.get(&op.key).map(|item| Event::stored(CacheEventKind::Put, item)));
-            }
-        }
-        result
-    }
-
-    fn write(&mut self, Write { key, value, expires, has_default_ttl, removes, op }: &Write) {
-        let (version, expires) = (self.cache.version + 1, expires.unwrap_or(NEVER));
-        if let Some(op) = op {
-            self.op(op);
-        } else if *removes {
-            self.remove(key, CacheEventKind::Delete);
-        } else if let Some(value) = value {
-            self.store(Item::new(key, value, version, expires).marked(*has_default_ttl), CacheEventKind::Put);
-        } else if let Some(item) = self.cache.table.get(key) {
-            self.store(item.touched(version, expires).marked(*has_default_ttl), CacheEventKind::Touch);
-        }
-        self.effects.counts.writes += 1;
-    }
-
-    fn commit(&mut self, Commit { writes, writer, response }: &Commit, time: i64) {
-        writes.iter().for_each(|write| self.write(write));
-        self.cache.writers.remember(writer, time, response.clone());
-    }
-
-    fn store(&mut self, item: Item, kind: CacheEventKind) {
-        self.cache.version = item.version();
-        self.effects.events.iter_mut().for_each(|events| events.push(Event::stored(kind, &item)));
-        self.effects.garbage.extend(self.cache.table.put(item).filter(is_slow_to_free));
-    }
-
-    fn remove(&mut self, key: &[u8], kind: CacheEventKind) {
-        let Some(item) = self.cache.table.remove(key) else { return };
-        if self.cache.removed.len() == RECENT_REMOVALS {
-            self.cache.removed.pop_front();
-        }
-        self.cache.removed.push_back((item.hash, item.version()));
-        self.cache.version += 1;
-        self.effects.counts.expired += u64::from(kind == CacheEventKind::Expire);
-        self.effects.counts.evicted += u64::from(kind == CacheEventKind::Evict);
-        if let Some(events) = &mut self.effects.events {
-            events.push(Event {
-                kind,
-                item: Item::new(key, &[], self.cache.version, NEVER),
-                value_type: item.value_type(),
-            });
-        }
-        self.effects.garbage.extend(Some(item).filter(is_slow_to_free));
-    }
-}
-
-fn is_slow_to_free(item: &Item) -> bool {
-    item.collection().is_some_and(|collection| collection.bytes() > FREED_INLINE_BYTES)
 }
 
 impl Machine for Cache {
@@ -440,7 +326,8 @@ impl Machine for Cache {
         }
         // A transaction's operations are repeated at the time at which they ran, and they did fit.
         let replay = Rules { max_bytes: u64::MAX, ..change.rules(change.time_ms) };
-        let mut step = Step { cache: self, rules: replay, effects: &mut effects };
+        let writer = change.commits.first().map(|commit| commit.writer.id);
+        let mut step = Step { cache: self, rules: replay, effects: &mut effects, writer };
         staged.into_writes().for_each(|write| step.write(&write));
         change.commits.iter().for_each(|commit| step.commit(commit, at.time.0.max(change.finished_ms)));
         step.rules = change.rules(at.time.0.max(0));

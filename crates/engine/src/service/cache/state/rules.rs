@@ -112,7 +112,8 @@ impl Rules {
         if !holds {
             return Err(CacheStatus::ConditionFailed);
         }
-        let stored = item.map_or(&b"0"[..], Item::value);
+        // A string in pages is too long for a number.
+        let stored = item.map_or(&b"0"[..], |item| item.flat_value().unwrap_or_default());
         let sum = match op.action() {
             CacheAction::Get | CacheAction::Delete => return item.map(|_| None).ok_or(CacheStatus::NotFound),
             CacheAction::Touch => {
@@ -134,6 +135,13 @@ impl Rules {
 
     pub(super) fn fits(&self, used: u64, added: u64) -> bool {
         added + if self.evicts { 0 } else { used } <= self.max_bytes
+    }
+
+    /// Whether a full partition has also used up the reserve from which streams' consumers drain it.
+    pub(super) fn exceeds_reserve(&self, used: u64) -> bool {
+        const MIN_RESERVE_BYTES: u64 = 16 << 20;
+        let reserve = MIN_RESERVE_BYTES.max(self.max_bytes / 8);
+        !self.evicts && self.max_bytes > 0 && used.saturating_sub(self.max_bytes) > reserve
     }
 
     /// The key's expiry after a write, and whether it comes from the topic's `ttl_ms`.

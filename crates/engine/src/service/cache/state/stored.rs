@@ -7,11 +7,10 @@
 use std::iter::{from_fn, once};
 
 use bytes::{Buf, Bytes, BytesMut};
-use lockgate_cache::collection::{self, Collection};
+use lockgate_cache::collection::Collection;
 use lockgate_cache::{Item, NEVER};
 use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_KEY_BYTES};
-use lockgate_wire::elements::Unpack;
-use lockgate_wire::proto::{ElementAction, ElementOp, ValueType};
+use lockgate_wire::proto::ValueType;
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::Cache;
@@ -51,13 +50,13 @@ impl Cache {
     pub(super) fn items(&self) -> impl Iterator<Item = CacheItem> + use<> {
         self.items_with(|item, stream| {
             stream.extend_from_slice(item.key());
-            stream.extend_from_slice(item.value());
+            stream.extend_from_slice(&item.value());
         })
     }
 
     /// Items of the same sizes, for which no string is read.
     pub(crate) fn blank_items(&self) -> impl Iterator<Item = CacheItem> + use<> {
-        self.items_with(|item, stream| stream.resize(stream.len() + item.key().len() + item.value().len(), 0))
+        self.items_with(|item, stream| stream.resize(stream.len() + item.key().len() + item.string_len(), 0))
     }
 
     fn items_with(&self, encode_data: fn(&Item, &mut BytesMut)) -> impl Iterator<Item = CacheItem> + use<> {
@@ -82,7 +81,7 @@ impl Cache {
                         continue;
                     }
                 } else {
-                    encode_header(item, item.value().len(), &mut stream);
+                    encode_header(item, item.string_len(), &mut stream);
                     encode_data(item, &mut stream);
                 }
                 at = (at + 1) % page.items.len();
@@ -137,11 +136,10 @@ impl Cache {
 }
 
 fn extend(collection: &mut Collection, value_type: ValueType, entries: &[u8]) -> Option<()> {
-    let add = ElementOp::new(ElementAction::Add, value_type);
-    if collection.value_type() != value_type || entries.is_empty() || !add.is_valid(entries) {
+    if collection.value_type() != value_type || entries.is_empty() {
         return None;
     }
-    collection::write(collection, &add, Unpack(entries)).ok().map(drop)
+    collection.restore(entries)
 }
 
 /// Encodes entries from this rank on, and returns the next rank.

@@ -1,6 +1,7 @@
 use lockgate_storage::checkpoint::MAX_CHUNK_BYTES;
 use lockgate_wire::elements::encode_score;
 use lockgate_wire::proto::cache_op::Expiry;
+use lockgate_wire::proto::{CacheAction, CacheStatus};
 use lockgate_wire::{ErrorKind, Term};
 
 use crate::service::{Change, State};
@@ -216,4 +217,28 @@ fn staged_writes_survive_a_snapshot_but_no_other_entry() {
         state.apply(Term(2), &Change::Cache(CacheChange { staged_bytes, ..Default::default() }), false);
         assert_eq!((exported(&state).len(), state.cache.staged.bytes()), (if is_interrupted { 0 } else { 30_000 }, 0));
     }
+}
+
+fn write_byte(offset: u64) -> CacheOp {
+    let element_op = ElementOp { action: ElementAction::WriteBytes as i32, offset, ..Default::default() };
+    CacheOp { key: "k".into(), value: pack(["1"]), element_op: Some(element_op.into()), ..Default::default() }
+}
+
+#[test]
+fn returning_a_string_in_pages_has_the_cost_of_a_copy() {
+    let mut state = State::default();
+    for _ in 0..2 {
+        apply(&mut state, 0, None, vec![write_byte(4 << 20)]).unwrap();
+    }
+    assert_eq!(cost::of_ops(&state.cache.table, [&op(CacheAction::Get, "k", "")]), 2 << 20);
+}
+
+#[test]
+fn the_events_of_partial_writes_keep_a_bounded_number_of_versions() {
+    let batches = vec![Batch { ops: vec![write_byte(16_000)], writer: None }; 5_000];
+    let change = CacheChange { max_bytes: 1 << 20, batches, ..Default::default() };
+    let effects = Cache::default().apply(&change, Applying { wants_events: true, ..Default::default() });
+    assert!(effects.lacks_values());
+    let events = effects.events.unwrap();
+    assert_eq!((events.len(), events.iter().map(|event| event.item.size()).sum::<u64>() >> 20), (5_000, 32));
 }

@@ -79,6 +79,6 @@ impl Backlog {
             before < RESPONSE_BYTES
         };
         let messages = self.messages.iter().take_while(has_space).map(|message| (**message).clone()).collect();
-        ListenOk { messages, end: self.end() }
+        ListenOk { messages, end: self.end(), invalidated: Vec::new() }
     }
 }

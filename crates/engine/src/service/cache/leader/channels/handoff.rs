@@ -73,7 +73,7 @@ impl Handoffs {
         }
     }
 
-    /// `has_messages_in_flight`: a proposed transaction may still publish.
+    /// `has_messages_in_flight`: a proposed entry may still cause messages.
     pub(crate) fn run(&mut self, cx: &mut Leader<'_>, channels: &Channels, has_messages_in_flight: bool) {
         let (now, is_transferring) = (cx.now(), cx.is_transferring());
         let failures = if now.ms_since(self.withdrawn.1) < FORGOTTEN_MS { self.withdrawn.0 } else { 0 };

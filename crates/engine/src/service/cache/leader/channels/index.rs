@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use lockgate_wire::key_events::{EventFlags, may_be_notified};
 use lockgate_wire::proto::{ChannelKind, ChannelMessage, ListChannels, ListChannelsOk};
 use lockgate_wire::{Error, ErrorKind, glob};
 
 use super::Key;
+use crate::service::leader::Leader;
 
 /// The subscriptions of one cache, each counted with this much beyond its name.
 const MAX_BYTES: usize = 128 << 20;
@@ -33,6 +35,8 @@ pub(super) struct Match<'a> {
 pub(crate) struct Index {
     by_kind: [BTreeMap<Bytes, Sessions>; 3],
     pub(super) bytes: usize,
+    /// The subscriptions that may get keyspace notifications.
+    notified: usize,
 }
 
 fn limit_reached(limit: usize, what: &str) -> Error {
@@ -42,6 +46,16 @@ fn limit_reached(limit: usize, what: &str) -> Error {
 }
 
 impl Index {
+    /// Whether changes of keys may cause messages.
+    pub(crate) fn is_notified(&self, cx: &Leader<'_>) -> bool {
+        self.may_be_notified() && cx.topic.config.notify_keyspace_events != EventFlags::NONE
+    }
+
+    /// The same, whatever the topic's setting.
+    pub(crate) fn may_be_notified(&self) -> bool {
+        self.notified > 0
+    }
+
     pub(crate) fn receivers(&self, message: &ChannelMessage) -> u32 {
         let mut budget = MATCH_STEPS;
         self.matches(message, &mut budget).filter(|one| !one.is_unknown).map(|one| one.sessions.len() as u32).sum()
@@ -68,11 +82,13 @@ impl Index {
 
     pub(super) fn add(&mut self, kind: ChannelKind, name: Bytes, session: Key) {
         self.bytes += name.len() + OVERHEAD_BYTES;
+        self.notified += usize::from(may_be_notified(kind, &name));
         assert!(self.by_kind[kind as usize].entry(name).or_default().insert(session), "a subscription is added once");
     }
 
     pub(super) fn remove(&mut self, kind: ChannelKind, name: &Bytes, session: Key) {
         self.bytes -= name.len() + OVERHEAD_BYTES;
+        self.notified -= usize::from(may_be_notified(kind, name));
         let names = &mut self.by_kind[kind as usize];
         if names.get_mut(name).is_some_and(|sessions| sessions.remove(&session) && sessions.is_empty()) {
             names.remove(name);

@@ -1,4 +1,5 @@
-//! Redis Pub/Sub. One partition's leader relays all messages of a cache, which gives them one order.
+//! Redis Pub/Sub. One partition's leader relays all messages of a cache, which gives them one order. Every
+//! partition sends its own keyspace notifications.
 //!
 //! A subscriber is a session, and confirms its messages by position. Whenever it may have missed one, it is forgotten, and
 //! its next request fails: it was too slow, its session ended, or the leader changed without a [handoff].
@@ -12,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_wire::cache::MAX_WAIT_MS;
+use lockgate_wire::key_events::{KeyEvent, may_be_notified};
 use lockgate_wire::proto::{
     Broadcast, BroadcastOk, CacheWriter, ChannelKind, ChannelMessage, ListChannels, Listen, ListenOk, ReceivedMessage,
 };
@@ -36,6 +38,10 @@ const SPARED_BYTES: usize = 4 << 20;
 const SILENCE_MS: u64 = 90_000;
 /// A request sends no further message once it has caused this many deliveries.
 const DELIVERIES_PER_REQUEST: u64 = 65_536;
+/// The work for one entry's notifications, in steps of pattern matching: about 200,000 messages.
+const NOTIFICATION_STEPS: usize = 8 * MATCH_STEPS;
+const MESSAGE_STEPS: usize = 256;
+const DELIVERY_STEPS: usize = 16;
 /// The publishers whose last request is remembered: between this many and twice as many.
 const REMEMBERED_WRITERS: usize = 4_096;
 
@@ -82,8 +88,8 @@ impl Subscriber {
 }
 
 impl Channels {
-    pub(super) fn index(&self) -> Arc<Index> {
-        self.index.clone()
+    pub(super) fn index(&self) -> &Arc<Index> {
+        &self.index
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
@@ -144,6 +150,27 @@ impl Channels {
             self.writers[1] = std::mem::take(&mut self.writers[0]);
         }
         self.writers[0].insert(writer, (sequence, response));
+    }
+
+    /// Sends the notifications of an applied entry. If that would stall the shard, their subscribers are dropped instead.
+    pub(super) fn notify(&mut self, cx: &mut Leader<'_>, events: &[KeyEvent]) {
+        let (flags, mut steps) = (cx.topic.config.notify_keyspace_events, 0);
+        for message in events.iter().take_while(|_| flags != Default::default()).flat_map(|event| flags.messages(event))
+        {
+            if steps > NOTIFICATION_STEPS || !self.index.may_be_notified() {
+                return self.drop_notified(cx.outbox);
+            }
+            let mut budget = MATCH_STEPS;
+            let receivers = self.send_within(cx.outbox, message, &mut budget) as usize;
+            steps += MATCH_STEPS - budget + MESSAGE_STEPS + receivers * DELIVERY_STEPS;
+        }
+    }
+
+    pub(super) fn drop_notified(&mut self, outbox: &mut Outbox) {
+        let is_notified = |one: &Subscriber| one.channels.iter().any(|(kind, name)| may_be_notified(*kind, name));
+        let count = if self.index.may_be_notified() { self.subscribers.len() } else { 0 };
+        let keys = self.subscribers.iter().take(count).filter(|(_, one)| is_notified(one)).map(|(key, _)| *key);
+        Vec::from_iter(keys).into_iter().for_each(|key| self.remove(outbox, key, "too many keys changed at once"));
     }
 
     /// Returns the number of receivers.

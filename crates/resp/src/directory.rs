@@ -1,0 +1,131 @@
+//! CLIENT LIST. Each shard has a directory of its connections, which the engine reads for `InspectNode`.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_wire::MonoTime;
+use lockgate_wire::cache::MAX_LISTED_CLIENTS;
+use lockgate_wire::proto::{InspectNode, InspectNodeOk};
+
+use crate::commands::{SYNTAX_ERROR, integer, is, quoted};
+use crate::io::{Io, Shared};
+use crate::reply::Failure;
+use crate::{ClientStats, client, keyspace};
+
+/// A broker that takes longer is left out.
+const WAIT_MS: u64 = 2_000;
+
+/// A cache's full name, and a client id.
+type Key = (String, u64);
+
+/// The connections of one shard that have logged in.
+#[derive(Default)]
+pub struct Directory {
+    connections: RefCell<BTreeMap<Key, Weak<RefCell<Io>>>>,
+    stats: Arc<ClientStats>,
+    /// When the broker started.
+    pub(crate) started_at: MonoTime,
+}
+
+impl Directory {
+    /// An empty directory, whose connections add to these counts.
+    pub fn new(stats: Arc<ClientStats>, started_at: MonoTime) -> Self {
+        Self { connections: RefCell::default(), stats, started_at }
+    }
+
+    /// Describes a cache's connections. None may be in the middle of a poll.
+    pub fn list(&self, cache: &str, limit: usize, now: MonoTime) -> Vec<String> {
+        let connections = self.connections.borrow();
+        let own = connections.range((cache.to_owned(), 0)..=(cache.to_owned(), u64::MAX));
+        own.filter_map(|(_, io)| io.upgrade()).take(limit).map(|io| client::describe(&io.borrow(), now)).collect()
+    }
+}
+
+/// A connection's place in its shard's directory.
+#[derive(Default)]
+pub(crate) struct Entry {
+    pub(crate) directory: Rc<Directory>,
+    key: Option<Key>,
+}
+
+impl Entry {
+    pub(crate) fn remove(&mut self) {
+        if let Some(key) = self.key.take() {
+            self.directory.connections.borrow_mut().remove(&key);
+        }
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.remove();
+    }
+}
+
+/// Lists and counts a connection for this cache, instead of any other.
+pub(crate) fn register(shared: &Shared, cache: &str) {
+    shared.with(|io| {
+        let key = (cache.to_owned(), io.client.id);
+        if io.entry.key.as_ref() != Some(&key) {
+            io.entry.remove();
+            io.entry.directory.connections.borrow_mut().insert(key.clone(), Rc::downgrade(&shared.0));
+            io.entry.key = Some(key);
+            io.tally.join(&io.entry.directory.stats, cache);
+        }
+    });
+}
+
+enum Filter {
+    All,
+    Subscribed(bool),
+    Ids(BTreeSet<i64>),
+}
+
+impl Filter {
+    fn parse(arguments: &[Bytes]) -> Result<Self, Failure> {
+        Ok(match arguments {
+            [] => Self::All,
+            [name, kind] if is(name, "type") => match &kind.to_ascii_lowercase()[..] {
+                b"normal" => Self::Subscribed(false),
+                b"pubsub" => Self::Subscribed(true),
+                b"master" | b"replica" | b"slave" => Self::Ids(BTreeSet::new()),
+                _ => return Err(format!("Unknown client type '{}'", quoted(kind)).into()),
+            },
+            [name, ids @ ..] if is(name, "id") && !ids.is_empty() => {
+                Self::Ids(ids.iter().map(|id| integer(id)).collect::<Result<_, _>>().map_err(|_| "Invalid client ID")?)
+            }
+            _ => return Err(SYNTAX_ERROR.into()),
+        })
+    }
+
+    fn matches(&self, line: &str) -> bool {
+        let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name)).unwrap_or_default();
+        match self {
+            Self::All => true,
+            Self::Subscribed(wanted) => field("flags=").contains('P') == *wanted,
+            Self::Ids(ids) => field("id=").parse::<i64>().is_ok_and(|id| ids.contains(&id)),
+        }
+    }
+}
+
+pub(crate) async fn list(io: &Shared, cache: &str, arguments: &[Bytes]) -> Result<(), Failure> {
+    let filter = Filter::parse(arguments)?;
+    let cache_id = keyspace::find_or_create(io, cache).await?.id;
+    let request = |node_id| InspectNode { node_id, max_connections: MAX_LISTED_CLIENTS, cache_id };
+    let own = io.call::<InspectNodeOk>(request(0)).await?.cache.unwrap_or_default();
+    let deadline = io.with(|io| io.now.mono.plus_ms(WAIT_MS));
+    let others: Vec<InspectNodeOk> = io.gather(own.other_nodes.into_iter().map(request).collect(), deadline).await;
+    let others = others.into_iter().filter_map(|response| response.cache).flat_map(|cache| cache.clients);
+    // Another broker's address may be private.
+    let local = io.with(|io| format!("laddr={}", io.addresses[1]));
+    let others = others.map(|line| {
+        let fields = line.split(' ').map(|field| if field.starts_with("laddr=") { local.as_str() } else { field });
+        Vec::from_iter(fields).join(" ")
+    });
+    let text: String = own.clients.into_iter().chain(others).filter(|line| filter.matches(line)).collect();
+    io.reply(|replies| replies.text(&text));
+    Ok(())
+}

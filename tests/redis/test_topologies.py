@@ -1,0 +1,51 @@
+"""Clients that are configured for Sentinel or Cluster see one primary at the public address."""
+
+import subprocess
+
+import pytest
+import redis
+
+from harness.caches import create_cache
+from harness.clients import node_command, py_options
+from support.brokers import ENVIRONMENT
+from support.waiting import PATIENCE
+
+
+@pytest.mark.parametrize("layout", ["single", "proxied"])
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_redis_py_discovers_the_public_address(cluster, protocol):
+    cache = create_cache(cluster)
+    seed = cache.through(cluster.nodes[1])
+    login = {"username": cache.user, "password": cache.password, "protocol": protocol}
+    sentinel = redis.Sentinel([(seed.host, seed.port)], sentinel_kwargs=login, **login)
+    with sentinel.sentinels[0], sentinel.master_for("mymaster") as primary, sentinel.slave_for("cache") as replica:
+        assert sentinel.discover_master("mymaster") == (cache.host, cache.port)
+        assert (primary.incr("n"), replica.get("n"), primary.role()[0]) == (1, b"1", b"master")
+    with redis.RedisCluster(**py_options(seed), protocol=protocol) as client:
+        assert [node.name for node in client.get_nodes()] == list(client.cluster_nodes()) == [cache.address]
+        assert len(client.cluster_shards()) == 1
+        assert client.pipeline().incr("n").incr("m").execute() == [2, 1]
+        assert client.eval("return redis.call('get', KEYS[1])", 1, "n") == b"2"
+        client.xadd("s", {"f": 1})
+        client.xgroup_create("s", "g", 0)
+        client.xreadgroup("g", "c", {"s": ">"})
+        assert client.xinfo_groups("s")[0]["pending"] == 1
+        assert sorted(client.scan_iter()) == [b"m", b"n", b"s"]
+        for key in ("plain", "a{tag}b", "{}{x}", "{open"):
+            assert client.cluster_keyslot(key) == client.keyslot(key)
+
+
+def test_ioredis_connects_in_both_modes(proxied):
+    command = node_command("topologies.js", create_cache(proxied))
+    assert subprocess.check_output(command, env=ENVIRONMENT, timeout=PATIENCE).split() == [b"1", b"2"]
+
+
+def test_libraries_that_probe_stay_standalone(cache):
+    for handshake, probe in [
+        ("CLIENT SETINFO LIB-NAME rueidis", "cluster slots"),
+        ("CLIENT SETINFO LIB-NAME SE.Redis", "cluster nodes"),
+        ("CONFIG GET slave-read-only", "sentinel masters"),
+    ]:
+        with cache.connect() as resp:
+            resp.call(*handshake.split())
+            assert f"{probe.split()[0]} support disabled" in resp.call(*probe.split()).text
