@@ -84,11 +84,12 @@ def test_skipped_keys_are_listed_and_replace_overwrites(single, source):
     cache = create_cache(single, max_batch_bytes="64KiB")
     with source.connect() as theirs, cache.connect() as ours:
         commands = [("XADD", "stream", "*", 1, "x" * 70_000), ("SET", "large", "x" * 70_000), ("SADD", "taken", "new")]
+        commands += [("XGROUP", "CREATE", "named", "g" * 1500, 0, "MKSTREAM")]
         commands += [("RPUSH", "list", *range(1500), "x" * 70_000), ("SELECT", 17), ("SET", "k", 1)]
         theirs.pipeline(commands)
         assert ours.call("SADD", "taken", "old") == 1
         skipped = {"stream": "too_large", "large": "too_large", "list": "too_large", 17: "unsupported_database"}
-        assert imported(single, cache.topic, whole(source)) == (0, skipped | {"taken": "exists"})
+        assert imported(single, cache.topic, whole(source)) == (0, skipped | {"taken": "exists", "named": "too_large"})
         assert contents(ours) == {b"taken": ({b"old"}, False)}
         assert imported(single, cache.topic, source.url(0), "--replace", "--match", "ta*") == (1, {})
         assert contents(ours) == {b"taken": ({b"new"}, False)}

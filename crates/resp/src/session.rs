@@ -296,7 +296,7 @@ impl Session {
             (SessionCommand::Client, _) => io.with(|io| client::command(io, arguments))?,
             (SessionCommand::Config, _) => Box::pin(config::command(&io, self.cache(), arguments)).await?,
             (SessionCommand::Discover, _) => {
-                Box::pin(topology::discover(&io, &self.hello, &self.environment.topic, name, arguments)).await?;
+                Box::pin(topology::discover(&io, &self.hello, self.cache(), name, arguments)).await?;
             }
             (SessionCommand::Role, _) => io.reply(topology::role),
             (SessionCommand::Wait, _) => Box::pin(topology::wait(&io, self.cache(), arguments)).await?,

@@ -22,11 +22,11 @@ struct Primary {
     port: u16,
 }
 
-/// SENTINEL or CLUSTER. `topic` is the cache's name within its namespace.
+/// SENTINEL or CLUSTER. `cache` is the cache's full name.
 pub(crate) async fn discover(
     io: &Shared,
     hello: &proto::HelloOk,
-    topic: &str,
+    cache: &str,
     command: &str,
     arguments: &[Bytes],
 ) -> Result<(), Failure> {
@@ -36,11 +36,23 @@ pub(crate) async fn discover(
         io.reply(|replies| replies.error(&message.into()));
         return Ok(());
     }
+    if is_unready(io, cache).await {
+        let code = if command == "cluster" { "CLUSTERDOWN" } else { "ERR" };
+        return Err(Failure(format!("{code} this broker is not ready (see /v1/system/ready); ask another one")));
+    }
+    let topic = cache.rsplit('/').next().unwrap_or(cache);
     let primary = Primary::find(io, hello).await?;
     io.with(|io| match command {
         "cluster" => primary.cluster(&mut io.replies, arguments),
         _ => primary.sentinel(&mut io.replies, topic, arguments),
     })
+}
+
+/// A login without access to a cache cannot tell, and has nothing to fail over.
+async fn is_unready(io: &Shared, cache: &str) -> bool {
+    let Some(topic) = keyspace::find(io, cache).await.ok().filter(keyspace::Topic::exists) else { return false };
+    let report = io.call::<proto::InspectNodeOk>(proto::InspectNode { cache_id: topic.id, ..Default::default() }).await;
+    report.ok().and_then(|report| report.cache).is_some_and(|cache| cache.is_unready)
 }
 
 impl Primary {

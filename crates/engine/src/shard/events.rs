@@ -268,7 +268,8 @@ impl Shard {
     pub(super) fn inspect_shard(&mut self, request: &NodeRequest) -> Response {
         match request {
             NodeRequest::Inspect(body) if body.cache_id != 0 => {
-                super::node_inspection::cache_part(&self.env, self.monitor.redis_clients, body).into()
+                let is_unready = self.unreadiness().is_some();
+                super::node_inspection::cache_part(&self.env, self.monitor.redis_clients, body, is_unready).into()
             }
             NodeRequest::Inspect(body) => {
                 let Resources { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes } =

@@ -192,13 +192,19 @@ pub(crate) fn part(
 }
 
 /// One shard's part of the inspection of a cache.
-pub(crate) fn cache_part(env: &Env, list: Option<monitor::ListClients>, request: &InspectNode) -> InspectNodeOk {
+pub(crate) fn cache_part(
+    env: &Env,
+    list: Option<monitor::ListClients>,
+    request: &InspectNode,
+    is_unready: bool,
+) -> InspectNodeOk {
     let topic = env.view.topic(lockgate_wire::TopicId(request.cache_id));
     let clients =
         list.zip(topic).map(|(list, topic)| list(&topic.name, request.max_connections as usize, env.now.mono));
     let cache = CacheInspection {
         topic_version: topic.map_or(0, |topic| topic.version),
         clients: clients.unwrap_or_default(),
+        is_unready,
         other_nodes: env.view.nodes.keys().filter(|node| **node != env.node.node).map(|node| node.0).collect(),
     };
     InspectNodeOk { cache: Some(cache), ..InspectNodeOk::default() }
@@ -208,6 +214,7 @@ fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
     if let Some((sum, other)) = sum.cache.as_mut().zip(other.cache) {
         sum.topic_version = sum.topic_version.min(other.topic_version);
         sum.clients.extend(other.clients);
+        sum.is_unready |= other.is_unready;
     }
     sum.published_records += other.published_records;
     sum.published_bytes += other.published_bytes;

@@ -26,6 +26,7 @@ pub(super) enum Skip {
     /// With the limit.
     TooLarge(usize),
     KeyTooLong(usize),
+    NameTooLong(usize),
     ReservedName,
     /// With Redis's error.
     Denied(String),
@@ -40,6 +41,10 @@ impl Skip {
             Self::Changed => ("changed", "it expired, was deleted or changed its type during the import".into()),
             Self::Busy => ("busy", "it changed whenever it was read; stop its writers and repeat the import".into()),
             Self::Unsupported(name) => ("unsupported_type", format!("Lockgate has no type {}", escape::quoted(name))),
+            Self::NameTooLong(limit) => (
+                "too_large",
+                format!("the name of one of its groups or consumers exceeds {limit} bytes; delete that one in Redis"),
+            ),
             Self::TooLarge(limit) => (
                 "too_large",
                 format!("its value or an element exceeds {limit} bytes; raise the cache's max_batch_bytes"),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use lockgate_wire::proto::{CacheOp, ElementAction, ElementOp, StreamId, StreamOptions, ValueType};
+use lockgate_wire::streams::MAX_NAME_BYTES;
 
 use super::report::Skip;
 use super::source::{Command, Reply, Source};
@@ -132,8 +133,13 @@ impl StreamCopy<'_> {
         Ok(bytes)
     }
 
+    fn member_name(info: &[Reply]) -> Result<Bytes, Stop> {
+        let name = field(info, "name", text).filter(|name| name.len() <= MAX_NAME_BYTES);
+        name.ok_or(Stop::Skipped(Skip::NameTooLong(MAX_NAME_BYTES)))
+    }
+
     async fn group(&mut self, info: &[Reply]) -> Result<(), Stop> {
-        let name = self.required(field(info, "name", text))?;
+        let name = Self::member_name(info)?;
         let member = |consumer| StreamOptions { group: name.clone(), consumer, ..StreamOptions::default() };
         let position = StreamOptions {
             id: Some(self.required(field(info, "last-delivered-id", id))?),
@@ -142,7 +148,7 @@ impl StreamCopy<'_> {
         };
         let mut ops = vec![self.op(ElementAction::GroupCreate, position.pack())];
         for consumer in self.call(&["XINFO", "CONSUMERS"], std::slice::from_ref(&name)).await? {
-            ops.push(self.op(ElementAction::ConsumerCreate, member(field(list(&consumer), "name", text)).pack()));
+            ops.push(self.op(ElementAction::ConsumerCreate, member(Some(Self::member_name(list(&consumer))?)).pack()));
         }
         let mut next = Some(StreamId::default());
         while let Some(first) = next.take() {

@@ -187,3 +187,14 @@ fn time_never_repeats() {
         assert!(times.split_once("; ").is_some_and(|(first, second)| first != second), "{times}");
     }
 }
+
+#[test]
+fn an_isolated_broker_does_not_present_itself_as_the_primary() {
+    let mut fixture = Fixture::new(Layout::Direct);
+    cache(&mut fixture, 1);
+    (1..3).for_each(|other| fixture.brokers.cluster.cut(0, other));
+    fixture.advance(20_000);
+    let [isolated, other] = [0, 1].map(|node| fixture.connect(Protocol::Redis, node));
+    assert_eq!(run(&mut fixture, isolated, "SENTINEL REPLICAS mymaster; CLUSTER SLOTS"), "-ERR; -CLUSTERDOWN");
+    assert_eq!(run(&mut fixture, other, "SENTINEL REPLICAS mymaster"), "[]");
+}
