@@ -101,8 +101,8 @@ def test_a_transaction_writes_renames_and_reads_16_mib(cluster):
         assert connection.transaction(("GETDEL", "moved")) == [value]
 
 
-def test_bitfield_bounds_the_copies_of_a_large_string(resp):
+def test_bitfield_changes_a_large_string_many_times(resp):
     assert resp.call("SETRANGE", "bits", 999_999, "x") == 1_000_000
     increment = ("INCRBY", "u16", 0, 1)
-    assert "had no effect" in resp.call("BITFIELD", "bits", *increment * 10_000).text
-    assert resp.call("BITFIELD", "bits", *increment * 2) == [1, 2]
+    assert resp.call("BITFIELD", "bits", *increment * 10_000) == list(range(1, 10_001))
+    assert resp.call("BITFIELD", "bits", *increment * 2) == [10_001, 10_002]

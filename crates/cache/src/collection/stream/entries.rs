@@ -22,7 +22,8 @@ pub(super) struct Head {
 
 impl Head {
     pub(super) fn of(stream: &Collection) -> Self {
-        let mut value = records::get(stream, &key(HEAD)).unwrap_or_default();
+        let mut value =
+            Decoder(stream.entries.range(0..1).find_map(|first| first.strip_prefix(&[HEAD])).unwrap_or_default());
         Self { last_id: value.id(), max_deleted_id: value.id(), added: value.number() }
     }
 
@@ -66,12 +67,17 @@ impl<'a> Reader<'a> {
 }
 
 fn schema_for(stream: &mut Collection, fields: Unpack<'_>) -> Option<u8> {
-    let names = fields.step_by(2).fold(Encoded::new(), Encoded::name).0;
-    let known = Span::of(stream, key(SCHEMA));
-    if let Some(mut record) = known.records(stream).find(|record| record.0.get(1..) == Some(&names[..])) {
-        return record.byte();
+    // The schemas follow the head, so an append needs no search.
+    let mut known = 0;
+    for record in stream.entries.range(1..1 + MAX_SCHEMAS) {
+        let [SCHEMA, number, names @ ..] = record else { break };
+        if Unpack(names).eq(fields.step_by(2)) {
+            return Some(*number);
+        }
+        known += 1;
     }
-    let number = (known.count() < MAX_SCHEMAS && names.len() <= MAX_SCHEMA_BYTES).then(|| known.count() as u8 + 1)?;
+    let names = fields.step_by(2).fold(Encoded::new(), Encoded::name).0;
+    let number = (known < MAX_SCHEMAS && names.len() <= MAX_SCHEMA_BYTES).then(|| known as u8 + 1)?;
     records::put(stream, &key(SCHEMA).byte(number), &names);
     Some(number)
 }

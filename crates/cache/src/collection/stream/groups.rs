@@ -138,7 +138,8 @@ impl Numbering {
 
     /// Moves a group past its next entry.
     pub(super) fn advance(&self, group: &mut Group<'_>, id: StreamId) {
-        let counted = group.entries_read.filter(|_| !self.has_gap_from(id)).map(|read| read.saturating_add(1));
+        let has_skipped = self.first_id > Some(group.last_id) || self.has_gap_from(group.last_id);
+        let counted = group.entries_read.filter(|_| !has_skipped).map(|read| read.saturating_add(1));
         (group.last_id, group.entries_read) = (id, counted.or_else(|| self.up_to(id)));
     }
 
