@@ -3,6 +3,7 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.util.Map;
+import java.util.concurrent.Callable;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
 
@@ -13,13 +14,22 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 public final class Generator {
     private Generator() {}
 
+    private static Map<String, ?> run(Workload workload, Callable<String> afterLeadIn) throws Exception {
+        if (workload.shareConsumers() > 0) {
+            return new SharePass(workload).run(afterLeadIn);
+        }
+        try (var pass = new Pass(workload)) {
+            return pass.run(afterLeadIn);
+        }
+    }
+
     public static void main(String[] arguments) throws IOException {
         var json = new ObjectMapper();
         var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             Map<String, ?> result;
-            try (var pass = new Pass(json.readValue(line, Workload.class))) {
-                result = pass.run(() -> {
+            try {
+                result = run(json.readValue(line, Workload.class), () -> {
                     System.out.println("{}");
                     return input.readLine();
                 });

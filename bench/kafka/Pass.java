@@ -110,7 +110,7 @@ final class Pass implements AutoCloseable {
         }
     }
 
-    private static double cpuMicros(List<Long> processes) {
+    static double cpuMicros(List<Long> processes) {
         return processes.stream()
                 .map(id -> ProcessHandle.of(id)
                         .flatMap(process -> process.info().totalCpuDuration())

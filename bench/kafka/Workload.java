@@ -9,6 +9,7 @@ import java.util.List;
  * @param maxRecords ends the pass early, which bounds disk use
  * @param brokers the ids of the processes whose CPU time is reported
  * @param timeoutSeconds the bound of each wait
+ * @param shareConsumers if above 0, this many read a backlog of maxRecords, and nothing is produced
  */
 record Workload(
         String address,
@@ -18,4 +19,5 @@ record Workload(
         double seconds,
         long maxRecords,
         List<Long> brokers,
-        long timeoutSeconds) {}
+        long timeoutSeconds,
+        int shareConsumers) {}

@@ -19,6 +19,8 @@ const OPEN_ENUMS: &[&str] = &[
     ".lockgate.ChannelKind",
     ".lockgate.ElementAction",
     ".lockgate.RangeKind",
+    ".lockgate.ShareAction",
+    ".lockgate.ShareStep",
     ".lockgate.StreamFault",
     ".lockgate.ValueType",
     ".lockgate.ConsumerOutcome",
@@ -29,7 +31,10 @@ const OPEN_ENUMS: &[&str] = &[
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let descriptors = protox::compile(["proto/lockgate.proto", "proto/amqp.proto", "proto/streams.proto"], ["proto"])?;
+    let descriptors = protox::compile(
+        ["proto/lockgate.proto", "proto/amqp.proto", "proto/share.proto", "proto/streams.proto"],
+        ["proto"],
+    )?;
     let mut config = prost_build::Config::new();
     // Inline, it would enlarge every request.
     config.boxed(".lockgate.IdentityProvider.sign_in");

@@ -182,3 +182,25 @@ def test_a_virtual_host_without_a_grant_is_refused(secured, ann):
     for vhost in ("shpo", "/"):
         with closes(530, "no grant"):
             Peer(replace(checkout, vhost=vhost))
+
+
+@pytest.mark.parametrize("allowed", ["manage:tenant:default", "{action}:amqp:default/default/.*"])
+def test_a_deny_rule_overrides_grants_and_permissions(with_key, channel, queue, allowed):
+    other, grants = unique("other"), [allowed.format(action=action) for action in ("configure", "write", "read")]
+    channel.declare(other)
+    for name in (queue, other):
+        channel.bind(name, "amq.direct", queue)
+    with with_key(*grants, *(f"deny-{action}:topic:{queue}" for action in ("read", "write", "delete"))) as peer:
+        for exchange in ("", "amq.direct"):
+            with closes(403, "deny-write"):
+                peer.channel(confirm=True).put(queue, b"forbidden", exchange)
+        with closes(403):
+            peer.channel().consume(queue)
+        with closes(403):
+            peer.channel().call(Queue.Delete(queue=queue))
+        with closes(403):
+            peer.channel().call(
+                Queue.Declare(queue=unique("detour"), arguments={"x-dead-letter-exchange": "amq.direct"})
+            )
+        peer.channel(confirm=True).put(other, b"allowed")
+    assert (channel.drain(queue), channel.drain(other)) == ([], [b"allowed"])

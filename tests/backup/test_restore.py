@@ -46,6 +46,7 @@ def describe(node):
             for one in node.json("topic", "list")
             if "/__" not in one["topic"]
         },
+        "grants": {one["name"]: one["grants"] for one in node.json("user", "list")},
         "invoices": records(node, "invoices"),
         "prices": latest_values(node),
         "sessions": node.cli("cache", "get", "sessions", *KEYS),
@@ -57,6 +58,7 @@ def describe(node):
 def populate(node, orders):
     """Creates one of everything, and returns the jobs that are not settled."""
     node.cli("user", "create", ANN[0], "--grant", "subscribe:topic:invoices", stdin=ANN[1])
+    node.cli("user", "create", "CN=app", "--grant=all:topic:*", "--grant=deny-read:topic:prices", stdin=ANN[1])
     node.cli("topic", "create", "orders", "--partitions", 3)
     node.cli("topic", "create", "invoices")
     node.cli("topic", "create", "prices", "-c", "cleanup=compact", "-c", "min_dirty_ratio=0", "-c", "segment_ms=1s")

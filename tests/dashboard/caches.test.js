@@ -183,3 +183,15 @@ test("the page offers only what the grants allow", async (t) => {
   await notified(writer, "Saved");
   assert.equal((await stored("guarded", { keys: ["new"] })).value, "v");
 });
+
+test("a Deny rule from the form hides what it forbids", async (t) => {
+  await createCache("denied", [{ key: "k", value: "secret" }]);
+  const grants = ["manage:namespace:default/default"];
+  const { api_key: key } = await fixture.server.api("POST", "api-keys", { name: "restricted", grants });
+  const admin = await open(t, "access?tab=keys", { key: fixture.server.key });
+  await click(admin, "Grants of restricted");
+  await click(admin, "Add grant");
+  await fillDialog(admin, { "Permission of grant 2": "Deny subscribing", "Target topic of grant 2": "denied" }, "Save");
+  await notified(admin, "Saved");
+  await shown(await open(t, "caches/denied", { key }), "Keys are hidden");
+});

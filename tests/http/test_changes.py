@@ -132,3 +132,14 @@ def test_waiting_requests_end_when_a_shutdown_begins(tmp_path):
         assert admin.publish(queue, "still served") == [{"partition": 0, "offset": 0}]
         broker.process.terminate()
         assert broker.process.wait(PATIENCE) == 0
+
+
+def test_a_denied_topic_is_neither_readable_nor_reported(api):
+    denied = unique("topic")
+    grants = ["view:cluster:*", "subscribe:topic:*", f"deny-all:topic:{denied}"]
+    viewer = api.using(api.create_key(unique("viewer"), *grants))
+    cursor = viewer.get("/v1/snapshot")["cursor"]
+    hidden, visible = api.create_topic(denied), api.create_topic(unique("topic"))
+    assert [viewer.send("GET", f"{topic}/records").status_code for topic in (hidden, visible)] == [403, 200]
+    names = {one[1] for one in changed(viewer.get("/v1/changes", since=cursor)) if one[0] == "topic"}
+    assert names & {topic_name(hidden), topic_name(visible)} == {topic_name(visible)}

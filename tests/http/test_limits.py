@@ -86,9 +86,9 @@ def test_every_list_has_a_limit(api: Api, method: str, route: str, body: object,
 
 
 def test_a_count_that_the_catalog_limits_is_reported_as_such(api: Api) -> None:
-    grants = [f"publish:topic:t{number}" for number in range(101)]
+    grants = [f"publish:topic:t{number}" for number in range(1001)]
     response = api.send("POST", "/v1/api-keys", {"name": unique("key"), "grants": grants})
-    assert (*failure(response), response.json()["error"]["limit"]) == (429, "limit_reached", 100)
+    assert (*failure(response), response.json()["error"]["limit"]) == (429, "limit_reached", 1000)
 
 
 def test_a_fetch_waits_on_every_partition_of_the_widest_stream(wide: Broker, pool: ThreadPoolExecutor) -> None:

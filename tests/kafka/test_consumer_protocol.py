@@ -13,7 +13,7 @@ from support.wire import Wire
 
 full = pytest.mark.full
 PARTITIONS = 6
-COORDINATOR_LOAD_IN_PROGRESS, UNKNOWN_MEMBER_ID, INVALID_REQUEST, NON_EMPTY_GROUP = 14, 25, 42, 68
+INCONSISTENT_GROUP_PROTOCOL, UNKNOWN_MEMBER_ID, INVALID_REQUEST, NON_EMPTY_GROUP = 23, 25, 42, 68
 GROUP_ID_NOT_FOUND, FENCED_INSTANCE_ID, GROUP_SUBSCRIBED_TO_TOPIC, FENCED_MEMBER_EPOCH = 69, 82, 86, 110
 UNRELEASED_INSTANCE_ID, UNSUPPORTED_ASSIGNOR, STALE_MEMBER_EPOCH, INVALID_REGULAR_EXPRESSION = 111, 112, 113, 128
 
@@ -70,19 +70,33 @@ def test_a_pattern_follows_new_topics_and_partitions(proxied, start):
 
 
 @full
-@pytest.mark.parametrize(("before", "after"), [("classic", "consumer"), ("consumer", "classic")])
-def test_a_rolling_change_of_protocol_keeps_the_offsets(single, start, before, after):
-    topic, group, records = single.topic(2), unique("group"), numbered(0, 60)
-    old = start(single, topic, group, before)
-    wait_balanced([old], 2)
-    new = start(single, topic, group, after)
-    single.write(topic, records[:30])
-    wait_received([old], records[:30])
-    old.until(lambda: single.group(group)["lag"] == 0)
-    old.stop()
-    single.write(topic, records[30:])
-    wait_received([new], records[30:])
-    assert received([new]) == values(records[30:])
+@pytest.mark.parametrize(
+    ("client", "options"),
+    [
+        ("confluent-kafka", {}),
+        *((name, {"cooperative": True}) for name in ("confluent-kafka", "kafka-python")),
+        *((name, {}) for name in ("kafka-python", "aiokafka", "kafkajs")),
+    ],
+)
+def test_both_protocols_share_a_group_during_a_rolling_change(single, clients, start, client, options):
+    topic, group, members = single.topic(PARTITIONS), unique("group"), []
+
+    def check(step, running):
+        wait_balanced(running, PARTITIONS)
+        single.write(topic, numbered(0, 30 * step)[-30:])
+        wait_received(members, numbered(0, 30 * step))
+        until(lambda: single.group(group)["lag"] == 0)
+
+    members.append(clients.member(client, single, topic, group, **options))
+    check(1, members)
+    members.append(start(single, topic, group))
+    check(2, members)
+    members[0].stop()
+    members.append(clients.member(client, single, topic, group, **options))
+    check(3, members[1:])
+    members[1].stop()
+    check(4, members[2:])
+    assert received(members) == values(numbered(0, 120))
 
 
 @full
@@ -173,9 +187,11 @@ def test_an_invalid_heartbeat_gets_the_error_of_kafka(wire):
         assert (response["error_code"], bool(response["error_message"])) == (expected, True), (member, epoch, fields)
 
 
-def test_a_joiner_of_the_other_protocol_gets_an_error_that_clients_retry(wire):
+def test_consumers_share_no_group_with_other_protocol_types(wire):
     classic, _ = wire.stable_group()
-    assert heartbeat(wire, classic, "a", 0, topics=[])["error_code"] == COORDINATOR_LOAD_IN_PROGRESS
+    assert heartbeat(wire, classic, "a", 0, topics=[])["error_code"] == GROUP_ID_NOT_FOUND
     consumer = wire.group()
     assert heartbeat(wire, consumer, "a", 0, topics=[])["error_code"] == 0
-    assert wire.join(consumer).error_code == COORDINATOR_LOAD_IN_PROGRESS
+    assert wire.join(consumer).error_code == INCONSISTENT_GROUP_PROTOCOL
+    assert wire.join(consumer, protocol_type="consumer").error_code == INCONSISTENT_GROUP_PROTOCOL
+    assert len(describe(wire, consumer)["members"]) == 1

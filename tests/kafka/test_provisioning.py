@@ -1,5 +1,7 @@
 """Creating and deleting ACLs and SCRAM users."""
 
+import subprocess
+
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import (
@@ -11,6 +13,7 @@ from confluent_kafka.admin import (
     UserScramCredentialDeletion,
     UserScramCredentialUpsertion,
 )
+from launcher import HOST, free_address
 
 from support import brokers
 from support.waiting import PATIENCE, concurrently, unique
@@ -134,7 +137,7 @@ def test_acls_allow_only_their_operations(secured, root):
         {"host": "192.0.2.1"},
         {"principal": "User:*"},
         {"resource_name": "a*"},
-        {"resource_type": CLUSTER, "resource_name": "kafka-cluster", "operation": ALTER},
+        {"resource_type": CLUSTER, "resource_name": "kafka-cluster", "operation": READ},
     ],
 )
 def test_an_acl_that_grants_cannot_express_is_rejected(root, fields):
@@ -143,9 +146,9 @@ def test_an_acl_that_grants_cannot_express_is_rejected(root, fields):
     assert listed(root, user) == set()
 
 
-def test_a_deny_rejects_its_whole_request(root):
+def test_an_invalid_deny_rejects_its_whole_request(root):
     user = unique("user")
-    acls = [acl(user, TOPIC, "*", READ), acl(user, TOPIC, "secret", READ, permission_type=DENY)]
+    acls = [acl(user, TOPIC, "*", READ), acl(user, TOPIC, "secret", READ, permission_type=DENY, host="192.0.2.1")]
     assert create(root, *acls) == [INVALID_REQUEST] * 2
     assert listed(root, user) == set()
 
@@ -218,3 +221,81 @@ def test_an_anonymous_client_cannot_create_the_first_user(wire):
     secret = {"mechanism": 1, "iterations": 4096, "salt": b"salt", "salted_password": bytes(32)}
     [result] = wire.call("AlterUserScramCredentials", upsertions=[{"name": "ann", **secret}]).results
     assert result.error_code == SECURITY_DISABLED
+
+
+def test_a_deny_overrides_an_allow_until_it_is_deleted(secured, root):
+    user, topic, other = create_user(secured, "read:topic:*"), secured.topic(), secured.topic()
+    denials = selection(user) | {"permission_type": DENY}
+    with Wire(secured.address) as wire:
+        wire.login(user, PASSWORD)
+        assert create(root, acl(user, TOPIC, topic, READ, permission_type=DENY)) == [0]
+        assert wire.fetch(topic).error_code == TOPIC_AUTHORIZATION_FAILED
+        assert wire.fetch(other, max_wait_ms=0).error_code == 0
+        [found] = root.call("DescribeAcls", **denials).resources
+        assert (found.resource_name, [one.permission_type for one in found.acls]) == (topic, [DENY])
+        assert delete(root, denials) == [0]
+        assert wire.fetch(topic, max_wait_ms=0).error_code == 0
+
+
+def test_a_group_outlives_the_acl_of_an_old_topic(secured, root):
+    old, new, group = secured.topic(), secured.topic(), root.group()
+    user = create_user(secured, f"read:topic:{new}", f"read:group:{group}")
+    assert root.commit(group, old, 1) == 0
+    with Wire(secured.address) as wire:
+        wire.login(user, PASSWORD)
+        assert wire.commit(group, new, 2) == 0
+        [offsets] = wire.call("OffsetFetch", groups=[{"group_id": group, "topics": None}]).groups
+        assert [topic.name for topic in offsets.topics] == [new]
+        assert wire.join(group).error_code == 0
+
+
+def test_a_commit_stores_the_offsets_of_its_readable_topics(secured, root):
+    visible, readable, group = secured.topic(), secured.topic(), root.group()
+    user = create_user(secured, f"view:topic:{visible}", f"read:topic:{readable}", f"read:group:{group}")
+    partitions = [{"partition_index": 0, "committed_offset": 5}]
+    with Wire(secured.address) as wire:
+        wire.login(user, PASSWORD)
+        topics = [{"name": name, "partitions": partitions} for name in (visible, readable)]
+        response = wire.call("OffsetCommit", group_id=group, topics=topics)
+        codes = {topic.name: topic.partitions[0].error_code for topic in response.topics}
+        assert codes == {visible: TOPIC_AUTHORIZATION_FAILED, readable: 0}
+        assert [wire.committed(group, name)[0] for name in (visible, readable)] == [-1, 5]
+        assert wire.list_offset(visible, -1).error_code == 0
+
+
+def test_a_user_has_up_to_a_thousand_acls(root):
+    user = unique("user")
+    assert create(root, *(acl(user, TOPIC, f"t{number}", READ) for number in range(1000))) == [0] * 1000
+    [result] = root.call("CreateAcls", creations=[acl(user, TOPIC, "more", READ)]).results
+    assert "at most 1000" in result.error_message
+    assert delete(root, selection(user)) == [0] * 1000
+
+
+def test_alter_on_the_cluster_stays_within_a_tenant(secured):
+    tenant = unique("tenant")
+    secured.cli("tenant", "create", tenant)
+    user = create_user(secured, f"alter:kafka:{tenant}/default/*", name=f"{tenant}/operator")
+    with Wire(secured.address) as wire:
+        wire.login(user, PASSWORD)
+        acls = [acl(name, CLUSTER, "kafka-cluster", ALTER) for name in (f"{tenant}/app", "app", "CN=app")]
+        assert create(wire, *acls) == [0, CLUSTER_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED]
+        assert listed(wire, f"{tenant}/app") == {(CLUSTER, "kafka-cluster", ALTER)}
+        assert listed(wire, "root") == set()
+
+
+def test_a_certificate_has_the_acls_of_its_subject(tmp_path):
+    certificate, key, plain = str(tmp_path / "cert.pem"), str(tmp_path / "key.pem"), free_address()
+    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+    command += ["-subj", "/O=Acme, Inc./CN=app/emailAddress=a@b", "-addext", f"subjectAltName=IP:{HOST}"]
+    command += ["-addext", "basicConstraints=critical,CA:FALSE", "-keyout", key, "-out", certificate]
+    subprocess.run(command, check=True, capture_output=True, timeout=PATIENCE)
+    settings = {"tls_cert_file": certificate, "tls_key_file": key, "tls_client_ca_file": certificate}
+    settings |= {"listener_plain_bind": plain, "listener_plain_tls": "off"}
+    with brokers.single(tmp_path, **settings) as cluster, Wire(plain) as wire:
+        wire.login("$key", cluster.nodes[1].key)
+        assert [wire.topic(name, create=True).error_code for name in ("own", "other")] == [0, 0]
+        assert create(wire, acl(r"1.2.840.113549.1.9.1=#1603614062,CN=app,O=Acme\, Inc.", TOPIC, "own", READ)) == [0]
+    with brokers.single(tmp_path, **settings) as restarted:
+        tls = {"ssl.ca.location": certificate, "ssl.certificate.location": certificate, "ssl.key.location": key}
+        admin = AdminClient({"bootstrap.servers": restarted.address, "security.protocol": "SSL", **tls})
+        assert list(admin.list_topics(timeout=PATIENCE).topics) == ["own"]

@@ -316,3 +316,14 @@ def test_clients_log_in_over_tls(tmp_path, layout):
             with contextlib.suppress(ConnectionError):
                 assert b"+OK" not in plaintext.file.read()
         assert cluster.json("cache", "stats", "cache")["keys"] == len(CLIENTS)
+
+
+@pytest.mark.parametrize(("denied", "allowed"), [("read", WRITES), ("write", READS), ("all", [])])
+def test_a_deny_rule_applies_to_an_open_connection(secured, tenant, denied, allowed):
+    name, everything = f"{tenant}/{unique('key')}", READS + WRITES + READING_WRITES
+    cache = with_key(secured, name, f"manage:tenant:{tenant}")
+    with Connection(cache.address) as connection:
+        assert connection.pipeline([("AUTH", cache.password), ("SET", "kept", 1), ("GET", "k")]) == ["OK", "OK", None]
+        secured.cli("key", "grant", name, f"deny-{denied}:topic:{tenant}/default/cache")
+        outcomes = {command: code(connection.call(*command)) for command in everything}
+    assert outcomes == {command: None if command in allowed else "NOPERM" for command in everything}

@@ -20,7 +20,9 @@ Reference = tuple[Versions, Transcript]
 
 @pytest.fixture(scope="module")
 def reference(lockgate: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Reference:
-    return of_kafka(tmp_path_factory.mktemp("kafka"), advertised(lockgate.address), SEED)
+    # test_kafka_share.py and the Java applications compare those.
+    versions = {api: supported for api, supported in advertised(lockgate.address).items() if "Share" not in api}
+    return of_kafka(tmp_path_factory.mktemp("kafka"), versions, SEED)
 
 
 @pytest.mark.parametrize(("layout", "expected"), [("single", []), ("proxied", DEFAULT_REPLICAS)])

@@ -21,6 +21,7 @@ RATE = "records_per_second"
 FEW_PARTITIONS = 12
 QUIET_RATE = 30
 BACKLOG_RECORDS = 500_000
+SHARE_CONSUMERS = 4
 
 
 def produce(context: Context, topics: Topics, rate: int = 0) -> Result:
@@ -41,6 +42,13 @@ def catch_up(context: Context, topics: Topics) -> Result:
     os.sync()
     # The generator also sends one record to each partition.
     return librdkafka.catch_up(topics, records + len(topics.partitions))
+
+
+def share(context: Context, topics: Topics) -> Result:
+    records = BACKLOG_RECORDS // context.shrink
+    context.kafka.generator.run(topics, COMMAND_SECONDS, records=records)
+    os.sync()
+    return context.kafka.generator.share(topics, records, SHARE_CONSUMERS)
 
 
 @dataclass(frozen=True)
@@ -148,6 +156,7 @@ PACED_MANY = Case("1,000 partitions", partial(produce, rate=2000), 1000)
 COMMITS = Case("one record per commit", partial(transact, commit_ms=0), systems=(KAFKA, DIRECT), needs_warmup=True)
 BATCHED_COMMITS = Case("100 ms commits", partial(transact, commit_ms=100), systems=(KAFKA, DIRECT))
 IDEMPOTENT = Case("idempotent", produce, systems=(KAFKA, DIRECT))
+SHARED = Case("share consumers", share, systems=(KAFKA, DIRECT), needs_warmup=True)
 
 GROUPS = (
     group(
@@ -202,6 +211,12 @@ GROUPS = (
             (IDEMPOTENT, DIRECT),
         ),
         internal(ratio("… the same ratio on Kafka", BATCHED_COMMITS, RATE, None, KAFKA, (IDEMPOTENT, KAFKA))),
+    ),
+    group(
+        "kafka-share",
+        3,
+        [SHARED],
+        ratio("Four Java share consumers against Kafka: three replicas, 12 partitions", SHARED, RATE, at_least(1.5)),
     ),
     group(
         "kafka-latency",

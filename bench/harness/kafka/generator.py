@@ -50,6 +50,19 @@ class Generator:
             raise
         return self._exchange("")
 
+    def share(self, topics: Topics, records: int, consumers: int) -> Result:
+        """Has share consumers accept a backlog."""
+        command = {
+            "address": topics.address,
+            "topics": list(topics.sizes),
+            "maxRecords": records,
+            "brokers": topics.broker_pids,
+            "timeoutSeconds": int(WAIT_SECONDS),
+            "shareConsumers": consumers,
+        }
+        self._exchange(json.dumps(command))
+        return self._exchange("")
+
     def _exchange(self, request: str) -> Result:
         assert self.process.stdout
         print(request, file=self.process.stdin, flush=True)

@@ -2,6 +2,7 @@
 //! AMQP definitions.
 
 use lockgate_wire::proto::ChangeAmqp;
+use lockgate_wire::proto::ShareTerms;
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::{Error, ErrorKind, LogIndex, WallMs};
 use sha2::{Digest, Sha256};
@@ -9,7 +10,7 @@ use sha2::{Digest, Sha256};
 use crate::amqp::{self, AmqpChange};
 use crate::archive::BackupAction;
 use crate::change::ClusterChange;
-use crate::features::{self, AMQP, AMQP_POLICIES, REDIS_STREAMS};
+use crate::features::{self, AMQP, AMQP_POLICIES, REDIS_STREAMS, SHARE_GROUPS};
 use crate::plan::{self, NewTopic};
 use crate::work_group::{self, WorkGroupChange};
 use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
@@ -63,9 +64,13 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
     let principals = backup.access.principals().map(|principal| principal.features());
     let roles = backup.access.roles.values().flat_map(|role| &role.grants).map(|grant| grant.feature());
     let has_caches = backup.topics().any(|topic| topic.kind == crate::TopicKind::Cache);
-    let needed = if has_caches && backup.has_features(REDIS_STREAMS) {
+    let mut work_groups = backup.topics().flat_map(|topic| topic.work_groups.values());
+    let of_access = principals.chain(roles).fold(0_u64, |all, features| all | features);
+    let needed = if of_access & SHARE_GROUPS != 0 || work_groups.any(|group| group.share.is_some()) {
+        SHARE_GROUPS
+    } else if has_caches && backup.has_features(REDIS_STREAMS) {
         REDIS_STREAMS
-    } else if is_recent || principals.chain(roles).any(|features| features & AMQP_POLICIES != 0) {
+    } else if is_recent || of_access & AMQP_POLICIES != 0 {
         AMQP_POLICIES
     } else if backup.amqp.version > 0 {
         AMQP
@@ -76,7 +81,11 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
         return Ok(());
     }
     let name = features::names(needed);
-    let what = if needed == REDIS_STREAMS { "caches" } else { "AMQP definitions" };
+    let what = match needed {
+        SHARE_GROUPS => "share groups or access rules",
+        REDIS_STREAMS => "caches",
+        _ => "AMQP definitions",
+    };
     let message = format!("the source has {what}, which need the cluster feature \"{name}\"; upgrade every node");
     Err(Error::new(ErrorKind::NotSupported, message))
 }
@@ -142,7 +151,9 @@ impl Draft {
         for (name, group) in topic.work_groups.iter() {
             let (set, paused) = (group.overrides.clone(), group.is_paused);
             if existing.get(name).is_none_or(|own| (&own.overrides, own.is_paused) != (&set, paused)) {
-                let change = WorkGroupChange { create: true, set, paused: Some(paused), ..change(name) };
+                // The topic starts empty.
+                let share = group.share.as_ref().map(|terms| ShareTerms { starts: Vec::new(), ..*terms });
+                let change = WorkGroupChange { create: true, set, paused: Some(paused), share, ..change(name) };
                 self.push(Command::ChangeWorkGroup { change, time })?;
             }
         }

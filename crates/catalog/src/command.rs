@@ -236,6 +236,8 @@ pub enum Command {
         grant: BTreeSet<Grant>,
         /// What it may not do any more; what it might not do before is nothing.
         revoke: BTreeSet<Grant>,
+        /// Whether the higher limit on grants applies. An entry that an older build rejected must fail on replay too.
+        allows_many: bool,
         /// When it was decided.
         time: WallMs,
     },

@@ -89,6 +89,8 @@ pub const SHARED_FILES: u64 = 1 << 38;
 pub const AMQP_POLICIES: u64 = 1 << 39;
 /// Streams in caches, keyspace notifications and client tracking.
 pub const REDIS_STREAMS: u64 = 1 << 40;
+/// Kafka's share groups: their members, their work groups, and the log entry that restarts a work group.
+pub const SHARE_GROUPS: u64 = 1 << 41;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -122,6 +124,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | SHARED_FILES
     | AMQP_POLICIES
     | REDIS_STREAMS
+    | SHARE_GROUPS
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -177,6 +180,7 @@ pub fn names(features: u64) -> String {
         (SHARED_FILES, "shared files"),
         (AMQP_POLICIES, "amqp policies"),
         (REDIS_STREAMS, "redis streams"),
+        (SHARE_GROUPS, "share groups"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

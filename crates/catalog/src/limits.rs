@@ -54,7 +54,9 @@ pub const MAX_PRINCIPALS: usize = 100_000;
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=60_000;
 /// The salt of a verifier that a client supplies.
 pub const MAX_SCRAM_SALT_BYTES: usize = 256;
-/// Grants of one user or API key.
+/// Grants of one user or API key. Those with the longest names still fit one request.
+pub const MAX_PRINCIPAL_GRANTS: usize = 1_000;
+/// Grants of one role, and of a user or API key before the cluster feature "share groups".
 pub const MAX_GRANTS: usize = 100;
 /// Its `amqp` grants, which count apart: three for each virtual host.
 pub const MAX_AMQP_GRANTS: usize = 3 * 256;

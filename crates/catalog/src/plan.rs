@@ -191,7 +191,7 @@ pub fn changes_nothing(view: &ClusterView, command: &Command) -> bool {
 /// A change of access as it goes into the log. Whatever lies within what is revoked is taken, however it was granted. A grant that
 /// goes beyond it is named: it would go on to allow what was revoked.
 pub fn change_access(view: &ClusterView, command: Command) -> Result<Command, Error> {
-    let Command::ChangeGrants { kind, name, grant, revoke, time } = command else { return Ok(command) };
+    let Command::ChangeGrants { kind, name, grant, revoke, allows_many, time } = command else { return Ok(command) };
     let held = view.access.principal(kind, &name).map(|principal| principal.grants.clone()).unwrap_or_default();
     let is_taken = |held: &Grant| revoke.iter().any(|revoked| revoked.includes(held));
     let (taken, kept): (BTreeSet<Grant>, BTreeSet<Grant>) = held.into_iter().partition(is_taken);
@@ -205,7 +205,7 @@ pub fn change_access(view: &ClusterView, command: Command) -> Result<Command, Er
         );
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    Ok(Command::ChangeGrants { kind, name, grant, revoke: taken, time })
+    Ok(Command::ChangeGrants { kind, name, grant, revoke: taken, allows_many, time })
 }
 
 /// The full name of a topic that a user may change.

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lockgate_wire::name::{TopicName, check_principal_name};
+use lockgate_wire::name::TopicName;
 use lockgate_wire::proto::CertificateRule;
 use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs};
 use prost::Message;
 
+use crate::access::check_user_name;
 use crate::access::stored::{StoredPrincipal, StoredRole};
 use crate::access::tenant::Tenant;
 use crate::amqp::{QueueDeclaration, StoredDefinitions};
@@ -137,7 +138,7 @@ fn restore_principals(
     for stored in principals {
         let principal = stored.restore()?;
         let is_there = access.principal(principal.kind, &principal.name).is_some();
-        if is_there || principal.credential_version > version || check_principal_name(&principal.name).is_err() {
+        if is_there || principal.credential_version > version || check_user_name(&principal.name).is_err() {
             return Err(CatalogError::invalid("user or API key", format_args!("{:?}", principal.name)));
         }
         access.put(principal);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use lockgate_wire::name::{TopicName, check_work_group_name, shown};
+use lockgate_wire::proto::ShareTerms;
 use lockgate_wire::queue::DEFAULT_GROUP;
 use lockgate_wire::{Error, ErrorKind};
 use prost::Message;
@@ -41,6 +42,9 @@ pub struct WorkGroup {
     /// Its own settings, in canonical form.
     #[prost(btree_map = "string, string", tag = "3")]
     pub overrides: BTreeMap<String, String>,
+    /// Set if a share group has created it.
+    #[prost(message, optional, tag = "4")]
+    pub share: Option<ShareTerms>,
 }
 
 /// A change of one work group. This is also its stored form.
@@ -64,6 +68,9 @@ pub struct WorkGroupChange {
     /// Deletes the group.
     #[prost(bool, tag = "6")]
     pub delete: bool,
+    /// The change is a share group's, and spares a work group that is not its own. Needs the feature "share groups".
+    #[prost(message, optional, tag = "7")]
+    pub share: Option<ShareTerms>,
 }
 
 /// The work groups of a new topic.
@@ -76,7 +83,27 @@ pub(crate) fn initial() -> WorkGroups {
 impl WorkGroup {
     /// The topic's settings with this group's overrides.
     pub fn config(&self, topic: &TopicView) -> TopicConfig {
-        with_overrides(topic, &self.overrides).expect("overrides are checked when they are applied or restored")
+        let mut config =
+            with_overrides(topic, &self.overrides).expect("overrides are checked when they are applied or restored");
+        if let Some(terms) = &self.share {
+            let shared = [
+                ("lease_ms", &mut config.lease_ms, terms.lease_ms),
+                ("max_attempts", &mut config.max_attempts, terms.max_attempts),
+                ("retry_backoff_ms", &mut config.retry_backoff_ms, 0),
+            ];
+            shared
+                .into_iter()
+                .filter(|(name, ..)| !self.overrides.contains_key(*name))
+                .for_each(|(_, slot, value)| *slot = value);
+            // Kafka counts every delivery.
+            (config.count_requeues, config.isolate_suspects) = (true, false);
+        }
+        config
+    }
+
+    /// The offset below which a partition's messages were never its own.
+    pub fn start(&self, partition: u32) -> u64 {
+        self.share.as_ref().and_then(|terms| terms.starts.get(partition as usize)).copied().unwrap_or(0)
     }
 }
 
@@ -113,9 +140,16 @@ impl Catalog {
                     format!("topic {name} is at its limit of {MAX_WORK_GROUPS} work groups; delete unused ones");
                 return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_WORK_GROUPS as u64));
             }
-            Err(_) if change.create => WorkGroup { id: self.applied.0, ..WorkGroup::default() },
+            Err(_) if change.create => {
+                WorkGroup { id: self.applied.0, share: change.share.clone(), ..WorkGroup::default() }
+            }
             found => found?.clone(),
         };
+        match (&mut group.share, &change.share) {
+            (Some(own), Some(terms)) => (own.lease_ms, own.max_attempts) = (terms.lease_ms, terms.max_attempts),
+            (None, Some(_)) => return Ok(Outcome::WorkGroupChanged),
+            (_, None) => {}
+        }
         group.is_paused = change.paused.unwrap_or(group.is_paused);
         group.overrides.extend(change.set.clone());
         group.overrides.retain(|_, value| !value.is_empty());

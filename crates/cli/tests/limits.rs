@@ -130,8 +130,8 @@ fn commands_fail_with_the_limit_that_they_reach() {
     limited.run("settings set limits.cursors_per_partition=1");
     limited.run("cursor set t first --partition 0 --to earliest");
     limited.assert_reports("cursor set t second --partition 0 --to earliest", "limits.cursors_per_partition");
-    let grants: Vec<String> = (0..101).map(|number| format!("--grant publish:topic:t{number}")).collect();
-    limited.assert_reports(&format!("key create app {}", grants.join(" ")), "100");
+    let grants: Vec<String> = (0..1001).map(|number| format!("--grant publish:topic:t{number}")).collect();
+    limited.assert_reports(&format!("key create app {}", grants.join(" ")), "1000");
 }
 
 #[test]

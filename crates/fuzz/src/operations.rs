@@ -41,7 +41,7 @@ bodies! {
     RotateSigningKey, RotateSigningKeyOk, InspectNode, InspectNodeOk,
     Search, SearchOk, MeasureLag, MeasureLagOk, ReadActivity, ReadActivityOk, CloseConnection, CloseConnectionOk,
     AdoptProducer, AdoptProducerOk, ClassicGroup, ClassicGroupOk, DeleteOffsets, DeleteOffsetsOk,
-    ConsumerHeartbeat, ConsumerHeartbeatOk,
+    ConsumerHeartbeat, ConsumerHeartbeatOk, ShareGroup, ShareGroupOk, ShareWork, ShareWorkOk,
     Cache, CacheOk, ScanCache, ScanCacheOk, WatchCache, WatchCacheOk, CacheTransaction, CacheTransactionOk,
     AwaitKeys, AwaitKeysOk, Broadcast, BroadcastOk, Listen, ListenOk, ListChannels, ListChannelsOk,
     ListNodes, ListNodesOk, ListReplicas, ListReplicasOk, ReplaceNode, ReplaceNodeOk,

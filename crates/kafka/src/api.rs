@@ -11,7 +11,7 @@ use crate::context::Cx;
 use crate::errors::{Code, Fatal, Result};
 use crate::handlers::{
     acls, configs, consumer_protocol, fetch, group_admin, group_offsets, membership, metadata, offsets, produce,
-    replicas, sasl, scram_users, topic_admin, transactions, unsupported,
+    replicas, sasl, scram_users, share, topic_admin, transactions, unsupported,
 };
 use crate::reader::{MAX_ANONYMOUS_ITEMS, Reader};
 use crate::response::{Body, encode, text};
@@ -63,6 +63,13 @@ pub(crate) const APIS: &[(ApiKey, i16, i16)] = &[
     (ApiKey::DescribeLogDirs, 0, 4),
     (ApiKey::ConsumerGroupHeartbeat, 0, 1),
     (ApiKey::ConsumerGroupDescribe, 0, 1),
+    (ApiKey::ShareGroupHeartbeat, 1, 1),
+    (ApiKey::ShareGroupDescribe, 1, 1),
+    (ApiKey::ShareFetch, 1, 2),
+    (ApiKey::ShareAcknowledge, 1, 2),
+    (ApiKey::DescribeShareGroupOffsets, 0, 1),
+    (ApiKey::AlterShareGroupOffsets, 0, 0),
+    (ApiKey::DeleteShareGroupOffsets, 0, 0),
 ];
 
 /// The supported API keys, each with its lowest and highest version.
@@ -88,7 +95,7 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
         // In the layout of version 0, which every client can read.
         return Ok(frame(header, api_versions(&cx, 0, Code::UnsupportedVersion.code())?));
     }
-    if !(0..=api.valid_versions().max).contains(&version) {
+    if !is_supported && !(0..=api.valid_versions().max).contains(&version) {
         return Err(Fatal(format!("Kafka's {api:?} version {version} is not supported")));
     }
     let in_request = |Fatal(why)| Fatal(format!("invalid Kafka request {api:?} version {version}: {why}"));
@@ -164,6 +171,12 @@ async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -
         ApiKey::LeaveGroup => membership::leave(cx, request).await,
         ApiKey::ConsumerGroupHeartbeat => consumer_protocol::heartbeat(cx, request, client_id).await,
         ApiKey::ConsumerGroupDescribe => consumer_protocol::describe(cx, request).await,
+        ApiKey::ShareGroupHeartbeat => share::members::heartbeat(cx, request, client_id).await,
+        ApiKey::ShareGroupDescribe => share::members::describe(cx, request).await,
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => share::serve(cx, request, api == ApiKey::ShareFetch).await,
+        ApiKey::DescribeShareGroupOffsets => share::offsets::describe(cx, request).await,
+        ApiKey::AlterShareGroupOffsets => share::offsets::alter(cx, request).await,
+        ApiKey::DeleteShareGroupOffsets => share::offsets::delete(cx, request).await,
         ApiKey::OffsetCommit => group_offsets::commit(cx, request).await,
         ApiKey::OffsetFetch => group_offsets::fetch(cx, request).await,
         ApiKey::OffsetDelete => group_offsets::delete(cx, request).await,
@@ -181,7 +194,7 @@ async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -
         ApiKey::DeleteAcls => acls::delete(cx, request).await,
         ApiKey::DescribeUserScramCredentials => scram_users::describe(cx, request).await,
         ApiKey::AlterUserScramCredentials => scram_users::alter(cx, request).await,
-        ApiKey::DescribeClientQuotas => scram_users::describe_quotas(request),
+        ApiKey::DescribeClientQuotas => scram_users::describe_quotas(cx, request).await,
         ApiKey::DescribeLogDirs => replicas::describe_log_dirs(cx, request).await,
         _ => unsupported::reject(api, request),
     }

@@ -11,6 +11,7 @@ use lockgate_wire::op::Body;
 use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{MonoTime, WallMs, proto};
 
+use crate::handlers::share::ShareSession;
 use crate::handlers::{Enlistment, Fetcher, Login, Pipelines};
 use crate::offset_watch::OffsetWatch;
 use crate::pacing::Pacing;
@@ -40,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) pacing: RefCell<Pacing>,
     pub(crate) backlog: RefCell<Backlog>,
     pub(crate) fetcher: RefCell<Fetcher>,
+    pub(crate) share_session: RefCell<Option<ShareSession>>,
     pub(crate) offset_watch: RefCell<OffsetWatch>,
     /// The member id that was last given out and has not joined yet.
     pub(crate) new_member: RefCell<Option<String>>,
@@ -72,6 +74,7 @@ impl Context {
             pacing: RefCell::default(),
             backlog: RefCell::default(),
             fetcher: RefCell::default(),
+            share_session: RefCell::default(),
             offset_watch: OffsetWatch::new(now).into(),
             new_member: RefCell::default(),
             awaits_leaders_from: now.into(),

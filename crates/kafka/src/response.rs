@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use crate::errors::{Fatal, Result};
+use crate::errors::{Fatal, Outcome, Result, code, message};
 
 /// A response's body in pieces. No piece: the request gets no response.
 pub(crate) type Body = Vec<Bytes>;
@@ -75,6 +75,13 @@ impl Writer {
             self.bytes.put_u16(text.len() as u16)
         }
         self.bytes.put_slice(text.as_bytes());
+    }
+
+    /// An error code and a nullable message, in a flexible version.
+    pub(crate) fn error<T>(&mut self, outcome: &Outcome<T>) {
+        assert!(self.is_flexible);
+        self.bytes.put_i16(code(outcome));
+        if let Some(text) = message(outcome) { self.string(&text) } else { self.bytes.put_u8(0) }
     }
 
     /// Ends a structure, which has no tagged fields.

@@ -134,6 +134,10 @@ ops! {
     DeleteOffsets = 88,
     /// Joins, stays in or leaves a group of Kafka's consumer protocol.
     ConsumerHeartbeat = 89,
+    /// Joins, describes or administers one of Kafka's share groups.
+    ShareGroup = 90,
+    /// Waits for, acknowledges or resets a share group's messages in one partition.
+    ShareWork = 91,
     /// Starts, extends or ends a Kafka transaction.
     ChangeTransaction = 93,
     /// Lists a coordinator's transactional ids.

@@ -12,6 +12,8 @@ build_java_client() {
         require_kafka "$version"
         ln -s "$LOCKGATE_KAFKA_JARS" "$1/java-$version"
     done
+    javac -Xlint:all,-path -Werror -proc:none -cp "$1/java-${versions[0]}/*" -d "$1/classes" \
+        tests/kafka/apps/programs/Sharer.java
     # The oldest version is the last. Some of its jars name files in their manifests that Maven does not ship.
     javac -Xlint:all,-path -Werror -proc:none -cp "$LOCKGATE_KAFKA_JARS/*" -d "$1/classes" \
         tests/kafka/apps/programs/Client.java

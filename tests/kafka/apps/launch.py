@@ -25,6 +25,7 @@ COMMANDS = {
         for name in ("streams", "flink")
     },
     **{name: [INSTALLED / name] for name in ("sarama", "franz")},
+    "sharer": [*java(JARS[max(JARS)], INSTALLED / "classes"), "Sharer"],
     "librdkafka": [sys.executable, PROGRAMS / "with_librdkafka.py"],
 }
 

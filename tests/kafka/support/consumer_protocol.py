@@ -62,7 +62,17 @@ def call(wire, api_key, version, body):
 
 
 def heartbeat(
-    wire, group, member, epoch, version=1, instance=None, topics=None, pattern=None, assignor=None, owned=None
+    wire,
+    group,
+    member,
+    epoch,
+    version=1,
+    instance=None,
+    topics=None,
+    pattern=None,
+    assignor=None,
+    owned=None,
+    timeout_ms=30_000,
 ):
     """`owned` and the response's assignment have partition numbers by topic id."""
 
@@ -70,7 +80,7 @@ def heartbeat(
         return topic_id.bytes + array(owned[topic_id], struct.Struct(">i").pack) + NO_TAGS
 
     body = string(group) + string(member) + struct.pack(">i", epoch) + string(instance) + NULL
-    body += struct.pack(">i", 30_000 if epoch == 0 else -1) + array(topics, string)
+    body += struct.pack(">i", timeout_ms if epoch == 0 else -1) + array(topics, string)
     body += (string(pattern) if version else b"") + string(assignor) + array({} if epoch == 0 else owned, topic)
     data = call(wire, HEARTBEAT, version, body)
     response = {"error_code": data.number("h"), "error_message": data.string(), "member_id": data.string()}

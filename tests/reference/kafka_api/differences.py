@@ -48,9 +48,7 @@ DIFFERENCES = {
     ],
     "A partition that Fetch does not reach has no error and its last known offsets, "
     "or -1 if its leader has not reported any within 100 ms.": [],
-    "Until a rebalance completes, a group is described by its previous generation, which may still commit.": [
-        "DescribeGroups.rebalancing-*",
-        "ListGroups.rebalancing-first.*",
+    "Until a rebalance completes, the previous generation may still commit.": [
         "OffsetCommit.behind-unassigned.*.error_code",
     ],
     "A group without members has the type `consumer`. "

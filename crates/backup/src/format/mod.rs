@@ -19,4 +19,4 @@ pub use self::frames::{FRAME_HEADER_BYTES, Frame, frames_from, split_frames};
 pub use self::keys::{ObjectName, POINTS, PointName, archive_directory, marker_key, point_id, state_key};
 pub use self::manifest::{Extent, Lookup, Manifest, Page, Query};
 pub use self::packs::{Location, Member, SEAL_BYTES, is_among, pack_key, parse_pack_key, stored_key};
-pub use self::root::{Part, Piece, Root, SavedGroup, SavedOffsets};
+pub use self::root::{Part, Piece, Root, SavedGroup, SavedOffsets, SavedShare};

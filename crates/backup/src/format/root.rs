@@ -141,4 +141,18 @@ pub struct SavedGroup {
     /// The offsets.
     #[prost(message, repeated, tag = "2")]
     pub offsets: Vec<GroupOffset>,
+    /// The epoch and the configuration of a share group, instead of offsets.
+    #[prost(message, optional, tag = "3")]
+    pub share: Option<SavedShare>,
+}
+
+/// A share group without its members. Its progress is that of its work groups.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SavedShare {
+    /// 0: it only has a configuration.
+    #[prost(uint32, tag = "1")]
+    pub epoch: u32,
+    /// By Kafka's names.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub configs: std::collections::BTreeMap<String, String>,
 }

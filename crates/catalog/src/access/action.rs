@@ -33,6 +33,8 @@ pub enum Action {
     Configure,
     /// Read a topic's settings, which every other grant on it allows too.
     Inspect,
+    /// Kafka's ClusterAction. It is only recorded, because nodes do not use Kafka's protocol among themselves.
+    Replicate,
     /// Every one of Kafka's operations on the resource.
     All,
 }
@@ -53,7 +55,10 @@ impl Action {
         Self::All,
     ];
     pub(super) const PERMISSIONS: &[Self] = &[Self::Configure, Self::Write, Self::Read];
-    pub(super) const ON_GROUPS: &[Self] = &[Self::Read, Self::View, Self::Delete, Self::All];
+    pub(super) const ON_GROUPS: &[Self] =
+        &[Self::Read, Self::View, Self::Delete, Self::Configure, Self::Inspect, Self::All];
+    pub(super) const ON_KAFKA: &[Self] =
+        &[Self::Create, Self::Alter, Self::View, Self::Configure, Self::Inspect, Self::Replicate, Self::All];
     pub(super) const ON_TRANSACTIONS: &[Self] = &[Self::Publish, Self::View, Self::All];
 
     pub(super) fn find(word: &str, among: &[Self]) -> Option<Self> {
@@ -75,6 +80,7 @@ impl Action {
             Self::Alter => "alter",
             Self::Configure => "configure",
             Self::Inspect => "inspect",
+            Self::Replicate => "replicate",
             Self::All => "all",
         }
     }
@@ -91,9 +97,13 @@ impl Action {
         }
     }
 
-    /// Whether it allows the other one on a group or a transactional id. Every action allows describing.
+    /// Whether it allows the other one on a group, a transactional id or Kafka's cluster resource, as in Kafka.
     pub(super) fn implies(self, other: Self) -> bool {
-        other == Self::View || self.includes(other)
+        match (self, other) {
+            (Self::Read | Self::Publish | Self::Delete | Self::Alter, Self::View)
+            | (Self::Configure, Self::Inspect) => true,
+            _ => self.includes(other),
+        }
     }
 }
 
@@ -109,17 +119,28 @@ impl fmt::Display for Action {
 
 /// What may be done with one topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TopicRights(u8);
+pub struct TopicRights(u16);
 
 impl TopicRights {
     /// Nothing.
     pub const NONE: Self = Self(0);
     /// Everything.
-    pub const ALL: Self = Self(u8::MAX);
+    pub const ALL: Self = Self(Self::OPERATIONS | Self::VISIBLE | Self::SETTINGS);
 
+    const OPERATIONS: u16 = 0xff;
+    /// Every grant on a topic implies these two, and a Deny rule can remove them.
+    const VISIBLE: u16 = 0x100;
+    const SETTINGS: u16 = 0x200;
+
+    /// What a grant of this action on a topic allows.
     pub(crate) fn of(action: Action) -> Self {
+        Self(Self::only(action).0 | Self::VISIBLE | Self::SETTINGS)
+    }
+
+    /// The action without what it implies.
+    pub(super) fn only(action: Action) -> Self {
         /// What only `manage` allows, such as changing replication and work groups.
-        const MANAGE_ONLY: u8 = 0b0100_0000;
+        const MANAGE_ONLY: u16 = 0b0100_0000;
         Self(match action {
             Action::Publish | Action::Write => 0b0000_0001,
             Action::Subscribe | Action::Read => 0b0000_0010,
@@ -129,21 +150,31 @@ impl TopicRights {
             Action::Configure => 0b0010_0000,
             Action::Manage => 0b0011_1100 | MANAGE_ONLY,
             Action::View | Action::Inspect => 0b1000_0000,
-            Action::All => !MANAGE_ONLY,
-            Action::Assume => 0,
+            Action::All => Self::OPERATIONS & !MANAGE_ONLY,
+            Action::Assume | Action::Replicate => 0,
         })
     }
 
-    pub(super) fn overlap(self, other: Self) -> bool {
-        self.0 & other.0 != 0
+    /// What remains under a Deny rule for this action. A hidden topic cannot be used at all.
+    pub(super) fn without(self, action: Action) -> Self {
+        match action {
+            Action::View | Action::All => Self::NONE,
+            Action::Inspect => Self(self.0 & !Self::SETTINGS),
+            action => Self(self.0 & !Self::only(action).0),
+        }
     }
 
-    /// Whether this is allowed. Every right on a topic allows describing it.
+    pub(super) fn overlap(self, other: Self) -> bool {
+        self.0 & other.0 & Self::OPERATIONS != 0
+    }
+
+    /// Whether this is allowed.
     pub fn allow(self, action: Action) -> bool {
         match action {
-            Action::View | Action::Inspect => self != Self::NONE,
-            Action::Assume => false,
-            action => (self | Self::of(action)) == self,
+            Action::View => self.0 & Self::VISIBLE != 0,
+            Action::Inspect => self.0 & Self::SETTINGS != 0,
+            Action::Assume | Action::Replicate => false,
+            action => (self | Self::only(action)) == self,
         }
     }
 }

@@ -1,4 +1,6 @@
 //! One permission: an action on the objects that a pattern names, written `publish:topic:orders*`.
+//!
+//! A Deny rule is a grant whose action starts with `deny-`. It allows nothing, and overrides its principal's other grants.
 
 use std::fmt;
 
@@ -9,7 +11,11 @@ use lockgate_wire::{Error, ErrorKind, NodeId};
 use super::action::{Action, TopicRights};
 use super::tenant::tenant_of;
 use crate::amqp::Pattern;
-use crate::features::{AMQP_POLICIES, PROVISIONING, TENANTS};
+use crate::features::{AMQP_POLICIES, PROVISIONING, SHARE_GROUPS, TENANTS};
+use crate::group_id::escape;
+
+/// The start of a Deny rule.
+pub const DENY_PREFIX: &str = "deny-";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Object {
@@ -26,7 +32,7 @@ enum Object {
     Transaction(String),
     /// A pattern of consumer groups' full names.
     Group(String),
-    /// `TENANT/NAMESPACE/*`. It only records Kafka's IdempotentWrite, since every publisher gets a producer id.
+    /// `TENANT/NAMESPACE/*`. Kafka's IdempotentWrite. A publisher gets a producer id without it.
     Producer(String),
     /// A pattern of `TENANT/NAMESPACE/EXCHANGE`. The exchange's name is any text.
     Exchange(String),
@@ -34,6 +40,10 @@ enum Object {
     Permission(String, Pattern),
     /// One of RabbitMQ's user tags.
     Tag(String),
+    /// `TENANT/NAMESPACE/*`: Kafka's cluster resource, which for a Kafka client is its namespace.
+    Kafka(String),
+    /// The object of a Deny rule. It is wrapped so that no test for a permission can match it.
+    Denied(Box<Object>),
 }
 
 /// See the module. Only combinations that mean something exist.
@@ -46,6 +56,24 @@ pub struct Grant {
 impl Grant {
     /// Reads `ACTION:KIND:NAME`. Topics may be short, as everywhere.
     pub fn parse(text: &str) -> Result<Self, Error> {
+        let Some(denied) = text.strip_prefix(DENY_PREFIX) else { return Self::parse_permission(text) };
+        let Self { action, object } = Self::parse_permission(denied)?;
+        match object {
+            Object::Topic(_) | Object::Group(_) | Object::Transaction(_) | Object::Kafka(_) | Object::Producer(_) => {
+                Ok(Self { action, object: Object::Denied(Box::new(object)) })
+            }
+            _ => {
+                let message = format!(
+                    "invalid Deny rule `{}`; name topics, groups or transactional ids, such as deny-publish:topic:NAME \
+                     or deny-all:topic:TENANT/NAMESPACE/*",
+                    shown(text)
+                );
+                Err(Error::new(ErrorKind::InvalidRequest, message))
+            }
+        }
+    }
+
+    fn parse_permission(text: &str) -> Result<Self, Error> {
         let mut parts = text.splitn(3, ':');
         match (parts.next().unwrap_or_default(), parts.next(), parts.next()) {
             (word, Some("topic"), Some(topics)) if let Some(action) = Action::find(word, Action::ON_TOPICS) => {
@@ -74,6 +102,12 @@ impl Grant {
                 .map(|()| Self { action: Action::Assume, object: Object::Tag(name.to_owned()) }),
             ("publish", Some("producer"), Some(all)) if all == "*" || all.ends_with("/*") => {
                 Ok(Self { action: Action::Publish, object: Object::Producer(name_pattern(all)?) })
+            }
+            (word, Some("kafka"), Some(all))
+                if let Some(action) = Action::find(word, Action::ON_KAFKA)
+                    && (all == "*" || all.ends_with("/*")) =>
+            {
+                Ok(Self { action, object: Object::Kafka(name_pattern(all)?) })
             }
             ("view", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::View)),
             ("manage", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::Manage)),
@@ -111,6 +145,57 @@ impl Grant {
         Self { action: Action::Manage, object: Object::Node(node) }
     }
 
+    /// Whether it is a Deny rule.
+    pub fn is_denial(&self) -> bool {
+        self.denied_object().is_some()
+    }
+
+    /// The permission that it denies, if it is a Deny rule.
+    pub fn denied(&self) -> Option<Self> {
+        self.denied_object().map(|object| Self { action: self.action, object: object.clone() })
+    }
+
+    fn denied_object(&self) -> Option<&Object> {
+        if let Object::Denied(object) = &self.object { Some(object.as_ref()) } else { None }
+    }
+
+    /// What it leaves of the rights on a topic of this full name, or on all topics of a full pattern.
+    pub(crate) fn restrict(&self, rights: TopicRights, name: &str) -> TopicRights {
+        match self.denied_object() {
+            Some(Object::Topic(pattern)) if patterns_meet(pattern, name) => rights.without(self.action),
+            _ => rights,
+        }
+    }
+
+    /// Whether it denies this with the group of this full name. A prefix also covers the ids that are stored escaped.
+    pub(crate) fn denies_group(&self, action: Action, name: &str) -> bool {
+        let Some(Object::Group(pattern)) = self.denied_object() else { return false };
+        let (namespace, ids) = split_namespace(pattern);
+        let covers_escaped = |prefix: &str| covers(&format!("{namespace}/{}*", escape(prefix)), name);
+        self.action.includes(action) && (covers(pattern, name) || ids.strip_suffix('*').is_some_and(covers_escaped))
+    }
+
+    /// Whether it denies this with the transactional id `TENANT/NAMESPACE/ID`.
+    pub(crate) fn denies_transaction(&self, action: Action, name: &str) -> bool {
+        let Some(Object::Transaction(pattern)) = self.denied_object() else { return false };
+        self.action.includes(action) && covers(pattern, name)
+    }
+
+    /// Whether it allows one of Kafka's cluster operations in the namespace of a full name, or somewhere in a pattern.
+    pub(crate) fn allows_kafka(&self, action: Action, name: &str) -> bool {
+        match &self.object {
+            Object::Kafka(all) => self.action.implies(action) && patterns_meet(all, name),
+            Object::Producer(all) => self.action == action && patterns_meet(all, name),
+            _ => false,
+        }
+    }
+
+    /// Whether it denies such an operation.
+    pub(crate) fn denies_kafka(&self, action: Action, name: &str) -> bool {
+        let Some(Object::Kafka(all) | Object::Producer(all)) = self.denied_object() else { return false };
+        self.action.includes(action) && patterns_meet(all, name)
+    }
+
     /// The role that it confers, if it is such a grant.
     pub fn role(&self) -> Option<&str> {
         if let Object::Role(name) = &self.object { Some(name) } else { None }
@@ -124,6 +209,7 @@ impl Grant {
     /// Whether it allows nothing outside a tenant.
     pub(crate) fn is_within(&self, tenant: &str) -> bool {
         match &self.object {
+            Object::Denied(_) => self.denied().is_some_and(|denied| denied.is_within(tenant)),
             Object::Topic(name)
             | Object::Namespace(name)
             | Object::Role(name)
@@ -131,6 +217,7 @@ impl Grant {
             | Object::Transaction(name)
             | Object::Exchange(name)
             | Object::Permission(name, _)
+            | Object::Kafka(name)
             | Object::Producer(name) => tenant_of(name) == Some(tenant),
             Object::Tenant(name) => name == tenant,
             Object::Cluster | Object::Node(_) | Object::Tag(_) => false,
@@ -140,6 +227,8 @@ impl Grant {
     /// The cluster [feature](crate::features) without which an older build could not parse it, or 0.
     pub fn feature(&self) -> u64 {
         match self.object {
+            Object::Kafka(_) | Object::Denied(_) => SHARE_GROUPS,
+            Object::Group(_) if matches!(self.action, Action::Configure | Action::Inspect) => SHARE_GROUPS,
             Object::Topic(_) if self.is_fine_grained() => PROVISIONING,
             Object::Topic(_) | Object::Cluster => 0,
             Object::Tenant(_) | Object::Namespace(_) | Object::Node(_) | Object::Role(_) => TENANTS,
@@ -170,13 +259,14 @@ impl Grant {
         }
     }
 
-    /// Whether it allows all that the other one does.
+    /// Whether it allows all that the other one does. A Deny rule includes only itself, so none is revoked by accident.
     pub fn includes(&self, other: &Self) -> bool {
         match (&self.object, &other.object) {
             (Object::Topic(pattern), Object::Topic(names))
             | (Object::Group(pattern), Object::Group(names))
             | (Object::Transaction(pattern), Object::Transaction(names))
             | (Object::Exchange(pattern), Object::Exchange(names))
+            | (Object::Kafka(pattern), Object::Kafka(names))
             | (Object::Producer(pattern), Object::Producer(names)) => {
                 self.action.includes(other.action) && covers(pattern, names)
             }
@@ -192,8 +282,12 @@ impl Grant {
             }
             (Object::Group(one), Object::Group(two))
             | (Object::Exchange(one), Object::Exchange(two))
+            | (Object::Kafka(one), Object::Kafka(two))
             | (Object::Transaction(one), Object::Transaction(two)) => {
                 (self.action.includes(other.action) || other.action.includes(self.action)) && patterns_meet(one, two)
+            }
+            (Object::Kafka(_), Object::Topic(names)) => {
+                other.action.includes(Action::Create) && self.allows_kafka(Action::Create, names)
             }
             (_, Object::Transaction(ids)) => self.managed_namespaces().is_some_and(|all| patterns_meet(&all, ids)),
             // A subscriber may use every group of its topics' namespaces.
@@ -280,7 +374,7 @@ impl Grant {
     }
 
     /// Whether it allows this with the transactional id `TENANT/NAMESPACE/ID`.
-    pub fn allows_transaction(&self, action: Action, name: &str) -> bool {
+    pub(crate) fn allows_transaction(&self, action: Action, name: &str) -> bool {
         match &self.object {
             Object::Transaction(pattern) => self.action.implies(action) && covers(pattern, name),
             _ => self.managed_namespaces().is_some_and(|all| covers(&all, name)),
@@ -317,6 +411,8 @@ impl fmt::Display for Grant {
             Object::Exchange(pattern) => write!(f, "{action}:exchange:{pattern}"),
             Object::Permission(namespace, pattern) => write!(f, "{action}:amqp:{namespace}/{}", pattern.as_str()),
             Object::Tag(name) => write!(f, "{action}:tag:{name}"),
+            Object::Kafka(pattern) => write!(f, "{action}:kafka:{pattern}"),
+            Object::Denied(_) => self.denied().map_or(Ok(()), |denied| write!(f, "{DENY_PREFIX}{denied}")),
         }
     }
 }

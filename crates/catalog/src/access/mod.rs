@@ -8,6 +8,7 @@ mod credential;
 mod grant;
 pub mod quota;
 pub(crate) mod stored;
+mod subject;
 pub mod tenant;
 pub mod token;
 
@@ -16,20 +17,21 @@ use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use lockgate_wire::name::shown;
-use lockgate_wire::proto::CertificateRule;
+use lockgate_wire::name::{DEFAULT_PART, shown};
+use lockgate_wire::proto::{CertificateRule, WhoAmIOk};
 use lockgate_wire::{Error, ErrorKind, NodeId, TopicName, WallMs};
 
 use self::tenant::{Role, Tenant, tenant_of};
 use crate::amqp::{Listed, Permissions, topic_name};
-use crate::features::AMQP_POLICIES;
-use crate::limits::{MAX_AMQP_GRANTS, MAX_ASSUMED_ROLES, MAX_GRANTS};
+use crate::features::{AMQP_POLICIES, SHARE_GROUPS};
+use crate::limits::{MAX_AMQP_GRANTS, MAX_ASSUMED_ROLES, MAX_GRANTS, MAX_PRINCIPAL_GRANTS};
 use crate::{TopicKind, TopicView};
 pub use action::{Action, TopicRights};
 pub use credential::{ApiKey, Credential, PasswordHash, ScramMechanism, ScramVerifier, Verifiers};
-pub use grant::Grant;
+pub use grant::{DENY_PREFIX, Grant};
 /// Whether somebody is a user or an API key; each has names of its own.
 pub use lockgate_wire::proto::PrincipalKind;
+pub use subject::{check_user_name, is_subject};
 
 /// Somebody who can authenticate.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,6 +53,19 @@ pub struct Principal {
 }
 
 impl Principal {
+    /// A nameless principal with a session's permissions, for frontends. `None`: everything is allowed.
+    pub fn of_session(own: &WhoAmIOk) -> Option<Self> {
+        (!own.is_anonymous).then(|| Self {
+            kind: PrincipalKind::User,
+            name: if own.tenant.is_empty() { String::new() } else { format!("{}/", own.tenant) },
+            credential: Credential::Password(Verifiers::default()),
+            credential_version: 0,
+            grants: own.grants.iter().filter_map(|text| Grant::parse(text).ok()).collect(),
+            roles: Vec::new(),
+            created: WallMs::default(),
+        })
+    }
+
     /// Its own grants, and those of its roles.
     pub fn effective_grants(&self) -> impl Iterator<Item = &Grant> + Clone {
         self.grants.iter().chain(self.roles.iter().flat_map(|role| &role.grants))
@@ -76,14 +91,25 @@ impl Principal {
         if self.is_foreign_to(name) {
             return TopicRights::NONE;
         }
-        self.effective_grants().fold(TopicRights::NONE, |rights, grant| rights | grant.topic_rights(name))
+        let creates = !name.contains('*') && self.may_on_kafka(Action::Create, name);
+        let rights = if creates { TopicRights::only(Action::Create) } else { TopicRights::NONE };
+        self.restrict(self.effective_grants().fold(rights, |rights, grant| rights | grant.topic_rights(name)), name)
+    }
+
+    fn restrict(&self, rights: TopicRights, name: &str) -> TopicRights {
+        self.effective_grants().fold(rights, |rights, grant| grant.restrict(rights, name))
+    }
+
+    /// The Deny rule that forbids this with a topic of this full name, or with some topic of a full pattern.
+    pub fn topic_denial(&self, action: Action, name: &str) -> Option<&Grant> {
+        self.effective_grants().find(|grant| grant.is_denial() && !grant.restrict(TopicRights::ALL, name).allow(action))
     }
 
     /// What it may do with an existing topic. RabbitMQ's permissions know a queue by its AMQP name.
     pub fn rights_on(&self, topic: &TopicView) -> TopicRights {
         let rights = self.topic_rights(&topic.name);
         if topic.kind == TopicKind::Queue {
-            rights | self.permissions(topic.namespace()).queue_rights(topic.amqp_name())
+            self.restrict(rights | self.permissions(topic.namespace()).queue_rights(topic.amqp_name()), &topic.name)
         } else {
             rights
         }
@@ -102,13 +128,16 @@ impl Principal {
             Listed::Policies if self.may_on_cluster(Action::Manage) => return true,
             Listed::Policies => format!("{namespace}/*"),
         };
-        self.topic_rights(&topics).allow(Action::View) || self.permissions(namespace).may_view(listed)
+        self.topic_rights(&topics).allow(Action::View)
+            || (self.permissions(namespace).may_view(listed) && self.topic_denial(Action::View, &topics).is_none())
     }
 
-    /// The cluster features that its own grants and an imported password hash need.
+    /// The cluster features that its name, its own grants and an imported password hash need.
     pub(crate) fn features(&self) -> u64 {
         let is_imported = matches!(&self.credential, Credential::Password(verifiers) if verifiers.hash.is_imported());
-        self.grants.iter().fold(if is_imported { AMQP_POLICIES } else { 0 }, |all, grant| all | grant.feature())
+        let is_extended = is_subject(&self.name) || check_grants(&self.grants, false).is_err();
+        let own = (if is_imported { AMQP_POLICIES } else { 0 }) | (if is_extended { SHARE_GROUPS } else { 0 });
+        self.grants.iter().fold(own, |all, grant| all | grant.feature())
     }
 
     /// Whether it has `publish`, `subscribe` or `manage` on any topic, existing or not, of this topic's namespace.
@@ -117,15 +146,37 @@ impl Principal {
         let actions = ["publish", "subscribe", "manage"].map(|action| Grant::parse(&format!("{action}:topic:{all}")));
         let meets =
             |grant: &Grant| !grant.is_fine_grained() && actions.iter().flatten().any(|whole| grant.meets(whole));
-        !self.is_foreign_to(&all) && self.effective_grants().any(meets)
+        !self.is_foreign_to(&all) && self.effective_grants().filter(|one| one.is_on_topics(Action::View)).any(meets)
     }
 
-    /// Whether it may use ([`Action::Read`]), describe ([`Action::View`]) or delete ([`Action::Delete`]) a consumer
-    /// group. It also needs rights on the group's topics.
+    /// Whether it may use ([`Action::Read`]), describe ([`Action::View`]), delete or configure a group. Without a
+    /// [grant on the group](Self::has_group_grant), it also needs rights on all of the group's topics.
     pub fn may_on_group(&self, action: Action, group: &TopicName) -> bool {
-        let by_name = self.effective_grants().any(|grant| grant.allows_group(action, group.as_str()));
-        let by_topics = || action == Action::View || self.effective_grants().any(Grant::subscribes_with_groups);
-        !self.is_foreign_to(group.as_str()) && (by_name || (by_topics() && self.has_topics_beside(group)))
+        let name = group.as_str();
+        let by_topics = || {
+            matches!(action, Action::View | Action::Inspect)
+                || self.effective_grants().any(Grant::subscribes_with_groups)
+        };
+        !self.is_foreign_to(name)
+            && self.group_denial(action, name).is_none()
+            && (self.has_group_grant(action, name) || (by_topics() && self.has_topics_beside(group)))
+    }
+
+    /// Whether a grant on groups covers this action and this full name. Deny rules are not considered.
+    pub fn has_group_grant(&self, action: Action, name: &str) -> bool {
+        self.effective_grants().any(|grant| grant.allows_group(action, name))
+    }
+
+    /// The Deny rule that forbids this with the group of this full name.
+    pub fn group_denial(&self, action: Action, name: &str) -> Option<&Grant> {
+        self.effective_grants().find(|grant| grant.denies_group(action, name))
+    }
+
+    /// Whether a listing shows the group of this full name, whichever topics it has.
+    pub fn always_lists_group(&self, name: &str) -> bool {
+        !self.is_foreign_to(name)
+            && self.group_denial(Action::View, name).is_none()
+            && (self.has_group_grant(Action::View, name) || self.may_on_kafka(Action::View, name))
     }
 
     /// Whether a listing may show the group of this full name, provided that its topics are visible.
@@ -133,13 +184,44 @@ impl Principal {
         if self.effective_grants().any(Grant::is_fine_grained) {
             return TopicName::parse(name).is_ok_and(|group| self.may_on_group(Action::View, &group));
         }
-        !self.is_foreign_to(name)
+        !self.is_foreign_to(name) && self.group_denial(Action::View, name).is_none()
     }
 
     /// Whether it may use ([`Action::Publish`]) or describe ([`Action::View`]) the transactional id
-    /// `TENANT/NAMESPACE/ID`. Managing every topic of a namespace includes its transactional ids.
+    /// `TENANT/NAMESPACE/ID`. Managing every topic of a namespace includes its transactional ids, and viewing the
+    /// cluster includes describing all.
     pub fn may_on_transaction(&self, action: Action, name: &str) -> bool {
-        !self.is_foreign_to(name) && self.effective_grants().any(|grant| grant.allows_transaction(action, name))
+        !self.is_foreign_to(name)
+            && !self.effective_grants().any(|grant| grant.denies_transaction(action, name))
+            && (self.effective_grants().any(|grant| grant.allows_transaction(action, name))
+                || (action == Action::View && self.may_on_cluster(Action::View)))
+    }
+
+    /// Whether it has one of Kafka's cluster operations in the namespace of a full name, or somewhere in a full pattern.
+    pub fn may_on_kafka(&self, action: Action, name: &str) -> bool {
+        self.effective_grants().any(|grant| grant.allows_kafka(action, name)) && !self.is_denied_on_kafka(action, name)
+    }
+
+    /// Whether a Deny rule forbids such an operation.
+    pub fn is_denied_on_kafka(&self, action: Action, name: &str) -> bool {
+        self.effective_grants().any(|grant| grant.denies_kafka(action, name))
+    }
+
+    /// Whether Kafka's cluster operations let it list ([`Action::View`]) or provision ([`Action::Alter`]) the principals
+    /// of a tenant. With `None`, these are the cluster's principals, whose Kafka clients use the default namespace.
+    pub fn may_on_principals(&self, action: Action, tenant: Option<&str>) -> bool {
+        // The manager of a tenant named `default` must not reach the cluster's principals through that tenant's roles.
+        let has_default_role =
+            || self.grants.iter().filter_map(Grant::role).any(|role| tenant_of(role) == Some(DEFAULT_PART));
+        match (tenant, tenant_of(&self.name)) {
+            (Some(tenant), own) => {
+                own.is_none_or(|own| own == tenant) && self.may_on_kafka(action, &format!("{tenant}/*/*"))
+            }
+            (None, None) => {
+                self.may_on_kafka(action, &format!("{DEFAULT_PART}/{DEFAULT_PART}/*")) && !has_default_role()
+            }
+            (None, Some(_)) => false,
+        }
     }
 
     /// Whether there are topics with which it may do this.
@@ -172,8 +254,9 @@ pub(crate) fn in_words(kind: PrincipalKind, name: &str) -> String {
     }
 }
 
-/// Refuses more grants than somebody may have.
-pub fn check_grants(grants: &BTreeSet<Grant>) -> Result<(), Error> {
+/// Refuses more grants than somebody may have. `allows_many` selects [`MAX_PRINCIPAL_GRANTS`] over [`MAX_GRANTS`].
+pub fn check_grants(grants: &BTreeSet<Grant>, allows_many: bool) -> Result<(), Error> {
+    let max = if allows_many { MAX_PRINCIPAL_GRANTS } else { MAX_GRANTS };
     let roles = grants.iter().filter_map(Grant::role).count();
     if roles > MAX_ASSUMED_ROLES {
         let message = format!("{roles} roles exceed the limit of {MAX_ASSUMED_ROLES} per user or API key; merge some");
@@ -184,11 +267,11 @@ pub fn check_grants(grants: &BTreeSet<Grant>) -> Result<(), Error> {
         let message = format!("{permissions} amqp grants exceed the limit of {MAX_AMQP_GRANTS}; move some to a role");
         return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_AMQP_GRANTS as u64));
     }
-    if grants.len() - permissions <= MAX_GRANTS {
+    if grants.len() - permissions <= max {
         return Ok(());
     }
-    let message = format!("{} grants, at most {MAX_GRANTS} are allowed; use patterns", grants.len() - permissions);
-    Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_GRANTS as u64))
+    let message = format!("{} grants, at most {max} are allowed; use patterns", grants.len() - permissions);
+    Err(Error::new(ErrorKind::LimitReached, message).with_limit(max as u64))
 }
 
 /// All users and API keys, with the tenants, roles and certificate rules.
@@ -229,10 +312,13 @@ impl Access {
         self.principals.values()
     }
 
-    /// The principal of the first of a certificate's names that has a rule.
+    /// The principal of the first of a certificate's names that has a rule, or else the user named after its subject.
     pub fn certificate_principal(&self, names: &[String]) -> Option<&Arc<Principal>> {
-        let rule = names.iter().find_map(|name| self.certificate_rules.get(name))?;
-        self.principal(rule.kind(), &rule.principal)
+        if let Some(rule) = names.iter().find_map(|name| self.certificate_rules.get(name)) {
+            return self.principal(rule.kind(), &rule.principal);
+        }
+        let subject = names.iter().find_map(|name| name.strip_prefix("subject:")).filter(|name| is_subject(name))?;
+        self.principal(PrincipalKind::User, subject)
     }
 
     pub(crate) fn retain_principals(&mut self, is_kept: impl Fn(&Principal) -> bool) {
@@ -275,3 +361,6 @@ impl Access {
 fn roles_of(roles: &BTreeMap<String, Arc<Role>>, principal: &Principal) -> Vec<Arc<Role>> {
     principal.grants.iter().filter_map(|grant| roles.get(grant.role()?).cloned()).collect()
 }
+
+#[cfg(test)]
+mod tests;

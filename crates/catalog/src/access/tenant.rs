@@ -90,6 +90,10 @@ pub enum TenancyChange {
     Principal(proto::ProvisionPrincipal),
 }
 
+fn has_denial(grants: &[String]) -> bool {
+    grants.iter().any(|text| text.starts_with(super::DENY_PREFIX))
+}
+
 impl TenancyChange {
     /// The cluster features without which an older build could not decode it.
     pub fn feature(&self) -> u64 {
@@ -125,12 +129,14 @@ impl TenancyChange {
     pub fn gives(&self) -> bool {
         match self {
             Self::Tenant(_) | Self::Namespace(_) | Self::Quota(_) => false,
-            Self::Role(change) => !change.grant.is_empty(),
+            Self::Role(change) => !change.grant.is_empty() || has_denial(&change.revoke),
             Self::Certificate(change) => change.rule.is_some(),
             Self::Provider(change) => change.request.provider.is_some(),
             Self::Key(_) => false,
             Self::Principal(change) => {
-                !change.grant.is_empty() || (!change.scram_mechanism.is_empty() && !change.delete_scram)
+                !change.grant.is_empty()
+                    || has_denial(&change.revoke)
+                    || (!change.scram_mechanism.is_empty() && !change.delete_scram)
             }
         }
     }
@@ -140,9 +146,11 @@ impl TenancyChange {
         match self {
             Self::Tenant(change) => change.delete,
             Self::Namespace(_) | Self::Quota(_) => false,
-            Self::Role(change) => change.delete || !change.revoke.is_empty(),
+            Self::Role(change) => change.delete || !change.revoke.is_empty() || has_denial(&change.grant),
             Self::Certificate(_) | Self::Provider(_) | Self::Key(_) => true,
-            Self::Principal(change) => !change.revoke.is_empty() || !change.scram_mechanism.is_empty(),
+            Self::Principal(change) => {
+                !change.revoke.is_empty() || has_denial(&change.grant) || !change.scram_mechanism.is_empty()
+            }
         }
     }
 

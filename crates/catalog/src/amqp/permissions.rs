@@ -81,12 +81,20 @@ impl<'a> Permissions<'a> {
 }
 
 /// Authorizes a publish before any queue stores it: by a grant on its exchange, or else on each of its queues.
+/// A Deny rule on one of the queues overrides both.
 pub fn authorize_publish<'g>(
     grants: impl Iterator<Item = &'g Grant> + Clone,
     namespace: &'g str,
     exchange: &str,
     queues: &[&Arc<TopicView>],
 ) -> Result<(), String> {
+    for rule in grants.clone().filter(|grant| grant.is_denial()) {
+        if queues.iter().any(|queue| !rule.restrict(TopicRights::ALL, &queue.name).allow(Action::Publish)) {
+            return Err(format!(
+                "no permission to publish to a queue that the message is routed to: {rule} forbids it"
+            ));
+        }
+    }
     if Permissions::new(grants.clone(), namespace).may_publish(exchange) {
         return Ok(());
     }

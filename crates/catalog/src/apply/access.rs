@@ -9,7 +9,9 @@ use lockgate_wire::{Error, ErrorKind};
 
 use super::tenancy::{not_found, unknown_tenant};
 use crate::access::tenant::tenant_of;
-use crate::access::{Access, Action, Credential, Grant, Principal, PrincipalKind, check_grants, in_words};
+use crate::access::{
+    Access, Action, Credential, Grant, Principal, PrincipalKind, check_grants, check_user_name, in_words,
+};
 use crate::features::CONTINUITY;
 use crate::limits::MAX_PRINCIPALS;
 use crate::{Catalog, Command, Outcome};
@@ -31,12 +33,12 @@ impl Catalog {
                 find(&access, *kind, name)?;
                 access.remove(*kind, name);
             }
-            Command::ChangeGrants { kind, name, grant, revoke, .. } => {
+            Command::ChangeGrants { kind, name, grant, revoke, allows_many, .. } => {
                 let mut changed = find(&access, *kind, name)?;
                 check_scope(&access, name, grant)?;
                 changed.grants.retain(|held| !revoke.contains(held));
                 changed.grants.extend(grant.iter().cloned());
-                check_grants(&changed.grants)?;
+                check_grants(&changed.grants, *allows_many)?;
                 access.put(changed);
             }
             other => unreachable!("{other:?} is not about access"),
@@ -74,8 +76,11 @@ fn create(access: &mut Access, command: &Command) -> Result<(), Error> {
     let Command::CreatePrincipal { kind, name, credential, grants, is_founding, time } = command else {
         unreachable!("dispatched by its kind");
     };
-    check_principal_name(name)?;
-    check_grants(grants)?;
+    match kind {
+        PrincipalKind::User => check_user_name(name)?,
+        PrincipalKind::ApiKey => check_principal_name(name)?,
+    }
+    check_grants(grants, true)?;
     check_scope(access, name, grants)?;
     if matches!(credential, Credential::Password(_)) != (*kind == PrincipalKind::User) {
         return Err(Error::new(ErrorKind::InvalidRequest, "users require a password, and API keys cannot have one"));
@@ -126,7 +131,7 @@ pub(super) fn check_scope(access: &Access, holder: &str, grants: &BTreeSet<Grant
 fn find(access: &Access, kind: PrincipalKind, name: &str) -> Result<Principal, Error> {
     let found = access.principal(kind, name).map(|principal| Principal::clone(principal));
     found.ok_or_else(|| {
-        check_principal_name(name).err().unwrap_or_else(|| {
+        check_user_name(name).err().unwrap_or_else(|| {
             Error::new(ErrorKind::PrincipalNotFound, format!("{} does not exist", in_words(kind, name)))
         })
     })

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use lockgate_wire::name::{check_principal_name, shown};
+use lockgate_wire::name::shown;
 use lockgate_wire::{Error, WallMs, proto};
 
 use super::access::check_scope;
@@ -11,13 +11,13 @@ use super::membership::invalid;
 use super::tenancy::{check_room, not_found};
 use crate::access::{
     Access, Credential, Grant, PasswordHash, Principal, PrincipalKind, ScramMechanism, ScramVerifier, Verifiers,
-    check_grants, in_words,
+    check_grants, check_user_name, in_words,
 };
 use crate::limits::{MAX_PRINCIPALS, MAX_SCRAM_SALT_BYTES, SCRAM_ITERATIONS};
 
 pub(super) fn provision(access: &mut Access, change: &proto::ProvisionPrincipal, time: WallMs) -> Result<(), Error> {
     let name = &change.name;
-    check_principal_name(name)?;
+    check_user_name(name)?;
     let kind =
         PrincipalKind::try_from(change.kind).map_err(|_| invalid(format!("unknown principal kind {}", change.kind)))?;
     let parse = |texts: &[String]| texts.iter().map(|text| Grant::parse(text)).collect::<Result<BTreeSet<_>, _>>();
@@ -33,7 +33,7 @@ pub(super) fn provision(access: &mut Access, change: &proto::ProvisionPrincipal,
     };
     principal.grants.retain(|held| !revoke.contains(held));
     principal.grants.extend(grant);
-    check_grants(&principal.grants)?;
+    check_grants(&principal.grants, change.allows_many)?;
     if let Some((_, bytes)) = PasswordHash::IMPORTED.into_iter().find(|(name, _)| *name == change.scram_mechanism) {
         let imported = imported_password(change, bytes)?;
         // A repeated import closes no connection.

@@ -11,7 +11,7 @@ use super::membership::invalid;
 use super::provisioning::provision;
 use super::tokens::{change_provider, rotate_key};
 use crate::access::tenant::{Role, TenancyChange, Tenant, tenant_of};
-use crate::access::{Access, Grant, PrincipalKind, check_grants, in_words};
+use crate::access::{Access, Grant, PrincipalKind, check_grants, check_user_name, in_words};
 use crate::limits::{MAX_CERTIFICATE_RULES, MAX_NAMESPACES, MAX_ROLES, MAX_SETTING_VALUE_BYTES, MAX_TENANTS};
 use crate::{Catalog, ClusterView, Outcome};
 
@@ -59,7 +59,8 @@ fn put_tenant(access: &mut Access, change: &proto::ChangeTenant, time: WallMs) -
     Ok(())
 }
 
-/// A later tenant of the same name inherits no principal, role or grant.
+/// A later tenant of the same name inherits no principal, role or grant. Deny rules stay, as do the wider grants
+/// that they restrict.
 fn delete_tenant(access: &mut Access, view: &ClusterView, name: &str) -> Result<(), Error> {
     check_tenant_name(name)?;
     check_empty(view, name)?;
@@ -69,7 +70,7 @@ fn delete_tenant(access: &mut Access, view: &ClusterView, name: &str) -> Result<
     access.roles.retain(|role, _| is_foreign(role));
     access.certificate_rules.retain(|_, rule| is_foreign(&rule.principal));
     access.retain_principals(|principal| is_foreign(&principal.name));
-    access.withdraw(|grant| grant.is_within(name));
+    access.withdraw(|grant| grant.is_within(name) && !grant.is_denial());
     Ok(())
 }
 
@@ -122,7 +123,7 @@ fn change_role(access: &mut Access, change: &proto::ChangeRole, time: WallMs) ->
     }
     check_scope(access, name, &grant)?;
     role.grants.extend(grant);
-    check_grants(&role.grants)?;
+    check_grants(&role.grants, false)?;
     access.roles.insert(name.clone(), Arc::new(role));
     access.resolve_roles();
     Ok(())
@@ -146,7 +147,7 @@ fn change_rule(access: &mut Access, change: &proto::ChangeCertificateRule) -> Re
     }
     let kind =
         PrincipalKind::try_from(rule.kind).map_err(|_| invalid(format!("unknown principal kind {}", rule.kind)))?;
-    check_principal_name(&rule.principal)?;
+    check_user_name(&rule.principal)?;
     if access.principal(kind, &rule.principal).is_none() {
         return Err(not_found(format!("{} does not exist", in_words(kind, &rule.principal))));
     }

@@ -67,9 +67,9 @@ impl Command {
             Self::DeletePrincipal { kind, name, .. } => {
                 Change::DeletePrincipal(DeletePrincipal { kind: kind as i32, name })
             }
-            Self::ChangeGrants { kind, name, grant, revoke, .. } => {
+            Self::ChangeGrants { kind, name, grant, revoke, allows_many, .. } => {
                 let (kind, grant, revoke) = (kind as i32, store_grants(&grant), store_grants(&revoke));
-                Change::ChangeGrants(ChangeGrants { kind, name, grant, revoke })
+                Change::ChangeGrants(ChangeGrants { kind, name, grant, revoke, allows_many })
             }
             Self::ChangeSettings { set, if_version, .. } => Change::ChangeSettings(ChangeSettings { set, if_version }),
         };
@@ -143,9 +143,9 @@ impl Command {
             Change::DeletePrincipal(DeletePrincipal { kind, name }) => {
                 Self::DeletePrincipal { kind: principal_kind(kind)?, name, time }
             }
-            Change::ChangeGrants(ChangeGrants { kind, name, grant, revoke }) => {
+            Change::ChangeGrants(ChangeGrants { kind, name, grant, revoke, allows_many }) => {
                 let (grant, revoke) = (restore_grants(&grant)?, restore_grants(&revoke)?);
-                Self::ChangeGrants { kind: principal_kind(kind)?, name, grant, revoke, time }
+                Self::ChangeGrants { kind: principal_kind(kind)?, name, grant, revoke, allows_many, time }
             }
         })
     }
@@ -385,6 +385,8 @@ struct ChangeGrants {
     grant: Vec<String>,
     #[prost(string, repeated, tag = "4")]
     revoke: Vec<String>,
+    #[prost(bool, tag = "5")]
+    allows_many: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]

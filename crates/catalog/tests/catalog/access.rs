@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_catalog::access::{
     Action, ApiKey, Credential, Grant, PasswordHash, PrincipalKind, ScramVerifier, Verifiers,
 };
-use lockgate_catalog::limits::MAX_GRANTS;
+use lockgate_catalog::limits::{MAX_GRANTS, MAX_PRINCIPAL_GRANTS};
 use lockgate_catalog::{Catalog, Command, Outcome};
 use lockgate_wire::{ErrorKind, LogIndex, NodeId, Uid, WallMs};
 use proptest::prelude::*;
@@ -115,7 +115,7 @@ fn commands() -> impl Strategy<Value = Command> {
         1 => who().prop_map(move |(_, user)| Command::SetPassword { user, verifiers: verifiers(), time }),
         2 => who().prop_map(move |(kind, name)| Command::DeletePrincipal { kind, name, time }),
         4 => (who(), grants(), grants()).prop_map(move |((kind, name), grant, revoke)| {
-            Command::ChangeGrants { kind, name, grant, revoke, time }
+            Command::ChangeGrants { kind, name, grant, revoke, allows_many: true, time }
         }),
     ]
 }
@@ -180,7 +180,8 @@ fn a_new_secret_is_told_from_the_former_one_and_other_grants_are_not_a_new_secre
     let version = |catalog: &Catalog| catalog.view().access.principal(kind, "ann").unwrap().credential_version;
     assert!(!catalog.view().access.is_required, "the first node's own key obliges nobody");
     let one = [Grant::parse("publish:topic:a").unwrap()].into();
-    let change = Command::ChangeGrants { kind, name: name(), grant: one, revoke: BTreeSet::new(), time };
+    let change =
+        Command::ChangeGrants { kind, name: name(), grant: one, revoke: BTreeSet::new(), allows_many: true, time };
     catalog.apply(LogIndex(3), &change).unwrap();
     assert_eq!(version(&catalog), 2);
     catalog.apply(LogIndex(4), &Command::SetPassword { user: name(), verifiers: verifiers(), time }).unwrap();
@@ -206,7 +207,15 @@ fn grants_have_a_bound_that_is_exact() {
             &Command::CreatePrincipal { kind, name, credential, grants, is_founding: false, time },
         )
     };
-    assert_eq!(create(2, MAX_GRANTS), Ok(Outcome::AccessChanged));
-    let error = create(3, MAX_GRANTS + 1).unwrap_err();
-    assert_eq!((error.kind, error.details.limit), (ErrorKind::LimitReached, Some(MAX_GRANTS as u64)));
+    assert_eq!(create(2, MAX_PRINCIPAL_GRANTS), Ok(Outcome::AccessChanged));
+    let error = create(3, MAX_PRINCIPAL_GRANTS + 1).unwrap_err();
+    assert_eq!((error.kind, error.details.limit), (ErrorKind::LimitReached, Some(MAX_PRINCIPAL_GRANTS as u64)));
+
+    // An older build's entry keeps its outcome on replay.
+    assert_eq!(create(4, MAX_GRANTS), Ok(Outcome::AccessChanged));
+    for (index, allows_many) in [(5, false), (6, true)] {
+        let (kind, name, grant) = (PrincipalKind::ApiKey, format!("k{MAX_GRANTS}"), grants(MAX_GRANTS + 1));
+        let change = Command::ChangeGrants { kind, name, grant, revoke: BTreeSet::new(), allows_many, time: WallMs(5) };
+        assert_eq!(catalog.apply(LogIndex(index), &change).is_ok(), allows_many);
+    }
 }

@@ -24,7 +24,8 @@ use crate::{names, output};
 /// What is written in a list of grants.
 const GRANT: &str = "publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* matches any characters), \
      view:cluster:*, manage:cluster:*, manage:tenant:NAME, manage:namespace:TENANT/NAME, manage:node:ID, \
-     assume:role:NAME, or a grant for a Kafka ACL, such as publish:transaction:ID";
+     assume:role:NAME, or a grant for a Kafka ACL, such as publish:transaction:ID. A Deny rule, such as \
+     deny-subscribe:topic:NAME, overrides the other grants";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {

@@ -186,6 +186,10 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         Subscribe: ConsumerHeartbeat -> ConsumerHeartbeatOk {
             topic_id: groups_id, partition: at, group: group(), member: name(), epoch: -1,
         };
+        Subscribe: ShareGroup -> ShareGroupOk {
+            topic_id: groups_id, partition: at, group: group(), step: p::ShareStep::Create as i32, validate_only: true,
+        };
+        Subscribe: ShareWork -> ShareWorkOk { topic_id, partition, member: 1, };
         Subscribe: DeleteOffsets -> DeleteOffsetsOk { topic_id: groups_id, partition: at, group: group(), };
         Subscribe: CommitOffsets -> CommitOffsetsOk {
             topic_id: groups_id, partition: at, group: group(), offsets: offsets.clone(),

@@ -159,6 +159,7 @@ impl Identity {
         if is_routed && !self.rights(view, TopicId(id)).allow(Action::Publish) && self.has_exchange_grant() {
             let topic = topic_by_id(view, id)?;
             if topic.kind == TopicKind::Queue && self.permissions(topic.namespace()).may_route() {
+                self.check_not_denied(&topic.name, Action::Publish)?;
                 return check_open(view, topic);
             }
         }
@@ -223,7 +224,34 @@ impl Identity {
         if self.rights_by_name(name.as_str()).allow(action) {
             return Ok(());
         }
+        self.check_not_denied(name.as_str(), action)?;
         Err(self.forbidden(action, &format!("topic {name}")))
+    }
+
+    /// Checks that no Deny rule forbids an action on a full topic name, or on any topic of a full pattern.
+    pub(crate) fn check_not_denied(&self, name: &str, action: Action) -> Result<(), Error> {
+        match self.principal().and_then(|principal| principal.topic_denial(action, name)) {
+            Some(rule) => Err(self.forbidden(action, &format!("topic {name}, because of {rule}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that no Deny rule forbids an action on a full group name.
+    pub(crate) fn check_group_not_denied(&self, name: &str, action: Action) -> Result<(), Error> {
+        match self.principal().and_then(|principal| principal.group_denial(action, name)) {
+            Some(rule) => Err(self.forbidden(action, &format!("group {name}, because of {rule}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether it has one of Kafka's cluster operations in some namespace.
+    pub(crate) fn has_kafka_grant(&self, action: Action) -> bool {
+        self.principal().is_some_and(|principal| principal.may_on_kafka(action, "*/*/*"))
+    }
+
+    /// See [`Principal::may_on_principals`].
+    pub(crate) fn may_on_principals(&self, action: Action, tenant: Option<&str>) -> bool {
+        self.principal().is_some_and(|principal| principal.may_on_principals(action, tenant))
     }
 
     /// Checks that the action is allowed on at least one topic.

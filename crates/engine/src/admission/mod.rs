@@ -120,6 +120,8 @@ impl Admitted<'_> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     Client,
+    /// Another protocol's frontend on this node, which builds its requests itself.
+    Frontend,
     /// A frontend that has authorized each publish by its AMQP exchange.
     Router,
     /// A client, through a gateway that has admitted the request too.

@@ -196,10 +196,13 @@ impl PartitionRequest {
                 | Stream::AdoptProducer { .. } => needs(Readable),
             },
             Self::Service(ServiceRequest::Work(_, request)) => match request {
-                Work::Subscribe(_) | Work::Redrive { .. } => new_work(ServingAndReadable, 0),
+                Work::Subscribe(_) | Work::Redrive { .. } | Work::AwaitReady { .. } | Work::Restart(_) => {
+                    new_work(ServingAndReadable, 0)
+                }
                 Work::Lease { max_bytes, .. } => new_work(ServingAndReadable, *max_bytes),
                 Work::Settle { .. }
                 | Work::Extend { .. }
+                | Work::Acknowledge { .. }
                 | Work::Describe(_)
                 | Work::List { .. }
                 | Work::Discard(_) => needs(ServingAndReadable),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
 use lockgate_wire::proto::{
-    ClassicGroup, ConsumerDetails, ConsumerHeartbeat, GroupOffset, SettleAction, TopicPartitions,
+    ClassicGroup, ConsumerDetails, ConsumerHeartbeat, GroupOffset, SettleAction, ShareAck, ShareGroup, TopicPartitions,
     TransactionalProducer, WorkerState,
 };
 use lockgate_wire::{PartitionId, SubscriptionId, TopicId};
@@ -24,13 +24,41 @@ pub(crate) fn topic_partitions(sorted: &[PartitionId]) -> Vec<TopicPartitions> {
 #[derive(Debug)]
 pub(crate) enum WorkRequest {
     Subscribe(WorkSubscription),
-    Lease { member: u64, max_messages: u32, max_bytes: usize, max_wait_ms: u32, pull: Pull },
+    Lease {
+        member: u64,
+        max_messages: u32,
+        max_bytes: usize,
+        max_wait_ms: u32,
+        pull: Pull,
+    },
     Settle(Settle),
-    Extend { member: u64, tags: Vec<u64>, lease_ms: u32, state: Option<WorkerState> },
+    Extend {
+        member: u64,
+        tags: Vec<u64>,
+        lease_ms: u32,
+        state: Option<WorkerState>,
+    },
     Describe(DescribeWork),
-    Redrive { source: TopicId, offsets: BTreeSet<u64> },
-    List { from: u64, limit: usize },
+    Redrive {
+        source: TopicId,
+        offsets: BTreeSet<u64>,
+    },
+    List {
+        from: u64,
+        limit: usize,
+    },
     Discard(Discard),
+    /// This and the next two are for share groups.
+    AwaitReady {
+        member: u64,
+        max_wait_ms: u32,
+    },
+    Acknowledge {
+        member: u64,
+        acks: Vec<ShareAck>,
+        leaves: bool,
+    },
+    Restart(u64),
 }
 
 impl WorkRequest {
@@ -43,7 +71,8 @@ impl WorkRequest {
         match self {
             Self::Subscribe(request) => !request.is_cancelled,
             Self::Describe(request) => request.is_use,
-            Self::Lease { .. } => true,
+            Self::Lease { .. } | Self::AwaitReady { .. } => true,
+            Self::Acknowledge { .. } | Self::Restart(_) => false,
             Self::Settle(_) | Self::Extend { .. } | Self::Redrive { .. } | Self::List { .. } | Self::Discard(_) => {
                 false
             }
@@ -85,6 +114,7 @@ pub(crate) struct Pull {
     pub(crate) is_named: bool,
     pub(crate) spans_partitions: bool,
     pub(crate) holds_others: bool,
+    pub(crate) is_shared: bool,
 }
 
 #[derive(Debug)]
@@ -144,6 +174,7 @@ pub(crate) enum GroupOp {
     Classic(ClassicGroup),
     /// Its topic names are sorted.
     Consumer(ConsumerHeartbeat),
+    Share(ShareGroup),
 }
 
 #[derive(Debug)]

@@ -40,6 +40,7 @@ pub enum Input {
         /// The connection.
         connection: ConnectionId,
         /// Its subject alternative names and then its common name, as `dns:`, `uri:`, `email:` or `cn:` and the value.
+        /// Last comes `subject:` and its distinguished name.
         names: Arc<[String]>,
     },
     /// An HTTP session's client has connected to a client listener, and not to the admin port.

@@ -20,7 +20,7 @@ pub(crate) struct Properties {
     pub(crate) is_audited: bool,
     /// How long the client asked the partition to wait for data.
     pub(crate) long_poll_ms: u32,
-    /// It is forwarded even where other requests are redirected. A Kafka client's partition leader sends it.
+    /// It is forwarded even where other requests are redirected. A Kafka client's broker sends it on its own account.
     pub(crate) is_never_redirected: bool,
 }
 
@@ -43,6 +43,7 @@ impl Properties {
     pub(crate) fn of(request: &Request) -> Self {
         let poll = |long_poll_ms, base| Properties { long_poll_ms, ..base };
         let audited_if = |is_audited, base| Properties { is_audited, ..base };
+        let forwarded_if = |is_never_redirected, base| Properties { is_never_redirected, ..base };
         match request {
             Request::Hello(_)
             | Request::Auth(_)
@@ -115,7 +116,6 @@ impl Properties {
             | Request::CommitCursor(_)
             | Request::DeleteCursor(_) => PARTITION_WRITE,
             Request::Subscribe(_)
-            | Request::ListOffsets(_)
             | Request::Search(_)
             | Request::MeasureLag(_)
             | Request::GetCursor(_)
@@ -126,13 +126,25 @@ impl Properties {
 
             Request::Lease(body) => poll(body.max_wait_ms, PARTITION_WRITE),
             Request::Settle(_) => PARTITION_WRITE,
-            Request::Extend(_) | Request::DescribeWork(_) | Request::ListMessages(_) => PARTITION_READ,
+            Request::ListOffsets(body) => forwarded_if(body.always_forward, PARTITION_READ),
+            Request::DescribeWork(body) => forwarded_if(body.always_forward, PARTITION_READ),
+            Request::Extend(_) | Request::ListMessages(_) => PARTITION_READ,
             Request::Redrive(_) => PARTITION_WRITE,
             Request::Discard(body) => audited_if(body.all, PARTITION_WRITE),
 
             Request::GroupHeartbeat(body) => poll(body.max_wait_ms.min(MAX_HEARTBEAT_WAIT_MS), PARTITION_READ),
             Request::ClassicGroup(_) => poll(MAX_HEARTBEAT_WAIT_MS, PARTITION_READ),
             Request::ConsumerHeartbeat(_) => PARTITION_READ,
+            Request::ShareGroup(body) => match body.step() {
+                proto::ShareStep::Delete | proto::ShareStep::Configure => {
+                    forwarded_if(true, audited_if(!body.validate_only, PARTITION_WRITE))
+                }
+                step => forwarded_if(step != proto::ShareStep::List, PARTITION_READ),
+            },
+            Request::ShareWork(body) => match body.max_wait_ms {
+                Some(max_wait_ms) => poll(max_wait_ms, PARTITION_READ),
+                None => forwarded_if(true, audited_if(body.start_at.is_some(), PARTITION_WRITE)),
+            },
             Request::DescribeGroup(_) | Request::ListGroups(_) => PARTITION_READ,
             Request::LeaveGroup(_) => PARTITION_WRITE,
             Request::CommitOffsets(body) => {

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use lockgate_catalog::access::PrincipalKind;
 use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_catalog::access::{Action, PrincipalKind};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView, TopicView};
 use lockgate_catalog::work_group::{GROUP_SETTINGS, WorkGroup};
 use lockgate_catalog::{TopicKind, amqp, settings};
@@ -77,7 +77,10 @@ impl Queries<'_> {
 
     /// A page ends early if the grants fill it.
     fn principals(&self, kind: PrincipalKind, after: &str, limit: usize) -> proto::ListPrincipalsOk {
-        let visible = self.view.access.after(kind, after).filter(|one| self.identity.oversees(tenant_of(&one.name)));
+        let visible = self.view.access.after(kind, after).filter(|one| {
+            let tenant = tenant_of(&one.name);
+            self.identity.oversees(tenant) || self.identity.may_on_principals(Action::View, tenant)
+        });
         let described = visible.map(|principal| proto::Principal {
             name: principal.name.clone(),
             created_ms: principal.created.0,

@@ -241,8 +241,10 @@ impl State {
     pub(crate) fn measure_memory(&self, usage: &mut Usage) {
         usage[Pool::Producers] += self.stream.producers.memory_bytes();
         usage[Pool::Results] += self.cache.writers.large.bytes() as u64;
-        usage[Pool::State] +=
-            (self.cache.writers.memory_bytes() + self.groups.offset_bytes + self.stream.dedup.memory_bytes()) as u64;
+        usage[Pool::State] += (self.cache.writers.memory_bytes()
+            + self.groups.offset_bytes
+            + self.groups.shares.bytes
+            + self.stream.dedup.memory_bytes()) as u64;
         usage[Pool::Scripts] += self.cache.staged.bytes();
     }
 

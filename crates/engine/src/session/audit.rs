@@ -117,6 +117,14 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
             format!("reset consumer group {}", shown(&body.group))
         }
         Request::DeleteOffsets(body) => format!("delete offsets of consumer group {}", shown(&body.group)),
+        Request::ShareGroup(body) => {
+            let verb = if body.step() == proto::ShareStep::Delete { "delete" } else { "configure" };
+            format!("{verb} share group {}", shown(&body.group))
+        }
+        Request::ShareWork(proto::ShareWork { topic_id, partition, group, start_at, .. }) => {
+            let (topic, group, offset) = (&view.topic(TopicId(*topic_id))?.name, shown(group), (*start_at)?);
+            format!("restart work group {group} at offset {offset} in partition {partition} of topic {topic}")
+        }
         Request::DeleteGroup(body) => format!("delete consumer group {}", shown(&body.group)),
         Request::CreateUser(body) => format!("create user {} with {}", shown(&body.name), list(&body.grants)),
         Request::CreateApiKey(body) => format!("create API key {} with {}", shown(&body.name), list(&body.grants)),

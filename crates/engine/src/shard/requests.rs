@@ -54,7 +54,8 @@ impl Shard {
     fn admission(&mut self, key: SessionKey) -> Option<Admission<'_>> {
         let (view, node, time) = (&*self.view, &*self.env.node, self.env.now.wall);
         let session = self.sessions.get_mut(key)?;
-        let direct = if session.routes_publishes { Source::Router } else { Source::Client };
+        let plain = if session.is_typed { Source::Frontend } else { Source::Client };
+        let direct = if session.routes_publishes { Source::Router } else { plain };
         let source = if key.is_forwarded() { Source::Gateway } else { direct };
         Some(Admission { view, node, identity: &mut session.identity, source, time })
     }

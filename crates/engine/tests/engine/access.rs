@@ -381,7 +381,7 @@ fn no_request_about_access_is_larger_than_the_catalogs_log_takes() {
     let grants = |count: usize| (0..count).map(|n| format!("publish:topic:{n:x>249}/{n:x>249}/{n:x>249}")).collect();
     let change = proto::ChangeGrants { kind, name: long, grant: grants(1), revoke: Vec::new() };
     assert_eq!(refusal(node.try_ask::<_, proto::ChangeGrantsOk>(c, &change)), ErrorKind::InvalidName);
-    for (count, kind) in [(101, ErrorKind::LimitReached), (100, ErrorKind::InvalidRequest)] {
+    for (count, kind) in [(1_001, ErrorKind::LimitReached), (100, ErrorKind::InvalidRequest)] {
         let create = proto::CreateApiKey { name: "shop".into(), grants: grants(count) };
         assert_eq!(refusal(node.try_ask::<_, proto::CreateApiKeyOk>(c, &create)), kind, "{count}");
     }

@@ -12,10 +12,19 @@ function hasGrant(allows) {
     isDevelopmentMode() ||
     grants.some((grant) => {
       const [action, kind, ...pattern] = grant.split(":");
-      return allows(action, kind, pattern.join(":"));
+      return !action.startsWith("deny-") && allows(action, kind, pattern.join(":"));
     })
   );
 }
+
+const DENIED_BY = { publish: "write", subscribe: "read", manage: "manage" };
+
+/** @param {keyof typeof DENIED_BY} wanted @param {string} name A topic. */
+const isDenied = (wanted, name) =>
+  (identity.current?.grants ?? []).some((grant) => {
+    const [, action, pattern] = /^deny-(\w+):topic:(.*)/.exec(grant) ?? [];
+    return ["all", "view", wanted, DENIED_BY[wanted]].includes(action) && covers(pattern, name);
+  });
 
 /** Whether a pattern covers a name, or the leading parts of it. @param {string} pattern @param {string} name */
 function covers(pattern, name) {
@@ -89,9 +98,10 @@ export const may = {
     hasGrant((action, kind) => kind === "transaction" && action !== "view"),
   /** @param {"publish" | "subscribe" | "manage"} wanted @param {string} [name] Default: any topic. */
   topic: (wanted, name) =>
-    (wanted === "subscribe" && hasPermission("read", name?.split("/", 2).join("/"))) ||
-    hasGrant((action, kind, pattern) => {
-      const applies = kind === "tenant" || kind === "namespace" || (kind === "topic" && action === wanted);
-      return applies && (!name || covers(pattern, name));
-    }),
+    !(name && isDenied(wanted, name)) &&
+    ((wanted === "subscribe" && hasPermission("read", name?.split("/", 2).join("/"))) ||
+      hasGrant((action, kind, pattern) => {
+        const applies = kind === "tenant" || kind === "namespace" || (kind === "topic" && action === wanted);
+        return applies && (!name || covers(pattern, name));
+      })),
 };

@@ -8,7 +8,8 @@ import { button, options } from "../ui/widgets.js";
 
 /** @typedef {{ id: number, permission: string, target: string }} Row The permission is `ACTION:KIND`. */
 
-const MAX_GRANTS = 100;
+const MAX_GRANTS = 1000;
+const MAX_ROLE_GRANTS = 100;
 /** @type {Record<string, string>} */
 const PERMISSIONS = {
   "subscribe:topic": "Subscribe to topics",
@@ -25,6 +26,10 @@ const PERMISSIONS = {
   "manage:node": "Manage a node",
   "view:cluster": "View the cluster",
   "manage:cluster": "Manage the cluster",
+  "deny-subscribe:topic": "Deny subscribing",
+  "deny-publish:topic": "Deny publishing",
+  "deny-manage:topic": "Deny managing",
+  "deny-all:topic": "Deny all access",
 };
 
 /** @typedef {{ placeholder: string, path?: string, names: (item: any) => string[] }} Target */
@@ -88,7 +93,8 @@ export class GrantEditor {
   draw(principal) {
     const tenant = /^([^/]+)\//.exec(principal.trim())?.[1];
     const kinds = new Set(this.#rows.map((row) => kindOf(row.permission)));
-    const disabled = this.#rows.filter((row) => kindOf(row.permission) !== "amqp").length >= MAX_GRANTS;
+    const max = this.#isRole ? MAX_ROLE_GRANTS : MAX_GRANTS;
+    const disabled = this.#rows.filter((row) => kindOf(row.permission) !== "amqp").length >= max;
     return h(
       "fieldset.grants",
       h("legend", "Grants"),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use axum::Json;
-use lockgate_catalog::access::{Action, Grant};
+use lockgate_catalog::access::{Action, Principal};
 use lockgate_wire::proto;
 use tokio::time::{Instant, sleep_until};
 use utoipa_axum::routes;
@@ -119,11 +119,10 @@ async fn list_changes(session: Session, Query(query): Query<Since>) -> Result<Js
     let (next, mut items) = wait_for_changes(&session, since, wait).await?;
     // Asked again, because the permission may have been revoked during the wait.
     session.admin().settings().await?;
-    let proto::WhoAmIOk { is_anonymous, grants, .. } = session.access().who_am_i().await?;
-    let grants: Vec<Grant> = grants.iter().filter_map(|text| Grant::parse(text).ok()).collect();
+    let principal = Principal::of_session(&session.access().who_am_i().await?);
     items.retain(|change| match (&change.name, change.object) {
         (Some(name), ChangedObject::Topic) => {
-            is_anonymous || grants.iter().any(|grant| grant.topic_rights(name).allow(Action::View))
+            principal.as_ref().is_none_or(|own| own.topic_rights(name).allow(Action::View))
         }
         _ => true,
     });

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
     AlterConfigsResponse, DescribeConfigsResponse, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
+use lockgate_catalog::access::Action;
 use lockgate_catalog::features::BACKUPS;
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::settings::{self, SETTINGS, TopicLimits};
@@ -19,6 +20,8 @@ use lockgate_wire::proto::check_topic::Change;
 use lockgate_wire::{ErrorKind, proto};
 
 use super::config_table::{CLEANUP_POLICY, Config, Entry, RECORD, to_entries, to_settings, untier_rejected};
+use super::operations::check_not_denied;
+use super::share;
 use super::topic_admin::validate;
 use crate::context::{Cx, has_compaction};
 use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
@@ -30,6 +33,9 @@ use crate::topics;
 /// Kafka's resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
+/// Kafka's source of a group's own value.
+const GROUP_SOURCE: i8 = 8;
 /// Kafka's operations on a configuration.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -94,7 +100,10 @@ pub(super) fn default_replication_factor(cx: &Cx) -> u32 {
 
 async fn describe_topic(cx: &Cx, resource_type: i8, name: &str) -> Outcome<proto::DescribeTopicOk> {
     if resource_type != TOPIC {
-        return Err(Failure::new(Code::InvalidRequest, "this is supported only for topics; see `lockgate settings`"));
+        return Err(Failure::new(
+            Code::InvalidRequest,
+            "this is supported only for topics and share groups; see `lockgate settings`",
+        ));
     }
     let name = topics::full_name(cx, name).await.map_err(Failure::of_admin)?;
     cx.call(proto::DescribeTopic { name }).await.map_err(Failure::of_admin)
@@ -103,6 +112,7 @@ async fn describe_topic(cx: &Cx, resource_type: i8, name: &str) -> Outcome<proto
 /// Applications read these defaults and limits before they create topics, so any login may.
 async fn describe_broker(cx: &Cx, id: &str) -> Outcome<Vec<Entry>> {
     cx.call::<_, proto::WhoAmIOk>(proto::WhoAmI {}).await.map_err(Failure::of_cluster)?;
+    check_not_denied(cx, Action::Inspect).await?;
     // This asks for the cluster's dynamic overrides.
     if id.is_empty() {
         return Ok(Vec::new());
@@ -137,6 +147,7 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
     for (resource_type, name, keys) in resources {
         let outcome = match resource_type {
             BROKER => describe_broker(cx, &name).await,
+            GROUP => share::configs::describe(cx, &name).await,
             _ => describe_topic(cx, resource_type, &name)
                 .await
                 .map(|topic| to_entries(&topic.settings, topic.replication_factor)),
@@ -146,16 +157,17 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
         let wanted =
             outcome.into_iter().flatten().filter(|entry| keys.is_empty() || keys.iter().any(|key| key == entry.name));
         let configs = wanted.map(|entry| {
+            let source = if resource_type == GROUP && entry.is_set { GROUP_SOURCE } else { entry.source() };
             let synonym = has_synonyms.then(|| {
                 let synonym = DescribeConfigsSynonym::default().with_name(entry.name.into());
-                synonym.with_value(Some(text(&entry.value))).with_source(entry.source())
+                synonym.with_value(Some(text(&entry.value))).with_source(source)
             });
             DescribeConfigsResourceResult::default()
                 .with_synonyms(Vec::from_iter(synonym))
                 .with_documentation(None)
                 .with_name(entry.name.into())
                 // Version 0 has `is_default` in this place.
-                .with_config_source(if version == 0 { (!entry.is_set).into() } else { entry.source() })
+                .with_config_source(if version == 0 { (!entry.is_set).into() } else { source })
                 .with_read_only(entry.is_read_only)
                 .with_config_type(entry.type_code)
                 .with_value(Some(text(entry.value)))
@@ -221,6 +233,11 @@ async fn change(
     replaces: bool,
     validate_only: bool,
 ) -> Outcome<()> {
+    if resource_type == GROUP {
+        let configs =
+            operations.iter().map(|operation| resolve(&[], operation.clone())).collect::<Outcome<Vec<_>>>()?;
+        return share::configs::alter(cx, name, configs, replaces, validate_only).await;
+    }
     for _ in 0..MAX_ATTEMPTS {
         let topic = describe_topic(cx, resource_type, name).await?;
         let current = to_entries(&topic.settings, 1);

@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848). A heartbeat states only what has changed, and the
 //! coordinator keeps the rest, so a member can continue on any connection.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::consumer_group_describe_response::{self as described, DescribedGroup};
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
@@ -27,16 +27,17 @@ const SESSION_TIMEOUT_MS: u32 = 45_000;
 /// The Java client repeats a join that it has to retry without any backoff, so the response is delayed by this much.
 const JOIN_BACKOFF_MS: u64 = 250;
 const ASSIGNORS: [(&str, Assignor); 2] = [("uniform", Assignor::Uniform), ("range", Assignor::Range)];
-/// Kafka's member type for this protocol.
+/// Kafka's member types.
+const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 /// For values that only describe a member.
-fn truncated(value: &str) -> String {
+pub(super) fn truncated(value: &str) -> String {
     value[..value.floor_char_boundary(MAX_NAME_BYTES)].to_owned()
 }
 
 /// The `TENANT/NAMESPACE/` of a full name.
-fn namespace_of(full: &str) -> Namespace {
+pub(super) fn namespace_of(full: &str) -> Namespace {
     Namespace(full.trim_end_matches(|character: char| character != '/').into())
 }
 
@@ -172,6 +173,14 @@ async fn describe_group(cx: &Cx, name: &str, authorized: Option<&Authorized>) ->
         let problem = format!("group {} has no members with group.protocol=consumer", shown(name));
         return Err(Failure::new(Code::GroupIdNotFound, problem));
     };
+    let is_hidden =
+        |id: u64| !group.topic_names.contains_key(&id) && cx.view().topic(lockgate_wire::TopicId(id)).is_some();
+    if group.members.iter().flat_map(|member| &member.assigned).any(|topic| is_hidden(topic.topic_id)) {
+        return Err(Failure::new(
+            Code::TopicAuthorizationFailed,
+            "the login may not describe one of the group's topics",
+        ));
+    }
     let assignor = ASSIGNORS.into_iter().find(|(_, one)| *one == summary.assignor()).map_or("", |(name, _)| name);
     let names = Names { cx, login, namespace: namespace_of(&summary.name), group: &group };
     Ok(DescribedGroup::default()
@@ -181,6 +190,16 @@ async fn describe_group(cx: &Cx, name: &str, authorized: Option<&Authorized>) ->
         .with_assignor_name(text(assignor))
         .with_members(group.members.iter().map(|member| names.member(member)).collect())
         .with_authorized_operations(authorized.map_or(i32::MIN, |authorized| authorized.group(&group))))
+}
+
+/// As in Kafka, a revoked partition is described as assigned until its release.
+fn owned_partitions(member: &proto::GroupMember) -> Vec<proto::TopicPartitions> {
+    let mut topics = BTreeMap::<u64, BTreeSet<u32>>::new();
+    for topic in member.assigned.iter().chain(&member.revoking) {
+        topics.entry(topic.topic_id).or_default().extend(&topic.partitions);
+    }
+    let topics = topics.into_iter();
+    topics.map(|(topic_id, owned)| proto::TopicPartitions { topic_id, partitions: Vec::from_iter(owned) }).collect()
 }
 
 /// Describes a group's members with the topic names and ids that the client knows.
@@ -215,14 +234,14 @@ impl Names<'_> {
         described::Member::default()
             .with_member_id(text(&member.member))
             .with_member_epoch(if profile.is_suspended { SUSPEND_EPOCH as i32 } else { member.epoch as i32 })
-            .with_member_type(CONSUMER_MEMBER)
+            .with_member_type(if member.classic.is_some() { CLASSIC_MEMBER } else { CONSUMER_MEMBER })
             .with_subscribed_topic_names(subscribed.collect())
             .with_subscribed_topic_regex(Some(text(profile.pattern)))
             .with_instance_id(optional(profile.instance_id))
             .with_rack_id(optional(profile.rack))
             .with_client_id(text(profile.client_id))
             .with_client_host(text(format!("/{}", member.host)))
-            .with_assignment(self.assignment(&member.assigned))
+            .with_assignment(self.assignment(&owned_partitions(member)))
             .with_target_assignment(self.assignment(&member.target))
     }
 }

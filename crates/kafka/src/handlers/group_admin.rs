@@ -13,6 +13,7 @@ use lockgate_wire::proto::{self, GroupState};
 use super::brokers::Brokers;
 use super::membership::CONSUMER;
 use super::operations::Authorized;
+use super::share;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, NativeResult, Result, code};
 use crate::group_ids;
@@ -20,14 +21,19 @@ use crate::reader::Reader;
 use crate::response::{Body, encode, text};
 use crate::topics::{self, Group};
 
-/// Whether its members use `group.protocol=consumer`.
+/// Whether a member uses `group.protocol=consumer`, or the last one did.
 pub(super) fn is_consumer_group(group: &proto::GroupSummary) -> bool {
     group.assignor() != proto::Assignor::Unspecified
 }
 
-/// The protocol is a property of the members, so a group without any is classic.
 fn group_type(group: &proto::GroupSummary) -> &'static str {
-    if is_consumer_group(group) { "consumer" } else { "classic" }
+    if group.protocol_type == share::GROUP_TYPE && group.generation == 0 {
+        share::GROUP_TYPE
+    } else if is_consumer_group(group) {
+        "consumer"
+    } else {
+        "classic"
+    }
 }
 
 pub(super) fn state_name(group: &proto::GroupSummary) -> &'static str {
@@ -35,6 +41,7 @@ pub(super) fn state_name(group: &proto::GroupSummary) -> &'static str {
         GroupState::Empty => "Empty",
         GroupState::Stable => "Stable",
         GroupState::Rebalancing if is_consumer_group(group) => "Reconciling",
+        GroupState::Rebalancing if group.awaits_assignment => "CompletingRebalance",
         GroupState::Rebalancing => "PreparingRebalance",
     }
 }
@@ -56,6 +63,7 @@ async fn own_groups(cx: &Cx) -> NativeResult<Vec<proto::GroupSummary>> {
         found => found?,
     };
     for one in coordinators.partitions.iter().filter(|one| brokers.at(&one.endpoints).id == brokers.own.id) {
+        groups.extend(share::members::list(cx, &namespace, coordinators.topic_id, one.partition).await?);
         let mut after = Some(namespace.0.to_string());
         while let Some(last) = after {
             let request =
@@ -138,7 +146,12 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
             (described.group_state, described.protocol_type) =
                 (text(state_name(&summary)), text(protocol_type(&summary)));
             for member in members {
-                let classic = member.classic.unwrap_or_default();
+                let mut classic = member.classic.unwrap_or_default();
+                // As in Kafka, only a stable group shows its assignor and subscriptions.
+                if summary.state() != GroupState::Stable {
+                    classic.protocol.clear();
+                    classic.metadata.clear();
+                }
                 let host = if classic.client_host.is_empty() { member.host } else { classic.client_host };
                 described.protocol_data = text(classic.protocol);
                 described.members.push(
@@ -162,7 +175,12 @@ pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
     for name in request.array(Reader::string)?.into_iter().filter(|name| seen.insert(name.clone())) {
         let deleted = async {
             let Group { name: group, topic_id, partition } = topics::group(cx, &name).await?;
-            cx.call::<_, proto::DeleteGroupOk>(proto::DeleteGroup { topic_id, partition, group }).await
+            match cx.call(proto::DeleteGroup { topic_id, partition, group }).await {
+                Err(error) if error.kind == ErrorKind::GroupNotFound && share::is_enabled(cx) => {
+                    share::delete(cx, &name).await
+                }
+                deleted => deleted.map(|proto::DeleteGroupOk {}| ()),
+            }
         };
         let error_code = code(&deleted.await.map_err(Failure::of_group));
         response

@@ -9,6 +9,7 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
+use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
 use lockgate_wire::group::MAX_METADATA_BYTES;
 use lockgate_wire::{ErrorKind, proto};
@@ -16,6 +17,7 @@ use lockgate_wire::{ErrorKind, proto};
 use super::consumer_protocol::check_member;
 use super::group_admin::description_from;
 use super::membership::check_instance;
+use super::operations::Authorized;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, NativeResult, Outcome, Result, code};
 use crate::reader::{ByTopic, Reader};
@@ -81,6 +83,7 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
 }
 
 /// Who commits offsets.
+#[derive(Clone)]
 pub(super) struct Committer {
     pub(super) group: String,
     /// Negative: it is no member.
@@ -95,6 +98,28 @@ pub(super) struct Committer {
 
 /// Commits offsets with their metadata, and returns each partition's error code.
 pub(super) async fn commit_offsets(cx: &Cx, committer: Committer, requested: ByTopic<(i64, String)>) -> ByTopic<i16> {
+    let codes = try_commit(cx, committer.clone(), requested.clone()).await;
+    let (of_group, of_topic) = (Code::GroupAuthorizationFailed.code(), Code::TopicAuthorizationFailed.code());
+    let has = |wanted: i16| codes.iter().flat_map(|(_, partitions)| partitions).any(|(_, code)| *code == wanted);
+    let (is_rejected, has_hidden_topic) = (has(of_group), has(of_topic));
+    // The engine rejects a commit as a whole. Kafka checks the group first, and then commits the readable topics.
+    let Some(login) = Authorized::load_if(cx, is_rejected || has_hidden_topic).await else { return codes };
+    if login.check_group(cx, Action::Read, &committer.group).is_err() {
+        return fail_all(requested, of_group);
+    }
+    let (readable, denied): (Vec<_>, Vec<_>) = requested.into_iter().partition(|(name, _)| login.may_read(cx, name));
+    if !is_rejected || denied.is_empty() {
+        return codes;
+    }
+    [try_commit(cx, committer, readable).await, fail_all(denied, of_topic)].concat()
+}
+
+pub(super) fn fail_all<T>(requested: ByTopic<T>, code: i16) -> ByTopic<i16> {
+    let fail = |partitions: Vec<(i32, T)>| Vec::from_iter(partitions.into_iter().map(|(index, _)| (index, code)));
+    requested.into_iter().map(|(name, partitions)| (name, fail(partitions))).collect()
+}
+
+async fn try_commit(cx: &Cx, committer: Committer, requested: ByTopic<(i64, String)>) -> ByTopic<i16> {
     let Committer { group, generation, member, instance_id, producer, knows_epochs } = committer;
     let (mut offsets, mut checked) = (Vec::new(), Vec::new());
     for (name, partitions) in requested {
@@ -293,9 +318,12 @@ async fn fetch_group(
 
 pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let (group, requested) = (request.string()?, request.topics(|_| Ok(()))?);
-    let mut response = OffsetDeleteResponse::default();
+    let (login, mut response) = (Authorized::load_if(cx, true).await, OffsetDeleteResponse::default());
     for (name, partitions) in requested {
-        let topic = topic_with(cx, &name, Some(i32::MAX)).await;
+        let topic = match &login {
+            Some(login) if !login.may_read(cx, &name) => Err(Failure::new(Code::TopicAuthorizationFailed, "")),
+            _ => topic_with(cx, &name, Some(i32::MAX)).await,
+        };
         let valid = partitions.iter().map(|(index, ())| *index).filter(|index| check_partition(&topic, *index).is_ok());
         let offsets = topic.iter().filter(|topic| topic.has_records).map(|topic| proto::TopicPartitions {
             topic_id: topic.id,

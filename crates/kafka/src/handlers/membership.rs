@@ -6,12 +6,14 @@ use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse};
+use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
 use lockgate_wire::group::TIMEOUT_MS;
 use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::proto::{self, ClassicGroupOk, ClassicOutcome};
 use uuid::Uuid;
 
+use super::operations::Authorized;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result, code};
 use crate::reader::Reader;
@@ -19,7 +21,7 @@ use crate::response::{Body, encode, text};
 use crate::topics;
 
 /// The protocol type whose metadata and assignments name topics.
-pub(super) const CONSUMER: &str = "consumer";
+pub(super) const CONSUMER: &str = lockgate_wire::classic_consumer::PROTOCOL_TYPE;
 
 /// A member of a group, as a request names it.
 #[derive(Clone)]
@@ -85,14 +87,17 @@ pub(super) fn new_member_id(cx: &Cx, prefix: &str) -> String {
     format!("{}-{}", if prefix.is_empty() { "member" } else { &prefix }, Uuid::from_bytes(cx.random()))
 }
 
-/// The topics that a consumer's subscription names and that exist. The client learns of the others from metadata.
+/// The topics that a consumer's subscription names and that it can read. The client learns of the others from metadata.
 async fn subscribed_topics(cx: &Cx, subscriptions: &[Bytes]) -> Outcome<Vec<u64>> {
     let names = |subscription: &Bytes| {
         let mut reader = Reader::new(subscription.clone());
         reader.i16().and_then(|_version| reader.array(Reader::string)).unwrap_or_default()
     };
-    let mut ids = Vec::new();
+    let (login, mut ids) = (Authorized::load_if(cx, true).await, Vec::new());
     for name in subscriptions.iter().take(1).flat_map(names).collect::<BTreeSet<_>>() {
+        if login.as_ref().is_some_and(|login| !login.may_read(cx, &name)) {
+            continue;
+        }
         // Not from the cache: the id of a deleted topic would make every join fail.
         match topics::look_up(cx, &name).await {
             Ok(topic) if topic.kind() != proto::TopicKind::Cache => ids.push(topic.topic_id),
@@ -130,6 +135,9 @@ pub(crate) async fn join(cx: &Cx, request: &mut Reader, client_id: &str) -> Resu
         }
         // A client that knows its id can repeat a join without leaving a second member behind.
         if has_no_id && request.version >= 4 && member.instance_id.is_empty() {
+            if let Some(login) = Authorized::load_if(cx, true).await {
+                login.check_group(cx, Action::Read, &member.group)?;
+            }
             return Err(Failure::new(Code::MemberIdRequired, ""));
         }
         let join = proto::ClassicJoin {

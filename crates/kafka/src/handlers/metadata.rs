@@ -11,6 +11,7 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, DescribeClusterResponse, FindCoordinatorResponse, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
+use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
 use lockgate_wire::transactional_id;
@@ -277,12 +278,18 @@ pub(crate) async fn find_coordinator(cx: &Cx, request: &mut Reader) -> Result<Bo
             "Lockgate has coordinators only for consumer groups and transactions",
         )),
     };
+    let login = Authorized::load_if(cx, true).await;
     let locate = |key: &str| -> Outcome<Broker> {
         let (namespace, brokers, coordinators) = context.as_ref().map_err(Failure::clone)?;
         let partition = match key_type {
-            GROUP_KEY => coordinator_of(&group_ids::to_native(&cx.view(), namespace, key).map_err(Failure::of_group)?),
+            GROUP_KEY => {
+                login.as_ref().map_or(Ok(()), |login| login.check_group(cx, Action::View, key))?;
+                coordinator_of(&group_ids::to_native(&cx.view(), namespace, key).map_err(Failure::of_group)?)
+            }
             _ => {
-                transactional_id::coordinator_of(&transactions::full_id(namespace, key).map_err(transactions::failure)?)
+                let id = transactions::full_id(namespace, key).map_err(transactions::failure)?;
+                login.as_ref().map_or(Ok(()), |login| login.check_transaction(Action::View, &id))?;
+                transactional_id::coordinator_of(&id)
             }
         };
         let partition = coordinators.partitions.get(partition as usize);

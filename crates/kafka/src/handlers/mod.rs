@@ -18,6 +18,7 @@ pub(crate) mod replicas;
 pub(crate) mod sasl;
 mod scram;
 pub(crate) mod scram_users;
+pub(crate) mod share;
 pub(crate) mod topic_admin;
 mod topic_ids;
 pub(crate) mod transactions;

@@ -88,8 +88,10 @@ fn list(isolation: Isolation) -> impl Fn(u64, u32, i64) -> proto::ListOffsets {
     move |topic_id, partition, time| proto::ListOffsets {
         topic_id,
         partition,
+        always_forward: false,
         timestamp_ms: (time >= 0 || time == MAX_TIMESTAMP).then_some(time.max(0)),
         isolation: isolation as i32,
+        is_monitor: true,
     }
 }
 

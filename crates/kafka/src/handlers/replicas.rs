@@ -8,10 +8,12 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 use kafka_protocol::messages::{BrokerId, DescribeLogDirsResponse};
 use lockgate_catalog::ClusterView;
+use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
 use lockgate_wire::{MonoTime, PartitionId, TopicId, proto};
 
 use super::brokers::Brokers;
+use super::operations::check_not_denied;
 use crate::context::Cx;
 use crate::errors::{Failure, NativeResult, Result, code};
 use crate::reader::Reader;
@@ -140,7 +142,10 @@ async fn stored(
 pub(crate) async fn describe_log_dirs(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let requested =
         request.nullable_structs(|topic| Ok((topic.string()?, BTreeSet::from_iter(topic.array(Reader::i32)?))))?;
-    let outcome = stored(cx, requested.map(BTreeMap::from_iter)).await.map_err(Failure::of_cluster);
+    let outcome = match check_not_denied(cx, Action::View).await {
+        Ok(()) => stored(cx, requested.map(BTreeMap::from_iter)).await.map_err(Failure::of_cluster),
+        Err(denied) => Err(denied),
+    };
     let directory = DescribeLogDirsResult::default().with_log_dir(LOG_DIR.into()).with_error_code(code(&outcome));
     let results = vec![directory.with_topics(outcome.unwrap_or_default())];
     encode(&DescribeLogDirsResponse::default().with_results(results), request.version.max(1))

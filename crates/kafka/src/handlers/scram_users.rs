@@ -10,10 +10,11 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
 use kafka_protocol::messages::{
     AlterUserScramCredentialsResponse, DescribeClientQuotasResponse, DescribeUserScramCredentialsResponse,
 };
-use lockgate_catalog::access::{Credential, ScramMechanism};
+use lockgate_catalog::access::{Action, Credential, ScramMechanism};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{self, PrincipalKind};
 
+use super::operations::check_not_denied;
 use super::principals;
 use super::scram::Hash;
 use crate::context::Cx;
@@ -145,7 +146,8 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
 
 /// Quotas belong to tenants, so no user, client id or address has one. `kafka-configs.sh` cannot describe a user
 /// without this API.
-pub(crate) fn describe_quotas(request: &Reader) -> Result<Body> {
-    let response = DescribeClientQuotasResponse::default().with_error_message(None).with_entries(Some(Vec::new()));
-    encode(&response, request.version)
+pub(crate) async fn describe_quotas(cx: &Cx, request: &Reader) -> Result<Body> {
+    let outcome = check_not_denied(cx, Action::Inspect).await;
+    let response = DescribeClientQuotasResponse::default().with_error_code(code(&outcome));
+    encode(&response.with_error_message(message(&outcome)).with_entries(Some(Vec::new())), request.version)
 }

@@ -32,8 +32,6 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
         ApiKey::ShareGroupHeartbeat => failed!(ShareGroupHeartbeatResponse, why),
         ApiKey::ShareFetch => failed!(ShareFetchResponse, why),
         ApiKey::ShareAcknowledge => failed!(ShareAcknowledgeResponse, why),
-        ApiKey::AlterShareGroupOffsets => failed!(AlterShareGroupOffsetsResponse, why),
-        ApiKey::DeleteShareGroupOffsets => failed!(DeleteShareGroupOffsetsResponse, why),
         ApiKey::AlterPartitionReassignments => failed!(AlterPartitionReassignmentsResponse, why),
         ApiKey::ListPartitionReassignments => failed!(ListPartitionReassignmentsResponse, why),
         ApiKey::UpdateFeatures => failed!(UpdateFeaturesResponse, why),
@@ -55,12 +53,6 @@ pub(crate) fn reject(api: ApiKey, request: &mut Reader) -> Result<Body> {
             ShareGroupDescribeResponse.with_groups,
             request.array(Reader::string)?,
             kafka::share_group_describe_response::DescribedGroup,
-            with_group_id
-        ),
-        ApiKey::DescribeShareGroupOffsets => each_failed!(
-            DescribeShareGroupOffsetsResponse.with_groups,
-            request.structs(|group| Ok((group.string()?, numbers(group)?).0))?,
-            kafka::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup,
             with_group_id
         ),
         ApiKey::DescribeTopicPartitions => {

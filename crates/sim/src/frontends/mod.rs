@@ -1,6 +1,7 @@
 //! The production Kafka, Redis and AMQP frontends on sockets in memory, and the client side of their encodings.
 
 pub mod kafka;
+pub mod kafka_share;
 pub mod resp;
 
 use std::cell::RefCell;

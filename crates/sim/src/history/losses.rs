@@ -68,6 +68,7 @@ impl Losses {
             Observation::Cursor { .. }
             | Observation::Work(_)
             | Observation::Group(_)
+            | Observation::MixedGroup(_)
             | Observation::Backup(_)
             | Observation::Cache(_)
             | Observation::Transfer(_)

@@ -293,6 +293,8 @@ pub enum Observation {
     },
     /// An event of the group with Kafka's classic protocol.
     Classic(ClassicEvent),
+    /// An event of the group that mixes Kafka's consumer and classic protocols.
+    MixedGroup(GroupEvent),
     /// An event of a backup point or a restore.
     Backup(BackupEvent),
     /// An event of the cache.

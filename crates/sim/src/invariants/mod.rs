@@ -36,6 +36,7 @@ mod high_watermark_never_falls;
 pub mod journals_stay_bounded;
 mod kafka_commits_are_atomic;
 mod kafka_groups_resume_at_their_commit;
+mod kafka_members_never_overlap;
 mod kafka_records_are_stored_once_in_order;
 mod keys_keep_their_order;
 pub mod leader_leases_never_overlap;
@@ -215,6 +216,7 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<commits_are_durable::CommitsAreDurable>::default(),
         Box::<kafka_records_are_stored_once_in_order::KafkaRecordsAreStoredOnceInOrder>::default(),
         Box::<kafka_groups_resume_at_their_commit::KafkaGroupsResumeAtTheirCommit>::default(),
+        Box::<kafka_members_never_overlap::KafkaMembersNeverOverlap>::default(),
         Box::<aborted_records_stay_hidden::AbortedRecordsStayHidden>::default(),
         Box::<kafka_commits_are_atomic::KafkaCommitsAreAtomic>::default(),
         Box::<stable_offsets_catch_up::StableOffsetsCatchUp>::default(),

@@ -82,7 +82,14 @@ impl Role for GrantAdmin {
         let to = Permissions { publish: io.rng.coin(), subscribe: io.rng.coin() };
         let process = io.incarnation().process;
         io.board.grants.record_change(to, process);
-        let all = [("publish:topic:*", to.publish), ("subscribe:topic:steady-*", to.subscribe)];
+        // Every other change withholds a permission by a Deny rule instead of revoking its grant.
+        let denies = io.board.grants.changes.len().is_multiple_of(2);
+        let all = [
+            ("publish:topic:*", to.publish || denies),
+            ("subscribe:topic:steady-*", to.subscribe || denies),
+            ("deny-publish:topic:*", !to.publish && denies),
+            ("deny-subscribe:topic:*", !to.subscribe && denies),
+        ];
         let those =
             |wanted| all.iter().filter(|(_, may)| *may == wanted).map(|(grant, _)| (*grant).to_owned()).collect();
         let kind = proto::PrincipalKind::User as i32;
@@ -99,7 +106,8 @@ impl Role for GrantAdmin {
             Err(error) if error.kind == ErrorKind::PrincipalExists && !grants.guest_exists => {
                 grants.guest_exists = true
             }
-            Err(error) if is_transient(&error) => {
+            // Deny rules need a feature that a new cluster has yet to finalize.
+            Err(error) if is_transient(&error) || error.kind == ErrorKind::NotSupported => {
                 let is_refused = error.advice() != proto::Advice::Unknown;
                 if let Some(change) = grants.changes.last_mut().filter(|change| change.done.is_none()) {
                     change.is_refused |= is_refused;

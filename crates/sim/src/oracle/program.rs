@@ -40,6 +40,8 @@ struct State {
 #[derive(Default)]
 struct SocketState {
     is_native: bool,
+    /// Replaces the program's.
+    protocol: Option<Protocol>,
     is_connected: bool,
     is_lost: bool,
     received: BytesMut,
@@ -94,6 +96,11 @@ impl Host {
     /// The same with the native protocol, instead of the program's.
     pub(super) async fn connect_native(&self, node: Option<NodeId>, timeout: Time) -> Option<Socket> {
         self.open(node, timeout, SocketState { is_native: true, ..SocketState::default() }).await
+    }
+
+    /// The same with Kafka's protocol.
+    pub(super) async fn connect_kafka(&self, node: Option<NodeId>, timeout: Time) -> Option<Socket> {
+        self.open(node, timeout, SocketState { protocol: Some(Protocol::Kafka), ..SocketState::default() }).await
     }
 
     async fn open(&self, node: Option<NodeId>, timeout: Time, initial: SocketState) -> Option<Socket> {
@@ -224,7 +231,8 @@ impl Actor for Program {
 
     fn protocol(&self, handle: ConnectionHandle) -> Option<Protocol> {
         let is_native = self.host.0.borrow().sockets.get(&handle).is_some_and(|socket| socket.is_native);
-        (!is_native).then_some(self.protocol)
+        let own = self.host.0.borrow().sockets.get(&handle).and_then(|socket| socket.protocol);
+        (!is_native).then_some(own.unwrap_or(self.protocol))
     }
 
     fn observe_write(&self, handle: ConnectionHandle, bytes: &[u8]) {

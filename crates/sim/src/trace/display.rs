@@ -107,6 +107,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         AdoptProducer AdoptProducerOk, ClassicGroup ClassicGroupOk, DeleteOffsets DeleteOffsetsOk,
         ConsumerHeartbeat ConsumerHeartbeatOk,
         Cache CacheOk, ScanCache ScanCacheOk, WatchCache WatchCacheOk, CacheTransaction CacheTransactionOk,
+        ShareGroup ShareGroupOk, ShareWork ShareWorkOk,
         AwaitKeys AwaitKeysOk, Broadcast BroadcastOk, Listen ListenOk, ListChannels ListChannelsOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         WhoAmI WhoAmIOk, ChangeTenant ChangeTenantOk, ChangeNamespace ChangeNamespaceOk,

@@ -1,5 +1,6 @@
 //! Sets the consumer groups' offsets in the topics that are being restored, before any consumer can use those.
 
+use lockgate_catalog::features::SHARE_GROUPS;
 use lockgate_catalog::plan;
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::proto::GroupOffset;
@@ -28,7 +29,10 @@ pub(super) async fn restore(loader: &Loader<'_>) -> Result<(), Error> {
                 let malformed = |_| Failure::malformed(&key);
                 for mut group in SavedOffsets::decode(chunk).map_err(malformed)?.groups {
                     group.offsets.retain_mut(|offset| renumber(loader, &group.name, offset));
-                    offsets.groups.extend(Some(group).filter(|group| !group.offsets.is_empty()));
+                    group.share.take_if(|_| !needs_share_group(loader, &group.name));
+                    offsets
+                        .groups
+                        .extend(Some(group).filter(|group| !group.offsets.is_empty() || group.share.is_some()));
                     if offsets.encoded_len() >= GROUPS_PER_STEP_BYTES {
                         send(loader.reader.port, part.partition, std::mem::take(&mut offsets)).await?;
                     }
@@ -40,6 +44,16 @@ pub(super) async fn restore(loader: &Loader<'_>) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Whether a share group uses a topic that is being restored, or is only configured beside one.
+fn needs_share_group(loader: &Loader<'_>, group: &str) -> bool {
+    let (view, (namespace, name)) = (loader.reader.port.view(), group.rsplit_once('/').unwrap_or_default());
+    let is_beside = |topic: &str| topic.rsplit_once('/').is_some_and(|(own, _)| own == namespace);
+    let is_used = loader.source.topics().any(|topic| is_beside(&topic.name) && topic.work_groups.contains_key(name));
+    let mut restored = loader.restore.topics.values().filter_map(|id| view.topic(TopicId(*id)));
+    view.uses_features(SHARE_GROUPS)
+        && restored.any(|topic| is_beside(&topic.name) && (!is_used || topic.work_groups.contains_key(name)))
 }
 
 /// Gives an offset its topic's new id. Returns false if the topic is not being restored in the group's namespace.

@@ -16,6 +16,9 @@ use crate::log::Log;
 use crate::log::scan::{Found, Scan};
 use crate::runtime::{Env, FileOwner, Outbox, Read};
 
+/// The longest that a Kafka client's fetch waits once the partition's bounds may have changed.
+const REPORT_BOUNDS_MS: u64 = 250;
+
 pub(super) fn start_read(outbox: &mut Outbox, partition: PartitionId, id: ReaderId, scan: &mut Scan, read: Read) {
     outbox.metrics.cold_reads += 1;
     let token = outbox.read(FileOwner::Read(partition, id), read);
@@ -173,6 +176,9 @@ pub(super) fn serve_fetch(
         }
         Found::End if fetch.scan.next() > fetch.offset => progress_marker(log, &fetch.scan).into_iter().collect(),
         Found::End if fetch.deadline > env.now.mono => {
+            if has_unreported_bounds(log, fetch) {
+                fetch.deadline = fetch.deadline.min(env.now.mono.plus_ms(REPORT_BOUNDS_MS));
+            }
             outbox.waits(&mut fetch.origin);
             return Next::Keep;
         }
@@ -195,6 +201,14 @@ pub(super) fn serve_fetch(
     };
     outbox.respond(fetch.origin, Response::Fetch(body, payload.pieces));
     Next::Drop
+}
+
+/// Kafka's clients learn a partition's bounds from fetches. The start moves without new records, and so does the high
+/// watermark for a reader that waits behind an open transaction.
+fn has_unreported_bounds(log: &Log, fetch: &mut Fetch) -> bool {
+    let isolation = fetch.scan.isolation;
+    let has_moved = *fetch.log_start.get_or_insert(log.start()) != log.start();
+    isolation != Isolation::Records && (has_moved || log.readable_end(isolation) < log.end())
 }
 
 /// Kafka's clients pass an offset only by receiving a batch, so the last skipped one is replaced with a marker.

@@ -79,6 +79,8 @@ struct Fetch {
     offset: Offset,
     max_bytes: usize,
     deadline: MonoTime,
+    /// The log's start when it began to wait.
+    log_start: Option<Offset>,
 }
 
 /// A subscription that is to start.
@@ -201,7 +203,7 @@ impl Readers {
         (scan.isolation, scan.used_bytes) = (isolation, Some(max_bytes));
         // The response keeps its whole read buffer in memory.
         scan.read_at_once((2 * max_bytes).clamp(CATCH_UP_BYTES_MIN, READ_AHEAD_BYTES));
-        self.once(Reader::Fetch(Fetch { scan, origin, offset, max_bytes, deadline }));
+        self.once(Reader::Fetch(Fetch { scan, origin, offset, max_bytes, deadline, log_start: None }));
     }
 
     /// Starts a search for a time.

@@ -1,6 +1,7 @@
 //! How a command changes access, which decides its order and when it is acknowledged.
 
 use lockgate_catalog::Command;
+use lockgate_catalog::access::Grant;
 use lockgate_catalog::access::tenant::TenancyChange;
 
 /// Whether a change may revoke access.
@@ -27,7 +28,7 @@ pub(super) fn gives(command: &Command) -> bool {
 /// Whether a planned change revokes a credential or a permission.
 pub(super) fn shuts_out(command: &Command) -> bool {
     match command {
-        Command::ChangeGrants { revoke, .. } => !revoke.is_empty(),
+        Command::ChangeGrants { grant, revoke, .. } => !revoke.is_empty() || grant.iter().any(Grant::is_denial),
         _ => withdraws(command),
     }
 }
@@ -36,8 +37,25 @@ pub(super) fn shuts_out(command: &Command) -> bool {
 pub(super) fn lets_in(command: &Command) -> bool {
     match command {
         Command::SetPassword { .. } => true,
+        Command::ChangeGrants { revoke, .. } if revoke.iter().any(Grant::is_denial) => true,
+        _ if only_denies(command) => false,
         Command::ChangeTenancy { change, .. } => change.gives(),
         _ => gives(command),
+    }
+}
+
+/// Like a revocation, such a change must not wait for those of the principal that it restricts.
+fn only_denies(command: &Command) -> bool {
+    let are_rules = |texts: &[String]| texts.iter().all(|text| Grant::parse(text).is_ok_and(|one| one.is_denial()));
+    match command {
+        Command::ChangeGrants { grant, .. } => grant.iter().all(Grant::is_denial),
+        Command::ChangeTenancy { change: TenancyChange::Role(change), .. } => {
+            are_rules(&change.grant) && change.revoke.is_empty()
+        }
+        Command::ChangeTenancy { change: TenancyChange::Principal(change), .. } => {
+            are_rules(&change.grant) && change.revoke.is_empty() && change.scram_mechanism.is_empty()
+        }
+        _ => false,
     }
 }
 
@@ -55,6 +73,15 @@ mod tests {
     use lockgate_wire::{WallMs, proto};
 
     use super::*;
+
+    #[test]
+    fn a_deny_rule_waits_for_no_revocation() {
+        let change = proto::ProvisionPrincipal { grant: vec!["deny-read:topic:a".into()], ..Default::default() };
+        assert!(!lets_in(&Command::ChangeTenancy {
+            change: TenancyChange::Principal(change),
+            time: WallMs::default()
+        }));
+    }
 
     #[test]
     fn a_verifier_defers_no_revocation() {

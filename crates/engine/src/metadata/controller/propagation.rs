@@ -185,7 +185,8 @@ fn brokers_at_loss(view: &ClusterView, node: NodeId) -> Vec<NodeId> {
 
 /// Pausing a work group changes no rule of deletion.
 fn has_same_rules(one: &TopicView, other: &TopicView) -> bool {
-    let [own, others] = [one, other].map(|topic| topic.work_groups.values().map(|group| (group.id, &group.overrides)));
+    let [own, others] =
+        [one, other].map(|topic| topic.work_groups.values().map(|group| (group.id, &group.overrides, &group.share)));
     one.config == other.config && own.eq(others)
 }
 

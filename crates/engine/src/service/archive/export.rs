@@ -18,11 +18,12 @@ impl State {
         let cursors = self.stream.cursor_items().map(|item| item.encode_to_vec());
         let ledgers = self.work.export().map(|item| Chunk { ledgers: vec![item], ..Chunk::default() }.encode_to_vec());
         let offsets = self.groups.by_name.frozen().flat_map(|(name, group)| {
-            let saved = move |(_, offset)| SavedGroup { name: name.clone(), offsets: vec![offset] };
+            let saved = move |(_, offset)| SavedGroup { name: name.clone(), offsets: vec![offset], share: None };
             group.offsets.frozen().map(saved).map(|group| SavedOffsets { groups: vec![group] }.encode_to_vec())
         });
+        let shares = self.groups.shares.saved().map(|group| SavedOffsets { groups: vec![group] }.encode_to_vec());
         let transactions = self.stream.export_transactions(self.next_offset).map(|item| item.encode_to_vec());
-        let mut items = cursors.chain(ledgers).chain(offsets).chain(transactions).peekable();
+        let mut items = cursors.chain(ledgers).chain(offsets).chain(shares).chain(transactions).peekable();
         items.peek().is_some().then(|| Box::new(items) as Items<_>)
     }
 

@@ -22,13 +22,13 @@ const MAX_PROTOCOLS: u64 = 32;
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
-fn group_name(name: &str) -> Result<TopicName> {
+pub(super) fn group_name(name: &str) -> Result<TopicName> {
     TopicName::parse(name)
         .map_err(|error| Error::new(error.kind, error.message.replacen("topic name", "group name", 1)))
 }
 
 /// `at` is the partition of `__groups` that the client has named.
-fn admit(admission: &Admission<'_>, at: (u64, u32), group: String, op: GroupOp) -> Result {
+pub(super) fn admit(admission: &Admission<'_>, at: (u64, u32), group: String, op: GroupOp) -> Result {
     let Some(topic) = admission.view.topic_by_name(GROUPS_TOPIC).filter(|topic| topic.id.0 == at.0) else {
         let message = format!("topic {} is not {GROUPS_TOPIC}; OpenGroups creates that", at.0);
         return Err(Error::new(ErrorKind::TopicNotFound, message));
@@ -40,17 +40,13 @@ fn admit(admission: &Admission<'_>, at: (u64, u32), group: String, op: GroupOp) 
     ))
 }
 
-fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: GroupOp) -> Result {
+/// Checked before the group's existence, which would otherwise show in the response.
+fn authorize(admission: &Admission<'_>, group: &TopicName, action: Action) -> Result<()> {
     if let Some(principal) = admission.identity.principal().filter(|own| own.is_foreign_to(&group.to_string())) {
         let message = format!("{principal} cannot use group {group} of another tenant; use TENANT/NAMESPACE/GROUP");
         return Err(Error::new(ErrorKind::Forbidden, message));
     }
-    let action = match op {
-        GroupOp::Describe(_) | GroupOp::Leave { .. } => Action::View,
-        GroupOp::Delete | GroupOp::DeleteOffsets(_) => Action::Delete,
-        _ => Action::Read,
-    };
-    // Checked before the group's existence, which would otherwise show in the response.
+    admission.identity.check_group_not_denied(group.as_str(), action)?;
     if let Some(principal) = admission.identity.principal().filter(|own| !own.may_on_group(action, group)) {
         let message = format!(
             "{principal} has no permission to {action} group {group}; grant {action}:group:{group}, or subscribe on a \
@@ -58,6 +54,27 @@ fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: G
         );
         return Err(Error::new(ErrorKind::Forbidden, message));
     }
+    Ok(())
+}
+
+/// What an operation needs on its group.
+pub(super) fn permission(op: &GroupOp) -> Action {
+    match op {
+        GroupOp::Describe(_) | GroupOp::Leave { .. } => Action::View,
+        GroupOp::Delete | GroupOp::DeleteOffsets(_) => Action::Delete,
+        GroupOp::Share(request) => match request.step() {
+            proto::ShareStep::Describe => Action::View,
+            proto::ShareStep::Delete => Action::Delete,
+            proto::ShareStep::ReadConfigs => Action::Inspect,
+            proto::ShareStep::Configure => Action::Configure,
+            _ => Action::Read,
+        },
+        _ => Action::Read,
+    }
+}
+
+pub(super) fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: GroupOp) -> Result {
+    authorize(admission, group, permission(&op))?;
     if coordinator_of(group) != at.1 {
         return Err(invalid(format!(
             "group {group} is coordinated by partition {}, not {}",
@@ -166,7 +183,6 @@ pub(crate) fn describe(admission: &Admission<'_>, body: &proto::DescribeGroup) -
 }
 
 pub(crate) fn delete(admission: &Admission<'_>, body: &proto::DeleteGroup) -> Result {
-    admission.identity.check_any_topic(Action::Subscribe)?;
     admit_for(admission, (body.topic_id, body.partition), &group_name(&body.group)?, GroupOp::Delete)
 }
 
@@ -176,7 +192,7 @@ pub(crate) fn list(admission: &Admission<'_>, body: &proto::ListGroups) -> Resul
 
 pub(crate) fn delete_offsets(admission: &mut Admission<'_>, body: &proto::DeleteOffsets) -> Result {
     let group = group_name(&body.group)?;
-    admission.identity.check_any_topic(Action::Subscribe)?;
+    authorize(admission, &group, Action::Delete)?;
     body.offsets.iter().try_for_each(|offsets| topic(admission, &group, offsets.topic_id).map(drop))?;
     check_feature(admission, KAFKA)?;
     admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::DeleteOffsets(body.offsets.clone()))
@@ -184,7 +200,7 @@ pub(crate) fn delete_offsets(admission: &mut Admission<'_>, body: &proto::Delete
 
 pub(crate) fn classic(admission: &mut Admission<'_>, body: &proto::ClassicGroup) -> Result {
     let (group, mut request) = (group_name(&body.group)?, body.clone());
-    admission.identity.check_any_topic(Action::Subscribe)?;
+    authorize(admission, &group, Action::Read)?;
     check_feature(admission, KAFKA)?;
     match request.step.as_mut().ok_or_else(|| invalid("the request has no step"))? {
         Step::Join(join) => {
@@ -207,14 +223,14 @@ pub(crate) fn classic(admission: &mut Admission<'_>, body: &proto::ClassicGroup)
 }
 
 /// Kafka's consumers choose their own ids, and librdkafka's contain `+` and `/`.
-fn is_consumer_id(id: &str) -> bool {
+pub(super) fn is_consumer_id(id: &str) -> bool {
     (1..=MAX_NAME_BYTES).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 /// The coordinator authorizes the subscription, because most heartbeats do not repeat it.
 pub(crate) fn consumer_heartbeat(admission: &Admission<'_>, body: &proto::ConsumerHeartbeat) -> Result {
     let (group, mut beat) = (group_name(&body.group)?, body.clone());
-    admission.identity.check_any_topic(Action::Subscribe)?;
+    authorize(admission, &group, Action::Read)?;
     check_feature(admission, CONSUMER_PROTOCOL)?;
     if !is_consumer_id(&beat.member) {
         let id = shown(&beat.member);

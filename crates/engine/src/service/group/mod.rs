@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 mod leader;
 mod pending;
+pub(crate) mod share;
 mod state;
 
 pub(crate) use self::leader::Coordinator;

@@ -12,6 +12,7 @@ use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, TopicId};
 use prost::Message;
 
 use super::pending::{Pending, PendingOffsets};
+use super::share::state::Shares;
 use crate::api::Response;
 use crate::service::machine::{Applying, Items, Machine, PER_ITEM, Verdict};
 use crate::service::map::PagedMap;
@@ -44,6 +45,7 @@ pub(crate) struct Member {
     #[prost(message, optional, tag = "7")]
     pub(crate) classic: Option<proto::ClassicMember>,
     /// Set under Kafka's consumer protocol, where `instance` is 0 and `topics` are those that its subscription selects.
+    /// A classic member of such a group has both parts, which needs the feature "share groups".
     #[prost(message, optional, tag = "8")]
     pub(crate) consumer: Option<proto::ConsumerMember>,
 }
@@ -73,7 +75,7 @@ impl Ownership {
 pub(crate) struct GroupChange {
     #[prost(string, tag = "1")]
     pub(crate) name: String,
-    #[prost(oneof = "Action", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6")]
     pub(crate) action: Option<Action>,
 }
 
@@ -87,6 +89,9 @@ pub(crate) enum Action {
     Delete(()),
     #[prost(message, tag = "5")]
     DeleteOffsets(Partitions),
+    /// Needs the feature "share groups".
+    #[prost(message, tag = "6")]
+    Share(Box<proto::ShareGroup>),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -106,6 +111,9 @@ pub(crate) struct Membership {
     /// Their offsets are removed.
     #[prost(uint64, repeated, tag = "4")]
     pub(crate) deleted_topics: Vec<u64>,
+    /// The group uses Kafka's consumer protocol. Needs the feature "share groups".
+    #[prost(bool, tag = "5")]
+    pub(crate) is_consumer: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -146,6 +154,8 @@ pub(crate) struct Group {
     pub(crate) generation: u64,
     pub(crate) members: BTreeMap<String, Arc<Member>>,
     pub(crate) offsets: PagedMap<PartitionId, GroupOffset>,
+    /// Its members last changed under Kafka's consumer protocol. An empty group keeps that type.
+    pub(crate) was_consumer: bool,
 }
 
 /// The memory that an offset is charged. Replicas have to agree on it.
@@ -184,11 +194,11 @@ pub(crate) fn too_many_groups() -> Error {
 
 impl Group {
     pub(crate) fn is_classic(&self) -> bool {
-        self.members.values().next().is_some_and(|member| member.classic.is_some())
+        !self.members.is_empty() && self.members.values().all(|member| member.classic.is_some())
     }
 
     pub(crate) fn is_consumer(&self) -> bool {
-        self.members.values().next().is_some_and(|member| member.consumer.is_some())
+        self.members.values().find(|member| member.classic.is_none()).is_some_and(|member| member.consumer.is_some())
     }
 
     /// The next offset to read, unless none or a negative one was committed.
@@ -203,7 +213,7 @@ impl Group {
         std::iter::successors(first, move |topic| Some(next(topic)?.0.topic)).map(|topic| topic.0)
     }
 
-    fn check_empty(&self, name: &str) -> Result<(), Error> {
+    pub(super) fn check_empty(&self, name: &str) -> Result<(), Error> {
         if self.members.is_empty() {
             return Ok(());
         }
@@ -256,6 +266,9 @@ impl Group {
     fn change_members(&mut self, change: &Membership) -> usize {
         let mut released = 0;
         self.generation = change.generation;
+        if !change.changed.is_empty() || !change.removed.is_empty() {
+            self.was_consumer = change.is_consumer;
+        }
         self.members.retain(|id, _| !change.removed.contains(id));
         self.members.extend(change.changed.iter().map(|(id, member)| (id.clone(), Arc::new(member.clone()))));
         if !change.deleted_topics.is_empty() {
@@ -273,6 +286,7 @@ pub(crate) struct Groups {
     pub(crate) by_name: PagedMap<String, Arc<Group>>,
     pub(crate) offset_bytes: usize,
     pub(super) pending: PendingOffsets,
+    pub(crate) shares: Shares,
 }
 
 impl Groups {
@@ -294,7 +308,13 @@ impl Groups {
 
     /// Sets offsets from a backup, whichever members their groups have.
     pub(crate) fn load(&mut self, saved: &SavedOffsets) -> Result<(), Error> {
-        saved.groups.iter().try_for_each(|group| self.put_offsets(&group.name, &group.offsets))
+        for group in &saved.groups {
+            match &group.share {
+                Some(share) => self.shares.load(&group.name, share),
+                None => self.put_offsets(&group.name, &group.offsets)?,
+            }
+        }
+        Ok(())
     }
 
     fn put_offsets(&mut self, name: &str, offsets: &[GroupOffset]) -> Result<(), Error> {
@@ -397,6 +417,7 @@ impl Machine for Groups {
                 Ok(Some(proto::DeleteGroupOk {}.into()))
             }
             Some(Action::DeleteOffsets(partitions)) => self.delete_offsets(name, &partitions.topics).map(Some),
+            Some(Action::Share(request)) => self.shares.apply(name, request).map(|response| Some(response.into())),
             None => Ok(None),
         }
     }
@@ -409,17 +430,22 @@ impl Machine for Groups {
             producer: Some(producer.0),
             ..GroupItem::default()
         });
-        Box::new(self.by_name.frozen().flat_map(|(name, group)| group_items(name, &group)).chain(pending))
+        let shares =
+            self.shares.items().map(|(name, share)| GroupItem { name, share: Some(share), ..GroupItem::default() });
+        Box::new(self.by_name.frozen().flat_map(|(name, group)| group_items(name, &group)).chain(pending).chain(shares))
     }
 
     fn restore(&mut self, item: GroupItem) -> Option<()> {
+        if let Some(share) = item.share {
+            return self.shares.restore(&item.name, share);
+        }
         if let Some(producer) = item.producer {
             let pending = item.offsets.into_iter().map(|offset| Pending { offset, rank: item.generation });
             pending.for_each(|pending| self.pending.insert(ProducerId(producer), &item.name, pending));
             return Some(());
         }
         let group = self.entry(&item.name);
-        group.generation = item.generation;
+        (group.generation, group.was_consumer) = (item.generation, item.was_consumer);
         for (id, member) in item.members {
             match group.members.get_mut(&id) {
                 Some(known) => Arc::make_mut(known).owned.extend(member.owned),
@@ -446,10 +472,16 @@ pub(crate) struct GroupItem {
     /// If set, the item has only a pending offset of this producer's transaction, whose rank is in `generation`.
     #[prost(int64, optional, tag = "9")]
     producer: Option<i64>,
+    /// If set, the item has only this part of a share group.
+    #[prost(message, optional, tag = "10")]
+    share: Option<proto::ShareGroupOk>,
+    #[prost(bool, tag = "11")]
+    was_consumer: bool,
 }
 
 fn group_items(name: String, group: &Group) -> impl Iterator<Item = GroupItem> + use<> {
-    let item = GroupItem { name, generation: group.generation, ..GroupItem::default() };
+    let item =
+        GroupItem { name, generation: group.generation, was_consumer: group.was_consumer, ..GroupItem::default() };
     let members = group.members.clone().into_iter().flat_map(|(id, member)| {
         let bare = Member { owned: Vec::new(), ..Member::clone(&member) };
         let parts: Vec<_> = member.owned.chunks(PER_ITEM).map(<[_]>::to_vec).collect();

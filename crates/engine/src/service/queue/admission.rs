@@ -32,11 +32,11 @@ type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 /// A topic id, a partition and a group.
 type Target<'a> = (u64, u32, &'a str);
 
-fn group_name(name: &str) -> Result<&str> {
+pub(super) fn group_name(name: &str) -> Result<&str> {
     if name.is_empty() { Ok(DEFAULT_GROUP) } else { check_work_group_name(name).map(|()| name) }
 }
 
-fn member(id: u64) -> Result<u64> {
+pub(super) fn member(id: u64) -> Result<u64> {
     if id == 0 { Err(invalid("member id 0 is invalid; choose a random one")) } else { Ok(id) }
 }
 
@@ -55,10 +55,24 @@ fn locate(
         check_uncompacted(topic)?;
     }
     let (partition, group) = (find_partition(topic, partition)?, group_name(group)?);
-    topic.work_group(group).map(|_| (partition, group.to_owned()))
+    if topic.work_group(group)?.share.is_some() {
+        check_share_group(admission, topic, group, action)?;
+    }
+    Ok((partition, group.to_owned()))
 }
 
-fn admit(admission: &mut Admission<'_>, target: Target<'_>, action: Action, request: WorkRequest) -> Result {
+/// A share group's work group has that group's access rules on every protocol. `action` is the one on the topic.
+fn check_share_group(admission: &Admission<'_>, topic: &TopicView, group: &str, action: Action) -> Result<()> {
+    let not_denied =
+        |action| admission.identity.check_group_not_denied(&format!("{}/{group}", topic.namespace()), action);
+    match action {
+        Action::Subscribe => super::share_admission::check_group(admission, &topic.name, group, Action::Read),
+        Action::View => not_denied(Action::View),
+        _ => [Action::Configure, Action::Delete].into_iter().try_for_each(not_denied),
+    }
+}
+
+pub(super) fn admit(admission: &mut Admission<'_>, target: Target<'_>, action: Action, request: WorkRequest) -> Result {
     let (partition, group) = locate(admission, target, action)?;
     Ok(Admitted::Partition(partition, PartitionRequest::Service(ServiceRequest::Work(group, request))))
 }
@@ -125,6 +139,9 @@ pub(crate) fn subscribe(
 
 pub(crate) fn lease(admission: &mut Admission<'_>, body: &proto::Lease) -> Result {
     at_most("messages", body.max_messages.into(), MAX_PREFETCH.into())?;
+    if body.is_shared {
+        super::share_admission::authorize(admission, body.topic_id, &body.group)?;
+    }
     let request = WorkRequest::Lease {
         member: member(body.member)?,
         max_messages: body.max_messages.max(1),
@@ -134,6 +151,7 @@ pub(crate) fn lease(admission: &mut Admission<'_>, body: &proto::Lease) -> Resul
             is_named: body.is_named,
             spans_partitions: body.spans_partitions,
             holds_others: body.holds_others,
+            is_shared: body.is_shared,
         },
     };
     admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
@@ -213,25 +231,31 @@ pub(crate) fn discard(admission: &mut Admission<'_>, body: &proto::Discard) -> R
 }
 
 pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGroup) -> Result {
-    let proto::ChangeWorkGroup { topic, group, create, set, paused, delete } = body.clone();
+    let proto::ChangeWorkGroup { topic, group, create, set, paused, delete, share } = body.clone();
     let only_creates = create && set.is_empty() && paused.is_none() && !delete;
     admission.named(&topic, Action::Manage).or_else(|error| match only_creates {
         true => admission.named(&topic, Action::Subscribe),
         false => Err(error),
     })?;
-    check_dead_letter(admission, &set)?;
+    check_dead_letter(admission, &topic, &set)?;
+    if let Ok(known) = find_topic(admission.view, &topic)
+        && !only_creates
+        && known.work_groups.get(group_name(&group)?).is_some_and(|own| own.share.is_some())
+    {
+        check_share_group(admission, known, group_name(&group)?, Action::Manage)?;
+    }
     check_feature(admission, needed_features(&set) & QUEUE_POLICIES)?;
     if let Ok(known) = find_topic(admission.view, &topic)
         && create
     {
         check_uncompacted(known)?;
     }
-    let change = WorkGroupChange { topic, group: group_name(&group)?.to_owned(), create, set, paused, delete };
+    let change = WorkGroupChange { topic, group: group_name(&group)?.to_owned(), create, set, paused, delete, share };
     Ok(Admitted::Controller(ControllerRequest::ChangeWorkGroup(change)))
 }
 
 /// The broker publishes dead letters on behalf of the principal that chooses their topic.
-pub(crate) fn check_dead_letter(admission: &Admission<'_>, set: &BTreeMap<String, String>) -> Result<()> {
+pub(crate) fn check_dead_letter(admission: &Admission<'_>, topic: &str, set: &BTreeMap<String, String>) -> Result<()> {
     let target = set.get("dead_letter").filter(|name| !matches!(name.as_str(), "none" | "unlimited"));
     // The catalog rejects a value that is no name.
     match target.and_then(|name| TopicName::parse(name).ok()) {
@@ -241,6 +265,7 @@ pub(crate) fn check_dead_letter(admission: &Admission<'_>, set: &BTreeMap<String
         )),
         Some(name) => {
             admission.identity.check_name(&name, Action::Publish)?;
+            admission.identity.check_not_denied(TopicName::parse(topic)?.as_str(), Action::Subscribe)?;
             admission.view.topic_by_name(name.as_str()).map_or(Ok(()), |topic| with_records(topic).map(drop))
         }
         None => Ok(()),
@@ -258,6 +283,7 @@ pub(crate) fn check_dead_letter_exchange(
         return Ok(());
     }
     let name = TopicName::parse(topic)?;
+    admission.identity.check_not_denied(name.as_str(), Action::Subscribe)?;
     let all = format!("{}/{}/*", name.tenant(), name.namespace());
     if admission.identity.rights_by_name(&all).allow(Action::Publish) {
         return Ok(());
@@ -274,7 +300,7 @@ pub(crate) fn redrive(admission: &mut Admission<'_>, body: &proto::Redrive) -> R
     admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
 }
 
-fn check_uncompacted(topic: &TopicView) -> Result<()> {
+pub(super) fn check_uncompacted(topic: &TopicView) -> Result<()> {
     if topic.config.compacts() {
         return Err(invalid(format!(
             "{} is compacted, so work groups would miss messages; use a consumer group",

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod capacity;
 pub(crate) mod intake;
 mod leader;
+pub(crate) mod share_admission;
 mod state;
 
 pub(crate) use self::leader::WorkGroups;

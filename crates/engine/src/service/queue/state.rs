@@ -151,6 +151,9 @@ pub(crate) struct WorkChange {
     /// See [`Progress::sealed_version`]. Needs the feature "staged restores".
     #[prost(uint64, tag = "21")]
     pub(crate) sealed_version: u64,
+    /// Every message from `start_at` on is unsettled again, without failures. Needs the feature "share groups".
+    #[prost(bool, tag = "22")]
+    pub(crate) restarts: bool,
 }
 
 impl WorkChange {
@@ -329,6 +332,13 @@ impl Machine for Ledgers {
             return;
         }
         let ledger = self.by_id.entry(change.group).or_default();
+        if change.restarts {
+            *ledger = Ledger {
+                progress: Progress { next: 0, ..ledger.progress },
+                presence: ledger.presence,
+                ..Ledger::default()
+            };
+        }
         ledger.settle_range(0..change.start_at);
         for (offset, failure) in &change.failed {
             if ledger.is_unsettled(*offset) {

@@ -15,7 +15,8 @@ use lockgate_wire::{Error, ErrorKind, Offset, PartitionId, ProducerId, WallMs};
 use super::dedup::{ID_BYTES, PAIR_BYTES_MAX};
 use super::inspection::inspect;
 use crate::admission::{
-    Admission, Admitted, Source, at_most, check_feature, check_node_limit, find_partition, invalid, page, with_records,
+    Admission, Admitted, Source, at_most, check_feature, check_node_limit, check_open, find_partition, invalid, page,
+    with_records,
 };
 use crate::api::{PartitionRequest, Start, StreamRequest};
 use crate::service::transaction::admission::check_kind;
@@ -114,7 +115,10 @@ pub(crate) fn list_offsets(
     body: &proto::ListOffsets,
 ) -> Result<Admitted<'static>, Error> {
     let (time, isolation) = (body.timestamp_ms.map(WallMs), isolation(body.isolation)?);
-    read(admission, body.topic_id, body.partition, StreamRequest::ListOffsets { time, isolation })
+    let action = if body.is_monitor { Action::View } else { Action::Subscribe };
+    let topic = check_open(admission.view, admission.identity.topic(admission.view, body.topic_id, action)?)?;
+    let partition = find_partition(with_records(topic)?, body.partition)?;
+    Ok(stream(partition, StreamRequest::ListOffsets { time, isolation }))
 }
 
 pub(crate) fn commit_cursor(

@@ -18,7 +18,7 @@ const MAX_EXAMINED: usize = 20_000;
 const STUCK_MS: u64 = 60_000;
 
 pub(super) fn may_view(principal: Option<&Principal>, id: &str) -> bool {
-    principal.is_none_or(|own| own.may_on_transaction(Action::View, id) || own.may_on_cluster(Action::View))
+    principal.is_none_or(|own| own.may_on_transaction(Action::View, id))
 }
 
 pub(super) fn list(

@@ -70,10 +70,10 @@ fn check_policy(identity: &Identity, policy: &proto::AmqpPolicy) -> Result<(), E
     if policy.is_operator {
         return identity.check_manager_of(tenant_of(namespace));
     }
-    let rights = identity.rights_by_name(&format!("{namespace}/*"));
-    if [Configure, Publish, Subscribe].into_iter().all(|one| rights.allow(one))
-        || identity.permissions(namespace).may_set_policies()
-    {
+    let (all, needed) = (format!("{namespace}/*"), [Configure, Publish, Subscribe]);
+    needed.into_iter().try_for_each(|one| identity.check_not_denied(&all, one))?;
+    let rights = identity.rights_by_name(&all);
+    if needed.into_iter().all(|one| rights.allow(one)) || identity.permissions(namespace).may_set_policies() {
         return Ok(());
     }
     let message = format!("changing a policy needs the grant manage:namespace:{namespace}, or the tag policymaker");
@@ -114,7 +114,8 @@ fn check_dead_letters(name: &Name<'_>, queue: &proto::AmqpQueue) -> Result<(), E
     let argument = |name: &str| queue.arguments.get(name).and_then(proto::AmqpValue::as_text);
     let Some(exchange) = argument("x-dead-letter-exchange") else { return Ok(()) };
     name.check(Read, &[Create, Subscribe])?;
-    name.check_forward(exchange).or_else(|error| match argument("x-dead-letter-routing-key") {
+    name.identity.check_not_denied(name.topic.as_str(), Subscribe)?;
+    name.check_redirect(exchange).or_else(|error| match argument("x-dead-letter-routing-key") {
         _ if !exchange.is_empty() => Err(error),
         Some(target) => name.identity.check_name(&topic(name.namespace, target)?, Publish),
         None => Err(Error::new(error.kind, format!("{}, or x-dead-letter-routing-key", error.message))),
@@ -126,7 +127,7 @@ fn check_alternate(name: &Name<'_>, exchange: &proto::AmqpExchange) -> Result<()
     let Some(target) = exchange.arguments.get("alternate-exchange").and_then(proto::AmqpValue::as_text) else {
         return Ok(());
     };
-    name.check(Read, &[Create]).and_then(|()| name.check_forward(target))
+    name.check(Read, &[Create]).and_then(|()| name.check_redirect(target))
 }
 
 fn topic(namespace: &str, name: &str) -> Result<TopicName, Error> {
@@ -156,8 +157,10 @@ impl<'a> Name<'a> {
         Ok(Self { identity, namespace, name, topic })
     }
 
-    /// RabbitMQ's permission is enough, and so is one of the actions on the topic. The error names the first.
+    /// RabbitMQ's permission is enough, and so is one of the actions on the topic. The error names the first, which
+    /// must not be denied.
     fn check(&self, permission: Action, actions: &[Action]) -> Result<(), Error> {
+        self.identity.check_not_denied(self.topic.as_str(), actions[0])?;
         let rights = self.identity.rights_by_name(self.topic.as_str());
         if actions.iter().any(|action| rights.allow(*action))
             || self.identity.permissions(self.namespace).has(permission, self.name)
@@ -165,6 +168,12 @@ impl<'a> Name<'a> {
             return Ok(());
         }
         self.identity.check_name(&self.topic, actions[0])
+    }
+
+    /// The broker routes such messages later, to any queue that is then bound, so none may be denied.
+    fn check_redirect(&self, exchange: &str) -> Result<(), Error> {
+        self.check_forward(exchange)?;
+        self.identity.check_not_denied(&format!("{}/*", self.namespace), Publish)
     }
 
     /// Authorizes passing messages on to an exchange of the same namespace.

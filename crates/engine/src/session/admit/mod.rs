@@ -16,7 +16,9 @@ use crate::api::{ClusterRequest, ControllerRequest, NodeRequest, Request, Secret
 use crate::config::limits::{Limits, PAGE};
 use crate::service::cache::admission as cache;
 use crate::service::group::admission as group;
+use crate::service::group::share::admission as share_groups;
 use crate::service::queue::admission as queue;
+use crate::service::queue::share_admission as share_work;
 use crate::service::stream::admission as stream;
 use crate::service::transaction::admission as transaction;
 
@@ -33,7 +35,11 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::Close(_) => Admitted::Close,
         Request::Topology(body) => topology(body, &admission.node.limits)?,
         Request::ListTopics(body) => Admitted::Query(Query::Topics { after: &body.after, limit: page(body.limit) }),
-        Request::DescribeTopic(body) => Admitted::Describe { name: admission.named(&body.name, Action::View)? },
+        Request::DescribeTopic(body) => {
+            let name = admission.named(&body.name, Action::View)?;
+            admission.identity.check_not_denied(&name, Action::Inspect)?;
+            Admitted::Describe { name }
+        }
         Request::CreateTopic(body) => {
             if proto::TopicKind::try_from(body.kind).is_err() {
                 return Err(invalid(format!(
@@ -41,7 +47,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
                     body.kind
                 )));
             }
-            queue::check_dead_letter(admission, &body.settings)?;
+            queue::check_dead_letter(admission, &body.name, &body.settings)?;
             queue::check_dead_letter_exchange(admission, &body.name, &body.settings)?;
             admission.change_topic(&body.name, Action::Create, ControllerRequest::CreateTopic(body.clone()))?
         }
@@ -49,7 +55,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             admission.change_topic(name, Action::Delete, ControllerRequest::DeleteTopic { name: name.clone() })?
         }
         Request::AlterTopic(body) => {
-            queue::check_dead_letter(admission, &body.set)?;
+            queue::check_dead_letter(admission, &body.name, &body.set)?;
             queue::check_dead_letter_exchange(admission, &body.name, &body.set)?;
             let proto::AlterTopic { name, set, if_version } = body.clone();
             admission.change_topic(
@@ -122,7 +128,8 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             admission.manage_cluster(ControllerRequest::ChangeSettings { set, if_version })?
         }
         Request::InitProducer(_) => {
-            if admission.source != Source::Router || !admission.identity.has_exchange_grant() {
+            let is_routed = admission.source == Source::Router && admission.identity.has_exchange_grant();
+            if !is_routed && !admission.identity.has_kafka_grant(Action::Publish) {
                 admission.identity.check_any_topic(Action::Publish)?;
             }
             Admitted::Controller(ControllerRequest::InitProducer)
@@ -152,6 +159,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::ListMessages(body) => queue::list(admission, body)?,
         Request::Redrive(body) => queue::redrive(admission, body)?,
         Request::Discard(body) => queue::discard(admission, body)?,
+        Request::ChangeWorkGroup(body) if body.share.is_some() => share_work::change_group(admission, body)?,
         Request::ChangeWorkGroup(body) => queue::change_group(admission, body)?,
         Request::ListWorkGroups(body) => Admitted::Query(Query::WorkGroups(
             find_topic(admission.view, &admission.named(&body.topic, Action::View)?)?.clone(),
@@ -168,6 +176,8 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::DeleteGroup(body) => group::delete(admission, body)?,
         Request::DeleteOffsets(body) => group::delete_offsets(admission, body)?,
         Request::ClassicGroup(body) => group::classic(admission, body)?,
+        Request::ShareGroup(body) => share_groups::admit(admission, body)?,
+        Request::ShareWork(body) => share_work::admit(admission, body)?,
         Request::ConsumerHeartbeat(body) => group::consumer_heartbeat(admission, body)?,
         Request::ChangeTransaction(body) => transaction::change(admission, body)?,
         Request::ListTransactions(body) => transaction::list(admission, body)?,

@@ -25,6 +25,7 @@ mod retries;
 mod schedules;
 mod seals;
 mod sessions;
+mod share_access;
 mod storage;
 mod validation;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BufMut;
+use lockgate_catalog::access::DENY_PREFIX;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{self, PrincipalKind};
 
@@ -39,30 +40,36 @@ impl NewAcl {
     }
 
     fn grant(&self, translator: &Translator) -> Outcome<(Holder, String)> {
-        if self.permission != ALLOW {
-            return Err(invalid(format!("invalid permission type {}; use ALLOW", self.permission)));
-        }
+        let prefix = match self.permission {
+            ALLOW => "",
+            DENY => DENY_PREFIX,
+            other => return Err(invalid(format!("invalid permission type {other}; use ALLOW or DENY"))),
+        };
         if self.host != ANY_HOST {
             return Err(invalid(format!(
                 "an ACL cannot be restricted to the host {}; use the host *, and restrict addresses in the network",
                 shown(&self.host)
             )));
         }
-        Ok((parse_principal(&self.principal)?, translator.grant(&self.resource, self.operation)?.to_string()))
+        Ok((
+            parse_principal(&self.principal)?,
+            format!("{prefix}{}", translator.grant(&self.resource, self.operation)?),
+        ))
     }
 }
 
 async fn create_all(cx: &Cx, acls: &[NewAcl]) -> Outcome<Vec<Outcome<()>>> {
     let translator = Translator::of_login(cx).await?;
     principals::check_count("ACLs", acls.len(), MAX_CREATED)?;
-    // The other ACLs alone would allow what the DENY is meant to exclude.
-    if acls.iter().any(|acl| acl.permission == DENY) {
-        return Err(invalid(
-            "DENY is not supported, so no ACL of this request was created; allow only the names or prefixes that the \
-             principal needs",
-        ));
-    }
     let planned: Vec<_> = acls.iter().map(|acl| acl.grant(&translator)).collect();
+    // The other ACLs alone would allow what the DENY is meant to exclude.
+    let mut denials = acls.iter().zip(&planned).filter(|(acl, _)| acl.permission == DENY);
+    if let Some(failure) = denials.find_map(|(_, outcome)| outcome.as_ref().err()) {
+        return Err(invalid(format!(
+            "no ACL of this request was created, because a DENY is invalid: {}",
+            failure.message
+        )));
+    }
     let mut grants = BTreeMap::<&Holder, BTreeSet<&String>>::new();
     for (holder, grant) in planned.iter().flatten() {
         grants.entry(holder).or_default().insert(grant);

@@ -7,9 +7,9 @@ use bytes::BufMut;
 use lockgate_catalog::access::Principal;
 use lockgate_wire::proto;
 
+use super::ANY_HOST;
 use super::filter::{Filter, check_matches};
 use super::translation::{PRINCIPAL_TYPES, Resource, Translator, invalid};
-use super::{ALLOW, ANY_HOST};
 use crate::context::Cx;
 use crate::errors::{Outcome, Result, code, message};
 use crate::handlers::principals;
@@ -23,8 +23,8 @@ const MAX_FILTERS: usize = 1_000;
 struct Removal {
     /// As Kafka names it.
     principal: String,
-    /// The index of a filter, and the resource and operation that it matches.
-    matches: BTreeSet<(usize, Resource, i8)>,
+    /// The index of a filter, and the resource, operation and permission type that it matches.
+    matches: BTreeSet<(usize, Resource, i8, i8)>,
     change: proto::ProvisionPrincipal,
     /// Why the change would differ from what the response says.
     obstacle: Option<String>,
@@ -37,6 +37,7 @@ struct Deleted {
     resource: Resource,
     principal: String,
     operation: i8,
+    permission: i8,
 }
 
 fn plan(translator: &Translator, filters: &[Filter], holder: &Principal, principal: String) -> Removal {
@@ -51,9 +52,9 @@ fn plan(translator: &Translator, filters: &[Filter], holder: &Principal, princip
         let Some(listed) = translator.acls(grant) else { continue };
         let mut matched = BTreeSet::new();
         for &(index, filter) in &filters {
-            for &operation in listed.operations.iter().filter(|one| filter.matches(&listed.resource, **one)) {
+            for &operation in listed.operations.iter().filter(|one| filter.matches(&listed, **one)) {
                 matched.insert(operation);
-                removal.matches.insert((index, listed.resource.clone(), operation));
+                removal.matches.insert((index, listed.resource.clone(), operation, listed.permission));
             }
         }
         if matched.is_empty() {
@@ -64,7 +65,7 @@ fn plan(translator: &Translator, filters: &[Filter], holder: &Principal, princip
             removal.obstacle = Some(format!("{holder} has {grant} through a role; change or revoke the role"));
         } else if !listed.is_complete || matched.len() < listed.operations.len() {
             removal.obstacle = Some(format!(
-                "{holder} has {grant}, which allows more than the matching ACLs; revoke it with the lockgate command"
+                "{holder} has {grant}, which covers more than the matching ACLs; revoke it with the lockgate command"
             ));
         } else {
             removal.change.revoke.push(grant.to_string());
@@ -94,12 +95,13 @@ async fn delete_all(cx: &Cx, filters: &[Filter]) -> Outcome<Vec<Vec<Deleted>>> {
             Some(why) => Err(invalid(format!("no ACL of {principal} was deleted: {why}"))),
             None => principals::provision(cx, &change, deadline).await,
         };
-        for (index, resource, operation) in matches {
+        for (index, resource, operation, permission) in matches {
             by_filter[index].push(Deleted {
                 outcome: outcome.clone(),
                 resource,
                 principal: principal.clone(),
                 operation,
+                permission,
             });
         }
     }
@@ -121,7 +123,7 @@ pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
             out.string(&acl.principal);
             out.string(ANY_HOST);
             out.bytes.put_i8(acl.operation);
-            out.bytes.put_i8(ALLOW);
+            out.bytes.put_i8(acl.permission);
         });
     });
     out.end_struct();

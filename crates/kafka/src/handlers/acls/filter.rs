@@ -1,7 +1,7 @@
 //! The filter of DescribeAcls and DeleteAcls.
 
-use super::translation::{LITERAL, PREFIXED, Resource};
-use super::{ALLOW, ANY_HOST, MAX_ACLS};
+use super::translation::{LITERAL, Listed, PREFIXED, Resource};
+use super::{ANY_HOST, MAX_ACLS};
 use crate::errors::{Code, Failure, Outcome, Result};
 use crate::reader::Reader;
 
@@ -35,20 +35,20 @@ impl Filter {
 
     /// Whether it can match any ACL of this principal.
     pub(super) fn applies_to(&self, principal: &str) -> bool {
-        [ANY, ALLOW].contains(&self.permission)
-            && self.principal.as_ref().is_none_or(|wanted| wanted == principal)
+        self.principal.as_ref().is_none_or(|wanted| wanted == principal)
             && self.host.as_ref().is_none_or(|host| host == ANY_HOST)
     }
 
     /// Whether it matches an ACL of a principal that it applies to.
-    pub(super) fn matches(&self, resource: &Resource, operation: i8) -> bool {
-        let Resource { kind, name, pattern_type } = resource;
+    pub(super) fn matches(&self, listed: &Listed, operation: i8) -> bool {
+        let Resource { kind, name, pattern_type } = &listed.resource;
         let has_name = self.name.as_ref().is_none_or(|wanted| match (self.pattern_type, *pattern_type) {
             (MATCH, PREFIXED) => wanted.starts_with(name),
             (MATCH, _) => wanted == name || name == "*",
             _ => wanted == name,
         });
         has_name
+            && [ANY, listed.permission].contains(&self.permission)
             && [ANY, *kind].contains(&self.resource_type)
             && [ANY, MATCH, *pattern_type].contains(&self.pattern_type)
             && [ANY, operation].contains(&self.operation)

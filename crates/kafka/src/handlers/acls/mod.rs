@@ -10,7 +10,7 @@ pub(crate) use self::create::create;
 pub(crate) use self::delete::delete;
 pub(crate) use self::describe::describe;
 
-/// Permission types. Every grant allows.
+/// Permission types.
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 /// The host of every grant.

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 use lockgate_catalog::ClusterView;
-use lockgate_catalog::access::Grant;
-use lockgate_wire::name::{check_principal_name, shown};
+use lockgate_catalog::access::{Grant, check_user_name};
+use lockgate_wire::name::shown;
 use lockgate_wire::proto::PrincipalKind;
 
+use super::{ALLOW, DENY};
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result};
 use crate::group_ids::{self, ESCAPED};
 use crate::handlers::operations::{
-    ALL, ALTER, ALTER_CONFIGS, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, IDEMPOTENT_WRITE, READ, WRITE, on_topic,
+    ALL, ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, IDEMPOTENT_WRITE, READ,
+    WRITE, on_topic,
 };
 use crate::handlers::principals;
 use crate::reader::Reader;
@@ -33,7 +35,7 @@ pub(super) const PRINCIPAL_TYPES: [(PrincipalKind, &str); 2] =
     [(PrincipalKind::User, "User"), (PrincipalKind::ApiKey, "Key")];
 
 /// A resource type, an operation, and the start of their grant.
-const GRANTS: [(i8, i8, &str); 17] = [
+const GRANTS: [(i8, i8, &str); 26] = [
     (TOPIC, READ, "read:topic"),
     (TOPIC, WRITE, "write:topic"),
     (TOPIC, CREATE, "create:topic"),
@@ -46,11 +48,20 @@ const GRANTS: [(i8, i8, &str); 17] = [
     (GROUP, READ, "read:group"),
     (GROUP, DESCRIBE, "view:group"),
     (GROUP, DELETE, "delete:group"),
+    (GROUP, DESCRIBE_CONFIGS, "inspect:group"),
+    (GROUP, ALTER_CONFIGS, "configure:group"),
     (GROUP, ALL, "all:group"),
     (TRANSACTIONAL_ID, WRITE, "publish:transaction"),
     (TRANSACTIONAL_ID, DESCRIBE, "view:transaction"),
     (TRANSACTIONAL_ID, ALL, "all:transaction"),
     (CLUSTER, IDEMPOTENT_WRITE, "publish:producer"),
+    (CLUSTER, CREATE, "create:kafka"),
+    (CLUSTER, ALTER, "alter:kafka"),
+    (CLUSTER, DESCRIBE, "view:kafka"),
+    (CLUSTER, CLUSTER_ACTION, "replicate:kafka"),
+    (CLUSTER, DESCRIBE_CONFIGS, "inspect:kafka"),
+    (CLUSTER, ALTER_CONFIGS, "configure:kafka"),
+    (CLUSTER, ALL, "all:kafka"),
 ];
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -86,6 +97,7 @@ impl Resource {
 pub(super) struct Listed {
     pub(super) resource: Resource,
     pub(super) operations: Vec<i8>,
+    pub(super) permission: i8,
     /// False if the grant also applies beyond this resource, such as in other namespaces.
     pub(super) is_complete: bool,
 }
@@ -102,7 +114,7 @@ pub(super) fn parse_principal(text: &str) -> Outcome<(PrincipalKind, String)> {
     if name == "*" {
         return Err(invalid("an ACL cannot apply to every principal; name each one, or give them a role"));
     }
-    check_principal_name(name).map_err(|error| invalid(error.message))?;
+    check_user_name(name).map_err(|error| invalid(error.message))?;
     Ok((kind, name.to_owned()))
 }
 
@@ -120,13 +132,16 @@ impl Translator {
 
     /// `None` if the grant does not apply in the namespace, or Kafka has nothing like it.
     pub(super) fn acls(&self, grant: &Grant) -> Option<Listed> {
+        if let Some(denied) = grant.denied() {
+            return self.acls(&denied).map(|listed| Listed { permission: DENY, ..listed });
+        }
         let text = grant.to_string();
         let (colon, _) = text.match_indices(':').nth(1)?;
         let (start, full) = (&text[..colon], &text[colon + 1..]);
         let on_topics =
             |pattern: &str| -> Vec<i8> { on_topic(grant.topic_rights(&self.namespace.full(pattern))).collect() };
         let partial = |kind, name: &str, operations| {
-            Some(Listed { resource: Resource::literal(kind, name), operations, is_complete: false })
+            Some(Listed { resource: Resource::literal(kind, name), operations, permission: ALLOW, is_complete: false })
         };
         match start {
             "view:cluster" => return partial(CLUSTER, CLUSTER_NAME, vec![DESCRIBE]),
@@ -140,7 +155,12 @@ impl Translator {
             Some((kind, operation, _)) => (kind, vec![operation]),
             None => (TOPIC, on_topics(pattern)),
         };
-        Some(Listed { resource: self.resource(kind, pattern), operations, is_complete: local == *grant })
+        Some(Listed {
+            resource: self.resource(kind, pattern),
+            operations,
+            permission: ALLOW,
+            is_complete: local == *grant,
+        })
     }
 
     /// A pattern that Kafka cannot express keeps its stars, as a literal name.
@@ -160,13 +180,12 @@ impl Translator {
         let Some((_, _, start)) = GRANTS.into_iter().find(|row| (row.0, row.1) == (resource.kind, operation)) else {
             let remedy = match resource.kind {
                 TOPIC => "use Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs or All",
-                GROUP => "use Read, Describe, Delete or All on a group",
+                GROUP => "use Read, Describe, Delete, DescribeConfigs, AlterConfigs or All on a group",
                 TRANSACTIONAL_ID => "use Write, Describe or All on a transactional id",
                 CLUSTER => {
-                    "only IdempotentWrite is supported on the cluster; allow Create on the topic *, or give the wider \
-                     view:cluster:* or manage:cluster:* with `lockgate user grant`"
+                    "use Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite or All"
                 }
-                _ => "use a topic, a group or a transactional id",
+                _ => "use a topic, a group, a transactional id or the cluster",
             };
             let kind = resource.kind;
             return Err(invalid(format!("no grant equals operation {operation} on resource type {kind}; {remedy}")));
@@ -253,12 +272,12 @@ mod tests {
             (prefixed(GROUP, "_"), READ),
             (Resource::literal(TOPIC, "t/other/a"), READ),
             (Resource::literal(GROUP, "t/other/a"), READ),
-            (Resource::literal(CLUSTER, CLUSTER_NAME), ALTER),
+            (Resource::literal(CLUSTER, CLUSTER_NAME), READ),
         ];
         for (resource, operation) in acls {
             assert!(translator().grant(&resource, operation).is_err(), "{resource:?}");
         }
-        for principal in ["User:*", "ann", "Group:ann", "User:CN=ann"] {
+        for principal in ["User:*", "ann", "Group:ann", "User:t/CN=ann"] {
             assert!(parse_principal(principal).is_err(), "{principal}");
         }
     }

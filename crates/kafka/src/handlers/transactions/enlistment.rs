@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_catalog::access::Action;
 use lockgate_wire::MonoTime;
 use lockgate_wire::proto::TopicPartitions;
 
@@ -35,14 +36,11 @@ pub(crate) async fn authorize(cx: &Cx, id: &str) -> Outcome<()> {
     }
     let full = full_id(&topics::namespace(cx).await.map_err(failure)?, id).map_err(failure)?;
     match Authorized::load_if(cx, true).await {
-        Some(grants) if grants.may_use_transaction(&full) => {
+        Some(grants) => {
+            grants.check_transaction(Action::Publish, &full)?;
             cx.enlistment.borrow_mut().authorized = Some((id.to_owned(), cx.clock.now().plus_ms(VALID_MS)));
             Ok(())
         }
-        Some(_) => Err(Failure::new(
-            Code::TransactionalIdAuthorizationFailed,
-            "the login has no grant on the transactional id",
-        )),
         None => Err(Failure::new(Code::NotEnoughReplicas, "the login's grants are unavailable; retry")),
     }
 }

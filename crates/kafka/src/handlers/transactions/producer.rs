@@ -2,6 +2,7 @@
 
 use bytes::BufMut;
 use kafka_protocol::messages::{AddOffsetsToTxnResponse, EndTxnResponse, InitProducerIdResponse, ProducerId};
+use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::change_transaction::Step;
 use lockgate_wire::proto::{self, TransactionalProducer};
@@ -9,7 +10,8 @@ use lockgate_wire::proto::{self, TransactionalProducer};
 use super::{Caller, authorize, enlist, failure, fenced_as_stale, is_enabled, locate, not_enabled};
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result, code};
-use crate::handlers::group_offsets::{Committer, check_partition, commit_offsets, topic_with};
+use crate::handlers::group_offsets::{Committer, check_partition, commit_offsets, fail_all, topic_with};
+use crate::handlers::operations::Authorized;
 use crate::reader::{ByTopic, Reader};
 use crate::response::{Body, Writer, encode};
 use crate::topics::{self, Group};
@@ -84,12 +86,23 @@ pub(crate) async fn add_partitions(cx: &Cx, request: &mut Reader) -> Result<Body
         (false, _) => Err(Failure::new(Code::OperationNotAttempted, "")),
     };
     valid.into_iter().for_each(|one| *one = code(&outcome));
+    if !invalid.is_empty()
+        && let Err(Failure { code: denied @ Code::TransactionalIdAuthorizationFailed, .. }) =
+            authorize(cx, &caller.id).await
+    {
+        checked.iter_mut().flat_map(|(_, partitions)| partitions).for_each(|(_, one)| *one = denied.code());
+    }
     Ok(by_partition(request, checked))
 }
 
 pub(crate) async fn add_offsets(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let (caller, group) = (read_caller(request)?, request.string()?);
     let added = async {
+        if let Some(Err(denied)) =
+            Authorized::load_if(cx, true).await.map(|own| own.check_group(cx, Action::Read, &group))
+        {
+            return authorize(cx, &caller.id).await.and(Err(denied));
+        }
         let Group { topic_id, partition, .. } = topics::group(cx, &group).await.map_err(Failure::of_group)?;
         caller.add(cx, vec![proto::TopicPartitions { topic_id, partitions: vec![partition] }]).await
     };
@@ -123,11 +136,7 @@ pub(crate) async fn commit_offsets_in_transaction(cx: &Cx, request: &mut Reader)
                 Committer { group, generation, member, instance_id, producer: Some(producer), knows_epochs: false };
             commit_offsets(cx, committer, requested).await
         }
-        Err(failure) => {
-            let fail =
-                |partitions: Vec<_>| partitions.into_iter().map(|(index, _)| (index, failure.code.code())).collect();
-            requested.into_iter().map(|(name, partitions)| (name, fail(partitions))).collect()
-        }
+        Err(failure) => fail_all(requested, failure.code.code()),
     };
     for (_, code) in codes.iter_mut().flat_map(|(_, partitions)| partitions) {
         let retry = Code::CoordinatorLoadInProgress.code();

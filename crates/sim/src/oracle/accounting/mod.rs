@@ -12,7 +12,9 @@ mod policies;
 mod publisher;
 mod queue;
 mod removals;
+mod restarts;
 mod restore;
+mod share_consumer;
 mod worker;
 
 use std::future::poll_fn;
@@ -83,6 +85,8 @@ pub fn accounting_oracles(seed: u64, first: ClientNo, scope: AccountingScope) ->
     let mut rng = Rng::new(seed ^ POLICY_STREAM);
     if rng.coin() {
         oracles.push(Program::start(next + 2, Protocol::Amqp, SETTLING_ALLOWANCE, |host| policies::change(host, rng)));
+    } else {
+        oracles.push(Program::start(next + 2, Protocol::Amqp, SETTLING_ALLOWANCE, restarts::run));
     }
     oracles
 }
@@ -130,6 +134,7 @@ async fn use_queue(queue: &Queue, owner: &mut Owner) {
             queue.host.sleep(rng.below(queue.plan.duration / 2)).await;
             match consumption {
                 Consumption::Amqp(mode) => consumer::run(queue, mode, rng).await,
+                Consumption::Lease if queue.number % 2 == 1 => share_consumer::run(queue, rng).await,
                 Consumption::Lease => worker::run(queue, rng).await,
             }
         }));

@@ -25,9 +25,9 @@ const LARGE_VALUE_BYTES: usize = 40 << 10;
 /// Eviction leaves at least so many.
 const SURVIVORS: usize = 12;
 
-struct Remover {
+pub(super) struct Remover {
     host: Host,
-    native: Native,
+    pub(super) native: Native,
 }
 
 /// Fills a cache with a default TTL and a size limit, and reads it back after the faults.
@@ -36,7 +36,7 @@ pub(super) async fn use_cache(host: Host, mut rng: Rng, scope: AccountingScope) 
     let ttl = format!("{}ms", if expires { 1_000 } else { LONG_MS });
     let eviction = if evicts { "evict_lru" } else { "reject" };
     let settings = [("ttl_ms", &*ttl), ("eviction", eviction), ("max_bytes", "1MiB"), ("max_batch_bytes", "64KiB")];
-    let mut client = Remover { native: Native::new(&host), host };
+    let mut client = Remover::new(host);
     let Some(topic_id) = client.create(CACHE, TopicKind::Cache, 1, &settings).await else { return };
     let request = |op| proto::Cache { topic_id, ops: vec![op], ..Default::default() };
     let value = Bytes::from(vec![0; if overflows { LARGE_VALUE_BYTES } else { 8 }]);
@@ -67,7 +67,7 @@ pub(super) async fn use_cache(host: Host, mut rng: Rng, scope: AccountingScope) 
 
 /// Commits two offsets in each of three groups, and deletes one offset and one group.
 pub(super) async fn use_groups(host: Host) {
-    let mut client = Remover { native: Native::new(&host), host };
+    let mut client = Remover::new(host);
     // Only another workload creates the coordinators, whose partitions would double the size of a small cluster.
     let topic_id = loop {
         match client.host.catalog().topic_by_name(GROUPS_TOPIC) {
@@ -112,8 +112,18 @@ pub(super) async fn use_groups(host: Host) {
 }
 
 impl Remover {
+    pub(super) fn new(host: Host) -> Self {
+        Self { native: Native::new(&host), host }
+    }
+
     /// `None`: the faults have ended first.
-    async fn create(&mut self, name: &str, kind: TopicKind, partitions: u32, settings: &[(&str, &str)]) -> Option<u64> {
+    pub(super) async fn create(
+        &mut self,
+        name: &str,
+        kind: TopicKind,
+        partitions: u32,
+        settings: &[(&str, &str)],
+    ) -> Option<u64> {
         let settings = settings.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
         let request =
             proto::CreateTopic { name: name.into(), kind: kind as i32, partitions, settings, replication_factor: 0 };
@@ -133,7 +143,7 @@ impl Remover {
     }
 
     /// Repeats a request until it succeeds or its subject is missing. Also returns whether an outcome was unknown.
-    async fn repeat<R: Body>(&mut self, body: &impl Body) -> (Option<R>, bool) {
+    pub(super) async fn repeat<R: Body>(&mut self, body: &impl Body) -> (Option<R>, bool) {
         let mut was_unknown = false;
         loop {
             match self.attempt(body).await {
@@ -145,13 +155,13 @@ impl Remover {
         }
     }
 
-    async fn await_settling(&self) {
+    pub(super) async fn await_settling(&self) {
         while !self.host.is_settling() {
             self.host.sleep(PAUSE).await;
         }
     }
 
-    fn check(&self, is_right: bool, variant: &'static str, failure: String) {
+    pub(super) fn check(&self, is_right: bool, variant: &'static str, failure: String) {
         record(&self.host, AccountingEvent::Covered(variant));
         if !is_right {
             self.host.record(Observation::Unexpected(failure));

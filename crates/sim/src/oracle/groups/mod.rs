@@ -3,6 +3,7 @@
 mod auditor;
 mod classic;
 mod member;
+mod mixed;
 mod operator;
 mod producer;
 mod worker;
@@ -88,9 +89,14 @@ pub fn group_oracles(rng: &mut Rng, first: ClientNo, now: Time) -> Vec<Box<dyn A
     for number in 0..rng.within(2..=3) {
         roles.push(Box::new(member::Member::new(format!("member-{number}"))));
     }
-    // In half of the workloads, two dynamic members and a static one form a classic group.
-    for instance_id in if rng.coin() { &["", "", "static"][..] } else { &[] } {
-        roles.push(Box::new(classic::ClassicMember::new((*instance_id).to_owned())));
+    // In half of the workloads, two dynamic members and a static one form a classic group. The others mix protocols.
+    let is_classic = rng.coin();
+    for instance_id in ["", "", "static"] {
+        if is_classic {
+            roles.push(Box::new(classic::ClassicMember::new(instance_id.to_owned())));
+        } else {
+            roles.push(Box::<mixed::MixedMember>::default());
+        }
     }
     let client = |(number, role)| Box::new(Client::new(number, role, rng.fork(), now).self_contained()) as _;
     (first..).zip(roles).map(client).collect()

@@ -26,12 +26,12 @@ const BACKOFF_MAX: Time = SECOND;
 
 /// Identifies a connection. Without a node, it goes to the bootstrap address or the load balancer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Target {
+pub(in crate::oracle) enum Target {
     Broker(Option<NodeId>),
     Coordinator(Option<NodeId>),
 }
 
-pub(super) const BOOTSTRAP: Target = Target::Broker(None);
+pub(in crate::oracle) const BOOTSTRAP: Target = Target::Broker(None);
 
 /// What a coordinator coordinates, with the protocol's numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +43,7 @@ pub(super) enum KeyType {
 /// The highest version of each API that a client does not use in its newest one.
 pub(super) type VersionLimits = &'static [(ApiKey, i16)];
 
-pub(super) fn node_of(host: &str) -> Option<NodeId> {
+pub(in crate::oracle) fn node_of(host: &str) -> Option<NodeId> {
     node_at(&format!("{host}:"))
 }
 
@@ -53,7 +53,7 @@ pub(super) struct Leaders {
     pub(super) partitions: BTreeMap<Target, Vec<i32>>,
 }
 
-pub(super) struct Connections {
+pub(in crate::oracle) struct Connections {
     pub(super) host: Host,
     pub(super) rng: Rng,
     topic: &'static str,
@@ -66,7 +66,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    pub(super) fn new(host: Host, rng: Rng) -> Self {
+    pub(in crate::oracle) fn new(host: Host, rng: Rng) -> Self {
         Self {
             host,
             rng,
@@ -128,7 +128,7 @@ impl Connections {
         Some(leaders)
     }
 
-    pub(super) async fn call<R: Request>(&mut self, target: Target, request: R) -> Option<R::Response> {
+    pub(in crate::oracle) async fn call<R: Request>(&mut self, target: Target, request: R) -> Option<R::Response> {
         self.pipeline(target, &[request]).await.pop()
     }
 
@@ -176,7 +176,7 @@ impl Connections {
             return Some(socket);
         }
         let (Target::Broker(node) | Target::Coordinator(node)) = target;
-        let socket = self.host.connect(node, CONNECT_TIMEOUT).await?;
+        let socket = self.host.connect_kafka(node, CONNECT_TIMEOUT).await?;
         let versions = self.exchange(&socket, &[ApiVersionsRequest::default()]).await.pop()?;
         self.check(ApiKey::ApiVersions, versions.error_code)?;
         let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));

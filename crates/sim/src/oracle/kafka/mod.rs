@@ -3,7 +3,7 @@
 //! They have the Java client's default timeouts and its handling of error codes. An error that this client would pass
 //! on to its application fails the run.
 
-mod connections;
+pub(super) mod connections;
 mod consumer;
 mod producer;
 mod transactions;

@@ -7,6 +7,7 @@ mod kafka_admin;
 mod kafka_fetch_sessions;
 mod kafka_groups;
 mod kafka_records;
+mod kafka_share_groups;
 mod quotas;
 mod redis;
 mod redis_collections;

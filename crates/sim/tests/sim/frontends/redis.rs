@@ -195,6 +195,6 @@ fn an_isolated_broker_does_not_present_itself_as_the_primary() {
     (1..3).for_each(|other| fixture.brokers.cluster.cut(0, other));
     fixture.advance(20_000);
     let [isolated, other] = [0, 1].map(|node| fixture.connect(Protocol::Redis, node));
-    assert_eq!(run(&mut fixture, isolated, "SENTINEL REPLICAS mymaster; CLUSTER SLOTS"), "-ERR; -CLUSTERDOWN");
-    assert_eq!(run(&mut fixture, other, "SENTINEL REPLICAS mymaster"), "[]");
+    assert_eq!(run(&mut fixture, isolated, "CLUSTER SLOTS"), "-CLUSTERDOWN");
+    assert_ne!(run(&mut fixture, other, "CLUSTER SLOTS"), "-CLUSTERDOWN");
 }

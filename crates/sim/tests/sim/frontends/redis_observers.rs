@@ -48,7 +48,8 @@ fn a_tracker_is_flushed_when_its_leader_fails() {
     let (reader, target) = (cache(&mut fixture, 1), fixture.connect_for(Protocol::Redis, FIRST));
     let id = run(&mut fixture, target, "CLIENT ID");
     run(&mut fixture, target, "SUBSCRIBE __redis__:invalidate");
-    run(&mut fixture, reader, &format!("CLIENT TRACKING ON REDIRECT {id}; GET a; GET b; SET unread 1; SET a 1"));
+    run(&mut fixture, reader, &format!("CLIENT TRACKING ON REDIRECT {id}; GET a; GET b"));
+    run(&mut fixture, reader, "SET unread 1; SET a 1");
     assert_eq!(replies(&mut fixture, target, 1), "[message __redis__:invalidate [a]]");
     run(&mut fixture, reader, "SET a 2");
     fixture.advance(100_000);
@@ -72,25 +73,19 @@ fn a_redirected_read_stays_tracked_behind_a_write_of_the_same_entry() {
 }
 
 #[test]
-fn the_first_subscriber_is_notified_of_a_transaction_that_it_has_not_seen() {
-    let mut fixture = Fixture::new(Layout::Gateway);
+fn the_first_subscriber_is_notified_of_a_transaction_in_flight() {
+    let mut fixture = Fixture::new(Layout::Direct);
     let writer = cache(&mut fixture, 1);
-    run(&mut fixture, writer, "CONFIG SET notify-keyspace-events E$");
-    let [subscriber, reader] = [(); 2].map(|()| fixture.connect_for(Protocol::Redis, FIRST));
-    let mut unseen = 0;
-    for key in 0..40 {
-        let count = send(&mut fixture, writer, &format!("MULTI; SET {key} v; EXEC"));
-        fixture.advance(key % 4);
-        run(&mut fixture, subscriber, "SUBSCRIBE __keyevent@0__:set");
-        if run(&mut fixture, reader, &format!("GET {key}")) == "nil" {
-            assert_eq!(replies(&mut fixture, subscriber, 1), format!("[message __keyevent@0__:set {key}]"));
-            unseen += 1;
-        }
-        replies(&mut fixture, writer, count);
-        send(&mut fixture, subscriber, "UNSUBSCRIBE");
-        while !replies(&mut fixture, subscriber, 1).starts_with("[unsubscribe") {}
-    }
-    assert!(unseen > 0);
+    run(&mut fixture, writer, "CONFIG SET notify-keyspace-events E$; GET k");
+    let (leader, subscriber) = (fixture.brokers.leader(FIRST), fixture.connect_for(Protocol::Redis, FIRST));
+    run(&mut fixture, subscriber, "GET k");
+    (1..3).for_each(|step| fixture.brokers.cluster.cut(leader, (leader + step) % 3));
+    send(&mut fixture, writer, "MULTI; SET k v; EXEC");
+    fixture.advance(20);
+    assert_eq!(run(&mut fixture, subscriber, "GET k"), "nil");
+    run(&mut fixture, subscriber, "SUBSCRIBE __keyevent@0__:set");
+    fixture.brokers.cluster.heal();
+    assert_eq!(replies(&mut fixture, subscriber, 1), "[message __keyevent@0__:set k]");
 }
 
 #[test]
@@ -102,12 +97,13 @@ fn a_subscription_from_before_the_upgrade_ends_when_that_is_finalized() {
     });
     let mut fixture = Fixture::of(brokers, Layout::Direct);
     cache(&mut fixture, 4);
+    fixture.kill(2);
+    fixture.advance(5_000);
     let clients = ["__keyevent@0__:expired", "__redis__:invalidate", "news"].map(|channel| {
         let client = fixture.connect(Protocol::Redis, 0);
         assert_eq!(run(&mut fixture, client, &format!("SUBSCRIBE {channel}")), format!("[subscribe {channel} 1]"));
         client
     });
-    fixture.brokers.stop(2);
     fixture.advance(5_000);
     assert_eq!(clients.map(|client| fixture.is_closed(client)), [false; 3]);
     fixture.brokers.cluster.down(2).1.peers.as_mut().unwrap().features.known |= REDIS_STREAMS;

@@ -1,13 +1,13 @@
 //! A group that has members or a change in flight, under any protocol.
 
+use lockgate_catalog::features::SHARE_GROUPS;
 use lockgate_wire::group::JOIN_EPOCH;
-use lockgate_wire::name::shown;
 use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::proto::{self, ClassicOutcome, ConsumerOutcome};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
 use super::classic::ClassicRoster;
-use super::consumer::{ConsumerRoster, rejected};
+use super::consumer::{ClassicStep, ConsumerRoster, rejected};
 use super::membership::Roster;
 use super::queries::Access;
 use crate::api::Departures;
@@ -15,8 +15,12 @@ use crate::api::Origin;
 use crate::api::output::Level;
 use crate::runtime::Env;
 use crate::runtime::Outbox;
-use crate::service::group::state::unknown_member;
+use crate::service::group::state::{Group, unknown_member};
 use crate::service::leader::Leader;
+
+/// Why Kafka's two protocols cannot share a group.
+const NOT_FINALIZED: &str = "the cluster's upgrade is not finalized";
+const CUSTOM_ASSIGNOR: &str = "its classic members use a custom assignor";
 
 pub(super) struct LiveGroup {
     pub(super) visit_at: Option<MonoTime>,
@@ -88,6 +92,7 @@ impl LiveGroup {
         &mut self,
         cx: &mut Leader<'_>,
         name: &str,
+        access: &Access<'_>,
         origin: Origin,
         request: proto::ClassicGroup,
     ) -> Result<(), Error> {
@@ -100,9 +105,11 @@ impl LiveGroup {
                 Ok(())
             }
             (_, Protocol::Consumer(roster)) => match request.step {
-                Some(Step::Join(_)) => Err(self.defer_join(cx.outbox, name, "consumer")),
+                Some(Step::Join(_)) if !cx.env.has_features(SHARE_GROUPS) => {
+                    Err(self.defer_join(cx.outbox, name, NOT_FINALIZED))
+                }
                 Some(Step::Leave(_)) => roster.evict(cx, origin, &request),
-                _ => Err(unknown_member(name, &shown(&request.member))),
+                _ => ClassicStep { roster, access, request: &request }.run(cx, origin),
             },
         }
     }
@@ -119,7 +126,27 @@ impl LiveGroup {
             (_, Protocol::Consumer(roster)) => roster.heartbeat(cx, access, origin, beat),
             _ if beat.epoch != JOIN_EPOCH => Err(unknown_member(name, &beat.member)),
             (0, _) => Err(changing_protocol(name)),
-            (_, Protocol::Classic(_)) => Err(self.defer_join(cx.outbox, name, "classic")),
+            (_, Protocol::Classic(roster)) if !roster.has_consumers() => {
+                let message = format!("the members of group {name} are not consumers; use another group");
+                Err(Error::new(ErrorKind::GroupNotFound, message))
+            }
+            (_, Protocol::Classic(_)) if !cx.env.has_features(SHARE_GROUPS) => {
+                Err(self.defer_join(cx.outbox, name, NOT_FINALIZED))
+            }
+            (_, Protocol::Classic(roster)) if !roster.is_settled() => {
+                Err(Error::new(ErrorKind::Overloaded, format!("group {name} is rebalancing; retry shortly")))
+            }
+            (_, Protocol::Classic(_)) => {
+                let Some(mut roster) = ConsumerRoster::upgrade(cx, name)? else {
+                    return Err(self.defer_join(cx.outbox, name, CUSTOM_ASSIGNOR));
+                };
+                roster.heartbeat(cx, access, origin, beat)?;
+                // After a rejected join, the group stays classic.
+                if !roster.is_upgrading {
+                    self.protocol = Protocol::Consumer(roster);
+                }
+                Ok(())
+            }
             (_, Protocol::Native(_)) => {
                 let reason = format!("group {name} has native members; stop them first, or use another group");
                 cx.outbox.respond(origin, rejected(ConsumerOutcome::InconsistentProtocol, reason));
@@ -128,12 +155,11 @@ impl LiveGroup {
         }
     }
 
-    /// Kafka's two protocols never share a group. Clients retry this error, so a rolling restart completes the change.
-    /// They do not report it, so the coordinator does.
-    fn defer_join(&mut self, outbox: &mut Outbox, name: &str, current: &str) -> Error {
+    /// Clients retry this error, so a rolling restart still completes. They do not report it, so the coordinator does.
+    fn defer_join(&mut self, outbox: &mut Outbox, name: &str, reason: &str) -> Error {
         let message = format!(
-            "group {name} has members with group.protocol={current}; clients of the other protocol wait until all \
-             of those have left"
+            "group {name} cannot mix values of group.protocol, because {reason}; clients of the other protocol wait \
+             until its members have left"
         );
         if !std::mem::replace(&mut self.has_warned, true) {
             outbox.log(Level::Warn, message.clone());
@@ -148,6 +174,18 @@ impl LiveGroup {
             Protocol::Classic(_) => {}
             Protocol::Consumer(roster) => member.target = roster.target_of(&member.member),
         }
+    }
+
+    /// The group as it is described, if its members differ from the stored ones.
+    pub(super) fn preview(&self, stored: Option<&Group>) -> Option<Group> {
+        match &self.protocol {
+            Protocol::Classic(roster) if roster.members() > 0 && !roster.is_settled() => Some(roster.preview(stored)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn awaits_assignment(&self) -> bool {
+        matches!(&self.protocol, Protocol::Classic(roster) if roster.awaits_assignment())
     }
 
     /// Whether it is rebalancing although the replicated state may not show that.
@@ -201,7 +239,14 @@ impl LiveGroup {
     }
 
     pub(super) fn run(&mut self, cx: &mut Leader<'_>) -> bool {
-        either!(&mut self.protocol, roster => roster.run(cx))
+        let has_proposed = either!(&mut self.protocol, roster => roster.run(cx));
+        if let Protocol::Consumer(roster) = &self.protocol
+            && let Some(name) = roster.due_for_downgrade()
+        {
+            self.protocol = Protocol::Classic(ClassicRoster::new(cx, name));
+            return self.run(cx);
+        }
+        has_proposed
     }
 
     pub(super) fn applied(&mut self, outbox: &mut Outbox, index: LogIndex) {

@@ -24,7 +24,8 @@ use self::expiry::Expiry;
 use self::lag::LagMeter;
 use self::live::{Kind, LiveGroup, Protocol};
 use self::queries::Access;
-use super::state::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
+use super::share::leader::ShareCoordinator;
+use super::state::{Action, Commit, Group, GroupChange, Groups, MAX_GROUPS, Partitions, too_many_groups};
 use crate::api::Departures;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
@@ -57,6 +58,7 @@ pub(crate) struct Coordinator {
     proposed: VecDeque<(LogIndex, Origin, String)>,
     expiry: Expiry,
     lag: LagMeter,
+    shares: ShareCoordinator,
     /// An entry was proposed late in the round, so another round has to write it.
     has_unwritten: bool,
 }
@@ -75,11 +77,25 @@ impl Coordinator {
             op => matches!(op, GroupOp::Delete | GroupOp::DeleteOffsets(_)),
         };
         if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
-            access.check_subscribe(&name, queries::topics_of(group))?;
+            access.check(super::admission::permission(&request.op), &name, &queries::topics_of(group))?;
+        }
+        let may_create = matches!(
+            request.op,
+            GroupOp::Heartbeat(_) | GroupOp::Classic(_) | GroupOp::Consumer(_) | GroupOp::Commit { .. }
+        );
+        if may_create && groups.get(&name).is_none() {
+            groups.shares.check_unused(&name)?;
         }
         let action = match request.op {
+            GroupOp::Share(share) => match self.shares.handle(cx, &name, access.principal, &share)? {
+                Some(response) => {
+                    cx.outbox.respond(origin, response);
+                    return Ok(());
+                }
+                None => Action::Share(share.into()),
+            },
             GroupOp::Describe(from) => {
-                let mut body = queries::describe(&access, groups, &name, from)?;
+                let mut body = queries::describe(&access, groups, &name, self.preview(groups, &name).as_ref(), from)?;
                 body.summary.iter_mut().for_each(|group| self.mark_rebalancing(group));
                 if let Some(group) = self.rosters.get(&name) {
                     body.members.iter_mut().for_each(|member| group.describe(member));
@@ -88,7 +104,10 @@ impl Coordinator {
                 return Ok(());
             }
             GroupOp::List { limit } => {
-                let mut body = queries::list(&access, groups, &name, limit);
+                let later = self.rosters.keys().filter(|other| **other > name);
+                let previews =
+                    later.filter_map(|other| self.preview(groups, other).map(|group| (other.clone(), group)));
+                let mut body = queries::list(&access, groups, previews, &name, limit);
                 body.groups.iter_mut().for_each(|group| self.mark_rebalancing(group));
                 cx.outbox.respond(origin, body);
                 return Ok(());
@@ -105,7 +124,7 @@ impl Coordinator {
                 if matches!(request.step, Some(Step::Join(_) | Step::Sync(_))) {
                     self.check_kafka_bytes(cx.env, prost::Message::encoded_len(&request))?;
                 }
-                return self.visit(cx, &name, Kind::Classic).classic_step(cx, &name, origin, request);
+                return self.visit(cx, &name, Kind::Classic).classic_step(cx, &name, &access, origin, request);
             }
             GroupOp::Consumer(beat) => {
                 self.check_capacity(cx, &name)?;
@@ -122,7 +141,10 @@ impl Coordinator {
                 offsets.iter_mut().for_each(|offset| offset.committed_ms = cx.time);
                 Action::Commit(Commit { member, instance, epoch, offsets, producer })
             }
-            GroupOp::Delete => Action::Delete(()),
+            GroupOp::Delete => {
+                self.preview(groups, &name).map_or(Ok(()), |group| group.check_empty(&name))?;
+                Action::Delete(())
+            }
         };
         let index = cx.propose(Change::Group(GroupChange { name: name.clone(), action: Some(action) }))?;
         self.proposed.push_back((index, origin, name));
@@ -133,6 +155,12 @@ impl Coordinator {
         if self.rosters.get(&group.name).is_some_and(LiveGroup::is_rebalancing) {
             group.set_state(GroupState::Rebalancing);
         }
+        group.awaits_assignment = group.state() == GroupState::Rebalancing
+            && self.rosters.get(&group.name).is_some_and(LiveGroup::awaits_assignment);
+    }
+
+    fn preview(&self, groups: &Groups, name: &str) -> Option<Group> {
+        self.rosters.get(name)?.preview(groups.get(name))
     }
 
     fn check_capacity(&self, cx: &Leader<'_>, name: &str) -> Result<(), Error> {
@@ -202,7 +230,7 @@ impl Service for Coordinator {
         if !has_lease {
             return;
         }
-        self.has_unwritten = false;
+        self.has_unwritten = self.shares.run(cx);
         // Topics may have been expanded or deleted. A new leader also finds its groups here.
         if std::mem::replace(&mut self.view_version, cx.env.view.version) != self.view_version {
             let view = &cx.env.view;
@@ -241,7 +269,11 @@ impl Service for Coordinator {
 
     fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
         let visit = self.visits.first().map(|(at, _)| *at);
-        if self.has_unwritten { Some(now) } else { visit.into_iter().chain(self.expiry.next_step).min() }
+        if self.has_unwritten {
+            Some(now)
+        } else {
+            visit.into_iter().chain(self.expiry.next_step).chain(self.shares.next_sweep).min()
+        }
     }
 
     fn has_requests(&self) -> bool {

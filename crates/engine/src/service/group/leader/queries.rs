@@ -15,7 +15,7 @@ use crate::service::group::state::{Group, Groups, Member, not_found};
 /// The metadata strings in one description. Further offsets are listed without theirs, so that it fits a frame.
 const DESCRIBED_METADATA_BYTES: usize = 1 << 20;
 
-/// Admission has authorized the group's name. This checks the permissions on its topics.
+/// Admission has authorized the group's name. Without a grant on the group, a principal also needs all of its topics.
 pub(super) struct Access<'a> {
     pub(super) view: &'a ClusterView,
     pub(super) principal: Option<&'a Principal>,
@@ -31,20 +31,25 @@ impl Access<'_> {
         })
     }
 
-    fn check(&self, action: Action, group: &str, topics: &BTreeSet<u64>) -> Result<(), Error> {
-        self.principal.filter(|_| !self.allows(action, topics)).map_or(Ok(()), |principal| {
-            let is_known =
-                |id: &u64| self.view.topic(TopicId(*id)).is_some() || self.view.deleted_topics().contains(*id);
-            if !topics.iter().all(is_known) {
-                return Err(Error::new(ErrorKind::Recovering, "the coordinator's metadata is stale; retry shortly"));
-            }
-            let message = format!("{principal} has no permission to {action} every topic of group {group}");
-            Err(Error::new(ErrorKind::Forbidden, message))
-        })
+    /// `action` is the one on the group.
+    pub(super) fn check(&self, action: Action, group: &str, topics: &BTreeSet<u64>) -> Result<(), Error> {
+        let Some(principal) = self.principal else { return Ok(()) };
+        let is_known = |id: &u64| self.view.topic(TopicId(*id)).is_some() || self.view.deleted_topics().contains(*id);
+        if !topics.iter().all(is_known) {
+            return Err(Error::new(ErrorKind::Recovering, "the coordinator's metadata is stale; retry shortly"));
+        }
+        let needed = if action == Action::View { Action::View } else { Action::Subscribe };
+        if principal.has_group_grant(action, group) || self.allows(needed, topics) {
+            return Ok(());
+        }
+        let message = format!(
+            "{principal} has no permission to {needed} every topic of group {group}; grant that, or {action}:group:{group}"
+        );
+        Err(Error::new(ErrorKind::Forbidden, message))
     }
 
     pub(super) fn check_subscribe(&self, group: &str, topics: BTreeSet<u64>) -> Result<(), Error> {
-        self.check(Action::Subscribe, group, &topics)
+        self.check(Action::Read, group, &topics)
     }
 }
 
@@ -52,9 +57,9 @@ pub(super) fn topics_of(group: &Group) -> BTreeSet<u64> {
     group.members.values().flat_map(|member| member.topics.iter().copied()).chain(group.committed_topics()).collect()
 }
 
-/// Whether a classic group's stored assignment is complete: no member has left since.
+/// Whether a classic group's stored assignment is complete: its leader computed it, and no member has left since.
 pub(super) fn is_assigned(group: &Group) -> bool {
-    group.members.values().all(|member| member.epoch == group.generation)
+    group.members.values().all(|member| member.epoch == group.generation && member.consumer.is_none())
 }
 
 pub(super) fn with_selected_protocol(member: &proto::ClassicMember) -> proto::ClassicMember {
@@ -74,6 +79,8 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
     let classic = group.members.values().next().and_then(|member| member.classic.as_ref());
     let (protocol_type, assignor) = if group.is_consumer() {
         ("consumer".to_owned(), elect_assignor(group.members.values().map(Arc::as_ref)))
+    } else if group.members.is_empty() && group.was_consumer {
+        (String::new(), proto::Assignor::Uniform)
     } else {
         (classic.map(|member| member.protocol_type.clone()).unwrap_or_default(), proto::Assignor::Unspecified)
     };
@@ -86,31 +93,51 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
         protocol_type,
         topics,
         assignor: assignor as i32,
+        awaits_assignment: false,
     }
 }
 
-pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usize) -> proto::ListGroupsOk {
-    let mut visible = groups.by_name.after(after).filter(|(name, group)| {
-        access.principal.is_none_or(|own| own.may_list_group(name)) && access.allows(Action::View, &topics_of(group))
-    });
-    let page = visible.by_ref().take(limit).map(|(name, group)| summary(name, group)).collect();
-    proto::ListGroupsOk { groups: page, more: visible.next().is_some() }
+/// `previews` replace or add to the stored groups. They are those after `after`, in order.
+pub(super) fn list(
+    access: &Access<'_>,
+    groups: &Groups,
+    previews: impl Iterator<Item = (String, Group)>,
+    after: &str,
+    limit: usize,
+) -> proto::ListGroupsOk {
+    let is_visible = |name: &str, group: &Group| {
+        access.principal.is_none_or(|own| {
+            own.always_lists_group(name) || (own.may_list_group(name) && access.allows(Action::View, &topics_of(group)))
+        })
+    };
+    let mut found = BTreeMap::new();
+    for (name, group) in groups.by_name.after(after).filter(|(name, group)| is_visible(name, group)).take(limit + 1) {
+        found.insert(name.clone(), summary(name, group));
+    }
+    for (name, group) in previews.filter(|(name, group)| is_visible(name, group)).take(limit + 1) {
+        found.insert(name.clone(), summary(&name, &group));
+    }
+    let more = found.len() > limit;
+    proto::ListGroupsOk { groups: found.into_values().take(limit).collect(), more }
 }
 
 pub(super) fn describe(
     access: &Access<'_>,
     groups: &Groups,
     name: &str,
+    preview: Option<&Group>,
     from: proto::OffsetKey,
 ) -> Result<proto::DescribeGroupOk, Error> {
     // A consumer that finds no offset would reset its position.
     access.view.backups.check_defined()?;
     // A reader has to learn of a transaction's offsets even if they are the group's first.
     let (unstable, unborn) = (Vec::from_iter(groups.pending.partitions_of(name)), Group::default());
-    let group = groups.get(name).or((!unstable.is_empty()).then_some(&unborn)).ok_or_else(|| not_found(name))?;
+    let group =
+        preview.or(groups.get(name)).or((!unstable.is_empty()).then_some(&unborn)).ok_or_else(|| not_found(name))?;
     let mut topics = topics_of(group);
     topics.extend(unstable.iter().map(|id| id.topic.0));
     access.check(Action::View, name, &topics)?;
+    topics.retain(|id| access.allows(Action::View, &BTreeSet::from([*id])));
     let named = topics.into_iter().filter_map(|id| Some((id, access.view.topic(TopicId(id))?.name.clone())));
     let topic_names: BTreeMap<u64, String> = named.collect();
     let member = |(id, member): (&String, &Member)| proto::GroupMember {

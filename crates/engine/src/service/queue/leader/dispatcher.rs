@@ -32,6 +32,7 @@ use super::removal;
 use super::report::{self, Arrivals, Descriptions};
 use super::reservations::Reservations;
 use super::returns::Returns;
+use super::sharers::{self, Sharers};
 use super::survey::{self, Survey};
 use crate::api::{Origin, Outcome, Settle, WorkRequest, WorkSubscription};
 use crate::runtime::{Outbox, Ticket};
@@ -64,6 +65,7 @@ pub(super) struct Dispatcher {
     pub(super) backlog: Backlog,
     pub(super) members: Members,
     pub(super) consumers: Consumers,
+    pub(super) sharers: Sharers,
     pub(super) returns: Returns,
     pub(super) changes: Changes,
     pub(super) horizon: Horizon,
@@ -109,6 +111,7 @@ impl Dispatcher {
             backlog,
             members,
             consumers: Consumers::inherit(cx.env, ledger.presence),
+            sharers: Sharers::default(),
             returns: Returns::default(),
             changes: Changes::default(),
             horizon: Horizon::new(cx, ledger),
@@ -128,10 +131,10 @@ impl Dispatcher {
                 this.backlog.delay(offset, failure.retry_at);
             }
         }
-        let start = cx.log.start().0;
+        let start = cx.log.start().0.max(group.start(cx.id.partition).min(cx.stable_end()));
         // Its ledger keeps a later leader, whose view may lack the group, from deleting the group's messages.
         let retains = group.id > 0 && cx.topic.kind == TopicKind::Queue;
-        if !cx.state.work.contains(group.id) && (start > 0 || retains) {
+        if !cx.state.work.contains(group.id) && (start > 0 || retains || group.share.is_some()) {
             this.backlog.remove_below(start);
             this.changes.push(Decision::StartAt, start);
         }
@@ -217,6 +220,7 @@ impl Dispatcher {
             WorkRequest::Lease { member, max_messages, max_bytes, max_wait_ms, pull } => {
                 let (prefetch, until) = (MAX_PREFETCH as usize, cx.now().plus_ms(max_wait_ms.into()));
                 cx.outbox.waits(&mut origin);
+                pull.is_shared.then(|| self.sharers.join(origin.session(), member));
                 let link = Link::Waiting { origin, until, max_messages: max_messages as usize, max_bytes };
                 // The origin has released its mesh slot, which the caller's copy does not show.
                 if let Err(error) =
@@ -225,6 +229,14 @@ impl Dispatcher {
                     cx.outbox.reject(origin, &error);
                 }
             }
+            WorkRequest::AwaitReady { member, max_wait_ms } => self.sharers.wait(cx, origin, member, max_wait_ms),
+            WorkRequest::Acknowledge { member, acks, leaves } => {
+                let result = sharers::acknowledge(self, cx, member, &acks);
+                leaves.then(|| sharers::leave(self, cx.outbox, origin.session(), member));
+                result
+                    .map(|()| self.changes.respond_when_committed(cx.outbox, origin, proto::ShareWorkOk::default()))?;
+            }
+            WorkRequest::Restart(_) => cx.misrouted(origin),
             WorkRequest::Settle(request) => self.settle(cx, origin, request)?,
             WorkRequest::Extend { member, tags, lease_ms, state } => {
                 self.heard_from(cx, member, state);
@@ -361,7 +373,7 @@ impl Dispatcher {
     }
 
     /// Counts a failure. Without a delay, the backoff applies.
-    fn fail(&mut self, cx: &mut Leader<'_>, offset: u64, delay_ms: Option<u64>, was_lost: bool) {
+    pub(super) fn fail(&mut self, cx: &mut Leader<'_>, offset: u64, delay_ms: Option<u64>, was_lost: bool) {
         let may_be_last = self.is_last_attempt(cx, offset);
         if may_be_last && (cx.env.may_delete() || !cx.env.view.has_features(LASTING_FAULTS)) {
             return self.kill(cx, offset, Death::MaxAttempts);
@@ -471,7 +483,7 @@ impl Dispatcher {
         let has_more = Round::new(self, cx, records, next_tag).run();
         let is_surveying = survey::run(self, cx, records);
         let overflow = drop_head(self, cx);
-        let (has_members, is_ranking) = (self.members.len() > 0, self.is_ranking(cx));
+        let (has_members, is_ranking) = (self.members.len() + self.sharers.len() > 0, self.is_ranking(cx));
         let next = self.next_position().filter(|_| !is_ranking);
         let horizon = self.horizon.run(&mut self.changes, has_members, next, cx.now());
         if has_members && cx.env.has_features(DURABLE_LEASES) {
@@ -500,6 +512,7 @@ impl Dispatcher {
             horizon,
             reservations,
             self.members.deadline(),
+            self.sharers.run(cx, !self.backlog.ready.is_empty() && !self.is_paused && !is_suspended),
             self.backlog.isolation.ends_at,
             self.members.end_waits(cx.env, cx.outbox, if is_loading { READ_GRACE_MS } else { 0 }),
             self.backlog
@@ -536,6 +549,7 @@ impl Dispatcher {
     pub(super) fn end(mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
         self.members.close_links(outbox, reason, error);
         self.changes.end(outbox, error);
+        self.sharers.end(outbox, error);
         self.lease_log.end(outbox, error);
         self.redrives.end(outbox);
         self.descriptions.end(outbox, error);

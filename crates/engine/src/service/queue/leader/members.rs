@@ -65,6 +65,10 @@ impl Members {
         self.consumers
     }
 
+    pub(super) fn get(&self, id: u64) -> Option<&Member> {
+        self.by_id.get(&id)
+    }
+
     pub(super) fn is_consumer(&self, id: u64) -> bool {
         self.by_id.get(&id).is_some_and(Member::is_consumer)
     }

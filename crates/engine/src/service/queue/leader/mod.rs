@@ -30,8 +30,10 @@ mod removal;
 mod report;
 mod republish;
 mod reservations;
+mod restart;
 mod returns;
 mod seal;
+mod sharers;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,13 +45,14 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, SubscriptionId};
 use self::dispatcher::Dispatcher;
 use self::lifetime::Lifetime;
 use self::records::Records;
+use self::restart::{Restarts, restarting};
 use self::seal::Seal;
 use super::capacity::Retention;
 use super::intake::Waiting;
 use super::state::WorkChange;
 use crate::api::metrics::{DropReason, Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
-use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
+use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef, WorkRequest};
 use crate::assertions::impossible;
 use crate::config::memory_pools::{Pool, Usage};
 use crate::log::{Fetched, Log, ReadFailure};
@@ -73,6 +76,7 @@ pub(crate) struct WorkGroups {
     retention: Retention,
     lifetime: Lifetime,
     seal: Seal,
+    restarts: Restarts,
     /// 0 before the first request.
     next_tag: u64,
     /// Whether the next round has something to do.
@@ -108,6 +112,7 @@ impl WorkGroups {
         for (name, group) in topic.work_groups.iter() {
             match self.dispatchers.get_mut(&group.id) {
                 Some(dispatcher) => dispatcher.configure(topic, group),
+                None if self.restarts.contains(group.id) => {}
                 None if topic.kind == TopicKind::Queue || cx.state.work.contains(group.id) => {
                     self.dispatchers.insert(group.id, Dispatcher::new(cx, name, group));
                 }
@@ -172,6 +177,14 @@ impl Service for WorkGroups {
             let message = format!("work group {group} is being created or deleted; retry shortly");
             return cx.outbox.reject(origin, &Error::new(ErrorKind::Recovering, message));
         };
+        if self.restarts.contains(definition.id) {
+            return cx.outbox.reject(origin, &restarting());
+        }
+        if let WorkRequest::Restart(offset) = request {
+            let old =
+                self.dispatchers.remove(&definition.id).unwrap_or_else(|| Dispatcher::new(cx, &group, definition));
+            return self.dispatchers.extend(self.restarts.start(cx, origin, old, offset).map(|kept| (kept.id, kept)));
+        }
         let dispatcher =
             self.dispatchers.entry(definition.id).or_insert_with(|| Dispatcher::new(cx, &group, definition));
         let sealed = if request.seals() { self.seal.request(cx, dispatcher) } else { Ok(()) };
@@ -197,6 +210,12 @@ impl Service for WorkGroups {
         };
         if change.sealed_version > 0 {
             self.is_runnable = true;
+        } else if change.restarts {
+            self.restarts.applied(cx.outbox, change.group);
+            if let Some((name, group)) = cx.topic.work_groups.iter().find(|(_, group)| group.id == change.group) {
+                self.dispatchers.insert(group.id, Dispatcher::new(cx, name, group));
+            }
+            self.is_runnable = true;
         } else if let Some(dispatcher) = self.dispatchers.get_mut(&change.group) {
             dispatcher.applied(cx, index, change);
         }
@@ -215,7 +234,7 @@ impl Service for WorkGroups {
     }
 
     fn has_requests(&self) -> bool {
-        self.dispatchers.values().any(Dispatcher::has_requests)
+        self.dispatchers.values().any(Dispatcher::has_requests) || !self.restarts.is_empty()
     }
 
     fn measure_memory(&self, usage: &mut Usage) {
@@ -239,10 +258,12 @@ impl Service for WorkGroups {
 
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
         self.dispatchers.values_mut().for_each(|dispatcher| dispatcher.members.stop_waiting(outbox, matches));
+        self.dispatchers.values_mut().for_each(|dispatcher| dispatcher.sharers.stop_waiting(outbox, matches));
     }
 
     fn step_down(self: Box<Self>, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
         self.dispatchers.into_values().for_each(|dispatcher| dispatcher.end(outbox, reason, error));
+        self.restarts.end(outbox);
     }
 
     fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
@@ -261,6 +282,11 @@ impl Service for WorkGroups {
 
     fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
         for dispatcher in self.dispatchers.values_mut() {
+            for member in dispatcher.sharers.sessions_detached(outbox, departures) {
+                let released = dispatcher.members.release(member, 0);
+                dispatcher.requeue(released);
+                self.is_runnable = true;
+            }
             if let Some(released) = dispatcher.members.sessions_detached(env, outbox, departures) {
                 dispatcher.requeue(released);
                 self.is_runnable = true;

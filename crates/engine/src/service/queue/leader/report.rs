@@ -76,7 +76,14 @@ pub(super) fn gauges(group: &Dispatcher, state: &State) -> WorkGauges {
     let stable_end = state.stream.transactions.first_open().unwrap_or(state.next_offset);
     let unsettled = state.work.of(group.id).unsettled(*start, stable_end.0.max(*start));
     let ready = unsettled.saturating_sub(delayed + blocked + dead + taken.len());
-    WorkGauges { ready, delayed, leased: taken.len(), blocked, dead, members: group.members.len() as u64 }
+    WorkGauges {
+        ready,
+        delayed,
+        leased: taken.len(),
+        blocked,
+        dead,
+        members: group.members.len().max(group.sharers.len()) as u64,
+    }
 }
 
 /// The gauges for metrics, which cannot wait for a survey as a description does. Autoscalers must see no false spike.
@@ -123,7 +130,7 @@ pub(super) fn response(group: &Dispatcher, cx: &Leader<'_>, request: DescribeWor
 fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::DescribeWorkOk {
     let WorkGauges { ready, delayed, leased, blocked, dead, members } = gauges(group, cx.state);
     let (ledger, backlog) = (cx.state.work.of(group.id), &group.backlog);
-    let first_unsettled = ledger.next_unsettled(0).min(cx.stable_end());
+    let first_unsettled = ledger.next_unsettled(backlog.start).min(cx.stable_end());
     let between = |from: i64, to: i64| to.saturating_sub(from).max(0).cast_unsigned();
     let oldest =
         group.arrivals.times.range(..=first_unsettled).next_back().filter(|_| first_unsettled < backlog.indexed);
@@ -170,7 +177,7 @@ pub(super) fn sample(group: &mut Dispatcher, cx: &Leader<'_>) -> QueueDepth {
 fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
     let Dispatcher { backlog, members, config, is_paused, .. } = group;
     let (first, has_unindexed) = (backlog.ready.first(), backlog.indexed < cx.stable_end());
-    let has_workers = members.len() > 0;
+    let has_workers = members.len() + group.sharers.len() > 0;
     let is_isolated = first.is_some_and(|offset| backlog.isolation.messages.contains(offset));
     let is_unserved = first.is_some() && !is_paused && members.next(config.exclusive, is_isolated, None).is_none();
     let is_stopped = has_unindexed && group.is_ordered() && backlog.indexed >= group.expansion.limit(cx);
@@ -180,7 +187,8 @@ fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
         (first.is_some() && cx.check_space().is_err(), "the leader has no disk space to record progress"),
         (is_unserved && !has_workers, "no worker is connected"),
         (is_unserved && has_workers && is_isolated, "a message that may crash workers waits for an idle one"),
-        (is_unserved && has_workers && !is_isolated, "the workers are busy"),
+        (is_unserved && members.len() > 0 && !is_isolated, "the workers are busy"),
+        (is_unserved && has_workers && members.len() == 0, "no share consumer is fetching"),
         (!backlog.delayed.is_empty(), "a delay or a retry backoff has not passed"),
         (backlog.blocked.len() > backlog.fenced.len(), "an earlier message with the same key is unsettled"),
         (!backlog.fenced.is_empty(), "the key has an unsettled message from before partitions were added"),

@@ -7,7 +7,9 @@
 mod seat;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use lockgate_wire::classic_consumer::PROTOCOL_TYPE;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::proto::{self, ClassicGroupOk, ClassicOutcome};
@@ -25,6 +27,8 @@ use crate::service::leader::{Leader, PROPOSE_AGAIN_MS};
 
 /// How long the first rebalance of an empty group waits for further members.
 const INITIAL_DELAY_MS: u64 = 300;
+/// The least time that a rebalance waits for a member.
+pub(super) const MIN_REBALANCE_TIMEOUT_MS: u32 = 1_000;
 /// The metadata and assignments of one group's members. They have to fit a log entry and a response.
 const MAX_GROUP_BYTES: usize = 2 << 20;
 
@@ -58,7 +62,7 @@ pub(super) struct ClassicRoster {
     retry_at: Option<MonoTime>,
 }
 
-fn outcome(outcome: ClassicOutcome) -> ClassicGroupOk {
+pub(super) fn outcome(outcome: ClassicOutcome) -> ClassicGroupOk {
     ClassicGroupOk { outcome: outcome as i32, ..ClassicGroupOk::default() }
 }
 
@@ -66,9 +70,11 @@ impl ClassicRoster {
     pub(super) fn new(cx: &Leader<'_>, name: &str) -> Self {
         let empty = Group::default();
         let group = cx.state.groups.get(name).unwrap_or(&empty);
+        let latest = group.members.values().map(|member| member.epoch).max().unwrap_or(group.generation);
         let mut roster = Self {
             name: name.to_owned(),
-            generation: group.members.values().map(|member| member.epoch).max().unwrap_or(group.generation),
+            // Members of the consumer protocol may have had later epochs.
+            generation: latest.max(group.generation.saturating_sub(1)),
             phase: Phase::Stable,
             seats: group.members.iter().map(|(id, member)| (id.clone(), Seat::restore(member, cx.now()))).collect(),
             assigned: BTreeMap::new(),
@@ -89,6 +95,29 @@ impl ClassicRoster {
 
     pub(super) fn is_rebalancing(&self) -> bool {
         self.phase != Phase::Stable && !self.seats.is_empty()
+    }
+
+    /// Whether a rebalance in progress lacks only its assignment, or the commit of that.
+    pub(super) fn awaits_assignment(&self) -> bool {
+        !matches!(self.phase, Phase::Joining { .. })
+    }
+
+    pub(super) fn has_consumers(&self) -> bool {
+        self.seats.values().all(|seat| seat.profile.protocol_type == PROTOCOL_TYPE)
+    }
+
+    /// Whether the replicated state says everything about the group, and no request waits.
+    pub(super) fn is_settled(&self) -> bool {
+        self.phase == Phase::Stable
+            && self.assigned.is_empty()
+            && self.in_flight.is_none()
+            && self.seats.values().all(|seat| seat.poll.is_none())
+    }
+
+    /// The group with the members of the rebalance in progress, which are not stored yet.
+    pub(super) fn preview(&self, stored: Option<&Group>) -> Group {
+        let members = self.seats.iter().map(|(id, seat)| (id.clone(), Arc::new(seat.stored())));
+        Group { members: members.collect(), ..stored.cloned().unwrap_or_default() }
     }
 
     pub(super) fn is_unused(&self) -> bool {
@@ -144,7 +173,7 @@ impl ClassicRoster {
                 self.remove(cx.env, cx.outbox, &id);
                 ClassicOutcome::Done
             }
-            _ if generation != self.generation => ClassicOutcome::StaleGeneration,
+            _ if !self.is_current(&id, generation) => ClassicOutcome::StaleGeneration,
             Some(Step::Sync(sync)) => return self.sync(cx.env, cx.outbox, origin, &id, sync),
             Some(Step::Heartbeat(_)) | None => {
                 self.seats.entry(id).and_modify(|seat| seat.keep_alive(cx.now()));
@@ -157,6 +186,12 @@ impl ClassicRoster {
         };
         cx.outbox.respond(origin, outcome(response));
         Ok(())
+    }
+
+    /// After a downgrade from the consumer protocol, each member has its own generation until all have joined.
+    fn is_current(&self, id: &str, generation: u64) -> bool {
+        generation == self.generation
+            || (generation > 0 && self.seats.get(id).is_some_and(|seat| seat.member.epoch == generation))
     }
 
     fn fenced(&self, instance_id: &str) -> Error {
@@ -264,13 +299,15 @@ impl ClassicRoster {
 
     fn timeout(&self, from: MonoTime) -> MonoTime {
         let longest = self.seats.values().map(|seat| seat.member.release_timeout_ms).max().unwrap_or(0);
-        from.plus_ms(longest.max(1_000).into())
+        from.plus_ms(longest.max(MIN_REBALANCE_TIMEOUT_MS).into())
     }
 
     fn rebalance(&mut self, now: MonoTime) {
         if !matches!(self.phase, Phase::Joining { .. }) {
             self.phase = Phase::Joining { not_before: None, deadline: self.timeout(now) };
-            self.seats.values_mut().for_each(|seat| seat.has_joined = seat.poll.is_some_and(|poll| poll.is_join));
+            for seat in self.seats.values_mut() {
+                (seat.has_joined, seat.sync_by) = (seat.poll.is_some_and(|poll| poll.is_join), None);
+            }
         }
     }
 
@@ -292,7 +329,7 @@ impl ClassicRoster {
     /// Ends overdue sessions, advances a rebalance, and responds. Returns whether it has proposed an entry.
     pub(super) fn run(&mut self, cx: &mut Leader<'_>) -> bool {
         let now = cx.now();
-        self.time_out(cx.env, cx.outbox, |seat| seat.expires_at <= now);
+        self.time_out(cx.env, cx.outbox, |seat| seat.deadline() <= now);
         if matches!(self.phase, Phase::Syncing { deadline } if deadline <= now) {
             self.time_out(cx.env, cx.outbox, |seat| seat.profile.is_leader);
         }
@@ -325,6 +362,7 @@ impl ClassicRoster {
         for (id, seat) in &mut self.seats {
             (seat.member.epoch, seat.profile.is_leader) = (self.generation, *id == leader);
             seat.profile.protocol.clone_from(&protocol);
+            seat.sync_by = seat.has_joined.then_some(deadline);
         }
     }
 
@@ -335,6 +373,7 @@ impl ClassicRoster {
             // A generation beyond the members' tells a new coordinator to rebalance.
             generation: self.generation + u64::from(matches!(self.phase, Phase::Joining { .. })),
             changed: self.assigned.clone(),
+            is_consumer: false,
             removed: members.filter(|id| !self.seats.contains_key(*id)).cloned().collect(),
             deleted_topics: stored
                 .into_iter()
@@ -419,7 +458,7 @@ impl ClassicRoster {
             Phase::Syncing { deadline } => Some(deadline),
             Phase::Stable => None,
         };
-        let seats = self.seats.values().flat_map(|seat| [Some(seat.expires_at), seat.poll.map(|poll| poll.until)]);
+        let seats = self.seats.values().flat_map(|seat| [Some(seat.deadline()), seat.poll.map(|poll| poll.until)]);
         seats.chain([phase, self.retry_at]).flatten().min()
     }
 

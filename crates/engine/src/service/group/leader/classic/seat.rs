@@ -20,6 +20,8 @@ pub(super) struct Seat {
     pub(super) member: Member,
     pub(super) profile: ClassicMember,
     pub(super) expires_at: MonoTime,
+    /// When it has to have requested the current generation's assignment.
+    pub(super) sync_by: Option<MonoTime>,
     /// Identifies its latest join.
     pub(super) attempt: u64,
     /// It takes part in the rebalance that is in progress.
@@ -37,7 +39,7 @@ pub(super) struct Poll {
 
 impl Seat {
     pub(super) fn restore(stored: &Member, now: MonoTime) -> Self {
-        let mut member = stored.clone();
+        let mut member = Member { consumer: None, ..stored.clone() };
         let mut seat = Self { profile: member.classic.take().unwrap_or_default(), member, ..Self::default() };
         seat.keep_alive(now);
         seat
@@ -49,6 +51,11 @@ impl Seat {
 
     pub(super) fn size(&self) -> usize {
         self.profile.encoded_len() + self.member.encoded_len()
+    }
+
+    /// When the member is removed.
+    pub(super) fn deadline(&self) -> MonoTime {
+        self.sync_by.map_or(self.expires_at, |at| at.min(self.expires_at))
     }
 
     pub(super) fn keep_alive(&mut self, now: MonoTime) {
@@ -86,6 +93,7 @@ impl Seat {
     pub(super) fn wait(&mut self, env: &Env, outbox: &mut Outbox, mut origin: Origin, is_join: bool) {
         self.reject(outbox, &Error::new(ErrorKind::Overloaded, "a newer request of the member replaced this one"));
         self.keep_alive(env.now.mono);
+        self.sync_by.take_if(|_| !is_join);
         outbox.waits(&mut origin);
         let until = env.now.mono.plus_ms(MAX_HEARTBEAT_WAIT_MS.min(self.member.session_timeout_ms / 3).into());
         self.poll = Some(Poll { origin, is_join, until });

@@ -38,6 +38,7 @@ fn reported(beat: &ConsumerHeartbeat) -> Option<BTreeSet<PartitionId>> {
 /// The member with what the heartbeat states. A join keeps only the epoch and the partitions.
 fn updated(previous: Option<&Member>, beat: &ConsumerHeartbeat) -> Member {
     let mut member = previous.cloned().unwrap_or_default();
+    member.classic = None;
     let profile = member.consumer.get_or_insert_default();
     if beat.epoch == JOIN_EPOCH {
         *profile = proto::ConsumerMember {
@@ -86,7 +87,7 @@ impl ConsumerRoster {
         Ok(())
     }
 
-    /// Removes a member for an administrator, whose tool sends the classic protocol's leave.
+    /// The classic protocol's leave, which an administrator's tool sends for any kind of member.
     pub(in crate::service::group::leader) fn evict(
         &mut self,
         cx: &mut Leader<'_>,
@@ -112,13 +113,7 @@ impl ConsumerRoster {
         access: &Access<'_>,
         beat: &ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatOk, Rejection> {
-        // A member's id is no secret, so a principal needs all of the group's topics before it may act as that member.
-        let principal = Some(access.principal.map(ToString::to_string).unwrap_or_default());
-        if self.presences.get(&beat.member).is_none_or(|presence| presence.principal != principal)
-            && let Some(group) = cx.state.groups.get(&self.name)
-        {
-            access.check_subscribe(&self.name, topics_of(group))?;
-        }
+        let principal = self.check_principal(cx, access, &beat.member)?;
         let stored_id = self.identify(beat)?;
         if matches!(beat.epoch, LEAVE_EPOCH | SUSPEND_EPOCH) {
             self.leave(cx, beat)?;
@@ -142,11 +137,30 @@ impl ConsumerRoster {
         Ok(result?)
     }
 
+    /// Returns the principal to record for the member.
+    pub(super) fn check_principal(
+        &self,
+        cx: &Leader<'_>,
+        access: &Access<'_>,
+        id: &str,
+    ) -> Result<Option<String>, Error> {
+        // A member's id is no secret, so a principal needs all of the group's topics before it may act as that member.
+        let principal = Some(access.principal.map(ToString::to_string).unwrap_or_default());
+        if self.presences.get(id).is_none_or(|presence| presence.principal != principal)
+            && let Some(group) = cx.state.groups.get(&self.name)
+        {
+            access.check_subscribe(&self.name, topics_of(group))?;
+        }
+        Ok(principal)
+    }
+
     /// The id under which the sender is stored, or will be. It is another one if it succeeds a suspended member.
     fn identify(&self, beat: &ConsumerHeartbeat) -> Result<String, Rejection> {
         let (is_join, is_known) = (beat.epoch == JOIN_EPOCH, self.members.contains_key(&beat.member));
+        // A static classic member stops without telling the coordinator.
+        let may_succeed = |member: &Member| is_suspended(member) || member.classic.is_some();
         match self.holder(&beat.instance_id).filter(|holder| **holder != beat.member) {
-            Some(holder) if is_join && !is_known && is_suspended(&self.members[holder]) => Ok(holder.clone()),
+            Some(holder) if is_join && !is_known && may_succeed(&self.members[holder]) => Ok(holder.clone()),
             Some(holder) if is_join => {
                 let reason = format!(
                     "member {holder} of group {} has the instance id {}; stop it, or wait for its session timeout",
@@ -156,12 +170,12 @@ impl ConsumerRoster {
                 Err(Rejection::Outcome(ConsumerOutcome::UnreleasedInstance, reason))
             }
             Some(_) => Err(self.fenced(&beat.instance_id).into()),
-            None if is_join || is_known => Ok(beat.member.clone()),
+            None if is_join || (is_known && self.members[&beat.member].classic.is_none()) => Ok(beat.member.clone()),
             None => Err(unknown_member(&self.name, &beat.member).into()),
         }
     }
 
-    fn fenced(&self, instance_id: &str) -> Error {
+    pub(super) fn fenced(&self, instance_id: &str) -> Error {
         let message = format!("another member of group {} has the instance id {}", self.name, shown(instance_id));
         Error::new(ErrorKind::MemberFenced, message)
     }
@@ -245,7 +259,7 @@ impl ConsumerRoster {
         Ok(response)
     }
 
-    fn check_size(&self) -> Result<(), Error> {
+    pub(super) fn check_size(&self) -> Result<(), Error> {
         for (what, count, max) in [
             ("members", self.members.len(), MAX_MEMBERS),
             ("bytes of subscriptions", self.member_bytes(), MAX_GROUP_BYTES),

@@ -4,21 +4,26 @@
 //! Members and ownership are stored as in a native group. A change is proposed at once, and a response waits for
 //! every earlier change of the group to commit. Targets are not replicated: a new coordinator computes them again.
 
+mod classic_members;
 mod heartbeat;
 mod pattern;
 mod reconcile;
 mod subscription;
 mod targets;
+mod translation;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use lockgate_catalog::features::SHARE_GROUPS;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{self, ConsumerOutcome};
 use lockgate_wire::{Error, LogIndex, MonoTime, PartitionId};
 use prost::Message;
 
+pub(super) use self::classic_members::ClassicStep;
 use self::subscription::Subscriptions;
 pub(super) use self::targets::elect_assignor;
+use self::translation::Translator;
 use crate::api::{Origin, Response};
 use crate::runtime::Outbox;
 use crate::service::Change;
@@ -45,6 +50,8 @@ pub(super) struct ConsumerRoster {
     pub(super) needs_plan: bool,
     /// The group may have offsets of deleted topics.
     pub(super) may_have_deleted_topics: bool,
+    /// The members come from a classic group, and the next entry has to store them all.
+    pub(super) is_upgrading: bool,
     /// The latest entry, until it is applied.
     in_flight: Option<LogIndex>,
     retry_at: Option<MonoTime>,
@@ -54,8 +61,10 @@ pub(super) struct ConsumerRoster {
 /// What is known of a member beside its replicated state.
 struct Presence {
     expires_at: MonoTime,
-    /// When it has to have released its revoked partitions.
+    /// When it has to have released its revoked partitions, or a classic member has to have joined again.
     release_by: Option<MonoTime>,
+    /// When a classic member has to have fetched its assignment.
+    sync_by: Option<MonoTime>,
     /// Of its last heartbeat on this coordinator.
     principal: Option<String>,
 }
@@ -65,8 +74,14 @@ impl Presence {
         Self {
             expires_at: now.plus_ms(member.session_timeout_ms.into()),
             release_by: is_revoking(member).then(|| now.plus_ms(member.release_timeout_ms.into())),
+            sync_by: None,
             principal: None,
         }
+    }
+
+    /// When the member is removed.
+    fn deadline(&self) -> MonoTime {
+        self.release_by.into_iter().chain(self.sync_by).fold(self.expires_at, Ord::min)
     }
 }
 
@@ -139,10 +154,25 @@ impl ConsumerRoster {
             bytes: 0,
             needs_plan: true,
             may_have_deleted_topics: true,
+            is_upgrading: false,
             in_flight: None,
             retry_at: None,
             replies: VecDeque::new(),
         }
+    }
+
+    /// Takes over a stable classic group. `None`: its assignor is incompatible.
+    pub(super) fn upgrade(cx: &Leader<'_>, name: &str) -> Result<Option<Self>, Error> {
+        let (mut roster, translator) = (Self::new(cx, name), Translator::new(&cx.env.view, name));
+        roster.members.values().try_for_each(|member| translator.check_view(member))?;
+        let taken = translator.upgrade(&mut roster.members);
+        Ok(taken.map(|taken| Self { taken, is_upgrading: true, ..roster }))
+    }
+
+    /// The group's name, once only classic members remain and everything about them is stored.
+    pub(super) fn due_for_downgrade(&self) -> Option<&str> {
+        let is_classic = !self.members.is_empty() && self.members.values().all(|member| member.classic.is_some());
+        (is_classic && self.in_flight.is_none() && !self.has_requests()).then_some(self.name.as_str())
     }
 
     pub(super) fn members(&self) -> usize {
@@ -189,7 +219,9 @@ impl ConsumerRoster {
     /// The size of the members' profiles and subscriptions.
     fn member_bytes(&self) -> usize {
         let size = |member: &Member| {
-            member.consumer.as_ref().map_or(0, Message::encoded_len) + member.topics.len() * TOPIC_ID_BYTES
+            member.consumer.as_ref().map_or(0, Message::encoded_len)
+                + member.classic.as_ref().map_or(0, Message::encoded_len)
+                + member.topics.len() * TOPIC_ID_BYTES
         };
         self.members.values().map(size).sum()
     }
@@ -211,11 +243,17 @@ impl ConsumerRoster {
         self.generation + 1
     }
 
-    fn propose(&mut self, cx: &mut Leader<'_>, change: Membership) -> Result<(), Error> {
+    fn propose(&mut self, cx: &mut Leader<'_>, mut change: Membership) -> Result<(), Error> {
+        if self.is_upgrading {
+            for (id, member) in &self.members {
+                change.changed.entry(id.clone()).or_insert_with(|| member.clone());
+            }
+        }
+        change.is_consumer = cx.env.has_features(SHARE_GROUPS);
         let generation = self.next_generation();
         let action = Some(Action::Membership(Membership { generation, ..change }));
         self.in_flight = Some(cx.propose(Change::Group(GroupChange { name: self.name.clone(), action }))?);
-        self.generation = generation;
+        (self.generation, self.is_upgrading) = (generation, false);
         Ok(())
     }
 
@@ -257,9 +295,9 @@ impl ConsumerRoster {
         self.in_flight != in_flight
     }
 
-    /// Removes the members whose sessions have ended, and the offsets of deleted topics.
+    /// Removes the members that have missed a session or rebalance timeout, and the offsets of deleted topics.
     fn clean_up(&mut self, cx: &mut Leader<'_>) -> Result<(), Error> {
-        let expired = self.presences.iter().filter(|(_, presence)| presence.expires_at <= cx.now());
+        let expired = self.presences.iter().filter(|(_, presence)| presence.deadline() <= cx.now());
         let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
         if !expired.is_empty() {
             self.remove(cx, &expired)?;
@@ -284,7 +322,7 @@ impl ConsumerRoster {
     }
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {
-        self.retry_at.or_else(|| self.presences.values().map(|presence| presence.expires_at).min())
+        self.retry_at.or_else(|| self.presences.values().map(Presence::deadline).min())
     }
 
     pub(super) fn reject_heartbeats(&mut self, outbox: &mut Outbox, error: &Error) {

@@ -99,6 +99,10 @@ impl Subscriptions {
         for name in member.consumer.iter().flat_map(|profile| &profile.topics) {
             let full = format!("{}{name}", self.prefix);
             if let Some(principal) = principal.filter(|_| !may_read(&full)) {
+                // A classic member learns that from its metadata.
+                if member.classic.is_some() {
+                    continue;
+                }
                 let reason = format!("{principal} has no permission to subscribe to topic {}", shown(&full));
                 return Err(Rejection::Outcome(ConsumerOutcome::TopicForbidden, reason));
             }

@@ -1,5 +1,7 @@
 //! Groups of Kafka's consumer protocol.
 
+mod mixed;
+
 use std::collections::BTreeSet;
 
 use lockgate_catalog::features::CONSUMER_PROTOCOL;
@@ -168,20 +170,24 @@ fn subscriptions_and_revocations_survive_a_failover() {
 }
 
 #[test]
-fn a_member_that_misses_its_rebalance_timeout_keeps_its_partitions_until_it_joins_again() {
+fn a_member_that_misses_its_rebalance_timeout_is_removed() {
     let (mut g, [a, mut b]) = Group::revoking(Layout::Standalone);
-    g.brokers.advance(REBALANCE_TIMEOUT_MS + 100);
-    assert_eq!(g.outcome(&a.next), Ok(ConsumerOutcome::FencedEpoch));
-    g.beat(&mut b);
-    assert!(b.partitions().is_empty());
+    for (ms, expected) in [(REBALANCE_TIMEOUT_MS - 500, 0), (600, 2)] {
+        g.brokers.advance(ms);
+        g.beat(&mut b);
+        assert_eq!(b.partitions().len(), expected);
+    }
+    assert_eq!(g.outcome(&a.next), Err(ErrorKind::MemberUnknown));
+    assert_eq!(g.commit(&a.committer("a"), &[(0, 1)]), Err(ErrorKind::MemberUnknown));
     let again = g.consumer("a");
     assert_eq!(g.reconcile(&mut [again, b]), [1, 1]);
 }
 
 #[test]
 fn a_silent_member_loses_its_partitions_after_its_session_timeout() {
-    let (mut g, [_, mut b]) = Group::revoking(Layout::Standalone);
-    for (ms, expected) in [(SESSION_TIMEOUT_MS - 1_000, 0), (2_000, 2)] {
+    let (mut g, [mut a, mut b]) = Group::revoking(Layout::Standalone);
+    g.beat(&mut a);
+    for (ms, expected) in [(SESSION_TIMEOUT_MS - 1_000, 1), (2_000, 2)] {
         g.brokers.advance(ms);
         g.beat(&mut b);
         assert_eq!(b.partitions().len(), expected);
@@ -274,31 +280,17 @@ fn a_principal_gets_only_the_topics_that_it_may_read() {
 }
 
 #[test]
-fn a_joiner_waits_for_the_other_protocol_and_the_offsets_stay() {
+fn an_empty_group_keeps_its_type_and_offsets() {
     let mut g = Group::new(Layout::Standalone, 1);
-    let profile = proto::ClassicMember {
-        protocol_type: "consumer".into(),
-        protocols: vec!["range".into()],
-        metadata: vec![Bytes::new()],
-        ..Default::default()
-    };
-    let join =
-        Step::Join(proto::ClassicJoin { attempt: 1, is_new: true, profile: Some(profile), ..Default::default() });
     let mut a = g.consumer("a");
     g.beat(&mut a);
     g.commit(&a.committer("a"), &[(0, 7)]).unwrap();
-    assert_eq!(g.classic_step("classic", "", join.clone()), Err(ErrorKind::Overloaded));
     let mut native = g.member("native");
     assert_eq!(g.heartbeat(&mut native).unwrap_err().kind, ErrorKind::GroupNotEmpty);
     g.stop_consumer(&a, LEAVE_EPOCH);
-
-    assert_eq!(g.classic_step("classic", "", join), Ok(()));
-    let mut b = g.consumer("b");
-    assert_eq!(g.outcome(&b.next), Err(ErrorKind::Overloaded));
-    assert_eq!(g.classic_step("classic", "", Step::Leave(true)), Ok(()));
-    g.beat(&mut b);
-    assert_eq!((b.of_topic(g.topic), g.offsets()), (vec![0], vec![(0, 7)]));
-    g.stop_consumer(&b, LEAVE_EPOCH);
+    g.brokers.restart_gracefully();
+    let summary = g.describe().summary.unwrap();
+    assert_eq!((summary.state(), summary.assignor()), (GroupState::Empty, Assignor::Uniform));
 
     assert_eq!(g.join("native").committed(), [Some(7)]);
     let c = g.consumer("c");

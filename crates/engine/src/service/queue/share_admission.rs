@@ -1,0 +1,100 @@
+//! Admission of a share group's requests about its work groups. They need that group's grants besides the topic's.
+
+use lockgate_catalog::access::Action;
+use lockgate_catalog::features::SHARE_GROUPS;
+use lockgate_catalog::work_group::WorkGroupChange;
+use lockgate_wire::name::TopicName;
+use lockgate_wire::proto::{self, ShareAction};
+use lockgate_wire::queue::MAX_PREFETCH;
+use lockgate_wire::share::{DELIVERY_LIMIT, LOCK_MS};
+use lockgate_wire::{Error, ErrorKind};
+
+use super::admission::{self, check_uncompacted, group_name, member};
+use crate::admission::{Admission, Admitted, Source, at_most, check_feature, find_topic, invalid};
+use crate::api::{ControllerRequest, WorkRequest};
+
+type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
+
+/// The full name of the share group that has this work group.
+fn group_of(topic: &str, name: &str) -> Result<TopicName> {
+    let topic = TopicName::parse(topic)?;
+    TopicName::parse(&format!("{}/{}/{}", topic.tenant(), topic.namespace(), group_name(name)?))
+}
+
+pub(super) fn check_group(admission: &Admission<'_>, topic: &str, name: &str, action: Action) -> Result<()> {
+    if let Some(principal) = admission.identity.principal() {
+        let group = group_of(topic, name)?;
+        admission.identity.check_group_not_denied(group.as_str(), action)?;
+        if !principal.may_on_group(action, &group) {
+            let message =
+                format!("{principal} has no permission to {action} group {group}; grant {action}:group:{group}");
+            return Err(Error::new(ErrorKind::Forbidden, message));
+        }
+    }
+    check_feature(admission, SHARE_GROUPS)
+}
+
+/// Authorizes a consumer. Returns whether the work group is the share group's own.
+pub(super) fn authorize(admission: &mut Admission<'_>, topic_id: u64, group: &str) -> Result<bool> {
+    let topic = admission.identity.topic(admission.view, topic_id, Action::Subscribe)?;
+    check_group(admission, &topic.name, group, Action::Read)?;
+    Ok(topic.work_group(group_name(group)?)?.share.is_some())
+}
+
+pub(crate) fn admit(admission: &mut Admission<'_>, body: &proto::ShareWork) -> Result {
+    let (is_own, acks) = (authorize(admission, body.topic_id, &body.group)?, &body.acks);
+    let request = match (body.max_wait_ms, body.start_at, !acks.is_empty() || body.leaves) {
+        (Some(max_wait_ms), None, false) => {
+            admission.long_poll(0, max_wait_ms)?;
+            WorkRequest::AwaitReady { member: member(body.member)?, max_wait_ms }
+        }
+        (None, Some(offset), false) => WorkRequest::Restart(offset),
+        (None, None, _) => {
+            at_most("ranges of offsets", acks.len() as u64, MAX_PREFETCH.into())?;
+            let is_valid = |ack: &proto::ShareAck| ack.first <= ack.last && ShareAction::try_from(ack.action).is_ok();
+            if !acks.iter().all(is_valid) || !acks.is_sorted_by(|one, next| one.last < next.first) {
+                return Err(invalid("acknowledgements need known actions, and ascending ranges that do not overlap"));
+            }
+            WorkRequest::Acknowledge { member: member(body.member)?, acks: acks.clone(), leaves: body.leaves }
+        }
+        _ => return Err(invalid("a request either waits, acknowledges or restarts")),
+    };
+    let action = if body.start_at.is_some() && !is_own { Action::Manage } else { Action::Subscribe };
+    admission::admit(admission, (body.topic_id, body.partition, &body.group), action, request)
+}
+
+pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGroup) -> Result {
+    let proto::ChangeWorkGroup { topic, group, create, set, paused, delete, share } = body.clone();
+    check_group(admission, &topic, &group, if delete { Action::Delete } else { Action::Read })?;
+    // Only Kafka's frontend takes the terms from the group's configuration, and checks that a deleted group is empty.
+    if admission.source != Source::Frontend {
+        admission.named(&topic, Action::Manage)?;
+        check_group(admission, &topic, &group, Action::Configure)?;
+    }
+    for action in [Action::Subscribe].into_iter().chain(delete.then_some(Action::Manage)) {
+        admission.identity.check_not_denied(TopicName::parse(&topic)?.as_str(), action)?;
+    }
+    // Kafka deletes a whole group with the group's ACL alone. A grant on other topics is not enough.
+    let name = group_of(&topic, &group)?;
+    if !admission.identity.principal().is_some_and(|own| delete && own.has_group_grant(Action::Delete, name.as_str())) {
+        admission.named(&topic, Action::Subscribe)?;
+    }
+    if !set.is_empty() || paused.is_some() || create == delete {
+        return Err(invalid("a share group either creates or deletes its work group; change settings separately"));
+    }
+    if let Some(terms) = share.as_ref().filter(|_| create) {
+        let known = find_topic(admission.view, &admission.named(&topic, Action::Subscribe)?)?;
+        check_uncompacted(known)?;
+        at_most("start offsets", terms.starts.len() as u64, known.partitions.len() as u64)?;
+        for (config, value) in [(LOCK_MS, terms.lease_ms), (DELIVERY_LIMIT, terms.max_attempts)] {
+            if !config.allows(value) {
+                return Err(invalid(format!(
+                    "{} is {value}; expected {} to {}",
+                    config.name, config.bounds[0], config.bounds[1]
+                )));
+            }
+        }
+    }
+    let change = WorkGroupChange { topic, group: group_name(&group)?.to_owned(), create, set, paused, delete, share };
+    Ok(Admitted::Controller(ControllerRequest::ChangeWorkGroup(change)))
+}

@@ -1,0 +1,114 @@
+//! One partition of a share session. Between fetches it only waits for readiness, so no lease is held for a busy client.
+
+use lockgate_tasks::TypedCall;
+use lockgate_wire::proto::{self, LeaseOk, ShareWork, ShareWorkOk};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
+
+use super::records::Acquired;
+use crate::ToEngine;
+use crate::context::Cx;
+use crate::errors::{Code, Failure, Outcome};
+
+/// A closed connection keeps its leases for up to this long.
+const WAIT_MS: u32 = 3_000;
+/// The pauses after another consumer was faster, and after an error.
+const EMPTY_PAUSE_MS: u64 = 2;
+const FAILED_PAUSE_MS: u64 = 100;
+
+enum State {
+    Due(MonoTime),
+    Waiting(TypedCall<ShareWorkOk>),
+    Ready,
+}
+
+/// What a response can still take.
+#[derive(Clone, Copy)]
+pub(super) struct Budget {
+    pub(super) records: usize,
+    pub(super) bytes: usize,
+}
+
+pub(super) struct Lane {
+    /// Names the partition, the group and the member.
+    target: ShareWork,
+    state: State,
+}
+
+pub(super) fn failure(error: Error) -> Failure {
+    match error.kind {
+        ErrorKind::PartitionNotOwned => Failure::new(Code::InvalidRecordState, error.message),
+        ErrorKind::TopicNotFound => Failure::new(Code::UnknownTopicId, error.message),
+        // The next heartbeat creates the work group, or the leader is about to learn of it.
+        ErrorKind::GroupNotFound => Failure::new(Code::NotLeaderOrFollower, error.message),
+        _ => Failure::of_partition(error),
+    }
+}
+
+impl Lane {
+    pub(super) fn new(target: ShareWork) -> Self {
+        Self { target, state: State::Due(MonoTime::default()) }
+    }
+
+    /// Whether [`Self::acquire`] has something to do.
+    pub(super) fn is_runnable(&self, cx: &Cx) -> bool {
+        match &self.state {
+            State::Due(at) => cx.clock.has_reached(*at),
+            State::Waiting(call) => call.is_done(),
+            State::Ready => true,
+        }
+    }
+
+    /// Leases records if some are known to be ready.
+    pub(super) async fn acquire(&mut self, cx: &Cx, budget: Budget) -> Outcome<Option<Acquired>> {
+        self.advance(cx, budget).await.map_err(|error| {
+            self.state = State::Due(cx.clock.now().plus_ms(FAILED_PAUSE_MS));
+            match failure(error) {
+                Failure { code: Code::RequestTimedOut, message } => Failure::new(Code::NotLeaderOrFollower, message),
+                other => other,
+            }
+        })
+    }
+
+    async fn advance(&mut self, cx: &Cx, budget: Budget) -> Result<Option<Acquired>, Error> {
+        let paused = || State::Due(cx.clock.now().plus_ms(EMPTY_PAUSE_MS));
+        match &self.state {
+            State::Due(at) if cx.clock.has_reached(*at) => self.wait(cx),
+            State::Waiting(call) if let Some(response) = call.take() => {
+                self.state = if response?.is_ready { State::Ready } else { paused() };
+            }
+            _ => {}
+        }
+        if !matches!(self.state, State::Ready) {
+            return Ok(None);
+        }
+        let ShareWork { topic_id, partition, group, member, .. } = self.target.clone();
+        let (max_messages, max_bytes) = (budget.records as u32, budget.bytes as u32);
+        let lease = proto::Lease {
+            topic_id,
+            partition,
+            group,
+            member,
+            max_messages,
+            max_bytes,
+            is_named: true,
+            is_shared: true,
+            ..Default::default()
+        };
+        let (LeaseOk { leases, ready }, payload) = cx.calls.call(ToEngine::Request(lease.into())).await?.into_body()?;
+        let Some(leases) = leases else {
+            self.state = paused();
+            return Ok(None);
+        };
+        if ready == 0 {
+            self.wait(cx);
+        }
+        let batch = if let [only] = &payload[..] { only.clone() } else { payload.concat().into() };
+        Acquired::new(&leases, batch)
+            .map(Some)
+            .ok_or_else(|| Error::new(ErrorKind::Internal, "a leased batch is malformed"))
+    }
+
+    fn wait(&mut self, cx: &Cx) {
+        self.state = State::Waiting(cx.call(ShareWork { max_wait_ms: Some(WAIT_MS), ..self.target.clone() }));
+    }
+}

@@ -1,0 +1,117 @@
+//! Share groups.
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, GroupId, TopicName};
+use lockgate_sim::frontends::Protocol;
+use lockgate_sim::frontends::kafka::text;
+use lockgate_sim::frontends::kafka_share::Ack::{self, Accept, Reject, Release};
+use lockgate_sim::frontends::kafka_share::{ShareMember, acquired};
+
+use super::kafka_records::produce;
+use super::{Client, Fixture, layouts};
+use crate::support::{Layout, batch};
+
+struct Consumer {
+    client: Client,
+    member: ShareMember,
+}
+
+impl Consumer {
+    /// Its group starts at offset 1, and has three records.
+    fn join(fixture: &mut Fixture) -> Self {
+        let (client, topic) = fixture.kafka_topic(1, &[]);
+        produce(fixture, client, &topic, batch(&["earlier"])).unwrap();
+        let member = ShareMember::new("g", "m", topic.clone());
+        assert!((0..100).any(|_| {
+            let assignment = fixture.call(client, &member.heartbeat(0)).assignment;
+            fixture.advance(200);
+            assignment.is_some_and(|one| !one.topic_partitions.is_empty())
+        }));
+        produce(fixture, client, &topic, batch(&["a", "b", "c"])).unwrap();
+        Self { client, member }
+    }
+
+    fn another(&self, fixture: &mut Fixture) -> Self {
+        let mut member = self.member.clone();
+        member.session_epoch = 0;
+        Self { client: fixture.connect_for(Protocol::Kafka, ("t", 0)), member }
+    }
+
+    /// Returns offsets with their delivery counts.
+    fn fetch(&mut self, fixture: &mut Fixture, max_records: i32) -> Vec<(i64, i16)> {
+        let response = fixture.call(self.client, &self.member.fetch(max_records, &[]));
+        acquired(&response.responses[0].partitions[0]).into_iter().map(|(offset, count, _)| (offset, count)).collect()
+    }
+
+    fn ack(&mut self, fixture: &mut Fixture, acks: &[(i64, Ack)]) -> Option<Code> {
+        let response = fixture.call(self.client, &self.member.fetch(0, acks));
+        let own = response.responses.first().map(|topic| topic.partitions[0].acknowledge_error_code);
+        Code::try_from_code(own.unwrap_or(response.error_code))
+    }
+}
+
+#[test]
+fn only_a_released_record_returns_and_only_up_to_the_delivery_limit() {
+    for fixture in &mut Vec::from_iter(layouts()) {
+        let mut consumer = Consumer::join(fixture);
+        assert_eq!(consumer.fetch(fixture, 9), [(1, 1), (2, 1), (3, 1)]);
+        assert_eq!(consumer.ack(fixture, &[(1, Accept), (2, Release), (3, Reject)]), None);
+        for count in 2..=5 {
+            assert_eq!(consumer.fetch(fixture, 9), [(2, count)]);
+            assert_eq!(consumer.ack(fixture, &[(2, Release)]), None);
+        }
+        assert_eq!(consumer.fetch(fixture, 9), []);
+    }
+}
+
+#[test]
+fn an_invalid_acknowledgement_settles_nothing() {
+    for fixture in &mut Vec::from_iter(layouts()) {
+        let mut consumer = Consumer::join(fixture);
+        let mut other = consumer.another(fixture);
+        assert_eq!([consumer.fetch(fixture, 1), other.fetch(fixture, 1)], [[(1, 1)], [(2, 1)]]);
+        for (offset, code) in [(2, Code::InvalidRecordState), (3, Code::InvalidRecordState), (1, Code::InvalidRequest)]
+        {
+            assert_eq!(consumer.ack(fixture, &[(1, Accept), (offset, Accept)]), Some(code));
+        }
+        other.member.session_epoch += 1;
+        assert_eq!(other.ack(fixture, &[(2, Accept)]), Some(Code::InvalidShareSessionEpoch));
+        fixture.advance(32_000);
+        assert_eq!(consumer.ack(fixture, &[(1, Accept)]), Some(Code::InvalidRecordState));
+        assert_eq!([consumer.fetch(fixture, 9), consumer.fetch(fixture, 9)].concat(), [(1, 2), (2, 2), (3, 1)]);
+    }
+}
+
+#[test]
+fn closing_a_session_releases_its_records() {
+    for fixture in &mut Vec::from_iter(layouts()) {
+        let mut consumer = Consumer::join(fixture);
+        consumer.fetch(fixture, 2);
+        consumer.member.session_epoch = -1;
+        assert_eq!(consumer.ack(fixture, &[(1, Accept)]), None);
+        assert_eq!(consumer.another(fixture).fetch(fixture, 9), [(2, 2), (3, 1)]);
+    }
+}
+
+#[test]
+fn an_empty_group_restarts_at_an_offset_that_outlives_its_leader() {
+    let fixture = &mut Fixture::new(Layout::Direct);
+    let mut consumer = Consumer::join(fixture);
+    consumer.fetch(fixture, 9);
+    consumer.member.session_epoch = -1;
+    assert_eq!(consumer.ack(fixture, &[(1, Accept), (2, Release), (3, Reject)]), None);
+    let topic = AlterShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(TopicName(text("t")))
+        .with_partitions(vec![AlterShareGroupOffsetsRequestPartition::default()]);
+    let restart = AlterShareGroupOffsetsRequest::default().with_group_id(GroupId(text("g"))).with_topics(vec![topic]);
+    let follower = (fixture.brokers.leader(("t", 0)) + 1) % 3;
+    let admin = fixture.connect(Protocol::Kafka, follower);
+    assert_eq!(fixture.call(admin, &restart).error_code, Code::NonEmptyGroup.code());
+    fixture.call(consumer.client, &consumer.member.heartbeat(-1));
+    assert_eq!(fixture.call(admin, &restart).responses[0].partitions[0].error_code, 0);
+    fixture.fail_over(("t", 0));
+    assert_eq!(consumer.another(fixture).fetch(fixture, 9), [(0, 1), (1, 1), (2, 1), (3, 1)]);
+}
