@@ -43,6 +43,9 @@ DIFFERENCES = {
     "A producer whose topics are all denied gets a producer id, and fails when it writes.": each(
         "deny:topic:Write deny:topic:All", "InitProducerId/idempotent"
     ),
+    "A Deny on creating, changing or deleting a topic also prevents deleting a share group's offsets in it.": each(
+        "deny:topic:Create deny:topic:Delete deny:topic:Alter deny:topic:AlterConfigs", "DeleteShareGroupOffsets"
+    ),
     "All on the cluster does not allow deleting topics.": ["only:cluster:All DeleteTopics"],
     "DeleteAcls needs Describe on the cluster, and Alter only if an ACL matches.": each(
         "only:cluster:Describe deny:cluster:Alter deny:cluster:Describe", "DeleteAcls"
