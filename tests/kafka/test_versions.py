@@ -19,6 +19,9 @@ SECURITY |= {"CreateAcls", "DeleteAcls", "DescribeClientQuotas"}
 SECURITY |= {"AlterUserScramCredentials", "DescribeUserScramCredentials"}
 # test_consumer_protocol.py covers these.
 CONSUMER_PROTOCOL = {"ConsumerGroupHeartbeat", "ConsumerGroupDescribe"}
+# apps/test_share_groups.py and the reference suite cover these.
+SHARE = {"ShareGroupHeartbeat", "ShareGroupDescribe", "ShareFetch", "ShareAcknowledge"}
+SHARE |= {"DescribeShareGroupOffsets", "AlterShareGroupOffsets", "DeleteShareGroupOffsets"}
 # Kafka 4.0 removed older versions, so its clients need at least these.
 JAVA_4_MINIMUM = {"Produce": 3, "Fetch": 4, "ListOffsets": 1, "OffsetCommit": 2, "OffsetFetch": 1, "CreateTopics": 2}
 JAVA_4_MINIMUM |= {"DeleteTopics": 1, "DescribeConfigs": 1}
@@ -486,7 +489,7 @@ def test_a_topic_id_does_not_address_a_later_topic_of_the_same_name(single, wire
 
 
 def test_every_advertised_api_has_a_check(wire):
-    assert {ApiKey(key).name for key in wire.advertised} == {*CHECKS, *SECURITY, *CONSUMER_PROTOCOL}
+    assert {ApiKey(key).name for key in wire.advertised} == {*CHECKS, *SECURITY, *CONSUMER_PROTOCOL, *SHARE}
 
 
 def test_a_future_api_versions_request_gets_the_version_0_layout(wire):

@@ -59,10 +59,7 @@ fn values_are_converted_as_in_redis() {
     let mut interpreter = untimed();
     for (expression, reply) in [
         ("{KEYS[1], ARGV[1], 3.9, true, false, nil, 1}", "*5 $3 key $8 argument :3 :1 $-1"),
-        (
-            "redis.call('mget', 0.1, 1e15, 1e17, 'missing')",
-            "*4 $19 0.10000000000000001 $16 1000000000000000 $5 1e+17 $-1",
-        ),
+        ("redis.call('mget', 0.1, 1e15, 1e17, 'missing')", "*4 $3 0.1 $16 1000000000000000 $18 100000000000000000 $-1"),
         ("{redis.call('time'), redis.call('keys', '*'), redis.call('ping')}", "*3 *2 $1 1 $6 500000 *1 $1 a +PONG"),
         ("redis.pcall('multi')", "-ERR This Redis command is not allowed from script"),
         ("{pcall(redis.call, 'set', 'a', 'b', 'c')}", "*2 $-1 $16 ERR syntax error"),
