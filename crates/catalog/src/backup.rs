@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use crate::amqp::{self, AmqpChange};
 use crate::archive::BackupAction;
 use crate::change::ClusterChange;
-use crate::features::{self, AMQP, AMQP_POLICIES, REDIS_STREAMS, SHARE_GROUPS};
+use crate::features::{self, AMQP, AMQP_POLICIES, MIRRORS, REDIS_STREAMS, SHARE_GROUPS};
 use crate::plan::{self, NewTopic};
 use crate::work_group::{self, WorkGroupChange};
 use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
@@ -66,7 +66,9 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
     let has_caches = backup.topics().any(|topic| topic.kind == crate::TopicKind::Cache);
     let mut work_groups = backup.topics().flat_map(|topic| topic.work_groups.values());
     let of_access = principals.chain(roles).fold(0_u64, |all, features| all | features);
-    let needed = if of_access & SHARE_GROUPS != 0 || work_groups.any(|group| group.share.is_some()) {
+    let needed = if backup.topics().any(|topic| topic.config.mirror.is_some()) {
+        MIRRORS
+    } else if of_access & SHARE_GROUPS != 0 || work_groups.any(|group| group.share.is_some()) {
         SHARE_GROUPS
     } else if has_caches && backup.has_features(REDIS_STREAMS) {
         REDIS_STREAMS
@@ -82,6 +84,7 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
     }
     let name = features::names(needed);
     let what = match needed {
+        MIRRORS => "mirrors",
         SHARE_GROUPS => "share groups or access rules",
         REDIS_STREAMS => "caches",
         _ => "AMQP definitions",

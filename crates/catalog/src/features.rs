@@ -91,6 +91,8 @@ pub const AMQP_POLICIES: u64 = 1 << 39;
 pub const REDIS_STREAMS: u64 = 1 << 40;
 /// Kafka's share groups: their members, their work groups, and the log entry that restarts a work group.
 pub const SHARE_GROUPS: u64 = 1 << 41;
+/// Mirrors: the setting `mirror`, appends at given offsets, the copier's progress and copied group offsets.
+pub const MIRRORS: u64 = 1 << 42;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -125,6 +127,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | AMQP_POLICIES
     | REDIS_STREAMS
     | SHARE_GROUPS
+    | MIRRORS
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -181,6 +184,7 @@ pub fn names(features: u64) -> String {
         (AMQP_POLICIES, "amqp policies"),
         (REDIS_STREAMS, "redis streams"),
         (SHARE_GROUPS, "share groups"),
+        (MIRRORS, "mirrors"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -119,6 +119,12 @@ pub fn alter(
         let message = format!("{name} is fixed at creation, here at {value}; create a new queue");
         return Err(Error::new(ErrorKind::InvalidSetting, message));
     }
+    // A node with an older view would still admit producers, whose records would take the source's offsets.
+    if altered.mirror.is_some() && altered.mirror != config.mirror {
+        let message =
+            "mirror is set at creation, and can only be removed; let `lockgate migrate copy` create the topic";
+        return Err(Error::new(ErrorKind::InvalidSetting, message));
+    }
     Ok(altered)
 }
 

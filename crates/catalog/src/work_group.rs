@@ -1,6 +1,6 @@
 //! Work groups: their definitions, which all partitions of a topic share. Their progress is each partition's own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use lockgate_wire::name::{TopicName, check_work_group_name, shown};
@@ -99,6 +99,12 @@ impl WorkGroup {
             (config.count_requeues, config.isolate_suspects) = (true, false);
         }
         config
+    }
+
+    /// The settings that it does not take from the topic: its overrides, and those that share terms replace.
+    pub fn overridden(&self) -> BTreeSet<&str> {
+        let shared = self.share.iter().flat_map(|_| ["lease_ms", "max_attempts", "retry_backoff_ms"]);
+        self.overrides.keys().map(String::as_str).chain(shared).collect()
     }
 
     /// The offset below which a partition's messages were never its own.

@@ -20,6 +20,7 @@ use crate::consume::Consume;
 use crate::cursor::CursorCommand;
 use crate::demo::Demo;
 use crate::group::GroupCommand;
+use crate::migrate::Command as MigrateCommand;
 use crate::node::NodeCommand;
 use crate::produce::Produce;
 use crate::queue::QueueCommand;
@@ -106,6 +107,9 @@ pub(crate) enum Command {
     /// Show and change runtime settings
     #[command(subcommand)]
     Settings(SettingsCommand),
+    /// Move a Kafka, Redis or RabbitMQ deployment to Lockgate
+    #[command(subcommand)]
+    Migrate(MigrateCommand),
     /// Back up to object storage, and restore a cluster or a topic
     #[command(subcommand)]
     Backup(BackupCommand),

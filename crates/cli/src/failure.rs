@@ -115,6 +115,11 @@ pub(crate) fn tolerate<T>(
     }
 }
 
+/// Whether a consumer group was not found because a Kafka share group has its name.
+pub(crate) fn names_share_group(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(error) if error.reason() == Some(lockgate_wire::Reason::ShareGroup))
+}
+
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         Self::Client(error)

@@ -25,6 +25,7 @@ mod failure;
 mod flags;
 mod group;
 mod interrupt;
+mod migrate;
 mod names;
 mod node;
 mod output;
@@ -79,7 +80,8 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
     let handles_signals = matches!(
         command,
         Command::Server(_) | Command::Demo(_) | Command::Bench(_) | Command::Produce(_) | Command::Consume(_)
-    ) || matches!(&command, Command::Queue(command) if command.handles_signals());
+    ) || matches!(&command, Command::Queue(command) if command.handles_signals())
+        || matches!(&command, Command::Migrate(command) if command.follows());
     if !handles_signals {
         watchdog::start_if_init()?;
     }
@@ -112,5 +114,6 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Queue(command) => connect::run(global, queue::run(command, global)),
         Command::Cache(command) => connect::run(global, cache::run(command, global)),
         Command::Cursor(command) => connect::run(global, cursor::run(command, global)),
+        Command::Migrate(command) => connect::run(global, migrate::run(&command, global)),
     }
 }

@@ -42,6 +42,7 @@ bodies! {
     Search, SearchOk, MeasureLag, MeasureLagOk, ReadActivity, ReadActivityOk, CloseConnection, CloseConnectionOk,
     AdoptProducer, AdoptProducerOk, ClassicGroup, ClassicGroupOk, DeleteOffsets, DeleteOffsetsOk,
     ConsumerHeartbeat, ConsumerHeartbeatOk, ShareGroup, ShareGroupOk, ShareWork, ShareWorkOk,
+    AppendMirror, AppendMirrorOk, CheckpointMirror, CheckpointMirrorOk,
     Cache, CacheOk, ScanCache, ScanCacheOk, WatchCache, WatchCacheOk, CacheTransaction, CacheTransactionOk,
     AwaitKeys, AwaitKeysOk, Broadcast, BroadcastOk, Listen, ListenOk, ListChannels, ListChannelsOk,
     ListNodes, ListNodesOk, ListReplicas, ListReplicasOk, ReplaceNode, ReplaceNodeOk,

@@ -30,6 +30,7 @@ use lockgate_wire::typed::Request;
 
 pub use crate::api::versions;
 pub use crate::connection::Connection;
+pub use crate::handlers::import;
 pub use crate::memory::RequestMemory;
 
 /// A setting whose default depends on the cluster's age.

@@ -32,6 +32,7 @@ mod session;
 mod sort;
 mod stats;
 mod streams;
+mod support;
 mod throttle;
 mod time;
 mod topology;
@@ -49,6 +50,7 @@ pub use crate::parser::is_resp;
 pub use crate::pubsub::fanout::Fanout;
 pub use crate::scripts::Scripts;
 pub use crate::stats::ClientStats;
+pub use crate::support::supports;
 pub use crate::time::Microclock;
 
 /// What a connection knows of its surroundings.

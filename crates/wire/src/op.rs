@@ -68,6 +68,10 @@ ops! {
     AdoptProducer = 34,
     /// Lists a partition's producers, with their open transactions.
     ListProducers = 35,
+    /// Appends another cluster's batches to a mirror, at their offsets.
+    AppendMirror = 36,
+    /// Reads or stores a copier's progress in a mirror.
+    CheckpointMirror = 37,
     /// Subscribes to a partition.
     Subscribe = 48,
     /// Push: batches of a subscription.

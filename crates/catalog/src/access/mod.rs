@@ -29,11 +29,11 @@ use crate::{TopicKind, TopicView};
 pub use action::{Action, TopicRights};
 pub use credential::{ApiKey, Credential, PasswordHash, ScramMechanism, ScramVerifier, Verifiers};
 pub use grant::{DENY_PREFIX, Grant};
-/// Whether somebody is a user or an API key; each has names of its own.
+/// Whether a principal is a user or an API key; each has names of its own.
 pub use lockgate_wire::proto::PrincipalKind;
 pub use subject::{check_user_name, is_subject};
 
-/// Somebody who can authenticate.
+/// A user or an API key that can authenticate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Principal {
     /// User or API key.
@@ -246,7 +246,7 @@ impl fmt::Display for Principal {
     }
 }
 
-/// Somebody in messages, whether there is one or not.
+/// Names a principal in messages, whether or not it exists.
 pub(crate) fn in_words(kind: PrincipalKind, name: &str) -> String {
     match kind {
         PrincipalKind::User => format!("user {}", name.escape_debug()),
@@ -254,7 +254,7 @@ pub(crate) fn in_words(kind: PrincipalKind, name: &str) -> String {
     }
 }
 
-/// Refuses more grants than somebody may have. `allows_many` selects [`MAX_PRINCIPAL_GRANTS`] over [`MAX_GRANTS`].
+/// Refuses more grants than a principal may have. `allows_many` selects [`MAX_PRINCIPAL_GRANTS`] over [`MAX_GRANTS`].
 pub fn check_grants(grants: &BTreeSet<Grant>, allows_many: bool) -> Result<(), Error> {
     let max = if allows_many { MAX_PRINCIPAL_GRANTS } else { MAX_GRANTS };
     let roles = grants.iter().filter_map(Grant::role).count();
@@ -279,8 +279,7 @@ pub fn check_grants(grants: &BTreeSet<Grant>, allows_many: bool) -> Result<(), E
 pub struct Access {
     /// The log index of the last change; 0 before the first.
     pub version: u64,
-    /// Whether everybody has to authenticate, on every address: since somebody made the first user or key. Never false
-    /// again.
+    /// Whether clients have to authenticate on every address. Creating the first user or key sets it for good.
     pub is_required: bool,
     principals: BTreeMap<(PrincipalKind, Arc<str>), Arc<Principal>>,
     /// The registered tenants.

@@ -45,6 +45,8 @@ pub struct TopicConfig {
     pub timestamps: Timestamps,
     /// Kafka's configurations that have no setting of their own, as `NAME=VALUE;…`.
     pub kafka_configs: Option<String>,
+    /// Identifies the topic that a copier fills this stream from. Producers cannot write to a mirror.
+    pub mirror: Option<String>,
     /// How long a delivered message of a queue may stay unsettled.
     pub lease_ms: u64,
     /// Failures after which a message is dead; 0: never.
@@ -172,6 +174,7 @@ impl TopicConfig {
         dedup_max_ids: 0,
         timestamps: Timestamps::Create,
         kafka_configs: None,
+        mirror: None,
         lease_ms: 0,
         max_attempts: 0,
         dead_letter: None,

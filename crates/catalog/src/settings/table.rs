@@ -7,7 +7,7 @@ use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
 use crate::features::{
-    AMQP_POLICIES, BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, PLACEMENT, QUEUE_POLICIES, QUOTAS,
+    AMQP_POLICIES, BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, MIRRORS, PLACEMENT, QUEUE_POLICIES, QUOTAS,
     REDIS_STREAMS,
 };
 use crate::limits::BATCH_HEADROOM_BYTES;
@@ -240,6 +240,15 @@ pub static SETTINGS: &[Setting] = &[
         "configurations from Kafka clients that have no setting of their own",
     )
     .since(COMPACTION),
+    setting(
+        "mirror",
+        STREAMS,
+        "none",
+        Field::Text(at!(mirror)),
+        "id of the topic that `lockgate migrate` copies to this one; until it is removed, producers are rejected and \
+         retention follows the source",
+    )
+    .since(MIRRORS),
     setting(
         "lease_ms",
         QUEUES,

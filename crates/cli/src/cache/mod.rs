@@ -1,6 +1,6 @@
 //! `lockgate cache`: the keys of a cache topic.
 
-mod import;
+pub(crate) mod import;
 mod view;
 
 use std::ffi::OsString;

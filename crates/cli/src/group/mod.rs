@@ -9,14 +9,14 @@ use serde_json::json;
 
 use crate::args::Global;
 use crate::connect::connect;
-use crate::failure::{Failure, tolerate};
+use crate::failure::{Failure, names_share_group, tolerate};
 use crate::names::Name;
 use crate::output;
 use crate::position::Position;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List consumer groups
+    /// List consumer groups; `queue group list` shows a topic's Kafka share groups
     List,
     /// Show a group's members, committed offsets and lag
     Describe {
@@ -71,7 +71,9 @@ pub(crate) async fn run(command: GroupCommand, global: &Global) -> Result<(), Fa
                 // Repeating the deletion of the group `a/b` must not reach a Kafka group with that id.
                 groups.delete(if group.is_native() { group.stored() } else { group.group(&client, None).await? }).await
             };
-            let deleted = tolerate(delete.await, if_exists, ErrorKind::GroupNotFound)?.is_some();
+            let outcome = delete.await;
+            let may_be_absent = if_exists && !outcome.as_ref().is_err_and(names_share_group);
+            let deleted = tolerate(outcome, may_be_absent, ErrorKind::GroupNotFound)?.is_some();
             let text =
                 || if deleted { format!("deleted group {group}") } else { format!("group {group} does not exist") };
             output::confirm(global, text, || json!({ "group": group.stored(), "deleted": deleted }))

@@ -14,6 +14,7 @@ use lockgate_wire::{Error, ErrorKind, TopicName};
 
 use super::messages::remember;
 use crate::escape;
+use crate::failure::names_share_group;
 
 /// A topic or a consumer group, as the user wrote it. It is displayed that way.
 #[derive(Clone, Debug)]
@@ -71,7 +72,12 @@ impl Name {
 
     /// Resolves it as a consumer group. With a `topic` to read, it may be a new group in that topic's namespace.
     pub(crate) async fn group(&self, client: &Client, topic: Option<&str>) -> Result<&str, ClientError> {
-        let found = self.find(group_name, async |name: &str| client.groups().exists(name).await).await?;
+        let groups = client.groups();
+        // A share group counts, so that the command gets the broker's explanation.
+        let exists = async |name: &str| {
+            Ok(groups.exists(name).await? || groups.describe(name).await.is_err_and(|error| names_share_group(&error)))
+        };
+        let found = self.find(group_name, exists).await?;
         let new = || {
             let topic = TopicName::parse(topic?).ok()?;
             let prefix = format!("{}/{}/", topic.tenant(), topic.namespace());

@@ -26,9 +26,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("server", &["translators", "http"]),
     ("client", &["wire"]),
     ("binding", &["client"]),
+    ("migrate", &["client", "kafka"]),
     ("sim", &["translators", "client"]),
     ("fuzz", &["server"]),
-    ("cli", &["server", "client", "storage"]),
+    ("cli", &["server", "client", "storage", "migrate"]),
 ];
 
 /// The crates without I/O, clock, threads, chance and async, and all third-party crates that each may use; those of

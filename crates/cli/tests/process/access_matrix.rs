@@ -218,6 +218,9 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         Subscribe: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, write_only: true, };
         Publish: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, writer, write_only: true, };
         ReadAndWrite: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, writer, };
+        ManageTopic: AppendMirror -> AppendMirrorOk { topic_id, partition, };
+        Subscribe: CheckpointMirror -> CheckpointMirrorOk { topic_id, partition, };
+        ManageTopic: CheckpointMirror -> CheckpointMirrorOk { topic_id, partition, progress: Some(Default::default()), };
         ManageTopic: Discard -> DiscardOk { topic_id, partition, all: true, };
         ManageTopic: Purge -> PurgeOk { topic_id, partition, before: Some(0), };
         ManageTopic: ChangeWorkGroup -> ChangeWorkGroupOk { topic: topic(), paused: Some(false), };

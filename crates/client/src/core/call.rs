@@ -365,13 +365,13 @@ impl Call {
 
     /// Restarts the timeout of a call that a tenant's rate may be delaying.
     fn excuse_throttling(&mut self, context: &Context) {
-        use Op::{Cache, CacheTransaction, Fetch, Lease, Publish, Search, WatchCache};
+        use Op::{AppendMirror, Cache, CacheTransaction, Fetch, Lease, Publish, Search, WatchCache};
         let way = match (self.state, &self.last) {
             (State::Sent(way), _) => Some(way),
             (_, Some(Error { kind: ErrorKind::Overloaded, .. })) => self.refused_by,
             _ => None,
         };
-        if matches!(self.op, Cache | CacheTransaction | Fetch | Lease | Publish | Search | WatchCache)
+        if matches!(self.op, AppendMirror | Cache | CacheTransaction | Fetch | Lease | Publish | Search | WatchCache)
             && let Some(at) = way.and_then(|way| context.brokers.throttled_at(way))
         {
             self.deadline = self.deadline.max(at.plus_ms(milliseconds(self.timeout)));

@@ -147,6 +147,20 @@ impl Client {
         self.exchange(request, None, timeout, resend).await
     }
 
+    /// Like [`request`](Self::request), with a payload.
+    ///
+    /// # Errors
+    /// As [`request`](Self::request).
+    pub async fn request_with<B: Body, A: Body>(
+        &self,
+        request: &B,
+        payload: Bytes,
+        timeout: Duration,
+        resend: Resend,
+    ) -> Result<(A, Bytes), ClientError> {
+        self.exchange(request, Some(payload), timeout, resend).await
+    }
+
     /// The same for brokers of this cluster alone, unless it is empty.
     async fn connect_to(
         cluster: &Bytes,

@@ -90,6 +90,14 @@ impl Tls {
     }
 }
 
+impl TlsConfig {
+    /// The same configuration for an HTTP client of the command line.
+    #[doc(hidden)]
+    pub fn to_rustls(&self) -> Result<ClientConfig, ClientError> {
+        Tls::new(self).map(|tls| Arc::unwrap_or_clone(tls.sessions))
+    }
+}
+
 /// Starts TLS with a server that is not a broker, for the command line.
 pub async fn connect_tls(
     config: &TlsConfig,

@@ -105,6 +105,12 @@ pub(crate) enum StreamRequest {
     DeleteCursor {
         name: String,
     },
+    /// The spans cover every offset from `offset` on.
+    AppendMirror {
+        offset: Offset,
+        spans: Vec<Span>,
+    },
+    CheckpointMirror(Option<proto::MirrorProgress>),
     AdoptProducer {
         producer: ProducerId,
         sequence: i32,
@@ -118,6 +124,14 @@ pub(crate) enum StreamRequest {
     Purge {
         before: Option<Offset>,
     },
+}
+
+/// Consecutive offsets of a mirror: a batch, or a gap.
+#[derive(Debug)]
+pub(crate) struct Span {
+    pub(crate) offsets: u32,
+    pub(crate) header: BatchHeader,
+    pub(crate) batch: Bytes,
 }
 
 /// A request for the service of a partition's kind.
@@ -181,14 +195,14 @@ impl PartitionRequest {
             Self::Copy(_) => needs(Elected),
             Self::Archive(_) => needs(ServingAndReadable),
             Self::Stream(request) => match request {
-                Stream::Publish { .. } => new_work(Serving, 0),
+                Stream::Publish { .. } | Stream::AppendMirror { .. } => new_work(Serving, 0),
                 Stream::Subscribe { .. } => new_work(Readable, 0),
                 Stream::Fetch { max_bytes, .. } => new_work(Readable, *max_bytes),
                 Stream::Search { .. } => new_work(Readable, SEARCH_BYTES),
                 Stream::MeasureLag { may_read, .. } => new_work(Readable, usize::from(*may_read) * SEARCH_BYTES),
                 Stream::Credit { .. } | Stream::Unsubscribe { .. } => needs(Precondition::None),
                 Stream::CommitCursor { .. } | Stream::DeleteCursor { .. } | Stream::Purge { .. } => needs(Serving),
-                Stream::MarkTransaction(_) => needs(ServingAndReadable),
+                Stream::MarkTransaction(_) | Stream::CheckpointMirror(_) => needs(ServingAndReadable),
                 Stream::ListOffsets { .. }
                 | Stream::ListProducers { .. }
                 | Stream::GetCursor { .. }

@@ -31,7 +31,7 @@ pub(crate) use self::groups::{
     DescribeWork, Discard, GroupOp, GroupRequest, Heartbeat, Pull, Settle, WorkRequest, WorkSubscription,
     topic_partitions,
 };
-pub(crate) use self::operations::{Cost, Metered, Priority, Properties, TRANSACTION_HOLD_MS};
+pub(crate) use self::operations::{Cost, Metered, Priority, Properties, TRANSACTION_HOLD_MS, is_append};
 pub(crate) use self::origin::{
     Departure, Departures, Origin, ReaderId, ReplyTo, Serial, SessionKey, SessionRef, Subscriptions,
 };

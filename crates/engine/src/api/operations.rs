@@ -110,6 +110,8 @@ impl Properties {
             Request::ImportCatalog(body, _) => audited_if(!body.dry_run, LOCAL),
 
             Request::Publish(..)
+            | Request::AppendMirror(..)
+            | Request::CheckpointMirror(_)
             | Request::Reconcile(_)
             | Request::Credit(_)
             | Request::Unsubscribe(_)
@@ -148,7 +150,8 @@ impl Properties {
             Request::DescribeGroup(_) | Request::ListGroups(_) => PARTITION_READ,
             Request::LeaveGroup(_) => PARTITION_WRITE,
             Request::CommitOffsets(body) => {
-                audited_if(body.member.is_empty() && body.producer.is_none(), PARTITION_WRITE)
+                let is_copy = body.offsets.iter().all(|offset| offset.copy_number > 0);
+                audited_if(body.member.is_empty() && body.producer.is_none() && !is_copy, PARTITION_WRITE)
             }
             Request::DeleteGroup(_) | Request::DeleteOffsets(_) => audited_if(true, PARTITION_WRITE),
 
@@ -219,6 +222,7 @@ impl Metered {
     pub(crate) fn of(request: &Request) -> Option<Self> {
         let (topic, stores, reads, is_ordered) = match request {
             Request::Publish(body, _) => (body.topic_id, true, false, true),
+            Request::AppendMirror(body, _) => (body.topic_id, true, false, true),
             Request::Cache(proto::Cache { topic_id, ops, .. }) => {
                 let reads = ops.iter().any(proto::CacheOp::returns_data);
                 (*topic_id, ops.iter().any(proto::CacheOp::stores_data), reads, true)
@@ -250,4 +254,10 @@ impl Metered {
             _ => 0,
         } as u64)
     }
+}
+
+/// Whether requests of this operation carry records for a log.
+pub(crate) fn is_append(op: u16) -> bool {
+    use lockgate_wire::Op::{AppendMirror, Publish};
+    op == Publish.number() || op == AppendMirror.number()
 }

@@ -215,7 +215,7 @@ fn work_groups(topic: &TopicView) -> proto::ListWorkGroupsOk {
             name: name.clone(),
             paused: group.is_paused,
             settings: settings.map(|setting| (setting.name.to_owned(), setting.value)).collect(),
-            overridden: group.overrides.keys().cloned().collect(),
+            overridden: group.overridden().into_iter().map(str::to_owned).collect(),
         }
     };
     let groups = topic.work_groups.iter().filter(|_| topic.kind != TopicKind::Cache);

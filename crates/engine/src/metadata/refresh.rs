@@ -80,5 +80,5 @@ fn depends_on_view(error: &Error) -> bool {
     matches!(
         error.kind,
         ErrorKind::TopicNotFound | ErrorKind::PartitionNotFound | ErrorKind::GroupNotFound | ErrorKind::Forbidden
-    )
+    ) || error.reason() == Some(lockgate_wire::Reason::Mirror)
 }

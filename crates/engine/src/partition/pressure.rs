@@ -64,6 +64,7 @@ pub(super) fn purge_surplus(env: &Env, raft: &mut Raft, replica: &Replica, log: 
     if let Some(topic) = replica.topic().filter(|topic| Pressure::on(env, topic).is_some())
         && topic.kind == TopicKind::Stream
         && topic.config.cleanup != Cleanup::Compact
+        && topic.config.mirror.is_none()
         && replica.is_serving()
         && env.may_delete()
         && let Some(before) = topic.config.retention_bytes.and_then(|bytes| start_of_last(log, bytes))

@@ -127,7 +127,7 @@ fn has_held_records(env: &Env, topic: &TopicView, log: &Log, state: &State) -> b
     env.holds_retention(topic.id) && restored_end.is_none_or(|end| log.start().0 < end)
 }
 
-/// A queue keeps its messages until they are settled.
+/// A queue keeps its messages until they are settled, and a mirror's copier follows the source's log start.
 fn has_limits(topic: &TopicView) -> bool {
-    topic.kind != TopicKind::Queue && topic.config.cleanup != Cleanup::Compact
+    topic.kind != TopicKind::Queue && topic.config.cleanup != Cleanup::Compact && topic.config.mirror.is_none()
 }

@@ -188,7 +188,9 @@ impl Partition {
         self.log.segments.set_segment_bytes(pressure::segment_bytes(env, topic));
         pressure::purge_surplus(env, raft, &self.replica, &self.log);
         let is_flushed = self.log.unflushed_bytes() == 0 && !self.log.is_in_flight();
-        if is_flushed && (topic.config.compacts() || topic.config.segment_ms.is_some()) {
+        // A mirror's records may be old when they arrive, so every visit would close a segment.
+        if is_flushed && topic.config.mirror.is_none() && (topic.config.compacts() || topic.config.segment_ms.is_some())
+        {
             self.log.segments.close_if_old(time);
         }
         self.files.compactor.early_close.run(env.now.mono, &mut self.log);

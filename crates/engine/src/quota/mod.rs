@@ -177,7 +177,7 @@ impl Quotas {
         let (view, node, identity) = (&*env.view, &*env.node, &mut session.identity);
         let mut admission = Admission { view, node, identity, source: Source::Client, time: env.now.wall };
         let charge = incoming.bytes.saturating_add(match request {
-            Request::Publish(..) => 0,
+            Request::Publish(..) | Request::AppendMirror(..) => 0,
             request => admit(&mut admission, request).map_or(0, |admitted| admitted.response_bytes()),
         });
         let origin = Origin { charge, is_long_poll, ..Origin::new(env.shard, ReplyTo::Session(key), 0, incoming.op) };

@@ -66,7 +66,7 @@ pub(crate) struct State {
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17")]
     pub(crate) change: Option<Change>,
 }
 
@@ -115,6 +115,9 @@ pub(crate) enum Change {
     Transaction(TransactionChange),
     #[prost(message, tag = "16")]
     Participation(ParticipationChange),
+    /// Needs the feature [`MIRRORS`](lockgate_catalog::features::MIRRORS).
+    #[prost(message, tag = "17")]
+    Mirror(lockgate_wire::proto::MirrorProgress),
 }
 
 impl Change {
@@ -143,7 +146,7 @@ pub(crate) struct Prepared {
     effects: <Cache as Machine>::Effects,
 }
 
-/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9, 13 to 15 and 17.
+/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9, 13 to 15, 17 and 19.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Chunk {
     #[prost(message, repeated, tag = "10")]

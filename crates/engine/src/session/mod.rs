@@ -370,7 +370,7 @@ impl Sessions {
     /// Whether the shard can take a request that the session is already charged for.
     pub(crate) fn has_capacity(&self, env: &Env, key: SessionKey, op: u16) -> bool {
         self.get(key).is_none_or(|session| session.parked.is_empty() && session.refreshing.is_none())
-            && (op != Op::Publish.number() || self.totals.bound(env, key, false).is_none())
+            && (!crate::api::is_append(op) || self.totals.bound(env, key, false).is_none())
     }
 
     /// The bound at which the session has to wait, if any.

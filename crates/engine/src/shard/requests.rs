@@ -90,7 +90,7 @@ impl Shard {
 
     fn origin(&self, key: SessionKey, incoming: &Incoming, admitted: Result<&Admitted<'_>, &Error>) -> Origin {
         let mut origin = Origin::new(self.env.shard, ReplyTo::Session(key), incoming.request_id, incoming.op);
-        (origin.publish, origin.access_version) = (incoming.op == Op::Publish.number(), self.view.access.version);
+        (origin.publish, origin.access_version) = (crate::api::is_append(incoming.op), self.view.access.version);
         origin.is_long_poll = matches!(&incoming.request, Ok(Request::Fetch(fetch)) if fetch.max_wait_ms > 0)
             && (key.is_forwarded() || self.sessions.get(key).is_some_and(|session| session.is_typed));
         origin.charge = match admitted {

@@ -97,7 +97,7 @@ impl Shard {
                 .replica
                 .topic()
                 .filter(|topic| topic.kind == TopicKind::Stream && topic.config.cleanup != Cleanup::Compact)
-                .and_then(|topic| topic.config.retention_bytes);
+                .and_then(|topic| topic.config.retention_bytes.filter(|_| topic.config.mirror.is_none()));
             *volume.topics.entry(partition.id.topic).or_default() +=
                 partition.retained_bytes().min(partition.size_bytes()).min(retention.unwrap_or(u64::MAX));
         }

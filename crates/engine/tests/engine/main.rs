@@ -34,6 +34,7 @@ mod limits;
 mod lost_disks;
 mod membership;
 mod mesh;
+mod mirrors;
 mod models;
 mod moving;
 mod newest;

@@ -167,6 +167,11 @@ impl Type {
     }
 }
 
+/// Whether a topic from Kafka needs this configuration even if it has Kafka's default. Segments are sized differently.
+pub(super) fn has_effect(name: &str) -> bool {
+    MAPPED.iter().any(|(kafka, ..)| *kafka == name) && !name.starts_with("segment.")
+}
+
 /// The pairs in a value of [`RECORD`].
 pub(super) fn recorded(text: &str) -> BTreeMap<&str, &str> {
     text.split(';').filter_map(|pair| pair.split_once('=')).collect()

@@ -131,7 +131,15 @@ async fn try_commit(cx: &Cx, committer: Committer, requested: ByTopic<(i64, Stri
                 }
                 // KafkaJS resets a position by committing -2 or -1, and reading that back.
                 let (partition, offset, negative) = (index as u32, offset.max(0) as u64, offset.min(0));
-                Ok(proto::GroupOffset { topic_id, partition, offset, negative, metadata, committed_ms: 0 })
+                Ok(proto::GroupOffset {
+                    copy_number: 0,
+                    topic_id,
+                    partition,
+                    offset,
+                    negative,
+                    metadata,
+                    committed_ms: 0,
+                })
             });
             (index, outcome.map(|offset| offsets.push(offset)))
         });

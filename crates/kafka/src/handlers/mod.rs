@@ -8,6 +8,7 @@ pub(crate) mod consumer_protocol;
 pub(crate) mod fetch;
 pub(crate) mod group_admin;
 pub(crate) mod group_offsets;
+pub mod import;
 pub(crate) mod membership;
 pub(crate) mod metadata;
 pub(crate) mod offsets;

@@ -6,6 +6,7 @@ mod upgrade;
 
 use bytes::Bytes;
 use lockgate_wire::channel::{HUB_PARTITION, MAX_PAYLOAD_BYTES, MAX_PER_REQUEST, check_name};
+use lockgate_wire::error::Advice;
 use lockgate_wire::key_events::may_be_notified;
 use lockgate_wire::proto::{
     Broadcast, BroadcastOk, CacheWriter, Channel, ChannelKind, ChannelMessage, ListChannels, ListChannelsOk, Listen,
@@ -131,7 +132,7 @@ async fn change(io: &Shared, kind: ChannelKind, names: &[Bytes], adds: bool) -> 
                 io.with(upgrade::start_probing);
                 break;
             }
-            Err(error) => return Err(io.with(|io| abandon(io, error))),
+            Err(error) => return Err(abandon(io, error).await),
         }
     }
     // Messages follow their subscription's confirmation, so the polls resume together.
@@ -157,9 +158,15 @@ async fn change_in(io: &Shared, partition: u32, add: Vec<Channel>, remove: Vec<C
 }
 
 /// After a failed change, the leaders' channels are unknown, so a connection that has any is closed.
-fn abandon(io: &mut Io, error: Error) -> Error {
-    if io.subscriber.take().is_some_and(|subscriber| subscriber.lanes.values().any(|lane| lane.position.is_some())) {
-        disconnect(io, &error.message);
+///
+/// If a leader has failed, the command then never completes: clients reconnect after a close, but raise an error reply.
+async fn abandon(io: &Shared, error: Error) -> Error {
+    let subscriber = io.with(|io| io.subscriber.take());
+    if subscriber.is_some_and(|subscriber| subscriber.lanes.values().any(|lane| lane.position.is_some())) {
+        io.with(|io| disconnect(io, &error.message));
+        if error.kind == ErrorKind::VersionMismatch || error.advice() != Advice::Terminal {
+            return std::future::pending().await;
+        }
     }
     error
 }

@@ -108,6 +108,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ConsumerHeartbeat ConsumerHeartbeatOk,
         Cache CacheOk, ScanCache ScanCacheOk, WatchCache WatchCacheOk, CacheTransaction CacheTransactionOk,
         ShareGroup ShareGroupOk, ShareWork ShareWorkOk,
+        AppendMirror AppendMirrorOk, CheckpointMirror CheckpointMirrorOk,
         AwaitKeys AwaitKeysOk, Broadcast BroadcastOk, Listen ListenOk, ListChannels ListChannelsOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         WhoAmI WhoAmIOk, ChangeTenant ChangeTenantOk, ChangeNamespace ChangeNamespaceOk,

@@ -17,6 +17,7 @@ mod codec;
 mod error;
 mod header;
 mod marker;
+pub mod mirror;
 mod record;
 mod rewrite;
 mod sparse;

@@ -31,6 +31,10 @@ reasons! {
     AwaitedTopic = "awaited_topic",
     /// Free disk space is below a watermark.
     DiskWatermark = "disk_watermark",
+    /// The topic is a mirror, which only its copier writes to.
+    Mirror = "mirror",
+    /// A request about a consumer group names a Kafka share group.
+    ShareGroup = "share_group",
 }
 
 /// Brokers before 0.5.0 send no reasons, and recognize these phrases instead. Messages keep them for as long as such a

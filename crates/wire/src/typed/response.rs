@@ -99,7 +99,7 @@ responses! {
     ChangeIdentityProvider(ChangeIdentityProviderOk), ListIdentityProviders(ListIdentityProvidersOk),
     RotateSigningKey(RotateSigningKeyOk), InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk),
     ConsumerHeartbeat(ConsumerHeartbeatOk),
-    ShareGroup(ShareGroupOk), ShareWork(ShareWorkOk),
+    ShareGroup(ShareGroupOk), ShareWork(ShareWorkOk), AppendMirror(AppendMirrorOk), CheckpointMirror(CheckpointMirrorOk),
     ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk),
     CacheTransaction(CacheTransactionOk), AwaitKeys(AwaitKeysOk), Broadcast(BroadcastOk), Listen(ListenOk),
     ListChannels(ListChannelsOk),

@@ -3,19 +3,18 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lockgate_wire::cache::{MAX_KEY_BYTES, split_database, stored_key};
+use lockgate_wire::cache::stored_key;
 use lockgate_wire::elements::{encode_score, push};
 use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::proto::{CacheAction, CacheOp, CacheStatus, ValueType};
 
-use super::report::{Report, Skip};
+use super::report::{Observer, Skip};
 use super::source::{Command, Reply, Source, scanned};
 use super::stream::{self, Stop, StreamCopy};
-use super::target::{Group, REQUEST_BYTES, STAGING_KEY_BYTES, Target, delete, stage};
+use super::target::{Group, REQUEST_BYTES, STAGING_KEY_BYTES, Target, delete, max_key_bytes, stage};
 use super::watch::Watch;
 use crate::failure::Failure;
 
-const SCAN_KEYS: usize = 1000;
 const PAGE_ELEMENTS: usize = 1000;
 /// How often a large collection is read before it is reported as changing.
 const ATTEMPTS: usize = 3;
@@ -24,17 +23,26 @@ const BATCH_BYTES: usize = 16 << 20;
 /// Redis does not tell the size of a collection's elements.
 const ESTIMATED_ELEMENT_BYTES: usize = 512;
 /// The most that packing adds to an entry.
-const PACKING_BYTES: usize = 10;
+pub(crate) const PACKING_BYTES: usize = 10;
 
-/// Each type with the commands that give its length and read it.
-const TYPES: [(ValueType, &str, &str); 6] = [
-    (ValueType::String, "STRLEN", "GET"),
-    (ValueType::Hash, "HLEN", "HSCAN"),
-    (ValueType::Set, "SCARD", "SSCAN"),
-    (ValueType::SortedSet, "ZCARD", "ZSCAN"),
-    (ValueType::List, "LLEN", "LRANGE"),
-    (ValueType::Stream, "XLEN", "XRANGE"),
-];
+/// The commands that give the length of a value, and that read it.
+pub(crate) fn commands_of(value_type: ValueType) -> (&'static str, &'static str) {
+    match value_type {
+        ValueType::Hash => ("HLEN", "HSCAN"),
+        ValueType::Set => ("SCARD", "SSCAN"),
+        ValueType::SortedSet => ("ZCARD", "ZSCAN"),
+        ValueType::List => ("LLEN", "LRANGE"),
+        ValueType::Stream => ("XLEN", "XRANGE"),
+        _ => ("STRLEN", "GET"),
+    }
+}
+
+/// Parses the reply to `TYPE`.
+pub(crate) fn type_named(name: &[u8]) -> Result<ValueType, Skip> {
+    let mut known = (0..).map_while(|number: i32| ValueType::try_from(number).ok());
+    let found = known.find(|known| known.name().as_bytes() == name);
+    found.ok_or_else(|| Skip::Unsupported(String::from_utf8_lossy(name).into_owned()))
+}
 
 /// A key that is being copied.
 struct Key {
@@ -50,7 +58,7 @@ struct Key {
     length: usize,
     /// The temporary key of a collection, once it has entries.
     staging: Option<Bytes>,
-    staged_bytes: u64,
+    staged_bytes: i64,
     /// The position of a scan, and that in a list.
     cursor: Bytes,
     offset: usize,
@@ -164,36 +172,42 @@ fn chunks(value_type: ValueType, items: &[Reply], max_bytes: usize) -> Result<Ve
     Ok(chunks)
 }
 
-pub(super) struct Copier<'a, 'r> {
-    pub(super) source: &'a mut Source,
-    pub(super) target: &'a mut Target,
-    pub(super) report: &'a mut Report<'r>,
+pub(crate) struct Copier<'a> {
+    pub(crate) source: &'a mut Source,
+    pub(crate) target: &'a mut Target,
+    pub(crate) report: &'a mut dyn Observer,
     /// The one that the source has selected.
-    pub(super) database: u32,
+    pub(crate) database: u32,
 }
 
-impl Copier<'_, '_> {
+impl Copier<'_> {
     pub(super) async fn run(&mut self, pattern: &Bytes) -> Result<(), Failure> {
         let mut next = Some(Bytes::from("0"));
         while let Some(cursor) = next {
-            let scan = vec!["SCAN".into(), cursor, "MATCH".into(), pattern.clone(), "COUNT".into(), number(SCAN_KEYS)];
-            let reply = self.source.call(scan).await?;
-            let (cursor, names) = scanned(reply).map_err(|reply| self.source.unexpected(&reply))?;
+            let (cursor, names) = self.source.scan(cursor, pattern).await?;
             next = cursor;
-            let names = self.select(names).await?;
-            let (mut batch, mut bytes) = (Vec::new(), 0);
-            for key in self.describe(names).await? {
-                bytes += key.estimated_page_bytes();
-                batch.push(key);
-                if bytes >= BATCH_BYTES {
-                    bytes = 0;
-                    self.copy(std::mem::take(&mut batch)).await?;
-                }
+            for _ in names.iter().filter(|name| !matches!(name, Reply::Text(_))) {
+                self.report.skip(self.database, b"", &Skip::KeyTooLong(max_key_bytes(self.target.max_item_bytes())))?;
             }
-            self.copy(batch).await?;
+            self.copy_keys(names.iter().filter_map(Reply::text).collect()).await?;
             self.report.progress();
         }
         Ok(())
+    }
+
+    /// Copies about a page of keys.
+    pub(crate) async fn copy_keys(&mut self, names: Vec<Bytes>) -> Result<(), Failure> {
+        let names = self.select(names).await?;
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for key in self.describe(names).await? {
+            bytes += key.estimated_page_bytes();
+            batch.push(key);
+            if bytes >= BATCH_BYTES {
+                bytes = 0;
+                self.copy(std::mem::take(&mut batch)).await?;
+            }
+        }
+        self.copy(batch).await
     }
 
     /// Why a reply makes the import skip its key. Any other problem ends the import.
@@ -201,26 +215,18 @@ impl Copier<'_, '_> {
         match reply {
             Reply::Null => Ok(Skip::Changed),
             Reply::Error(text) if text.starts_with("WRONGTYPE") => Ok(Skip::Changed),
-            Reply::Error(text) if text.starts_with("NOPERM") && text.contains("key") => Ok(Skip::Denied(text.clone())),
+            Reply::Error(text) if reply.denies_key() => Ok(Skip::Denied(text.clone())),
             _ => Err(self.source.unexpected(reply)),
         }
     }
 
     /// Drops the names that the cache cannot store, or already has.
-    async fn select(&mut self, scanned: Vec<Reply>) -> Result<Vec<Bytes>, Failure> {
+    async fn select(&mut self, scanned: Vec<Bytes>) -> Result<Vec<Bytes>, Failure> {
         let (database, mut names) = (self.database, Vec::new());
-        let limit = MAX_KEY_BYTES.min(self.target.max_item_bytes().saturating_sub(STAGING_KEY_BYTES));
-        for reply in scanned {
-            let Reply::Text(name) = reply else {
-                self.report.skip(database, b"", &Skip::KeyTooLong(limit))?;
-                continue;
-            };
-            if stored_key(database, name.clone()).len() > limit {
-                self.report.skip(database, &name, &Skip::KeyTooLong(limit))?;
-            } else if database == 0 && split_database(&name).0 != 0 {
-                self.report.skip(database, &name, &Skip::ReservedName)?;
-            } else {
-                names.push(name);
+        for name in scanned {
+            match self.target.refusal(database, &name) {
+                Some(skip) => self.report.skip(database, &name, &skip)?,
+                None => names.push(name),
             }
         }
         if self.target.replaces {
@@ -246,31 +252,30 @@ impl Copier<'_, '_> {
         let (mut keys, mut commands) = (Vec::new(), Vec::<Command>::new());
         for (name, replies) in names.into_iter().zip(replies.chunks(2)) {
             let skip = match (&replies[0], &replies[1]) {
-                (Reply::Text(type_name), Reply::Integer(ttl_ms)) => {
-                    match TYPES.into_iter().find(|(known, ..)| known.name().as_bytes() == &type_name[..]) {
-                        _ if *ttl_ms < -1 || &type_name[..] == b"none" => Skip::Changed,
-                        None => Skip::Unsupported(String::from_utf8_lossy(type_name).into_owned()),
-                        Some((value_type, length_command, read_command)) => {
-                            let ttl = u64::try_from(*ttl_ms).ok().map(Duration::from_millis);
-                            commands.push(vec![length_command.into(), name.clone()]);
-                            keys.push(Key {
-                                stored: stored_key(self.database, name.clone()),
-                                name,
-                                value_type,
-                                length_command,
-                                read_command,
-                                expires: ttl.and_then(|ttl| asked_at.checked_add(ttl)),
-                                length: 0,
-                                staging: None,
-                                staged_bytes: 0,
-                                cursor: "0".into(),
-                                offset: 0,
-                                state: State::Reading,
-                            });
-                            continue;
-                        }
+                (Reply::Text(type_name), Reply::Integer(ttl_ms)) => match type_named(type_name) {
+                    _ if *ttl_ms < -1 || &type_name[..] == b"none" => Skip::Changed,
+                    Err(skip) => skip,
+                    Ok(value_type) => {
+                        let (length_command, read_command) = commands_of(value_type);
+                        let ttl = u64::try_from(*ttl_ms).ok().map(Duration::from_millis);
+                        commands.push(vec![length_command.into(), name.clone()]);
+                        keys.push(Key {
+                            stored: stored_key(self.database, name.clone()),
+                            name,
+                            value_type,
+                            length_command,
+                            read_command,
+                            expires: ttl.and_then(|ttl| asked_at.checked_add(ttl)),
+                            length: 0,
+                            staging: None,
+                            staged_bytes: 0,
+                            cursor: "0".into(),
+                            offset: 0,
+                            state: State::Reading,
+                        });
+                        continue;
                     }
-                }
+                },
                 (Reply::Text(_), reply) | (reply, _) => self.reason(reply)?,
             };
             self.report.skip(self.database, &name, &skip)?;
@@ -295,8 +300,13 @@ impl Copier<'_, '_> {
             keys.into_iter().partition(|key| matches!(key.state, State::Reading));
         self.publish(finished).await?;
         self.report.progress();
-        for key in large {
-            self.copy_large(key).await?;
+        for mut key in large {
+            if self.report.tracks_changes() {
+                self.stage_rest(std::slice::from_mut(&mut key)).await?;
+                self.publish(vec![key]).await?;
+            } else {
+                self.copy_large(key).await?;
+            }
         }
         Ok(())
     }
@@ -305,16 +315,10 @@ impl Copier<'_, '_> {
     async fn copy_large(&mut self, mut key: Key) -> Result<(), Failure> {
         for _ in 0..ATTEMPTS {
             self.target.apply(key.staging.iter().map(|staging| vec![delete(staging)]).collect()).await?;
-            self.report.bytes -= key.staged_bytes;
+            self.report.count(0, -key.staged_bytes);
             let watch = Watch::start(self.source, &key.name, key.probes()).await?;
             let mut keys = self.describe(vec![key.name]).await?;
-            for key in keys.iter_mut().filter(|key| matches!(key.state, State::Reading) && !key.has_pages()) {
-                self.stage_stream(key).await?;
-            }
-            while keys.iter().any(Key::has_pages) {
-                self.stage_pages(&mut keys).await?;
-                self.report.progress();
-            }
+            self.stage_rest(&mut keys).await?;
             let (is_watching, has_changed) = (watch.is_watching, watch.has_changed(self.source).await?);
             keys.iter().filter(|_| !is_watching && !has_changed).for_each(|key| self.report.warn_unwatched(&key.name));
             match keys.pop_if(|_| has_changed) {
@@ -325,16 +329,28 @@ impl Copier<'_, '_> {
         self.publish(vec![Key { state: State::Skipped(Skip::Busy), ..key }]).await
     }
 
+    async fn stage_rest(&mut self, keys: &mut [Key]) -> Result<(), Failure> {
+        for key in keys.iter_mut().filter(|key| matches!(key.state, State::Reading) && !key.has_pages()) {
+            self.stage_stream(key).await?;
+        }
+        while keys.iter().any(Key::has_pages) {
+            self.stage_pages(keys).await?;
+            self.report.progress();
+        }
+        Ok(())
+    }
+
     async fn stage_stream(&mut self, key: &mut Key) -> Result<(), Failure> {
+        self.report.found_stream(&key.stored);
         let staging = key.staging.insert(self.target.staging_key(&key.stored));
         let copied = StreamCopy { source: self.source, target: self.target, name: &key.name, staging }.run().await;
         (key.state, key.staged_bytes) = match copied {
-            Ok(bytes) => (State::Read(Bytes::new()), bytes),
+            Ok(bytes) => (State::Read(Bytes::new()), bytes.cast_signed()),
             Err(Stop::Skipped(skip)) => (State::Skipped(skip), 0),
             Err(Stop::Refused(reply)) => (State::Skipped(self.reason(&reply)?), 0),
             Err(Stop::Failed(failure)) => return Err(failure),
         };
-        self.report.bytes += key.staged_bytes;
+        self.report.count(0, key.staged_bytes);
         Ok(())
     }
 
@@ -349,8 +365,8 @@ impl Copier<'_, '_> {
                     for chunk in chunks {
                         let is_first = key.staging.is_none();
                         let staging = key.staging.get_or_insert_with(|| self.target.staging_key(&key.stored));
-                        self.report.bytes += chunk.len() as u64;
-                        key.staged_bytes += chunk.len() as u64;
+                        self.report.count(0, chunk.len() as i64);
+                        key.staged_bytes += chunk.len() as i64;
                         groups.push(stage(staging, key.value_type, chunk, is_first));
                         owners.push(at);
                     }
@@ -387,10 +403,7 @@ impl Copier<'_, '_> {
         }
         for ((name, staging, bytes), result) in written.into_iter().zip(self.target.apply(groups).await?) {
             match result.status() {
-                CacheStatus::Ok => {
-                    self.report.copied += 1;
-                    self.report.bytes += (name.len() + bytes) as u64;
-                }
+                CacheStatus::Ok => self.report.count(1, (name.len() + bytes) as i64),
                 CacheStatus::ConditionFailed => skipped.push((name, staging, Skip::Exists)),
                 _ => skipped.push((name, staging, Skip::Evicted)),
             }

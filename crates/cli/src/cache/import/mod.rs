@@ -1,11 +1,12 @@
 //! `lockgate cache import`: copies the keys of a Redis server to a cache.
 
-mod copy;
-mod report;
-mod source;
-mod stream;
-mod target;
-mod url;
+pub(crate) mod copy;
+pub(crate) mod link;
+pub(crate) mod report;
+pub(crate) mod source;
+pub(crate) mod stream;
+pub(crate) mod target;
+pub(crate) mod url;
 mod watch;
 
 use std::ffi::OsString;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use lockgate_client::proto::TopicKind;
-use lockgate_client::{Cache, ClientError, ErrorKind, TopicSpec};
+use lockgate_client::{Cache, Client, ClientError, ErrorKind, TlsConfig, TopicSpec};
 use lockgate_wire::cache::DATABASES;
 
 use self::copy::Copier;
@@ -60,11 +61,11 @@ pub(super) async fn run(import: Import, global: &Global) -> Result<(), Failure> 
     if import.from_ca.is_some() && !url.uses_tls {
         return Err(Failure::Usage("--from-ca needs a rediss:// URL".into()));
     }
-    let variable = std::env::var_os(PASSWORD_VARIABLE).filter(|password| !password.is_empty());
-    url.password = url.password.take().or(variable.map(OsString::into_vec));
-    let mut source = Source::connect(&url, import.from_ca, import.timeout).await?;
+    url.password = url.password.take().or_else(password);
+    let tls = TlsConfig { ca_file: import.from_ca, ..TlsConfig::default() };
+    let mut source = Source::connect(&url, &tls, import.timeout).await?;
     let databases = databases(&mut source, url.database).await?;
-    let mut target = Target::new(open_or_create(global, &import.topic).await?, import.replace);
+    let mut target = Target::new(open_or_create(&connect(global).await?, global, &import.topic).await?, import.replace);
     let mut report = Report::new(global);
     if import.pattern.is_none() {
         report.expected = databases.iter().map(|(_, keys)| *keys).sum();
@@ -125,8 +126,12 @@ async fn databases(source: &mut Source, only: Option<u32>) -> Result<Vec<(u32, O
     Ok(found)
 }
 
-async fn open_or_create(global: &Global, topic: &str) -> Result<Cache, Failure> {
-    let client = connect(global).await?;
+/// The password that redis-cli would use.
+pub(crate) fn password() -> Option<Vec<u8>> {
+    std::env::var_os(PASSWORD_VARIABLE).filter(|password| !password.is_empty()).map(OsString::into_vec)
+}
+
+pub(crate) async fn open_or_create(client: &Client, global: &Global, topic: &str) -> Result<Cache, Failure> {
     match client.cache(topic).await {
         Err(ClientError::NotFound(_)) => {}
         found => return Ok(found?),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use serde_json::json;
 
 use crate::args::Global;
@@ -15,7 +16,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LISTED_EXISTING: u64 = 10;
 
 /// Why a key is not copied.
-pub(super) enum Skip {
+pub(crate) enum Skip {
     Exists,
     /// It expired, was deleted, or changed its type.
     Changed,
@@ -35,7 +36,8 @@ pub(super) enum Skip {
 }
 
 impl Skip {
-    fn describe(&self) -> (&'static str, String) {
+    /// A stable name, and a message.
+    pub(crate) fn describe(&self) -> (&'static str, String) {
         match self {
             Self::Exists => ("exists", "it exists in the cache; --replace overwrites it".into()),
             Self::Changed => ("changed", "it expired, was deleted or changed its type during the import".into()),
@@ -57,12 +59,31 @@ impl Skip {
     }
 }
 
+/// Learns what a copier does.
+pub(crate) trait Observer {
+    fn skip(&mut self, database: u32, key: &[u8], skip: &Skip) -> Result<(), Failure>;
+
+    /// Adds to the totals. The bytes of an abandoned attempt are subtracted again.
+    fn count(&mut self, _keys: u64, _bytes: i64) {}
+
+    fn found_stream(&mut self, _stored: &Bytes) {}
+
+    fn warn_unwatched(&self, _key: &[u8]) {}
+
+    fn progress(&mut self) {}
+
+    /// Whether it copies a changed key again, so that a large collection needs no watch.
+    fn tracks_changes(&self) -> bool {
+        false
+    }
+}
+
 pub(super) struct Report<'a> {
     global: &'a Global,
     /// The number of keys to copy, if it is known.
     pub(super) expected: Option<u64>,
-    pub(super) copied: u64,
-    pub(super) bytes: u64,
+    copied: u64,
+    bytes: u64,
     /// By reason.
     skipped: BTreeMap<&'static str, u64>,
     shown_at: Instant,
@@ -73,7 +94,31 @@ impl<'a> Report<'a> {
         Self { global, expected: None, copied: 0, bytes: 0, skipped: BTreeMap::new(), shown_at: Instant::now() }
     }
 
-    pub(super) fn skip(&mut self, database: u32, key: &[u8], skip: &Skip) -> Result<(), Failure> {
+    pub(super) fn skip_database(&mut self, database: u32, keys: u64) -> Result<(), Failure> {
+        let (reason, message) = ("unsupported_database", "a cache has the databases 0 to 15");
+        *self.skipped.entry(reason).or_default() += keys;
+        output::print(
+            self.global,
+            || format!("skipped database {database} with {}: {message}", output::count(keys, "key")),
+            || json!({ "database": database, "reason": reason, "message": message, "keys": keys }),
+        )
+    }
+
+    pub(super) fn totals(&self) -> String {
+        let (copied, bytes) = (output::count(self.copied, "key"), output::bytes(self.bytes as f64));
+        let reasons: Vec<_> = self.skipped.iter().map(|(reason, count)| format!("{reason}: {count}")).collect();
+        let reasons = if reasons.is_empty() { String::new() } else { format!(" ({})", reasons.join(", ")) };
+        format!("copied {copied} ({bytes}), skipped {}{reasons}", self.skipped.values().sum::<u64>())
+    }
+
+    pub(super) fn finish(&self) -> Result<(), Failure> {
+        let json = || json!({ "copied": self.copied, "bytes": self.bytes, "skipped": self.skipped });
+        output::print(self.global, || self.totals(), json)
+    }
+}
+
+impl Observer for Report<'_> {
+    fn skip(&mut self, database: u32, key: &[u8], skip: &Skip) -> Result<(), Failure> {
         let (reason, message) = skip.describe();
         let count = self.skipped.entry(reason).or_default();
         *count += 1;
@@ -87,17 +132,7 @@ impl<'a> Report<'a> {
         )
     }
 
-    pub(super) fn skip_database(&mut self, database: u32, keys: u64) -> Result<(), Failure> {
-        let (reason, message) = ("unsupported_database", "a cache has the databases 0 to 15");
-        *self.skipped.entry(reason).or_default() += keys;
-        output::print(
-            self.global,
-            || format!("skipped database {database} with {}: {message}", output::count(keys, "key")),
-            || json!({ "database": database, "reason": reason, "message": message, "keys": keys }),
-        )
-    }
-
-    pub(super) fn warn_unwatched(&self, key: &[u8]) {
+    fn warn_unwatched(&self, key: &[u8]) {
         let key = escape::quoted(key);
         let text = format_args!(
             "warning: Redis refused WATCH, so a change of key {key} may have gone unnoticed; allow that command"
@@ -105,7 +140,7 @@ impl<'a> Report<'a> {
         output::note(self.global, text);
     }
 
-    pub(super) fn progress(&mut self) {
+    fn progress(&mut self) {
         if self.shown_at.elapsed() >= PROGRESS_INTERVAL {
             self.shown_at = Instant::now();
             let total = self.expected.map(|keys| format!("; the source has about {keys}")).unwrap_or_default();
@@ -113,15 +148,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(super) fn totals(&self) -> String {
-        let (copied, bytes) = (output::count(self.copied, "key"), output::bytes(self.bytes as f64));
-        let reasons: Vec<_> = self.skipped.iter().map(|(reason, count)| format!("{reason}: {count}")).collect();
-        let reasons = if reasons.is_empty() { String::new() } else { format!(" ({})", reasons.join(", ")) };
-        format!("copied {copied} ({bytes}), skipped {}{reasons}", self.skipped.values().sum::<u64>())
-    }
-
-    pub(super) fn finish(&self) -> Result<(), Failure> {
-        let json = || json!({ "copied": self.copied, "bytes": self.bytes, "skipped": self.skipped });
-        output::print(self.global, || self.totals(), json)
+    fn count(&mut self, keys: u64, bytes: i64) {
+        self.copied += keys;
+        self.bytes = self.bytes.saturating_add_signed(bytes);
     }
 }

@@ -1,7 +1,6 @@
 //! A pipelined RESP 2 connection to the Redis server that is imported.
 
 use std::io;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,11 +20,12 @@ const MAX_DEPTH: u8 = 3;
 /// The memory for the replies of one pipeline. Further strings are dropped.
 const MAX_HELD_BYTES: usize = 512 << 20;
 const MAX_ARRAY_LENGTH: i64 = 4 << 20;
+const SCAN_KEYS: &str = "1000";
 
-pub(super) type Command = Vec<Bytes>;
+pub(crate) type Command = Vec<Bytes>;
 
 #[derive(PartialEq)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     Null,
     Integer(i64),
     Text(Bytes),
@@ -35,16 +35,38 @@ pub(super) enum Reply {
     Error(String),
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+impl Reply {
+    /// The items of an array; any other reply has none.
+    pub(crate) fn list(&self) -> &[Self] {
+        if let Self::Array(items) = self { items } else { &[] }
+    }
 
-pub(super) struct Source {
+    pub(crate) fn text(&self) -> Option<Bytes> {
+        if let Self::Text(text) = self { Some(text.clone()) } else { None }
+    }
+
+    pub(crate) fn number(&self) -> Option<u64> {
+        if let Self::Integer(number) = self { (*number).try_into().ok() } else { None }
+    }
+
+    /// Whether Redis's ACL forbids the key, rather than the command.
+    pub(crate) fn denies_key(&self) -> bool {
+        matches!(self, Self::Error(text) if text.starts_with("NOPERM") && text.contains("key"))
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+pub(crate) struct Source {
     stream: BufReader<Box<dyn Stream>>,
     /// For messages; it has no credentials.
     name: String,
     /// The longest time without progress.
     limit: Duration,
     held_bytes: usize,
+    /// The last one of [`Self::select`].
+    database: u32,
 }
 
 async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -63,55 +85,103 @@ fn closed() -> io::Error {
 }
 
 impl Source {
-    pub(super) async fn connect(url: &RedisUrl, ca_file: Option<PathBuf>, limit: Duration) -> Result<Self, Failure> {
+    pub(crate) async fn connect(url: &RedisUrl, tls: &TlsConfig, limit: Duration) -> Result<Self, Failure> {
         let (name, host) = (format!("Redis at {}", url.address), url.address.host.as_str());
         let socket = within(limit, TcpStream::connect((host, url.address.port))).await;
         let socket = socket.and_then(|socket| socket.set_nodelay(true).map(|()| socket));
         let socket = socket.map_err(Failure::io(format!("cannot connect to {name}")))?;
         let stream: Box<dyn Stream> = if url.uses_tls {
-            let config = TlsConfig { ca_file, ..TlsConfig::default() };
             let what = format!("the TLS handshake with {name} failed (a private CA needs --from-ca)");
-            Box::new(within(limit, connect_tls(&config, host, socket)).await.map_err(Failure::io(what))?)
+            Box::new(within(limit, connect_tls(tls, host, socket)).await.map_err(Failure::io(what))?)
         } else {
             Box::new(socket)
         };
-        let mut source = Self { stream: BufReader::with_capacity(BUFFER_BYTES, stream), name, limit, held_bytes: 0 };
+        let mut source =
+            Self { stream: BufReader::with_capacity(BUFFER_BYTES, stream), name, limit, held_bytes: 0, database: 0 };
         if let Some(password) = &url.password {
             let login = url.user.iter().chain([password]).map(|word| Bytes::copy_from_slice(word));
             // The error is not shown, since it may quote the password.
             if let Reply::Error(_) = source.call([Bytes::from("AUTH")].into_iter().chain(login).collect()).await? {
-                return Err(source.failure("it rejected the login; check the user and the password, if it has any"));
+                return Err(source.denial("it rejected the login; check the user and the password, if it has any"));
             }
         }
         Ok(source)
     }
 
-    pub(super) fn failure(&self, why: &str) -> Failure {
-        Failure::Io { what: format!("cannot import from {}", self.name), error: io::Error::other(why.to_owned()) }
+    pub(crate) fn failure(&self, why: &str) -> Failure {
+        self.failure_of_kind(io::ErrorKind::Other, why)
+    }
+
+    /// A failure that no retry resolves.
+    fn denial(&self, why: &str) -> Failure {
+        self.failure_of_kind(io::ErrorKind::PermissionDenied, why)
+    }
+
+    fn failure_of_kind(&self, kind: io::ErrorKind, why: &str) -> Failure {
+        Failure::Io { what: format!("cannot import from {}", self.name), error: io::Error::new(kind, why) }
     }
 
     /// The failure for a reply that the import cannot continue with.
-    pub(super) fn unexpected(&self, reply: &Reply) -> Failure {
+    pub(crate) fn unexpected(&self, reply: &Reply) -> Failure {
         let Reply::Error(text) = reply else { return self.failure("its reply has an unexpected form") };
         match text.split(' ').next() {
-            Some("NOAUTH") => self.failure("it requires a password; put it in the URL or in REDISCLI_AUTH"),
+            Some("NOAUTH") => self.denial("it requires a password; put it in the URL or in REDISCLI_AUTH"),
+            Some("NOPERM") => self.denial(&format!("it replied: {text}")),
             Some("MOVED" | "ASK" | "CLUSTERDOWN") => self.cluster_failure(),
             _ => self.failure(&format!("it replied: {text}")),
         }
     }
 
-    pub(super) fn cluster_failure(&self) -> Failure {
+    pub(crate) fn cluster_failure(&self) -> Failure {
         self.failure("it is part of a Redis Cluster, which is not supported; copy the keys to a standalone Redis first")
     }
 
-    pub(super) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
+    pub(crate) async fn call(&mut self, command: Command) -> Result<Reply, Failure> {
         Ok(self.pipeline(&[command]).await?.swap_remove(0))
     }
 
+    /// The reply to a read, unless its key or group has disappeared, or the key has changed its type.
+    pub(crate) fn unless_gone(&self, reply: Reply) -> Result<Option<Reply>, Failure> {
+        let is_gone =
+            |text: &str| ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|code| text.starts_with(code));
+        match &reply {
+            Reply::Error(text) if !is_gone(text) => Err(self.unexpected(&reply)),
+            Reply::Null | Reply::Error(_) => Ok(None),
+            _ => Ok(Some(reply)),
+        }
+    }
+
+    /// Sends `SELECT` only for another database, since some services lack that command.
+    pub(crate) async fn select(&mut self, database: u32) -> Result<(), Failure> {
+        if self.database != database {
+            match self.call(vec!["SELECT".into(), database.to_string().into()]).await? {
+                Reply::Text(_) => self.database = database,
+                reply => return Err(self.unexpected(&reply)),
+            }
+        }
+        Ok(())
+    }
+
+    /// One page of keys, as [`scanned`] returns it.
+    pub(crate) async fn scan(
+        &mut self,
+        cursor: Bytes,
+        pattern: &Bytes,
+    ) -> Result<(Option<Bytes>, Vec<Reply>), Failure> {
+        let scan = vec!["SCAN".into(), cursor, "MATCH".into(), pattern.clone(), "COUNT".into(), SCAN_KEYS.into()];
+        scanned(self.call(scan).await?).map_err(|reply| self.unexpected(&reply))
+    }
+
+    /// Reads a subscription's next message.
+    pub(crate) async fn receive(&mut self) -> Result<Reply, Failure> {
+        self.held_bytes = 0;
+        self.read(0).await.map_err(|error| self.failure(&error.to_string()))
+    }
+
     /// Returns one reply per command.
-    pub(super) async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Failure> {
+    pub(crate) async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Failure> {
         let replies = self.exchange(commands).await;
-        replies.map_err(|error| self.failure(&error.to_string()))
+        replies.map_err(|error| self.failure_of_kind(error.kind(), &error.to_string()))
     }
 
     async fn exchange(&mut self, commands: &[Command]) -> io::Result<Vec<Reply>> {
@@ -180,7 +250,7 @@ impl Source {
 }
 
 /// Splits the reply of a scan into the next cursor, which is `None` at the end, and the items.
-pub(super) fn scanned(reply: Reply) -> Result<(Option<Bytes>, Vec<Reply>), Reply> {
+pub(crate) fn scanned(reply: Reply) -> Result<(Option<Bytes>, Vec<Reply>), Reply> {
     let Reply::Array(parts) = reply else { return Err(reply) };
     match <[Reply; 2]>::try_from(parts) {
         Ok([Reply::Text(cursor), Reply::Array(items)]) => Ok(((&cursor[..] != b"0").then_some(cursor), items)),

@@ -30,25 +30,13 @@ pub(super) fn probes(name: &Bytes) -> Vec<Command> {
     ["STREAM", "GROUPS"].map(|what| vec!["XINFO".into(), what.into(), name.clone()]).into()
 }
 
-fn list(reply: &Reply) -> &[Reply] {
-    if let Reply::Array(items) = reply { items } else { &[] }
-}
-
-fn text(reply: &Reply) -> Option<Bytes> {
-    if let Reply::Text(text) = reply { Some(text.clone()) } else { None }
-}
-
-fn number(reply: &Reply) -> Option<u64> {
-    if let Reply::Integer(number) = reply { (*number).try_into().ok() } else { None }
-}
-
-fn id(reply: &Reply) -> Option<StreamId> {
-    StreamId::parse(&text(reply)?, 0)
+pub(crate) fn id(reply: &Reply) -> Option<StreamId> {
+    StreamId::parse(&reply.text()?, 0)
 }
 
 /// Redis before 7.0 lacks some fields.
-fn field<T>(map: &[Reply], name: &str, convert: fn(&Reply) -> Option<T>) -> Option<T> {
-    map.chunks_exact(2).find(|pair| text(&pair[0]).is_some_and(|own| own == name)).and_then(|pair| convert(&pair[1]))
+pub(crate) fn field<T>(map: &[Reply], name: &str, convert: fn(&Reply) -> Option<T>) -> Option<T> {
+    map.chunks_exact(2).find(|pair| pair[0].text().is_some_and(|own| own == name)).and_then(|pair| convert(&pair[1]))
 }
 
 pub(super) struct StreamCopy<'a> {
@@ -72,13 +60,13 @@ impl StreamCopy<'_> {
         let head = StreamOptions {
             id: Some(self.required(field(&info, "last-generated-id", id))?),
             end: field(&info, "max-deleted-entry-id", id),
-            count: field(&info, "entries-added", number),
+            count: field(&info, "entries-added", Reply::number),
             ..StreamOptions::default()
         };
         let bytes = self.entries(head.id.unwrap_or_default()).await?;
         self.apply(vec![self.op(ElementAction::StreamSetId, head.pack())]).await?;
         for group in self.call(&["XINFO", "GROUPS"], &[]).await? {
-            self.group(list(&group)).await?;
+            self.group(group.list()).await?;
         }
         Ok(bytes)
     }
@@ -118,9 +106,9 @@ impl StreamCopy<'_> {
             let range = [first.to_string().into(), last.to_string().into(), "COUNT".into(), PAGE_ENTRIES.into()];
             let mut ops = Vec::new();
             for entry in self.call(&["XRANGE"], &range).await? {
-                let [own, fields] = self.required(list(&entry).first_chunk())?;
+                let [own, fields] = self.required(entry.list().first_chunk())?;
                 let (own, fields) =
-                    (self.required(id(own))?, list(fields).iter().map(text).collect::<Option<Vec<_>>>());
+                    (self.required(id(own))?, fields.list().iter().map(Reply::text).collect::<Option<Vec<_>>>());
                 let options = StreamOptions { id: Some(own), ..StreamOptions::default() };
                 let add = fields.map(|fields| self.op(ElementAction::StreamAdd, options.pack_with(&fields)));
                 let add =
@@ -134,7 +122,7 @@ impl StreamCopy<'_> {
     }
 
     fn member_name(info: &[Reply]) -> Result<Bytes, Stop> {
-        let name = field(info, "name", text).filter(|name| name.len() <= MAX_NAME_BYTES);
+        let name = field(info, "name", Reply::text).filter(|name| name.len() <= MAX_NAME_BYTES);
         name.ok_or(Stop::Skipped(Skip::NameTooLong(MAX_NAME_BYTES)))
     }
 
@@ -143,12 +131,12 @@ impl StreamCopy<'_> {
         let member = |consumer| StreamOptions { group: name.clone(), consumer, ..StreamOptions::default() };
         let position = StreamOptions {
             id: Some(self.required(field(info, "last-delivered-id", id))?),
-            count: field(info, "entries-read", number),
+            count: field(info, "entries-read", Reply::number),
             ..member(None)
         };
         let mut ops = vec![self.op(ElementAction::GroupCreate, position.pack())];
         for consumer in self.call(&["XINFO", "CONSUMERS"], std::slice::from_ref(&name)).await? {
-            ops.push(self.op(ElementAction::ConsumerCreate, member(Some(Self::member_name(list(&consumer))?)).pack()));
+            ops.push(self.op(ElementAction::ConsumerCreate, member(Some(Self::member_name(consumer.list())?)).pack()));
         }
         let mut next = Some(StreamId::default());
         while let Some(first) = next.take() {
@@ -156,15 +144,15 @@ impl StreamCopy<'_> {
                 .call(&["XPENDING"], &[name.clone(), first.to_string().into(), "+".into(), PAGE_ENTRIES.into()])
                 .await?
             {
-                let [own, consumer, idle_ms, deliveries] = self.required(list(&pending).first_chunk())?;
-                let (own, idle_ms, deliveries) = (self.required(id(own))?, number(idle_ms), number(deliveries));
+                let [own, consumer, idle_ms, deliveries] = self.required(pending.list().first_chunk())?;
+                let (own, idle_ms, deliveries) = (self.required(id(own))?, idle_ms.number(), deliveries.number());
                 let claim = StreamOptions {
                     idle_ms,
                     deliveries,
                     force: true,
                     ids_only: true,
                     keeps_deleted: true,
-                    ..member(text(consumer))
+                    ..member(consumer.text())
                 };
                 ops.push(self.op(ElementAction::GroupClaim, claim.pack_with(&[own.to_bytes()])));
                 next = own.successor();

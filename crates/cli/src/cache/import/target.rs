@@ -8,27 +8,32 @@ use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 use lockgate_client::{Cache, ClientError};
-use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_OPS};
+use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_KEY_BYTES, MAX_OPS, split_database, stored_key};
 use lockgate_wire::elements::pack;
 use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, CacheStatus, ElementAction, ElementOp, ValueType};
 use lockgate_wire::{Error, ErrorKind};
 use tokio::task::JoinSet;
 
+use super::link::Link;
+use super::report::Skip;
 use crate::failure::Failure;
 
 /// The keys and values in one request, unless a single group is larger.
-pub(super) const REQUEST_BYTES: usize = 512 << 10;
+pub(crate) const REQUEST_BYTES: usize = 512 << 10;
 /// More than the length of a temporary key, even if it is packed.
-pub(super) const STAGING_KEY_BYTES: usize = 64;
+pub(crate) const STAGING_KEY_BYTES: usize = 64;
+pub(crate) const STAGING_PREFIX: &str = "__import__:";
 /// Renewed with every page.
 pub(super) const STAGING_TTL: Expiry = Expiry::TtlMs(10 * 60_000);
 
 /// Operations in one partition that are sent in one request.
-pub(super) type Group = Vec<CacheOp>;
+pub(crate) type Group = Vec<CacheOp>;
 
-pub(super) struct Target {
-    cache: Cache,
+pub(crate) struct Target {
+    pub(crate) cache: Cache,
+    /// Without one, a write whose outcome is unknown fails.
+    link: Option<Link>,
     pub(super) replaces: bool,
     /// Distinguishes the temporary keys of concurrent imports.
     run: u64,
@@ -39,7 +44,7 @@ pub(super) fn touch(key: &Bytes, expiry: Expiry) -> CacheOp {
     CacheOp { expiry: Some(expiry), ..CacheOp::new(CacheAction::Touch, key.clone()) }
 }
 
-pub(super) fn delete(key: &Bytes) -> CacheOp {
+pub(crate) fn delete(key: &Bytes) -> CacheOp {
     CacheOp::new(CacheAction::Delete, key.clone())
 }
 
@@ -51,13 +56,35 @@ pub(super) fn stage(staging: &Bytes, value_type: ValueType, entries: Bytes, is_f
     vec![add, touch(staging, STAGING_TTL)]
 }
 
+pub(super) fn max_key_bytes(max_item_bytes: usize) -> usize {
+    MAX_KEY_BYTES.min(max_item_bytes.saturating_sub(STAGING_KEY_BYTES))
+}
+
+/// Why a cache cannot store a key of this name.
+pub(crate) fn refusal(database: u32, name: &Bytes, max_item_bytes: usize) -> Option<Skip> {
+    let limit = max_key_bytes(max_item_bytes);
+    if stored_key(database, name.clone()).len() > limit {
+        return Some(Skip::KeyTooLong(limit));
+    }
+    (database == 0 && split_database(name).0 != 0).then_some(Skip::ReservedName)
+}
+
 impl Target {
     pub(super) fn new(cache: Cache, replaces: bool) -> Self {
-        Self { cache, replaces, run: RandomState::new().hash_one(std::process::id()), staged: 0 }
+        Self { cache, link: None, replaces, run: RandomState::new().hash_one(std::process::id()), staged: 0 }
+    }
+
+    /// A target that replaces existing keys, and sends its requests over `link`.
+    pub(crate) fn over(cache: Cache, link: Link) -> Self {
+        Self { link: Some(link), ..Self::new(cache, true) }
+    }
+
+    pub(crate) fn refusal(&self, database: u32, name: &Bytes) -> Option<Skip> {
+        refusal(database, name, self.max_item_bytes())
     }
 
     /// The most bytes in a key and its value, or in a key and one entry.
-    pub(super) fn max_item_bytes(&self) -> usize {
+    pub(crate) fn max_item_bytes(&self) -> usize {
         (self.cache.topic().max_batch_bytes as usize).min(MAX_ITEM_BYTES)
     }
 
@@ -66,7 +93,7 @@ impl Target {
         let partition = self.cache.partition_of(key);
         loop {
             self.staged += 1;
-            let staging = format!("__import__:{:016x}:{}", self.run, self.staged);
+            let staging = format!("{STAGING_PREFIX}{:016x}:{}", self.run, self.staged);
             if self.cache.partition_of(staging.as_bytes()) == partition {
                 return staging.into();
             }
@@ -86,7 +113,7 @@ impl Target {
     }
 
     /// Runs groups in order within each partition, and returns the last result of each.
-    pub(super) async fn apply(&self, groups: Vec<Group>) -> Result<Vec<CacheResult>, Failure> {
+    pub(crate) async fn apply(&self, groups: Vec<Group>) -> Result<Vec<CacheResult>, Failure> {
         let mut results = vec![CacheResult::default(); groups.len()];
         let mut by_partition = BTreeMap::<u32, Vec<(usize, Group)>>::new();
         for (at, group) in groups.into_iter().enumerate() {
@@ -94,7 +121,7 @@ impl Target {
         }
         let mut tasks = JoinSet::new();
         for (partition, groups) in by_partition {
-            tasks.spawn(apply_in_order(self.cache.clone(), partition, groups));
+            tasks.spawn(apply_in_order(self.cache.clone(), self.link.clone(), partition, groups));
         }
         while let Some(task) = tasks.join_next().await {
             for (at, result) in task.map_err(|_| ClientError::Closed)?? {
@@ -107,6 +134,7 @@ impl Target {
 
 async fn apply_in_order(
     cache: Cache,
+    link: Option<Link>,
     partition: u32,
     groups: Vec<(usize, Group)>,
 ) -> Result<Vec<(usize, CacheResult)>, ClientError> {
@@ -124,7 +152,10 @@ async fn apply_in_order(
         let mut results = Vec::new();
         while results.len() < ops.len() {
             let rest = ops[results.len()..].to_vec();
-            results.extend(cache.execute(partition, rest).await?);
+            results.extend(match &link {
+                Some(link) => link.execute(&cache, partition, rest).await?,
+                None => cache.execute(partition, rest).await?,
+            });
         }
         if results.iter().any(|result| result.status() == CacheStatus::Full) {
             let message = format!(

@@ -6,16 +6,16 @@ use percent_encoding::percent_decode_str;
 
 const DEFAULT_PORT: u16 = 6379;
 
-pub(super) struct RedisUrl {
-    pub(super) address: HostPort,
-    pub(super) uses_tls: bool,
-    pub(super) user: Option<Vec<u8>>,
-    pub(super) password: Option<Vec<u8>>,
-    pub(super) database: Option<u32>,
+pub(crate) struct RedisUrl {
+    pub(crate) address: HostPort,
+    pub(crate) uses_tls: bool,
+    pub(crate) user: Option<Vec<u8>>,
+    pub(crate) password: Option<Vec<u8>>,
+    pub(crate) database: Option<u32>,
 }
 
 impl RedisUrl {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let invalid =
             |why: &str| format!("invalid Redis URL: {why}; expected redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]");
         let (uses_tls, rest) = match text.trim().split_once("://") {

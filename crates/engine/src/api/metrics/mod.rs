@@ -432,7 +432,7 @@ pub struct TopicMetrics {
 impl ForwardMetrics {
     pub(crate) fn count(&mut self, op: u16, outcome: ForwardOutcome) {
         let op = match Op::from_number(op) {
-            Some(Op::Publish) => ForwardOp::Publish,
+            Some(Op::Publish | Op::AppendMirror) => ForwardOp::Publish,
             Some(Op::Subscribe) => ForwardOp::Subscribe,
             Some(Op::Fetch) => ForwardOp::Fetch,
             _ => ForwardOp::Other,

@@ -117,7 +117,10 @@ impl Replicas {
         let Some(partition) = self.partitions.get_mut(&id) else {
             return outbox.reject(origin, &not_here(&env.view, id));
         };
-        let is_publish = matches!(request, PartitionRequest::Stream(StreamRequest::Publish { .. }));
+        let is_publish = matches!(
+            request,
+            PartitionRequest::Stream(StreamRequest::Publish { .. } | StreamRequest::AppendMirror { .. })
+        );
         partition.handle(env, outbox, raft, origin, request);
         let queue = match is_publish {
             // Most publishes arrive during a write. Visiting their partitions in this round would propose nothing.

@@ -16,6 +16,7 @@ use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId, proto};
 
 use crate::admission::{Admission, Admitted, at_most, check_feature, find_partition, invalid, page};
 use crate::api::{GroupOp, GroupRequest, Heartbeat, PartitionRequest, ServiceRequest};
+use crate::service::stream::mirror;
 
 /// The protocols that a member of a classic group offers.
 const MAX_PROTOCOLS: u64 = 32;
@@ -161,6 +162,12 @@ pub(crate) fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets)
     }
     for offset in &body.offsets {
         find_partition(topic(admission, &group, offset.topic_id)?, offset.partition)?;
+        if offset.copy_number > 0 {
+            mirror::check_mirror(admission.identity.topic(admission.view, offset.topic_id, Action::Configure)?)?;
+            if !body.member.is_empty() || body.producer.is_some() {
+                return Err(invalid("a copied offset has no member or producer"));
+            }
+        }
         at_most("bytes of offset metadata", offset.metadata.len() as u64, MAX_METADATA_BYTES as u64)?;
         at_most("as an offset", offset.offset, i64::MAX.cast_unsigned())?;
         match (offset.negative, offset.offset) {

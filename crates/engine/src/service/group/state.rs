@@ -221,7 +221,18 @@ impl Group {
         Err(Error::new(ErrorKind::GroupNotEmpty, message))
     }
 
+    /// An offset from a mirror's source replaces only the copy before it, and never a commit in this cluster.
+    fn check_copy(&self, name: &str, offset: &GroupOffset) -> Result<(), Error> {
+        let (id, Some(previous)) = (partition_of(offset), offset.copy_number.checked_sub(1)) else { return Ok(()) };
+        if self.offsets.get(&id).map_or(previous == 0, |stored| previous > 0 && stored.copy_number == previous) {
+            return Ok(());
+        }
+        let message = format!("group {name} has a newer offset in partition {id}; nothing was committed");
+        Err(Error::new(ErrorKind::VersionMismatch, message))
+    }
+
     fn check_commit(&self, name: &str, commit: &Commit) -> Result<(), Error> {
+        commit.offsets.iter().try_for_each(|offset| self.check_copy(name, offset))?;
         if commit.member.is_empty() {
             // Producers from before KIP-447 do not know their consumer's membership.
             return if commit.producer.is_some() { Ok(()) } else { self.check_empty(name) };

@@ -29,6 +29,7 @@ pub(crate) fn publish(
     let is_routed = matches!(admission.source, Source::Router | Source::Gateway);
     let topic = with_records(admission.identity.destination(admission.view, body.topic_id, is_routed)?)?;
     let partition = find_partition(topic, body.partition)?;
+    super::mirror::check_writable(topic)?;
     let ack = Ack::try_from(body.ack)
         .map_err(|_| invalid(format!("unknown acknowledgement level {}; expected 0, 1 or 2", body.ack)))?;
     // A dead letter is larger than its original, and has nowhere else to go.
@@ -164,7 +165,7 @@ fn read(
     Ok(stream(admission.locate(topic_id, partition, Action::Subscribe)?, request))
 }
 
-fn stream(partition: PartitionId, request: StreamRequest) -> Admitted<'static> {
+pub(super) fn stream(partition: PartitionId, request: StreamRequest) -> Admitted<'static> {
     Admitted::Partition(partition, PartitionRequest::Stream(request))
 }
 

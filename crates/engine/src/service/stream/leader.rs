@@ -17,10 +17,10 @@ use super::loss::LossMarker;
 use super::pipeline::{Destination, Extent, Pipeline, Publish, response};
 use super::producer_expiry::{ProducerExpiry, producer_limit, warn_of_first_eviction};
 use super::producers::{Check, Remembered};
-use super::quota;
 use super::reads::{list_cursors, list_offsets, subscribe};
 use super::state::{CommitCursor, DeleteCursor};
 use super::transactions::{Participant, ParticipationChange, list_producers};
+use super::{mirror, quota};
 use crate::api::{Origin, ReaderId, StreamRequest};
 use crate::assertions::impossible;
 use crate::config::limits::{LEAD_UNFLUSHED_MS, LEAD_WITHOUT_SPACE_MS, PROPOSE_EARLY_BYTES, SHARED_ENTRY_BYTES};
@@ -88,7 +88,21 @@ impl StreamService {
             StreamRequest::Publish { ack, partitioning_version, header, ids, batch } => {
                 // A stale view may have a lower `min_ack`.
                 let ack = if ack == proto::Ack::Leader && !cx.env.may_delete() { proto::Ack::Quorum } else { ack };
-                self.publish(cx, partitioning_version, Publish { origin, ack, header, ids, batch });
+                self.publish(cx, partitioning_version, origin, Publish { ack, header, ids, batch, copied: None });
+            }
+            // The topic has been opened, and a transaction's marker could overtake the spans.
+            StreamRequest::AppendMirror { .. }
+                if self.participant.has_requests() || cx.state.stream.transactions.has_producers() =>
+            {
+                cx.refuse_by_log(origin, &Error::new(ErrorKind::VersionMismatch, "the topic is no longer a mirror"));
+            }
+            StreamRequest::AppendMirror { offset, spans } => {
+                mirror::append(cx, &mut self.pipeline, origin, offset, spans);
+            }
+            StreamRequest::CheckpointMirror(Some(progress)) => self.change(cx, origin, Change::Mirror(progress)),
+            StreamRequest::CheckpointMirror(None) => {
+                let progress = cx.state.stream.mirror.as_deref().copied();
+                cx.outbox.respond(origin, proto::CheckpointMirrorOk { progress });
             }
             StreamRequest::Subscribe { subscription, start, credit, filter, .. } => {
                 subscribe(cx, Subscribe { origin, subscription, credit, filter }, start);
@@ -243,9 +257,8 @@ impl StreamService {
         Ok(())
     }
 
-    fn publish(&mut self, cx: &mut StreamContext<'_>, partitioning_version: u32, publish: Publish) {
+    fn publish(&mut self, cx: &mut StreamContext<'_>, partitioning_version: u32, origin: Origin, publish: Publish) {
         cx.outbox.metrics.publish_requests[publish.ack as usize] += 1;
-        let origin = publish.origin;
         if let Some(producer) = publish.header.producer() {
             let max = producer_limit(cx.env);
             match self.check_producer(cx, &producer, &publish.header, max) {
@@ -306,7 +319,7 @@ impl StreamService {
         }
         let in_flight_bytes = self.pipeline.waiting_bytes() as u64 + self.pipeline.proposed_bytes();
         cx.replica.durability.note_batch_size(cx.env, publish.batch.len() as u64, in_flight_bytes);
-        self.pipeline.take(publish, cx.env.now.mono);
+        self.pipeline.take(Some(origin), publish, cx.env.now.mono);
         if self.pipeline.waiting_bytes() >= PROPOSE_EARLY_BYTES && !cx.raft.device.is_pacing() {
             self.propose(cx);
         }

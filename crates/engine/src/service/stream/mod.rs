@@ -11,6 +11,7 @@ mod fence;
 mod inspection;
 mod leader;
 mod loss;
+pub(crate) mod mirror;
 mod pipeline;
 mod producer_expiry;
 mod producers;

@@ -10,7 +10,7 @@ use lockgate_catalog::settings::{Timestamps, TopicConfig};
 use lockgate_consensus::{LARGE_ENTRY_BYTES, ProposeError};
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::batch::{BatchHeader, rewrite_append_time};
-use lockgate_wire::proto::{Ack, PublishOk};
+use lockgate_wire::proto::{Ack, AppendMirrorOk, PublishOk};
 use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, PartitionId, ProducerId, Term, WallMs};
 
 use super::dedup::{DedupChange, Deduplicator, Filtered, Id, Repeats, Window};
@@ -26,16 +26,26 @@ use crate::service::entry::{self, STAMP_BYTES, Stamp};
 
 /// A publish that has passed admission.
 pub(crate) struct Publish {
-    pub(crate) origin: Origin,
     pub(crate) ack: Ack,
     pub(crate) header: BatchHeader,
     pub(super) ids: Box<[Id]>,
     pub(crate) batch: Bytes,
+    pub(super) copied: Option<Copied>,
+}
+
+/// The place of a mirror's batch or gap, which its source has determined.
+#[derive(Clone, Copy)]
+pub(super) struct Copied {
+    pub(super) base_offset: Offset,
+    pub(super) offsets: u32,
+    pub(super) append_time: WallMs,
 }
 
 /// Accepted and not yet proposed.
 struct Taken {
     serial: Serial,
+    /// Of an append to a mirror, only the last batch has one.
+    origin: Option<Origin>,
     publish: Publish,
     taken_at: MonoTime,
     /// Resends of the same batch that came meanwhile.
@@ -51,6 +61,8 @@ struct Proposed {
     ack: Ack,
     /// `None` once acknowledged at level `leader`.
     origin: Option<Origin>,
+    /// Set for a mirror's batch, whose stamp also counts offsets without a record.
+    copied_records: Option<u32>,
     /// Set for a batch with deduplication ids.
     dedup: Option<Box<(DedupChange, Repeats)>>,
     resends: Vec<Origin>,
@@ -159,12 +171,24 @@ impl Pipeline {
         Ok(())
     }
 
+    /// Where a mirror ends once everything here is applied. `None` if a producer's publish is waiting.
+    pub(super) fn copied_end(&self) -> Option<Offset> {
+        let Some(last) = self.waiting.back() else { return Some(self.next_offset) };
+        last.publish.copied.map(|copied| copied.base_offset.plus(copied.offsets.into()))
+    }
+
+    /// The latest append time that is assigned and not yet applied.
+    pub(super) fn last_append_time(&self) -> Option<WallMs> {
+        let waiting = self.waiting.back().and_then(|last| last.publish.copied).map(|copied| copied.append_time);
+        waiting.or(self.proposed.back().map(|last| last.stamp.append_time))
+    }
+
     /// Takes a publish that was checked.
-    pub(crate) fn take(&mut self, publish: Publish, now: MonoTime) {
+    pub(crate) fn take(&mut self, origin: Option<Origin>, publish: Publish, now: MonoTime) {
         self.waiting_bytes += publish.batch.len();
         let serial = self.next_serial;
         self.next_serial = Serial(serial.0 + 1);
-        self.waiting.push_back(Taken { serial, publish, taken_at: now, resends: Vec::new() });
+        self.waiting.push_back(Taken { serial, origin, publish, taken_at: now, resends: Vec::new() });
     }
 
     /// Attaches a resend to the publish in flight, so that both get the same response.
@@ -234,7 +258,7 @@ impl Pipeline {
         (time, timestamps): (WallMs, Timestamps),
     ) -> Result<usize, ProposeError> {
         if timestamps == Timestamps::Append {
-            for Taken { publish, .. } in self.waiting.range_mut(..take) {
+            for Taken { publish, .. } in self.waiting.range_mut(..take).filter(|one| one.publish.copied.is_none()) {
                 publish.batch = rewrite_append_time(std::mem::take(&mut publish.batch), time.0);
             }
         }
@@ -278,7 +302,7 @@ impl Pipeline {
 
     /// The first waiting publish has been proposed.
     fn advance(&mut self, (index, term): (LogIndex, Term), stamp: Stamp, dedup: Option<Box<(DedupChange, Repeats)>>) {
-        let Some(Taken { serial, publish, resends, .. }) = self.waiting.pop_front() else {
+        let Some(Taken { serial, origin, publish, resends, .. }) = self.waiting.pop_front() else {
             return impossible("a batch was proposed while none was waiting");
         };
         self.next_offset = self.next_offset.plus(u64::from(stamp.count));
@@ -290,7 +314,8 @@ impl Pipeline {
             term,
             stamp,
             ack: publish.ack,
-            origin: Some(publish.origin),
+            origin,
+            copied_records: publish.copied.map(|_| publish.header.count as u32),
             dedup,
             resends,
         });
@@ -349,7 +374,10 @@ impl Pipeline {
             let Some(mut done) = self.proposed.pop_front() else { break };
             self.persisted = self.persisted.saturating_sub(1);
             self.proposed_bytes -= u64::from(done.stamp.bytes);
-            if let Some(origin) = done.origin.take() {
+            if let Some(records) = done.copied_records {
+                count_appended(outbox, partition, &done, records);
+                done.origin.into_iter().for_each(|origin| outbox.respond(origin, AppendMirrorOk {}));
+            } else if let Some(origin) = done.origin.take() {
                 acknowledge_appended(outbox, origin, partition, &done);
             }
             for origin in &done.resends {
@@ -369,7 +397,7 @@ impl Pipeline {
         let first = self.first_waiting_serial();
         self.waiting_bytes = 0;
         for taken in self.waiting.drain(..) {
-            for origin in std::iter::once(taken.publish.origin).chain(taken.resends) {
+            for origin in taken.origin.into_iter().chain(taken.resends) {
                 outbox.reject(origin, error);
             }
         }
@@ -403,17 +431,22 @@ fn release_memory<T>(queue: &mut VecDeque<T>) {
 /// The stamp of a publish that is appended at this offset.
 fn stamp_of(publish: &Publish, base_offset: Offset, append_time: WallMs) -> Stamp {
     let (count, bytes) = (publish.header.count as u32, publish.batch.len() as u32);
-    Stamp { base_offset, append_time, count, bytes }
+    let Some(copied) = publish.copied else { return Stamp { base_offset, append_time, count, bytes } };
+    assert_eq!(copied.base_offset, base_offset, "a copied batch keeps its offset");
+    Stamp { base_offset, append_time: copied.append_time, count: copied.offsets, bytes }
 }
 
 fn acknowledge_appended(outbox: &mut Outbox, origin: Origin, partition: Destination, proposed: &Proposed) {
-    let Proposed { ack, stamp, .. } = proposed;
-    outbox.metrics.publish_records[*ack as usize] += u64::from(stamp.count);
+    count_appended(outbox, partition, proposed, proposed.stamp.count);
+    respond(outbox, origin, partition, proposed, false);
+}
+
+fn count_appended(outbox: &mut Outbox, partition: Destination, Proposed { ack, stamp, .. }: &Proposed, records: u32) {
+    outbox.metrics.publish_records[*ack as usize] += u64::from(records);
     outbox.metrics.publish_bytes[*ack as usize] += u64::from(stamp.bytes);
     let traffic = outbox.traffic.entry(partition.id.topic).or_default();
-    traffic.published_records += u64::from(stamp.count);
+    traffic.published_records += u64::from(records);
     traffic.published_bytes += u64::from(stamp.bytes);
-    respond(outbox, origin, partition, proposed, false);
 }
 
 fn respond(

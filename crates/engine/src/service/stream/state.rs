@@ -32,6 +32,7 @@ pub(crate) struct Stream {
     pub(crate) dedup: Window,
     pub(crate) tombstones: Tombstones,
     pub(crate) transactions: Participation,
+    pub(crate) mirror: Option<Box<proto::MirrorProgress>>,
 }
 
 /// Acknowledged records may be missing, and later ones may have their offsets.
@@ -124,6 +125,13 @@ impl Machine for Stream {
             Change::Clock(change) => self.clock_offsets.apply(end, *change),
             Change::Dedup(change) => self.dedup.apply(change, end, &mut self.producers),
             Change::Tombstones(tombstones) => self.tombstones = *tombstones,
+            Change::Mirror(progress) => {
+                let stored = self.mirror.get_or_insert_default();
+                if progress.copied_end >= stored.copied_end.min(end.0) {
+                    **stored = *progress;
+                }
+                return Ok(Some(proto::CheckpointMirrorOk { progress: Some(**stored) }.into()));
+            }
             _ => impossible("the stream machine got another machine's command"),
         }
         Ok(None)
@@ -146,6 +154,7 @@ impl Machine for Stream {
         chunk.dedup.into_iter().for_each(|item| self.dedup.restore(item));
         self.tombstones = chunk.tombstones.unwrap_or(self.tombstones);
         chunk.transactions.into_iter().for_each(|item| self.transactions.restore(item));
+        self.mirror = chunk.mirror.or(self.mirror.take());
         for item in chunk.producers {
             let epoch = i16::try_from(item.epoch).ok()?;
             let mut batches = item.batches.into_iter().map(remembered);
@@ -190,6 +199,8 @@ pub(crate) struct StreamItem {
     tombstones: Option<Tombstones>,
     #[prost(message, repeated, tag = "17")]
     transactions: Vec<ParticipationItem>,
+    #[prost(message, optional, boxed, tag = "19")]
+    mirror: Option<Box<proto::MirrorProgress>>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -264,7 +275,7 @@ impl Stream {
     fn position_item(&self) -> StreamItem {
         let (append_time_ms, fence_version, fence_offset) =
             (self.append_time.0, self.fence.version, self.fence.offset.0);
-        StreamItem { append_time_ms, fence_version, fence_offset, ..StreamItem::default() }
+        StreamItem { append_time_ms, fence_version, fence_offset, mirror: self.mirror.clone(), ..StreamItem::default() }
     }
 }
 

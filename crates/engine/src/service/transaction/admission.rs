@@ -101,7 +101,7 @@ fn partitions(admission: &mut Admission<'_>, topics: &[proto::TopicPartitions]) 
 
 pub(crate) fn check_kind(topic: &TopicView) -> Result<()> {
     if topic.kind == TopicKind::Stream {
-        return Ok(());
+        return crate::service::stream::mirror::check_writable(topic);
     }
     Err(invalid(format!(
         "topic {} is no stream, and cannot be part of a transaction; use a stream, which work groups can read too",

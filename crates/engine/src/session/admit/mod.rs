@@ -20,6 +20,7 @@ use crate::service::group::share::admission as share_groups;
 use crate::service::queue::admission as queue;
 use crate::service::queue::share_admission as share_work;
 use crate::service::stream::admission as stream;
+use crate::service::stream::mirror;
 use crate::service::transaction::admission as transaction;
 
 pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> Result<Admitted<'r>, Error> {
@@ -145,6 +146,8 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::Fetch(body) => stream::fetch(admission, body)?,
         Request::Search(body) => stream::search(admission, body)?,
         Request::MeasureLag(body) => stream::measure_lag(admission, body)?,
+        Request::AppendMirror(body, batches) => mirror::admit_append(admission, body, batches)?,
+        Request::CheckpointMirror(body) => mirror::admit_checkpoint(admission, body)?,
         Request::AdoptProducer(body) => stream::adopt_producer(admission, body)?,
         Request::ListOffsets(body) => stream::list_offsets(admission, body)?,
         Request::CommitCursor(body) => stream::commit_cursor(admission, body)?,

@@ -1,6 +1,7 @@
 //! Imports the JSON that `rabbitmqctl export_definitions` writes. Every step is idempotent, so an import can be repeated.
 //! An entry that cannot be expressed exactly is reported and left out.
 
+mod audit;
 mod report;
 mod users;
 
@@ -54,6 +55,7 @@ pub struct Target<'a> {
 }
 
 /// A file of definitions.
+#[derive(PartialEq, Eq)]
 pub struct Export(Value);
 
 impl Export {
@@ -85,7 +87,7 @@ impl Export {
     /// The cluster is unavailable. A refused entry is in the report instead.
     pub async fn import(&self, client: &Client, target: Target<'_>) -> Result<Report, ClientError> {
         let identity = client.access().who_am_i().await?;
-        let import = Import { export: self, client, target, identity, spellings: self.spellings(target) };
+        let import = Import { export: self, client, target, identity, parser: self.parser(target) };
         let mut report = Report::default();
         // Policies come first, so that no queue takes a message without them.
         import.set_default_types(&mut report).await?;
@@ -102,24 +104,27 @@ impl Export {
         if !fields::is_empty(&self.0["limits"]) {
             report.fail("limits of the virtual host".to_owned(), LIMITS_REFUSAL);
         }
+        self.note_global_parameters(&mut report);
+        if !target.is_strict {
+            report.unsupported.extend(report.failed.drain(definitions..));
+            report.unsupported.extend(report.failed.extract_if(.., |one| one.is_parameter()));
+        }
+        Ok(report)
+    }
+
+    fn note_global_parameters(&self, report: &mut Report) {
         for (at, entry) in self.section("global_parameters").iter().enumerate() {
             if !matches!(entry["name"].as_str(), Some("cluster_name" | "cluster_tags" | "internal_cluster_id")) {
                 report.note(label("global parameter", entry, at), "global parameters are not stored");
             }
         }
-        if !target.is_strict {
-            let is_parameter = |one: &mut Omission| [LIMITS_REFUSAL, PARAMETERS_REFUSAL].contains(&one.reason.as_str());
-            report.unsupported.extend(report.failed.drain(definitions..));
-            report.unsupported.extend(report.failed.extract_if(.., is_parameter));
-        }
-        Ok(report)
     }
 
     fn section(&self, name: &str) -> &[Value] {
         self.0[name].as_array().map(Vec::as_slice).unwrap_or_default()
     }
 
-    fn spellings(&self, target: Target<'_>) -> BTreeMap<String, BTreeSet<String>> {
+    fn parser<'a>(&self, target: Target<'a>) -> Parser<'a> {
         let used = SECTIONS.iter().flat_map(|name| self.section(name)).map(|entry| &entry["vhost"]);
         let declared = self.section("vhosts").iter().map(|entry| &entry["name"]);
         let mut all: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -128,10 +133,11 @@ impl Export {
                 all.entry(namespace).or_default().insert(vhost.to_owned());
             }
         }
-        all
+        Parser { target, spellings: all }
     }
 }
 
+#[derive(PartialEq)]
 enum Definition {
     Policy(AmqpPolicy),
     Exchange(AmqpExchange),
@@ -139,16 +145,14 @@ enum Definition {
     Binding(AmqpBinding),
 }
 
-struct Import<'a> {
-    export: &'a Export,
-    client: &'a Client,
+/// Turns entries into definitions.
+struct Parser<'a> {
     target: Target<'a>,
-    identity: WhoAmIOk,
     /// The file's virtual hosts by namespace. `shop` and `/shop` differ only in RabbitMQ.
     spellings: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Import<'_> {
+impl Parser<'_> {
     fn namespace(&self, entry: &Value) -> Result<String, Error> {
         self.namespace_of(text(entry, "vhost", Some(self.target.vhost))?)
     }
@@ -166,35 +170,6 @@ impl Import<'_> {
         }
     }
 
-    /// Returns how many of the section's entries exist now, without those that every virtual host has.
-    async fn declare_all(&self, section: &str, kind: &str, report: &mut Report) -> Result<u64, ClientError> {
-        let mut entries: Vec<_> = self
-            .export
-            .section(section)
-            .iter()
-            .enumerate()
-            .filter(|(_, entry)| !is_predeclared(section, entry))
-            .collect();
-        // A weaker policy must not apply, and drop messages, until a stronger one arrives.
-        let is_ordered = matches!(section, "policies" | "parameters");
-        if is_ordered {
-            entries.sort_by_cached_key(|(_, entry)| match self.parse(section, entry) {
-                Ok(Definition::Policy(policy)) => Reverse(policy.priority),
-                _ => Reverse(i32::MIN),
-            });
-        }
-        let mut declared = 0;
-        for chunk in entries.chunks(if is_ordered { 1 } else { CONCURRENCY }) {
-            let pending: Vec<_> =
-                chunk.iter().map(|(_, entry)| declare(self.client, self.parse(section, entry))).collect();
-            let outcomes = join_all(pending).await;
-            for ((at, entry), outcome) in chunk.iter().zip(outcomes) {
-                declared += u64::from(report.record(label(kind, entry, *at), outcome)?);
-            }
-        }
-        Ok(declared)
-    }
-
     fn parse(&self, section: &str, entry: &Value) -> Result<Definition, Error> {
         let (namespace, name) = (self.namespace(entry)?, text(entry, "name", None));
         match (section, entry["component"].as_str()) {
@@ -209,11 +184,52 @@ impl Import<'_> {
             _ => binding(entry, namespace).map(Definition::Binding),
         }
     }
+}
+
+struct Import<'a> {
+    export: &'a Export,
+    client: &'a Client,
+    target: Target<'a>,
+    identity: WhoAmIOk,
+    parser: Parser<'a>,
+}
+
+impl Import<'_> {
+    /// Returns how many of the section's entries exist now, without those that every virtual host has.
+    async fn declare_all(&self, section: &str, kind: &str, report: &mut Report) -> Result<u64, ClientError> {
+        let mut entries: Vec<_> = self
+            .export
+            .section(section)
+            .iter()
+            .enumerate()
+            .filter(|(_, entry)| !is_predeclared(section, entry))
+            .collect();
+        // A weaker policy must not apply, and drop messages, until a stronger one arrives.
+        let is_ordered = matches!(section, "policies" | "parameters");
+        if is_ordered {
+            entries.sort_by_cached_key(|(_, entry)| match self.parser.parse(section, entry) {
+                Ok(Definition::Policy(policy)) => Reverse(policy.priority),
+                _ => Reverse(i32::MIN),
+            });
+        }
+        let mut declared = 0;
+        for chunk in entries.chunks(if is_ordered { 1 } else { CONCURRENCY }) {
+            let pending: Vec<_> =
+                chunk.iter().map(|(_, entry)| declare(self.client, self.parser.parse(section, entry))).collect();
+            let outcomes = join_all(pending).await;
+            for ((at, entry), outcome) in chunk.iter().zip(outcomes) {
+                declared += u64::from(report.record(label(kind, entry, *at), outcome)?);
+            }
+        }
+        Ok(declared)
+    }
 
     async fn set_default_types(&self, report: &mut Report) -> Result<(), ClientError> {
         for (at, entry) in self.export.section("vhosts").iter().enumerate() {
             // The registration reports an invalid name.
-            let Ok(namespace) = text(entry, "name", None).and_then(|name| self.namespace_of(name)) else { continue };
+            let Ok(namespace) = text(entry, "name", None).and_then(|name| self.parser.namespace_of(name)) else {
+                continue;
+            };
             if let Some(policy) = vhosts::default_policy(&namespace, vhosts::default_queue_type(entry)) {
                 let outcome = self.client.amqp().set_policy(policy).await;
                 report.record(label("default queue type of vhost", entry, at), outcome)?;
@@ -225,7 +241,7 @@ impl Import<'_> {
     async fn register_vhosts(&self, report: &mut Report) -> Result<(), ClientError> {
         for (at, entry) in self.export.section("vhosts").iter().enumerate() {
             let what = label("vhost", entry, at);
-            let outcome = match text(entry, "name", None).and_then(|name| self.namespace_of(name)) {
+            let outcome = match text(entry, "name", None).and_then(|name| self.parser.namespace_of(name)) {
                 Ok(namespace) => vhosts::register(self.client, &namespace).await,
                 Err(error) => Err(ClientError::Refused(error)),
             };

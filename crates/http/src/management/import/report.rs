@@ -5,6 +5,8 @@ use lockgate_wire::name::shown;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::{LIMITS_REFUSAL, PARAMETERS_REFUSAL};
+
 /// The outcome of an import. The counts include the definitions that existed already.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
@@ -35,6 +37,13 @@ pub struct Omission {
     pub what: String,
     /// The cause and the remedy.
     pub reason: String,
+}
+
+impl Omission {
+    /// Whether it is a limit, a shovel or another runtime parameter.
+    pub fn is_parameter(&self) -> bool {
+        [LIMITS_REFUSAL, PARAMETERS_REFUSAL].contains(&self.reason.as_str())
+    }
 }
 
 impl Report {

@@ -13,6 +13,8 @@ use super::{Import, LIMITS_REFUSAL};
 use crate::management::accounts::{self, ANONYMOUS_REFUSAL, GUEST, GUEST_REFUSAL, PasswordHash, provision};
 use crate::management::fields::{self, invalid, text};
 
+pub(super) const TOPIC_PERMISSIONS_REFUSAL: &str = "grants cannot restrict routing keys; use separate exchanges";
+
 struct Users<'a> {
     import: &'a Import<'a>,
     /// The grants of the existing users by full name, or why no user can be imported.
@@ -46,13 +48,10 @@ pub(super) async fn import_all(import: &Import<'_>, report: &mut Report) -> Resu
         }
     }
     for (at, entry) in import.export.section("topic_permissions").iter().enumerate() {
-        if entry["user"] != GUEST && (entry["write"] != ".*" || entry["read"] != ".*") {
-            let scope = users.name(entry, "user").ok().zip(import.namespace(entry).ok());
+        if restricts_topics(entry) {
+            let scope = users.name(entry, "user").ok().zip(import.parser.namespace(entry).ok());
             users.restricted.extend(scope);
-            report.fail(
-                label("topic permissions", entry, at),
-                "grants cannot restrict routing keys; use separate exchanges",
-            );
+            report.fail(label("topic permissions", entry, at), TOPIC_PERMISSIONS_REFUSAL);
         }
     }
     for (at, entry) in import.export.section("permissions").iter().enumerate() {
@@ -130,7 +129,7 @@ impl Users<'_> {
     }
 
     async fn permit(&mut self, entry: &Value) -> Result<(), ClientError> {
-        let scope = (self.name(entry, "user").map_err(Refused)?, self.import.namespace(entry).map_err(Refused)?);
+        let scope = (self.name(entry, "user").map_err(Refused)?, self.import.parser.namespace(entry).map_err(Refused)?);
         let (name, namespace) = &scope;
         if self.refused.contains(name) {
             return Err(Refused(invalid("the user was not imported")));
@@ -156,7 +155,11 @@ fn is_imported(grant: &str) -> bool {
     accounts::tag_of(grant).is_some() || accounts::permission_of(grant).is_some()
 }
 
-fn password(entry: &Value, user: &str) -> Result<Option<PasswordHash>, Error> {
+pub(super) fn restricts_topics(entry: &Value) -> bool {
+    entry["user"] != GUEST && (entry["write"] != ".*" || entry["read"] != ".*")
+}
+
+pub(super) fn password(entry: &Value, user: &str) -> Result<Option<PasswordHash>, Error> {
     let plain = text(entry, "password", Some(""))?;
     Ok(PasswordHash::parse(entry)?.or_else(|| (!plain.is_empty()).then(|| PasswordHash::derive(user, plain))))
 }

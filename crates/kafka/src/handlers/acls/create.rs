@@ -11,9 +11,11 @@ use super::translation::{Resource, Translator, invalid, parse_principal};
 use super::{ALLOW, ANY_HOST, DENY};
 use crate::context::Cx;
 use crate::errors::{Outcome, Result, code, message};
+use crate::handlers::import::{Acl, current_defaults};
 use crate::handlers::principals;
 use crate::reader::Reader;
 use crate::response::{Body, Writer};
+use crate::topics::Namespace;
 
 /// ACLs in one request.
 const MAX_CREATED: usize = 10_000;
@@ -56,6 +58,13 @@ impl NewAcl {
             format!("{prefix}{}", translator.grant(&self.resource, self.operation)?),
         ))
     }
+}
+
+/// The holder and the grant of another cluster's ACL.
+pub(crate) fn imported(namespace: &str, acl: Acl) -> Outcome<(Holder, String)> {
+    let Acl { resource_type: kind, name, pattern_type, principal, host, operation, permission } = acl;
+    let acl = NewAcl { resource: Resource { kind, name, pattern_type }, principal, host, operation, permission };
+    acl.grant(&Translator::of_view(current_defaults(), Namespace(namespace.into())))
 }
 
 async fn create_all(cx: &Cx, acls: &[NewAcl]) -> Outcome<Vec<Outcome<()>>> {

@@ -7,6 +7,7 @@ mod filter;
 mod translation;
 
 pub(crate) use self::create::create;
+pub(super) use self::create::imported;
 pub(crate) use self::delete::delete;
 pub(crate) use self::describe::describe;
 

@@ -124,6 +124,11 @@ pub(super) struct Translator {
 }
 
 impl Translator {
+    /// Only for translating ACLs to grants.
+    pub(super) fn of_view(view: ClusterView, namespace: Namespace) -> Self {
+        Self { view: Arc::new(view), namespace }
+    }
+
     pub(super) async fn of_login(cx: &Cx) -> Outcome<Self> {
         principals::require_login(cx).await?;
         let namespace = topics::namespace(cx).await.map_err(Failure::of_cluster)?;

@@ -2,7 +2,7 @@
 
 use lockgate_tasks::TypedCall;
 use lockgate_wire::proto::{self, LeaseOk, ShareWork, ShareWorkOk};
-use lockgate_wire::{Error, ErrorKind, MonoTime};
+use lockgate_wire::{Error, ErrorKind, MonoTime, TopicId};
 
 use super::records::Acquired;
 use crate::ToEngine;
@@ -62,7 +62,13 @@ impl Lane {
     pub(super) async fn acquire(&mut self, cx: &Cx, budget: Budget) -> Outcome<Option<Acquired>> {
         self.advance(cx, budget).await.map_err(|error| {
             self.state = State::Due(cx.clock.now().plus_ms(FAILED_PAUSE_MS));
+            let is_compacted =
+                cx.view().topic(TopicId(self.target.topic_id)).is_some_and(|topic| topic.config.compacts());
             match failure(error) {
+                // That code would end the consumer, whose next heartbeat unassigns the topic.
+                Failure { code: Code::InvalidRequest, message } if is_compacted => {
+                    Failure::new(Code::NotLeaderOrFollower, message)
+                }
                 Failure { code: Code::RequestTimedOut, message } => Failure::new(Code::NotLeaderOrFollower, message),
                 other => other,
             }

@@ -39,6 +39,17 @@ async fn check_visible(group: &Group<'_>, topics: impl IntoIterator<Item = &Stri
     Err(Failure::new(Code::TopicAuthorizationFailed, "the login may not describe one of the group's topics"))
 }
 
+/// Compacted topics are not assigned, so a consumer that has no other would wait for ever.
+fn check_consumable(group: &Group<'_>, topics: &[String]) -> Outcome<()> {
+    let is_compacted = |name: &String| group.topic(name).is_some_and(|topic| topic.config.compacts());
+    let Some(name) = topics.first().filter(|_| topics.iter().all(is_compacted)) else { return Ok(()) };
+    let problem = format!(
+        "a share group cannot read topic {name}, which is compacted; read it with a consumer group, or set its \
+         cleanup.policy to delete"
+    );
+    Err(Failure::new(Code::InvalidRequest, problem))
+}
+
 pub(crate) async fn heartbeat(cx: &Cx, request: &mut Reader, client_id: &str) -> Result<Body> {
     let (group, id, epoch, rack) = (request.string()?, request.string()?, request.i32()?, request.string()?);
     let topics = request.nullable_array(Reader::string)?;
@@ -67,18 +78,18 @@ async fn send(
     }
     let response = ShareGroupHeartbeatResponse::default().with_member_id(Some(text(&member.id)));
     // An error about the group comes first, and a refused member does not join.
-    let visible = check_visible(&group, &member.topics).await;
-    let (has_topics, validate_only) = (topics.is_some(), visible.is_err());
+    let checked = check_visible(&group, &member.topics).await.and_then(|()| check_consumable(&group, &member.topics));
+    let (has_topics, validate_only) = (topics.is_some(), checked.is_err());
     let beat =
         proto::ShareGroup { member: Some(member), has_topics, validate_only, ..group.request(ShareStep::Heartbeat) };
     let ShareGroupOk { members, configs, .. } = cx.call(beat).await.map_err(|error| match error.kind {
         ErrorKind::MemberFenced => Failure::new(Code::FencedMemberEpoch, error.message),
         _ => Failure::of_group(error),
     })?;
-    visible?;
+    checked?;
     let Some(member) = members.first() else { return Ok(response.with_member_epoch(-1)) };
     let (mut assigned, mut interval_ms) = (Vec::new(), HEARTBEAT_MS.of(&configs));
-    for topic in member.topics.iter().filter_map(|name| group.topic(name)) {
+    for topic in member.topics.iter().filter_map(|name| group.assignable_topic(name)) {
         match group.open(&topic, &configs).await {
             // As in Kafka, the fetch reports that the login may not read.
             Err(error) if error.kind == ErrorKind::Forbidden || topic.work_groups.contains_key(group.work_group()) => {}
@@ -121,7 +132,7 @@ async fn describe_group(cx: &Cx, id: &str, authorized: Option<&Authorized>) -> O
     check_visible(&group, members.iter().flat_map(|member| &member.topics)).await?;
     let assigned = |name: &String| {
         let topic: Arc<TopicView> =
-            group.topic(name).filter(|topic| topic.work_groups.contains_key(group.work_group()))?;
+            group.assignable_topic(name).filter(|topic| topic.work_groups.contains_key(group.work_group()))?;
         let named = described::TopicPartitions::default().with_topic_name(topic_name(name));
         Some(named.with_topic_id(topic_uuid(cx, topic.id.0)).with_partitions(partitions(&topic)))
     };

@@ -81,6 +81,11 @@ impl<'a> Group<'a> {
         topic.filter(|topic| self.namespace.own(&topic.name).is_some())
     }
 
+    /// Work groups do not read compacted topics. The coordinator logs a warning about those.
+    fn assignable_topic(&self, name: &str) -> Option<Arc<TopicView>> {
+        self.topic(name).filter(|topic| !topic.config.compacts())
+    }
+
     fn owns_work_group(&self, topic: &TopicView) -> bool {
         topic.work_groups.get(self.work_group()).is_some_and(|group| group.share.is_some())
     }

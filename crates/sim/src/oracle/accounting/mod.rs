@@ -4,6 +4,7 @@
 //! Each client uses a few queues in turn, and has one *sink* for their dead letters. After the faults it drains them all.
 
 mod consumer;
+mod mirrors;
 mod native;
 mod operator;
 mod owner;
@@ -37,6 +38,7 @@ use crate::time::{MS, SECOND, Time};
 /// The value leaves the workload out of the regression seeds that predate it.
 const STREAM: u64 = 0x6163_636f_0cf1_07f1;
 const POLICY_STREAM: u64 = 0x706f_6c69_6379_0001;
+const MIRROR_STREAM: u64 = 0x6d69_7272_6f72_0001;
 const ACCOUNTING_PER_MILLE: u64 = 330;
 const CLIENTS: ClientNo = 2;
 const QUEUES_PER_CLIENT: usize = 4;
@@ -88,6 +90,8 @@ pub fn accounting_oracles(seed: u64, first: ClientNo, scope: AccountingScope) ->
     } else {
         oracles.push(Program::start(next + 2, Protocol::Amqp, SETTLING_ALLOWANCE, restarts::run));
     }
+    let rng = Rng::new(seed ^ MIRROR_STREAM);
+    oracles.push(Program::start(next + 3, Protocol::Amqp, SETTLING_ALLOWANCE, |host| mirrors::run(host, rng)));
     oracles
 }
 

@@ -26,7 +26,7 @@ const LARGE_VALUE_BYTES: usize = 40 << 10;
 const SURVIVORS: usize = 12;
 
 pub(super) struct Remover {
-    host: Host,
+    pub(super) host: Host,
     pub(super) native: Native,
 }
 
@@ -136,7 +136,7 @@ impl Remover {
         None
     }
 
-    async fn attempt<R: Body>(&mut self, body: &impl Body) -> Result<R, ErrorKind> {
+    pub(super) async fn attempt<R: Body>(&mut self, body: &impl Body) -> Result<R, ErrorKind> {
         let request = self.native.send(body, Vec::new()).await;
         let response = self.native.response(request).await.ok_or(ErrorKind::OutcomeUnknown)?;
         response.as_ref().map(body_of).map_err(|error| error.kind)

@@ -6,9 +6,10 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, GroupId, TopicName};
 use lockgate_sim::frontends::Protocol;
-use lockgate_sim::frontends::kafka::text;
+use lockgate_sim::frontends::kafka::{metadata, text};
 use lockgate_sim::frontends::kafka_share::Ack::{self, Accept, Reject, Release};
 use lockgate_sim::frontends::kafka_share::{ShareMember, acquired};
+use lockgate_wire::proto;
 
 use super::kafka_records::produce;
 use super::{Client, Fixture, layouts};
@@ -114,4 +115,50 @@ fn an_empty_group_restarts_at_an_offset_that_outlives_its_leader() {
     assert_eq!(fixture.call(admin, &restart).responses[0].partitions[0].error_code, 0);
     fixture.fail_over(("t", 0));
     assert_eq!(consumer.another(fixture).fetch(fixture, 9), [(0, 1), (1, 1), (2, 1), (3, 1)]);
+}
+
+/// The active consumer of an exclusive group, which has accepted this many records and holds none, and a standby.
+fn exclusive_pair(fixture: &mut Fixture, accepted: i32) -> [Consumer; 2] {
+    let (mut active, set) = (Consumer::join(fixture), [("exclusive".into(), "true".into())].into());
+    let change = proto::ChangeWorkGroup { topic: "t".into(), group: "g".into(), set, ..Default::default() };
+    fixture.brokers.manage::<_, proto::ChangeWorkGroupOk>(&change).unwrap();
+    let acks = Vec::from_iter(active.fetch(fixture, accepted).into_iter().map(|(offset, _)| (offset, Accept)));
+    assert_eq!((acks.len() as i32, active.ack(fixture, &acks)), (accepted, None));
+    let standby = active.another(fixture);
+    [active, standby]
+}
+
+#[test]
+fn an_exclusive_consumer_stays_active_while_it_waits_for_records() {
+    for fixture in &mut Vec::from_iter(layouts()) {
+        let [mut active, mut standby] = exclusive_pair(fixture, 3);
+        // Together, these fetches outlast a lock.
+        (0..80).for_each(|_| assert_eq!(active.fetch(fixture, 1), []));
+        let topic = fixture.call(active.client, &metadata("t")).topics.remove(0);
+        produce(fixture, active.client, &topic, batch(&["d"])).unwrap();
+        assert_eq!(standby.fetch(fixture, 1), []);
+        assert_eq!(active.fetch(fixture, 1), [(4, 1)]);
+    }
+}
+
+#[test]
+fn an_exclusive_consumer_may_pause_for_the_lock_duration() {
+    for fixture in &mut Vec::from_iter(layouts()) {
+        let [_, mut standby] = exclusive_pair(fixture, 1);
+        fixture.advance(25_000);
+        assert_eq!(standby.fetch(fixture, 1), []);
+        fixture.advance(6_000);
+        assert_eq!(standby.fetch(fixture, 1), [(2, 1)]);
+    }
+}
+
+#[test]
+fn a_standby_takes_over_when_the_exclusive_consumer_closes() {
+    for fixture in &mut Vec::from_iter(layouts()) {
+        let [mut active, mut standby] = exclusive_pair(fixture, 1);
+        assert_eq!(standby.fetch(fixture, 1), []);
+        active.member.session_epoch = -1;
+        assert_eq!(active.ack(fixture, &[]), None);
+        assert_eq!(standby.fetch(fixture, 1), [(2, 1)]);
+    }
 }

@@ -61,6 +61,20 @@ fn a_subscriber_is_disconnected_when_the_leader_fails() {
     assert!(fixture.is_closed(subscriber));
 }
 
+/// Celery raises an error reply, but reconnects after a close.
+#[test]
+fn a_change_of_subscriptions_that_races_a_leader_failure_only_closes() {
+    let (mut fixture, _, subscribers, leader) = subscribed_on_followers();
+    fixture.kill(leader);
+    send(&mut fixture, subscribers[0], "SUBSCRIBE c");
+    send(&mut fixture, subscribers[1], "UNSUBSCRIBE b");
+    fixture.advance(10_000);
+    for subscriber in subscribers {
+        assert!(fixture.is_closed(subscriber));
+        assert_eq!(fixture.socket(subscriber).received, "");
+    }
+}
+
 #[test]
 fn a_slow_subscriber_is_dropped_and_the_others_continue() {
     let mut fixture = Fixture::new(Layout::Standalone);

@@ -24,7 +24,7 @@ use self::expiry::Expiry;
 use self::lag::LagMeter;
 use self::live::{Kind, LiveGroup, Protocol};
 use self::queries::Access;
-use super::share::leader::ShareCoordinator;
+use super::share::leader::{ShareCoordinator, wrong_kind_remedy};
 use super::state::{Action, Commit, Group, GroupChange, Groups, MAX_GROUPS, Partitions, too_many_groups};
 use crate::api::Departures;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
@@ -79,12 +79,10 @@ impl Coordinator {
         if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
             access.check(super::admission::permission(&request.op), &name, &queries::topics_of(group))?;
         }
-        let may_create = matches!(
-            request.op,
-            GroupOp::Heartbeat(_) | GroupOp::Classic(_) | GroupOp::Consumer(_) | GroupOp::Commit { .. }
-        );
-        if may_create && groups.get(&name).is_none() {
-            groups.shares.check_unused(&name)?;
+        let needs_consumer_group =
+            !matches!(request.op, GroupOp::Share(_) | GroupOp::List { .. } | GroupOp::Leave { .. });
+        if needs_consumer_group && groups.get(&name).is_none() {
+            groups.shares.check_unused(&name, || wrong_kind_remedy(&view, access.principal, &name, &request.op))?;
         }
         let action = match request.op {
             GroupOp::Share(share) => match self.shares.handle(cx, &name, access.principal, &share)? {

@@ -11,6 +11,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::state::not_found;
 use crate::api::GroupOp;
+use crate::api::output::Level;
 use crate::service::Change;
 use crate::service::group::admission::permission;
 use crate::service::group::state::{Action, GroupChange, unknown_member};
@@ -18,11 +19,14 @@ use crate::service::leader::Leader;
 
 const LISTED_GROUPS: usize = 1_000;
 const SWEEP_EVERY_MS: u64 = 2_000;
+const REPEAT_WARNING_MS: u64 = 600_000;
 
 #[derive(Default)]
 pub(crate) struct ShareCoordinator {
     /// The last heartbeat, by group and member.
     heard: BTreeMap<(String, String), MonoTime>,
+    /// When each group was last reported for a compacted topic.
+    warned: BTreeMap<String, MonoTime>,
     pub(crate) next_sweep: Option<MonoTime>,
 }
 
@@ -30,7 +34,7 @@ impl ShareCoordinator {
     /// `None`: the request has to be proposed.
     pub(crate) fn handle(
         &mut self,
-        cx: &Leader<'_>,
+        cx: &mut Leader<'_>,
         name: &str,
         principal: Option<&Principal>,
         request: &proto::ShareGroup,
@@ -74,7 +78,7 @@ impl ShareCoordinator {
     }
 
     /// Returns whether the heartbeat changes nothing.
-    fn renew(&mut self, cx: &Leader<'_>, name: &str, request: &proto::ShareGroup) -> Result<bool, Error> {
+    fn renew(&mut self, cx: &mut Leader<'_>, name: &str, request: &proto::ShareGroup) -> Result<bool, Error> {
         let member = request.member.as_ref().expect("admission has checked the heartbeat");
         let Some(known) = cx.state.groups.shares.existing(name).and_then(|group| group.members.get(&member.id)) else {
             self.next_sweep.get_or_insert(cx.now().plus_ms(SWEEP_EVERY_MS));
@@ -87,7 +91,28 @@ impl ShareCoordinator {
             return Err(Error::new(ErrorKind::MemberFenced, message));
         }
         self.heard.insert((name.to_owned(), member.id.clone()), cx.now());
+        self.warn_of_compacted(cx, name, &known.topics);
         Ok(member.epoch >= 0 && (!request.has_topics || member.topics == known.topics))
+    }
+
+    /// The frontend does not assign a compacted topic, and Kafka's protocol cannot tell the consumer why.
+    fn warn_of_compacted(&mut self, cx: &mut Leader<'_>, name: &str, topics: &[String]) {
+        if self.warned.contains_key(name) {
+            return;
+        }
+        let (namespace, _) = name.rsplit_once('/').unwrap_or_default();
+        let mut topics = topics
+            .iter()
+            .filter_map(|topic| cx.env.view.topic_by_name(&format!("{namespace}/{}", topic.rsplit('/').next()?)));
+        if let Some(topic) = topics.find(|topic| topic.config.compacts()) {
+            let message = format!(
+                "share group {name} skips topic {}, which is compacted; read it with a consumer group, or set its \
+                 cleanup.policy to delete",
+                topic.name
+            );
+            cx.outbox.log(Level::Warn, message);
+            self.warned.insert(name.to_owned(), cx.now());
+        }
     }
 
     /// Returns whether it has proposed an entry.
@@ -97,6 +122,7 @@ impl ShareCoordinator {
             return false;
         }
         self.next_sweep = (shares.members > 0).then(|| now.plus_ms(SWEEP_EVERY_MS));
+        self.warned.retain(|name, at| now.ms_since(*at) < REPEAT_WARNING_MS && shares.existing(name).is_some());
         let earlier = std::mem::take(&mut self.heard);
         for (name, group) in shares.by_name.iter() {
             for id in group.members.keys() {
@@ -110,6 +136,26 @@ impl ShareCoordinator {
             }
         }
         has_proposed
+    }
+}
+
+/// What to do instead of a consumer group's request that names a share group.
+pub(crate) fn wrong_kind_remedy(view: &ClusterView, principal: Option<&Principal>, name: &str, op: &GroupOp) -> String {
+    match op {
+        GroupOp::Describe(_) => {
+            let (namespace, group) = name.rsplit_once('/').unwrap_or_default();
+            let topic = view.topics().find(|topic| {
+                topic.namespace() == namespace
+                    && topic.work_groups.get(group).is_some_and(|own| own.share.is_some())
+                    && principal.is_none_or(|own| own.topic_rights(&topic.name).allow(Permission::View))
+            });
+            let topic = topic.map_or("TOPIC", |topic| topic.name.as_str());
+            format!(
+                "manage it with kafka-share-groups.sh, or show it with: lockgate queue stats {topic} --group {group}"
+            )
+        }
+        GroupOp::Delete | GroupOp::DeleteOffsets(_) => "delete it or its offsets with kafka-share-groups.sh".into(),
+        _ => "use another id, or manage it with kafka-share-groups.sh".into(),
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lockgate_backup::format::{SavedGroup, SavedShare};
 use lockgate_wire::proto::{self, ShareGroupOk, ShareMember, ShareStep};
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::{Error, ErrorKind, Reason};
 use prost::Message;
 
 use crate::service::map::PagedMap;
@@ -66,9 +66,11 @@ impl Shares {
     }
 
     /// A name belongs to one kind of group.
-    pub(crate) fn check_unused(&self, name: &str) -> Result<(), Error> {
-        let message = || format!("group {name} is a share group; use another id, or delete it");
-        self.existing(name).map_or(Ok(()), |_| Err(Error::new(ErrorKind::GroupNotFound, message())))
+    pub(crate) fn check_unused(&self, name: &str, remedy: impl FnOnce() -> String) -> Result<(), Error> {
+        self.existing(name).map_or(Ok(()), |_| {
+            let message = format!("group {name} is a Kafka share group, not a consumer group; {}", remedy());
+            Err(Error::new(ErrorKind::GroupNotFound, message).with_reason(Reason::ShareGroup))
+        })
     }
 
     /// The group after a request that changes it.

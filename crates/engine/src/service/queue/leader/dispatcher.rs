@@ -11,6 +11,7 @@ use lockgate_wire::queue::MAX_PREFETCH;
 use lockgate_wire::{Error, LogIndex, MonoTime};
 
 use super::TAG_COUNTER_BITS;
+use super::active_puller;
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::consumers::Consumers;
@@ -475,7 +476,7 @@ impl Dispatcher {
         self.count_returns(cx);
         if self.config.exclusive {
             self.members.replace_stopped();
-            self.members.review_active(cx.env);
+            active_puller::review(self, cx.env);
         }
         self.backlog.release_due(cx.time, STEP_MESSAGES);
         self.members.departed.drain(..).for_each(|member| self.reservations.close(&mut self.changes, member));
@@ -502,6 +503,7 @@ impl Dispatcher {
         let consumers = self.review_consumers(cx.now());
         let counted = report::respond_deferred(self, cx, false);
         let group = (self.id, self.name.as_str());
+        let active = self.members.active.filter(|_| self.config.exclusive).map(|active| active.id);
         let deadlines = [
             (is_suspended && has_members).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
             (has_more || is_surveying).then(|| cx.now()),
@@ -512,7 +514,7 @@ impl Dispatcher {
             horizon,
             reservations,
             self.members.deadline(),
-            self.sharers.run(cx, !self.backlog.ready.is_empty() && !self.is_paused && !is_suspended),
+            self.sharers.run(cx, !self.backlog.ready.is_empty() && !self.is_paused && !is_suspended, active),
             self.backlog.isolation.ends_at,
             self.members.end_waits(cx.env, cx.outbox, if is_loading { READ_GRACE_MS } else { 0 }),
             self.backlog
@@ -526,7 +528,7 @@ impl Dispatcher {
             self.dead_letters.run(cx, (group, &self.config), (&mut self.backlog, &mut self.changes), records),
             self.dead_letters.log_dropped(cx, &self.name),
             self.redrives.run(cx, self.id, (&self.backlog, &mut self.changes), records),
-            self.members.review_active(cx.env),
+            active_puller::review(self, cx.env),
             self.lease_log.run(cx, cx.state.work.of(self.id), (&mut self.members, &mut self.changes)),
             self.changes.deadline(),
         ];

@@ -9,6 +9,7 @@ use std::ops::Range;
 use lockgate_wire::proto::{CloseReason, ConsumerDetails, LeaseOk};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
+use super::active_puller::ActivePuller;
 use super::member::{Contact, Kind, Lease, Link, Member, Overdue, Subscription};
 use super::ranking::Ranking;
 use crate::api::{Closed, Departure, Departures, Origin, Pull, Reply, Response};
@@ -41,8 +42,7 @@ pub(super) struct Members {
     expiries: BTreeSet<(MonoTime, u64, u64)>,
     dormant: BTreeSet<(MonoTime, u64)>,
     waiting: BTreeSet<(MonoTime, u64)>,
-    /// An exclusive group's active puller. Between its requests, it stays that until this time.
-    active: Option<(u64, Option<MonoTime>)>,
+    pub(super) active: Option<ActivePuller>,
     /// Whether a member has joined since the last delivery.
     has_joined: bool,
     pub(super) lacks_memory: bool,
@@ -215,17 +215,8 @@ impl Members {
     /// Makes a named puller an exclusive group's active member.
     pub(super) fn activate(&mut self, id: u64) {
         if self.by_id.get(&id).is_some_and(|member| matches!(member.kind, Kind::Puller(Pull { is_named: true, .. }))) {
-            self.active = Some((id, None));
+            self.active = Some(ActivePuller::new(id));
         }
-    }
-
-    /// Ends the active puller's role once it has been away for the reconnect grace. Returns when that is due.
-    pub(super) fn review_active(&mut self, env: &Env) -> Option<MonoTime> {
-        let ((id, until), now) = (self.active?, env.now.mono);
-        let until =
-            (!self.by_id.contains_key(&id)).then(|| until.unwrap_or(now.plus_ms(env.node.limits.reconnect_grace_ms)));
-        self.active = until.is_none_or(|until| now < until).then_some((id, until));
-        until
     }
 
     /// Replaces a member's link, and returns the previous one.
@@ -311,7 +302,7 @@ impl Members {
     /// nothing.
     pub(super) fn next(&self, is_exclusive: bool, alone: bool, spared: Option<u64>) -> Option<(u64, &Member, usize)> {
         let (candidates, count) = if is_exclusive { (&self.by_age, 1) } else { (&self.turns, self.turns.len()) };
-        let active = self.active.filter(|_| is_exclusive).map(|(id, _)| id);
+        let active = self.active.filter(|_| is_exclusive).map(|active| active.id);
         let ids = active.into_iter().chain(candidates.values().copied()).take(count).filter(|id| Some(*id) != spared);
         let mut candidates = ids.filter_map(|id| Some((id, self.by_id.get(&id)?, count)));
         let max = if self.lacks_memory || self.leases() >= MAX_LEASES { FAIR_LEASES } else { usize::MAX };
@@ -523,7 +514,7 @@ impl Members {
         let offsets = self.take(id, tags).0;
         // It may hang.
         self.demote(id);
-        self.active.take_if(|(active, _)| *active == id && !self.by_id.contains_key(&id));
+        self.active.take_if(|active| active.id == id && !self.by_id.contains_key(&id));
         Some(match (kind, &offsets[..]) {
             (Kind::Inherited, _) => Overdue::Unclaimed(offsets),
             (Kind::Puller(Pull { spans_partitions: true, .. }), _) if !is_isolated => Overdue::Batch(offsets),

@@ -3,6 +3,7 @@
 //! Settles, failures and long leases are replicated in the [ledger](super::state). Each new leader rebuilds everything
 //! here from the ledger and the log.
 
+mod active_puller;
 mod backlog;
 mod changes;
 mod consumers;

@@ -28,6 +28,14 @@ impl Sharers {
         self.members.len()
     }
 
+    pub(super) fn contains(&self, member: u64) -> bool {
+        self.members.values().any(|id| *id == member)
+    }
+
+    pub(super) fn is_waiting(&self, member: u64) -> bool {
+        self.members.iter().any(|(session, id)| *id == member && self.polls.contains_key(session))
+    }
+
     pub(super) fn join(&mut self, session: SessionRef, member: u64) {
         self.members.insert(session, member);
     }
@@ -41,11 +49,16 @@ impl Sharers {
         }
     }
 
-    /// All are woken, since some may be busy with earlier messages. Returns when the next poll ends.
-    pub(super) fn run(&mut self, cx: &mut Leader<'_>, is_ready: bool) -> Option<MonoTime> {
+    /// All are woken, since some may be busy with earlier messages, unless an exclusive group has an `active` member.
+    /// Returns when the next poll ends.
+    pub(super) fn run(&mut self, cx: &mut Leader<'_>, is_ready: bool, active: Option<u64>) -> Option<MonoTime> {
         let now = cx.now();
-        for (_, (origin, _)) in self.polls.extract_if(.., |_, (_, until)| is_ready || *until <= now) {
-            cx.outbox.respond(origin, ShareWorkOk { is_ready });
+        let is_woken =
+            |session: &SessionRef| is_ready && active.is_none_or(|id| self.members.get(session) == Some(&id));
+        for (session, (origin, _)) in
+            self.polls.extract_if(.., |session, (_, until)| is_woken(session) || *until <= now)
+        {
+            cx.outbox.respond(origin, ShareWorkOk { is_ready: is_woken(&session) });
         }
         self.polls.values().map(|(_, until)| *until).min()
     }
@@ -117,9 +130,10 @@ pub(super) fn acknowledge(
     Ok(())
 }
 
-/// Ends a consumer's poll and its leases.
+/// Ends a consumer's poll, its leases, and its role in an exclusive group.
 pub(super) fn leave(group: &mut Dispatcher, outbox: &mut Outbox, session: SessionRef, member: u64) {
     group.sharers.members.remove(&session);
+    group.members.active.take_if(|active| active.id == member);
     group.sharers.stop_waiting(outbox, |origin| origin.session() == session);
     let released = group.members.release(member, 0);
     group.requeue(released);

@@ -108,7 +108,7 @@ pub(crate) struct Participation {
     /// The first offsets of the open transactions.
     starts: BTreeSet<Offset>,
     pub(super) aborted: AbortedRanges,
-    /// Set for good by the first transaction.
+    /// Set for good by the first transaction, or by the first gap of a mirror.
     bounds: Option<Bounds>,
 }
 
@@ -167,7 +167,13 @@ impl Participation {
 
     /// A batch with these offsets was applied.
     pub(crate) fn apply_batch(&mut self, header: &BatchHeader, start: Offset, end: Offset) {
-        if !header.is_transactional() {
+        if header.count == 0 {
+            // A mirror's gap stands for the source's markers and aborted batches, which are no lag either.
+            self.bounds.get_or_insert(Bounds { records_end: start.0, ..Bounds::default() });
+        } else if !header.is_transactional() {
+            if header.is_sparse() {
+                self.bounds.get_or_insert_default();
+            }
             self.bounds.iter_mut().for_each(|bounds| bounds.records_end = end.0);
         } else if !header.is_marker() {
             match self.producers.get_mut(&ProducerId(header.producer_id)).filter(|one| one.is_open()) {

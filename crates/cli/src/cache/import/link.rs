@@ -1,0 +1,99 @@
+//! Cache requests that survive a failover, and writes that a later writer can fence.
+//!
+//! A partition rejects a write whose sequence is below the last one of its writer id. All copiers of a migration share
+//! one id, and put their epoch in the high bits of the sequence. One write therefore fences every earlier epoch.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use lockgate_client::core::Resend;
+use lockgate_client::{Cache, Client, ClientError};
+use lockgate_wire::proto::{self, CacheAction, CacheOp, CacheResult, CacheWriter};
+
+/// The bits of a sequence that count the requests of one epoch.
+const REQUEST_BITS: u32 = 40;
+/// Fences every copier.
+pub(crate) const LAST_EPOCH: u64 = u64::MAX >> REQUEST_BITS;
+
+#[derive(Clone)]
+pub(crate) struct Link {
+    pub(crate) client: Client,
+    pub(crate) timeout: Duration,
+    /// The writer id and its next sequence. Without them, writes must be idempotent.
+    writer: Option<(u64, Arc<AtomicU64>)>,
+}
+
+impl Link {
+    pub(crate) fn new(client: Client, timeout: Duration) -> Self {
+        Self { client, timeout, writer: None }
+    }
+
+    /// Fences the earlier epochs of a writer, and returns a link that writes in this one.
+    pub(crate) async fn fence(&self, cache: &Cache, id: u64, epoch: u64) -> Result<Self, ClientError> {
+        let sequence = epoch << REQUEST_BITS;
+        for partition in 0..cache.topic().partitions {
+            let key =
+                (0_u64..).map(|number| number.to_string()).find(|key| cache.partition_of(key.as_bytes()) == partition);
+            // No key has version 0, so this write changes nothing.
+            let nothing =
+                CacheOp { if_version: Some(0), ..CacheOp::new(CacheAction::Delete, key.unwrap_or_default().into()) };
+            let writer = CacheWriter { id, sequence, resent_after_ms: None };
+            self.send(cache, partition, vec![nothing], Some(writer)).await?;
+        }
+        Ok(Self { writer: Some((id, Arc::new(AtomicU64::new(sequence + 1)))), ..self.clone() })
+    }
+
+    /// Returns at least one result. A writer may have only one write in flight per partition.
+    pub(crate) async fn execute(
+        &self,
+        cache: &Cache,
+        partition: u32,
+        ops: Vec<CacheOp>,
+    ) -> Result<Vec<CacheResult>, ClientError> {
+        let writer = self.writer.as_ref().filter(|_| ops.iter().any(CacheOp::is_write)).map(|(id, next)| CacheWriter {
+            id: *id,
+            sequence: next.fetch_add(1, Ordering::Relaxed),
+            // A partition that has forgotten the writer, and with it a fence, then rejects the write.
+            resent_after_ms: Some(u32::MAX),
+        });
+        self.send(cache, partition, ops, writer).await
+    }
+
+    async fn send(
+        &self,
+        cache: &Cache,
+        partition: u32,
+        ops: Vec<CacheOp>,
+        writer: Option<CacheWriter>,
+    ) -> Result<Vec<CacheResult>, ClientError> {
+        let (topic_id, only_reads) = (cache.topic().id.0, !ops.iter().any(CacheOp::is_write));
+        let request =
+            proto::Cache { topic_id, partition, ops, writer, accepts_faults: only_reads, ..Default::default() };
+        let resend = if only_reads { Resend::Safe } else { Resend::Repeatable };
+        match self.client.request(&request, self.timeout, resend).await?.0 {
+            proto::CacheOk { results } if (1..=request.ops.len()).contains(&results.len()) => Ok(results),
+            _ => Err(ClientError::Protocol("the Cache response has the wrong number of results".into())),
+        }
+    }
+
+    /// The totals of each partition.
+    pub(crate) async fn totals(&self, cache: &Cache) -> Result<Vec<proto::ScanCacheOk>, ClientError> {
+        let mut all = Vec::new();
+        for partition in 0..cache.topic().partitions {
+            let request = proto::ScanCache { topic_id: cache.topic().id.0, partition, ..Default::default() };
+            all.push(self.client.request(&request, self.timeout, Resend::Safe).await?.0);
+        }
+        Ok(all)
+    }
+
+    /// Applies the link's timeout to a read of the client library.
+    pub(crate) async fn bounded<T>(
+        &self,
+        read: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let last = "Lockgate did not respond; check the cluster, or raise --timeout";
+        let result = tokio::time::timeout(self.timeout, read).await;
+        result.unwrap_or_else(|_| Err(ClientError::Unavailable { after: self.timeout, last: last.into() }))
+    }
+}

@@ -1,0 +1,164 @@
+//! Runs the Kafka copier, and shows its progress and results.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use lockgate_client::ClientError;
+use lockgate_migrate::{
+    self as copier, CopyMode, Fault, Finding, Mechanism, Migration, Selection, SourceConfig, Target, TopicReport,
+    TopicState,
+};
+use serde_json::json;
+
+use super::args::{self, Command, Kind, Options, SaslMechanism};
+use super::report::{self, Report};
+use crate::args::Global;
+use crate::connect::connect;
+use crate::failure::Failure;
+use crate::interrupt::Interrupt;
+use crate::{escape, output};
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const IDLE_PROGRESS_EVERY: Duration = Duration::from_secs(60);
+const RECONNECT_EVERY: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(command: &Command, global: &Global) -> Result<Report, Failure> {
+    let options = command.options();
+    let (source, selection, mut progress) = (source(options)?, selection(options), Progress::new(global));
+    let observe = &mut |report: &copier::Report| progress.show(report);
+    let report = match command {
+        Command::Check(_) => match target(options, global).await {
+            Err(failure @ Failure::Client(ClientError::Connect { .. })) => {
+                let mut report = copier::check(source, None, &selection).await?;
+                let problem = format!("it was not checked: {}", failure.to_string().lines().next().unwrap_or_default());
+                report.findings.push(Finding::warning("target", problem, "name it with --server"));
+                report
+            }
+            target => copier::check(source, Some(&target?), &selection).await?,
+        },
+        Command::Copy(args) => {
+            let mut migration = None;
+            let copy = async {
+                let target =
+                    if args.follow { await_target(options, global).await } else { target(options, global).await };
+                let mode = CopyMode { follows: args.follow, recopies: args.recopy };
+                Ok::<_, Failure>(
+                    migration.insert(Migration::new(source, target?, selection)).copy(mode, observe).await?,
+                )
+            };
+            match args.follow.then(Interrupt::listen).transpose()? {
+                None => copy.await?,
+                Some(mut interrupt) => tokio::select! {
+                    _ = interrupt.next() => {}
+                    result = copy => result?,
+                },
+            }
+            migration.as_ref().map(Migration::report).unwrap_or_default()
+        }
+        Command::Verify(_) => copier::verify(source, &target(options, global).await?, &selection).await?,
+        Command::Finish(args) if args.force => {
+            copier::force_finish(&target(options, global).await?, &selection).await?
+        }
+        Command::Finish(args) => {
+            copier::finish(Migration::new(source, target(options, global).await?, selection), args.quiet_for, observe)
+                .await?
+        }
+    };
+    Ok(present(report))
+}
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        Self::Incomplete { what: fault.to_string(), unknown: false }
+    }
+}
+
+fn source(options: &Options) -> Result<SourceConfig, Failure> {
+    let mut source = SourceConfig::parse(&options.from, args::password(), options.timeout).map_err(Failure::Usage)?;
+    source.tls = source.tls.map(|_| options.tls());
+    source.mechanism = options.sasl_mechanism.map(|mechanism| match mechanism {
+        SaslMechanism::Plain => Mechanism::Plain,
+        SaslMechanism::ScramSha256 => Mechanism::ScramSha256,
+        SaslMechanism::ScramSha512 => Mechanism::ScramSha512,
+    });
+    Ok(source)
+}
+
+fn selection(options: &Options) -> Selection {
+    let (topics, excluded) = (options.topic.clone(), options.exclude.clone());
+    Selection { topics, excluded, acls: !options.no_acls, groups: !options.no_groups }
+}
+
+async fn target(options: &Options, global: &Global) -> Result<Target, Failure> {
+    Ok(Target::new(connect(global).await?, &options.namespace, options.timeout).await?)
+}
+
+async fn await_target(options: &Options, global: &Global) -> Result<Target, Failure> {
+    loop {
+        match target(options, global).await {
+            Err(Failure::Client(error @ (ClientError::Connect { .. } | ClientError::Unavailable { .. }))) => {
+                output::note(global, report::describe(&Finding::outage("target", error.to_string())));
+            }
+            result => return result,
+        }
+        tokio::time::sleep(RECONNECT_EVERY).await;
+    }
+}
+
+fn present(report: copier::Report) -> Report {
+    let copier::Report { mut topics, groups, acls, mut findings } = report;
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    findings.sort();
+    findings.dedup();
+    let rows = topics.iter().map(|TopicReport { name, partitions, state, records, bytes, lag }| {
+        let (name, size) = (escape::line(name).to_string(), output::bytes(*bytes as f64));
+        [name, partitions.to_string(), state.name().into(), records.to_string(), size, lag.to_string()]
+    });
+    let table = output::table(["TOPIC", "PARTITIONS", "STATE", "RECORDS", "SIZE", "LAG"], rows);
+    let summary = format!("{table}\n{}, {}", output::count(groups as u64, "group"), output::count(acls as u64, "ACL"));
+    let topics = topics.iter().map(|TopicReport { name, partitions, state, records, bytes, lag }| {
+        json!({ "name": name, "partitions": partitions, "state": state.name(), "records": records, "bytes": bytes, "lag": lag })
+    });
+    let details = json!({ "topics": Vec::from_iter(topics), "groups": groups, "acls": acls });
+    Report { source: Kind::Kafka, findings, summary, details }
+}
+
+/// Writes new findings and the totals to standard error.
+struct Progress<'a> {
+    global: &'a Global,
+    findings: BTreeSet<Finding>,
+    /// The last totals that were shown, with their time.
+    totals: String,
+    shown_at: Instant,
+}
+
+impl<'a> Progress<'a> {
+    fn new(global: &'a Global) -> Self {
+        Self { global, findings: BTreeSet::new(), totals: String::new(), shown_at: Instant::now() }
+    }
+
+    fn show(&mut self, report: &copier::Report) {
+        let findings = BTreeSet::from_iter(report.findings.iter().cloned());
+        for finding in findings.difference(&self.findings) {
+            match report::is_error(finding) {
+                true => output::complain(report::describe(finding)),
+                false => output::note(self.global, report::describe(finding)),
+            }
+        }
+        self.findings = findings;
+        let sum = |of: fn(&TopicReport) -> u64| report.topics.iter().map(of).sum::<u64>();
+        let (records, size) =
+            (output::count(sum(|one| one.records), "record"), output::bytes(sum(|one| one.bytes) as f64));
+        let topics = output::count(report.topics.len() as u64, "topic");
+        let known = if report.findings.iter().any(Finding::is_outage) { "last known " } else { "" };
+        let mut totals = format!("copied {records} ({size}) of {topics}; {known}lag {}", sum(|one| one.lag));
+        if let failed @ 1.. = sum(|one| u64::from(one.state == TopicState::Failed)) {
+            totals += &format!("; {failed} failed");
+        }
+        let interval = if totals == self.totals { IDLE_PROGRESS_EVERY } else { PROGRESS_EVERY };
+        if !report.topics.is_empty() && (self.totals.is_empty() || self.shown_at.elapsed() >= interval) {
+            output::note(self.global, &totals);
+            (self.totals, self.shown_at) = (totals, Instant::now());
+        }
+    }
+}

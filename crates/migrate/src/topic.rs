@@ -1,0 +1,211 @@
+//! Creates a topic's mirror, and keeps its settings and partition count equal to the source's.
+
+use lockgate_client::TopicSpec;
+use lockgate_wire::partitioner::fingerprint;
+use lockgate_wire::proto::{self, DescribeTopicOk};
+
+use crate::fault::{Fault, Kind, Outage, Result};
+use crate::partition::{PartitionCopier, Terms};
+use crate::settings::Settings;
+use crate::source::Source;
+use crate::source::metadata::SourceTopic;
+use crate::target::{MIRROR, Mirror, Target, mirrored};
+use crate::{Finding, TopicReport, TopicState, concurrently, unix_ms};
+
+/// What the target has under a source topic's name.
+pub(crate) enum Counterpart {
+    Missing,
+    Mirror(DescribeTopicOk),
+    /// It was this topic's mirror.
+    Finished(DescribeTopicOk),
+}
+
+pub(crate) fn subject(topic: &str) -> String {
+    format!("topic {topic}")
+}
+
+pub(crate) fn source_hash(identity: &str) -> u64 {
+    fingerprint(identity.as_bytes()) as u64
+}
+
+/// Fails if the name belongs to a topic with other data.
+pub(crate) async fn counterpart(target: &Target, name: &str, original: &SourceTopic) -> Result<Counterpart> {
+    let Some(found) = target.describe(name).await? else { return Ok(Counterpart::Missing) };
+    if mirrored(&found) == Some(&original.identity) {
+        return Ok(Counterpart::Mirror(found));
+    }
+    // Lockgate's topic ids start with the cluster's id.
+    if target.client.topology(&found.name).await?.cluster.starts_with(&original.id.as_bytes()[..8])
+        && original.id.as_u64_pair().1 == found.topic_id
+    {
+        return Err(Fault::lasting("the source and the target are the same topic", "check --from and --server"));
+    }
+    if let Some(other) = mirrored(&found) {
+        return Err(Fault::diverged(format!(
+            "it was recreated, or the source is another cluster: its id is {}, but the target mirrors {other}",
+            original.identity
+        )));
+    }
+    let first = Mirror { target, topic_id: found.topic_id, partition: 0 };
+    if found.kind() == proto::TopicKind::Stream
+        && first.checkpoint(None).await?.is_some_and(|progress| progress.source == source_hash(&original.identity))
+    {
+        return Ok(Counterpart::Finished(found));
+    }
+    let remedy = "delete it on the target, --exclude it, or copy to another --namespace";
+    Err(Fault::lasting("it already exists on the target, and is not a mirror of this topic", remedy))
+}
+
+/// Fails if the source has records beyond a finished copy.
+pub(crate) fn check_abandoned(source_end: u64, copied_end: u64) -> Result<()> {
+    if source_end <= copied_end {
+        return Ok(());
+    }
+    Err(Fault::lasting(
+        format!("the migration finished at offset {copied_end}, but the source now ends at {source_end}"),
+        "stop the source's producers, publish those records to the target, and --exclude the topic from now on",
+    ))
+}
+
+/// Kafka expires only closed segments, so it can hold records for much longer than `retention.ms`.
+pub(crate) async fn expiry_warning(target: &Target, name: &str, mirror: &TopicCopier) -> Result<Option<Finding>> {
+    let (Some(topic_id), Some(ms)) = (mirror.active_id(), mirror.settings.retention_ms()) else { return Ok(None) };
+    let expired = (0..mirror.partitions.len() as u32).map(async |partition| {
+        let at = Mirror { target, topic_id, partition }.offsets(Some(0)).await?;
+        Ok(at.timestamp_ms.is_some_and(|oldest| (1..unix_ms().saturating_sub_unsigned(ms)).contains(&oldest)))
+    });
+    let expired = concurrently(expired).await.into_iter().collect::<Result<Vec<bool>>>()?;
+    let problem = format!("it has records older than retention.ms={ms}, which expire once the migration finishes");
+    let remedy = "if consumers still need them, raise retention.ms in the source before `migrate finish`";
+    Ok(expired.contains(&true).then(|| Finding::warning(subject(name), problem, remedy)))
+}
+
+#[derive(Default)]
+pub(crate) struct TopicCopier {
+    /// The mirror's id, once it exists.
+    topic_id: Option<u64>,
+    pub(crate) is_finished: bool,
+    /// Why its copy has stopped.
+    pub(crate) failure: Option<Fault>,
+    pub(crate) outage: Outage,
+    pub(crate) partitions: Vec<PartitionCopier>,
+    pub(crate) terms: Terms,
+    settings: Settings,
+    /// Why its earlier mirror was deleted.
+    replaced: Option<Fault>,
+}
+
+impl TopicCopier {
+    pub(crate) fn has_ended(&self) -> bool {
+        self.is_finished || self.failure.is_some()
+    }
+
+    /// The mirror's id, while records can be copied to it.
+    pub(crate) fn active_id(&self) -> Option<u64> {
+        self.topic_id.filter(|_| !self.has_ended() && !self.outage.is_ongoing())
+    }
+
+    pub(crate) fn has_reached_goal(&self) -> bool {
+        self.topic_id.is_some() && self.partitions.iter().all(PartitionCopier::has_reached_goal)
+    }
+
+    pub(crate) async fn reconcile(
+        &mut self,
+        source: &Source,
+        target: &Target,
+        name: &str,
+        original: &SourceTopic,
+    ) -> Result<()> {
+        self.settings = Settings::of(&subject(name), original.configs.as_ref().map_err(Fault::clone)?)?;
+        self.terms = Terms { source: source_hash(&original.identity), tombstone_ms: self.settings.tombstone_ms() };
+        let (admin, partitions) = (target.client.admin(), original.logs.len());
+        let topic_id = match counterpart(target, name, original).await? {
+            Counterpart::Missing => {
+                let mut settings = self.settings.values.clone();
+                settings.insert(MIRROR.into(), original.identity.clone());
+                let (name, partitions) = (target.full_name(name), partitions as u32);
+                admin.create_topic(TopicSpec { name, partitions, settings, ..TopicSpec::default() }).await?.0
+            }
+            Counterpart::Mirror(mirror) => {
+                self.update(target, &mirror, partitions).await?;
+                mirror.topic_id
+            }
+            Counterpart::Finished(DescribeTopicOk { topic_id, partitions, .. }) => {
+                for (partition, log) in (0..).zip(&original.logs) {
+                    let stored = match partitions.get(partition as usize) {
+                        Some(_) => Mirror { target, topic_id, partition }.checkpoint(None).await?,
+                        None => None,
+                    };
+                    check_abandoned(log.bounds(source).await?.end, stored.unwrap_or_default().copied_end)
+                        .map_err(|fault| fault.in_partition(partition))?;
+                }
+                self.is_finished = true;
+                topic_id
+            }
+        };
+        if self.topic_id.replace(topic_id) != Some(topic_id) {
+            self.partitions.clear();
+        }
+        self.partitions.resize_with(partitions, PartitionCopier::default);
+        Ok(())
+    }
+
+    async fn update(&self, target: &Target, mirror: &DescribeTopicOk, partitions: usize) -> Result<()> {
+        let (admin, changes, present) =
+            (target.client.admin(), self.settings.changes(&mirror.settings), mirror.partitions.len());
+        if !changes.is_empty() {
+            admin.alter_topic(&mirror.name, changes, Some(mirror.version)).await?;
+        }
+        if present < partitions {
+            // Another copier may be adding them too.
+            let added = admin.add_partitions(&mirror.name, partitions as u32).await;
+            added.map_err(|error| Fault::transient(format!("cannot add partitions on the target: {error}")))?;
+        } else if present > partitions {
+            // The source's metadata may be stale.
+            return Err(Fault::transient(format!(
+                "it has {partitions} partitions in the source, but {present} on the target"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Deletes a mirror that was found diverged at the start. A later fault of the source must not destroy a standby.
+    pub(crate) async fn replace_if_diverged(&mut self, target: &Target, name: &str) -> Result<bool> {
+        let has_diverged = self.failure.as_ref().is_some_and(|fault| fault.kind == Kind::Diverged);
+        if !has_diverged || self.replaced.is_some() || self.has_reached_goal() {
+            return Ok(false);
+        }
+        if let Some(mirror) = target.describe(name).await?.filter(|topic| mirrored(topic).is_some()) {
+            target.client.admin().delete_topic(&mirror.name).await?;
+        }
+        *self = Self { replaced: self.failure.take(), ..Self::default() };
+        Ok(true)
+    }
+
+    pub(crate) fn report(&self, name: &str, findings: &mut Vec<Finding>) -> TopicReport {
+        let subject = subject(name);
+        findings.extend(
+            self.settings.findings.iter().cloned().chain(self.failure.iter().map(|fault| fault.finding(&subject))),
+        );
+        let mut outages = self.partitions.iter().map(|partition| &partition.outage).chain([&self.outage]);
+        findings.extend(outages.find_map(|outage| outage.finding(&subject)).filter(|_| !self.has_ended()));
+        if let Some(fault) = &self.replaced {
+            let problem = format!("its mirror was replaced: {}", fault.finding("").problem);
+            findings.push(Finding::warning(&subject, problem, "restart its consumers on the target"));
+        }
+        if self.partitions.iter().any(|partition| partition.has_skipped) {
+            let problem =
+                "the source deleted records before they were copied, so the mirror starts where the source now does";
+            findings.push(Finding::warning(&subject, problem, "to keep such records, raise the source's retention"));
+        }
+        let sum = |of: fn(&PartitionCopier) -> u64| self.partitions.iter().map(of).sum();
+        let state = match self.failure {
+            Some(_) => TopicState::Failed,
+            None if self.is_finished => TopicState::Finished,
+            None => TopicState::Copying,
+        };
+        let (records, bytes) = (sum(|one| one.volume.records), sum(|one| one.volume.bytes));
+        let lag = if self.is_finished { 0 } else { sum(PartitionCopier::lag) };
+        TopicReport { name: name.into(), partitions: self.partitions.len(), state, records, bytes, lag }
+    }
+}

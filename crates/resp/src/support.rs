@@ -1,0 +1,25 @@
+//! Which of Redis's commands exist here, for `lockgate migrate check`.
+
+use crate::commands::named;
+
+/// The commands that lack some of Redis's subcommands, with those that they have. `tests/redis/test_migrate.py`
+/// compares this table with a broker's replies.
+const SUBCOMMANDS: [(&str, &[&str]); 8] = [
+    (
+        "client",
+        &["caching", "getname", "getredir", "id", "info", "list", "setinfo", "setname", "tracking", "trackinginfo"],
+    ),
+    ("cluster", &["info", "keyslot", "myid", "myshardid", "nodes", "replicas", "shards", "slaves", "slots"]),
+    ("command", &["count", "docs", "getkeys", "info", "list"]),
+    ("config", &["get", "set"]),
+    ("memory", &["usage"]),
+    ("pubsub", &["channels", "numpat", "numsub", "shardchannels", "shardnumsub"]),
+    ("script", &["exists", "flush", "kill", "load"]),
+    ("sentinel", &["get-master-addr-by-name", "master", "masters", "myid", "replicas", "sentinels", "slaves"]),
+];
+
+/// Whether a command is supported. It is named as in `INFO commandstats`, such as `get` or `client|kill`.
+pub fn supports(name: &str) -> bool {
+    let Some((command, subcommand)) = name.split_once('|') else { return named(name.as_bytes()).is_some() };
+    supports(command) && SUBCOMMANDS.iter().all(|(own, known)| *own != command || known.contains(&subcommand))
+}
