@@ -27,8 +27,7 @@ pub async fn check(source: SourceConfig, target: Option<&Target>, selection: &Se
     let (timeout, namespace) = (source.timeout, target.map_or(DEFAULT_NAMESPACE, |target| &target.namespace));
     let checker = Checker { source: Source::new(source), target, namespace };
     let (cluster, findings) = select(&checker.source, selection).await?;
-    let (mut report, sizes) =
-        (Report { findings, ..Report::default() }, admin::sizes(&checker.source, &cluster).await?);
+    let (mut report, sizes) = (Report { findings, ..Report::default() }, admin::sizes(&checker.source, &cluster).await);
     if sizes.is_empty() && !cluster.topics.is_empty() {
         report.findings.push(Finding::warning(
             "source",

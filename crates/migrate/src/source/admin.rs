@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     DescribeAclsRequest, DescribeClientQuotasRequest, DescribeGroupsRequest, DescribeLogDirsRequest,
-    DescribeUserScramCredentialsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
+    DescribeUserScramCredentialsRequest, FindCoordinatorRequest, FindCoordinatorResponse, GroupId, ListGroupsRequest,
+    OffsetFetchRequest,
 };
 use lockgate_client::HostPort;
 use lockgate_kafka::import::Acl;
@@ -16,6 +17,7 @@ use crate::fault::{Fault, Result, check_code};
 
 /// Matches every value in an ACL filter.
 const ANY: i8 = 1;
+const PROBED_GROUPS: usize = 512;
 
 pub(crate) struct Group {
     pub(crate) id: String,
@@ -34,7 +36,7 @@ pub(crate) async fn groups(source: &Source, cluster: &Cluster) -> Result<Vec<Gro
         return Err(Fault::transient("a partition of the source's __consumer_offsets has no leader"));
     }
     let mut groups = BTreeMap::new();
-    for broker in &cluster.brokers {
+    for broker in &coordinators(source, cluster).await? {
         let response = source.call(broker, 0..=5, |_| ListGroupsRequest::default()).await?;
         check_code(response.error_code, "list its groups")?;
         for listed in response.groups {
@@ -44,6 +46,27 @@ pub(crate) async fn groups(source: &Source, cluster: &Cluster) -> Result<Vec<Gro
         }
     }
     Ok(groups.into_values().collect())
+}
+
+/// The brokers that may have groups. Unlike Kafka, Lockgate keeps listing a broker that is down, so after a failed
+/// connection this looks up the coordinators of enough names to find all of them. In Kafka that could create a topic.
+async fn coordinators(source: &Source, cluster: &Cluster) -> Result<Vec<HostPort>> {
+    let has_epochs = cluster.topics.values().flat_map(|topic| &topic.logs).any(|log| log.leader_epoch >= 0);
+    let mut brokers = cluster.brokers.clone();
+    if has_epochs || cluster.topics.is_empty() || brokers.iter().all(|broker| source.failures(broker) == 0) {
+        return Ok(brokers);
+    }
+    let names = (0..PROBED_GROUPS).map(|number| number.to_string().into());
+    let request = |_| FindCoordinatorRequest::default().with_coordinator_keys(names.collect());
+    if let Some(FindCoordinatorResponse { coordinators, .. }) =
+        source.call_if_supported(&source.contact(), 4..=4, request).await?
+        && coordinators.iter().all(|one| one.error_code == 0)
+    {
+        brokers.retain(|broker| {
+            coordinators.iter().any(|one| *one.host == *broker.host && one.port == i32::from(broker.port))
+        });
+    }
+    Ok(brokers)
 }
 
 impl Group {
@@ -125,17 +148,18 @@ pub(crate) async fn quotas(source: &Source) -> Result<Option<usize>> {
 }
 
 /// The size of each partition's largest replica, as far as the source reveals it.
-pub(crate) async fn sizes(source: &Source, cluster: &Cluster) -> Result<BTreeMap<(String, i32), u64>> {
+pub(crate) async fn sizes(source: &Source, cluster: &Cluster) -> BTreeMap<(String, i32), u64> {
     let mut sizes = BTreeMap::new();
     for broker in &cluster.brokers {
         let response =
-            source.call_if_supported(broker, 1..=4, |_| DescribeLogDirsRequest::default().with_topics(None)).await?;
-        for topic in response.unwrap_or_default().results.iter().flat_map(|directory| &directory.topics) {
+            source.call_if_supported(broker, 1..=4, |_| DescribeLogDirsRequest::default().with_topics(None)).await;
+        for topic in response.ok().flatten().unwrap_or_default().results.iter().flat_map(|directory| &directory.topics)
+        {
             for replica in &topic.partitions {
                 let size = sizes.entry((topic.name.to_string(), replica.partition_index)).or_default();
                 *size = u64::try_from(replica.partition_size).unwrap_or(0).max(*size);
             }
         }
     }
-    Ok(sizes)
+    sizes
 }
