@@ -104,3 +104,14 @@ def test_a_group_has_the_key_order_and_the_dead_letters_of_its_work_group(cluste
     assert [line[:3] for line in sharer.lines()] == ["a 1", "a 2", "b 1", "c 1"]
     assert [record.value for record in until(lambda: cluster.read("dead"))] == [b"b,REJECT"]
     assert GROUP in cluster.cli("queue", "stats", TOPIC)
+
+
+def test_a_consumer_keeps_its_other_topics_when_some_are_or_become_compacted(cluster, start):
+    topics = [cluster.topic(name=TOPIC), cluster.topic(name="altered"), cluster.topic(cleanup="compact")]
+    cluster.cli("produce", "altered", stdin="first\n")
+    sharer = start("sharer", cluster.address, GROUP, ",".join(topics))
+    sharer.until(sharer.lines)
+    cluster.cli("topic", "alter", "altered", "--set=cleanup=compact")
+    assert tool(cluster, f"--describe --members --group {GROUP}")[1][-1] == f"{TOPIC}:0"
+    produce(cluster, ["second"])
+    sharer.until(lambda: "second 1 ACCEPT true" in sharer.lines())
