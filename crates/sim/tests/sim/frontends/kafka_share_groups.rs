@@ -124,7 +124,8 @@ fn exclusive_pair(fixture: &mut Fixture, accepted: i32) -> [Consumer; 2] {
     fixture.brokers.manage::<_, proto::ChangeWorkGroupOk>(&change).unwrap();
     let acks = Vec::from_iter(active.fetch(fixture, accepted).into_iter().map(|(offset, _)| (offset, Accept)));
     assert_eq!((acks.len() as i32, active.ack(fixture, &acks)), (accepted, None));
-    let standby = active.another(fixture);
+    let mut standby = active.another(fixture);
+    assert_eq!(standby.fetch(fixture, 1), []);
     [active, standby]
 }
 
@@ -156,7 +157,6 @@ fn an_exclusive_consumer_may_pause_for_the_lock_duration() {
 fn a_standby_takes_over_when_the_exclusive_consumer_closes() {
     for fixture in &mut Vec::from_iter(layouts()) {
         let [mut active, mut standby] = exclusive_pair(fixture, 1);
-        assert_eq!(standby.fetch(fixture, 1), []);
         active.member.session_epoch = -1;
         assert_eq!(active.ack(fixture, &[]), None);
         assert_eq!(standby.fetch(fixture, 1), [(2, 1)]);
