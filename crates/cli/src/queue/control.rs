@@ -4,7 +4,7 @@ use clap::Args;
 use lockgate_wire::Offset;
 use serde_json::json;
 
-use super::{Target, work_groups};
+use super::{Target, stored_group, work_groups};
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::output;
@@ -26,7 +26,9 @@ pub(crate) struct Cancel {
 
 pub(super) async fn cancel(args: &Cancel, global: &Global) -> Result<(), Failure> {
     let Cancel { target: Target { topic, group }, partition, offset, if_exists } = args;
-    let cancelled = work_groups(topic, global).await?.cancel(group, *partition, Offset(*offset)).await?;
+    let groups = work_groups(topic, global).await?;
+    let group = &stored_group(&groups, group).await?;
+    let cancelled = groups.cancel(group, *partition, Offset(*offset)).await?;
     let outcome = if cancelled { "cancelled the" } else { "there is no unsettled" };
     let text = format!("{outcome} message at partition {partition} offset {offset} in work group {group} of {topic}");
     if !cancelled && !if_exists {
@@ -39,6 +41,7 @@ pub(super) async fn cancel(args: &Cancel, global: &Global) -> Result<(), Failure
 pub(super) async fn set_paused(target: &Target, paused: bool, global: &Global) -> Result<(), Failure> {
     let Target { topic, group } = target;
     let groups = work_groups(topic, global).await?;
+    let group = &stored_group(&groups, group).await?;
     if paused {
         groups.pause(group).await?
     } else {
@@ -49,7 +52,9 @@ pub(super) async fn set_paused(target: &Target, paused: bool, global: &Global) -
 }
 
 pub(super) async fn purge(Target { topic, group }: &Target, global: &Global) -> Result<(), Failure> {
-    let purged = work_groups(topic, global).await?.purge(group).await?;
+    let groups = work_groups(topic, global).await?;
+    let group = &stored_group(&groups, group).await?;
+    let purged = groups.purge(group).await?;
     let text = || format!("purged {} from work group {group} of {topic}", output::count(purged, "message"));
     output::confirm(global, text, || json!({ "topic": topic.stored(), "group": group, "purged": purged }))
 }

@@ -8,7 +8,7 @@ use lockgate_client::proto::WorkGroup;
 use lockgate_wire::ErrorKind;
 use serde_json::{Value, json};
 
-use super::work_groups;
+use super::{stored_group, work_groups};
 use crate::args::{Global, parse_pair};
 use crate::connect::connect;
 use crate::failure::{Failure, tolerate};
@@ -76,12 +76,15 @@ pub(super) async fn run(command: GroupCommand, global: &Global) -> Result<(), Fa
         }
         GroupCommand::Set { name: GroupName { topic, group }, settings } => {
             let (groups, settings) = with_settings(&topic, settings, global).await?;
+            let group = stored_group(&groups, &group).await?;
             groups.configure(&group, settings).await?;
             let text = || format!("altered work group {group} of {topic}");
             output::confirm(global, text, || json!({ "topic": topic.stored(), "group": group }))
         }
         GroupCommand::Delete { name: GroupName { topic, group }, if_exists } => {
-            let deleted = work_groups(&topic, global).await?.delete(&group).await;
+            let groups = work_groups(&topic, global).await?;
+            let group = stored_group(&groups, &group).await?;
+            let deleted = groups.delete(&group).await;
             let deleted = tolerate(deleted, if_exists, ErrorKind::GroupNotFound)?.is_some();
             let text = || match deleted {
                 true => format!("deleted work group {group} of {topic}"),
@@ -108,7 +111,7 @@ pub(super) fn state(group: &WorkGroup) -> String {
 fn row(group: &WorkGroup) -> [String; 3] {
     let overrides = group.settings.iter().filter(|(name, _)| group.overridden.contains(name));
     let overrides: Vec<String> = overrides.map(|(name, value)| format!("{name}={value}")).collect();
-    [group.name.clone(), state(group), overrides.join(" ")]
+    [names::relabel(&group.name), state(group), overrides.join(" ")]
 }
 
 fn group_json(group: &WorkGroup) -> Value {

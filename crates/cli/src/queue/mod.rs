@@ -14,6 +14,7 @@ mod work;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use lockgate_catalog::group_id;
 use lockgate_client::Client;
 use lockgate_client::{ClientError, Message, WorkGroups, Worker, WorkerConfig};
 use lockgate_wire::queue::DEFAULT_GROUP;
@@ -94,6 +95,13 @@ pub(crate) async fn run(command: QueueCommand, global: &Global) -> Result<(), Fa
 async fn work_groups(topic: &Name, global: &Global) -> Result<WorkGroups, Failure> {
     let client = connect(global).await?;
     Ok(client.work_groups(topic.topic(&client).await?).await?)
+}
+
+/// A work group's stored name. That of a share group may be given as its Kafka id, which listings and messages show.
+async fn stored_group(groups: &WorkGroups, given: &str) -> Result<String, Failure> {
+    let escaped = group_id::to_name(given);
+    let is_kafka_id = escaped != given && groups.list().await?.iter().any(|group| group.name == escaped);
+    Ok(if is_kafka_id { escaped } else { given.to_owned() })
 }
 
 impl Target {

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use clap::Args;
 use lockgate_client::Topic;
 
-use super::{Target, work_groups};
+use super::{Target, stored_group, work_groups};
 use crate::args::Global;
 use crate::consume::format::{self, FormatArgs};
 use crate::failure::Failure;
@@ -26,7 +26,8 @@ pub(super) async fn run(args: &Peek, global: &Global) -> Result<(), Failure> {
     let format = args.output.select(global)?;
     let groups = work_groups(&args.target.topic, global).await?;
     let topic = Topic { name: args.target.topic.to_string(), ..groups.topic().clone() };
-    let mut peek = groups.peek(&args.target.group).await?;
+    let group = stored_group(&groups, &args.target.group).await?;
+    let mut peek = groups.peek(&group).await?;
     let mut out = BufWriter::new(io::stdout().lock());
     let mut left = args.max;
     while left > 0

@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use lockgate_catalog::amqp::topic_name;
+use lockgate_catalog::group_id;
 use lockgate_client::{RedriveReport, WorkGroups};
 use lockgate_wire::Offset;
 use lockgate_wire::batch::Record;
@@ -54,7 +55,7 @@ pub(super) async fn run(args: &Redrive, global: &Global) -> Result<(), Failure> 
     let mut redrive = lockgate_client::Redrive::default();
     redrive.group.clone_from(&args.dead_letter_group);
     let mut filter = args.filter.clone();
-    filter.extend(args.group.iter().map(|group| (header::DEAD_GROUP.into(), group.clone())));
+    filter.extend(args.group.iter().map(|group| (header::DEAD_GROUP.into(), group_id::to_name(group))));
     redrive.filter = header_filter(&filter)?;
     redrive.max = args.max;
     redrive.messages =

@@ -7,10 +7,10 @@ use lockgate_client::proto::{DescribeWorkOk, WorkGroup};
 use serde_json::{Value, json};
 
 use super::group::state;
-use super::work_groups;
+use super::{stored_group, work_groups};
 use crate::args::Global;
 use crate::failure::Failure;
-use crate::names::Name;
+use crate::names::{Name, relabel};
 use crate::{escape, output, time};
 
 /// Reads one count of a partition.
@@ -60,9 +60,10 @@ pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
     let groups = work_groups(&args.topic, global).await?;
     let mut selected = groups.list().await?;
     if let Some(name) = &args.group {
+        let name = stored_group(&groups, name).await?;
         // The broker reports an unknown group below.
-        let known = selected.into_iter().find(|group| group.name == *name);
-        selected = vec![known.unwrap_or_else(|| WorkGroup { name: name.clone(), ..WorkGroup::default() })];
+        let known = selected.into_iter().find(|group| group.name == name);
+        selected = vec![known.unwrap_or_else(|| WorkGroup { name, ..WorkGroup::default() })];
     }
     let mut all = Vec::new();
     for group in selected {
@@ -73,7 +74,7 @@ pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
     output::print(global, || output::table(HEADER, all.iter().map(GroupStats::row)), json)?;
     for stats in &all {
         for reason in waiting(&stats.partitions).into_iter().filter(|_| !global.json) {
-            output::line(format_args!("waiting in {}: {}", stats.group.name, escape::message(reason)))?;
+            output::line(format_args!("waiting in {}: {}", relabel(&stats.group.name), escape::message(reason)))?;
         }
         if let Some(error) = stats.dead_letter_error() {
             let (group, error) = (&stats.group.name, escape::message(error));
@@ -116,7 +117,7 @@ impl GroupStats {
     fn row(&self) -> [String; HEADER.len()] {
         let counts = COUNTS.iter().map(|(_, count)| self.sum(*count).to_string());
         let oldest = oldest_age_ms(&self.partitions).map_or_else(|| "-".into(), time::duration);
-        let mut cells = [self.group.name.clone(), state(&self.group), self.workers().to_string()]
+        let mut cells = [relabel(&self.group.name), state(&self.group), self.workers().to_string()]
             .into_iter()
             .chain(counts)
             .chain([oldest]);
