@@ -37,3 +37,12 @@ test("grants are shown and edited by the applications' names", async (t) => {
   const { items } = await fixture.server.api("GET", "roles");
   assert.deepEqual(items[0].grants, [`publish:topic:${stored}`, `subscribe:topic:${stored}`]);
 });
+
+test("a share group's work group is shown by its Kafka id", async (t) => {
+  const [tenant, namespace, topic] = stored.split("/");
+  await fixture.server.api("POST", `tenants/${tenant}/namespaces/${namespace}/topics/${topic}/groups`, {
+    name: "__k.a_3ab",
+  });
+  const page = await fixture.open(t, `queues/${stored}`);
+  assert.deepEqual(await page.getByLabel("Work group").selectOption({ label: "a:b" }), ["__k.a_3ab"]);
+});

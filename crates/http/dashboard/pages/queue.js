@@ -195,7 +195,7 @@ function confirmPurge({ name, path, changes, showsOtherRows }, { name: group, co
         "p",
         "This removes ",
         h("strong", unavailable.length ? `at least ${total}` : total),
-        ` (${count(leased)} leased) from the work group ${group}, and any that arrive before you confirm. `,
+        ` (${count(leased)} leased) from the work group ${shortName(group)}, and any that arrive before you confirm. `,
         "It cannot be undone.",
       ),
       showsOtherRows?.() &&
@@ -316,7 +316,7 @@ export function queuePage(scope, given) {
     groupView(inner, { name, topic, changes, path: `${pathOf("topics", name)}/groups/${segment(chosen)}` }, () =>
       select(
         "Work group",
-        (groups.data?.items ?? []).map((one) => [one.name, one.name]),
+        (groups.data?.items ?? []).map((one) => [one.name, shortName(one.name)]),
         chosen,
         (group) => (location.hash = hrefWith({ group })),
       ),

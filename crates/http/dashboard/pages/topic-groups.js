@@ -41,7 +41,7 @@ export function groupsTab(scope, topic) {
   /** @type {Table<Reader>} */
   const table = new Table({
     noun: "consumer groups",
-    hint: "A group appears here once it has joined this topic or committed an offset in it.",
+    hint: "A group appears once it has joined or committed an offset. Kafka share groups are under Work groups.",
     key: (one) => one.name,
     columns: [
       { title: "Name", cell: (one) => nameLink("groups", one.name), sort: (one) => one.name },
