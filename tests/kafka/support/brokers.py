@@ -153,10 +153,11 @@ def direct(directory, **settings):
 
 
 @contextlib.contextmanager
-def proxied(directory, **settings):
-    """Round-robin HAProxy in front of the public brokers 1 and 2. Brokers 3 and 4 are private."""
+def proxied(directory, private=2, **settings):
+    """Round-robin HAProxy in front of the public brokers 1 and 2. The private brokers follow them."""
     address, config = free_address(), directory / "haproxy.cfg"
-    nodes = founders(directory, [{"broker_advertise": address}] * 2 + [{"broker_visibility": "private"}] * 2, settings)
+    roles = [{"broker_advertise": address}] * 2 + [{"broker_visibility": "private"}] * private
+    nodes = founders(directory, roles, settings)
     servers = "".join(f"    server node-{node} {nodes[node].address} check inter 1s\n" for node in (1, 2))
     config.write_text(HAPROXY.format(address=address) + servers)
 
