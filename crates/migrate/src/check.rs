@@ -49,7 +49,8 @@ pub async fn check(source: SourceConfig, target: Option<&Target>, selection: &Se
         report.findings.extend(findings);
     }
     if selection.groups {
-        let outcome = retry(timeout, async || checker.groups(&cluster).await).await.unwrap_or_else(Into::into);
+        let outcome =
+            retry(timeout, async || checker.groups(&cluster, selection).await).await.unwrap_or_else(Into::into);
         report.groups = outcome.commits.len();
         report.findings.extend(outcome.findings);
     }
@@ -100,12 +101,14 @@ impl Checker<'_> {
         Ok((bounds.iter().map(|bounds| bounds.end.saturating_sub(bounds.start)).sum(), findings))
     }
 
-    async fn groups(&self, cluster: &Cluster) -> Result<groups::Outcome> {
+    async fn groups(&self, cluster: &Cluster, selection: &Selection) -> Result<groups::Outcome> {
         let mut outcome = groups::Outcome::default();
-        for group in admin::groups(&self.source, cluster).await? {
+        for group in admin::groups(&self.source, cluster, selection).await? {
             outcome.findings.extend(groups::limitation(&group));
             if group.kind != "share" {
                 let commits = group.commits(&self.source, |topic| cluster.topics.contains_key(topic), false).await?;
+                let invalid = groups::full_name(self.namespace, &group.id).err().filter(|_| !commits.is_empty());
+                outcome.findings.extend(invalid.map(|fault| fault.finding(groups::subject(&group.id))));
                 outcome.commits.extend((!commits.is_empty()).then_some((group.id, commits)));
             }
         }

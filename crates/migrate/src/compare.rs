@@ -19,6 +19,7 @@ use crate::target::Mirror;
 
 /// Unmatched keys per side, at about 20 bytes each. With more, the keys are divided among several passes.
 const MAX_UNMATCHED: usize = 1 << 20;
+const FETCH_BYTES: u32 = 1 << 20;
 
 /// A partition on both sides.
 #[derive(Clone, Copy)]
@@ -105,6 +106,29 @@ impl Pair<'_> {
             shares.push(keys);
         }
         Ok(volume)
+    }
+
+    /// Fails if the source has records beyond a finished copy. A forced finish may have stored an earlier end than a
+    /// running copier then reached, so the records decide.
+    pub(crate) async fn check_abandoned(self, copied_end: u64) -> Result<()> {
+        let bounds = self.log.bounds(self.source).await?;
+        let start = copied_end.max(bounds.start);
+        if bounds.stable <= start {
+            return Ok(());
+        }
+        let offsets = self.mirror.offsets(None).await?;
+        let copied = start.max(offsets.earliest_offset)..offsets.stable_offset.unwrap_or(offsets.high_watermark);
+        let (mut source, mut target) =
+            (Reader::new(self, Side::Source, start..bounds.stable), Reader::new(self, Side::Target, copied));
+        while let Some(offset) = source.peek().await? {
+            if target.peek().await? != Some(offset) || source.take(offset) != target.take(offset) {
+                return Err(Fault::lasting(
+                    format!("the migration finished at offset {offset}, but the source now ends at {}", bounds.end),
+                    "stop the source's producers, publish those records to the target, and --exclude the topic from now on",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The inner error describes a difference.
@@ -214,7 +238,7 @@ impl<'a> Reader<'a> {
         let Pair { source, log, mirror, .. } = self.pair;
         let (batches, next) = match self.side {
             Side::Source => log.fetch(source, self.next_fetch).await.map(|chunk| (chunk.batches, chunk.offsets.end))?,
-            Side::Target => mirror.fetch(self.next_fetch).await?,
+            Side::Target => mirror.fetch(self.next_fetch, FETCH_BYTES).await?,
         };
         (self.batches, self.next_fetch) = (batch::split(batches).collect::<std::result::Result<_, _>>()?, next);
         Ok(())

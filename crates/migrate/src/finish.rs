@@ -10,7 +10,13 @@ use crate::groups::{self, Purpose};
 use crate::partition::PartitionCopier;
 use crate::target::{Mirror, mirrored};
 use crate::topic::{source_hash, subject};
-use crate::{CopyMode, Finding, Migration, Report, Selection, Target, TopicReport, TopicState, concurrently, unix_ms};
+use crate::{
+    CopyMode, Finding, Migration, Report, Selection, SourceConfig, Target, TopicReport, TopicState, concurrently,
+    expiry, unix_ms,
+};
+
+/// How long a forced finish tries to copy from the source.
+const LAST_ATTEMPT: Duration = Duration::from_secs(5);
 
 /// Copies the remainder, and opens the mirrors if the source then stays unchanged for `quiet_for`. An application's
 /// topics have to move together, so any error before that leaves all of them closed.
@@ -29,6 +35,7 @@ pub async fn finish(mut migration: Migration, quiet_for: Duration, observe: &mut
             ));
         }
         migration.copy_metadata(if obstacles.is_empty() { Purpose::Finish } else { Purpose::Copy }).await;
+        obstacles.extend(retry(migration.target.timeout, async || expiry::obstacles(&migration).await).await?);
         for (group, _) in migration.groups.last.commits.iter().filter(|(group, now)| commits.get(*group) != Some(now)) {
             obstacles.push(Finding::error(
                 groups::subject(group),
@@ -76,13 +83,28 @@ fn obstacle(name: &str, partitions: &[PartitionCopier], is_unchanged: bool) -> O
     (!is_complete).then(|| Finding::error(subject(name), "the source is still being written to", "stop its producers"))
 }
 
-/// Opens the selected mirrors without contacting the source, and reports their last known lag.
-pub async fn force_finish(target: &Target, selection: &Selection) -> Result<Report> {
-    let mirrors = retry(target.timeout, async || target.mirrors(selection, |_| true).await).await?;
+/// Opens the selected mirrors after a brief attempt to copy the remainder, and reports their last known lag.
+pub async fn force_finish(source: SourceConfig, target: Target, selection: Selection) -> Result<Report> {
+    let mirrors = retry(target.timeout, async || target.mirrors(&selection, |_| true).await).await?;
     let mut report = Report::default();
     if mirrors.is_empty() {
         let remedy = "check --server, --namespace and --topic; the migration may have finished already";
         report.findings.push(Finding::error("target", "it has no selected mirrors", remedy));
+        return Ok(report);
+    }
+    let topics = mirrors.iter().map(|(name, _)| name.clone()).collect();
+    let mut migration = Migration::new(source, target, Selection { topics, acls: false, ..selection });
+    // A failure is expected, and the lag shows how far the copy has come.
+    let _ = tokio::time::timeout(LAST_ATTEMPT, migration.copy(CopyMode::default(), &mut |_| {})).await;
+    let target = &migration.target;
+    let stopped = migration.topics.by_name.iter().filter_map(|(name, topic)| Some((name, topic.failure.as_ref()?)));
+    for (name, fault) in stopped {
+        let problem = format!("its copy had stopped: {}", fault.finding("").problem);
+        report.findings.push(Finding::warning(
+            subject(name),
+            problem,
+            "the source may have more records than the lag shows",
+        ));
     }
     let opened = mirrors.iter().map(async |(name, mirror)| {
         let topic = TopicReport { name: name.clone(), partitions: mirror.partitions.len(), ..TopicReport::default() };

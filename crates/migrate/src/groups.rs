@@ -3,10 +3,12 @@
 //! A copied offset never lies beyond the mirror's end. The coordinator lets it replace only the copy that the copier has
 //! read, so it overwrites neither a commit on the target nor a faster copier's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use lockgate_client::{ClientError, ErrorKind};
 use lockgate_kafka::import::group_name;
+use lockgate_wire::TopicName;
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
 use lockgate_wire::proto::{self, GroupOffset};
 
@@ -15,10 +17,12 @@ use crate::source::Source;
 use crate::source::admin::{self, Commits, Group};
 use crate::source::metadata::Cluster;
 use crate::target::Target;
-use crate::{Finding, concurrently};
+use crate::{Finding, Selection, Severity, concurrently};
 
 /// So many fit into a request with the largest metadata.
 const OFFSETS_PER_COMMIT: usize = 200;
+/// How long a verification waits for a differing offset to change on either side.
+const SETTLE: Duration = Duration::from_secs(3);
 
 /// By topic: the mirror's id, and the known ends of its partitions.
 pub(crate) type Ends = BTreeMap<String, (u64, Vec<Option<u64>>)>;
@@ -43,6 +47,12 @@ pub(crate) fn subject(group: &str) -> String {
     format!("group {group}")
 }
 
+pub(crate) fn full_name(namespace: &str, id: &str) -> Result<TopicName> {
+    let name = group_name(namespace, id).ok().filter(|name| name.as_str().starts_with(namespace));
+    let remedy = "give its consumers another group.id, and leave it out with --exclude-group";
+    name.ok_or_else(|| Fault::lasting("Lockgate reads this id as TENANT/NAMESPACE/GROUP", remedy))
+}
+
 /// What does not move with a group of this kind.
 pub(crate) fn limitation(group: &Group) -> Option<Finding> {
     let (problem, remedy) = match group.kind.as_str() {
@@ -59,12 +69,13 @@ pub(crate) fn limitation(group: &Group) -> Option<Finding> {
 pub(crate) struct GroupCopier<'a> {
     pub(crate) source: &'a Source,
     pub(crate) target: &'a Target,
+    pub(crate) selection: &'a Selection,
     pub(crate) ends: &'a Ends,
     pub(crate) purpose: Purpose,
 }
 
 /// A group on the target.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 struct Present {
     has_members: bool,
     offsets: BTreeMap<(u64, u32), GroupOffset>,
@@ -73,7 +84,7 @@ struct Present {
 impl GroupCopier<'_> {
     /// Only transient faults are errors; the others become findings.
     pub(crate) async fn run(&self, cluster: &Cluster) -> Result<Outcome> {
-        let groups = admin::groups(self.source, cluster).await?;
+        let groups = admin::groups(self.source, cluster, self.selection).await?;
         let mut outcome = Outcome { findings: groups.iter().filter_map(limitation).collect(), ..Outcome::default() };
         let tasks =
             groups.iter().filter(|group| group.kind != "share").map(async |group| (group, self.one(group).await));
@@ -87,7 +98,33 @@ impl GroupCopier<'_> {
                 Err(fault) => outcome.findings.push(fault.finding(subject(&group.id))),
             }
         }
+        if outcome.findings.iter().all(|finding| finding.severity == Severity::Warning) {
+            outcome.findings.extend(self.leftovers(&outcome).await?);
+        }
         Ok(outcome)
+    }
+
+    /// Reports copied offsets that the source no longer has. They stay, since a lost permission looks the same.
+    async fn leftovers(&self, outcome: &Outcome) -> Result<Vec<Finding>> {
+        let namespace = &self.target.namespace;
+        let mirrors = BTreeSet::from_iter(self.ends.values().map(|(topic_id, _)| *topic_id));
+        let (mut current, mut findings) = (BTreeSet::new(), Vec::new());
+        for (id, commits) in &outcome.commits {
+            let name = full_name(namespace, id)?;
+            current.extend(commits.keys().map(|(topic, _)| (name.to_string(), self.ends[topic].0)));
+        }
+        for group in self.target.client.groups().list().await? {
+            let is_left = |topic: &u64| mirrors.contains(topic) && !current.contains(&(group.name.clone(), *topic));
+            if let Some(name) = group.name.strip_prefix(namespace).filter(|name| self.selection.includes_group(name))
+                && group.topics.iter().any(is_left)
+                && let present = self.describe(self.locate(name).await?).await?
+                && present.offsets.values().any(|offset| offset.copy_number > 0 && is_left(&offset.topic_id))
+            {
+                let problem = "it has copied offsets that the source no longer has";
+                findings.push(Finding::warning(subject(name), problem, "to drop them, run `lockgate group delete`"));
+            }
+        }
+        Ok(findings)
     }
 
     async fn one(&self, group: &Group) -> Result<(Commits, Option<Finding>)> {
@@ -106,13 +143,29 @@ impl GroupCopier<'_> {
         let commits = read().await?;
         let (changes, has_moved) = self.changes(&commits, &present);
         let subject = subject(&group.id);
-        if present.has_members {
-            let problem = "it has members on the target, so its offsets are not copied";
-            return Ok((commits, Some(Finding::warning(subject, problem, "stop them, unless the group has moved"))));
+        // Its consumers would skip or repeat records, and no offset can be copied after the topic is open.
+        let conflict = |problem: &str, remedy: &str| {
+            let remedy = format!("{remedy}; if it has moved already, leave it out with --exclude-group");
+            if is_final {
+                Finding::error(&subject, problem, remedy)
+            } else {
+                Finding::warning(&subject, problem, remedy)
+            }
+        };
+        if present.has_members && !changes.is_empty() {
+            return Ok((
+                commits,
+                Some(conflict("it has members on the target, so its offsets are not copied", "stop them")),
+            ));
         }
         if self.purpose == Purpose::Verify && !changes.is_empty() {
             let problem = format!("{} of its offsets differ from the source's", changes.len());
-            let finding = match group.has_members(self.source).await? {
+            // Flink and Spark commit without being members.
+            let is_active = group.has_members(self.source).await? || {
+                tokio::time::sleep(SETTLE).await;
+                read().await? != commits || self.describe(address).await? != present
+            };
+            let finding = match is_active {
                 true => {
                     Finding::warning(subject, problem, "it is still active; `migrate finish` copies its last offsets")
                 }
@@ -123,15 +176,14 @@ impl GroupCopier<'_> {
         if let Some(address) = address {
             self.commit(address, &changes).await?;
         }
-        let problem = "it has committed on the target, and keeps those offsets";
+        let remedy = "to use the source's, delete its offsets on the target before `migrate finish`";
         Ok((
             commits,
-            has_moved
-                .then(|| Finding::warning(subject, problem, "to use the source's, delete the group on the target")),
+            has_moved.then(|| conflict("it has committed other offsets on the target, and keeps those", remedy)),
         ))
     }
 
-    /// The offsets to commit, and whether others were committed on the target.
+    /// The offsets to commit, and whether different ones were committed on the target.
     fn changes(&self, commits: &Commits, present: &Present) -> (Vec<GroupOffset>, bool) {
         let (mut changes, mut has_moved) = (Vec::new(), false);
         for ((topic, partition), (offset, metadata)) in commits {
@@ -140,11 +192,11 @@ impl GroupCopier<'_> {
             let copy_number = match present.offsets.get(&(*topic_id, *partition)) {
                 None => 1,
                 Some(stored) if stored.copy_number == 0 => {
-                    has_moved = true;
+                    has_moved |= stored.offset != *offset;
                     continue;
                 }
                 // The last copy also restarts the offset's retention.
-                Some(stored) if self.purpose == Purpose::Finish => stored.copy_number + 1,
+                Some(stored) if self.purpose == Purpose::Finish && !present.has_members => stored.copy_number + 1,
                 // Another copier may know a later end.
                 Some(stored) if stored.offset > end && *offset > end => continue,
                 Some(stored) if stored.offset == end.min(*offset) && stored.metadata == *metadata => continue,
@@ -158,7 +210,7 @@ impl GroupCopier<'_> {
 
     /// `None` only in a verification, if the target has no groups.
     async fn locate(&self, id: &str) -> Result<Option<proto::DescribeGroup>> {
-        let name = group_name(&self.target.namespace, id).map_err(|why| Fault::lasting(why, "rename the group"))?;
+        let name = full_name(&self.target.namespace, id)?;
         let coordinators = match self.target.client.topology(GROUPS_TOPIC).await {
             Err(ClientError::NotFound(_)) if self.purpose == Purpose::Verify => return Ok(None),
             Err(ClientError::NotFound(_)) => {

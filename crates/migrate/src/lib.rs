@@ -7,6 +7,7 @@
 mod acls;
 mod check;
 mod compare;
+mod expiry;
 mod fault;
 mod finding;
 mod finish;

@@ -7,9 +7,9 @@ use crate::fault::{Kind, Outage, PAUSE, Result, retry};
 use crate::groups::{self, GroupCopier, Purpose};
 use crate::source::Source;
 use crate::source::metadata::survey;
-use crate::topic::{TopicCopier, expiry_warning};
+use crate::topic::{self, TopicCopier};
 use crate::topics::{Topics, orphans, select};
-use crate::{Finding, Report, Selection, SourceConfig, Target, concurrently};
+use crate::{Finding, Report, Selection, SourceConfig, Target, concurrently, expiry};
 
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
 const SURVEY_IN_OUTAGE_EVERY: Duration = Duration::from_millis(300);
@@ -128,17 +128,19 @@ impl Migration {
             }
             // A wrong address should not take the whole timeout to show.
             Err(fault) if self.topics.cluster.brokers.is_empty() && limit != Duration::MAX => return Err(fault),
-            Err(fault) => Err(fault),
+            Err(fault) => {
+                self.topics.notice_opened(&self.target).await;
+                Err(fault)
+            }
         };
         self.survey.record(started, result, limit)
     }
 
     async fn review(&self) -> Result<Vec<Finding>> {
         let mut findings = orphans(&self.target, &self.selection, &self.topics.cluster).await?;
-        findings
-            .retain(|finding| self.topics.by_name.keys().all(|name| crate::topic::subject(name) != finding.subject));
+        findings.retain(|finding| self.topics.by_name.keys().all(|name| topic::subject(name) != finding.subject));
         for warning in
-            concurrently(self.topics.by_name.iter().map(|(name, one)| expiry_warning(&self.target, name, one))).await
+            concurrently(self.topics.by_name.iter().map(|(name, one)| expiry::warning(&self.target, name, one))).await
         {
             findings.extend(warning?);
         }
@@ -148,7 +150,7 @@ impl Migration {
     async fn follow_metadata(&mut self) {
         if self.selection.groups && self.groups.is_due(GROUPS_EVERY) {
             let (source, target, ends) = (&self.source, &self.target, &self.topics.ends());
-            let copier = GroupCopier { source, target, ends, purpose: Purpose::Copy };
+            let copier = GroupCopier { source, target, selection: &self.selection, ends, purpose: Purpose::Copy };
             if let Err(fault) =
                 self.groups.record(Instant::now(), copier.run(&self.topics.cluster).await, Duration::MAX)
             {
@@ -167,7 +169,7 @@ impl Migration {
     pub(crate) async fn copy_metadata(&mut self, purpose: Purpose) {
         let (source, target, ends) = (&self.source, &self.target, &self.topics.ends());
         if self.selection.groups {
-            let (copier, mut fresh) = (GroupCopier { source, target, ends, purpose }, None);
+            let (copier, mut fresh) = (GroupCopier { source, target, selection: &self.selection, ends, purpose }, None);
             let copied = retry(target.timeout, async || {
                 let result = copier.run(fresh.as_ref().unwrap_or(&self.topics.cluster)).await;
                 if result.as_ref().is_err_and(|fault| fault.kind == Kind::Transient) {
@@ -199,6 +201,9 @@ impl Migration {
         let outages = [(&self.survey.outage, "source"), (&groups.outage, "groups"), (&acls.outage, "ACLs")];
         findings.extend(outages.into_iter().filter_map(|(outage, subject)| outage.finding(subject)));
         let topics = self.topics.by_name.iter().map(|(name, topic)| topic.report(name, &mut findings)).collect();
+        if self.survey.outage.is_ongoing() {
+            findings.retain(|finding| !finding.is_outage() || finding.subject == "source");
+        }
         Report { topics, groups: groups.last.commits.len(), acls: acls.last.count, findings }
     }
 }

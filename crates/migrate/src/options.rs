@@ -66,6 +66,7 @@ impl SourceConfig {
 }
 
 /// What to migrate.
+#[derive(Default)]
 pub struct Selection {
     /// Glob patterns of topics. None selects all.
     pub topics: Vec<String>,
@@ -75,9 +76,15 @@ pub struct Selection {
     pub acls: bool,
     /// Whether to include group offsets.
     pub groups: bool,
+    /// Glob patterns of groups to leave out.
+    pub excluded_groups: Vec<String>,
 }
 
 impl Selection {
+    pub(crate) fn includes_group(&self, group: &str) -> bool {
+        !self.excluded_groups.iter().any(|pattern| pattern == group || matches(pattern, group))
+    }
+
     pub(crate) fn includes(&self, topic: &str) -> bool {
         let any = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, topic));
         (self.topics.is_empty() || any(&self.topics)) && !any(&self.excluded)

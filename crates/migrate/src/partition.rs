@@ -14,11 +14,14 @@ use crate::compare::Pair;
 use crate::fault::{Fault, Outage, Result};
 use crate::report::Volume;
 use crate::source::log::{Bounds, Log};
+use crate::target::Mirror;
 use crate::unix_ms;
 
 /// How often the progress is stored while it changes, and while it does not.
 const BUSY_CHECKPOINT_MS: u64 = 1_000;
 const IDLE_CHECKPOINT_MS: u64 = 60_000;
+/// A [`MirrorProgress::complete_ms`] that is too old for any retention of tombstones.
+const OVERDUE: i64 = 0;
 
 /// What a partition needs to know of its topic.
 #[derive(Clone, Copy, Default)]
@@ -147,10 +150,11 @@ impl PartitionCopier {
         progress.may_lack_tombstones |= progress.copied_end != end;
         (self.start, self.progress, self.stored) = (start, MirrorProgress { copied_end: end, ..progress }, stored);
         // Another copier may have passed the bounds.
-        if self.bounds.stable < end {
+        if self.bounds.stable < end || self.bounds.start < start {
             self.bounds = pair.log.bounds(pair.source).await?;
         }
         check_end(self.bounds, end)?;
+        check_start(self.bounds, start)?;
         if progress.epoch_end > self.bounds.start
             && let Some(at) = pair.log.end_of_epoch(pair.source, progress.leader_epoch).await?
             && at < progress.epoch_end
@@ -219,14 +223,21 @@ impl PartitionCopier {
     /// A copy that took longer than the source keeps tombstones may have values that were deleted meanwhile.
     async fn caught_up(&mut self, pair: Pair<'_>, terms: Terms) -> Result<()> {
         let progress = &mut self.progress;
-        if progress.may_lack_tombstones
-            && terms.tombstone_ms.is_some_and(|ms| unix_ms().abs_diff(progress.complete_ms) >= ms)
-        {
-            Box::pin(pair.compare(progress.copied_end, false)).await?;
+        let is_overdue = progress.complete_ms == OVERDUE
+            || terms.tombstone_ms.is_some_and(|ms| unix_ms().abs_diff(progress.complete_ms) >= ms);
+        if progress.may_lack_tombstones && is_overdue {
+            Box::pin(Pair { is_compacted: true, ..pair }.compare(progress.copied_end, false)).await?;
         }
         (progress.complete_ms, progress.has_caught_up, progress.may_lack_tombstones) =
             (self.bounds.seen_ms, true, false);
         Ok(())
+    }
+
+    /// Has the partition compared if it passes compacted offsets before it next catches up.
+    pub(crate) async fn make_overdue(&mut self, mirror: Mirror<'_>) -> Result<()> {
+        self.progress.complete_ms = OVERDUE;
+        let stored = mirror.checkpoint(None).await?;
+        mirror.checkpoint(stored.map(|stored| MirrorProgress { complete_ms: OVERDUE, ..stored })).await.map(drop)
     }
 
     fn is_checkpoint_due(&self) -> bool {

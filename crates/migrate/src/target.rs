@@ -1,5 +1,6 @@
 //! The Lockgate cluster that receives the copy.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use crate::{Selection, concurrently};
 
 /// The setting that makes a stream a mirror.
 pub(crate) const MIRROR: &str = "mirror";
+/// An append's timeout also allows for sending all appends in flight at this rate.
+const SLOW_LINK_BYTES_PER_MS: u64 = 128;
 
 /// One namespace of the target.
 pub struct Target {
@@ -23,6 +26,17 @@ pub struct Target {
     pub(crate) namespace: String,
     pub(crate) is_anonymous: bool,
     pub(crate) timeout: Duration,
+    /// The bytes of the appends in flight.
+    appending: Cell<u64>,
+}
+
+/// An append's part of [`Target::appending`].
+struct InFlight<'a>(&'a Cell<u64>, u64);
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - self.1);
+    }
 }
 
 /// The identity of a mirror's source, or `None` for any other topic.
@@ -43,7 +57,7 @@ impl Target {
             if namespace.contains('/') { format!("{namespace}/") } else { format!("{tenant}/{namespace}/") };
         TopicName::parse(&format!("{namespace}topic"))
             .map_err(|error| ClientError::InvalidArgument(format!("invalid namespace: {}", error.message)))?;
-        Ok(Self { client, namespace, is_anonymous: own.is_anonymous, timeout })
+        Ok(Self { client, namespace, is_anonymous: own.is_anonymous, timeout, appending: Cell::new(0) })
     }
 
     pub(crate) fn full_name(&self, topic: &str) -> String {
@@ -116,8 +130,11 @@ impl Mirror<'_> {
     pub(crate) async fn append(self, offsets: &Range<u64>, batches: Bytes) -> Result<()> {
         let Self { target, topic_id, partition } = self;
         let request = proto::AppendMirror { topic_id, partition, offset: offsets.start, end_offset: offsets.end };
+        let in_flight = InFlight(&target.appending, batches.len() as u64);
+        target.appending.set(target.appending.get() + in_flight.1);
+        let timeout = target.timeout + Duration::from_millis(target.appending.get() / SLOW_LINK_BYTES_PER_MS);
         let (proto::AppendMirrorOk {}, _) =
-            target.client.request_with(&request, batches, target.timeout, Resend::Safe).await?;
+            target.client.request_with(&request, batches, timeout, Resend::Safe).await?;
         Ok(())
     }
 
@@ -128,9 +145,9 @@ impl Mirror<'_> {
     }
 
     /// The batches from an offset below the end, and the offset after them.
-    pub(crate) async fn fetch(self, offset: u64) -> Result<(Bytes, u64)> {
+    pub(crate) async fn fetch(self, offset: u64, max_bytes: u32) -> Result<(Bytes, u64)> {
         let Self { target, topic_id, partition } = self;
-        let request = proto::Fetch { topic_id, partition, offset, ..Default::default() };
+        let request = proto::Fetch { topic_id, partition, offset, max_bytes, ..Default::default() };
         let (fetched, batches): (proto::FetchOk, _) =
             target.client.request(&request, target.timeout, Resend::Safe).await?;
         if fetched.next_offset <= offset {

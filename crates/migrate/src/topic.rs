@@ -1,16 +1,21 @@
 //! Creates a topic's mirror, and keeps its settings and partition count equal to the source's.
 
+use std::time::{Duration, Instant};
+
 use lockgate_client::TopicSpec;
 use lockgate_wire::partitioner::fingerprint;
 use lockgate_wire::proto::{self, DescribeTopicOk};
 
+use crate::compare::Pair;
 use crate::fault::{Fault, Kind, Outage, Result};
 use crate::partition::{PartitionCopier, Terms};
 use crate::settings::Settings;
 use crate::source::Source;
 use crate::source::metadata::SourceTopic;
 use crate::target::{MIRROR, Mirror, Target, mirrored};
-use crate::{Finding, TopicReport, TopicState, concurrently, unix_ms};
+use crate::{Finding, TopicReport, TopicState};
+
+const METADATA_DELAY: Duration = Duration::from_secs(3);
 
 /// What the target has under a source topic's name.
 pub(crate) enum Counterpart {
@@ -56,30 +61,6 @@ pub(crate) async fn counterpart(target: &Target, name: &str, original: &SourceTo
     Err(Fault::lasting("it already exists on the target, and is not a mirror of this topic", remedy))
 }
 
-/// Fails if the source has records beyond a finished copy.
-pub(crate) fn check_abandoned(source_end: u64, copied_end: u64) -> Result<()> {
-    if source_end <= copied_end {
-        return Ok(());
-    }
-    Err(Fault::lasting(
-        format!("the migration finished at offset {copied_end}, but the source now ends at {source_end}"),
-        "stop the source's producers, publish those records to the target, and --exclude the topic from now on",
-    ))
-}
-
-/// Kafka expires only closed segments, so it can hold records for much longer than `retention.ms`.
-pub(crate) async fn expiry_warning(target: &Target, name: &str, mirror: &TopicCopier) -> Result<Option<Finding>> {
-    let (Some(topic_id), Some(ms)) = (mirror.active_id(), mirror.settings.retention_ms()) else { return Ok(None) };
-    let expired = (0..mirror.partitions.len() as u32).map(async |partition| {
-        let at = Mirror { target, topic_id, partition }.offsets(Some(0)).await?;
-        Ok(at.timestamp_ms.is_some_and(|oldest| (1..unix_ms().saturating_sub_unsigned(ms)).contains(&oldest)))
-    });
-    let expired = concurrently(expired).await.into_iter().collect::<Result<Vec<bool>>>()?;
-    let problem = format!("it has records older than retention.ms={ms}, which expire once the migration finishes");
-    let remedy = "if consumers still need them, raise retention.ms in the source before `migrate finish`";
-    Ok(expired.contains(&true).then(|| Finding::warning(subject(name), problem, remedy)))
-}
-
 #[derive(Default)]
 pub(crate) struct TopicCopier {
     /// The mirror's id, once it exists.
@@ -90,7 +71,8 @@ pub(crate) struct TopicCopier {
     pub(crate) outage: Outage,
     pub(crate) partitions: Vec<PartitionCopier>,
     pub(crate) terms: Terms,
-    settings: Settings,
+    pub(crate) settings: Settings,
+    suspected_since: Option<Instant>,
     /// Why its earlier mirror was deleted.
     replaced: Option<Fault>,
 }
@@ -130,14 +112,16 @@ impl TopicCopier {
                 self.update(target, &mirror, partitions).await?;
                 mirror.topic_id
             }
-            Counterpart::Finished(DescribeTopicOk { topic_id, partitions, .. }) => {
+            Counterpart::Finished(found) if found.partitions.len() < partitions => {
+                let remedy = "stop the source's producers, and --exclude the topic from now on";
+                return Err(Fault::lasting("the source has gained partitions since the migration finished", remedy));
+            }
+            Counterpart::Finished(DescribeTopicOk { topic_id, .. }) => {
                 for (partition, log) in (0..).zip(&original.logs) {
-                    let stored = match partitions.get(partition as usize) {
-                        Some(_) => Mirror { target, topic_id, partition }.checkpoint(None).await?,
-                        None => None,
-                    };
-                    check_abandoned(log.bounds(source).await?.end, stored.unwrap_or_default().copied_end)
-                        .map_err(|fault| fault.in_partition(partition))?;
+                    let pair =
+                        Pair { source, log, mirror: Mirror { target, topic_id, partition }, is_compacted: false };
+                    let copied_end = pair.mirror.checkpoint(None).await?.unwrap_or_default().copied_end;
+                    pair.check_abandoned(copied_end).await.map_err(|fault| fault.in_partition(partition))?;
                 }
                 self.is_finished = true;
                 topic_id
@@ -146,13 +130,22 @@ impl TopicCopier {
         if self.topic_id.replace(topic_id) != Some(topic_id) {
             self.partitions.clear();
         }
+        self.suspected_since = None;
         self.partitions.resize_with(partitions, PartitionCopier::default);
         Ok(())
     }
 
-    async fn update(&self, target: &Target, mirror: &DescribeTopicOk, partitions: usize) -> Result<()> {
+    async fn update(&mut self, target: &Target, mirror: &DescribeTopicOk, partitions: usize) -> Result<()> {
         let (admin, changes, present) =
             (target.client.admin(), self.settings.changes(&mirror.settings), mirror.partitions.len());
+        // The new settings must not hide that tombstones have expired under the old ones.
+        let was_compacted = mirror.settings.iter().any(|one| one.name == "cleanup" && one.value.contains("compact"));
+        if was_compacted && (changes.contains_key("delete_retention_ms") || changes.contains_key("cleanup")) {
+            self.partitions.resize_with(present, PartitionCopier::default);
+            for (partition, copier) in (0..).zip(&mut self.partitions) {
+                copier.make_overdue(Mirror { target, topic_id: mirror.topic_id, partition }).await?;
+            }
+        }
         if !changes.is_empty() {
             admin.alter_topic(&mirror.name, changes, Some(mirror.version)).await?;
         }
@@ -161,12 +154,19 @@ impl TopicCopier {
             let added = admin.add_partitions(&mirror.name, partitions as u32).await;
             added.map_err(|error| Fault::transient(format!("cannot add partitions on the target: {error}")))?;
         } else if present > partitions {
-            // The source's metadata may be stale.
-            return Err(Fault::transient(format!(
+            return Err(self.once_confirmed(Fault::diverged(format!(
                 "it has {partitions} partitions in the source, but {present} on the target"
-            )));
+            ))));
         }
         Ok(())
+    }
+
+    /// One broker's metadata may be stale, so a fault that rests on it counts as transient at first.
+    pub(crate) fn once_confirmed(&mut self, mut fault: Fault) -> Fault {
+        if self.suspected_since.get_or_insert_with(Instant::now).elapsed() < METADATA_DELAY {
+            fault.kind = Kind::Transient;
+        }
+        fault
     }
 
     /// Deletes a mirror that was found diverged at the start. A later fault of the source must not destroy a standby.

@@ -70,9 +70,7 @@ impl Topics {
             let started = Instant::now();
             let result = match cluster.topics.get(name) {
                 Some(original) => topic.reconcile(source, target, name, original).await,
-                // One broker's metadata may be stale.
-                None if topic.outage.finding("").is_none() => Err(Fault::transient("it is missing in the source")),
-                None => Err(Fault::lasting("it was deleted in the source", ORPHAN_REMEDY)),
+                None => Err(topic.once_confirmed(Fault::lasting("it was deleted in the source", ORPHAN_REMEDY))),
             };
             topic.failure = topic.outage.record(started, result, limit).err();
         });
@@ -124,6 +122,19 @@ impl Topics {
             }
         }
         has_backlog
+    }
+
+    /// Without the source, only a forced finish can end the copy.
+    pub(crate) async fn notice_opened(&mut self, target: &Target) {
+        for (name, topic) in
+            self.by_name.iter_mut().filter(|(_, topic)| !topic.has_ended() && !topic.partitions.is_empty())
+        {
+            topic.is_finished =
+                matches!(target.describe(name).await, Ok(Some(current)) if mirrored(&current).is_none());
+            if !topic.is_finished {
+                break;
+            }
+        }
     }
 
     pub(crate) fn has_outage(&self) -> bool {

@@ -14,7 +14,7 @@ use crate::settings::Settings;
 use crate::source::Source;
 use crate::source::metadata::{SourceTopic, survey};
 use crate::target::Mirror;
-use crate::topic::{Counterpart, check_abandoned, counterpart, subject};
+use crate::topic::{Counterpart, counterpart, subject};
 use crate::topics::{orphans, select};
 use crate::{Finding, Report, Selection, SourceConfig, Target, TopicReport, TopicState, concurrently};
 
@@ -64,7 +64,7 @@ pub async fn verify(source: SourceConfig, target: &Target, selection: &Selection
         report.topics.push(topic);
     }
     if selection.groups {
-        let copier = GroupCopier { source, target, ends: &ends, purpose: Purpose::Verify };
+        let copier = GroupCopier { source, target, selection, ends: &ends, purpose: Purpose::Verify };
         let compared = retry(target.timeout, async || copier.run(&survey(source, selection).await?).await).await;
         let outcome = compared.unwrap_or_else(Into::into);
         report.groups = outcome.commits.len();
@@ -106,7 +106,7 @@ async fn compare_topic(
     original: &SourceTopic,
 ) -> Result<(Copy, Vec<Compared>)> {
     let copy = retry(target.timeout, async || find_copy(target, name, original).await).await?;
-    let only = Selection { topics: vec![name.into()], excluded: Vec::new(), acls: false, groups: false };
+    let only = Selection { topics: vec![name.into()], ..Selection::default() };
     let tasks = (0..).zip(&original.logs).map(async |(partition, log)| {
         let (mirror, mut log) = (Mirror { target, topic_id: copy.topic_id, partition }, log.clone());
         let mut attempt = async || {
@@ -137,7 +137,7 @@ async fn compare_partition(pair: Pair<'_>, is_open: bool) -> Result<Compared> {
     let mut end = offsets.high_watermark;
     if is_open {
         end = pair.mirror.checkpoint(None).await?.unwrap_or_default().copied_end;
-        check_abandoned(bounds.end, end)?;
+        pair.check_abandoned(end).await?;
     }
     check_end(bounds, end)?;
     if !is_open {
@@ -146,6 +146,6 @@ async fn compare_partition(pair: Pair<'_>, is_open: bool) -> Result<Compared> {
     Ok(Compared {
         volume: pair.compare(end, is_open).await?,
         end,
-        lag: bounds.end.saturating_sub(end.max(bounds.start)),
+        lag: if is_open { 0 } else { bounds.end.saturating_sub(end.max(bounds.start)) },
     })
 }

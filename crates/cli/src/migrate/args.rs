@@ -20,7 +20,10 @@ const RABBITMQ: &str = "RabbitMQ options";
 
 /// The options that apply to one kind of source, by argument id.
 const SPECIFIC: [(Kind, &[&str]); 3] = [
-    (Kind::Kafka, &["sasl_mechanism", "topic", "exclude", "namespace", "no_acls", "no_groups", "recopy"]),
+    (
+        Kind::Kafka,
+        &["sasl_mechanism", "topic", "exclude", "namespace", "exclude_group", "no_acls", "no_groups", "recopy"],
+    ),
     (Kind::Redis, &["cache", "match"]),
     (Kind::RabbitMq, &["tenant", "skip_users"]),
 ];
@@ -91,6 +94,9 @@ pub(crate) struct Options {
     /// The target's namespace, as NAME or TENANT/NAME
     #[arg(long, value_name = "NAME", default_value = "default", help_heading = KAFKA)]
     pub(super) namespace: String,
+    /// Leave out groups that match this pattern, such as those that have moved already; repeatable
+    #[arg(long, value_name = "GLOB", help_heading = KAFKA)]
+    pub(super) exclude_group: Vec<String>,
     /// Leave out ACLs
     #[arg(long, help_heading = KAFKA)]
     pub(super) no_acls: bool,

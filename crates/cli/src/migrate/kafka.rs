@@ -57,7 +57,7 @@ pub(super) async fn run(command: &Command, global: &Global) -> Result<Report, Fa
         }
         Command::Verify(_) => copier::verify(source, &target(options, global).await?, &selection).await?,
         Command::Finish(args) if args.force => {
-            copier::force_finish(&target(options, global).await?, &selection).await?
+            copier::force_finish(source, target(options, global).await?, selection).await?
         }
         Command::Finish(args) => {
             copier::finish(Migration::new(source, target(options, global).await?, selection), args.quiet_for, observe)
@@ -86,7 +86,13 @@ fn source(options: &Options) -> Result<SourceConfig, Failure> {
 
 fn selection(options: &Options) -> Selection {
     let (topics, excluded) = (options.topic.clone(), options.exclude.clone());
-    Selection { topics, excluded, acls: !options.no_acls, groups: !options.no_groups }
+    Selection {
+        topics,
+        excluded,
+        acls: !options.no_acls,
+        groups: !options.no_groups,
+        excluded_groups: options.exclude_group.clone(),
+    }
 }
 
 async fn target(options: &Options, global: &Global) -> Result<Target, Failure> {

@@ -13,6 +13,7 @@ use lockgate_kafka::import::Acl;
 
 use super::Source;
 use super::metadata::Cluster;
+use crate::Selection;
 use crate::fault::{Fault, Result, check_code};
 
 /// Matches every value in an ACL filter.
@@ -31,7 +32,7 @@ pub(crate) struct Group {
 /// Offsets and their metadata, by topic and partition.
 pub(crate) type Commits = BTreeMap<(String, u32), (u64, String)>;
 
-pub(crate) async fn groups(source: &Source, cluster: &Cluster) -> Result<Vec<Group>> {
+pub(crate) async fn groups(source: &Source, cluster: &Cluster, selection: &Selection) -> Result<Vec<Group>> {
     if cluster.lacks_coordinators {
         return Err(Fault::transient("a partition of the source's __consumer_offsets has no leader"));
     }
@@ -45,7 +46,7 @@ pub(crate) async fn groups(source: &Source, cluster: &Cluster) -> Result<Vec<Gro
             groups.insert(id.clone(), Group { id, kind, state, coordinator: broker.clone() });
         }
     }
-    Ok(groups.into_values().collect())
+    Ok(groups.into_values().filter(|group| selection.includes_group(&group.id)).collect())
 }
 
 /// The brokers that may have groups. Unlike Kafka, Lockgate keeps listing a broker that is down, so after a failed

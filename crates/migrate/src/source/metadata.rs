@@ -85,7 +85,8 @@ async fn request(source: &Source) -> Result<MetadataResponse> {
         untried -= 1;
         match source.call(&source.contact(), 4..=12, all).await {
             Err(fault) if fault.kind == Kind::Transient && untried > 0 => source.contacts.borrow_mut().rotate_left(1),
-            result => return result,
+            // The order is restored, so that a lasting outage keeps its message.
+            result => return result.inspect_err(|_| source.contacts.borrow_mut().rotate_left(1)),
         }
     }
 }
