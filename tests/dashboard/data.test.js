@@ -302,3 +302,11 @@ test("a long list is paged and searched, and only its visible rows are described
   await shown(page, "26–30 of 30");
   assert.deepEqual(await page.locator("a.name").allInnerTexts(), names.slice(25));
 });
+
+test("a mirror is marked and offers no Publish", async (t) => {
+  await fixture.server.createTopic("copied", { settings: { mirror: "source" } });
+  const page = await fixture.open(t, "topics/copied");
+  await shown(page, "Stream, created");
+  assert.equal(await page.getByText("read-only mirror").count(), 1);
+  assert.equal(await page.getByRole("button", { name: "Publish" }).count(), 0);
+});

@@ -215,15 +215,17 @@ export function topicPage(scope, given) {
     const { data } = topic;
     const all = data && totals(data);
     const isCache = data?.kind === "cache";
+    const isMirror = data?.settings.some((setting) => setting.name === "mirror" && setting.value !== "none");
     return [
       backLink("topics", "Topics"),
       pageHeader(
-        [shortName(name), all && healthBadge(all)],
+        [shortName(name), all && healthBadge(all), isMirror && badge("read-only mirror")],
         data && `${isCompacted(data) ? "Compacted stream" : sentence(data.kind)}, created ${time(data.created_ms)}.`,
         data && [
           h("a.button", { href: href(isCache ? "caches" : "queues", name) }, isCache ? "Keys" : "Work groups"),
           may.topic("manage", name) && button("Delete", () => deleteTopic(data), { class: "danger" }),
           !isCache &&
+            !isMirror &&
             may.topic("publish", name) &&
             button("Publish", () => publishRecord(data, onPublished), { class: "primary" }),
         ],
