@@ -131,6 +131,34 @@ def test_verify_finds_differences_and_follow_copies_additions(migration, theirs,
 
 
 @on_rabbitmq
+def test_follow_retries_a_conflict_that_is_resolved_on_lockgate(migration, theirs, ours):
+    migration.run("copy").succeeded()
+    theirs.call("DELETE", "queues/VHOST/safe")
+    theirs.call("PUT", "queues/VHOST/safe", {"durable": True, "arguments": {"x-max-length": 1}})
+    with migration.start("copy", "--follow") as copier:
+        until(lambda: "1 queue," in copier.log())
+        ours.call("DELETE", "queues/VHOST/safe")
+        until(lambda: "2 queues" in copier.log())
+        assert "delete it in Lockgate" in copier.log()
+        copier.stop().succeeded()
+
+
+@on_rabbitmq
+def test_finish_without_statistics_needs_clients_to_disconnect(target, tmp_path_factory):
+    server = ManagedRabbitMQ(tmp_path_factory.mktemp("unmetered"))
+    server.settings = {**server.settings, "management_agent.disable_metrics_collector": "true"}
+    migration = Migration(target.address, target.key, f"http://guest:guest@{server.admin}")
+    with server:
+        with Peer(Endpoint(server.address)) as peer:
+            peer.channel(confirm=True).put("unrouted", b"")
+            assert "1 open connection" in migration.run("finish").errors["RabbitMQ"]
+        result = migration.run("finish")
+    assert result.succeeded()["state"] == "finished"
+    assert "statistics are disabled" in result.warnings["RabbitMQ"]
+    assert "stop `migrate copy --follow`" in result.stderr
+
+
+@on_rabbitmq
 def test_a_backlog_is_seen_without_permissions_in_its_vhost(migration, theirs):
     theirs.call("DELETE", "permissions/VHOST/ann")
     assert theirs.publish("jobs")

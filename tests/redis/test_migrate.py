@@ -139,15 +139,15 @@ def repeating(source, commands):
         writer.result()
 
 
-def test_a_followed_source_is_finished_without_another_scan(migration, theirs, resp):
+def test_a_followed_source_is_finished_without_writing_to_it(migration, theirs, resp):
     apply(theirs, f"SET k 1 EX 5000; HSET h f v; RPUSH l a; {STREAM}; SELECT 2; SADD k m")
     with migration.start(*FOLLOW) as copier:
         converge(theirs, resp)
         assert migration.run("verify").succeeded()["lag"] == 0
         apply(theirs, f"DEL h; RPUSH l b; {GROUP_CHANGES[0]}")
-        before = [statistic(theirs, name) for name in ("cmdstat_scan", "rdb_changes_since_last_save")]
+        before = statistic(theirs, "rdb_changes_since_last_save")
         report = migration.run(*FINISH).succeeded()
-        assert [statistic(theirs, name) for name in ("cmdstat_scan", "rdb_changes_since_last_save")] == before
+        assert statistic(theirs, "rdb_changes_since_last_save") == before
         assert (report["source"], report["state"], report["keys"], report["findings"]) == ("redis", "finished", 4, [])
         assert contents(resp) == contents(theirs)
         assert copier.wait().succeeded() == report
@@ -155,6 +155,56 @@ def test_a_followed_source_is_finished_without_another_scan(migration, theirs, r
     for again in (("copy",), FOLLOW, FINISH):
         assert migration.run(*again).succeeded()["state"] == "finished"
     assert resp.call("MGET", "k", "new") == [b"ours", b"ours"]
+
+
+def test_finish_reports_and_repairs_changes_to_the_cache(migration, theirs, resp):
+    apply(theirs, f"RPUSH jobs a b c; MSET k 1 same 1; {STREAM}")
+    with migration.start(*FOLLOW) as copier:
+        until(lambda: "lag 0" in copier.log())
+        apply(resp, f"LPOP jobs 3; INCR k; {GROUP_CHANGES[0]}; SELECT 2; SET extra 1")
+        assert set(migration.run(*FINISH).errors) == {key("jobs"), key("k"), key("s"), key("extra", 2)}
+        migration.run(*FINISH).succeeded()
+    assert contents(resp) == contents(theirs)
+
+
+def test_the_remedy_of_verify_allows_for_a_follower(migration, theirs, resp):
+    apply(theirs, "SET k 1")
+    with migration.start(*FOLLOW) as copier:
+        until(lambda: "lag 0" in copier.log())
+        apply(resp, "DEL k")
+        assert "stop any running copier" in migration.run("verify").errors[key("k")]
+        copier.stop()
+    migration.run("copy").succeeded()
+    migration.run("verify").succeeded()
+
+
+def test_the_remedy_for_a_skipped_key_names_a_new_cache(migration, theirs):
+    apply(theirs, "MSET k 1 __db1__:k 2; SELECT 17; SET k 1")
+    assert ["new cache" in error for error in migration.run("copy").errors.values()] == [True, True]
+    narrowed = replace(migration, url=f"{migration.url}/0", options=("--cache", unique("new"), "--match", "k"))
+    assert narrowed.run("copy").succeeded()["keys"] == 1
+
+
+def test_verify_ignores_copies_that_expire_meanwhile(migration, theirs, resp):
+    # Each copy expires a second before its original, so no invalidation explains the difference.
+    start = int(theirs.call("TIME")[0]) * 1000 + 1000
+    for side, first in ((theirs, start + 1000), (resp, start)):
+        side.pipeline(("SET", number, 1, "PXAT", first + 2 * number) for number in range(1500))
+    until(lambda: migration.run("verify").succeeded() and not resp.call("EXISTS", 1499))
+
+
+def test_a_repeated_finish_reports_late_writes(server, migration, theirs, resp):
+    apply(theirs, "SET k 1")
+    migration.run("copy").succeeded()
+    migration.run(*FINISH).succeeded()
+    apply(resp, "INCR k")
+    assert migration.run(*FINISH).succeeded()["findings"] == []
+    apply(theirs, "SET late 1")
+    assert "at least 1 write" in migration.run(*FINISH).errors["Redis"]
+    apply(theirs, "SAVE")
+    assert "snapshot" in migration.run(*FINISH).warnings["Redis"]
+    server.stop()
+    assert migration.run(*FINISH).succeeded()["lag"] is None
 
 
 def test_every_kind_of_change_is_followed(migration, theirs, resp):

@@ -72,6 +72,11 @@ pub(super) async fn oversized(api: &Api) -> Result<Vec<Finding>, Failure> {
 
 /// Fails if messages are published during `period`. Afterwards, the queues' counts include all earlier ones.
 pub(super) async fn watch_publishers(api: &Api, period: Duration) -> Result<Option<Finding>, Failure> {
+    let overview: Value = api.json("overview").await?;
+    // With statistics, `message_stats` is present but empty until the first message.
+    if overview["disable_stats"] == true || overview["message_stats"].is_null() {
+        return watch_connections(api, period).await.map(Some);
+    }
     let published = async |delay| {
         tokio::time::sleep(delay).await;
         api.json::<Value>("overview").await.map(|overview| overview["message_stats"]["publish"].as_u64().unwrap_or(0))
@@ -80,4 +85,19 @@ pub(super) async fn watch_publishers(api: &Api, period: Duration) -> Result<Opti
     let count = published(STATISTICS_DELAY.max(period)).await?.saturating_sub(before);
     let problem = format!("it is still in use: clients have published {}", output::count(count, "message"));
     Ok((count > 0).then(|| Finding::error("RabbitMQ", problem, "point the publishers at Lockgate, and try again")))
+}
+
+/// Without message statistics, any connection may be a publisher's.
+async fn watch_connections(api: &Api, period: Duration) -> Result<Finding, Failure> {
+    for delay in [Duration::ZERO, STATISTICS_DELAY.max(period)] {
+        tokio::time::sleep(delay).await;
+        let connections: Vec<Value> = api.json("connections?columns=name").await?;
+        if !connections.is_empty() {
+            let open = output::count(connections.len() as u64, "open connection");
+            let problem = format!("it may still be in use: its statistics are disabled, and it has {open}");
+            return Ok(Finding::error("RabbitMQ", problem, "disconnect all clients and shovels, and try again"));
+        }
+    }
+    let problem = "its statistics are disabled, so publishers that connect only briefly cannot be detected";
+    Ok(Finding::warning("RabbitMQ", problem, "check that its queues stay empty"))
 }

@@ -101,21 +101,25 @@ impl Job<'_> {
     async fn follow(&self, last: &mut Outcome) -> Result<Infallible, Failure> {
         let (mut retries, mut copied) = (Retries::default(), None);
         loop {
-            match self.copy_if_changed(&mut copied, last).await {
+            match self.copy_if_needed(&mut copied, last).await {
                 Ok(()) => tokio::time::sleep(FOLLOW_INTERVAL).await,
                 Err(failure) => retries.pause(failure, self.global).await?,
             }
         }
     }
 
-    async fn copy_if_changed(&self, copied: &mut Option<Export>, last: &mut Outcome) -> Result<(), Failure> {
+    async fn copy_if_needed(&self, copied: &mut Option<Export>, last: &mut Outcome) -> Result<(), Failure> {
         let export = self.export().await?;
-        if copied.as_ref() != Some(&export) {
+        let has_changed = copied.as_ref() != Some(&export);
+        // The operator may have resolved an error on Lockgate, which the export does not show.
+        if has_changed || last.findings.iter().any(is_error) {
             let outcome = self.copy(&export).await?;
             for new in outcome.findings.iter().filter(|finding| !last.findings.contains(finding)) {
                 output::note(self.global, describe(new));
             }
-            output::note(self.global, format_args!("copied {}", outcome.counts()));
+            if has_changed || outcome.findings != last.findings {
+                output::note(self.global, format_args!("copied {}", outcome.counts()));
+            }
             (*copied, *last) = (Some(export), outcome);
         }
         Ok(())
@@ -141,6 +145,12 @@ impl Job<'_> {
         let publishers = backlog::watch_publishers(&self.api, args.quiet_for).await?;
         let mut outcome = self.verify(Severity::Error).await?;
         outcome.findings.extend(publishers);
+        if !outcome.findings.iter().any(is_error) {
+            output::note(
+                self.global,
+                "stop `migrate copy --follow` if it is running: it would keep copying definitions",
+            );
+        }
         Ok(outcome)
     }
 }
@@ -148,8 +158,13 @@ impl Job<'_> {
 impl Outcome {
     fn of(definitions: management::Report) -> Self {
         let finding = |one: &Omission, is_error: bool| {
-            let fallback =
-                if is_error { "change or delete it in RabbitMQ" } else { "check that no client depends on it" };
+            let fallback = if one.reason.contains("inequivalent arg") {
+                "delete it in Lockgate, and copy the definitions again"
+            } else if is_error {
+                "change or delete it in RabbitMQ"
+            } else {
+                "check that no client depends on it"
+            };
             let (problem, remedy) = one.reason.split_once("; ").unwrap_or((&one.reason, fallback));
             let severity = if is_error { Severity::Error } else { Severity::Warning };
             Finding { severity, ..Finding::error(&one.what, problem, remedy) }

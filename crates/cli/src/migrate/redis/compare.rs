@@ -63,12 +63,7 @@ impl Comparison<'_> {
     /// Names that a cache cannot store are left out.
     pub(super) async fn run(mut self, names: &[Bytes], scope: Scope) -> Result<Differences, Failure> {
         let names = Vec::from_iter(names.iter().filter(|name| self.target.refusal(self.database, name).is_none()));
-        let commands: Vec<Command> =
-            names.iter().flat_map(|name| ["TYPE", "PTTL"].map(|verb| vec![verb.into(), (*name).clone()])).collect();
-        self.source.select(self.database).await?;
-        let replies = self.source.pipeline(&commands).await?;
-        let probes = names.iter().map(|name| vec![CacheOp::new(CacheAction::Get, self.stored(name))]);
-        let copies = self.target.apply(probes.collect()).await?;
+        let (replies, copies) = self.probe(&names).await?;
 
         let (mut found, mut parts, mut bytes) = (Differences::new(), Vec::new(), 0);
         for ((name, replies), copy) in names.into_iter().zip(replies.chunks(2)).zip(copies) {
@@ -89,7 +84,34 @@ impl Comparison<'_> {
             }
         }
         self.contents(parts, &mut found).await?;
-        Ok(found)
+        self.without_expired(found).await
+    }
+
+    /// The source's `TYPE` and `PTTL` of each key, and its copy.
+    async fn probe(&mut self, names: &[&Bytes]) -> Result<(Vec<Reply>, Vec<CacheResult>), Failure> {
+        let commands: Vec<Command> =
+            names.iter().flat_map(|name| ["TYPE", "PTTL"].map(|verb| vec![verb.into(), (*name).clone()])).collect();
+        self.source.select(self.database).await?;
+        let replies = self.source.pipeline(&commands).await?;
+        let probes = names.iter().map(|name| vec![CacheOp::new(CacheAction::Get, self.stored(name))]);
+        let copies = self.target.apply(probes.collect()).await?;
+        Ok((replies, copies))
+    }
+
+    /// A key can expire on either side between the reads of its outline and of its contents.
+    async fn without_expired(&mut self, found: Differences) -> Result<Differences, Failure> {
+        if found.is_empty() {
+            return Ok(found);
+        }
+        let (replies, copies) = self.probe(&Vec::from_iter(found.keys())).await?;
+        let mut lasting = Differences::new();
+        for (((name, difference), replies), copy) in found.into_iter().zip(replies.chunks(2)).zip(copies) {
+            let is_gone = !copy.existed || replies[1] == Reply::Integer(-2);
+            if !is_gone || self.outline(replies, &copy)?.is_some() {
+                lasting.insert(name, difference);
+            }
+        }
+        Ok(lasting)
     }
 
     fn stored(&self, name: &Bytes) -> Bytes {

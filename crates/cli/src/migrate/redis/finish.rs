@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use jiff::Timestamp;
 use lockgate_migrate::{Finding, Severity};
 
-use super::info::Info;
+use super::info::{Info, SOURCE};
 use super::job::{Halt, Job};
 use super::progress::Progress;
 use super::session::{self, Goal};
@@ -16,8 +16,17 @@ use crate::output;
 
 pub(super) async fn run(job: &Job<'_>, args: &FinishArgs, progress: &RefCell<Progress>) -> Result<Progress, Halt> {
     let (store, state) = Store::find(job).await?.ok_or_else(|| job.not_copied())?;
-    let last = match state.finished {
-        Some(finished) => finished,
+    let last = match state.finished.clone() {
+        Some(finished) => {
+            let mut finished = commit(job, &store, finished).await?;
+            if !args.force
+                && let Some(finding) = find_late_writes(job, &state, &finished).await
+            {
+                finished.lag = None;
+                finished.findings.push(finding);
+            }
+            return Ok(finished);
+        }
         None if args.force => abandoned(job, store.progress().await?),
         None => {
             state.check_source(job, Info::read(&mut job.source().await?).await?.run_id())?;
@@ -35,6 +44,33 @@ pub(super) async fn run(job: &Job<'_>, args: &FinishArgs, progress: &RefCell<Pro
         }
     };
     commit(job, &store, Progress { is_finished: true, ..last }).await
+}
+
+/// Applications may have changed the cache since the finish, so a comparison would not reveal writes to the source.
+async fn find_late_writes(job: &Job<'_>, state: &State, finished: &Progress) -> Option<Finding> {
+    let remedy = "move any remaining writers to Lockgate; `lockgate migrate verify` lists the keys that differ";
+    let unknown = |why: &str| {
+        Some(Finding::warning(SOURCE, format!("writes since the finish cannot be ruled out: {why}"), remedy))
+    };
+    let read = async { Info::read(&mut job.source().await?).await };
+    let info = match read.await {
+        Ok(info) if info.run_id() == state.run_id => info,
+        Ok(_) => return unknown("it has restarted or was replaced"),
+        Err(failure) => return unknown(&failure.to_string()),
+    };
+    let Some(earlier) = finished.source_writes else { return unknown("the copy was incomplete") };
+    match info.write_counter().since(earlier) {
+        None => unknown("a snapshot has reset its write counter"),
+        Some(0) => None,
+        Some(_) if state.selection.pattern.is_some() || info.has_other_databases(&state.selection) => {
+            unknown("it has counted writes, possibly to keys outside the selection")
+        }
+        Some(writes) => {
+            let writes = output::count(writes, "write");
+            let problem = format!("the migration is finished, and the cache lacks at least {writes} made since");
+            Some(Finding::error(SOURCE, problem, remedy))
+        }
+    }
 }
 
 /// The report for a copy that is accepted as it is.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_migrate::Finding;
 use lockgate_wire::cache::DATABASES;
+use serde::{Deserialize, Serialize};
 
 use super::job::Selection;
 use crate::cache::import::source::{Reply, Source};
@@ -19,6 +20,21 @@ const GROUP_COMMANDS: [&str; 7] = ["xack", "xackdel", "xautoclaim", "xclaim", "x
 
 #[derive(Clone)]
 pub(super) struct Info(BTreeMap<String, String>);
+
+/// Redis counts writes server-wide, and only since its last snapshot.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct WriteCounter {
+    saved_at: u64,
+    writes: u64,
+}
+
+impl WriteCounter {
+    /// A lower bound of the writes since `earlier`. `None`: a snapshot hides whether there were any.
+    pub(super) fn since(self, earlier: Self) -> Option<u64> {
+        let exact = self.writes.checked_sub(earlier.writes).filter(|_| self.saved_at == earlier.saved_at);
+        exact.or((self.writes > 0).then_some(self.writes))
+    }
+}
 
 /// A number in a list such as `keys=3,expires=0`.
 fn part(list: &str, name: &str) -> u64 {
@@ -48,6 +64,10 @@ impl Info {
     /// Changes with every start of a Redis process.
     pub(super) fn run_id(&self) -> &str {
         self.text("run_id")
+    }
+
+    pub(super) fn write_counter(&self) -> WriteCounter {
+        WriteCounter { saved_at: self.number("rdb_last_save_time"), writes: self.number("rdb_changes_since_last_save") }
     }
 
     /// The commands that have been called, and how often.
@@ -116,7 +136,7 @@ impl Info {
             let (problem, remedy) = if database >= DATABASES {
                 let keys = output::count(part(list, "keys"), "key");
                 let problem = format!("it has {keys}, but a cache has only the databases 0 to {}", DATABASES - 1);
-                (problem, "move the keys to a lower database, or name one database in the URL")
+                (problem, "move the keys to a lower database, or copy to a new cache with one database in the URL")
             } else if expiring > 0 {
                 let problem =
                     format!("hash fields have TTLs in {}, and would never expire", output::count(expiring, "key"));

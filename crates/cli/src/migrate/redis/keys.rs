@@ -73,8 +73,10 @@ impl KeyErrors {
     pub(super) fn skip(&mut self, database: u32, name: &[u8], skip: &Skip) {
         let (_, message) = skip.describe();
         let (problem, remedy) = message.rsplit_once("; ").unwrap_or(match skip {
-            Skip::Denied(_) => (&message, "allow the Redis user to read it, or leave it out with --match"),
-            _ => (&message, "replace or delete it in Redis, or leave it out with --match"),
+            Skip::Denied(_) => {
+                (&message, "allow the Redis user to read it, or copy to a new cache with a --match that omits it")
+            }
+            _ => (&message, "replace or delete it in Redis, or copy to a new cache with a --match that omits it"),
         });
         self.add(database, name, &format!("it cannot be copied: {problem}"), remedy);
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_client::KeyCursor;
+use lockgate_migrate::Finding;
 use lockgate_wire::cache::stored_key;
 
 use super::compare::{Comparison, Differences, Scope};
@@ -123,6 +124,7 @@ impl<'a> Mirror<'a> {
             }
         }
         progress.findings = findings;
+        progress.source_writes = Some(self.info.write_counter());
         progress.lag = (!self.needs_scan).then_some(0);
         if !self.needs_group_check {
             progress.synced_at = Some(started.as_second());
@@ -166,6 +168,35 @@ impl<'a> Mirror<'a> {
         let were_selected = !info.has_other_databases(selection)
             && (selection.pattern.is_none() || names.len() as u64 > growth("expired_keys"));
         Ok((writes > 0 && were_selected).then(|| format!("Redis has counted {}", output::count(writes, "write"))))
+    }
+
+    /// Compares every key of either side, because nothing tracks writes to the cache, and repairs those that differ.
+    pub(super) async fn repair(&mut self) -> Result<Vec<Finding>, Halt> {
+        let (link, selection, mut repaired) = (self.job.link().await?, &self.job.selection, KeyErrors::default());
+        let mut next = Some(KeyCursor::default());
+        while let Some(cursor) = next {
+            let page = TargetPage::read(&link, &self.target.cache, cursor, selection).await?;
+            next = page.next;
+            for (database, names) in page.selected {
+                let (_, absent) = split_existing(&mut self.source, database, &names).await?;
+                self.repair_keys(database, &absent, &mut repaired).await?;
+            }
+        }
+        let mut scan = SourceScan::new(self.read_info().await?.databases(selection), selection);
+        while let Some((database, names)) = scan.next(&mut self.source).await? {
+            self.repair_keys(database, &names, &mut repaired).await?;
+        }
+        Ok(repaired.findings())
+    }
+
+    async fn repair_keys(&mut self, database: u32, names: &[Bytes], repaired: &mut KeyErrors) -> Result<(), Halt> {
+        for name in self.compare(database, names, Scope::Everything).await?.into_keys() {
+            let problem = "a client changed it after it was copied, so it was reset to its state in Redis";
+            repaired.add(database, &name, problem, "stop the clients of both the cache and Redis, and try again");
+            self.databases.insert(database);
+            self.tracker.changed().insert(name);
+        }
+        self.copy_changes().await
     }
 
     async fn read_info(&mut self) -> Result<Info, Halt> {

@@ -4,6 +4,7 @@ use lockgate_migrate::Finding;
 use lockgate_wire::proto::ScanCacheOk;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::info::WriteCounter;
 use crate::migrate::report::is_error;
 use crate::output;
 
@@ -16,6 +17,8 @@ pub(super) struct Progress {
     pub(super) lag: Option<u64>,
     /// The Unix time, in seconds, up to which every change has been copied.
     pub(super) synced_at: Option<i64>,
+    /// As of the start of the last complete round.
+    pub(super) source_writes: Option<WriteCounter>,
     pub(super) is_finished: bool,
     #[serde(serialize_with = "serialize_findings", deserialize_with = "deserialize_findings")]
     pub(super) findings: Vec<Finding>,
@@ -36,7 +39,8 @@ impl Progress {
     }
 
     pub(super) fn describe_lag(&self) -> String {
-        self.lag.map_or("scan incomplete".into(), |keys| format!("lag {}", output::count(keys, "key")))
+        let unknown = if self.is_finished { "lag unknown" } else { "scan incomplete" };
+        self.lag.map_or(unknown.into(), |keys| format!("lag {}", output::count(keys, "key")))
     }
 }
 

@@ -165,8 +165,12 @@ impl Session<'_> {
         }
         mirror.retry_skipped();
         let write = mirror.find_write(quiet_for).await?;
+        // Keys that are skipped or still written to would differ anyway.
+        let is_complete = write.is_none() && !self.progress.borrow().has_errors();
+        let repaired = if is_complete { mirror.repair().await? } else { Vec::new() };
         mirror.sync().await?;
         let mut drained = self.measure().await?;
+        drained.findings.extend(repaired);
         drained.findings.extend(write.map(|evidence| {
             let remedy = "stop its writers, including job workers and stream consumers, and try again";
             Finding::error(SOURCE, format!("it is still in use: {evidence}"), remedy)

@@ -34,7 +34,7 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Progress, Halt> {
     info.check_role()?;
     let cache = find_cache(&link, &job.options.cache).await?.ok_or_else(|| job.not_copied())?;
     let tracker = Tracker::start(job, &info).await?;
-    let mut remedy = "run `lockgate migrate copy` again, and keep applications off the cache until it is finished";
+    let mut remedy = "keep applications off the cache, stop any running copier, and run `lockgate migrate copy` again";
     match Store::find(job).await? {
         Some((_, state)) if state.finished.is_some() => {
             remedy = "the migration is finished, so check which applications have written to either side since";
