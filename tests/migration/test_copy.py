@@ -195,7 +195,8 @@ def test_keeps_a_target_groups_own_commit(move: Migration) -> None:
     for group in (moved, waiting):
         move.source.commit(group, topic, 8)
     move.run("copy").expect("warning", moved)
-    move.finish()
+    move.finish(code=1).expect("error", moved, "--exclude-group")
+    move.finish("--exclude-group", moved)
     assert [move.target.committed(group, topic) for group in (moved, waiting)] == [5, 8]
 
 

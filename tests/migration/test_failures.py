@@ -27,14 +27,14 @@ def frozen(server: ServerProcess) -> Iterator[None]:
         server.process.send_signal(signal.SIGCONT)
 
 
-def assert_needs_recopy(move: Migration, cause: str, *topics: str, may_grow: bool = False) -> None:
+def assert_needs_recopy(move: Migration, cause: str, *topics: str) -> None:
     healthy, before = move.topic("healthy"), [move.target.ends(topic) for topic in topics]
     # The first failure must not erase the evidence.
     for outcome in (move.run("copy", code=1), move.run("copy", code=1), move.finish("--exclude", healthy, code=1)):
         for topic in topics:
             outcome.expect("error", topic, cause, "--recopy")
             assert outcome.topic(topic)["state"] == "failed"
-    assert may_grow or [move.target.ends(topic) for topic in topics] == before
+    assert [move.target.ends(topic) for topic in topics] == before
     assert all(map(move.target.rejects_producers, topics))
     move.assert_same(healthy)
     move.run("copy", "--recopy")
@@ -113,7 +113,10 @@ def test_a_missed_tombstone_needs_recopy(move: Migration) -> None:
     move.source.write(topic, [Record(b"erased", None)])
     clean_until(move.source, topic, lambda: all(one.key != b"erased" for one in move.source.read(topic)))
     # The copier compares the keys once it has caught up.
-    assert_needs_recopy(move, "tombstone", topic, may_grow=True)
+    move.run("copy", code=1).expect("error", topic, "tombstone")
+    # A longer retention does not bring the tombstone back.
+    move.source.alter(topic, {"delete.retention.ms": "86400000"})
+    assert_needs_recopy(move, "tombstone", topic)
     assert table(move.target, topic) == table(move.source, topic)
 
 
@@ -162,11 +165,22 @@ def test_verify_reports_lag_and_a_differing_record(move: Migration) -> None:
     move.run("verify", code=1).expect("error", topic, r"offset 15\b")
 
 
-def test_verify_reports_records_that_the_mirror_lost(move: Migration) -> None:
+def test_a_purged_mirror_needs_recopy(move: Migration) -> None:
     topic = move.topic()
     move.run("copy")
     move.target.delete_before(topic, 5)
     move.run("verify", code=1).expect("error", topic)
+    assert_needs_recopy(move, "purged", topic)
+    move.assert_same(topic)
+
+
+def test_a_widened_mirror_needs_recopy(move: Migration) -> None:
+    topic = move.topic()
+    move.run("copy")
+    move.target.expand(topic, 2)
+    move.selection += ["--timeout", "5s"]
+    assert_needs_recopy(move, "partitions", topic)
+    move.assert_same(topic)
 
 
 def test_verify_reports_a_differing_group_offset(move: Migration) -> None:

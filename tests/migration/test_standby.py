@@ -6,9 +6,10 @@ import time
 from pathlib import Path
 
 import pytest
-from launcher import BINARY
+from launcher import BINARY, free_address
 
 from harness.endpoint import Lockgate, binary
+from harness.link import slow_link
 from harness.migration import Migration
 from harness.source import DAY_MS, PASSWORD
 from support import brokers
@@ -173,6 +174,19 @@ def test_a_rate_quota_only_slows_the_copy(move: Migration) -> None:
     cli("tenant", "quota", "default", "publish_rate=256KiB/s")
     move.run("copy", "--timeout", "2s")
     move.assert_same(topic)
+
+
+def test_a_slow_link_to_the_target_is_no_timeout(tmp_path: Path, source: Lockgate) -> None:
+    address = free_address()
+    with (
+        brokers.single(tmp_path, broker_advertise=address) as cluster,
+        slow_link(address, cluster.address, 300_000),
+        Migration(tmp_path, source, Lockgate(brokers.Cluster(cluster.nodes, address))) as move,
+    ):
+        topic = move.topic(records=0)
+        source.write(topic, [Record(value=bytes(50_000))] * 60, {"batch.num.messages": 1})
+        move.run("copy", "--timeout", "3s")
+        assert move.target.ends(topic) == [60]
 
 
 def test_a_publisher_can_neither_fill_nor_open_a_mirror(move: Migration) -> None:

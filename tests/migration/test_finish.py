@@ -1,0 +1,75 @@
+"""`finish` opens no topic on which a consumer would skip or repeat records, and `--force` reports what is missing."""
+
+import time
+
+from harness.endpoint import binary, results, send
+from harness.migration import Migration
+from harness.source import DAY_MS
+from harness.topics import repeating
+from support.records import Record
+from support.waiting import PATIENCE
+
+
+def test_rejects_the_commit_of_a_rehearsal(move: Migration) -> None:
+    topic, group = move.topic(), move.prefix + "group"
+    move.source.commit(group, topic, 4)
+    move.run("copy")
+    move.target.commit(group, topic, 10)
+    move.finish(code=1).expect("error", group)
+    move.target.cluster.cli("group", "delete", group)
+    move.finish()
+    assert move.target.committed(group, topic) == 4
+
+
+def test_rejects_pending_offsets_of_a_group_with_members(move: Migration) -> None:
+    topic, group, other = move.topic(), move.prefix + "group", move.target.create("other")
+    move.source.commit(group, topic, 2)
+    move.run("copy")
+    move.source.commit(group, topic, 9)
+    move.target.write(other, binary(1))
+    with move.target.consumer(group, {"auto.offset.reset": "earliest"}) as consumer:
+        consumer.subscribe([other])
+        assert consumer.poll(PATIENCE) is not None
+        move.finish(code=1).expect("error", group, "members")
+    move.finish()
+    assert move.target.committed(group, topic) == 9
+
+
+def test_rejects_unread_records_that_would_expire(move: Migration) -> None:
+    topic, group = move.topic(records=0, settings={"retention.ms": DAY_MS}), move.prefix + "group"
+    move.source.write(topic, [Record(value=b"v", timestamp=int(time.time() * 1000) - 2 * DAY_MS)] * 10)
+    move.source.commit(group, topic, 4)
+    move.run("copy")
+    move.finish(code=1).expect("error", group, "retention")
+    move.source.alter(topic, {"retention.ms": str(3 * DAY_MS)})
+    move.finish()
+    move.assert_same(topic)
+
+
+def test_warns_of_a_group_that_the_source_deleted(move: Migration) -> None:
+    topic, group = move.topic(), move.prefix + "group"
+    move.source.commit(group, topic, 8)
+    move.run("copy")
+    results(move.source.admin.delete_consumer_groups([group]))
+    move.run("verify").expect("warning", group)
+    move.finish().expect("warning", group)
+
+
+def test_force_copies_from_a_source_that_responds(move: Migration) -> None:
+    topic = move.topic()
+    move.run("copy")
+    move.source.write(topic, binary(10))
+    move.finish("--force")
+    move.assert_same(topic)
+
+
+def test_force_records_the_true_end_beside_a_copier(move: Migration) -> None:
+    # Many partitions give the copier time to append while the mirror is being opened.
+    topic, producer = move.topic(partitions=128), move.source.producer()
+    copier = move.follow()
+    with repeating(lambda: send(producer, topic, binary(128, 128)), 0.001):
+        move.catch_up(copier, topic)
+        move.finish("--force")
+    send(producer, topic, binary(128, 128))
+    end = move.target.ends(topic)[0]
+    move.run("verify", code=1).expect("error", topic, rf"partition 0: .*finished at offset {end}\b")
