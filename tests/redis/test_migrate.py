@@ -139,15 +139,15 @@ def repeating(source, commands):
         writer.result()
 
 
-def test_a_followed_source_is_finished_without_writing_to_it(migration, theirs, resp):
+def test_a_followed_source_is_finished_without_another_scan(migration, theirs, resp):
     apply(theirs, f"SET k 1 EX 5000; HSET h f v; RPUSH l a; {STREAM}; SELECT 2; SADD k m")
     with migration.start(*FOLLOW) as copier:
         converge(theirs, resp)
         assert migration.run("verify").succeeded()["lag"] == 0
         apply(theirs, f"DEL h; RPUSH l b; {GROUP_CHANGES[0]}")
-        before = statistic(theirs, "rdb_changes_since_last_save")
+        before = [statistic(theirs, name) for name in ("cmdstat_scan", "rdb_changes_since_last_save")]
         report = migration.run(*FINISH).succeeded()
-        assert statistic(theirs, "rdb_changes_since_last_save") == before
+        assert [statistic(theirs, name) for name in ("cmdstat_scan", "rdb_changes_since_last_save")] == before
         assert (report["source"], report["state"], report["keys"], report["findings"]) == ("redis", "finished", 4, [])
         assert contents(resp) == contents(theirs)
         assert copier.wait().succeeded() == report

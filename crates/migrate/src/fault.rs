@@ -15,6 +15,7 @@ pub(crate) type Result<T> = std::result::Result<T, Fault>;
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 /// A shorter outage, such as a leader election, is not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
+const FREE_SPACE: &str = "free space on the target or raise its quota, and run the command again";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
@@ -86,8 +87,11 @@ impl From<ClientError> for Fault {
         use ErrorKind::{OffsetOutOfRange, QuotaExceeded, StorageFull, TopicExists, VersionMismatch};
         let problem = format!("the target: {error}");
         let is_transient = match &error {
+            ClientError::Refused(error) if matches!(error.kind, QuotaExceeded | StorageFull) => {
+                return Self { remedy: FREE_SPACE, ..Self::transient(problem) };
+            }
             ClientError::Refused(error) => {
-                matches!(error.kind, OffsetOutOfRange | QuotaExceeded | StorageFull | TopicExists | VersionMismatch)
+                matches!(error.kind, OffsetOutOfRange | TopicExists | VersionMismatch)
             }
             ClientError::InvalidArgument(_) | ClientError::Protocol(_) | ClientError::Closed => false,
             _ => true,
@@ -124,8 +128,10 @@ pub(crate) struct Outage(Option<(Instant, Fault)>);
 impl Outage {
     /// Records an attempt. `None` asks for a retry; an outage that has reached `limit` is an error.
     pub(crate) fn record<T>(&mut self, started: Instant, result: Result<T>, limit: Duration) -> Result<Option<T>> {
-        let since = self.0.take().map_or(started, |(since, _)| since);
-        match result {
+        let (since, earlier) = self.0.take().map_or((started, None), |(since, fault)| (since, Some(fault)));
+        // Rejected appends count against a rate quota, so their retries may only time out.
+        let full = earlier.filter(|earlier| earlier.remedy == FREE_SPACE);
+        match result.map_err(|fault| full.filter(|_| fault.kind == Kind::Transient).unwrap_or(fault)) {
             Err(fault) if fault.kind == Kind::Transient && since.elapsed() < limit => {
                 self.0 = Some((since, fault));
                 Ok(None)

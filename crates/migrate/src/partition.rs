@@ -70,9 +70,9 @@ pub(crate) fn check_end(source: Bounds, copied_end: u64) -> Result<()> {
     )))
 }
 
-/// Fails if the mirror has lost records that the source retains.
-pub(crate) fn check_start(source: Bounds, start: u64) -> Result<()> {
-    if start <= source.start {
+/// Fails if the mirror has lost records that the source retains. A new leader there may start earlier than the last.
+pub(crate) fn check_start(source: Bounds, progress: MirrorProgress, start: u64) -> Result<()> {
+    if start <= source.start.max(progress.source_start) {
         return Ok(());
     }
     Err(Fault::diverged(format!(
@@ -145,7 +145,7 @@ impl PartitionCopier {
         let mut progress =
             stored.unwrap_or(MirrorProgress { source: terms.source, complete_ms: unix_ms(), ..Default::default() });
         if self.end() == Some(end) {
-            progress = self.progress;
+            progress = MirrorProgress { source_start: progress.source_start, ..self.progress };
         }
         progress.may_lack_tombstones |= progress.copied_end != end;
         (self.start, self.progress, self.stored) = (start, MirrorProgress { copied_end: end, ..progress }, stored);
@@ -154,7 +154,7 @@ impl PartitionCopier {
             self.bounds = pair.log.bounds(pair.source).await?;
         }
         check_end(self.bounds, end)?;
-        check_start(self.bounds, start)?;
+        check_start(self.bounds, progress, start)?;
         if progress.epoch_end > self.bounds.start
             && let Some(at) = pair.log.end_of_epoch(pair.source, progress.leader_epoch).await?
             && at < progress.epoch_end
@@ -183,6 +183,7 @@ impl PartitionCopier {
             self.progress.copied_end = gap.end;
         }
         if self.start < start {
+            self.progress.source_start = start;
             // It fails unless the topic is still a mirror.
             self.checkpoint(pair).await?;
             pair.mirror.purge(start).await?;

@@ -134,14 +134,14 @@ async fn compare_topic(
 
 async fn compare_partition(pair: Pair<'_>, is_open: bool) -> Result<Compared> {
     let (offsets, bounds) = (pair.mirror.offsets(None).await?, pair.log.bounds(pair.source).await?);
-    let mut end = offsets.high_watermark;
+    let (mut end, progress) = (offsets.high_watermark, pair.mirror.checkpoint(None).await?.unwrap_or_default());
     if is_open {
-        end = pair.mirror.checkpoint(None).await?.unwrap_or_default().copied_end;
+        end = progress.copied_end;
         pair.check_abandoned(end).await?;
     }
     check_end(bounds, end)?;
     if !is_open {
-        check_start(bounds, offsets.earliest_offset)?;
+        check_start(bounds, progress, offsets.earliest_offset)?;
     }
     Ok(Compared {
         volume: pair.compare(end, is_open).await?,

@@ -331,6 +331,7 @@ export function queuePage(scope, given) {
         data && [
           h("a.button", { href: href("topics", name, { tab: "partitions" }) }, "Topic"),
           data.kind !== "cache" &&
+            !data.settings.some((setting) => setting.name === "mirror" && setting.value !== "none") &&
             may.topic("publish", name) &&
             button("Publish", () => publishRecord(data, () => announce(changes)), { class: "primary" }),
         ],

@@ -87,6 +87,15 @@ impl Link {
         Ok(all)
     }
 
+    /// For each partition, the version since which only this link's writer has written to it, if that is known of all.
+    pub(crate) async fn sole_since(&self, cache: &Cache) -> Result<Option<Vec<u64>>, ClientError> {
+        let own = self.writer.as_ref().map(|(id, _)| *id);
+        let since = |totals: proto::ScanCacheOk| {
+            totals.usage?.sole_writer.filter(|sole| Some(sole.id) == own).map(|sole| sole.since_version)
+        };
+        Ok(self.totals(cache).await?.into_iter().map(since).collect())
+    }
+
     /// Applies the link's timeout to a read of the client library.
     pub(crate) async fn bounded<T>(
         &self,

@@ -70,6 +70,12 @@ pub(crate) fn refusal(database: u32, name: &Bytes, max_item_bytes: usize) -> Opt
 }
 
 impl Target {
+    /// See [`Link::sole_since`].
+    pub(crate) async fn sole_since(&self) -> Result<Option<Vec<u64>>, Failure> {
+        let Some(link) = &self.link else { return Ok(None) };
+        Ok(link.sole_since(&self.cache).await?)
+    }
+
     pub(super) fn new(cache: Cache, replaces: bool) -> Self {
         Self { cache, link: None, replaces, run: RandomState::new().hash_one(std::process::id()), staged: 0 }
     }

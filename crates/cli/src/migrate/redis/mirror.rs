@@ -68,6 +68,8 @@ pub(super) struct Mirror<'a> {
     databases: BTreeSet<u32>,
     /// As of the start of the last round.
     info: Info,
+    /// [`Target::sole_since`] before the last scan.
+    sole_since: Option<Vec<u64>>,
     needs_scan: bool,
     needs_group_check: bool,
     next_group_check: Instant,
@@ -90,6 +92,7 @@ impl<'a> Mirror<'a> {
             progress,
             ledger: Ledger::default(),
             databases: BTreeSet::new(),
+            sole_since: None,
             needs_scan: true,
             needs_group_check: false,
             next_group_check: Instant::now(),
@@ -170,8 +173,11 @@ impl<'a> Mirror<'a> {
         Ok((writes > 0 && were_selected).then(|| format!("Redis has counted {}", output::count(writes, "write"))))
     }
 
-    /// Compares every key of either side, because nothing tracks writes to the cache, and repairs those that differ.
+    /// If another client may have written to the cache, compares every key of either side and repairs those that differ.
     pub(super) async fn repair(&mut self) -> Result<Vec<Finding>, Halt> {
+        if self.sole_since.is_some() && self.sole_since == self.target.sole_since().await? {
+            return Ok(Vec::new());
+        }
         let (link, selection, mut repaired) = (self.job.link().await?, &self.job.selection, KeyErrors::default());
         let mut next = Some(KeyCursor::default());
         while let Some(cursor) = next {
@@ -234,6 +240,7 @@ impl<'a> Mirror<'a> {
     async fn scan(&mut self) -> Result<(), Halt> {
         self.progress.borrow_mut().lag = None;
         self.ledger = Ledger::default();
+        self.sole_since = self.target.sole_since().await?;
         let (link, selection, mut next) = (self.job.link().await?, &self.job.selection, Some(KeyCursor::default()));
         while let Some(cursor) = next {
             let page = TargetPage::read(&link, &self.target.cache, cursor, selection).await?;

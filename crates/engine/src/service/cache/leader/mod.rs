@@ -177,7 +177,16 @@ impl CacheLeader {
     fn usage(&self, cx: &Leader<'_>) -> CacheUsage {
         let CacheMetrics { hits, misses, expired, evicted, .. } = self.counts;
         let databases = cx.state.cache.table.databases().to_vec();
-        CacheUsage { databases, max_bytes: max_bytes(cx), evicts: evicts(cx), hits, misses, expired, evicted }
+        CacheUsage {
+            databases,
+            max_bytes: max_bytes(cx),
+            evicts: evicts(cx),
+            hits,
+            misses,
+            expired,
+            evicted,
+            sole_writer: cx.state.cache.writers.sole,
+        }
     }
 
     /// Whether requests wait for eviction, for the partition to change its journal, or for others to join them.

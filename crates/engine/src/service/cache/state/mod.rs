@@ -336,6 +336,10 @@ impl Machine for Cache {
             let outcome = step.batch(batch);
             step.effects.outcomes.push(outcome);
         }
+        let batches = change.batches.iter().filter(|batch| batch.ops.iter().any(CacheOp::is_write));
+        for writer in change.commits.iter().map(|commit| Some(commit.writer)).chain(batches.map(|batch| batch.writer)) {
+            self.writers.note(writer, self.version);
+        }
         effects
     }
 

@@ -1,7 +1,7 @@
 //! Each writer's last request and its results, so that a request resent after a failover is applied once.
 
 use bytes::Bytes;
-use lockgate_wire::proto::CacheWriter;
+use lockgate_wire::proto::{CacheWriter, SoleWriter};
 use lockgate_wire::{Error, ErrorKind};
 use prost::Message;
 
@@ -42,9 +42,18 @@ pub(crate) struct Writers {
     pub(crate) large: LargeResults,
     /// Writes up to this time may have been forgotten.
     pub(super) forgotten_ms: Option<i64>,
+    /// Spares a migration the comparison of all keys. It is not stored, so replicas may differ.
+    pub(crate) sole: Option<SoleWriter>,
 }
 
 impl Writers {
+    /// A client has written in an entry that left the cache at this version.
+    pub(super) fn note(&mut self, writer: Option<CacheWriter>, since_version: u64) {
+        self.sole = writer.map(|CacheWriter { id, .. }| {
+            self.sole.filter(|sole| sole.id == id).unwrap_or(SoleWriter { id, since_version })
+        });
+    }
+
     /// Without the large results.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.by_id.len() * size_of::<(u64, LastWrite)>() + self.bytes
