@@ -24,6 +24,7 @@ enum Need {
     Subscribe,
     ReadAndWrite,
     ManageTopic,
+    ManageAndPublish,
     /// Managing its namespace, or the matching permission on the cluster.
     ViewTransaction,
     AbortTransaction,
@@ -218,9 +219,9 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         Subscribe: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, write_only: true, };
         Publish: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, writer, write_only: true, };
         ReadAndWrite: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, writer, };
-        ManageTopic: AppendMirror -> AppendMirrorOk { topic_id, partition, };
+        ManageAndPublish: AppendMirror -> AppendMirrorOk { topic_id, partition, };
         Subscribe: CheckpointMirror -> CheckpointMirrorOk { topic_id, partition, };
-        ManageTopic: CheckpointMirror -> CheckpointMirrorOk { topic_id, partition, progress: Some(Default::default()), };
+        ManageAndPublish: CheckpointMirror -> CheckpointMirrorOk { topic_id, partition, progress: Some(Default::default()), };
         ManageTopic: Discard -> DiscardOk { topic_id, partition, all: true, };
         ManageTopic: Purge -> PurgeOk { topic_id, partition, before: Some(0), };
         ManageTopic: ChangeWorkGroup -> ChangeWorkGroupOk { topic: topic(), paused: Some(false), };
@@ -298,12 +299,12 @@ async fn check(
         let missing =
             Op::ALL.iter().filter(|op| **op < Op::PeerHello && **op != Op::LeaveGroup && !covered.contains(op));
         assert_eq!(missing.collect::<Vec<_>>(), [] as [&Op; 0], "operations without an expectation");
+        let holds = |need| has.1.contains(&need) || (tenant == "acme" && has.0.contains(&need));
         for (op, need, result) in outcomes {
             let expected = match credentials {
                 None => "unauthenticated",
-                _ if need == Nothing || has.1.contains(&need) || (tenant == "acme" && has.0.contains(&need)) => {
-                    "allowed"
-                }
+                _ if need == Nothing || holds(need) => "allowed",
+                _ if need == ManageAndPublish && holds(ManageTopic) && holds(Publish) => "allowed",
                 _ => "forbidden",
             };
             let found = match &result {
