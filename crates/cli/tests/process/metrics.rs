@@ -19,6 +19,8 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_metadata_database_inconsistent", "../../../tests/postgres/test_lost_rows.py"),
     ("lockgate_metadata_database_errors_total", "../../../tests/postgres/test_outages.py"),
     ("lockgate_metadata_database_activations_total", "../../../tests/postgres/test_outages.py"),
+    ("lockgate_shared_file_bytes", "process/shared_files.rs"),
+    ("lockgate_shared_file_dead_bytes", "process/shared_files.rs"),
     ("lockgate_amqp_bindings", "../../../tests/amqp/test_protocols.py"),
     ("lockgate_amqp_definition_bytes", "../../../tests/amqp/test_protocols.py"),
     ("lockgate_amqp_exchanges", "../../../tests/amqp/test_protocols.py"),

@@ -40,6 +40,7 @@ fn shared_batches_survive_a_kill_a_deleted_neighbour_and_their_evacuation() {
     broker.kill();
     broker = scratch.broker_with(&settings("always"));
     assert!(scratch.run(&broker, &["consume", "kept"]) == input);
+    wait_until("the shared files are counted", || broker.metric("lockgate_shared_file_bytes") > 0.0);
     let before = allocated("data/shared");
     scratch.run(&broker, &["topic", "delete", "deleted"]);
     scratch.run(&broker, &["topic", "create", "later"]);

@@ -256,6 +256,8 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "compaction workloads",
             "transaction workloads",
             "library workers",
+            // Only the order of the final shutdown.
+            "exclusive queue outages",
         ];
         assert!(
             summary.split(", ").all(|one| harmless.iter().any(|name| one.ends_with(name))),
