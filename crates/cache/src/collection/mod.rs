@@ -2,7 +2,7 @@
 //!
 //! A list's tree has its elements. The others' has `hash, packed element, value`, sorted, so a scan cursor is a hash
 //! that is valid on every replica. A sorted set has a second tree of `score, element`, which gives the ranks.
-//! A stream's elements are its [records](stream).
+//! A stream's elements are its records, see `stream`.
 
 mod cost;
 mod read;
