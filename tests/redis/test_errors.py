@@ -59,3 +59,9 @@ def test_operators_see_errors_by_name(tmp_path):
         assert "(shop)" in line
         assert "unknown command" in line
         assert "NOSCRIPT" not in broker.log()
+
+
+def test_a_syntax_error_precedes_an_invalid_number(resp):
+    resp.call("SET", "bits", "x")
+    for command in ("BITPOS bits 0 0 x WORD", "BITPOS bits 0 x 1 BIT extra", "XPENDING s g IDLE x - + 1 ann extra"):
+        assert resp.call(*command.split()).text == "ERR syntax error"

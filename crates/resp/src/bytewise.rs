@@ -117,16 +117,19 @@ impl<'a> Window<'a> {
     }
 }
 
+fn bits_per(unit: &Bytes) -> Result<usize, Failure> {
+    match unit {
+        _ if is(unit, "byte") => Ok(8),
+        _ if is(unit, "bit") => Ok(1),
+        _ => Err(SYNTAX_ERROR.into()),
+    }
+}
+
 /// The bits that `[start [stop [BYTE|BIT]]]` select in a value of this length.
 fn bit_span(words: &[Bytes], len: usize) -> Result<Range<usize>, Failure> {
     let number = |at: usize, default| words.get(at).map_or(Ok(default), |word| integer(word));
     let (start, stop) = (number(0, 0)?, number(1, -1)?);
-    let unit = match words.get(2..).unwrap_or_default() {
-        [] => 8,
-        [word] if is(word, "byte") => 8,
-        [word] if is(word, "bit") => 1,
-        _ => return Err(SYNTAX_ERROR.into()),
-    };
+    let unit = words.get(2).map_or(Ok(8), bits_per)?;
     let Range { start, end } = span(start, stop, len * 8 / unit);
     Ok(start * unit..end * unit)
 }
@@ -165,6 +168,12 @@ fn find_bit(run: &mut Execution<'_>, words: &[Bytes], replies: &mut Replies) -> 
     let wanted @ 0..=1 = integer(&words[1])? else { return Err(Stop::Fail("The bit argument must be 1 or 0.".into())) };
     let mut position = -wanted;
     if let Some((len, _)) = run.read_bytes(&words[0], 0..0)? {
+        // Redis checks the number of arguments, then the start, the unit and the stop.
+        match &words[2..] {
+            [_, _, _, _, ..] => return Err(Stop::Fail(SYNTAX_ERROR.into())),
+            [start, _, unit] => _ = (integer(start)?, bits_per(unit)?),
+            _ => {}
+        }
         let bits = bit_span(&words[2..], len)?;
         let found = masked(run, &words[0], bits.clone())?.find_map(|(at, byte, mask)| {
             let hits = (if wanted == 1 { byte } else { !byte }) & mask;

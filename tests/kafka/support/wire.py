@@ -163,11 +163,9 @@ class Wire:
         return until(found).node_id
 
     def group(self):
-        """A new group id whose coordinator is ready."""
-        name = unique("group")
+        """A new group id whose coordinator is ready, and reachable through this connection."""
         # From version 6 on, an unknown group is an error.
-        until(lambda: self.describe_group(name, 5).error_code == 0)
-        return name
+        return until(lambda: self.describe_group(name := unique("group"), 5).error_code == 0 and name)
 
     def send_join(self, group, member="", version=None, **options):
         protocols = [{"name": "custom", "metadata": b"subscription"}]

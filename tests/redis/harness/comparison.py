@@ -80,6 +80,9 @@ def is_known_difference(command, ours, theirs):
         case b"GETEX" if command[-1] in map(to_bytes, [*INVALID_TIMES, MAX]):
             # Redis checks the time only if the key exists.
             return theirs is None and ours.text.startswith(("ERR invalid expire time", "ERR value is not an integer"))
+        case b"XREADGROUP" if all("$ ID is meaningless" in str(one) for one in (ours, theirs)):
+            # The advice after the colon is in our own words.
+            return ours.text.partition(":")[0] == theirs.text.partition(":")[0]
         case name if name.startswith(b"X") and INVALID_STREAM_ARGUMENT.match(ours.text):
             if isinstance(theirs, Error):
                 return bool(FOUND_FIRST_BY_REDIS.search(theirs.text))

@@ -78,6 +78,9 @@ pub(super) fn ack(call: &mut Call<'_>) -> Translated {
 
 pub(super) fn pending(call: &mut Call<'_>) -> Translated {
     let (key, group) = (call.arguments[0].clone(), &call.arguments[1]);
+    if call.arguments.len() > 8 {
+        return Err(SYNTAX_ERROR.into());
+    }
     let (min_idle_ms, words) = match &call.arguments[2..] {
         [] => {
             return call.one(
@@ -89,9 +92,6 @@ pub(super) fn pending(call: &mut Call<'_>) -> Translated {
         words => (0, words),
     };
     let [start, end, count, consumer @ ..] = words else { return Err(SYNTAX_ERROR.into()) };
-    if call.arguments.len() > 8 {
-        return Err(SYNTAX_ERROR.into());
-    }
     let list = ElementOp { limit: Some(clamped(count)?), ..op(ElementAction::GroupPending) };
     let options = StreamOptions {
         id: bound(start, false)?,
