@@ -7,6 +7,7 @@
 
 use std::rc::Rc;
 
+use lockgate_catalog::Assignment;
 use lockgate_wire::{NodeId, PartitionId};
 
 use super::elastic::Duty;
@@ -208,6 +209,15 @@ fn serves_most_alone(cluster: &Cluster, node: usize) -> bool {
     2 * own.filter(|one| one.replicas.len() == 1).count() >= cluster.catalog.partition_count()
 }
 
+/// A healthy leader is mostly without a lease if its last follower's disk takes longer than that lasts.
+fn is_leader(cluster: &Cluster, fault: Fault, node: NodeId, assignment: &Assignment) -> bool {
+    let index = node.0 as usize - 1;
+    let has_lease = |index: usize| cluster.machines[index].leads(assignment.group, cluster.now);
+    let claims =
+        cluster.machines[index].shards.iter().any(|slot| slot.shard.known_leader(assignment.partition) == Some(node));
+    has_lease(index) || (claims && index != fault.node && !(0..cluster.machines.len()).any(has_lease))
+}
+
 /// Compares what a node reports with the fault and the actual leaders.
 fn check_signals(cluster: &Cluster, fault: Fault, node: usize) -> Verdict {
     let (shards, own) = (&cluster.machines[node].shards, (node == fault.node).then_some(fault.kind));
@@ -226,7 +236,7 @@ fn check_signals(cluster: &Cluster, fault: Fault, node: usize) -> Verdict {
         }
         for known in shards.iter().map(|slot| slot.shard.known_leader(assignment.partition)) {
             let is_right = match known {
-                Some(leader) => cluster.machines[leader.0 as usize - 1].leads(assignment.group, cluster.now),
+                Some(leader) => is_leader(cluster, fault, leader, assignment),
                 None => is_isolated || !cluster.plan.layout.is_public(node),
             };
             if !is_right {

@@ -122,6 +122,18 @@ impl Owner {
                 return Some(QueueTotals { appended: work.high_watermark, dropped: work.dropped });
             }
             self.host.set_status(format!("queue {queue} is not drained: {work:?}"));
+            // A copy has no destination for the messages that were already dead in its point, and holds them.
+            if work.dead_letter_error.contains("backup release") && work.ready + work.delayed + work.leased == 0 {
+                let (action, job) = (proto::BackupAction::Release as i32, self.rng.draw());
+                self.native
+                    .call::<proto::BackupOk>(&proto::Backup {
+                        action,
+                        job,
+                        topic: name_of(queue),
+                        ..Default::default()
+                    })
+                    .await;
+            }
             let (max_messages, max_bytes, max_wait_ms) = (DRAIN_MESSAGES, DRAIN_BYTES, DRAIN_WAIT_MS);
             let lease = proto::Lease { topic_id, member, max_messages, max_bytes, max_wait_ms, ..Default::default() };
             let request = self.native.send(&lease, Vec::new()).await;
