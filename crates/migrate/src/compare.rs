@@ -66,6 +66,14 @@ fn key_hash(record: &Record) -> Option<u64> {
 }
 
 impl Pair<'_> {
+    /// Fails if the source's leader has had more than these failures, and so may have restarted.
+    pub(crate) fn check_connection(self, failures: u64) -> Result<()> {
+        if self.source.failures(self.log.leader()?) != failures {
+            return Err(Fault::transient("a connection to its leader in the source has failed"));
+        }
+        Ok(())
+    }
+
     /// Checks the mirror's last record and the gap behind it, which a truncated source has replaced.
     pub(crate) async fn compare_tail(self, offsets: Range<u64>) -> Result<()> {
         let difference = match self.pass(offsets, ALL_KEYS).await? {

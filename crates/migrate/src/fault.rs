@@ -122,7 +122,7 @@ impl fmt::Display for Fault {
 impl std::error::Error for Fault {}
 
 /// The transient failures of one step since it last succeeded.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Outage(Option<(Instant, Fault)>);
 
 impl Outage {

@@ -35,7 +35,7 @@ pub async fn finish(mut migration: Migration, quiet_for: Duration, observe: &mut
             ));
         }
         migration.copy_metadata(if obstacles.is_empty() { Purpose::Finish } else { Purpose::Copy }).await;
-        obstacles.extend(retry(migration.target.timeout, async || expiry::obstacles(&migration).await).await?);
+        obstacles.extend(retry(migration.sides.target.timeout, async || expiry::obstacles(&migration).await).await?);
         for (group, _) in migration.groups.last.commits.iter().filter(|(group, now)| commits.get(*group) != Some(now)) {
             obstacles.push(Finding::error(
                 groups::subject(group),
@@ -54,7 +54,7 @@ pub async fn finish(mut migration: Migration, quiet_for: Duration, observe: &mut
         ));
         return Ok(report);
     }
-    let target = &migration.target;
+    let target = &migration.sides.target;
     let opened = migration.topics.by_name.iter_mut().map(async |(name, topic)| {
         let Some(topic_id) = topic.active_id() else { return };
         topic.failure = retry(target.timeout, async || target.open(name, topic_id).await).await.err();
@@ -96,7 +96,7 @@ pub async fn force_finish(source: SourceConfig, target: Target, selection: Selec
     let mut migration = Migration::new(source, target, Selection { topics, acls: false, ..selection });
     // A failure is expected, and the lag shows how far the copy has come.
     let _ = tokio::time::timeout(LAST_ATTEMPT, migration.copy(CopyMode::default(), &mut |_| {})).await;
-    let target = &migration.target;
+    let target = &migration.sides.target;
     let stopped = migration.topics.by_name.iter().filter_map(|(name, topic)| Some((name, topic.failure.as_ref()?)));
     for (name, fault) in stopped {
         let problem = format!("its copy had stopped: {}", fault.finding("").problem);

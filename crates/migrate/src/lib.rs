@@ -1,8 +1,8 @@
 //! Copies a Kafka cluster's topics, group offsets and ACLs to Lockgate. The source is only read.
 //!
 //! The copier is a client of both sides. Its progress is the target's state, so it resumes on any machine, and two
-//! copiers do no harm. A [`Migration`] works in rounds: it reconciles the topics, reads the source's offsets, and gives
-//! each partition that is behind a slice of time. Everything runs on one task.
+//! copiers do no harm. A [`Migration`] works in rounds: it reconciles the topics, and gives each partition a turn. A slow
+//! turn continues beside the following rounds. Everything runs on one thread.
 
 mod acls;
 mod check;
@@ -12,13 +12,17 @@ mod fault;
 mod finding;
 mod finish;
 mod groups;
+mod lanes;
 mod migration;
 mod options;
 mod partition;
+mod periodic;
 mod report;
+mod round;
 mod settings;
 mod source;
 mod target;
+mod task;
 mod topic;
 mod topics;
 mod verify;

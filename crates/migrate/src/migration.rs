@@ -1,23 +1,33 @@
 //! `migrate copy`: schedules the rounds, and the copies of group offsets and ACLs between them.
 
-use std::time::{Duration, Instant};
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::task::LocalSet;
 
 use crate::acls::{self, Plan};
-use crate::fault::{Kind, Outage, PAUSE, Result, retry};
+use crate::expiry::Retained;
+use crate::fault::{Kind, PAUSE, Result, retry};
 use crate::groups::{self, GroupCopier, Purpose};
+use crate::lanes::Lanes;
+use crate::periodic::Periodic;
+use crate::round::Sides;
 use crate::source::Source;
-use crate::source::metadata::survey;
+use crate::source::metadata::{Cluster, survey};
+use crate::task::Task;
 use crate::topic::{self, TopicCopier};
 use crate::topics::{Topics, orphans, select};
-use crate::{Finding, Report, Selection, SourceConfig, Target, concurrently, expiry};
+use crate::{Finding, Report, Selection, SourceConfig, Target, concurrently};
 
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
 const SURVEY_IN_OUTAGE_EVERY: Duration = Duration::from_millis(300);
+/// How long a round of a following copy waits for the survey, which then continues in the background.
+const SURVEY_WAIT: Duration = Duration::from_millis(500);
 const GROUPS_EVERY: Duration = Duration::from_secs(1);
 const ACLS_EVERY: Duration = Duration::from_secs(5);
-/// A slow periodic step pauses for this multiple of its duration, up to the maximum.
-const REST_FACTOR: u32 = 5;
-const REST_MAX: Duration = Duration::from_secs(30);
+
+/// The source's selected topics, with what the selection leaves in doubt.
+type Survey = Task<Result<(Cluster, Vec<Finding>)>>;
 
 /// How to copy.
 #[derive(Clone, Copy, Default)]
@@ -30,8 +40,7 @@ pub struct CopyMode {
 
 /// A copy from one source to one target.
 pub struct Migration {
-    pub(crate) source: Source,
-    pub(crate) target: Target,
+    pub(crate) sides: Rc<Sides>,
     selection: Selection,
     pub(crate) topics: Topics,
     survey: Periodic<Vec<Finding>>,
@@ -41,37 +50,16 @@ pub struct Migration {
     review: Option<Vec<Finding>>,
 }
 
-/// A step that is repeated, with its last result.
-#[derive(Default)]
-pub(crate) struct Periodic<T> {
-    pub(crate) last: T,
-    /// When it last ended, and how long it rests at least.
-    rest: Option<(Instant, Duration)>,
-    outage: Outage,
-}
-
-impl<T> Periodic<T> {
-    fn is_due(&self, interval: Duration) -> bool {
-        self.rest.is_none_or(|(since, rest)| since.elapsed() >= interval.max(rest))
-    }
-
-    fn record(&mut self, started: Instant, result: Result<T>, limit: Duration) -> Result<()> {
-        // The time of a failure or of the first run, which creates everything, does not predict the next.
-        let is_typical = result.is_ok() && self.rest.is_some();
-        let rest = if is_typical { (started.elapsed() * REST_FACTOR).min(REST_MAX) } else { Duration::ZERO };
-        self.rest = Some((Instant::now(), rest));
-        if let Some(outcome) = self.outage.record(started, result, limit)? {
-            self.last = outcome;
-        }
-        Ok(())
-    }
+async fn copy_acls(Sides { source, target, .. }: &Sides) -> Result<acls::Outcome> {
+    Plan::read(source, &target.namespace).await?.apply(target, true).await
 }
 
 impl Migration {
     /// Connects to nothing yet.
     pub fn new(source: SourceConfig, target: Target, selection: Selection) -> Self {
         let (topics, survey, groups, acls) = Default::default();
-        Self { source: Source::new(source), target, selection, topics, survey, groups, acls, review: None }
+        let sides = Rc::new(Sides { source: Source::new(source), target, lanes: Lanes::default() });
+        Self { sides, selection, topics, survey, groups, acls, review: None }
     }
 
     /// Copies at least what the source has now, and passes the progress to `observe` after each round. A topic's
@@ -85,28 +73,49 @@ impl Migration {
     }
 
     pub(crate) async fn catch_up(&mut self, mode: CopyMode, observe: &mut dyn FnMut(&Report)) -> Result<()> {
-        let limit = if mode.follows { Duration::MAX } else { self.target.timeout };
-        self.topics.by_name.values_mut().flat_map(|topic| &mut topic.partitions).for_each(|one| one.renew_goal());
-        let mut is_first = true;
+        // The background tasks of an earlier call have ended with their `LocalSet`.
+        self.topics.renew_goals();
+        self.groups.cancel();
+        self.acls.cancel();
+        LocalSet::new().run_until(self.run_rounds(mode, observe)).await
+    }
+
+    async fn run_rounds(&mut self, mode: CopyMode, observe: &mut dyn FnMut(&Report)) -> Result<()> {
+        let limit = if mode.follows { Duration::MAX } else { self.sides.target.timeout };
+        let (mut is_first, mut survey, mut review) = (true, None, None);
         loop {
             let has_outage = self.topics.has_outage() || self.survey.outage.is_ongoing();
             if std::mem::take(&mut is_first)
+                || survey.is_some()
                 || self.survey.is_due(if has_outage { SURVEY_IN_OUTAGE_EVERY } else { SURVEY_EVERY })
             {
-                self.reconcile(limit).await?;
+                self.reconcile(&mut survey, limit).await?;
             }
-            let has_backlog = self.topics.copy(&self.source, &self.target, limit).await;
+            let has_backlog = self.topics.copy(&self.sides, limit).await;
             for (name, topic) in self.topics.by_name.iter_mut().filter(|_| mode.recopies) {
-                is_first |= retry(limit, async || topic.replace_if_diverged(&self.target, name).await).await?;
+                is_first |= retry(limit, async || topic.replace_if_diverged(&self.sides.target, name).await).await?;
             }
             let topics = || self.topics.by_name.values();
             let has_ended = topics().len() > 0 && topics().all(TopicCopier::has_ended);
             let has_caught_up = !self.survey.outage.is_ongoing()
+                && survey.is_none()
                 && topics().all(|topic| topic.has_ended() || (topic.active_id().is_some() && topic.has_reached_goal()));
-            if has_caught_up && self.review.is_none() {
-                self.review = Some(retry(limit, async || self.review().await).await?);
+            if has_caught_up && self.review.is_none() && review.is_none() {
+                review = Some(self.start_review(limit));
+            }
+            let wait = match mode.follows {
+                false => Duration::MAX,
+                true if has_ended => self.sides.target.timeout,
+                true => Duration::ZERO,
+            };
+            if let Some(task) = &mut review
+                && let Some(findings) = task.result(wait).await
+            {
+                (self.review, review) = (Some(findings?), None);
             }
             if has_ended || (has_caught_up && !mode.follows) {
+                // A turn in flight may yet find a fault, or that the source has grown.
+                self.topics.collect(&self.sides.target, |_| Duration::MAX).await;
                 return Ok(());
             }
             if mode.follows && !self.survey.outage.is_ongoing() {
@@ -119,55 +128,70 @@ impl Migration {
         }
     }
 
-    async fn reconcile(&mut self, limit: Duration) -> Result<()> {
-        let started = Instant::now();
-        let result = match select(&self.source, &self.selection).await {
+    /// Starts a survey unless one is running, and adopts it once it has ended.
+    async fn reconcile(&mut self, survey: &mut Option<Survey>, limit: Duration) -> Result<()> {
+        let task = survey.get_or_insert_with(|| {
+            let (sides, selection) = (self.sides.clone(), self.selection.clone());
+            Task::start(async move { select(&sides.source, &selection).await })
+        });
+        let started = task.started;
+        let wait = if limit == Duration::MAX { SURVEY_WAIT.saturating_sub(started.elapsed()) } else { Duration::MAX };
+        let Some(surveyed) = task.result(wait).await else { return Ok(()) };
+        *survey = None;
+        let result = match surveyed {
             Ok((cluster, findings)) => {
-                self.topics.reconcile(&self.source, &self.target, cluster, limit).await;
+                self.topics.reconcile(&self.sides.source, &self.sides.target, cluster, limit).await;
                 Ok(findings)
             }
             // A wrong address should not take the whole timeout to show.
             Err(fault) if self.topics.cluster.brokers.is_empty() && limit != Duration::MAX => return Err(fault),
             Err(fault) => {
-                self.topics.notice_opened(&self.target).await;
+                self.topics.notice_opened(&self.sides.target).await;
                 Err(fault)
             }
         };
-        self.survey.record(started, result, limit)
+        self.survey.record(started.elapsed(), result, limit)
     }
 
-    async fn review(&self) -> Result<Vec<Finding>> {
-        let mut findings = orphans(&self.target, &self.selection, &self.topics.cluster).await?;
-        findings.retain(|finding| self.topics.by_name.keys().all(|name| topic::subject(name) != finding.subject));
-        for warning in
-            concurrently(self.topics.by_name.iter().map(|(name, one)| expiry::warning(&self.target, name, one))).await
-        {
-            findings.extend(warning?);
-        }
-        Ok(findings)
-    }
-
-    async fn follow_metadata(&mut self) {
-        if self.selection.groups && self.groups.is_due(GROUPS_EVERY) {
-            let (source, target, ends) = (&self.source, &self.target, &self.topics.ends());
-            let copier = GroupCopier { source, target, selection: &self.selection, ends, purpose: Purpose::Copy };
-            if let Err(fault) =
-                self.groups.record(Instant::now(), copier.run(&self.topics.cluster).await, Duration::MAX)
-            {
-                self.groups.last = fault.into();
+    /// Looks for mirrors without a source, and for records that would expire.
+    fn start_review(&self, limit: Duration) -> Task<Result<Vec<Finding>>> {
+        let (sides, selection, cluster) = (self.sides.clone(), self.selection.clone(), self.topics.cluster.clone());
+        let topics = Vec::from_iter(self.topics.by_name.iter().map(|(name, one)| (name.clone(), Retained::of(one))));
+        let review = async move || {
+            let mut findings = orphans(&sides.target, &selection, &cluster).await?;
+            findings.retain(|finding| topics.iter().all(|(name, _)| topic::subject(name) != finding.subject));
+            let warnings = topics.iter().filter_map(|(name, one)| Some(one.as_ref()?.warning(&sides.target, name)));
+            for warning in concurrently(warnings).await {
+                findings.extend(warning?);
             }
+            Ok(findings)
+        };
+        Task::start(retry(limit, review))
+    }
+
+    /// Both steps run in the background, since they wait for brokers that most partitions do not need.
+    async fn follow_metadata(&mut self) {
+        self.groups.collect().await;
+        self.acls.collect().await;
+        if self.selection.groups && self.groups.is_due(GROUPS_EVERY) {
+            let (sides, selection) = (self.sides.clone(), self.selection.clone());
+            let (cluster, ends) = (self.topics.cluster.clone(), self.topics.ends());
+            self.groups.start(async move {
+                let Sides { source, target, .. } = &*sides;
+                GroupCopier { source, target, selection: &selection, ends: &ends, purpose: Purpose::Copy }
+                    .run(&cluster)
+                    .await
+            });
         }
         if self.selection.acls && self.acls.is_due(ACLS_EVERY) {
-            let (started, result) = (Instant::now(), self.copy_acls().await);
-            if let Err(fault) = self.acls.record(started, result, Duration::MAX) {
-                self.acls.last = fault.into();
-            }
+            let sides = self.sides.clone();
+            self.acls.start(async move { copy_acls(&sides).await });
         }
     }
 
     /// Copies the group offsets and the ACLs once.
     pub(crate) async fn copy_metadata(&mut self, purpose: Purpose) {
-        let (source, target, ends) = (&self.source, &self.target, &self.topics.ends());
+        let (source, target, ends) = (&self.sides.source, &self.sides.target, &self.topics.ends());
         if self.selection.groups {
             let (copier, mut fresh) = (GroupCopier { source, target, selection: &self.selection, ends, purpose }, None);
             let copied = retry(target.timeout, async || {
@@ -180,12 +204,9 @@ impl Migration {
             self.groups.last = copied.await.unwrap_or_else(Into::into);
         }
         if self.selection.acls {
-            self.acls.last = retry(target.timeout, async || self.copy_acls().await).await.unwrap_or_else(Into::into);
+            self.acls.last =
+                retry(target.timeout, async || copy_acls(&self.sides).await).await.unwrap_or_else(Into::into);
         }
-    }
-
-    async fn copy_acls(&self) -> Result<acls::Outcome> {
-        Plan::read(&self.source, &self.target.namespace).await?.apply(&self.target, true).await
     }
 
     /// The state so far.

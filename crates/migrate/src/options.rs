@@ -66,7 +66,7 @@ impl SourceConfig {
 }
 
 /// What to migrate.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Selection {
     /// Glob patterns of topics. None selects all.
     pub topics: Vec<String>,

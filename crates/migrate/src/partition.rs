@@ -4,7 +4,7 @@
 //! source's log still continues it.
 
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::{TryStreamExt, stream};
 use lockgate_wire::batch::mirror::MAX_APPEND_OFFSETS;
@@ -12,6 +12,7 @@ use lockgate_wire::proto::MirrorProgress;
 
 use crate::compare::Pair;
 use crate::fault::{Fault, Outage, Result};
+use crate::lanes::Slice;
 use crate::report::Volume;
 use crate::source::log::{Bounds, Log};
 use crate::target::Mirror;
@@ -31,15 +32,7 @@ pub(crate) struct Terms {
     pub(crate) tombstone_ms: Option<u64>,
 }
 
-/// A partition's share of a round.
-#[derive(Clone, Copy)]
-pub(crate) struct Slice {
-    pub(crate) duration: Duration,
-    /// Appends in flight.
-    pub(crate) window: usize,
-}
-
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct PartitionCopier {
     /// The source's, when they were last read.
     pub(crate) bounds: Bounds,
@@ -100,6 +93,11 @@ impl PartitionCopier {
         (self.goal, self.has_reached_goal, self.checked) = (None, false, None);
     }
 
+    /// Makes the next slice check that the source's log still continues the mirror.
+    pub(crate) fn forget_check(&mut self) {
+        self.checked = None;
+    }
+
     pub(crate) fn is_behind(&self, bounds: Bounds) -> bool {
         self.progress.copied_end < bounds.stable
     }
@@ -108,11 +106,11 @@ impl PartitionCopier {
         &mut self,
         pair: Pair<'_>,
         terms: Terms,
-        bounds: Result<Bounds>,
-        slice: Slice,
+        bounds: Bounds,
+        mut slice: Slice<'_>,
     ) -> Result<()> {
         let checked = self.checked.take();
-        self.bounds = bounds?;
+        self.bounds = bounds;
         let goal = *self.goal.get_or_insert(self.bounds.stable);
         let failures = pair.source.failures(pair.log.leader()?);
         let current = Some((pair.log.clone(), failures));
@@ -125,10 +123,10 @@ impl PartitionCopier {
             self.checkpoint(pair).await?;
         }
         self.follow_start(pair).await?;
-        self.copy(pair, failures, slice).await?;
+        self.copy(pair, failures, &slice).await?;
         let reaches_goal = !self.has_reached_goal && self.progress.copied_end >= goal;
         if !self.is_behind(self.bounds) {
-            self.caught_up(pair, terms).await?;
+            self.caught_up(pair, terms, &mut slice).await?;
         }
         if reaches_goal {
             self.checkpoint(pair).await?;
@@ -192,16 +190,14 @@ impl PartitionCopier {
         Ok(())
     }
 
-    async fn copy(&mut self, pair: Pair<'_>, failures: u64, slice: Slice) -> Result<()> {
+    async fn copy(&mut self, pair: Pair<'_>, failures: u64, slice: &Slice<'_>) -> Result<()> {
         let (stable, deadline) = (self.bounds.stable, Instant::now() + slice.duration);
         let chunks = stream::try_unfold(self.progress.copied_end, |offset| async move {
             if offset >= stable || Instant::now() >= deadline {
                 return Ok(None);
             }
             let chunk = pair.log.fetch(pair.source, offset).await?;
-            if pair.source.failures(pair.log.leader()?) != failures {
-                return Err(Fault::transient("a connection to its leader in the source has failed"));
-            }
+            pair.check_connection(failures)?;
             let next = chunk.offsets.end;
             Ok(Some((chunk, next)))
         });
@@ -222,11 +218,12 @@ impl PartitionCopier {
     }
 
     /// A copy that took longer than the source keeps tombstones may have values that were deleted meanwhile.
-    async fn caught_up(&mut self, pair: Pair<'_>, terms: Terms) -> Result<()> {
+    async fn caught_up(&mut self, pair: Pair<'_>, terms: Terms, slice: &mut Slice<'_>) -> Result<()> {
         let progress = &mut self.progress;
         let is_overdue = progress.complete_ms == OVERDUE
             || terms.tombstone_ms.is_some_and(|ms| unix_ms().abs_diff(progress.complete_ms) >= ms);
         if progress.may_lack_tombstones && is_overdue {
+            slice.await_comparison().await;
             Box::pin(Pair { is_compacted: true, ..pair }.compare(progress.copied_end, false)).await?;
         }
         (progress.complete_ms, progress.has_caught_up, progress.may_lack_tombstones) =

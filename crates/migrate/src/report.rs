@@ -36,6 +36,8 @@ pub struct TopicReport {
     pub bytes: u64,
     /// The source's offsets that are not copied.
     pub lag: u64,
+    /// The lag omits partitions whose offsets are not known yet.
+    pub is_lag_partial: bool,
 }
 
 /// How far a topic has come.

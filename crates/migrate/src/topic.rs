@@ -1,5 +1,6 @@
 //! Creates a topic's mirror, and keeps its settings and partition count equal to the source's.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use lockgate_client::TopicSpec;
@@ -9,6 +10,7 @@ use lockgate_wire::proto::{self, DescribeTopicOk};
 use crate::compare::Pair;
 use crate::fault::{Fault, Kind, Outage, Result};
 use crate::partition::{PartitionCopier, Terms};
+use crate::round::Turn;
 use crate::settings::Settings;
 use crate::source::Source;
 use crate::source::metadata::SourceTopic;
@@ -16,6 +18,8 @@ use crate::target::{MIRROR, Mirror, Target, mirrored};
 use crate::{Finding, TopicReport, TopicState};
 
 const METADATA_DELAY: Duration = Duration::from_secs(3);
+/// A partition's lag is reported as outdated once its turn has lasted this long.
+const LONG_TURN: Duration = Duration::from_secs(10);
 
 /// What the target has under a source topic's name.
 pub(crate) enum Counterpart {
@@ -70,6 +74,10 @@ pub(crate) struct TopicCopier {
     pub(crate) failure: Option<Fault>,
     pub(crate) outage: Outage,
     pub(crate) partitions: Vec<PartitionCopier>,
+    /// By partition. Each replaces its entry of `partitions` when it ends.
+    pub(crate) turns: BTreeMap<usize, Turn>,
+    /// The leaders of the mirror's partitions, when it was last described.
+    pub(crate) leaders: Vec<u32>,
     pub(crate) terms: Terms,
     pub(crate) settings: Settings,
     suspected_since: Option<Instant>,
@@ -109,6 +117,7 @@ impl TopicCopier {
                 admin.create_topic(TopicSpec { name, partitions, settings, ..TopicSpec::default() }).await?.0
             }
             Counterpart::Mirror(mirror) => {
+                self.leaders = mirror.partitions.iter().map(|partition| partition.leader_node).collect();
                 self.update(target, &mirror, partitions).await?;
                 mirror.topic_id
             }
@@ -128,9 +137,11 @@ impl TopicCopier {
             }
         };
         if self.topic_id.replace(topic_id) != Some(topic_id) {
+            self.turns.clear();
             self.partitions.clear();
         }
         self.suspected_since = None;
+        self.turns.retain(|partition, _| *partition < partitions);
         self.partitions.resize_with(partitions, PartitionCopier::default);
         Ok(())
     }
@@ -141,6 +152,7 @@ impl TopicCopier {
         // The new settings must not hide that tombstones have expired under the old ones.
         let was_compacted = mirror.settings.iter().any(|one| one.name == "cleanup" && one.value.contains("compact"));
         if was_compacted && (changes.contains_key("delete_retention_ms") || changes.contains_key("cleanup")) {
+            self.turns.clear();
             self.partitions.resize_with(present, PartitionCopier::default);
             for (partition, copier) in (0..).zip(&mut self.partitions) {
                 copier.make_overdue(Mirror { target, topic_id: mirror.topic_id, partition }).await?;
@@ -188,7 +200,12 @@ impl TopicCopier {
             self.settings.findings.iter().cloned().chain(self.failure.iter().map(|fault| fault.finding(&subject))),
         );
         let mut outages = self.partitions.iter().map(|partition| &partition.outage).chain([&self.outage]);
-        findings.extend(outages.find_map(|outage| outage.finding(&subject)).filter(|_| !self.has_ended()));
+        let slow = self.turns.iter().find(|(_, turn)| turn.started.elapsed() >= LONG_TURN).map(|(partition, _)| {
+            let problem =
+                format!("partition {partition} is waiting for a broker or a comparison, so its lag may be outdated");
+            Finding::outage(&subject, problem)
+        });
+        findings.extend(outages.find_map(|outage| outage.finding(&subject)).or(slow).filter(|_| !self.has_ended()));
         if let Some(fault) = &self.replaced {
             let problem = format!("its mirror was replaced: {}", fault.finding("").problem);
             findings.push(Finding::warning(&subject, problem, "restart its consumers on the target"));
@@ -206,6 +223,8 @@ impl TopicCopier {
         };
         let (records, bytes) = (sum(|one| one.volume.records), sum(|one| one.volume.bytes));
         let lag = if self.is_finished { 0 } else { sum(PartitionCopier::lag) };
-        TopicReport { name: name.into(), partitions: self.partitions.len(), state, records, bytes, lag }
+        let is_lag_partial =
+            !self.has_ended() && (self.topic_id.is_none() || self.partitions.iter().any(|one| one.bounds.seen_ms == 0));
+        TopicReport { name: name.into(), partitions: self.partitions.len(), state, records, bytes, lag, is_lag_partial }
     }
 }

@@ -1,25 +1,23 @@
 //! The selected topics, and the rounds in which their partitions are copied.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::compare::Pair;
-use crate::fault::{Fault, Kind, Outage, Result};
+use crate::fault::{Fault, Kind, Result};
 use crate::groups::Ends;
+use crate::lanes::ROUND;
 use crate::options::matches;
-use crate::partition::Slice;
+use crate::round::{self, Sides, Work};
 use crate::settings::is_stream;
+use crate::source::Source;
 use crate::source::metadata::{self, Cluster};
-use crate::source::{Source, log};
-use crate::target::{Mirror, Target, mirrored};
+use crate::target::{Target, mirrored};
 use crate::topic::{TopicCopier, subject};
-use crate::{CONCURRENCY, Finding, Selection, concurrently};
+use crate::{Finding, Selection, concurrently};
 
-/// About how long a round lasts while there is a backlog.
-const ROUND: Duration = Duration::from_secs(2);
-const SLICE_MIN: Duration = Duration::from_millis(100);
-/// Appends in flight, which the partitions of a round share. Each gets at least two.
-const WINDOW: usize = 8;
+/// How long a round waits for its turns. The others continue beside the following rounds.
+const ROUND_MAX: Duration = ROUND.saturating_add(Duration::from_millis(500));
 
 /// Reads the selected streams, and reports what the selection leaves in doubt.
 pub(crate) async fn select(source: &Source, selection: &Selection) -> Result<(Cluster, Vec<Finding>)> {
@@ -54,9 +52,13 @@ pub(crate) async fn orphans(target: &Target, selection: &Selection, cluster: &Cl
 
 const ORPHAN_REMEDY: &str = "delete the mirror, or keep its records with `migrate finish --force --topic NAME`";
 
+async fn is_open(target: &Target, name: &str) -> bool {
+    matches!(target.describe(name).await, Ok(Some(current)) if mirrored(&current).is_none())
+}
+
 #[derive(Default)]
 pub(crate) struct Topics {
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: Rc<Cluster>,
     pub(crate) by_name: BTreeMap<String, TopicCopier>,
 }
 
@@ -75,53 +77,64 @@ impl Topics {
             topic.failure = topic.outage.record(started, result, limit).err();
         });
         concurrently(tasks).await;
-        self.cluster = cluster;
+        self.cluster = Rc::new(cluster);
     }
 
-    /// Gives every partition a slice. Returns whether a backlog remains.
-    pub(crate) async fn copy(&mut self, source: &Source, target: &Target, limit: Duration) -> bool {
-        let (mut work, round) = (Vec::new(), Instant::now());
+    /// Gives every idle partition a turn. Returns whether a backlog remains.
+    pub(crate) async fn copy(&mut self, sides: &Rc<Sides>, limit: Duration) -> bool {
+        let (round, mut due) = (Instant::now(), Vec::new());
+        self.collect(&sides.target, |_| Duration::ZERO).await;
         for (name, topic) in &mut self.by_name {
             let (Some(topic_id), Some(original)) = (topic.active_id(), self.cluster.topics.get(name)) else { continue };
-            for ((copier, log), partition) in topic.partitions.iter_mut().zip(&original.logs).zip(0..) {
-                let (mirror, is_compacted) =
-                    (Mirror { target, topic_id, partition }, topic.terms.tombstone_ms.is_some());
-                work.push((copier, Pair { source, log, mirror, is_compacted }, topic.terms));
-            }
-        }
-        let bounds = log::bounds(source, &Vec::from_iter(work.iter().map(|(_, pair, _)| pair.log))).await;
-        let behind = work.iter().zip(&bounds).filter(|((one, ..), at)| at.as_ref().is_ok_and(|at| one.is_behind(*at)));
-        let behind = behind.count().max(1);
-        let slice = Slice {
-            duration: (ROUND / behind.div_ceil(CONCURRENCY) as u32).max(SLICE_MIN),
-            window: (WINDOW / behind).max(2),
-        };
-        let tasks = work.into_iter().zip(bounds).map(async |((copier, pair, terms), bounds)| {
-            let (mut started, end) = (if bounds.is_ok() { Instant::now() } else { round }, copier.end());
-            let result = copier.run(pair, terms, bounds, slice).await;
-            if end.is_some() && copier.end() > end {
-                (copier.outage, started) = (Outage::default(), Instant::now());
-            }
-            let result = result.map_err(|fault| fault.in_partition(pair.mirror.partition));
-            let result = copier.outage.record(started, result, limit);
-            (pair.log, result.map(|done| done.is_some() && copier.is_behind(copier.bounds)))
-        });
-        let mut has_backlog = false;
-        for (log, result) in concurrently(tasks).await {
-            match result {
-                Ok(is_behind) => has_backlog |= is_behind,
-                Err(_) if self.by_name[log.topic.as_str()].has_ended() => {}
-                Err(fault) => {
-                    // The records of a topic that was opened meanwhile differ from the source's, which is no fault.
-                    let current =
-                        if fault.kind == Kind::Diverged { target.describe(&log.topic).await } else { Ok(None) };
-                    if !matches!(&current, Ok(Some(topic)) if mirrored(topic).is_none()) {
-                        self.by_name.entry(log.topic.to_string()).or_default().failure.get_or_insert(fault);
-                    }
+            for (partition, (copier, log)) in topic.partitions.iter_mut().zip(&original.logs).enumerate() {
+                if !topic.turns.contains_key(&partition) {
+                    let leader = topic.leaders.get(partition).copied().unwrap_or(0);
+                    due.push(Work { log: log.clone(), topic_id, leader, terms: topic.terms, copier: copier.clone() });
+                    // In case the turn is cancelled.
+                    copier.forget_check();
                 }
             }
         }
+        for (log, turn) in round::start(sides, due, limit) {
+            let topic = self.by_name.get_mut(log.topic.as_str()).expect("the turn's work came from this topic");
+            topic.turns.insert(log.partition as usize, turn);
+        }
+        let wait = |started| if started < round { Duration::ZERO } else { ROUND_MAX.saturating_sub(round.elapsed()) };
+        self.collect(&sides.target, wait).await
+    }
+
+    /// Adopts the results of the turns that end within `wait` for their start time. Returns whether a backlog remains.
+    pub(crate) async fn collect(&mut self, target: &Target, wait: impl Fn(Instant) -> Duration) -> bool {
+        let mut has_backlog = false;
+        for (name, topic) in &mut self.by_name {
+            for partition in Vec::from_iter(topic.turns.keys().copied()) {
+                if topic.has_ended() {
+                    break;
+                }
+                let turn = topic.turns.get_mut(&partition).expect("only this loop removes turns");
+                let Some((copier, result)) = turn.result(wait(turn.started)).await else { continue };
+                topic.turns.remove(&partition);
+                topic.partitions[partition] = copier;
+                match result {
+                    Ok(is_behind) => has_backlog |= is_behind,
+                    // The records of a topic that was opened meanwhile differ from the source's, which is no fault.
+                    Err(fault) if fault.kind == Kind::Diverged && is_open(target, name).await => {}
+                    Err(fault) => topic.failure = Some(fault),
+                }
+            }
+            if topic.has_ended() {
+                topic.turns.clear();
+            }
+        }
         has_backlog
+    }
+
+    /// Cancels all turns, and makes the source's next stable offsets the goals.
+    pub(crate) fn renew_goals(&mut self) {
+        for topic in self.by_name.values_mut() {
+            topic.turns.clear();
+            topic.partitions.iter_mut().for_each(|one| one.renew_goal());
+        }
     }
 
     /// Without the source, only a forced finish can end the copy.
@@ -129,8 +142,7 @@ impl Topics {
         for (name, topic) in
             self.by_name.iter_mut().filter(|(_, topic)| !topic.has_ended() && !topic.partitions.is_empty())
         {
-            topic.is_finished =
-                matches!(target.describe(name).await, Ok(Some(current)) if mirrored(&current).is_none());
+            topic.is_finished = is_open(target, name).await;
             if !topic.is_finished {
                 break;
             }

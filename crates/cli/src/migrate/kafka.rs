@@ -116,14 +116,18 @@ fn present(report: copier::Report) -> Report {
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     findings.sort();
     findings.dedup();
-    let rows = topics.iter().map(|TopicReport { name, partitions, state, records, bytes, lag }| {
+    let rows = topics.iter().map(|TopicReport { name, partitions, state, records, bytes, lag, is_lag_partial }| {
+        let lag = if *is_lag_partial { "unknown".into() } else { lag.to_string() };
         let (name, size) = (escape::line(name).to_string(), output::bytes(*bytes as f64));
-        [name, partitions.to_string(), state.name().into(), records.to_string(), size, lag.to_string()]
+        [name, partitions.to_string(), state.name().into(), records.to_string(), size, lag]
     });
     let table = output::table(["TOPIC", "PARTITIONS", "STATE", "RECORDS", "SIZE", "LAG"], rows);
     let summary = format!("{table}\n{}, {}", output::count(groups as u64, "group"), output::count(acls as u64, "ACL"));
-    let topics = topics.iter().map(|TopicReport { name, partitions, state, records, bytes, lag }| {
-        json!({ "name": name, "partitions": partitions, "state": state.name(), "records": records, "bytes": bytes, "lag": lag })
+    let topics = topics.iter().map(|TopicReport { name, partitions, state, records, bytes, lag, is_lag_partial }| {
+        json!({
+            "name": name, "partitions": partitions, "state": state.name(), "records": records, "bytes": bytes,
+            "lag": lag, "lag_known": !is_lag_partial,
+        })
     });
     let details = json!({ "topics": Vec::from_iter(topics), "groups": groups, "acls": acls });
     Report { source: Kind::Kafka, findings, summary, details }
@@ -156,8 +160,12 @@ impl<'a> Progress<'a> {
         let (records, size) =
             (output::count(sum(|one| one.records), "record"), output::bytes(sum(|one| one.bytes) as f64));
         let topics = output::count(report.topics.len() as u64, "topic");
-        let known = if report.findings.iter().any(Finding::is_outage) { "last known " } else { "" };
-        let mut totals = format!("copied {records} ({size}) of {topics}; {known}lag {}", sum(|one| one.lag));
+        let lag = match sum(|one| one.lag) {
+            _ if report.topics.iter().any(|topic| topic.is_lag_partial) => "lag unknown".into(),
+            lag if report.findings.iter().any(Finding::is_outage) => format!("last known lag {lag}"),
+            lag => format!("lag {lag}"),
+        };
+        let mut totals = format!("copied {records} ({size}) of {topics}; {lag}");
         if let failed @ 1.. = sum(|one| u64::from(one.state == TopicState::Failed)) {
             totals += &format!("; {failed} failed");
         }
