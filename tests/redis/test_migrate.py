@@ -207,6 +207,28 @@ def test_a_repeated_finish_reports_late_writes(server, migration, theirs, resp):
     assert migration.run(*FINISH).succeeded()["lag"] is None
 
 
+def test_a_repeated_finish_ignores_writes_during_an_earlier_snapshot(migration, theirs):
+    apply(theirs, "MSET a 1 b 1; CONFIG SET rdb-key-save-delay 3000000; BGSAVE; SET c 1")
+    migration.run("copy").succeeded()
+    migration.run(*FINISH).succeeded()
+    until(lambda: statistic(theirs, "rdb_bgsave_in_progress").endswith(":0"))
+    migration.run(*FINISH).succeeded()
+
+
+def test_finish_notices_a_write_during_its_comparison(migration, theirs, resp):
+    theirs.pipeline(("SET", number, 1) for number in range(50_000))
+    with migration.start(*FOLLOW) as copier:
+        until(lambda: "lag 0" in copier.log())
+        apply(resp, "SET 0 1")
+        scans = statistic(theirs, "cmdstat_scan")
+        with migration.start(*FINISH) as finish:
+            # No pause, since the comparison is short.
+            while statistic(theirs, "cmdstat_scan") == scans:
+                assert finish.process.poll() is None, finish.log()
+            apply(theirs, "RPUSH jobs a; LPOP jobs")
+            assert "still in use" in finish.wait().errors["Redis"]
+
+
 def test_every_kind_of_change_is_followed(migration, theirs, resp):
     changes = ["SET k 1; ZADD z 1 a", "EXPIRE k 5000", "PERSIST k", "RENAME k l", "MOVE l 1", "SWAPDB 0 1"]
     changes += [
@@ -253,6 +275,17 @@ def test_a_copier_that_misses_the_finish_is_fenced(single, cache, migration, the
         copier.process.send_signal(signal.SIGCONT)
         until(lambda: "no longer known" in copier.log())
         assert resp.call("MGET", "a", "b") == [b"ours", b"ours"]
+
+
+def test_an_emptied_cache_is_not_refilled_without_its_state(single, cache, migration, theirs, resp):
+    apply(theirs, "RPUSH jobs a")
+    migration.run("copy").succeeded()
+    migration.run(*FINISH).succeeded()
+    assert resp.call("LPOP", "jobs") == b"a"
+    single.cli("topic", "delete", f"{cache.topic}.migration")
+    for command in (("check",), ("copy",), FOLLOW):
+        assert "has been in use" in migration.run(*command).errors[f"cache {cache.topic}"]
+    assert resp.call("DBSIZE") == 0
 
 
 def test_a_source_that_restarts_empty_stops_the_copy(server, migration, cache, theirs, resp):
@@ -306,10 +339,10 @@ def test_an_unsuitable_cache_is_refused(single, cache, migration, theirs, resp):
     apply(resp, "SET other 1")
     assert "no migration has copied" in migration.run("copy").errors[subject]
     assert "no migration to it" in migration.run(*FINISH).errors[subject]
-    assert resp.call("DEL", "other") == 1
-    apply(resp, "CONFIG SET maxmemory-policy allkeys-lru")
+    single.cli("topic", "delete", cache.topic)
+    single.cli("topic", "create", cache.topic, "--kind", "cache", "--set", "eviction=evict_lru")
     assert "eviction=reject" in migration.run("copy").errors[subject]
-    apply(resp, "CONFIG SET maxmemory-policy noeviction maxmemory 4mb")
+    alter(single, cache, eviction="reject", max_bytes="1MiB")
     full = migration.run(*FOLLOW)
     assert (full.status, "is full" in full.stderr) == (1, True)
     single.cli("topic", "delete", cache.topic)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use lockgate_client::core::Resend;
 use lockgate_client::{Cache, Client, ClientError};
 use lockgate_wire::proto::{self, CacheAction, CacheOp, CacheResult, CacheWriter};
@@ -24,6 +25,11 @@ pub(crate) struct Link {
     writer: Option<(u64, Arc<AtomicU64>)>,
 }
 
+fn any_key(cache: &Cache, partition: u32) -> Bytes {
+    let key = (0_u64..).map(|number| number.to_string()).find(|key| cache.partition_of(key.as_bytes()) == partition);
+    key.unwrap_or_default().into()
+}
+
 impl Link {
     pub(crate) fn new(client: Client, timeout: Duration) -> Self {
         Self { client, timeout, writer: None }
@@ -33,11 +39,9 @@ impl Link {
     pub(crate) async fn fence(&self, cache: &Cache, id: u64, epoch: u64) -> Result<Self, ClientError> {
         let sequence = epoch << REQUEST_BITS;
         for partition in 0..cache.topic().partitions {
-            let key =
-                (0_u64..).map(|number| number.to_string()).find(|key| cache.partition_of(key.as_bytes()) == partition);
             // No key has version 0, so this write changes nothing.
             let nothing =
-                CacheOp { if_version: Some(0), ..CacheOp::new(CacheAction::Delete, key.unwrap_or_default().into()) };
+                CacheOp { if_version: Some(0), ..CacheOp::new(CacheAction::Delete, any_key(cache, partition)) };
             let writer = CacheWriter { id, sequence, resent_after_ms: None };
             self.send(cache, partition, vec![nothing], Some(writer)).await?;
         }
@@ -85,6 +89,20 @@ impl Link {
             all.push(self.client.request(&request, self.timeout, Resend::Safe).await?.0);
         }
         Ok(all)
+    }
+
+    /// Whether the cache has ever had a key. A watch starts at its partition's version, which only grows.
+    pub(crate) async fn was_written(&self, cache: &Cache) -> Result<bool, ClientError> {
+        for partition in 0..cache.topic().partitions {
+            let watches = vec![proto::WatchedKey { key: any_key(cache, partition), ..Default::default() }];
+            let request =
+                proto::CacheTransaction { topic_id: cache.topic().id.0, partition, watches, ..Default::default() };
+            let started: proto::CacheTransactionOk = self.client.request(&request, self.timeout, Resend::Safe).await?.0;
+            if started.watches.iter().any(|watch| watch.position > 0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// For each partition, the version since which only this link's writer has written to it, if that is known of all.

@@ -8,7 +8,7 @@ use super::info::{Info, SOURCE};
 use super::job::{Halt, Job, find_cache};
 use super::keys::SourceScan;
 use super::progress::Progress;
-use super::session::{check_empty, check_eviction};
+use super::session::{check_eviction, check_unused};
 use super::sizes::Sizes;
 use super::store::Store;
 use super::tracker::Tracker;
@@ -163,7 +163,7 @@ impl Check<'_> {
         let totals = link.totals(&cache).await?;
         let usable = match Store::find(job).await? {
             Some((_, state)) => state.check_source(job, info.run_id()),
-            None => check_empty(job, &totals),
+            None => check_unused(job, &totals, link.was_written(&cache).await?),
         };
         self.findings.extend(usable.err().into_iter().chain(check_eviction(job, &totals).err()));
         if totals.len() > 1 && info.commands().any(|(name, _)| name == "exec" || name.starts_with("eval")) {

@@ -26,13 +26,17 @@ pub(super) struct Info(BTreeMap<String, String>);
 pub(super) struct WriteCounter {
     saved_at: u64,
     writes: u64,
+    /// A running snapshot keeps the writes since its fork in the counter when it ends.
+    #[serde(default)]
+    is_saving: bool,
 }
 
 impl WriteCounter {
     /// A lower bound of the writes since `earlier`. `None`: a snapshot hides whether there were any.
     pub(super) fn since(self, earlier: Self) -> Option<u64> {
         let exact = self.writes.checked_sub(earlier.writes).filter(|_| self.saved_at == earlier.saved_at);
-        exact.or((self.writes > 0).then_some(self.writes))
+        let certain = self.writes.saturating_sub(if earlier.is_saving { earlier.writes } else { 0 });
+        exact.or((certain > 0).then_some(certain))
     }
 }
 
@@ -67,7 +71,11 @@ impl Info {
     }
 
     pub(super) fn write_counter(&self) -> WriteCounter {
-        WriteCounter { saved_at: self.number("rdb_last_save_time"), writes: self.number("rdb_changes_since_last_save") }
+        WriteCounter {
+            saved_at: self.number("rdb_last_save_time"),
+            writes: self.number("rdb_changes_since_last_save"),
+            is_saving: self.number("rdb_bgsave_in_progress") == 1,
+        }
     }
 
     /// The commands that have been called, and how often.

@@ -146,6 +146,10 @@ impl<'a> Mirror<'a> {
         let end = tokio::time::Instant::now() + period;
         self.sync().await?;
         tokio::time::sleep_until(end).await;
+        self.find_write_since_sync().await
+    }
+
+    pub(super) async fn find_write_since_sync(&mut self) -> Result<Option<String>, Halt> {
         self.tracker.barrier().await?;
         let names = Vec::from_iter(self.tracker.changed().names.iter().cloned());
         let info = self.read_info().await?;

@@ -42,14 +42,15 @@ struct Session<'a> {
     progress: &'a RefCell<Progress>,
 }
 
-pub(super) fn check_empty(job: &Job<'_>, totals: &[ScanCacheOk]) -> Result<(), Finding> {
-    match totals.iter().map(|partition| partition.total_keys).sum() {
-        0 => Ok(()),
-        keys => {
-            let problem = format!("it has {} that no migration has copied", output::count(keys, "key"));
-            Err(Finding::error(job.cache_subject(), problem, "delete the cache, or name an empty one with --cache"))
-        }
-    }
+/// A migration starts only in a cache that never had a key. An empty one may be a finished migration's whose state was
+/// deleted, and refilling it would run completed jobs again.
+pub(super) fn check_unused(job: &Job<'_>, totals: &[ScanCacheOk], was_written: bool) -> Result<(), Finding> {
+    let problem = match totals.iter().map(|partition| partition.total_keys).sum() {
+        0 if !was_written => return Ok(()),
+        0 => "it is empty but has been in use, so a copy could bring back deleted keys, such as completed jobs".into(),
+        keys => format!("it has {} that no migration has copied", output::count(keys, "key")),
+    };
+    Err(Finding::error(job.cache_subject(), problem, "to start over, delete the cache, or name a new one with --cache"))
 }
 
 /// Eviction counters restart with each leader, so only the setting shows that no key is lost.
@@ -99,7 +100,7 @@ async fn take_over(job: &Job<'_>, found: Option<(Store, State)>, run_id: &str) -
             let link = job.link().await?;
             let cache = open_or_create(&link.client, job.global, &job.options.cache).await?;
             let totals = link.totals(&cache).await?;
-            check_empty(job, &totals).and(check_eviction(job, &totals))?;
+            check_unused(job, &totals, link.was_written(&cache).await?).and(check_eviction(job, &totals))?;
             let store = Store::create(job, cache).await?;
             store.save_progress(&Progress::default()).await?;
             (store, None)
@@ -164,10 +165,14 @@ impl Session<'_> {
             mirror.target.cache = cache;
         }
         mirror.retry_skipped();
-        let write = mirror.find_write(quiet_for).await?;
+        let mut write = mirror.find_write(quiet_for).await?;
         // Keys that are skipped or still written to would differ anyway.
-        let is_complete = write.is_none() && !self.progress.borrow().has_errors();
-        let repaired = if is_complete { mirror.repair().await? } else { Vec::new() };
+        let mut repaired = Vec::new();
+        if write.is_none() && !self.progress.borrow().has_errors() {
+            repaired = mirror.repair().await?;
+            // A comparison of every key can take much longer than the quiet period.
+            write = mirror.find_write_since_sync().await?;
+        }
         mirror.sync().await?;
         let mut drained = self.measure().await?;
         drained.findings.extend(repaired);
