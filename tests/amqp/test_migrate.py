@@ -144,6 +144,20 @@ def test_follow_retries_a_conflict_that_is_resolved_on_lockgate(migration, their
 
 
 @on_rabbitmq
+def test_nothing_is_copied_after_the_finish(target, migration, theirs):
+    with migration.start("copy", "--follow") as copier:
+        until(lambda: "2 queues" in copier.log())
+        migration.run("finish", "--force").succeeded()
+        theirs.declare("late")
+        assert copier.wait().succeeded()["state"] == "finished"
+    for command in (["copy"], ["copy", "--follow"]):
+        remedy = migration.run(*command).warnings["RabbitMQ"].split("`")[1]
+    assert subjects(migration.run("verify").errors) == {"queue `late`"}
+    brokers.Cluster({1: target}, target.address).cli(*remedy.split()[1:])
+    assert migration.run("copy").succeeded()["queues"] == 3
+
+
+@on_rabbitmq
 def test_finish_without_statistics_needs_clients_to_disconnect(target, tmp_path_factory):
     server = ManagedRabbitMQ(tmp_path_factory.mktemp("unmetered"))
     server.settings = {**server.settings, "management_agent.disable_metrics_collector": "true"}
@@ -155,7 +169,6 @@ def test_finish_without_statistics_needs_clients_to_disconnect(target, tmp_path_
         result = migration.run("finish")
     assert result.succeeded()["state"] == "finished"
     assert "statistics are disabled" in result.warnings["RabbitMQ"]
-    assert "stop `migrate copy --follow`" in result.stderr
 
 
 @on_rabbitmq

@@ -42,7 +42,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyArgs {
-    /// Keep copying changes until SIGINT or SIGTERM; for Kafka and Redis, `migrate finish` also stops it
+    /// Keep copying changes until SIGINT or SIGTERM; `migrate finish` also stops it
     #[arg(long)]
     pub(super) follow: bool,
     /// Delete and copy again the selected mirrors that cannot continue

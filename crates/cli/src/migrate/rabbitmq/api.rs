@@ -49,6 +49,11 @@ impl Api {
         })
     }
 
+    /// The host, port and path prefix.
+    pub(super) fn address(&self) -> &str {
+        self.base.split_once("://").map_or(&*self.base, |(_, rest)| rest).strip_suffix("/api").unwrap_or_default()
+    }
+
     pub(super) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.get(path, |text| serde_json::from_str(text).map_err(|error| error.to_string())).await
     }

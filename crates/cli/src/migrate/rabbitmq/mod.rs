@@ -1,11 +1,11 @@
-//! Migration from RabbitMQ. Definitions are copied by the code of `amqp import`, which is idempotent, so there is no
-//! state to keep.
+//! Migration from RabbitMQ. Definitions are copied by the code of `amqp import`, which is idempotent, so the only
+//! state is a marker that the migration is finished.
 
 mod api;
 mod backlog;
 mod check;
+mod marker;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use lockgate_client::{Client, ClientConfig};
@@ -15,6 +15,7 @@ use lockgate_wire::name::DEFAULT_PART;
 use serde_json::json;
 
 use self::api::Api;
+use self::marker::Marker;
 use super::args::{Command, FinishArgs, Kind, Options};
 use super::follow::Retries;
 use super::report::{Report, describe, is_error};
@@ -32,6 +33,8 @@ struct Outcome {
     findings: Vec<Finding>,
     /// The messages in RabbitMQ, if they were counted.
     backlog: Option<u64>,
+    /// An earlier or concurrent `finish` has ended the copy.
+    is_finished: bool,
 }
 
 struct Job<'a> {
@@ -47,12 +50,12 @@ pub(super) async fn run(command: &Command, global: &Global) -> Result<Report, Fa
         Command::Copy(copy) if copy.follow => {
             let (mut interrupt, mut last) = (Interrupt::listen()?, Outcome::default());
             tokio::select! {
-                Err(failure) = job.follow(&mut last) => return Err(failure),
+                result = job.follow(&mut last) => result?,
                 _ = interrupt.next() => {}
             }
             last.report("copying")
         }
-        Command::Copy(_) => job.copy(&job.export().await?).await?.report("copying"),
+        Command::Copy(_) => job.copy_once().await?.report("copying"),
         Command::Verify(_) => job.verify(Severity::Warning).await?.report("verified"),
         Command::Finish(args) => job.finish(args).await?.report("finished"),
     })
@@ -98,10 +101,24 @@ impl Job<'_> {
         Ok(Outcome::of(Box::pin(export.import(&client, self.target(&tenant))).await?))
     }
 
-    async fn follow(&self, last: &mut Outcome) -> Result<Infallible, Failure> {
+    async fn marker(&self) -> Result<Marker, Failure> {
+        let (client, tenant) = self.connect().await?;
+        Ok(Marker::new(client, &tenant, self.api.address(), self.options.timeout))
+    }
+
+    async fn copy_once(&self) -> Result<Outcome, Failure> {
+        let export = self.export().await?;
+        match self.marker().await?.find().await? {
+            Some(finding) => Ok(Outcome { findings: vec![finding], is_finished: true, ..Outcome::default() }),
+            None => self.copy(&export).await,
+        }
+    }
+
+    async fn follow(&self, last: &mut Outcome) -> Result<(), Failure> {
         let (mut retries, mut copied) = (Retries::default(), None);
         loop {
             match self.copy_if_needed(&mut copied, last).await {
+                Ok(()) if last.is_finished => return Ok(()),
                 Ok(()) => tokio::time::sleep(FOLLOW_INTERVAL).await,
                 Err(failure) => retries.pause(failure, self.global).await?,
             }
@@ -109,7 +126,13 @@ impl Job<'_> {
     }
 
     async fn copy_if_needed(&self, copied: &mut Option<Export>, last: &mut Outcome) -> Result<(), Failure> {
-        let export = self.export().await?;
+        // In this order, no change that RabbitMQ gets after the finish is copied. RabbitMQ may also be gone by then.
+        let export = self.export().await;
+        if let Some(finding) = self.marker().await?.find().await? {
+            (last.findings, last.is_finished) = (vec![finding], true);
+            return Ok(());
+        }
+        let export = export?;
         let has_changed = copied.as_ref() != Some(&export);
         // The operator may have resolved an error on Lockgate, which the export does not show.
         if has_changed || last.findings.iter().any(is_error) {
@@ -133,6 +156,14 @@ impl Job<'_> {
     }
 
     async fn finish(&self, args: &FinishArgs) -> Result<Outcome, Failure> {
+        let outcome = self.check_drained(args).await?;
+        if !outcome.findings.iter().any(is_error) {
+            self.marker().await?.set(self.global).await?;
+        }
+        Ok(outcome)
+    }
+
+    async fn check_drained(&self, args: &FinishArgs) -> Result<Outcome, Failure> {
         if args.force {
             let problem = "it was not contacted, so its backlog and its latest definitions are unknown";
             let finding = Finding::warning("RabbitMQ", problem, "if it returns, move its messages with its shovel");
@@ -145,12 +176,6 @@ impl Job<'_> {
         let publishers = backlog::watch_publishers(&self.api, args.quiet_for).await?;
         let mut outcome = self.verify(Severity::Error).await?;
         outcome.findings.extend(publishers);
-        if !outcome.findings.iter().any(is_error) {
-            output::note(
-                self.global,
-                "stop `migrate copy --follow` if it is running: it would keep copying definitions",
-            );
-        }
         Ok(outcome)
     }
 }
@@ -172,7 +197,7 @@ impl Outcome {
         // The shovels that move the backlog are parameters too.
         let failed = definitions.failed.iter().map(|one| finding(one, !one.is_parameter()));
         let findings = failed.chain(definitions.unsupported.iter().map(|one| finding(one, false))).collect();
-        Self { definitions, findings, backlog: None }
+        Self { definitions, findings, ..Self::default() }
     }
 
     fn counts(&self) -> String {
@@ -187,7 +212,11 @@ impl Outcome {
     }
 
     fn report(self, state: &str) -> Report {
-        let state = if self.findings.iter().any(is_error) { "failed" } else { state };
+        let state = match state {
+            _ if self.findings.iter().any(is_error) => "failed",
+            _ if self.is_finished => "finished",
+            state => state,
+        };
         let held = self.backlog.map(|count| format!("; RabbitMQ holds {}", output::count(count, "message")));
         let summary = format!("{state}: {}{}", self.counts(), held.unwrap_or_default());
         let management::Report { exchanges, queues, bindings, users, permissions, .. } = self.definitions;
