@@ -124,14 +124,21 @@ impl Replica {
         }
     }
 
-    /// The error for a request while the replica does not serve.
+    /// The error for a request while the replica does not serve, or serves without a leader lease.
     pub(crate) fn refusal(&self) -> Error {
         match &self.phase {
             Phase::Opening => Error::new(
                 ErrorKind::Recovering,
                 format!("partition {} is being opened; retry shortly", self.partition),
             ),
-            Phase::Serving(_) | Phase::Following => Error::new(
+            Phase::Serving(_) => Error::new(
+                ErrorKind::LeaderUnknown,
+                format!(
+                    "this broker cannot confirm that it still leads partition {}; {NO_LEADER_ADVICE}",
+                    self.partition
+                ),
+            ),
+            Phase::Following => Error::new(
                 ErrorKind::LeaderUnknown,
                 format!(
                     "this broker does not lead partition {} and knows no leader for it; {NO_LEADER_ADVICE}",

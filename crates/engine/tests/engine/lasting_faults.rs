@@ -101,6 +101,17 @@ fn leaders_stay_and_report_their_missing_leases_if_all_links_are_slow() {
 }
 
 #[test]
+fn a_leader_without_a_lease_does_not_claim_to_be_a_follower() {
+    let (mut brokers, _) = brokers(&[0]);
+    let client = brokers.connect_to(0);
+    slow_down_links(&mut brokers, &[0, 1, 2]);
+    brokers.advance(15_000);
+    let topic: proto::DescribeTopicOk = brokers.ask(&client, &proto::DescribeTopic { name: "t".into() }).unwrap();
+    let errors = Vec::from_iter(topic.partitions.into_iter().filter_map(|partition| Some(partition.error?.message)));
+    assert!(errors.iter().any(|error| error.contains("cannot confirm that it still leads")), "{errors:?}");
+}
+
+#[test]
 fn writes_resume_within_five_seconds_of_a_cut_to_the_gateway() {
     // One of these private brokers also leads the catalog.
     for (gateway, private) in [(0, 1), (1, 2), (2, 0)] {
