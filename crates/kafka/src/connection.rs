@@ -58,6 +58,8 @@ pub struct Connection {
     large: Option<Large>,
     /// Why the login has ended. Earlier Produce requests still get their responses, or the client would resend them.
     logged_out: Option<String>,
+    /// The broker is shutting down.
+    is_leaving: bool,
     tasks: VecDeque<Handler>,
     responses: VecDeque<OutFrame>,
     unsent_bytes: usize,
@@ -76,6 +78,7 @@ impl Connection {
             waiting: None,
             large: None,
             logged_out: None,
+            is_leaving: false,
             tasks: VecDeque::new(),
             responses: VecDeque::new(),
             unsent_bytes: 0,
@@ -139,6 +142,7 @@ impl Connection {
     pub fn pushed(&mut self, push: Push) {
         match push {
             Push::PartitionsAdded(_) => self.cx.topics.borrow_mut().clear(),
+            Push::GoingAway(_) => self.is_leaving = true,
             Push::Throttled { ms } => {
                 let is_producing = self.cx.pipelines.borrow().is_submitting;
                 let max = if is_producing { MAX_PRODUCE_THROTTLE_MS } else { MAX_FETCH_THROTTLE_MS };
@@ -268,6 +272,12 @@ impl Connection {
     /// Why the connection has to be closed, after its responses.
     pub fn end(&self) -> Option<&str> {
         self.end.as_deref()
+    }
+
+    /// Whether a shutdown closes it now, between two requests. Behind one address, a client has no other way to learn that
+    /// it must reconnect, and KafkaJS stops its consumer if the close interrupts a FindCoordinator.
+    pub fn has_left(&self) -> bool {
+        self.is_leaving && self.tasks.is_empty() && self.waiting.is_none() && self.large.is_none()
     }
 
     fn offset_deadline(&self) -> Option<MonoTime> {

@@ -131,7 +131,7 @@ impl Translator for lockgate_kafka::Connection {
     }
 
     fn end(&self) -> Option<End> {
-        Self::end(self).map(|why| End::Failed(why.into()))
+        Self::end(self).map(|why| End::Failed(why.into())).or(self.has_left().then_some(End::Graceful))
     }
 }
 

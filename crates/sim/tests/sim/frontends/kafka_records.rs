@@ -206,3 +206,21 @@ fn a_wide_request_of_small_batches_leaves_the_next_one_in_the_socket() {
         assert_eq!(sent.map(|sent| fixture.response(sent).responses[0].partition_responses[0].base_offset), [1, 2]);
     }
 }
+
+#[test]
+fn a_shutdown_closes_each_connection_after_its_last_response() {
+    let mut fixture = Fixture::new(Layout::Standalone);
+    let (writer, topic) = fixture.kafka_topic(1, &[]);
+    let reader = fixture.connect(Protocol::Kafka, 0);
+    let poll = fixture.send(reader, &kafka::fetch(&topic, [(0, 0)]).with_min_bytes(1).with_max_wait_ms(30_000));
+    // The unfinished write keeps the broker draining.
+    fixture.brokers.cluster.node(0).hold_journal = true;
+    let write = fixture.send(writer, &kafka::produce(&topic, [(0, batch(&["a"]))]));
+    fixture.brokers.cluster.node(0).begin_stop();
+    fixture.response(poll);
+    fixture.advance(100);
+    assert!(fixture.is_closed(reader) && !fixture.is_closed(writer));
+    fixture.brokers.cluster.node(0).release();
+    fixture.run();
+    assert_eq!(outcome(&fixture.response(write)), Ok(0));
+}
