@@ -88,6 +88,11 @@ def test_properties_arrive_unchanged(channel, queue):
     assert vars(channel.get(queue).properties) == properties | {"cluster_id": None}
 
 
+def test_a_missing_exchange_is_reported_before_invalid_properties(channel):
+    with closes(404, "missing"):
+        channel.put("key", b"", "missing", user_id="nobody")
+
+
 def test_a_message_may_have_16_mib(channel, queue):
     body = bytes(range(256)) * (1 << 16)
     channel.put(queue, body)

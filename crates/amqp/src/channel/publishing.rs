@@ -136,7 +136,11 @@ impl Publishing {
         cx: &mut Context,
     ) -> Result<(), Failure> {
         let sender = Sender { user: &cx.client.user, reply_address, wall_ms: cx.now.wall.0 };
-        let publication = Publication::new(&message, &sender)?;
+        // RabbitMQ checks the exchange before the properties.
+        let publication = Publication::new(&message, &sender).or_else(|invalid| {
+            check_publish(&cx.broker.view, cx.client.namespace.as_str(), &message.exchange.text())?;
+            Err(invalid)
+        })?;
         let bytes = record_bytes(&publication.record) + FRAMING_BYTES;
         if bytes > cx.request_limit {
             return Err(Code::PreconditionFailed.because(format!(
