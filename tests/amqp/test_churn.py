@@ -7,7 +7,7 @@ import pytest
 from harness.churn import cancel_consumer, churn, delete_explicitly, footprint, leftovers
 from harness.peer import Endpoint, Peer
 from support import brokers
-from support.waiting import until
+from support.waiting import PATIENCE, until
 
 COUNT = int(os.environ.get("LOCKGATE_AMQP_TEMPORARY_QUEUES") or 2000)
 
@@ -27,4 +27,5 @@ def test_temporary_queues_leave_nothing_behind(tmp_path, topology, count):
         endpoint, before = Endpoint(cluster.address), footprint(cluster)
         for cycle in (delete_explicitly, cancel_consumer, disconnect):
             churn(endpoint, cycle, count=-(-count // 3))
-        until(lambda: not leftovers(cluster, before), lambda: leftovers(cluster, before))
+        # Each new leader waits 20 s for an auto-delete queue's consumers, and balancing moves the last queues repeatedly.
+        until(lambda: not leftovers(cluster, before), lambda: leftovers(cluster, before), 4 * PATIENCE)
