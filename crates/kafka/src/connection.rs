@@ -11,6 +11,7 @@ use lockgate_wire::typed::{Outcome, Push, Response};
 use lockgate_wire::{ErrorKind, MonoTime, OutFrame, WallMs};
 
 use crate::context::{Context, Cx};
+use crate::departure::Departure;
 use crate::errors::{Fatal, Result};
 use crate::memory::Reservation;
 use crate::{Environment, ToEngine, api};
@@ -58,8 +59,7 @@ pub struct Connection {
     large: Option<Large>,
     /// Why the login has ended. Earlier Produce requests still get their responses, or the client would resend them.
     logged_out: Option<String>,
-    /// The broker is shutting down.
-    is_leaving: bool,
+    departure: Departure,
     tasks: VecDeque<Handler>,
     responses: VecDeque<OutFrame>,
     unsent_bytes: usize,
@@ -78,7 +78,7 @@ impl Connection {
             waiting: None,
             large: None,
             logged_out: None,
-            is_leaving: false,
+            departure: Departure::default(),
             tasks: VecDeque::new(),
             responses: VecDeque::new(),
             unsent_bytes: 0,
@@ -135,6 +135,7 @@ impl Connection {
         if request.starts_with(&(ApiKey::ApiVersions as i16).to_be_bytes()) {
             self.cx.backlog.borrow_mut().identify(&request);
         }
+        self.departure.received(&request);
         (self.waiting, self.active_at) = (Some(request), now);
     }
 
@@ -142,7 +143,7 @@ impl Connection {
     pub fn pushed(&mut self, push: Push) {
         match push {
             Push::PartitionsAdded(_) => self.cx.topics.borrow_mut().clear(),
-            Push::GoingAway(_) => self.is_leaving = true,
+            Push::GoingAway(_) => self.departure.announce(),
             Push::Throttled { ms } => {
                 let is_producing = self.cx.pipelines.borrow().is_submitting;
                 let max = if is_producing { MAX_PRODUCE_THROTTLE_MS } else { MAX_FETCH_THROTTLE_MS };
@@ -218,13 +219,15 @@ impl Connection {
             && self.waiting.as_deref().is_some_and(api::is_produce);
         self.logged_out.is_none()
             && self.end.is_none()
+            && !self.has_left()
             && self.unsent_bytes < MAX_UNSENT_BYTES.min(self.cx.allowance.get())
             && (self.tasks.is_empty() || overlaps)
     }
 
     fn advance(&mut self, at: usize) {
-        if let Handler::Running(task) = &mut self.tasks[at]
-            && self.end.is_none()
+        if self.end.is_none()
+            && !self.has_left()
+            && let Handler::Running(task) = &mut self.tasks[at]
         {
             match task.poll() {
                 Some(Ok(response)) => self.tasks[at] = Handler::Done(response),
@@ -274,10 +277,9 @@ impl Connection {
         self.end.as_deref()
     }
 
-    /// Whether a shutdown closes it now, between two requests. Behind one address, a client has no other way to learn that
-    /// it must reconnect, and KafkaJS stops its consumer if the close interrupts a FindCoordinator.
+    /// Whether the broker's shutdown closes it now, after the responses so far.
     pub fn has_left(&self) -> bool {
-        self.is_leaving && self.tasks.is_empty() && self.waiting.is_none() && self.large.is_none()
+        self.large.is_none() && self.departure.is_due(self.tasks.len() + usize::from(self.waiting.is_some()))
     }
 
     fn offset_deadline(&self) -> Option<MonoTime> {

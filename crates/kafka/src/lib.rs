@@ -8,6 +8,7 @@ mod api;
 mod connection;
 mod context;
 mod delivery_credit;
+mod departure;
 mod errors;
 pub mod framing;
 mod group_ids;

@@ -208,18 +208,21 @@ fn a_wide_request_of_small_batches_leaves_the_next_one_in_the_socket() {
 }
 
 #[test]
-fn a_shutdown_closes_each_connection_after_its_last_response() {
+fn a_drain_closes_consumers_connections_in_place_of_a_response() {
     let mut fixture = Fixture::new(Layout::Standalone);
     let (writer, topic) = fixture.kafka_topic(1, &[]);
-    let reader = fixture.connect(Protocol::Kafka, 0);
-    let poll = fixture.send(reader, &kafka::fetch(&topic, [(0, 0)]).with_min_bytes(1).with_max_wait_ms(30_000));
+    let [reader, idle] = [(); 2].map(|()| fixture.connect(Protocol::Kafka, 0));
+    fixture.call(idle, &kafka::metadata("t"));
+    fixture.send(reader, &kafka::fetch(&topic, [(0, 0)]).with_min_bytes(1).with_max_wait_ms(30_000));
     // The unfinished write keeps the broker draining.
     fixture.brokers.cluster.node(0).hold_journal = true;
     let write = fixture.send(writer, &kafka::produce(&topic, [(0, batch(&["a"]))]));
     fixture.brokers.cluster.node(0).begin_stop();
-    fixture.response(poll);
     fixture.advance(100);
-    assert!(fixture.is_closed(reader) && !fixture.is_closed(writer));
+    assert_eq!([reader, idle, writer].map(|client| fixture.is_closed(client)), [true, false, false]);
+    fixture.send(idle, &kafka::metadata("t"));
+    assert!(fixture.is_closed(idle));
+    assert!([reader, idle].iter().all(|client| fixture.socket(*client).received.is_empty()));
     fixture.brokers.cluster.node(0).release();
     fixture.run();
     assert_eq!(outcome(&fixture.response(write)), Ok(0));
