@@ -39,6 +39,17 @@ def test_only_applied_writes_of_the_chosen_classes_send_events(single):
         assert listener.read()[2:] == [b"__keyevent@0__:set", b"native"]
 
 
+def test_a_trim_or_persist_without_effect_sends_no_event(single):
+    cache = create_cache(single)
+    with cache.connect() as listener, cache.connect() as writer:
+        writer.pipeline([("SET", "text", 1), ("RPUSH", "list", 1, 2)])
+        listen(listener, "EA")
+        assert [writer.call("GETEX", "text", "PERSIST"), writer.call("LTRIM", "list", 0, 1)] == [b"1", "OK"]
+        assert [writer.call("LTRIM", "list", 1, 1), writer.call("DEL", "text")] == ["OK", 1]
+        events = [listener.read()[2:] for _ in range(2)]
+        assert events == [[b"__keyevent@0__:ltrim", b"list"], [b"__keyevent@0__:del", b"text"]]
+
+
 def test_an_eviction_sends_an_event(single):
     cache = create_cache(single, max_bytes="1MiB", eviction="evict_lru")
     with cache.connect() as listener, cache.connect() as writer:

@@ -410,6 +410,8 @@ fn mset(call: &mut Call<'_>) -> Translated {
 
 fn getex(call: &mut Call<'_>) -> Translated {
     let op = match call.options(&call.arguments[1..], ("persist", Expiry::Persist(true)), |_| false)? {
+        // A key without an expiry stays unchanged, and causes no notification.
+        Some(expiry @ Expiry::Persist(_)) => CacheOp { if_expires: Some(true), ..call.touch(expiry) },
         Some(expiry) => call.touch(expiry),
         None => CacheOp::new(CacheAction::Get, call.arguments[0].clone()),
     };

@@ -12,6 +12,12 @@ def stores_an_expired_value(command):
     return b"SET" in words and any(one.endswith(b"XAT") and time in PAST for one, time in pairwise(words))
 
 
+def incomparable(commands):
+    """The events that Lockgate sends exactly if the key has changed, and Redis by another rule."""
+    words = {word.upper() for command in commands for word in command}
+    return {name for name, needed in [(b"ltrim", {b"LTRIM"}), (b"setbit", {b"BITFIELD", b"FAIL"})] if needed <= words}
+
+
 class Events:
     """Takes two comparisons, for their connections."""
 
@@ -41,7 +47,8 @@ class Events:
         if len(commands) > 1 and commands[0] != [b"MULTI"]:
             # Pipelined commands are ordered only for each key.
             sides = [sorted(events, key=lambda event: event[0]) for events in sides]
-        ours, theirs = ([(b"$", text) for _, text in events] for events in sides)
+        ignored = incomparable(commands)
+        ours, theirs = ([(b"$", text) for _, text in events if text.split()[1] not in ignored] for events in sides)
         if ours != theirs:
             while ours[:1] == theirs[:1]:
                 del ours[0], theirs[0]
