@@ -41,7 +41,8 @@ def test_other_partitions_continue(tmp_path: Path, target: Lockgate, silent: str
             source.cli("topic", "create", topic, "--partitions", PARTITIONS, "--replicas", 1)
             source.write(topic, binary(PARTITIONS, PARTITIONS))
             move.run("copy")
-            healthy = holders(three, topic).index(1)
+            nodes = holders(three, topic)
+            healthy, stuck = nodes.index(1), nodes.count(3)
             if silent == "source":
                 # It is also the broker that the copier asks for metadata.
                 move.url = f"kafka://{three.nodes[3].address}"
@@ -50,6 +51,8 @@ def test_other_partitions_continue(tmp_path: Path, target: Lockgate, silent: str
             three.nodes[3].freeze()
             if silent == "target":
                 source.write(topic, binary(PARTITIONS, PARTITIONS))
+                # The records that the waiting turns have yet to copy.
+                copier.until(lambda: f"last known lag {stuck}\n" in copier.output())
             copier.until(lambda: "lag may be outdated" in copier.output())
             source.write(topic, [Record(value=b"late", partition=healthy)])
             copier.until(lambda: mirror.read(topic, "--partition", healthy)[-1].value == b"late")
@@ -57,6 +60,16 @@ def test_other_partitions_continue(tmp_path: Path, target: Lockgate, silent: str
             three.nodes[3].process.send_signal(signal.SIGCONT)
             move.finish()
             move.assert_same(topic)
+
+
+def test_a_silent_target_is_reported(tmp_path: Path, lockgate: Lockgate, target: Lockgate) -> None:
+    with Migration(tmp_path, lockgate, target) as move:
+        move.topic()
+        copier = move.start("copy", "--follow", "--timeout", "10m")
+        copier.until(lambda: "lag 0" in copier.output())
+        target.server.freeze()
+        copier.until(lambda: "last known lag" in copier.output())
+        target.server.kill()
 
 
 def test_the_lag_is_unknown_before_a_leader_responds(tmp_path: Path, target: Lockgate) -> None:

@@ -288,6 +288,20 @@ def test_an_emptied_cache_is_not_refilled_without_its_state(single, cache, migra
     assert resp.call("DBSIZE") == 0
 
 
+def test_the_lag_of_a_silent_source_is_marked_as_outdated(server, migration):
+    with migration.start(*FOLLOW, "--timeout", "10m") as copier:
+        until(lambda: "lag 0" in copier.log())
+        server.freeze()
+        until(lambda: "last known lag 0" in copier.log())
+    server.kill()
+
+
+def test_the_environment_has_the_password_of_a_named_user(server, migration, theirs):
+    apply(theirs, f"SET k 1; ACL SETUSER mover on >other-{SECRET} ~* &* +@all")
+    named = replace(migration, url=f"redis://mover@{server.address}", password=f"other-{SECRET}")
+    assert named.run("copy").succeeded()["keys"] == 1
+
+
 def test_a_source_that_restarts_empty_stops_the_copy(server, migration, cache, theirs, resp):
     apply(theirs, "SET k 1")
     with migration.start(*FOLLOW) as copier:
@@ -337,7 +351,7 @@ def test_an_unsuitable_cache_is_refused(single, cache, migration, theirs, resp):
     subject = f"cache {cache.topic}"
     theirs.store({"k": "x" * 2_000_000})
     apply(resp, "SET other 1")
-    assert "no migration has copied" in migration.run("copy").errors[subject]
+    assert "no migration in progress" in migration.run("copy").errors[subject]
     assert "no migration to it" in migration.run(*FINISH).errors[subject]
     single.cli("topic", "delete", cache.topic)
     single.cli("topic", "create", cache.topic, "--kind", "cache", "--set", "eviction=evict_lru")

@@ -1,5 +1,6 @@
 //! `migrate copy`: schedules the rounds, and the copies of group offsets and ACLs between them.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::round::Sides;
 use crate::source::Source;
 use crate::source::metadata::{Cluster, survey};
 use crate::task::Task;
-use crate::topic::{self, TopicCopier};
+use crate::topic::{self, LONG_TURN, TopicCopier};
 use crate::topics::{Topics, orphans, select};
 use crate::{Finding, Report, Selection, SourceConfig, Target, concurrently};
 
@@ -54,6 +55,17 @@ async fn copy_acls(Sides { source, target, .. }: &Sides) -> Result<acls::Outcome
     Plan::read(source, &target.namespace).await?.apply(target, true).await
 }
 
+/// No round starts while the topics are reconciled, so a silent target would leave the last lag standing.
+async fn report_if_slow<T>(mut last: Report, observe: &mut dyn FnMut(&Report), step: impl Future<Output = T>) -> T {
+    let mut step = pin!(step);
+    if let Ok(result) = tokio::time::timeout(LONG_TURN, &mut step).await {
+        return result;
+    }
+    last.findings.push(Finding::outage("topics", format!("checking them has taken over {LONG_TURN:?}")));
+    observe(&last);
+    step.await
+}
+
 impl Migration {
     /// Connects to nothing yet.
     pub fn new(source: SourceConfig, target: Target, selection: Selection) -> Self {
@@ -89,7 +101,7 @@ impl Migration {
                 || survey.is_some()
                 || self.survey.is_due(if has_outage { SURVEY_IN_OUTAGE_EVERY } else { SURVEY_EVERY })
             {
-                self.reconcile(&mut survey, limit).await?;
+                report_if_slow(self.report(), observe, self.reconcile(&mut survey, limit)).await?;
             }
             let has_backlog = self.topics.copy(&self.sides, limit).await;
             for (name, topic) in self.topics.by_name.iter_mut().filter(|_| mode.recopies) {

@@ -36,7 +36,7 @@ pub struct TopicReport {
     pub bytes: u64,
     /// The source's offsets that are not copied.
     pub lag: u64,
-    /// The lag omits partitions whose offsets are not known yet.
+    /// The lag omits partitions whose offsets are not known yet, or the topic has failed and its lag is no longer read.
     pub is_lag_partial: bool,
 }
 

@@ -19,8 +19,12 @@ use crate::source::log::{self, Bounds, Log};
 use crate::target::{Mirror, Target};
 use crate::task::Task;
 
-/// It yields the partition's new state, and whether a backlog remains.
-pub(crate) type Turn = Task<(PartitionCopier, Result<bool>)>;
+pub(crate) struct Turn {
+    /// It yields the partition's new state, and whether a backlog remains.
+    pub(crate) task: Task<(PartitionCopier, Result<bool>)>,
+    /// The source's offsets, as soon as they are read.
+    pub(crate) bounds: Rc<Cell<Option<Bounds>>>,
+}
 
 /// What all turns share.
 pub(crate) struct Sides {
@@ -53,8 +57,13 @@ pub(crate) fn start(sides: &Rc<Sides>, due: Vec<Work>, limit: Duration) -> Vec<(
         let all_bounds = read_bounds(sides.clone(), logs, behind.clone()).shared();
         for (index, work) in led.into_iter().enumerate() {
             let (sides, all_bounds, behind) = (sides.clone(), all_bounds.clone(), behind.clone());
-            let bounds = all_bounds.map(move |all| (all[index].clone(), behind.get()));
-            turns.push((work.log.clone(), Task::start(async move { work.run(&sides, bounds, limit).await })));
+            let (log, seen) = (work.log.clone(), Rc::new(Cell::new(None)));
+            let bounds = Rc::clone(&seen);
+            let read = all_bounds.map(move |all| {
+                seen.set(all[index].as_ref().ok().copied());
+                (all[index].clone(), behind.get())
+            });
+            turns.push((log, Turn { task: Task::start(async move { work.run(&sides, read, limit).await }), bounds }));
         }
     }
     turns

@@ -133,9 +133,14 @@ impl Mirror<'_> {
         let in_flight = InFlight(&target.appending, batches.len() as u64);
         target.appending.set(target.appending.get() + in_flight.1);
         let timeout = target.timeout + Duration::from_millis(target.appending.get() / SLOW_LINK_BYTES_PER_MS);
-        let (proto::AppendMirrorOk {}, _) =
-            target.client.request_with(&request, batches, timeout, Resend::Safe).await?;
-        Ok(())
+        match target.client.request_with(&request, batches, timeout, Resend::Safe).await {
+            Ok((proto::AppendMirrorOk {}, _)) => Ok(()),
+            // The client's own message assumes that a request which is safe to resend has had no effect.
+            Err(ClientError::Unavailable { after, last }) => {
+                Err(Fault::transient(format!("the target has not confirmed an append within {after:.0?}: {last}")))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     pub(crate) async fn purge(self, before: u64) -> Result<()> {

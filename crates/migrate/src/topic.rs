@@ -19,7 +19,7 @@ use crate::{Finding, TopicReport, TopicState};
 
 const METADATA_DELAY: Duration = Duration::from_secs(3);
 /// A partition's lag is reported as outdated once its turn has lasted this long.
-const LONG_TURN: Duration = Duration::from_secs(10);
+pub(crate) const LONG_TURN: Duration = Duration::from_secs(10);
 
 /// What the target has under a source topic's name.
 pub(crate) enum Counterpart {
@@ -200,11 +200,13 @@ impl TopicCopier {
             self.settings.findings.iter().cloned().chain(self.failure.iter().map(|fault| fault.finding(&subject))),
         );
         let mut outages = self.partitions.iter().map(|partition| &partition.outage).chain([&self.outage]);
-        let slow = self.turns.iter().find(|(_, turn)| turn.started.elapsed() >= LONG_TURN).map(|(partition, _)| {
-            let problem =
-                format!("partition {partition} is waiting for a broker or a comparison, so its lag may be outdated");
-            Finding::outage(&subject, problem)
-        });
+        let slow =
+            self.turns.iter().find(|(_, turn)| turn.task.started.elapsed() >= LONG_TURN).map(|(partition, _)| {
+                let problem = format!(
+                    "partition {partition} is waiting for a broker or a comparison, so its lag may be outdated"
+                );
+                Finding::outage(&subject, problem)
+            });
         findings.extend(outages.find_map(|outage| outage.finding(&subject)).or(slow).filter(|_| !self.has_ended()));
         if let Some(fault) = &self.replaced {
             let problem = format!("its mirror was replaced: {}", fault.finding("").problem);
@@ -223,8 +225,8 @@ impl TopicCopier {
         };
         let (records, bytes) = (sum(|one| one.volume.records), sum(|one| one.volume.bytes));
         let lag = if self.is_finished { 0 } else { sum(PartitionCopier::lag) };
-        let is_lag_partial =
-            !self.has_ended() && (self.topic_id.is_none() || self.partitions.iter().any(|one| one.bounds.seen_ms == 0));
+        let is_unread = self.topic_id.is_none() || self.partitions.iter().any(|one| one.bounds.seen_ms == 0);
+        let is_lag_partial = self.failure.is_some() || (is_unread && !self.is_finished);
         TopicReport { name: name.into(), partitions: self.partitions.len(), state, records, bytes, lag, is_lag_partial }
     }
 }

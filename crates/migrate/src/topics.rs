@@ -112,7 +112,12 @@ impl Topics {
                     break;
                 }
                 let turn = topic.turns.get_mut(&partition).expect("only this loop removes turns");
-                let Some((copier, result)) = turn.result(wait(turn.started)).await else { continue };
+                let Some((copier, result)) = turn.task.result(wait(turn.task.started)).await else {
+                    // The lag must show the records that a slow turn is still copying.
+                    let waiting = &mut topic.partitions[partition];
+                    waiting.bounds = turn.bounds.get().filter(|_| waiting.end().is_some()).unwrap_or(waiting.bounds);
+                    continue;
+                };
                 topic.turns.remove(&partition);
                 topic.partitions[partition] = copier;
                 match result {

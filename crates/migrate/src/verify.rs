@@ -142,6 +142,10 @@ async fn compare_partition(pair: Pair<'_>, is_open: bool) -> Result<Compared> {
     check_end(bounds, end)?;
     if !is_open {
         check_start(bounds, progress, offsets.earliest_offset)?;
+        // The remainder may be in a format that cannot be copied.
+        if end.max(bounds.start) < bounds.stable {
+            pair.log.fetch(pair.source, end.max(bounds.start)).await?;
+        }
     }
     Ok(Compared {
         volume: pair.compare(end, is_open).await?,

@@ -160,8 +160,9 @@ impl<'a> Progress<'a> {
         let (records, size) =
             (output::count(sum(|one| one.records), "record"), output::bytes(sum(|one| one.bytes) as f64));
         let topics = output::count(report.topics.len() as u64, "topic");
-        let lag = match sum(|one| one.lag) {
-            _ if report.topics.iter().any(|topic| topic.is_lag_partial) => "lag unknown".into(),
+        let running = || report.topics.iter().filter(|topic| topic.state != TopicState::Failed);
+        let lag = match running().map(|topic| topic.lag).sum::<u64>() {
+            _ if running().count() == 0 || running().any(|topic| topic.is_lag_partial) => "lag unknown".into(),
             lag if report.findings.iter().any(Finding::is_outage) => format!("last known lag {lag}"),
             lag => format!("lag {lag}"),
         };

@@ -27,7 +27,7 @@ impl Chunk {
         if let Some(format @ (0 | 1)) = fetched.get(PREFIX_BYTES) {
             return Err(Fault::lasting(
                 format!("offset {offset} is in message format {format}, from before Kafka 0.11"),
-                "delete the old records in the source, or --exclude the topic and copy it with a consumer",
+                "delete the old records in the source and use --recopy, or --exclude the topic and copy it with a consumer",
             ));
         }
         let (mut chunk, mut out) =

@@ -11,6 +11,8 @@ pub(crate) struct RedisUrl {
     pub(crate) uses_tls: bool,
     pub(crate) user: Option<Vec<u8>>,
     pub(crate) password: Option<Vec<u8>>,
+    /// The login has no colon, and so was taken as the password.
+    pub(crate) has_bare_login: bool,
     pub(crate) database: Option<u32>,
 }
 
@@ -39,7 +41,8 @@ impl RedisUrl {
             Ok(database) if database < DATABASES => Some(database),
             _ => return Err(invalid(&format!("the database must be 0 to {}", DATABASES - 1))),
         };
-        Ok(Self { address, uses_tls, user: decoded(user), password: decoded(password), database })
+        let has_bare_login = !login.contains(':');
+        Ok(Self { address, uses_tls, user: decoded(user), password: decoded(password), has_bare_login, database })
     }
 }
 

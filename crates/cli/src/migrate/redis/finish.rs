@@ -33,7 +33,10 @@ pub(super) async fn run(job: &Job<'_>, args: &FinishArgs, progress: &RefCell<Pro
             let drained = match store.ask(job, Request::Drain, args.quiet_for).await? {
                 Some(drained) => drained,
                 None => {
-                    output::note(job.global, "no `migrate copy --follow` is running, so every key is copied again");
+                    output::note(
+                        job.global,
+                        "no `migrate copy --follow` is following the source, so every key is copied again",
+                    );
                     session::run(job, Goal::Drain(args.quiet_for), progress).await?
                 }
             };

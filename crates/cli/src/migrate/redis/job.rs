@@ -82,6 +82,10 @@ pub(super) struct Job<'a> {
 impl<'a> Job<'a> {
     pub(super) fn new(options: &'a Options, global: &'a Global) -> Result<Self, Failure> {
         let mut url = RedisUrl::parse(&options.from).map_err(Failure::Usage)?;
+        // As for the other sources, `USER@HOST` names a user if the environment has the password.
+        if password().is_some() && url.has_bare_login {
+            url.user = url.password.take();
+        }
         url.password = url.password.take().or_else(password).or_else(crate::cache::import::password);
         if url.uses_tls {
             // An unreadable file must not look like an outage, which is retried.

@@ -24,6 +24,8 @@ use crate::output;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often unchanged progress is printed.
 const REMINDER: Duration = Duration::from_secs(30);
+/// A lag is shown as outdated once no round has completed for this long.
+const LAG_LIFETIME_SECONDS: i64 = 10;
 
 #[derive(Clone, Copy)]
 pub(super) enum Goal {
@@ -48,7 +50,7 @@ pub(super) fn check_unused(job: &Job<'_>, totals: &[ScanCacheOk], was_written: b
     let problem = match totals.iter().map(|partition| partition.total_keys).sum() {
         0 if !was_written => return Ok(()),
         0 => "it is empty but has been in use, so a copy could bring back deleted keys, such as completed jobs".into(),
-        keys => format!("it has {} that no migration has copied", output::count(keys, "key")),
+        keys => format!("it has {}, and no migration in progress", output::count(keys, "key")),
     };
     Err(Finding::error(job.cache_subject(), problem, "to start over, delete the cache, or name a new one with --cache"))
 }
@@ -219,7 +221,10 @@ impl Session<'_> {
         loop {
             sleep(HEARTBEAT_INTERVAL).await;
             let progress = self.measure().await?;
-            let line = format!("{}: {}, {}", self.job.cache_subject(), progress.size(), progress.describe_lag());
+            let is_old = |synced_at: i64| jiff::Timestamp::now().as_second() - synced_at >= LAG_LIFETIME_SECONDS;
+            let known =
+                if progress.lag.is_some() && progress.synced_at.is_some_and(is_old) { "last known " } else { "" };
+            let line = format!("{}: {}, {known}{}", self.job.cache_subject(), progress.size(), progress.describe_lag());
             if line != shown || shown_at.elapsed() >= REMINDER {
                 output::note(self.job.global, &line);
                 (shown, shown_at) = (line, Instant::now());

@@ -44,7 +44,7 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Progress, Halt> {
             // The copier applies the earlier changes, and the tracker sees the later ones.
             store.ask(job, Request::Sync, Duration::ZERO).await?;
         }
-        None => {}
+        None => remedy = "the cache has no migration in progress; to start one, delete the cache and copy again",
     }
 
     let mut scan = SourceScan::new(info.databases(selection), selection);
