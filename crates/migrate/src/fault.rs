@@ -85,7 +85,13 @@ pub(crate) fn check_code(code: i16, action: &str) -> Result<()> {
 impl From<ClientError> for Fault {
     fn from(error: ClientError) -> Self {
         use ErrorKind::{OffsetOutOfRange, QuotaExceeded, StorageFull, TopicExists, VersionMismatch};
-        let problem = format!("the target: {error}");
+        let problem = match &error {
+            // The client's own message assumes that a request which is safe to resend has had no effect.
+            ClientError::Unavailable { after, last } => {
+                format!("the target: timed out after {} ms: {last}", after.as_millis())
+            }
+            _ => format!("the target: {error}"),
+        };
         let is_transient = match &error {
             ClientError::Refused(error) if matches!(error.kind, QuotaExceeded | StorageFull) => {
                 return Self { remedy: FREE_SPACE, ..Self::transient(problem) };

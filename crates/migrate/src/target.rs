@@ -16,7 +16,7 @@ use crate::{Selection, concurrently};
 
 /// The setting that makes a stream a mirror.
 pub(crate) const MIRROR: &str = "mirror";
-/// An append's timeout also allows for sending all appends in flight at this rate.
+/// A request's timeout also allows for sending all appends in flight at this rate.
 const SLOW_LINK_BYTES_PER_MS: u64 = 128;
 
 /// One namespace of the target.
@@ -64,9 +64,14 @@ impl Target {
         format!("{}{topic}", self.namespace)
     }
 
+    /// A request waits behind the appends in flight.
+    fn request_timeout(&self) -> Duration {
+        self.timeout + Duration::from_millis(self.appending.get() / SLOW_LINK_BYTES_PER_MS)
+    }
+
     /// Sends a request that is idempotent or conditional.
     pub(crate) async fn call<A: Body>(&self, request: &impl Body) -> std::result::Result<A, ClientError> {
-        Ok(self.client.request(request, self.timeout, Resend::Safe).await?.0)
+        Ok(self.client.request(request, self.request_timeout(), Resend::Safe).await?.0)
     }
 
     pub(crate) async fn describe(&self, topic: &str) -> Result<Option<proto::DescribeTopicOk>> {
@@ -132,15 +137,9 @@ impl Mirror<'_> {
         let request = proto::AppendMirror { topic_id, partition, offset: offsets.start, end_offset: offsets.end };
         let in_flight = InFlight(&target.appending, batches.len() as u64);
         target.appending.set(target.appending.get() + in_flight.1);
-        let timeout = target.timeout + Duration::from_millis(target.appending.get() / SLOW_LINK_BYTES_PER_MS);
-        match target.client.request_with(&request, batches, timeout, Resend::Safe).await {
-            Ok((proto::AppendMirrorOk {}, _)) => Ok(()),
-            // The client's own message assumes that a request which is safe to resend has had no effect.
-            Err(ClientError::Unavailable { after, last }) => {
-                Err(Fault::transient(format!("the target has not confirmed an append within {after:.0?}: {last}")))
-            }
-            Err(error) => Err(error.into()),
-        }
+        let (proto::AppendMirrorOk {}, _) =
+            target.client.request_with(&request, batches, target.request_timeout(), Resend::Safe).await?;
+        Ok(())
     }
 
     pub(crate) async fn purge(self, before: u64) -> Result<()> {
@@ -154,7 +153,7 @@ impl Mirror<'_> {
         let Self { target, topic_id, partition } = self;
         let request = proto::Fetch { topic_id, partition, offset, max_bytes, ..Default::default() };
         let (fetched, batches): (proto::FetchOk, _) =
-            target.client.request(&request, target.timeout, Resend::Safe).await?;
+            target.client.request(&request, target.request_timeout(), Resend::Safe).await?;
         if fetched.next_offset <= offset {
             return Err(Fault::transient(format!("the target returns no records at offset {offset}")));
         }
