@@ -27,5 +27,5 @@ def test_temporary_queues_leave_nothing_behind(tmp_path, topology, count):
         endpoint, before = Endpoint(cluster.address), footprint(cluster)
         for cycle in (delete_explicitly, cancel_consumer, disconnect):
             churn(endpoint, cycle, count=-(-count // 3))
-        # Each new leader waits 20 s for an auto-delete queue's consumers, and balancing moves the last queues repeatedly.
+        # Each new leader waits 20 s for an auto-delete queue's consumers, and balancing keeps moving the last ones.
         until(lambda: not leftovers(cluster, before), lambda: leftovers(cluster, before), 4 * PATIENCE)
