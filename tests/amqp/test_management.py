@@ -454,7 +454,9 @@ def test_fields_equal_those_of_rabbitmq(api, reference):
         def is_sampled():
             queue = server.get("queues/VHOST/jobs")
             has_rates = {"publish_details", "deliver_get_details"} <= queue.get("message_stats", {}).keys()
-            return queue.get("messages") == 3 and has_rates and queue["consumer_details"][0]["channel_details"]
+            # RabbitMQ samples a queue's policy apart from its counts.
+            is_complete = queue.get("messages") == 3 and has_rates and "policy" in queue
+            return is_complete and queue["consumer_details"][0]["channel_details"]
 
         provision(server)
         with Peer(server.endpoint) as peer:
