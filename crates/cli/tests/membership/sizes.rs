@@ -18,7 +18,12 @@ fn bytes_below(path: &Path) -> u64 {
 
 #[test]
 fn three_added_nodes_even_out_partitions_of_tenfold_sizes_and_no_publish_fails() {
-    let mut members = Members::of(3);
+    // On a busy disk, batches would stay in shared journal files, outside the directories that are measured.
+    let unshared = [("LOCKGATE_JOURNAL_SHARING", "never")];
+    let mut members = Members::found(&unshared);
+    members.join(2..=3, &unshared);
+    members.settle();
+    members.barrier();
     // With even counts, the nodes with the large partition would store two and a half times as much as the others.
     members.run("topic create t --partitions 12 --replicas 3");
     members.run("topic create data --partitions 12 --replicas 3");
@@ -30,7 +35,7 @@ fn three_added_nodes_even_out_partitions_of_tenfold_sizes_and_no_publish_fails()
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let extent = Extent { producers: 1, readers: 1, pause: Some(Duration::from_millis(20)), timeout: bound(60) };
     let traffic = runtime.block_on(Traffic::begin(&[&members.broker(1).client], extent));
-    members.join(4..=6, &[]);
+    members.join(4..=6, &unshared);
     members.until("the disks are even", |status| {
         let used: Vec<u64> =
             members.nodes.values().map(|one| bytes_below(&one.scratch.file("data/partitions"))).collect();
