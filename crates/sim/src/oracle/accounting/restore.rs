@@ -127,8 +127,13 @@ async fn restore(owner: &mut Owner, backup: &Backup, number: QueueNo, plan: Plan
     // Even after a refusal, an earlier attempt may have started it.
     run_job(owner, request).await;
     let id = loop {
-        if let Some(id) = own_restore(&owner.host, number)?.topics.into_values().next() {
+        let Restore { topics, is_done, has_failed, .. } = own_restore(&owner.host, number)?;
+        if let Some(id) = topics.into_values().next() {
             break id;
+        }
+        // A restore that has ended no longer lists its topics.
+        if is_done {
+            break topic_id(&owner.host, number).filter(|_| !has_failed).unwrap_or(0);
         }
         owner.host.sleep(PAUSE / 20).await;
     };
