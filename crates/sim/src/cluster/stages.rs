@@ -211,9 +211,11 @@ impl Cluster {
     /// connections to followers and readers. The same holds for the many small objects of a store.
     fn bound(&self) -> Time {
         let had_spike = self.spike.is_some();
+        let has_slow_disk =
+            || self.faults.contains("slow disks") || self.machines.iter().any(|one| one.speed.is_slow());
         let takes_longer = match self.stage {
             // After a lost disk, every quorum may need a snapshot transfer to the same slow disk.
-            Stage::Healing if self.plan.faults.loses_disk.is_some() && self.faults.contains("slow disks") => true,
+            Stage::Healing if self.plan.faults.loses_disk.is_some() && has_slow_disk() => true,
             Stage::Healing => had_spike || !self.plan.replicas.is_empty() || self.plan.elastic.is_some(),
             Stage::Settling | Stage::Auditing => had_spike || self.store.is_some(),
             _ => false,

@@ -29,6 +29,11 @@ impl DiskSpeed {
         }
     }
 
+    /// Whether it completes fewer than twenty syncs per second.
+    pub fn is_slow(&self) -> bool {
+        self.sync > 50 * MS
+    }
+
     /// How long a journal write takes.
     pub fn journal(&self, write: &JournalWrite, rng: &mut Rng) -> Time {
         let syncs = write.data.len() as u64 + u64::from(write.sync || write.open.is_some());

@@ -127,7 +127,9 @@ fn seeds_with_kafka_transactions_pass() {
 
 /// Seeds that once found a bug, with its description. Clients, faults and topics have been added since, so these seeds
 /// keep their nodes and partitions, but their runs differ.
-const REGRESSIONS: [(u64, &str); 47] = [
+const REGRESSIONS: [(u64, &str); 49] = [
+    (179_879_573_348, "the time to heal ignored that a lost disk made every quorum depend on a slow device"),
+    (179_879_573_368, "the workload waited for the topics of a restore that had already ended"),
     (179_878_161_593, "the check of reported leaders required a lease, although the last follower's disk was slow"),
     (179_878_161_614, "the workload never released the dead messages of a restored copy"),
     (1_798_567_400_868, "an unknown outcome behind an evicted producer's batch did not name its cause"),
