@@ -97,3 +97,27 @@ fn a_broker_that_gets_no_more_memory_than_its_bounds_ask_for_serves_and_recovers
     produce(&scratch, &broker, 100);
     assert_eq!(broker.ended(), None, "{}", broker.log());
 }
+
+#[test]
+#[cfg(target_env = "gnu")]
+fn the_memory_of_deleted_cache_items_returns_to_the_kernel() {
+    const ITEMS: u64 = 3_000;
+    let scratch = Scratch::new();
+    let broker = scratch.broker_with(SETTINGS);
+    scratch.run(&broker, &["topic", "create", "c", "--kind", "cache", "--partitions", "1"]);
+    let described = scratch.run(&broker, &["topic", "describe", "c", "--json"]);
+    let topic_id = serde_json::from_str::<serde_json::Value>(&described).unwrap()["topic_id"].as_u64().unwrap();
+    let mut client = Raw::hello(&broker.client);
+    let mut apply = |action, key: u64, value: &'static [u8]| {
+        let op = proto::CacheOp { value: value.into(), ..proto::CacheOp::new(action, key.to_string().into()) };
+        let request = proto::Cache { topic_id, ops: vec![op], ..Default::default() };
+        let response: proto::CacheOk = client.ask(&request).unwrap();
+        assert_eq!(response.results[0].status(), proto::CacheStatus::Ok);
+    };
+    static VALUE: [u8; 100_000] = [7; 100_000];
+    (0..ITEMS).for_each(|key| apply(proto::CacheAction::Put, key, &VALUE));
+    let full = broker.resident_bytes();
+    // The remaining items keep the allocator from shrinking its heaps.
+    (0..ITEMS).filter(|key| key % 20 > 0).for_each(|key| apply(proto::CacheAction::Delete, key, &[]));
+    wait_until("most of the items' memory is free", || broker.resident_bytes() < full - 200 * MIB);
+}

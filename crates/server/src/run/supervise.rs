@@ -155,8 +155,8 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn start_trimmer(&mut self, config: &Config) -> Result<(), ServerError> {
-        self.trimmer = Some(trimmer::start(config.limits.memory.clone()).map_err(ServerError::Thread)?);
+    pub(super) fn start_trimmer(&mut self) -> Result<(), ServerError> {
+        self.trimmer = Some(trimmer::start(self.status.clone()).map_err(ServerError::Thread)?);
         Ok(())
     }
 
