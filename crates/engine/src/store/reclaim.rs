@@ -179,7 +179,10 @@ impl Reclaimer {
         let [for_batches, for_changes, for_deletions] =
             purposes.map(|purpose| journal.capacity_for(purpose).unwrap_or(0));
         let known = raft.host.known_entries(group, after.index, entries);
-        if replicas.is_congested(env, group) {
+        // Other leaders' bulk entries must not fill the journal that this node's own partitions need.
+        let new_bytes = entries.iter().skip(known).map(body_bytes).sum();
+        let is_held = group != METADATA_GROUP && raft.holds_bulk(env, JournalKind::Synced, new_bytes);
+        if is_held || replicas.is_congested(env, group) {
             entries.truncate(known);
         }
         let is_too_large = |entry: &LogEntry| raft.exceeds_reserve(JournalKind::Synced, body_bytes(entry));

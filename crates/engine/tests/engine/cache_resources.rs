@@ -241,3 +241,26 @@ fn bulk_publishes_leave_the_journal_to_others_during_a_long_checkpoint() {
     brokers.cluster.node(0).release();
     brokers.wait(&client, held.unwrap()).unwrap();
 }
+
+#[test]
+fn bulk_entries_leave_a_followers_journal_to_the_partitions_that_it_leads() {
+    let brokers = &mut Brokers::with(Layout::Direct, |node| (node.shards, node.journal.max_bytes) = (1, 96 * MIB));
+    let cache = Cache::create(brokers, "cache", &[]);
+    let [bulk, small] = ["bulk", "small"].map(|name| brokers.create(name, proto::TopicKind::Stream, 1, &[]));
+    let slow = brokers.leader(("small", 0));
+    assert_ne!(brokers.leader(("bulk", 0)), slow);
+    assert_eq!(cache.each(brokers, CacheAction::Put, 0..400), 400);
+    brokers.cluster.node(slow).hold_upkeep = true;
+    assert_eq!(cache.each(brokers, CacheAction::Put, 0..200), 200);
+    let (client, body) = (brokers.connect_to(slow), batch(&[&"x".repeat(100_000)]));
+    for _ in 0..1_000 {
+        brokers.call_with(("bulk", 0), &publish(bulk, 0), body.clone()).unwrap();
+        brokers.request(&client, &publish(small, 0), batch(&["a"])).unwrap();
+        brokers.advance(5);
+    }
+    brokers.cluster.node(slow).release();
+    // From here on, every commit needs the follower that has lagged.
+    let other = 3 - slow - brokers.leader(("bulk", 0));
+    brokers.kill(other);
+    brokers.call_with(("bulk", 0), &publish(bulk, 0), body).unwrap();
+}
