@@ -24,8 +24,11 @@ use crate::service::queue::state::{Death, Ledger};
 
 /// How long an expired message waits for a current view.
 pub(super) const EXPIRY_RECHECK_MS: i64 = 1_000;
-/// The messages that one round examines for a group, and the bytes that it decodes.
+/// The messages that one round indexes or leases for a group. Each lease is also logged, and applied by every replica.
+const ROUND_MESSAGES: usize = 1_024;
+/// The messages that a group's other tasks handle in one round.
 pub(super) const STEP_MESSAGES: usize = 8_192;
+/// The bytes that one round decodes for a group.
 pub(super) const STEP_BYTES: usize = 4 << 20;
 /// Covers everything around a single message in its frame.
 const FRAMING_BYTES: u32 = 4 << 10;
@@ -116,12 +119,12 @@ impl<'a, 'b> Round<'a, 'b> {
     }
 
     fn is_spent(&self) -> bool {
-        self.examined >= STEP_MESSAGES || self.records.decoded_bytes.wrapping_sub(self.decoded_before) >= STEP_BYTES
+        self.examined >= ROUND_MESSAGES || self.records.decoded_bytes.wrapping_sub(self.decoded_before) >= STEP_BYTES
     }
 
     /// The batch of a message, if this round may examine another one and it is in memory.
     fn batch(&mut self, stage: Stage, offset: u64) -> Option<Arc<Batch>> {
-        if self.examined >= STEP_MESSAGES || self.group.changes.is_congested() {
+        if self.examined >= ROUND_MESSAGES || self.group.changes.is_congested() {
             return None;
         }
         let reader = (self.group.id, stage);
