@@ -34,6 +34,9 @@ const MAX_ROUND_BYTES: usize = 8 * 1024 * 1024;
 /// The time budget of a round for reading from clients, and again for writing to them: small frames may be expensive to
 /// handle, and large ones to encrypt. The next round starts with the connections that were skipped.
 pub(super) const MAX_ROUND: Duration = Duration::from_millis(5);
+/// Clients with much output get as much time as the rest of the round took, but at least this and at most [`MAX_ROUND`].
+/// A request passes through several rounds, so it would otherwise wait that maximum many times over.
+const MIN_BULKY_TIME: Duration = Duration::from_micros(200);
 /// How long a connection lingers for its peer to close too.
 const LINGER_MS: u64 = 1_000;
 
@@ -59,6 +62,8 @@ pub(crate) struct Connections<S> {
     starved: Starved,
     /// The writable clients with much output. They have their own time, so that short responses do not wait for them.
     bulky: VecDeque<ConnectionId>,
+    /// When the work since their last turn began.
+    other_work_since: Instant,
     shared: Vec<u8>,
     cut_off: u64,
     transports: Transports,
@@ -89,6 +94,7 @@ impl<S: Socket> Connections<S> {
             stall_checks: BTreeSet::new(),
             starved: Starved::default(),
             bulky: VecDeque::new(),
+            other_work_since: Instant::now(),
             shared: Vec::with_capacity(SHARED_BUFFER_BYTES),
             cut_off: 0,
             transports: Transports::default(),
@@ -294,11 +300,15 @@ impl<S: Socket> Connections<S> {
             self.submit_io(id, &mut submit);
         }
         let began = Instant::now();
-        while began.elapsed() < MAX_ROUND
-            && let Some(id) = self.bulky.pop_front()
-        {
+        let budget = (began - self.other_work_since).clamp(MIN_BULKY_TIME, MAX_ROUND);
+        self.other_work_since = began;
+        while let Some(id) = self.bulky.pop_front() {
             self.flush_one(id, now);
             self.submit_io(id, &mut submit);
+            self.other_work_since = Instant::now();
+            if self.other_work_since - began >= budget {
+                break;
+            }
         }
         while let Some((deadline, id)) = self.deadlines.first().copied()
             && deadline <= now
@@ -313,6 +323,7 @@ impl<S: Socket> Connections<S> {
         handler: &mut dyn Handler,
         mut submit: impl FnMut(ConnectionId, &mut S) -> io::Result<()>,
     ) {
+        self.other_work_since = Instant::now();
         for (id, bytes) in self.take_written() {
             handler.written(id, bytes);
         }
