@@ -38,7 +38,7 @@ fn the_protocol_page_states_the_limits_of_frames() {
         ("every client", u64::from(frame::DEFAULT_MAX_FRAME_BYTES)),
         ("default", u64::from(frame::BROKER_MAX_FRAME_BYTES)),
         ("highest setting", u64::from(frame::HARD_MAX_FRAME_BYTES)),
-        ("body of an answer", frame::MAX_BODY_BYTES as u64),
+        ("body of a response", frame::MAX_BODY_BYTES as u64),
         ("body of a request", frame::MAX_REQUEST_BODY_BYTES as u64),
     ]
     .map(|(name, bytes)| (name.to_owned(), vec![bytes.to_string()]))

@@ -2,7 +2,7 @@
 //!
 //! Synchronous code, run before the shards start. The new journals are created beside the old ones, and become current
 //! when the caller durably replaces one file. Every startup first removes the sets that are not current, so a crash at
-//! any point leaves one complete set. (storage.md, "Other shard count".)
+//! any point leaves one complete set. (storage.md, "Resharding".)
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

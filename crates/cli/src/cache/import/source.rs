@@ -118,7 +118,7 @@ impl Source {
     }
 
     fn failure_of_kind(&self, kind: io::ErrorKind, why: &str) -> Failure {
-        Failure::Io { what: format!("cannot import from {}", self.name), error: io::Error::new(kind, why) }
+        Failure::Io { what: format!("cannot copy from {}", self.name), error: io::Error::new(kind, why) }
     }
 
     /// The failure for a reply that the import cannot continue with.
