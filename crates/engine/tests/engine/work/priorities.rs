@@ -70,3 +70,11 @@ fn a_priority_queue_rejects_an_invalid_priority_and_key_order() {
     let error = q.change_group(|change| change.set = pairs(&[("ordering", "key")])).unwrap_err();
     assert_eq!(error.kind, ErrorKind::InvalidSetting);
 }
+
+#[test]
+fn an_idle_worker_gets_the_urgent_message_at_the_end_of_a_large_batch_first() {
+    let mut q = Queue::standalone(&[("max_priority", "1")]);
+    let mut worker = q.worker(1);
+    q.publish_records(&[vec![record("routine"); 2_000], vec![ranked("urgent", 1)]].concat()).unwrap();
+    assert_eq!(values(&q.await_delivery(&mut worker).0), ["urgent"]);
+}

@@ -141,3 +141,18 @@ fn a_follower_at_the_second_watermark_lags_instead_of_filling_its_disk() {
     q.advance(10_000);
     assert!(stored(&mut q) > before + MIB / 2);
 }
+
+#[test]
+fn a_backlog_is_pushed_in_steps_and_a_lease_request_is_served_whole() {
+    let mut q = Queue::standalone(&[]);
+    q.publish_numbers(6_000, 8);
+    let puller = q.member(0);
+    assert_eq!(q.lease(&puller, 2_000).len(), 2_000);
+    let worker = q.worker(4_000);
+    q.advance(10);
+    let node = q.brokers.cluster.node(worker.client.node);
+    let sizes: Vec<usize> = std::iter::from_fn(|| node.push_of::<proto::Deliver>(worker.client.connection))
+        .map(|frame| frame.message::<proto::Deliver>().unwrap().leases.unwrap().offsets.len())
+        .collect();
+    assert_eq!(sizes, [1_024, 1_024, 1_024, 928]);
+}

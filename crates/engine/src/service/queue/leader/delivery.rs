@@ -24,12 +24,12 @@ use crate::service::queue::state::{Death, Ledger};
 
 /// How long an expired message waits for a current view.
 pub(super) const EXPIRY_RECHECK_MS: i64 = 1_000;
-/// The messages that one round indexes or leases for a group. Each lease is also logged, and applied by every replica.
-const ROUND_MESSAGES: usize = 1_024;
-/// The messages that a group's other tasks handle in one round.
+/// The messages that one round examines for a group, and the bytes that it decodes.
 pub(super) const STEP_MESSAGES: usize = 8_192;
-/// The bytes that one round decodes for a group.
 pub(super) const STEP_BYTES: usize = 4 << 20;
+/// The leases after which a round starts no further delivery. They cost more than indexing, because they are also
+/// logged, and applied by every replica. Only the response to a Lease request can be larger.
+const STEP_LEASES: usize = 1_024;
 /// Covers everything around a single message in its frame.
 const FRAMING_BYTES: u32 = 4 << 10;
 /// Ready messages at which indexing pauses.
@@ -64,6 +64,7 @@ pub(super) struct Round<'a, 'b> {
     records: &'a mut Records,
     next_tag: &'a mut u64,
     examined: usize,
+    leased: usize,
     decoded_before: usize,
     /// Whether leases are replicated.
     is_durable: bool,
@@ -90,6 +91,7 @@ impl<'a, 'b> Round<'a, 'b> {
             records,
             next_tag,
             examined: 0,
+            leased: 0,
             decoded_before,
             is_durable,
             is_suspended,
@@ -109,22 +111,23 @@ impl<'a, 'b> Round<'a, 'b> {
         loop {
             let before = self.examined;
             // Deliveries come first, so that a long run of delayed messages does not hold up a redelivery.
-            while self.deliver().is_some() {}
+            while self.leased < STEP_LEASES && self.deliver().is_some() {}
             self.index();
             self.expire_behind_hold();
-            if self.is_spent() || self.examined == before {
-                return is_behind || self.is_spent();
+            let is_at_bound = self.is_spent() || self.leased >= STEP_LEASES;
+            if is_at_bound || self.examined == before {
+                return is_behind || is_at_bound;
             }
         }
     }
 
     fn is_spent(&self) -> bool {
-        self.examined >= ROUND_MESSAGES || self.records.decoded_bytes.wrapping_sub(self.decoded_before) >= STEP_BYTES
+        self.examined >= STEP_MESSAGES || self.records.decoded_bytes.wrapping_sub(self.decoded_before) >= STEP_BYTES
     }
 
     /// The batch of a message, if this round may examine another one and it is in memory.
     fn batch(&mut self, stage: Stage, offset: u64) -> Option<Arc<Batch>> {
-        if self.examined >= ROUND_MESSAGES || self.group.changes.is_congested() {
+        if self.examined >= STEP_MESSAGES || self.group.changes.is_congested() {
             return None;
         }
         let reader = (self.group.id, stage);
@@ -400,9 +403,9 @@ impl<'a, 'b> Round<'a, 'b> {
         let (first, batch) = self.head()?;
         let Recipient { member, link, attachment, max_messages, prefetch_bytes, lease_ms } = self.recipient(first)?;
         let (expansions, fence) = expansions_before(self.cx, first);
-        let max_bytes = match link {
-            Link::Waiting { max_bytes, .. } => max_bytes,
-            _ => self.cx.env.node.limits.delivery_bytes as usize,
+        let (max_messages, max_bytes) = match link {
+            Link::Waiting { max_bytes, .. } => (max_messages, max_bytes),
+            _ => (max_messages.min(STEP_LEASES), self.cx.env.node.limits.delivery_bytes as usize),
         };
         let (append_time, alone) = (batch.append_time, self.group.backlog.isolation.messages.contains(first));
         let mut builder = builder_for(batch.record(first)?, self.max_uncompressed_bytes(&batch, first)?);
@@ -444,6 +447,7 @@ impl<'a, 'b> Round<'a, 'b> {
             self.group.backlog.isolation.start(self.cx.now());
         }
         *self.next_tag += granted.len() as u64;
+        self.leased += granted.len();
         // An idle worker sends no Extend.
         if self.group.members.held(member).0 == 0 {
             self.group.members.heard_from(self.cx.env, member, None);
