@@ -29,7 +29,7 @@ pub(crate) struct Raft {
     pub(crate) device: Device,
 }
 
-/// Publishes or replicated entries of one partition that add up to this are bulk.
+/// Publishes of one partition that add up to this are bulk.
 const BULK_BYTES: usize = 32 << 10;
 /// The part of a journal that bulk publishes leave to the others during a long checkpoint.
 const SPARED_PART: u64 = 6;
@@ -103,7 +103,7 @@ impl Raft {
         Some(Error::new(ErrorKind::StorageFull, message).with_limit(max))
     }
 
-    /// Whether these bytes wait for a checkpoint, because they would soon take the journal to its limit for everyone.
+    /// Whether these publishes wait for a checkpoint, because they would soon take the journal to its limit for everyone.
     pub(crate) fn holds_bulk(&self, env: &Env, kind: JournalKind, bytes: usize) -> bool {
         let spared = env.node.journal.max_bytes / SPARED_PART + self.proposed_bytes[journal_slot(kind)];
         bytes >= BULK_BYTES

@@ -179,9 +179,14 @@ impl Reclaimer {
         let [for_batches, for_changes, for_deletions] =
             purposes.map(|purpose| journal.capacity_for(purpose).unwrap_or(0));
         let known = raft.host.known_entries(group, after.index, entries);
-        // Other leaders' bulk entries must not fill the journal that this node's own partitions need.
-        let new_bytes = entries.iter().skip(known).map(body_bytes).sum();
-        let is_held = group != METADATA_GROUP && raft.holds_bulk(env, JournalKind::Synced, new_bytes);
+        // Only batches have more than their kind in the context.
+        let has_batches = |entry: &LogEntry| group != METADATA_GROUP && entry.context.len() > 1;
+        // Other leaders' bulk publishes must not fill the journal that this node's own partitions need.
+        let published = entries.iter().skip(known).filter(|entry| has_batches(entry)).map(body_bytes).sum();
+        let is_held = JOURNALS.into_iter().any(|kind| {
+            let partition = || replicas.partitions.get(&replicas.partition_of(group)?);
+            raft.holds_bulk(env, kind, published) && partition().is_some_and(|one| one.replica.journal() == kind)
+        });
         if is_held || replicas.is_congested(env, group) {
             entries.truncate(known);
         }
@@ -192,9 +197,7 @@ impl Reclaimer {
         let mut kept = known;
         let proposed = &mut raft.proposed_bytes[journal_slot(JournalKind::Synced)];
         for entry in entries.iter().skip(known) {
-            // Only batches have more than their kind in the context.
-            let has_batches = group != METADATA_GROUP && entry.context.len() > 1;
-            if *proposed >= if has_batches { for_batches } else { for_changes } {
+            if *proposed >= if has_batches(entry) { for_batches } else { for_changes } {
                 break;
             }
             *proposed += body_bytes(entry) as u64;
