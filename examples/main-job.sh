@@ -3,11 +3,15 @@
 #
 # Usage: examples/main-job.sh [FILE]     (default: a million lines of this repository's text)
 #
-# Builds Lockgate and starts one public and two private brokers in a temporary directory. Publishes the lines of FILE to a
-# topic with three partitions, kills each broker in turn with SIGKILL meanwhile, then kills all of them, reads the topic
-# back and compares it with FILE byte for byte. Clients use only the public address. Leaves nothing behind.
+# Starts one public and two private brokers in a temporary directory. Publishes the lines of FILE to a topic with three
+# partitions, kills each broker in turn with SIGKILL meanwhile, then kills all of them, reads the topic back and compares
+# it with FILE byte for byte. Clients use only the public address. Leaves nothing behind. Lines must be shorter than 1 MB.
 #
-# Needs a Rust toolchain and a C compiler, or an existing binary in LOCKGATE_BINARY. Lines must be shorter than 1 MB.
+# Runs the first of these binaries:
+#   1. LOCKGATE_BINARY.
+#   2. A `lockgate` of this version in the release archive, on PATH or in Cargo's bin directory. In a clone, it must come
+#      from a commit with the same sources as the work tree.
+#   3. A release build, which needs a Rust toolchain and a C compiler.
 set -euo pipefail
 export LC_ALL=C
 
@@ -28,12 +32,55 @@ readonly victims=(2 3 1 2 3)
 # A loopback address of this run's own, so that fixed ports collide with nothing.
 readonly host=127.$((1 + RANDOM % 250)).$((RANDOM % 250)).$((1 + RANDOM % 250))
 
-if [[ -z $lockgate ]]; then
-    echo "building (takes a few minutes the first time)"
+# A release archive has the changelog, but no Cargo.toml.
+version=$(awk '$1 == "##" { print $2; exit }' CHANGELOG.md)
+
+# Prints why the binary cannot stand in for a build of this tree, or nothing if it can.
+mismatch() {
+    local printed commit
+    printed=$("$1" --version 2>/dev/null) || true
+    commit=${printed#*+}
+    if [[ $printed != "lockgate $version+"* ]]; then
+        echo "it is not version $version"
+    elif [[ ! -e .git ]]; then
+        return 0
+    elif [[ ! $commit =~ ^[0-9a-f]{8,}$ ]] || ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+        echo "its build id $commit is not a commit of this clone"
+    elif ! git diff --quiet "$commit" -- Cargo.toml Cargo.lock .cargo crates; then
+        echo "the sources have changed since its commit $commit"
+    fi
+}
+
+find_installed() {
+    local on_path candidate reason
+    mapfile -t on_path < <(type -aP lockgate)
+    local cargo_root=${CARGO_INSTALL_ROOT:-${CARGO_HOME:-${HOME:-}/.cargo}}
+    local -A seen=()
+    for candidate in "$PWD/lockgate" "${on_path[@]}" "$cargo_root/bin/lockgate"; do
+        [[ -f $candidate && -x $candidate && -z ${seen[$candidate]:-} ]] || continue
+        seen[$candidate]=1
+        reason=$(mismatch "$candidate")
+        if [[ -z $reason ]]; then
+            lockgate=$candidate
+            return
+        fi
+        echo "skipping $candidate: $reason; set LOCKGATE_BINARY to use it anyway"
+    done
+}
+
+build() {
+    [[ -f Cargo.toml ]] || fail "found no lockgate $version; set LOCKGATE_BINARY"
+    command -v cargo >/dev/null || fail "found neither lockgate $version nor cargo; install Rust or set LOCKGATE_BINARY"
+    echo "building lockgate $version; the first build takes about 10 minutes on two cores"
     source scripts/lib.sh
-    cargo build --quiet --release
+    cargo build --release --locked
     lockgate=$(target_directory)/release/lockgate
-fi
+    echo "to install this build without compiling it again: cargo install --locked --path crates/cli"
+}
+
+[[ -n $lockgate ]] || find_installed
+[[ -n $lockgate ]] || build
+echo "using $lockgate ($("$lockgate" --version))"
 unset "${!LOCKGATE_@}"
 work=$(mktemp -d)
 brokers=() producer=''
