@@ -17,6 +17,9 @@ from harness.process import COMMAND_SECONDS, ROOT, BenchError, output, parse_jso
 class Context:
     kills: int
     shrink: int = 1
+    is_quick: bool = False
+    # If not, the groups of the page measure only Lockgate.
+    has_peers: bool = True
     # Those of the group in progress. Runs count from 1.
     seconds: int = 0
     run: int = 0
@@ -37,8 +40,8 @@ class Context:
         return parse_json(output([self.peers_binary, "--json", "--lockgate", self.lockgate, *arguments]))
 
     def script(self, *command: object) -> Any:
-        # The scripts exit with 1 after printing a result that misses its target.
-        return parse_json(output([*command, "--json"], {"LOCKGATE_BINARY": str(self.lockgate)}, codes=(0, 1)))
+        """Runs a script that needs the fixtures of a test suite. It only measures, and prints JSON."""
+        return parse_json(output(command, {"LOCKGATE_BINARY": str(self.lockgate)}))
 
 
 def binary(variable: str, package: str, manifest: Path) -> Path:

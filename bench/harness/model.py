@@ -1,7 +1,8 @@
-"""Benchmark groups, their table rows and their targets."""
+"""Benchmark groups, their table rows, and the rows' goals and floors."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Literal
 
 from harness.context import Context
@@ -19,27 +20,43 @@ class Figure:
 
 
 @dataclass(frozen=True)
-class Target:
+class Own:
+    """Lockgate's side of a comparison with a peer."""
+
+    value: float
+    unit: str = "/s"
+    # The brokers' CPU time per operation.
+    cpu_us: float | None = None
+
+
+@dataclass(frozen=True)
+class Bound:
     relation: Literal["≥", "≤", "<"]
-    bound: float
+    limit: float
 
     def is_met(self, value: float) -> bool:
-        return {"≥": value >= self.bound, "≤": value <= self.bound, "<": value < self.bound}[self.relation]
+        return {"≥": value >= self.limit, "≤": value <= self.limit, "<": value < self.limit}[self.relation]
 
     def __str__(self) -> str:
-        return f"{self.relation} {self.bound:,g}"
+        return f"{self.relation} {self.limit:,g}"
 
 
-def at_least(bound: float) -> Target:
-    return Target("≥", bound)
+@dataclass(frozen=True)
+class Target:
+    # A missed goal is only shown.
+    goal: Bound | None
+    # The worst acceptable median, which for a cost is an upper bound. A missed floor fails the run.
+    floor: Bound
 
 
-def at_most(bound: float) -> Target:
-    return Target("≤", bound)
+def target(relation: Literal["≥", "≤", "<"], goal: float | None = None, *, floor: float | None = None) -> Target:
+    """The default floor is the goal."""
+    limit = goal if floor is None else floor
+    assert limit is not None, "a target needs a goal or a floor"
+    return Target(None if goal is None else Bound(relation, goal), Bound(relation, limit))
 
 
-def below(bound: float) -> Target:
-    return Target("<", bound)
+at_least, at_most, below = partial(target, "≥"), partial(target, "≤"), partial(target, "<")
 
 
 @dataclass(frozen=True)
@@ -48,6 +65,7 @@ class Row:
     label: str
     # Returns None if the row needs an optional peer that is not installed.
     read: Callable[[Report], Figure | None]
+    # Only a row that describes a peer has none.
     target: Target | None = None
     unit: str = "×"
     # An internal budget is printed, but is not in the page.
@@ -56,6 +74,8 @@ class Row:
     is_headline: bool = False
     # The name of a throughput ratio in the plot.
     plotted_as: str = ""
+    # What --baseline compares instead of `read`, if that needs a peer which --baseline does not start.
+    own: Callable[[Report], Own] | None = None
 
 
 @dataclass(frozen=True)
@@ -81,3 +101,17 @@ def number(value: float) -> str:
 
 def per_second(value: float) -> str:
     return f"{float(f'{value:.3g}'):,.0f}/s"
+
+
+def pair(name: str, unit: str) -> Callable[[Report], Figure]:
+    """Reads a script's field that holds a measurement and what it is compared with."""
+
+    def read(report: Report) -> Figure:
+        measured, other = report[name]
+        return Figure(measured / other, f"{number(measured)} against {number(other)} {unit}")
+
+    return read
+
+
+def plain(name: str) -> Callable[[Report], Figure]:
+    return lambda report: Figure(report[name])

@@ -8,9 +8,10 @@ from collections.abc import Sequence
 from harness.model import Figure, Group, Report, Row, number
 from harness.process import BenchError
 
-HEADER = ("Workload", "Median", "Range", "Runs", "Target")
+HEADER = ("Workload", "Median", "Range", "Runs", "Goal", "Floor")
 MIN_RUNS = 3
 NOT_MEASURED = "Not measured"
+PRINTOUT_HEADER = ("Group", *HEADER, "Median run")
 
 
 def split(page: str, name: str) -> tuple[str, str, str]:
@@ -48,16 +49,42 @@ def median_run(figures: Sequence[Figure]) -> Figure:
     return figures[(len(figures) - 1) // 2]
 
 
+def median_of(figures: Sequence[Figure]) -> float:
+    return statistics.median(figure.value for figure in figures)
+
+
+def bounds(row: Row) -> list[str]:
+    """The goal and the floor."""
+    return [str(row.target.goal or ""), str(row.target.floor)] if row.target else ["", ""]
+
+
 def render(row: Row, figures: Sequence[Figure]) -> list[str]:
     """The cells of a row, from figures in ascending order."""
-    target = str(row.target or "")
+    goal, floor = bounds(row)
     if not figures:
-        return [row.label, NOT_MEASURED, "", "0", target]
-    median, note = statistics.median(figure.value for figure in figures), median_run(figures).note
+        return [row.label, NOT_MEASURED, "", "0", goal, floor]
+    median, note = median_of(figures), median_run(figures).note
     result = " ".join(filter(None, [number(median), row.unit, note and f"({note})"]))
     spread = f"{number(figures[0].value)} to {number(figures[-1].value)}" if len(figures) > 1 else ""
-    is_missed = row.target and not row.target.is_met(median)
-    return [row.label, result, spread, str(len(figures)), f"{target}, **missed**" if is_missed else target]
+    if row.target and row.target.goal:
+        goal += ", met" if row.target.goal.is_met(median) else ", **missed**"
+    return [row.label, result, spread, str(len(figures)), goal, floor]
+
+
+def missed_floors(group: Group, reports: Sequence[Report]) -> list[str]:
+    """A message for each row whose median misses its floor."""
+    messages = []
+    for row in group.rows:
+        if row.target and (figures := figures_of(row, reports)) and not row.target.floor.is_met(median_of(figures)):
+            result, detail = f"{median_of(figures):,.6g} {row.unit}".strip(), median_run(figures).detail
+            message = f"{row.label}: {result} misses the floor of {row.target.floor}"
+            messages.append(f"{message} ({detail})" if detail else message)
+    return messages
+
+
+def listing(groups: Sequence[Group]) -> str:
+    lines = [line([group.name, row.label, row.unit, *bounds(row)]) for group in groups for row in group.rows]
+    return "".join([heading(("Group", "Workload", "Unit", "Goal", "Floor")), *lines])
 
 
 def printout(group: Group, reports: Sequence[Report]) -> str:
@@ -99,7 +126,8 @@ def ratios(page: str, groups: Sequence[Group]) -> dict[str, float]:
 def update_table(page: str, groups: Sequence[Group], measured: dict[str, list[str]], build: str) -> str:
     """Writes the measured rows. The page keeps its other results only if they come from the same build."""
     cells = (results(page) if build_of(page) == build else {}) | measured
-    lines = [line(cells.get(row.label) or render(row, [])) for row in published_rows(groups)]
+    # A kept result gets the current floor.
+    lines = [line([*(cells.get(row.label) or render(row, []))[:-1], bounds(row)[1]]) for row in published_rows(groups)]
     return replace(page, "results", "".join([heading(HEADER), *lines, f"<!-- build: {build} -->\n" if build else ""]))
 
 

@@ -55,17 +55,15 @@ def running(
                         process.wait(STOP_SECONDS)
 
 
-def output(
-    command: Command, variables: Mapping[str, str] | None = None, codes: Sequence[int] = (0,), **options: Any
-) -> str:
-    """The standard output of a command that prints something and exits with one of `codes`."""
+def output(command: Command, variables: Mapping[str, str] | None = None, **options: Any) -> str:
+    """The standard output of a command that prints something and succeeds."""
     shown = shlex.join(str(part) for part in command)
     with running(command, variables, stdout=subprocess.PIPE, **options) as process:
         try:
             text, _ = process.communicate(timeout=COMMAND_SECONDS)
         except subprocess.TimeoutExpired:
             raise BenchError(f"{shown} did not finish within {COMMAND_SECONDS:g} s") from None
-    if process.returncode not in codes or not text.strip():
+    if process.returncode or not text.strip():
         raise BenchError(f"{shown} exited with code {process.returncode}: {text.strip() or 'no output'}")
     return text
 

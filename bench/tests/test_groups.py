@@ -14,7 +14,9 @@ def figures(group, report):
 
 
 def table(rows):
-    return {"rows": [{"work": work, "measured": "2.00 s", "ratio": ratio} for work, ratio in rows.items()]}
+    return {
+        "rows": [{"work": work, "measured": "2.00 s", "against": "1 s", "ratio": ratio} for work, ratio in rows.items()]
+    }
 
 
 def peer(name, per_second, p99, in_flight=256):
@@ -29,8 +31,8 @@ def test_rows_of_bench_all_are_found_by_their_description():
         "the same, against direct synced writes of that size": 0.4,
     }
     restart = {"restart after a kill, 1000 partitions": 1.2, "the same, against the raw read": 2.6}
-    assert figures(streams.SYNCED, table(synced)) == [0.4, 4]
-    assert figures(streams.RESTART, table(restart)) == [2.6]
+    assert figures(streams.SYNCED, table(synced)) == [0.4, 4, 0.9]
+    assert figures(streams.RESTART, table(restart)) == [2.6, 1.2]
     assert figures(streams.AMPLIFICATION, table({"device bytes per payload byte and replica": 2})) == [2]
     with pytest.raises(BenchError, match="printed no row"):
         figures(streams.RESTART, table(synced))
@@ -73,11 +75,10 @@ def test_the_plot_labels_wins_and_losses(tmp_path):
     assert {"Won", "2 ×", "Lost", "0.50 ×"} <= set(ElementTree.parse(tmp_path / "plot.svg").getroot().itertext())
 
 
-def test_a_missed_target_is_a_result_and_a_crash_is_not():
-    missed = [sys.executable, "-c", "print('installing'); print('[1]'); exit(1)"]
-    assert parse_json(output(missed, codes=(0, 1))) == [1]
-    with pytest.raises(BenchError, match="code 1: no output"):
-        output([sys.executable, "-c", "exit(1)"], codes=(0, 1))
+def test_a_script_that_fails_has_no_result():
+    assert parse_json(output([sys.executable, "-c", "print('installing'); print('[1]')"])) == [1]
+    with pytest.raises(BenchError, match="code 1"):
+        output([sys.executable, "-c", "print('[1]'); exit(1)"])
 
 
 def test_rejected_http_requests_are_not_throughput():
@@ -97,6 +98,7 @@ def test_perftest_samples_after_the_warmup_are_weighted_by_their_length():
     line = "id: a, time {} s, sent: 1 msg/s, confirmed: {} msg/s, nacked: 0 msg/s, received: {} msg/s\n"
     warmup = line.format(3.0, 1, 1) + line.format(4.0, 1, 1)
     assert perftest.parse_rate(warmup + line.format(5.0, 900, 100) + line.format(8.0, 900, 500)) == 400
+    assert perftest.parse_count(warmup + line.format(6.0, 900, 100)) == 1804
     with pytest.raises(BenchError, match="no sample"):
         perftest.parse_rate(warmup)
 

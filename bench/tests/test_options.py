@@ -11,7 +11,9 @@ def test_a_group_is_selected_once():
     assert select([TARGETS[-1].name, "targets"]) == [TARGETS[-1], *TARGETS[:-1]]
 
 
-@pytest.mark.parametrize("option", ["--runs=2", "--no-kafka", "--set=a=1", "--volume-mb=30", "--warm-seconds=0"])
+@pytest.mark.parametrize(
+    "option", ["--runs=2", "--quick", "--no-kafka", "--set=a=1", "--volume-mb=30", "--warm-seconds=0"]
+)
 def test_an_experiment_may_not_write_the_page(option, capsys):
     with pytest.raises(SystemExit):
         parse_options([option])

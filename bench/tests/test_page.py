@@ -23,9 +23,9 @@ def table(text, groups, build="one", **values):
     return page.update_table(text, groups, measured, build)
 
 
-def test_a_row_has_the_median_the_range_and_the_target():
-    one, reports = group("a", at_least(1.5)), [9, 1.25, 0.5]
-    cells = "A | 1.25 × (1.25/s) | 0.50 to 9 | 3 | ≥ 1.5, **missed** |"
+def test_a_row_has_the_median_the_range_the_goal_and_the_floor():
+    one, reports = group("a", at_least(1.5, floor=1)), [9, 1.25, 0.5]
+    cells = "A | 1.25 × (1.25/s) | 0.50 to 9 | 3 | ≥ 1.5, **missed** | ≥ 1 |"
     assert f"| {cells}\n" in page.update_table(EMPTY, [one], page.publishable(one, reports), "one")
     assert page.printout(one, reports) == f"| a | {cells} run with 1.25 |\n"
 
@@ -36,8 +36,8 @@ def test_fewer_than_three_runs_are_only_printed():
 
 
 def test_targets_at_their_bounds():
-    assert [target(2).is_met(2) for target in (at_least, at_most, below)] == [True, True, False]
-    assert [target(2).is_met(1.999) for target in (at_least, at_most, below)] == [False, True, True]
+    assert [target(2).goal.is_met(2) for target in (at_least, at_most, below)] == [True, True, False]
+    assert [target(2).goal.is_met(1.999) for target in (at_least, at_most, below)] == [False, True, True]
 
 
 def test_numbers_keep_their_significant_digits():
@@ -84,4 +84,4 @@ def test_the_committed_tables_have_exactly_the_rows_of_the_groups():
     assert page.update_excerpt(readme, text, TARGETS) == readme
     rows = page.published_rows(TARGETS)
     assert len({row.label for row in rows}) == len(rows) <= 16
-    assert all(row.target for row in rows)
+    assert all(row.target.goal for row in rows)

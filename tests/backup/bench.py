@@ -1,4 +1,4 @@
-"""Measures backup, restore and tiering on one broker with one shard, and prints each figure beside its target."""
+"""Measures backup, restore and tiering on one broker with one shard, for bench/run."""
 
 import argparse
 import contextlib
@@ -40,8 +40,6 @@ LARGE_BATCH_RECORDS = 512
 INTERVAL_SECONDS = 1
 DEFAULT_INTERVAL_SECONDS = 60
 IDLE_POINTS = 4
-# What still counts as "no more": peak memory and request counts vary between equal runs.
-TOLERANCE = 1.25
 
 
 @dataclass
@@ -50,7 +48,6 @@ class Run:
     store: Minio
     access: Access
     arguments: argparse.Namespace
-    has_missed: bool = False
 
     @contextlib.contextmanager
     def broker(self, url: str | None) -> Iterator[Node]:
@@ -59,18 +56,6 @@ class Run:
         with standalone(self.directory / unique("broker"), replace(self.access, url=url), **settings) as node:
             yield node
         node.wipe()
-
-    def report(self, figure: str, target: str, is_met: bool) -> None:
-        print(f"{figure} (target: {target}) {'ok' if is_met else 'MISSED'}", flush=True)
-        self.has_missed |= not is_met
-
-    def at_least(self, name: str, rate: float, baseline: float, target: float) -> None:
-        figure = f"{name}: {rate / baseline:.2f} x, {rate / MIB:.1f} against {baseline / MIB:.1f} MiB/s"
-        self.report(figure, f"at least {target}", rate >= target * baseline)
-
-    def no_more(self, name: str, value: float, baseline: float, unit: str) -> None:
-        figure = f"{name}: {value / baseline:.2f} x, {value:.1f} against {baseline:.1f} {unit}"
-        self.report(figure, f"at most {TOLERANCE}", value <= TOLERANCE * baseline)
 
 
 def publish(run: Run, url: str | None, batch_records: int) -> tuple[float, float]:
@@ -102,17 +87,16 @@ def publish(run: Run, url: str | None, batch_records: int) -> tuple[float, float
         return rate, max(ages_ms) / 1000
 
 
-def measure_publishing(run: Run) -> None:
-    age = 0.0
-    for name, batch_records in [("single records", 1), (f"batches of {LARGE_BATCH_RECORDS}", LARGE_BATCH_RECORDS)]:
+def measure_publishing(run: Run) -> dict[str, object]:
+    """MiB per second with and without backups, and the greatest age of the last point."""
+    age, rates = 0.0, {}
+    for name, batch_records in [("singles", 1), ("batches", LARGE_BATCH_RECORDS)]:
         # This order cancels a steady drift of the machine's speed.
         off_1, on_1, on_2, off_2 = (publish(run, url, batch_records) for url in (None, URL, URL, None))
-        on, off = (on_1[0] + on_2[0]) / 2, (off_1[0] + off_2[0]) / 2
-        run.at_least(f"publishing {name}, backup on against off", on, off, 0.85)
+        rates[name] = [(on_1[0] + on_2[0]) / 2 / MIB, (off_1[0] + off_2[0]) / 2 / MIB]
         age = max(age, on_1[1], on_2[1])
     by_default = age + DEFAULT_INTERVAL_SECONDS - INTERVAL_SECONDS
-    figure = f"greatest age of the last point: {age:.1f} s, or {by_default:.0f} s with the default interval added"
-    run.report(figure, "under 120 s", by_default < 120)
+    return {**rates, "age_seconds": age, "default_interval_age_seconds": by_default}
 
 
 @dataclass(frozen=True)
@@ -182,12 +166,15 @@ def transfer(run: Run, size_mib: int) -> Transfer:
     return Transfer(download_rate, restore_rate, read_rate, backup_peak_mib, restore_peak_mib)
 
 
-def measure_transfers(run: Run) -> None:
+def measure_transfers(run: Run) -> dict[str, object]:
+    """MiB per second against a plain download, and peaks in MiB against a tenth of the data."""
     small, large = transfer(run, run.arguments.mib // 10), transfer(run, run.arguments.mib)
-    run.at_least("restore against a plain download", large.restore_rate, large.download_rate, 0.7)
-    run.at_least("remote reads against a plain download", large.remote_read_rate, large.download_rate, 0.7)
-    run.no_more("peak memory of a backup of ten times the data", large.backup_peak_mib, small.backup_peak_mib, "MiB")
-    run.no_more("peak memory of a restore of ten times the data", large.restore_peak_mib, small.restore_peak_mib, "MiB")
+    return {
+        "restore": [large.restore_rate / MIB, large.download_rate / MIB],
+        "remote_read": [large.remote_read_rate / MIB, large.download_rate / MIB],
+        "backup_peak": [large.backup_peak_mib, small.backup_peak_mib],
+        "restore_peak": [large.restore_peak_mib, small.restore_peak_mib],
+    }
 
 
 def idle_requests(run: Run, partitions: int) -> float:
@@ -204,32 +191,32 @@ def idle_requests(run: Run, partitions: int) -> float:
         return float(counts[-1] - counts[0]) / IDLE_POINTS
 
 
-def measure_idle(run: Run) -> None:
+def measure_idle(run: Run) -> dict[str, object]:
     one, many = idle_requests(run, 1), idle_requests(run, 1000)
-    run.no_more("requests with 1,000 idle partitions against one", many, one, "per point")
+    return {"requests": [many, one]}
 
 
 BENCHMARKS = {"publish": measure_publishing, "transfer": measure_transfers, "idle": measure_idle}
 
 
-def passes(name: str, arguments: argparse.Namespace) -> bool:
+def measure(name: str, arguments: argparse.Namespace) -> dict[str, object]:
     directory = Path(tempfile.mkdtemp(prefix=f"lockgate-backup-{name}-"))
     try:
         with Minio(directory / "minio") as store:
             run = Run(directory, store, Access(store.address, create_key(directory / "backup.key")), arguments)
-            BENCHMARKS[name](run)
+            report = BENCHMARKS[name](run)
     except BaseException:
         for data in directory.glob("*/data"):
             shutil.rmtree(data)
         print(f"{name} failed; the logs are in {directory}", file=sys.stderr)
         raise
     shutil.rmtree(directory)
-    return not run.has_missed
+    return report
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/backup/run --bench", description=__doc__)
-    parser.add_argument("--only", choices=BENCHMARKS, action="append", help="a benchmark to run; default: all")
+    parser.add_argument("part", choices=BENCHMARKS)
     parser.add_argument("--seconds", type=int, default=2, help="of each publishing run; default: 2")
     parser.add_argument("--mib", type=int, default=1000, help="of the larger transfer, at least 500; default: 1000")
     arguments = parser.parse_args()
@@ -237,9 +224,8 @@ def main() -> int:
         parser.error("--seconds must be at least 1, and --mib at least 500")
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    results = [passes(name, arguments) for name in arguments.only or BENCHMARKS]
-    return 0 if all(results) else 1
+    print(json.dumps(measure(arguments.part, arguments)))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

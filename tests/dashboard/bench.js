@@ -1,7 +1,5 @@
 // Measures page load times on a broker with many partitions, and the cost of an open overview in publish throughput.
-// Use a release build and idle cores. The browser and the load generator share them with the broker.
-//
-//     LOCKGATE_BINARY=target/release/lockgate node tests/dashboard/bench.js [--partitions N] [--topics N]... [--json]
+// It prints JSON for `bench/run --only dashboard`. The browser and the load generator share the cores with the broker.
 
 import { parseArgs } from "node:util";
 
@@ -17,11 +15,10 @@ const { values: options } = parseArgs({
     topics: { type: "string", multiple: true, default: ["10", "10000"] },
     rounds: { type: "string", default: "5" },
     seconds: { type: "string", default: "4" },
-    json: { type: "boolean", default: false },
   },
 });
-/** With --json, standard output carries only the result. */
-const log = options.json ? console.error : console.log;
+/** Standard output carries only the result. */
+const log = console.error;
 
 const PAGES = [
   ["overview", "overview", "Healthy"],
@@ -119,7 +116,7 @@ try {
     brokers.push({ topics, load_ms: loads, throughput_ratio: await compareThroughput(browser, server) });
     await server.stop();
   }
-  if (options.json) console.log(JSON.stringify({ brokers }));
+  console.log(JSON.stringify({ brokers }));
 } finally {
   await browser.close();
   await stopAll();

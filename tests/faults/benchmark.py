@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -53,8 +54,9 @@ class Run:
         return (self.directory / file).read_text()
 
     def note(self, text: str) -> None:
-        print(f"{self.name:10} {text}", flush=True)
+        print(f"{self.name:10} {text}", file=sys.stderr)
 
     def report(self, figure: str, target: str, is_met: bool) -> None:
+        """For the checks of tests/operations. A benchmark returns its figures instead."""
         self.note(f"{figure} (target: {target}) {'ok' if is_met else 'MISSED'}")
         self.has_failed |= not is_met

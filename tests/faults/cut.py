@@ -30,7 +30,7 @@ def mark_connections(one: Node, other: Node) -> None:
         execute("nft", f"add rule ip cut output meta skgid {source.group} tcp dport {port} ct mark set 1")
 
 
-def measure(run: Run) -> None:
+def measure(run: Run) -> dict[str, object]:
     enter_network_namespace(run)
     cluster = Cluster(run, size=3, gateways=1)
     gateway, _, broker = cluster.nodes
@@ -47,7 +47,5 @@ def measure(run: Run) -> None:
     latencies = producer.load(1 if run.is_smoke else 20)
     assert "packets 0 " not in execute("nft", "list chain ip cut input"), "no packet was dropped"
     first, later = latencies[: len(leaders)], latencies[len(leaders) :]
-    run.report(f"every partition took a write {max(first):.2f} s after the cut", "at most 5 s", max(first) <= 5)
-    if later:
-        run.report(f"the slowest later write took {max(later):.2f} s", "at most 5 s", max(later) <= 5)
     run.note(f"leaders: {leaders} before, {cluster.leaders('events')} after")
+    return {"first_seconds": max(first), "later_seconds": max(later, default=0)}

@@ -46,7 +46,7 @@ def resp_array(words: list[str]) -> list[str]:
     return [f"*{len(words)}\r\n", *(f"{line}\r\n" for word in words for line in (f"${len(word)}", word))]
 
 
-def measure(run: Run) -> None:
+def measure(run: Run) -> dict[str, object]:
     size, partitions, count = (5, 10, 200) if run.is_smoke else (30, 1000, 9000)
     cluster = Cluster(run, size, gateways=1)
     gateway = cluster.nodes[0]
@@ -73,5 +73,5 @@ def measure(run: Run) -> None:
     cluster.wait_for_metrics()
     sessions, needed, peak = gateway.metric("forward_sessions"), count * (size - 1), peak_rss_mib(gateway)
     run.note(f"{cluster.elections() - elections} elections while the clients connected")
-    run.report(f"{count} clients hold {sessions} upstream sessions", f"at least {needed}", sessions >= needed)
-    run.report(f"the gateway's peak RSS is {peak:.0f} MiB", "under 1024 MiB", peak < 1024)
+    assert sessions >= needed, f"{count} clients hold {sessions} upstream sessions instead of {needed}"
+    return {"peak_mib": peak}

@@ -60,16 +60,17 @@ def values(run: Run, *names: str) -> list[int]:
     return [int(line) for name in names for line in run.read(f"{name}.out").split("\n")[:-1]]
 
 
-def report_delivery(run: Run, who: str, names: tuple[str, ...], producer: Producer) -> None:
+def missed_or_repeated(run: Run, who: str, names: tuple[str, ...], producer: Producer) -> int:
     sent = range(1, producer.sent + 1)
     last_round = set(sent[-producer.partitions :])
     wait_until(f"{who} has reached the end of every partition", lambda: last_round <= set(values(run, *names)))
     received = values(run, *names)
     missed, repeated = len(set(sent) - set(received)), len(received) - len(set(received))
-    run.report(f"{who} missed {missed} and repeated {repeated} of {len(sent)} records", "0", missed == repeated == 0)
+    run.note(f"{who} missed {missed} and repeated {repeated} of {len(sent)} records")
+    return missed + repeated
 
 
-def measure(run: Run) -> None:
+def measure(run: Run) -> dict[str, object]:
     cluster = start_behind_haproxy(run)
     cluster.create("events", 6)
     consume = cluster.command("consume", "events", "--follow")
@@ -88,9 +89,9 @@ def measure(run: Run) -> None:
     cluster.nodes[0].freeze()
     # Long enough for an election of the group's coordinator, and two session timeouts.
     run.note(f"the slowest write took {max(producer.load(1 if run.is_smoke else 25)):.1f} s")
-    report_delivery(run, "the reader", ("reader",), producer)
-    report_delivery(run, "the group", MEMBERS, producer)
-    moved, changes = len(before.items() - owners(cluster).items()), assignment_changes(run) - earlier_changes
-    run.report(
-        f"{moved} partitions changed owner; members saw {changes} assignment changes", "0", moved == changes == 0
-    )
+    return {
+        "reader_faults": missed_or_repeated(run, "the reader", ("reader",), producer),
+        "group_faults": missed_or_repeated(run, "the group", MEMBERS, producer),
+        "moved": len(before.items() - owners(cluster).items()),
+        "assignment_changes": assignment_changes(run) - earlier_changes,
+    }

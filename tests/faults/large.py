@@ -7,7 +7,7 @@ from benchmark import TIMEOUT, Run
 from cluster import Cluster
 
 
-def measure(run: Run) -> None:
+def measure(run: Run) -> dict[str, object]:
     size, count = (256 << 10, 6) if run.is_smoke else (16 << 20, 30)
     cluster = Cluster(run, size=3, gateways=1)
     cluster.start()
@@ -28,5 +28,6 @@ def measure(run: Run) -> None:
     cluster.wait_settled()
     elections = cluster.elections() - before
     taken = len({line for line in run.read("worker.out").splitlines() if line.endswith(f" {size}")})
-    run.report(f"{taken} messages of {size / 2**20:g} MiB arrived in {elapsed:.1f} s", str(count), taken == count)
-    run.report(f"{elections} elections", "0", elections == 0)
+    assert taken == count, f"{taken} of {count} messages arrived"
+    run.note(f"{taken} messages of {size / 2**20:g} MiB arrived in {elapsed:.1f} s")
+    return {"elections": elections}

@@ -1,13 +1,11 @@
-"""Runs benchmarks, and prints each figure beside its target."""
+"""Runs a benchmark, and prints its figures as JSON for bench/run."""
 
 import argparse
+import json
 import os
 import shutil
 import signal
-import sys
 import tempfile
-import time
-import traceback
 from pathlib import Path
 
 from timeouts import bound
@@ -16,7 +14,6 @@ import cut
 import fleet
 import gateway
 import large
-import lease
 import slow_disk
 from benchmark import Run
 
@@ -25,7 +22,6 @@ BENCHMARKS = {
     "slow-disk": slow_disk.measure,
     "fleet": fleet.measure,
     "large": large.measure,
-    "lease": lease.measure,
     "gateway": gateway.measure,
 }
 TIME_LIMIT_SECONDS = round(bound(1200))
@@ -35,44 +31,36 @@ def expire(*_: object) -> None:
     raise RuntimeError(f"the benchmark did not finish within {TIME_LIMIT_SECONDS} s")
 
 
-def passes(name: str, is_smoke: bool) -> bool:
-    directory, start = Path(tempfile.mkdtemp(prefix=f"lockgate-{name}-")), time.monotonic()
-    run = Run(name, directory, is_smoke)
+def measure(name: str, is_smoke: bool, keeps_logs: bool) -> dict[str, object]:
+    run = Run(name, Path(tempfile.mkdtemp(prefix=f"lockgate-{name}-")), is_smoke)
     signal.alarm(TIME_LIMIT_SECONDS)
     try:
         with run.cleanup:
-            BENCHMARKS[name](run)
-    except Exception:
-        traceback.print_exc()
-        run.has_failed = True
+            figures = BENCHMARKS[name](run)
+    except BaseException:
+        run.note(f"failed; logs are in {run.directory}")
+        raise
     signal.alarm(0)
-    elapsed = time.monotonic() - start
-    if run.has_failed:
-        run.note(f"FAILED in {elapsed:.0f} s; logs are in {directory}")
+    if keeps_logs:
+        run.note(f"logs are in {run.directory}")
     else:
-        run.note(f"passed in {elapsed:.0f} s{' at smoke scale' if is_smoke else ''}")
-        shutil.rmtree(directory)
-    return not run.has_failed
+        shutil.rmtree(run.directory)
+    return figures
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/faults/run", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"{', '.join(BENCHMARKS)}; default: all")
+    parser.add_argument("name", choices=BENCHMARKS)
     parser.add_argument("--smoke", action="store_true", help="use a tiny scale, whose figures mean nothing")
+    parser.add_argument("--keep-logs", action="store_true", help="keep the logs even if the run completes")
     arguments = parser.parse_args()
-    names = arguments.names or list(BENCHMARKS)
-    if unknown := [name for name in names if name not in BENCHMARKS]:
-        parser.error(f"unknown benchmark {unknown[0]}; choose from {', '.join(BENCHMARKS)}")
-    if "lease" in names and not lease.BASELINE:
-        parser.error("lease needs a baseline; set LOCKGATE_RELEASED_BINARY")
-    if {"cut", "slow-disk"} & set(names) and os.geteuid() != 0:
-        parser.error("cut and slow-disk need root")
+    if arguments.name in ("cut", "slow-disk") and os.geteuid() != 0:
+        parser.error(f"{arguments.name} needs root")
     signal.signal(signal.SIGALRM, expire)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    results = [passes(name, arguments.smoke) for name in names]
-    return 0 if all(results) else 1
+    print(json.dumps(measure(arguments.name, arguments.smoke, arguments.keep_logs)))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

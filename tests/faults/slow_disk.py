@@ -36,7 +36,7 @@ def p99_ms(latencies: list[float]) -> float:
     return 1000 * statistics.quantiles(latencies, n=100, method="inclusive")[-1]
 
 
-def measure(run: Run) -> None:
+def measure(run: Run) -> dict[str, object]:
     window, delay = (1, 2) if run.is_smoke else (15, 30)
     cluster = Cluster(run, size=3, gateways=1)
     # All disks are alike, or leaving the only loop device would improve the latency by itself.
@@ -60,5 +60,4 @@ def measure(run: Run) -> None:
     run.note(f"leaders: {leaders} before, {cluster.leaders('events')} after; slowest write between: {slowest:.2f} s")
     run.note(f"p99: {p99_ms(before):.1f} ms of {len(before)} writes, then {p99_ms(after):.1f} ms of {len(after)}")
     run.note(f"maximum: {1000 * max(before):.1f} ms, then {1000 * max(after):.1f} ms")
-    ratio = p99_ms(after) / p99_ms(before)
-    run.report(f"p99 after {delay} s is {ratio:.2f} times normal", "at most 3", ratio <= 3)
+    return {"p99": [p99_ms(after), p99_ms(before)]}

@@ -1,6 +1,8 @@
-"""Checks that no workload harms the others on a small cluster."""
+"""Measures how each offending workload affects the others on a small cluster, for bench/run."""
 
 import argparse
+import json
+import math
 import shutil
 import signal
 import sys
@@ -27,6 +29,12 @@ def parse_arguments() -> argparse.Namespace:
         "--seconds", type=float, default=10, help="of the baseline and each sustained load; default: 10"
     )
     parser.add_argument("--shards", type=int, default=1, help="per broker; default: 1")
+    parser.add_argument(
+        "--settle-mib",
+        type=float,
+        default=math.inf,
+        help="after each offender, wait for memory outside the pools to come this near its baseline",
+    )
     parser.add_argument("--keep-logs", action="store_true", help="keep all logs and the victims' samples")
     arguments = parser.parse_args()
     if unknown := [name for name in arguments.offenders if name not in OFFENDERS]:
@@ -42,7 +50,7 @@ def main() -> None:
     run = Run("isolation", Path(tempfile.mkdtemp(prefix="lockgate-isolation-")), is_smoke=False)
     with run.cleanup:
         if arguments.keep_logs:
-            print(f"logs: {run.directory}", flush=True)
+            run.note(f"logs are in {run.directory}")
         else:
             run.cleanup.callback(shutil.rmtree, run.directory)
         brokers = Brokers(run, arguments.shards)
@@ -54,11 +62,12 @@ def main() -> None:
         # The first consumer group creates the coordinators' partitions.
         brokers.wait_settled()
         baseline = Baseline(brokers, victims, arguments.seconds)
-        print(HEADER, baseline.row(), sep="\n", flush=True)
-        names = arguments.offenders or OFFENDERS
-        failed = [name for name in names if not Trial(brokers, baseline, OFFENDERS[name]).run(arguments.seconds)]
-    if failed:
-        sys.exit(f"failed: {' '.join(failed)}")
+        print(HEADER, baseline.row(), sep="\n", file=sys.stderr)
+        report = {
+            name: Trial(brokers, baseline, OFFENDERS[name]).run(arguments.seconds, arguments.settle_mib)
+            for name in arguments.offenders or OFFENDERS
+        }
+    print(json.dumps(report))
 
 
 if __name__ == "__main__":

@@ -2,21 +2,20 @@
 
 import math
 import os
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from benchmark import wait_until
-from brokers import MEMORY_BYTES, MIB, TIMEOUT, Brokers, memory_bytes, reset_peak_memory, series
+from brokers import MIB, TIMEOUT, Brokers, memory_bytes, reset_peak_memory, series
 from children import child, summary
 from offenders import Offender
 from victims import TOPICS, WORKLOADS, Victim
 
-P99_RATIO_MAX = 5
-UNPOOLED_GROWTH_BYTES_MAX = 256 * MIB
 # The measuring window includes the offender's disconnection, and the followers' share of its last command.
 AFTERMATH_SECONDS = 2
-ROW = "{:17} {:>6} {:>9} {:>7} {:>15} {:>15} {:>15} {:>7} {:>12} {:>4}  {}"
+ROW = "{:17} {:>6} {:>9} {:>7} {:>15} {:>15} {:>15} {:>7} {:>12} {:>4}"
 HEADER = ROW.format(
     "offender",
     "errors",
@@ -26,7 +25,6 @@ HEADER = ROW.format(
     "max ms",
     "unpooled MiB",
     "s",
-    "result",
 )
 
 
@@ -49,7 +47,7 @@ class Baseline:
     def row(self) -> str:
         latencies = (f"{p99:.1f}" for p99 in self.p99_ms.values())
         unpooled = f"{max(self.unpooled_bytes) / MIB:.0f}"
-        return ROW.format("baseline", 0, "", self.peak_bytes // MIB, *latencies, "", unpooled, "", "")
+        return ROW.format("baseline", 0, "", self.peak_bytes // MIB, *latencies, "", unpooled, "")
 
 
 class Trial:
@@ -57,7 +55,8 @@ class Trial:
         self.brokers, self.baseline, self.offender = brokers, baseline, offender
         self.failures: list[str] = []
         self.created = self.start = self.end = time.monotonic()
-        self.elections = self.peak_bytes = self.unpooled_growth_bytes = math.nan
+        self.peak_bytes = self.unpooled_growth_bytes = math.nan
+        self.elections: list[str] = []
         # The pools of the node with the highest sampled resident memory.
         self.pools: dict[str, float] = {}
         self.sampled_bytes = 0
@@ -70,7 +69,7 @@ class Trial:
         except Exception as error:
             self.failures.append(f"{name}: {summary(error).removeprefix('AssertionError: ')}")
 
-    def run(self, seconds: float) -> bool:
+    def run(self, seconds: float, settle_mib: float) -> dict[str, object]:
         with self.step("cluster"):
             self.measure(seconds)
         with self.step("clean-up"):
@@ -79,15 +78,13 @@ class Trial:
             self.brokers.wait_for_free_space()
         with self.step("memory"):
             self.peak_bytes = max(memory_bytes(node, "VmHWM") for node in self.brokers.nodes)
-            assert self.peak_bytes <= MEMORY_BYTES, f"peak RSS exceeds {MEMORY_BYTES // MIB} MiB"
         with self.step("memory"):
-            wait_until("unpooled memory is near its baseline", self.is_memory_released, TIMEOUT)
+            wait_until("unpooled memory is near its baseline", lambda: self.has_settled(settle_mib), TIMEOUT)
         cleaned = time.monotonic()
         for victim in self.baseline.p99_ms:
             with self.step("recovery"):
                 victim.wait_for_success(cleaned)
-        self.report()
-        return not self.failures
+        return self.report()
 
     def measure(self, seconds: float) -> None:
         for node in self.brokers.nodes:
@@ -101,9 +98,8 @@ class Trial:
         self.end = time.monotonic()
         after = self.brokers.epochs(list(before))
         changes = {topic: after[topic] - epoch for topic, epoch in before.items() if after[topic] != epoch}
-        self.elections = sum(changes.values())
         hint = "" if self.brokers.has_preferred_leaders else "; possibly a return to a preferred leader"
-        assert not changes, f"new leader epochs: {changes}{hint}"
+        self.elections = [f"{count} new leader epochs of {topic}{hint}" for topic, count in changes.items()]
 
     def offend(self, seconds: float) -> None:
         failure = self.brokers.run.directory / f"{self.offender.name}.error"
@@ -131,34 +127,39 @@ class Trial:
             if (resident := memory_bytes(node, "VmRSS")) > self.sampled_bytes:
                 self.sampled_bytes, self.pools = resident, series(node, "memory_pool_bytes")
 
-    def is_memory_released(self) -> bool:
+    def has_settled(self, mib: float) -> bool:
         pairs = zip(unpooled_bytes(self.brokers), self.baseline.unpooled_bytes, strict=True)
         self.unpooled_growth_bytes = max(now - before for now, before in pairs)
         assert not math.isnan(self.unpooled_growth_bytes), "lockgate_memory_unpooled_bytes is absent"
-        return self.unpooled_growth_bytes <= UNPOOLED_GROWTH_BYTES_MAX
+        return self.unpooled_growth_bytes <= mib * MIB
 
-    def report(self) -> None:
-        error_count, latencies = 0, []
+    def report(self) -> dict[str, object]:
+        """Prints a row of progress, and returns the figures."""
+        errors, p99_ms = [], {}
         for victim, normal in self.baseline.p99_ms.items():
-            if errors := [one.error for one in victim.between(self.created) if one.error]:
-                error_count += len(errors)
-                self.failures.append(f"{victim.name}: {len(errors)} errors, first {errors[0]}")
-            p99 = victim.latency_ms(self.start, self.end)
-            latencies.append(f"{p99:.1f} ({p99 / normal:.1f}x)")
-            if p99 > P99_RATIO_MAX * normal:
-                self.failures.append(f"{victim.name}: p99 exceeds {P99_RATIO_MAX}x the baseline")
+            if failed := [one.error for one in victim.between(self.created) if one.error]:
+                errors.append(f"{victim.name}: {len(failed)} errors, first {failed[0]}")
+            p99_ms[victim.name] = [victim.latency_ms(self.start, self.end), normal]
         longest = max(victim.latency_ms(self.start, self.end, 1) for victim in self.baseline.p99_ms)
         row = ROW.format(
             self.offender.name,
-            error_count,
-            self.elections,
+            len(errors),
+            len(self.elections),
             f"{self.peak_bytes / MIB:.0f}",
-            *latencies,
+            *(f"{p99:.1f} ({p99 / normal:.1f}x)" for p99, normal in p99_ms.values()),
             f"{longest:.0f}",
             f"{self.unpooled_growth_bytes / MIB:+.0f}",
             round(time.monotonic() - self.created),
-            "FAILED" if self.failures else "ok",
         )
         largest = sorted(self.pools.items(), key=lambda pool: -pool[1])[:4]
         pools = ", ".join("{} {:.0f} MiB".format(labels.split('"')[1], size / MIB) for labels, size in largest)
-        print(row, *([f"pools at the peak: {pools}"] if pools else []), *self.failures, sep="\n    ", flush=True)
+        notes = [*([f"pools at the peak: {pools}"] if pools else []), *errors, *self.elections, *self.failures]
+        print(row, *notes, sep="\n    ", file=sys.stderr)
+        memory = {"peak_mib": self.peak_bytes, "unpooled_mib": self.unpooled_growth_bytes}
+        return {
+            "p99_ms": p99_ms,
+            "errors": errors,
+            "elections": self.elections,
+            "failures": self.failures,
+            **{name: None if math.isnan(size) else size / MIB for name, size in memory.items()},
+        }

@@ -1,14 +1,16 @@
-"""Compares the broker's CPU time per MB for librdkafka with that for the native protocol. Run it with `run --bench`.
+"""Measures the broker's CPU milliseconds per MB for librdkafka and for the native protocol, for bench/run.
 
 Both clients use one partition, the same record and batch size, idempotence and no compression. They take turns on one
-broker, and the result is the median of the rounds' ratios.
+broker, and the result is the round with the median ratio.
+
+Both producers have one batch in flight. librdkafka's idempotent producer behaves like that at any setting, and a
+deeper native pipeline would share each sync among several batches.
 """
 
 import argparse
 import ctypes
 import json
 import statistics
-import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -21,8 +23,6 @@ from timeouts import bound
 from support import brokers
 from support.wire import Wire, batches
 
-BUDGET = 1.2
-MAX_SECONDS = 90
 STEP_SECONDS = bound(20)
 # A round reads its topic several times, because a read is much cheaper than a write.
 READS = 2
@@ -43,7 +43,8 @@ class Workload:
 
     def native(self, action: str, topic: str) -> None:
         shape = ["--size", self.size, "--batch-records", self.batch_records, "--records", self.records]
-        report = self.cluster.json("bench", action, "--topic", topic, "--warmup", 0, "--in-flight", 5, *shape)
+        shape += ["--in-flight", 1 if action == "produce" else 5]
+        report = self.cluster.json("bench", action, "--topic", topic, "--warmup", 0, *shape)
         if report["errors"] or report["records"] != self.records:
             raise RuntimeError(f"native {action} failed: {report}")
 
@@ -54,7 +55,7 @@ class Workload:
             failures.append(error)
 
         config = {"bootstrap.servers": self.cluster.address, "enable.idempotence": True, "linger.ms": 1000}
-        limits = {"batch.num.messages": self.batch_records, "queue.buffering.max.messages": 0}
+        limits = {"batch.num.messages": self.batch_records, "queue.buffering.max.messages": 0, "max.in.flight": 1}
         producer = Producer({**config, **limits, "delivery.report.only.error": True, "on_delivery": failed})
         producer.list_topics(topic, STEP_SECONDS)
         value = bytes(self.size)
@@ -104,17 +105,15 @@ class Workload:
                 return
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--size", type=int, default=1024, help="bytes per record")
     parser.add_argument("--batch-records", type=int, default=64, help="records per batch")
     parser.add_argument("--megabytes", type=int, default=256, help="MB per client and round")
-    parser.add_argument("--rounds", type=int, default=7, help=f"fewer if they would take over {MAX_SECONDS} s")
-    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+    parser.add_argument("--rounds", type=int, default=3, help="measurements per client")
     options = parser.parse_args()
 
     rounds: list[dict[str, dict[str, float]]] = []
-    start = time.monotonic()
     with tempfile.TemporaryDirectory() as path, brokers.single(Path(path), journal_file_bytes="64MiB") as cluster:
         workload = Workload(cluster, options.size, options.batch_records, options.megabytes)
         # The first write also pays for creating journal files.
@@ -122,23 +121,13 @@ def main() -> int:
         for number in range(options.rounds):
             order = ["kafka", "native"] if number % 2 else ["native", "kafka"]
             rounds.append({protocol: workload.measure(protocol) for protocol in order})
-            if (time.monotonic() - start) * (number + 3) / (number + 1) > MAX_SECONDS:
-                break
 
-    report = {}
-    for action in ("produce", "fetch"):
-        ratios = [one["kafka"][action] / one["native"][action] for one in rounds]
-        costs = {f"{name}_ms_per_mb": statistics.median(one[name][action] for one in rounds) for name in rounds[0]}
-        report[action] = {**costs, "ratio": statistics.median(ratios), "min": min(ratios), "max": max(ratios)}
-    if options.json:
-        print(json.dumps({**vars(options), "rounds": len(rounds), "budget": BUDGET, **report}))
-    else:
-        print(f"Broker CPU per MB: batches of {options.batch_records} x {options.size} bytes, {len(rounds)} rounds")
-        line = "{:8} native {native_ms_per_mb:.3f} ms, librdkafka {kafka_ms_per_mb:.3f} ms: ratio {ratio:.2f}"
-        for action, row in report.items():
-            print(line.format(action, **row), f"({row['min']:.2f} to {row['max']:.2f}), budget {BUDGET}")
-    return int(any(row["ratio"] > BUDGET for row in report.values()))
+    def median(action: str) -> list[float]:
+        pairs = [[one["kafka"][action], one["native"][action]] for one in rounds]
+        return sorted(pairs, key=lambda pair: pair[0] / pair[1])[len(pairs) // 2]
+
+    print(json.dumps({action: median(action) for action in ("produce", "fetch")}))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

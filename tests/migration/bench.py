@@ -1,7 +1,7 @@
-"""Compares the copy rate from Apache Kafka with the publish rate, and the copier's memory for 1x and 10x the data.
+"""Measures the copy rate from Apache Kafka, the publish rate, and the copier's memory, for bench/run.
 
 `lockgate bench produce` and the copier take turns writing uncompressed batches of one shape to one broker. The result
-is the median of the rounds' ratios. The copy's time is that of the whole command, and Kafka shares the CPUs with it.
+has the medians of the rounds. The copy's time is that of the whole command, and Kafka shares the CPUs with it.
 """
 
 import argparse
@@ -9,7 +9,6 @@ import json
 import random
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from dataclasses import dataclass
@@ -23,10 +22,6 @@ from harness.migration import TIMEOUT, Migration
 from support import brokers
 from support.wire import Wire, batch
 
-MIN_RATE_RATIO = 0.7
-# The allowance is for the allocator's variation between runs.
-MAX_MEMORY_RATIO = 1.1
-MAX_SECONDS = 150
 IN_FLIGHT = 512
 
 
@@ -80,7 +75,7 @@ class Workload:
         return records * self.size / 1e6 / seconds
 
 
-def measure(workload: Workload, megabytes: int, count: int, deadline: float) -> list[dict[str, float]]:
+def measure(workload: Workload, megabytes: int, count: int) -> list[dict[str, float]]:
     small, large = workload.fill("small", megabytes // 10), workload.fill("large", megabytes)
     # Kafka's writeback would compete with the broker's syncs.
     subprocess.run(["sync", "--file-system", workload.move.directory], check=True, timeout=TIMEOUT)
@@ -88,28 +83,22 @@ def measure(workload: Workload, megabytes: int, count: int, deadline: float) -> 
     workload.copy("large", large)
     rounds = []
     for _ in range(count):
-        start = time.monotonic()
         publish_rate = workload.publish(large)
         copy_rate, large_peak = workload.copy("large", large)
         _, small_peak = workload.copy("small", small)
-        rates = {"publish_mb_per_s": publish_rate, "copy_mb_per_s": copy_rate, "rate_ratio": copy_rate / publish_rate}
-        rounds.append(rates | {"rss_1x_mib": small_peak, "rss_10x_mib": large_peak})
-        if time.monotonic() - start > deadline - time.monotonic():
-            break
+        rounds.append({"copy": copy_rate, "publish": publish_rate, "large": large_peak, "small": small_peak})
     return rounds
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--size", type=int, default=1024, help="bytes per record")
     parser.add_argument("--batch-records", type=int, default=64, help="records per batch")
     parser.add_argument("--partitions", type=int, default=4)
     parser.add_argument("--megabytes", type=int, default=1000, help="MB of the 10x topic")
-    parser.add_argument("--rounds", type=int, default=5, help=f"fewer if the run would take over {MAX_SECONDS} s")
-    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+    parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
 
-    deadline = time.monotonic() + MAX_SECONDS
     with (
         tempfile.TemporaryDirectory() as path,
         start_kafka(Path(path)) as kafka,
@@ -117,23 +106,11 @@ def main() -> int:
         Migration(Path(path), Endpoint(kafka.address, kafka.nodes[1]), Lockgate(cluster)) as move,
     ):
         workload = Workload(move, options.size, options.batch_records, options.partitions)
-        rounds = measure(workload, options.megabytes, options.rounds, deadline)
+        rounds = measure(workload, options.megabytes, options.rounds)
 
-    report = {name: statistics.median(one[name] for one in rounds) for name in rounds[0]}
-    report["memory_ratio"] = report["rss_10x_mib"] / report["rss_1x_mib"]
-    if options.json:
-        print(json.dumps({**vars(options), "rounds": rounds, **report}))
-    else:
-        ratios = [one["rate_ratio"] for one in rounds]
-        print(
-            f"{options.megabytes} MB in batches of {options.batch_records} x {options.size} bytes, {len(rounds)} rounds"
-        )
-        line = "publish {publish_mb_per_s:.0f} MB/s, copy {copy_mb_per_s:.0f} MB/s: ratio {rate_ratio:.2f}"
-        print(line.format(**report), f"({min(ratios):.2f} to {max(ratios):.2f}), at least {MIN_RATE_RATIO}")
-        line = "peak RSS {rss_1x_mib:.1f} MiB for 1x, {rss_10x_mib:.1f} MiB for 10x: ratio {memory_ratio:.2f},"
-        print(line.format(**report), f"at most {MAX_MEMORY_RATIO}")
-    return int(report["rate_ratio"] < MIN_RATE_RATIO or report["memory_ratio"] > MAX_MEMORY_RATIO)
+    median = {name: statistics.median(one[name] for one in rounds) for name in rounds[0]}
+    print(json.dumps({"rate": [median["copy"], median["publish"]], "peak": [median["large"], median["small"]]}))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -5,13 +5,18 @@ from harness.groups import (
     bandwidth,
     cache_memory,
     cluster,
+    compaction,
+    faults,
     http,
     interfaces,
+    isolation,
     kafka,
+    migration,
     peers,
     perftest,
     queue_latency,
     quotas,
+    redis,
     search,
     streams,
     valkey,
@@ -21,7 +26,7 @@ from harness.groups import (
 )
 from harness.groups.peers import SWEEP
 
-__all__ = ["GROUPS", "SWEEP", "TARGETS"]
+__all__ = ["GROUPS", "SETS", "SWEEP", "TARGETS"]
 
 ALL = {
     group.name: group
@@ -43,6 +48,11 @@ ALL = {
         valkey_streams,
         perftest,
         backup,
+        redis,
+        compaction,
+        migration,
+        faults,
+        isolation,
     )
     for group in module.GROUPS
 }
@@ -65,3 +75,44 @@ PUBLISHED = (
 )
 TARGETS = tuple(ALL[name] for name in PUBLISHED)
 GROUPS = (*TARGETS, *(group for name, group in ALL.items() if name not in PUBLISHED))
+# The groups of the soak stage `benchmarks`. None needs a warm-up of Kafka, a volume or a further build.
+SOAK = (
+    "synced",
+    "interval-sink",
+    "single",
+    "tailing",
+    "cold",
+    "partitions",
+    "idle",
+    "busy",
+    "sustained",
+    "restart",
+    "replicas",
+    "amplification",
+    "failover",
+    "forward",
+    "queue",
+    "cache-native",
+    "compaction",
+    "placement",
+    "placement-uneven",
+    "rebalance",
+    "kafka",
+    "valkey-get",
+    "valkey-always",
+    "redis-writes",
+    "redis-fan-out",
+    "redis-memory",
+    "redis-scaling",
+    "redis-runaways",
+    "perftest",
+    "perftest-r3",
+    "perftest-classic",
+    "amqp-churn",
+    "backup-publish",
+    "backup-transfer",
+    "backup-idle",
+    "migration",
+)
+# The names that --only accepts for several groups.
+SETS = {"targets": TARGETS, "soak": tuple(ALL[name] for name in SOAK), "faults": faults.FAULTS}

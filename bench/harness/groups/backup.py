@@ -1,10 +1,11 @@
-"""The objects that a backup point creates, when each of many partitions has a few new records.
+"""Backups: the objects that a point creates, and the measurements of tests/backup/bench.py against MinIO.
 
-They are counted in a directory store, so the count does not depend on the broker's metrics.
+The objects are counted in a directory store, so the count does not depend on the broker's metrics.
 """
 
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from confluent_kafka import Producer
@@ -12,7 +13,7 @@ from confluent_kafka import Producer
 from harness import servers
 from harness.context import Context
 from harness.kafka import topics
-from harness.model import Figure, Group, Report, Row, at_most
+from harness.model import Figure, Group, Report, Row, at_least, at_most, below, pair
 from harness.process import START_SECONDS, BenchError, output
 
 PARTITIONS = 200
@@ -20,6 +21,7 @@ PARTITIONS = 200
 WRITE_PERIOD_SECONDS = 0.25
 # These may precede the first records, and create the archive.
 SKIPPED_POINTS = 2
+TRANSFER_MIB, MIN_TRANSFER_MIB = 1000, 500
 
 
 def confirmations(store: Path) -> list[int]:
@@ -68,5 +70,49 @@ def objects(report: Report) -> Figure:
     return Figure(report["objects"], f"{report['bytes'] / 1000:,.0f} kB per point")
 
 
-ROW = Row(f"Uploads per backup point, one broker, {PARTITIONS} slowly written partitions", objects, at_most(10), "")
-GROUPS = (Group("backup-objects", measure, (ROW,), seconds=3),)
+def script(part: str) -> Callable[[Context], Report]:
+    def run(context: Context) -> Report:
+        mib = max(MIN_TRANSFER_MIB, TRANSFER_MIB // context.shrink)
+        return context.script("tests/backup/run", "--bench", part, "--seconds", context.seconds, "--mib", mib)
+
+    return run
+
+
+def point_age(report: Report) -> Figure:
+    return Figure(report["default_interval_age_seconds"], f"{report['age_seconds']:.1f} s with a point every second")
+
+
+UPLOADS = f"Uploads per backup point, one broker, {PARTITIONS} slowly written partitions"
+GROUPS = (
+    Group("backup-objects", measure, (Row(UPLOADS, objects, at_most(10, floor=5), ""),), seconds=3),
+    Group(
+        "backup-publish",
+        script("publish"),
+        (
+            Row(
+                "Publishing single records with backups, against without",
+                pair("singles", "MiB/s"),
+                at_least(0.85, floor=0.65),
+            ),
+            Row("… batches of 512", pair("batches", "MiB/s"), at_least(0.85, floor=0.33)),
+            Row("… greatest age of the last point, with the default interval", point_age, below(120), "s"),
+        ),
+        seconds=2,
+    ),
+    Group(
+        "backup-transfer",
+        script("transfer"),
+        (
+            Row("Restore against a plain download", pair("restore", "MiB/s"), at_least(0.7, floor=0.5)),
+            Row("Remote reads against a plain download", pair("remote_read", "MiB/s"), at_least(0.7, floor=0.6)),
+            # The goals allow for the variation between equal runs.
+            Row("Peak memory with ten times the data: backup", pair("backup_peak", "MiB"), at_most(1.25)),
+            Row("… restore", pair("restore_peak", "MiB"), at_most(1.25, floor=1.4)),
+        ),
+    ),
+    Group(
+        "backup-idle",
+        script("idle"),
+        (Row("Store requests with 1,000 idle partitions against one", pair("requests", "per point"), at_most(1.25)),),
+    ),
+)

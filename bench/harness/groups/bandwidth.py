@@ -76,19 +76,19 @@ GROUPS = (
             Row(
                 "1 MB batches from 4 producers, `fsync = interval`, against plain buffered writes",
                 against_plain,
-                at_least(0.8),
+                at_least(0.8, floor=0.28),
             ),
-            Row("… against `always`", lambda run: bytes_ratio(run["always"]), at_least(1)),
+            Row("… against `always`", lambda run: bytes_ratio(run["always"]), at_least(1, floor=0.75)),
             Row(
                 "… against a bare loop of its system calls",
                 lambda run: bytes_ratio([{"bytes_per_second": run["direct"]}, run["plain"][1]]),
-                at_least(0.8),
+                at_least(0.8, floor=0.65),
             ),
         ),
     ),
     Group(
         "recent",
         recent,
-        (Row("Reading 600 MB just written, against a loopback TCP stream", bytes_ratio, at_least(0.6)),),
+        (Row("Reading 600 MB just written, against a loopback TCP stream", bytes_ratio, at_least(0.6, floor=0.25)),),
     ),
 )

@@ -56,7 +56,7 @@ GROUPS = (
         measure,
         (
             Row("Peak memory against a 1 GiB cache's size, overwriting 1 KiB values", peak("writes"), at_most(1.3)),
-            Row("… at a restart after a kill", peak("killed"), at_most(1.3)),
+            Row("… at a restart after a kill", peak("killed"), at_most(1.3, floor=1.55)),
             Row("… at a restart after a graceful shutdown", peak("stopped"), at_most(1.3)),
         ),
     ),

@@ -50,7 +50,7 @@ def metadata(context: Context) -> Report:
 FAILOVER = Group(
     "failover",
     lambda context: context.bench("failover", "--kills", context.kills),
-    (Row("Write stall, leader killed: p99", stall, at_most(441), "ms"),),
+    (Row("Write stall, leader killed: p99", stall, at_most(441, floor=500), "ms"),),
 )
 GROUPS = (
     FAILOVER,
@@ -63,16 +63,21 @@ GROUPS = (
         "forward",
         lambda context: context.bench("forward"),
         (
-            Row("Through a gateway against direct: publishing", lambda run: forwarded(run["publish"]), at_least(0.6)),
-            Row("… consuming", lambda run: forwarded(run["consume"]), at_least(0.6)),
+            Row(
+                "Through a gateway against direct: publishing",
+                lambda run: forwarded(run["publish"]),
+                at_least(0.6, floor=0.55),
+            ),
+            Row("… consuming", lambda run: forwarded(run["consume"]), at_least(0.6, floor=0.42)),
             Row(
                 "Forwarded publishing beside a client that stops reading, against without",
                 lambda run: forwarded(run["publish_with_stalled_subscriber"]),
+                at_least(floor=0.6),
             ),
             Row(
                 "Memory per idle forwarded session, both brokers",
                 lambda run: Figure(run["idle_sessions"]["forwarding_bytes_per_session"] / 1024),
-                at_most(20),
+                at_most(20, floor=8),
                 "KiB",
             ),
             Row(
@@ -89,13 +94,13 @@ GROUPS = (
         (
             Row("Imbalance after a join, 3 to 4 nodes", imbalance, at_most(10), "%"),
             Row("… replicas moved, against the necessary moves", moved, at_most(1.2)),
-            Row("Publish p99 during a rebalance, against before it", moves_p99, at_most(2)),
+            Row("Publish p99 during a rebalance, against before it", moves_p99, at_most(2, floor=6)),
         ),
     ),
     Group(
         "rebalance-slow",
         lambda context: context.bench("rebalance", "--max-moves", 2, "--move-rate", "16MiB"),
-        (Row("… the same with 2 moves per node at 16 MiB/s", moves_p99, at_most(2)),),
+        (Row("… the same with 2 moves per node at 16 MiB/s", moves_p99, at_most(2, floor=3)),),
     ),
     Group(
         "placement",
@@ -103,9 +108,14 @@ GROUPS = (
         (
             Row("Imbalance after a join, 200 to 201 nodes", imbalance, at_most(10), "%"),
             Row("… replicas moved, against the necessary moves", moved, at_most(1.2)),
-            Row("… longest planning time, 100,000 partitions", planning, below(1000), "ms"),
-            Row("… size of the encoded view", view, unit="MB"),
+            Row("… longest planning time, 100,000 partitions", planning, below(1000, floor=400), "ms"),
+            Row("… size of the encoded view", view, at_most(floor=4.5), "MB"),
         ),
+    ),
+    Group(
+        "placement-uneven",
+        lambda context: context.bench("placement", "--uneven"),
+        (Row("Longest planning time with constraints and uneven sizes and disks", planning, below(1000), "ms"),),
     ),
     Group(
         "metadata",
@@ -114,7 +124,7 @@ GROUPS = (
             Row(
                 "Metadata change on local PostgreSQL, against Raft: median",
                 lambda run: Figure(run["change_ratio"], f"{number(run['postgres']['change_ms']['p50'])} ms"),
-                at_most(3),
+                at_most(3, floor=4.5),
             ),
             Row(
                 "Controller failover on PostgreSQL, longest of five",

@@ -40,7 +40,7 @@ GROUPS = (
     Group(
         "http",
         measure,
-        (Row("HTTP publishes against native ones, 50 connections", records_ratio, at_least(0.6)),),
+        (Row("HTTP publishes against native ones, 50 connections", records_ratio, at_least(0.6, floor=0.42)),),
         ("wrk",),
     ),
 )

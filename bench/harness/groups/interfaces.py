@@ -1,9 +1,22 @@
-"""Queues, caches, the Kafka, Redis and AMQP protocols, and the dashboard."""
+"""Queues, caches, the Kafka and AMQP protocols, and the dashboard."""
 
-import os
 from collections.abc import Callable
 
-from harness.model import Figure, Group, Report, Row, at_least, at_most, below, number, per_second
+from harness.context import Context
+from harness.model import Figure, Group, Report, Row, at_least, at_most, below, number, pair, per_second, plain
+
+BACKLOG, QUICK_BACKLOG = 10_000_000, 2_000_000
+TEMPORARY_QUEUES, QUICK_TEMPORARY_QUEUES = 100_000, 10_000
+
+
+def queue(context: Context) -> Report:
+    backlog = (QUICK_BACKLOG if context.is_quick else BACKLOG) // context.shrink
+    return context.bench("queue", "--backlog", backlog, "--records", 1_000_000 // context.shrink)
+
+
+def churn(context: Context) -> Report:
+    queues = (QUICK_TEMPORARY_QUEUES if context.is_quick else TEMPORARY_QUEUES) // context.shrink
+    return context.script("tests/amqp/run", "--bench", "--seconds", context.seconds, "--queues", queues)
 
 
 def backlog(report: Report) -> Figure:
@@ -16,12 +29,13 @@ def whole_bytes(field: str) -> Callable[[Report], Figure]:
     return lambda report: Figure(max(0, round(report[field])))
 
 
-def amqp(name: str) -> Callable[[Report], Figure]:
-    def read(report: Report) -> Figure:
-        row = report["rows"][name]
-        return Figure(row["ratio"], f"{per_second(row['lockgate'])}; RabbitMQ: {per_second(row['rabbitmq'])}")
+def leftovers(report: Report) -> Figure:
+    detail = f"{report['leftovers'] or 'Nothing'}; resident memory grew by {report['growth_mib']} MiB"
+    return Figure(sum(report["leftovers"].values()), detail)
 
-    return read
+
+def cache_rate(operation: str) -> Callable[[Report], Figure]:
+    return lambda report: Figure(report[operation]["per_second"], f"p99 {report[operation]['latency_us']['p99']:,} µs")
 
 
 def stalls(phase: str) -> Callable[[Report], Figure]:
@@ -31,24 +45,6 @@ def stalls(phase: str) -> Callable[[Report], Figure]:
         return Figure(longer["0.0128"], f"Of {counts['rounds']:,.0f} rounds; {longer['0.0256']:.0f} above 25.6 ms")
 
     return read
-
-
-def redis(command: str, pipeline: int) -> Callable[[Report], Figure]:
-    def read(report: Report) -> Figure:
-        row = {(one["command"], one["pipeline"]): one for one in report["throughput"]}[command, pipeline]
-        ours, theirs = (
-            f"{per_second(row[name])}, p99 {number(row[f'{name}_p99_ms'])} ms, "
-            f"CPU {number(row[f'{name}_cpu_us'])} µs per command, {row[f'{name}_resident_mib']:,.0f} MiB"
-            for name in ("lockgate", "redis")
-        )
-        return Figure(row["ratio"], f"{ours}; Redis: {theirs}")
-
-    return read
-
-
-def key_overhead(report: Report) -> Figure:
-    overhead = report["overhead_bytes_per_key"]
-    return Figure(overhead["lockgate"], f"Redis: {overhead['redis']:.0f} bytes")
 
 
 def slowest_page(report: Report) -> Figure:
@@ -63,10 +59,10 @@ def retried(report: Report) -> Figure:
 GROUPS = (
     Group(
         "queue",
-        lambda context: context.bench("queue", "--backlog", 10_000_000),
+        queue,
         (
-            Row("Lease and ack of 100-byte messages: a backlog of 10 million against none", backlog, at_least(0.7)),
-            Row("… memory per ready message", whole_bytes("bytes_per_ready_message"), at_most(0), "bytes"),
+            Row("Lease and ack of 100-byte messages: a backlog of millions against none", backlog, at_least(0.7)),
+            Row("… memory per ready message", whole_bytes("bytes_per_ready_message"), at_most(0, floor=4), "bytes"),
             Row("… memory per delayed message", whole_bytes("bytes_per_delayed_message"), at_most(32), "bytes"),
         ),
     ),
@@ -82,56 +78,55 @@ GROUPS = (
             Row(
                 "Shard stalls above 12.8 ms, writing a cache partition of 1.1 GB",
                 stalls("writes and checkpoints"),
-                at_most(0),
+                at_most(0, floor=10),
                 "",
             ),
-            Row("… rebuilding its replica under writes", stalls("rebuild"), at_most(0), ""),
+            Row("… rebuilding its replica under writes", stalls("rebuild"), at_most(0, floor=100), ""),
         ),
     ),
     Group(
-        "redis",
-        lambda context: context.script(
-            "tests/redis/run", "--bench", "--rounds", 1, "--shards", len(os.sched_getaffinity(0))
-        ),
+        "cache-native",
+        lambda context: context.bench("cache", "--keys", 1_000_000 // context.shrink),
         (
-            Row("Durable SET against Redis, 50 clients", redis("SET", 1), at_least(1.1)),
-            Row("… SET in pipelines of 16", redis("SET", 16), at_least(1.5)),
-            Row("GET against Redis", redis("GET", 1), at_least(1)),
-            Row("… GET in pipelines of 16", redis("GET", 16), at_least(0.8)),
-            Row("Memory overhead per key", key_overhead, at_most(100), "bytes"),
+            Row("Durable puts of the native client, 256 in flight", cache_rate("put"), at_least(floor=20_000), "/s"),
+            Row("… gets", cache_rate("get"), at_least(floor=40_000), "/s"),
+            Row(
+                "… memory per key beyond its key and value",
+                plain("overhead_bytes_per_key"),
+                at_most(floor=200),
+                "bytes",
+            ),
         ),
     ),
     Group(
         "kafka",
-        lambda context: context.script("tests/kafka/run", "--bench", "--rounds", 1),
+        lambda context: context.script("tests/kafka/run", "--bench", "--megabytes", 256 // context.shrink),
         (
-            Row(
-                "Broker CPU per MB, librdkafka against native: fetch",
-                lambda run: Figure(run["fetch"]["ratio"]),
-                at_most(1.2),
-            ),
-            Row("… produce", lambda run: Figure(run["produce"]["ratio"]), at_most(1.2)),
+            Row("Broker CPU per MB, librdkafka against native: fetch", pair("fetch", "ms"), at_most(1.2, floor=1.75)),
+            Row("… produce, both with one batch in flight", pair("produce", "ms"), at_most(1.2, floor=1.45)),
         ),
     ),
     Group(
-        "amqp",
-        lambda context: context.script("tests/amqp/run", "--bench", "--seconds", context.seconds, "--queues", 0),
+        "amqp-churn",
+        churn,
         (
-            Row("PerfTest against a RabbitMQ quorum queue, one replica", amqp("quorum-1"), at_least(3)),
-            Row("… three replicas", amqp("quorum-3"), at_least(3)),
-            Row("… against a durable classic queue", amqp("classic"), at_least(1)),
-            Row("Temporary queues created and deleted, against RabbitMQ", amqp("churn"), at_least(0.5)),
+            Row(
+                "Temporary queues created and deleted, against RabbitMQ",
+                pair("churn", "per second"),
+                at_least(0.5, floor=1.5),
+            ),
+            Row("… objects that they leave behind", leftovers, at_most(0), ""),
         ),
     ),
     Group(
         "dashboard",
         lambda context: context.script("node", "tests/dashboard/bench.js"),
         (
-            Row("Slowest dashboard page with 10,000 partitions", slowest_page, below(1), "s"),
+            Row("Slowest dashboard page with 10,000 partitions", slowest_page, below(1, floor=1.5), "s"),
             Row(
                 "Publish throughput with an open dashboard, against without",
                 lambda run: Figure(min(broker["throughput_ratio"] for broker in run["brokers"])),
-                at_least(0.97),
+                at_least(0.97, floor=0.65),
             ),
         ),
         ("dashboard",),

@@ -13,11 +13,12 @@ from harness.kafka import librdkafka
 from harness.kafka.generator import Result
 from harness.kafka.rig import Layout
 from harness.kafka.topics import Topics
-from harness.model import Figure, Group, Report, Row, Target, at_least, at_most, number, per_second
+from harness.model import Figure, Group, Own, Report, Row, Target, at_least, at_most, number, per_second
 from harness.process import COMMAND_SECONDS
 
 KAFKA, DIRECT, GATEWAY = "Kafka", "Lockgate", "Lockgate through a gateway"
 RATE = "records_per_second"
+UNITS = {RATE: "/s", "broker_cpu_us": "µs", "p90_ms": "ms", "p99_ms": "ms"}
 FEW_PARTITIONS = 12
 QUIET_RATE = 30
 BACKLOG_RECORDS = 500_000
@@ -120,11 +121,15 @@ def ratio(
         note = per_second(ours[RATE]) if field == RATE else ""
         return Figure(ours[field] / other[field] if other[field] else math.inf, detail, note)
 
-    return Row(label, read, target)
+    def own(report: Report) -> Own:
+        ours = report[case.name][system]
+        return Own(ours[field], UNITS[field], ours["broker_cpu_us"])
+
+    return Row(label, read, target, own=None if baseline else own)
 
 
-def throughput(work: str, case: Case, target: float, is_headline: bool = True) -> Row:
-    row = ratio(f"{work}, against Kafka", case, RATE, at_least(target))
+def throughput(work: str, case: Case, target: Target, is_headline: bool = True) -> Row:
+    row = ratio(f"{work}, against Kafka", case, RATE, target)
     return replace(row, plotted_as=f"Kafka: {work}", is_headline=is_headline)
 
 
@@ -140,7 +145,7 @@ def wide(name: str, partitions: int) -> Group:
     rows = []
     for case in cases:
         label = f"{case.name} consumer of {partitions:,} quiet partitions, p90 against Kafka"
-        rows.append(ratio(label, case, "p90_ms", at_most(1)))
+        rows.append(ratio(label, case, "p90_ms", at_most(1, floor=1.2)))
         rows.append(ratio(f"… {case.name} through a gateway", case, "p90_ms", at_most(1), GATEWAY))
     return group(name, 1, cases, *rows)
 
@@ -163,15 +168,15 @@ GROUPS = (
         "kafka-single",
         1,
         [SINGLE],
-        throughput("Java producer, one broker, 12 partitions", SINGLE, 1.2),
+        throughput("Java producer, one broker, 12 partitions", SINGLE, at_least(1.2, floor=0.7)),
         seconds=4,
     ),
     group(
         "kafka-catch-up",
         1,
         [BACKLOG],
-        throughput("librdkafka catching up on 0.5 GB", BACKLOG, 1.1, is_headline=False),
-        internal(ratio("… broker CPU per record", BACKLOG, "broker_cpu_us", at_most(1))),
+        throughput("librdkafka catching up on 0.5 GB", BACKLOG, at_least(1.1, floor=0.6), is_headline=False),
+        internal(ratio("… broker CPU per record", BACKLOG, "broker_cpu_us", at_most(1, floor=1.5))),
     ),
     wide("kafka-wide", 1000),
     wide("kafka-wide-10k", 10_000),
@@ -179,20 +184,22 @@ GROUPS = (
         "kafka-replicated",
         3,
         [FEW],
-        throughput("Java producer, three replicas, 12 partitions", FEW, 2.5),
+        throughput("Java producer, three replicas, 12 partitions", FEW, at_least(2.5, floor=1.75)),
         seconds=4,
     ),
     group(
         "kafka-gateway",
         3,
         [FORWARDED],
-        ratio("Java producer through a gateway", FORWARDED, RATE, at_least(0.85), GATEWAY, (FORWARDED, DIRECT)),
+        ratio(
+            "Java producer through a gateway", FORWARDED, RATE, at_least(0.85, floor=0.65), GATEWAY, (FORWARDED, DIRECT)
+        ),
     ),
     group(
         "kafka-partitions",
         3,
         [MANY],
-        throughput("Java producer, three replicas, 1,000 partitions", MANY, 1.5),
+        throughput("Java producer, three replicas, 1,000 partitions", MANY, at_least(1.5, floor=0.8)),
         runs=5,
         seconds=6,
         warm_seconds=600,
@@ -201,12 +208,12 @@ GROUPS = (
         "kafka-transactions",
         3,
         [COMMITS, IDEMPOTENT, BATCHED_COMMITS],
-        ratio("Commits per second against Kafka: Java producer, three replicas", COMMITS, RATE, at_least(1.5)),
+        ratio("Commits per second against Kafka: Java producer, three replicas", COMMITS, RATE, at_least(1.5, floor=5)),
         ratio(
             "… 100 ms commits, against the idempotent rate",
             BATCHED_COMMITS,
             RATE,
-            at_least(0.85),
+            at_least(0.85, floor=0.7),
             DIRECT,
             (IDEMPOTENT, DIRECT),
         ),
@@ -216,15 +223,31 @@ GROUPS = (
         "kafka-share",
         3,
         [SHARED],
-        ratio("Four Java share consumers against Kafka: three replicas, 12 partitions", SHARED, RATE, at_least(1.5)),
+        ratio(
+            "Four Java share consumers against Kafka: three replicas, 12 partitions",
+            SHARED,
+            RATE,
+            at_least(1.5, floor=1.7),
+        ),
     ),
     group(
         "kafka-latency",
         3,
         [PACED_FEW, PACED_MANY],
-        ratio("End-to-end p99 against Kafka: 2,000/s, three replicas, 12 partitions", PACED_FEW, "p99_ms", None),
-        ratio("… 1,000 partitions", PACED_MANY, "p99_ms", None),
-        internal(ratio("… 1,000 partitions against 12", PACED_MANY, "p99_ms", at_most(5), DIRECT, (PACED_FEW, DIRECT))),
-        internal(ratio("… both through a gateway", PACED_MANY, "p99_ms", at_most(5), GATEWAY, (PACED_FEW, GATEWAY))),
+        ratio(
+            "End-to-end p99 against Kafka: 2,000/s, three replicas, 12 partitions",
+            PACED_FEW,
+            "p99_ms",
+            at_most(floor=1),
+        ),
+        ratio("… 1,000 partitions", PACED_MANY, "p99_ms", at_most(floor=1)),
+        internal(
+            ratio(
+                "… 1,000 partitions against 12", PACED_MANY, "p99_ms", at_most(5, floor=14), DIRECT, (PACED_FEW, DIRECT)
+            )
+        ),
+        internal(
+            ratio("… both through a gateway", PACED_MANY, "p99_ms", at_most(5, floor=14), GATEWAY, (PACED_FEW, GATEWAY))
+        ),
     ),
 )

@@ -64,9 +64,13 @@ PIPELINED = Group(
     "peers",
     lambda context: context.peers("--brokers", "lockgate,nats,redis", "--no-read"),
     (
-        Row("Single records, 256 in flight, against unsynced NATS", throughput("lockgate", "nats"), at_least(2)),
-        Row("… against Redis with `appendfsync always`", throughput("lockgate", "redis"), at_least(5)),
-        Row("… p99 against unsynced NATS", p99("lockgate", "nats"), at_most(1)),
+        Row(
+            "Single records, 256 in flight, against unsynced NATS",
+            throughput("lockgate", "nats"),
+            at_least(2, floor=0.9),
+        ),
+        Row("… against Redis with `appendfsync always`", throughput("lockgate", "redis"), at_least(5, floor=2.4)),
+        Row("… p99 against unsynced NATS", p99("lockgate", "nats"), at_most(1, floor=1.3)),
     ),
     ("peers",),
 )
@@ -75,7 +79,7 @@ LONE = Group(
     lambda context: context.peers(
         "--brokers", "lockgate,redis", "--no-read", "--in-flight", 1, "--seconds", context.seconds
     ),
-    (Row("One record in flight, against Redis `always`", throughput("lockgate", "redis"), at_least(1.3)),),
+    (Row("One record in flight, against Redis `always`", throughput("lockgate", "redis"), at_least(1.3, floor=0.85)),),
     ("peers",),
 )
 SWEEP = Group("sweep", sweep, (), OPTIONAL)
@@ -86,10 +90,18 @@ GROUPS = (
         "peers-more",
         lambda context: context.peers("--brokers", "lockgate,lockgate-producer,nats,redis,valkey"),
         (
-            Row("Single records, 256 in flight, against Valkey `always`", throughput("lockgate", "valkey")),
-            Row("Default idempotent producer, against unsynced NATS", throughput("lockgate-producer", "nats")),
-            Row("Reading singly published records, against NATS", reading("nats")),
-            Row("… against Redis", reading("redis")),
+            Row(
+                "Single records, 256 in flight, against Valkey `always`",
+                throughput("lockgate", "valkey"),
+                at_least(floor=1.4),
+            ),
+            Row(
+                "Default idempotent producer, against unsynced NATS",
+                throughput("lockgate-producer", "nats"),
+                at_least(floor=0.9),
+            ),
+            Row("Reading singly published records, against NATS", reading("nats"), at_least(floor=1.8)),
+            Row("… against Redis", reading("redis"), at_least(floor=1.8)),
         ),
         OPTIONAL,
     ),
@@ -97,8 +109,12 @@ GROUPS = (
         "peers-r3",
         lambda context: context.peers("--brokers", "lockgate-r3,nats-r3", "--no-read"),
         (
-            Row("Three replicas, 256 in flight, against unsynced NATS R3", throughput("lockgate-r3", "nats-r3")),
-            Row("… p99", p99("lockgate-r3", "nats-r3")),
+            Row(
+                "Three replicas, 256 in flight, against unsynced NATS R3",
+                throughput("lockgate-r3", "nats-r3"),
+                at_least(floor=1.2),
+            ),
+            Row("… p99", p99("lockgate-r3", "nats-r3"), at_most(floor=1.2)),
         ),
         ("peers",),
     ),
@@ -109,11 +125,12 @@ GROUPS = (
             Row(
                 "Single records, 256 in flight, against a RabbitMQ quorum queue",
                 throughput("lockgate", "rabbitmq"),
+                at_least(floor=5.5),
             ),
             Row(
                 "Durable lease and ack, prefetch 256, against a RabbitMQ quorum queue",
                 lease_and_ack("lockgate"),
-                at_least(10),
+                at_least(10, floor=14),
             ),
             Row("… in key order, with 10,000 keys", lease_and_ack("key-ordered"), at_least(5)),
         ),

@@ -14,7 +14,7 @@ from harness import peer_servers, servers
 from harness.amqp import QUEUE, Publisher
 from harness.context import Context
 from harness.kafka import usage
-from harness.model import Figure, Group, Report, Row, number, per_second
+from harness.model import Figure, Group, Report, Row, at_most, number, per_second
 from harness.process import BenchError, output
 
 SIZE, RATE, IN_FLIGHT = 1024, 2000, 256
@@ -73,7 +73,7 @@ GROUPS = (
     Group(
         "rabbitmq-latency",
         measure,
-        (Row(f"Durable publishes at {RATE:,}/s, p99 against a RabbitMQ quorum queue", p99),),
+        (Row(f"Durable publishes at {RATE:,}/s, p99 against a RabbitMQ quorum queue", p99, at_most(floor=1.5)),),
         ("optional-peers",),
     ),
 )

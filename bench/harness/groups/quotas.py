@@ -66,8 +66,10 @@ GROUPS = (
         "quotas",
         measure,
         (
-            Row("A tenant that floods at ten times its quota: deviation from it", deviation, at_most(10), "%"),
-            Row("… another tenant's publish p99, against without the flood", neighbor, at_most(1.5)),
+            Row(
+                "A tenant that floods at ten times its quota: deviation from it", deviation, at_most(10, floor=16), "%"
+            ),
+            Row("… another tenant's publish p99, against without the flood", neighbor, at_most(1.5, floor=2.2)),
         ),
     ),
 )

@@ -69,8 +69,8 @@ GROUPS = (
         "search",
         measure,
         (
-            Row("Key search through 1 GiB during publishes, against consuming it", rate, at_least(0.5)),
-            Row("Publish p99 during searches, against without", latency, at_most(1.5)),
+            Row("Key search through 1 GiB during publishes, against consuming it", rate, at_least(0.5, floor=0.6)),
+            Row("Publish p99 during searches, against without", latency, at_most(1.5, floor=2.2)),
         ),
     ),
 )

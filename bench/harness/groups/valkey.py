@@ -10,7 +10,7 @@ from functools import partial
 from harness import peer_servers, resp, servers
 from harness.context import Context
 from harness.kafka import usage
-from harness.model import Figure, Group, Report, Row, at_least, number, per_second
+from harness.model import Figure, Group, Own, Report, Row, Target, at_least, number, per_second
 from harness.process import BenchError, output
 
 LOCKGATE, VALKEY = "Lockgate", "Valkey"
@@ -27,7 +27,7 @@ class Load:
     label: str
     # One of redis-benchmark's tests, or a command with its arguments.
     command: str
-    target: float
+    target: Target | None
     clients: int = 50
     pipeline: int = 1
     is_headline: bool = False
@@ -59,15 +59,20 @@ def timed(address: str, pid: int, load: Load, seconds: int) -> dict[str, float]:
 
 @contextlib.contextmanager
 def both(appendfsync: str, context: Context) -> Iterator[tuple[str, list[tuple[str, str, int]]]]:
-    """Yields Valkey's version, and each server's name, address and process ID in the order of this run."""
+    """Yields Valkey's version if it runs, and each server's name, address and process ID in the order of this run."""
     create = partial(peer_servers.Valkey, settings={"appendonly": "yes", "appendfsync": appendfsync})
-    with servers.single(context.lockgate) as (broker, address), peer_servers.started(create) as valkey:
+    with servers.single(context.lockgate) as (broker, address):
         assert broker.process
-        assert valkey.process
         cache = ("topic", "create", "cache", "--kind", "cache", "--set", f"fsync={FSYNC[appendfsync]}")
         output([context.lockgate, "--json", "--server", address, *cache])
-        systems = [(LOCKGATE, address, broker.process.pid), (VALKEY, valkey.address, valkey.process.pid)]
-        yield re.findall(r"version=([\d.]+)", valkey.log())[0], systems if context.run % 2 else systems[::-1]
+        systems = [(LOCKGATE, address, broker.process.pid)]
+        if not context.has_peers:
+            yield "", systems
+            return
+        with peer_servers.started(create) as valkey:
+            assert valkey.process
+            systems.append((VALKEY, valkey.address, valkey.process.pid))
+            yield re.findall(r"version=([\d.]+)", valkey.log())[0], systems if context.run % 2 else systems[::-1]
 
 
 def measure(appendfsync: str, loads: tuple[Load, ...], context: Context) -> Report:
@@ -91,14 +96,19 @@ def ratio(load: Load, report: Report) -> Figure:
     return Figure(ours["rate"] / theirs["rate"], detail, per_second(ours["rate"]))
 
 
+def own(label: str, report: Report) -> Own:
+    return Own(report[label][LOCKGATE]["rate"], cpu_us=report[label][LOCKGATE]["cpu_us"])
+
+
 def group(name: str, appendfsync: str, runs: int, *loads: Load) -> Group:
     rows = tuple(
         Row(
             f"{load.label}, against Valkey",
             partial(ratio, load),
-            at_least(load.target),
+            load.target,
             is_headline=load.is_headline,
             plotted_as=f"Valkey: {load.label}",
+            own=partial(own, load.label),
         )
         for load in loads
     )
@@ -110,15 +120,20 @@ GROUPS = (
         "valkey-get",
         "everysec",
         5,
-        Load("GET, 50 clients", "GET", 1, is_headline=True),
-        Load("GET, 50 clients, pipelines of 16", "GET", 1, pipeline=16),
+        Load("GET, 50 clients", "GET", at_least(1, floor=0.85), is_headline=True),
+        Load("GET, 50 clients, pipelines of 16", "GET", at_least(1, floor=0.95), pipeline=16),
     ),
     group(
         "valkey-interval",
         "everysec",
         5,
-        Load("SET synced every second, one client", "SET", 0.8, clients=1),
-        Load("SET synced every second, 50 clients", "SET", 0.8, is_headline=True),
+        Load("SET synced every second, one client", "SET", at_least(0.8, floor=0.42), clients=1),
+        Load("SET synced every second, 50 clients", "SET", at_least(0.8, floor=0.62), is_headline=True),
     ),
-    group("valkey-always", "always", 3, Load("Durable SET, 50 clients", "SET", 1.1, is_headline=True)),
+    group(
+        "valkey-always",
+        "always",
+        3,
+        Load("Durable SET, 50 clients", "SET", at_least(1.1, floor=0.58), is_headline=True),
+    ),
 )

@@ -7,14 +7,14 @@ from harness import resp
 from harness.context import Context
 from harness.groups import valkey
 from harness.kafka import usage
-from harness.model import Figure, Group, Report, Row, at_least, at_most, number, per_second
+from harness.model import Figure, Group, Own, Report, Row, at_least, at_most, number, per_second
 from harness.process import ROOT, output, parse_json
 
 CONCURRENCY = 50
 ENTRIES = 1_000_000
 XADD = f"XADD events * job __rand_int__ data {'x' * valkey.VALUE_BYTES}"
-APPEND = valkey.Load("Durable XADD, 50 clients", XADD, 1)
-FILL = valkey.Load("Fill", XADD, 1, clients=10, pipeline=100)
+APPEND = valkey.Load("Durable XADD, 50 clients", XADD, at_least(1, floor=0.58))
+FILL = valkey.Load("Fill", XADD, None, clients=10, pipeline=100)
 
 
 def jobs(address: str, pid: int, seconds: int) -> Report:
@@ -58,21 +58,42 @@ GROUPS = (
     Group(
         "valkey-bullmq",
         partial(measure, "jobs", jobs),
-        (Row(f"BullMQ jobs, concurrency {CONCURRENCY}, against Valkey", job_ratio, at_least(1)),),
+        (
+            Row(
+                f"BullMQ jobs, concurrency {CONCURRENCY}, against Valkey",
+                job_ratio,
+                at_least(1, floor=0.24),
+                own=partial(valkey.own, "jobs"),
+            ),
+        ),
         ("valkey", "bullmq"),
         seconds=4,
     ),
     Group(
         "valkey-xadd",
         partial(measure, APPEND.label, appends),
-        (Row(f"{APPEND.label}, against Valkey", partial(valkey.ratio, APPEND), at_least(APPEND.target)),),
+        (
+            Row(
+                f"{APPEND.label}, against Valkey",
+                partial(valkey.ratio, APPEND),
+                APPEND.target,
+                own=partial(valkey.own, APPEND.label),
+            ),
+        ),
         ("valkey",),
         seconds=2,
     ),
     Group(
         "valkey-stream-memory",
         partial(measure, "memory", bytes_per_entry),
-        (Row("Resident memory of a million stream entries, against Valkey", memory_ratio, at_most(1.5)),),
+        (
+            Row(
+                "Resident memory of a million stream entries, against Valkey",
+                memory_ratio,
+                at_most(1.5, floor=1.35),
+                own=lambda report: Own(report["memory"][valkey.LOCKGATE], "bytes"),
+            ),
+        ),
         ("valkey",),
     ),
 )

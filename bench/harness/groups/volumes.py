@@ -17,7 +17,7 @@ from harness.groups.kafka import DIRECT, KAFKA, RATE, Case, group
 from harness.kafka import usage
 from harness.kafka.generator import Result
 from harness.kafka.topics import Topics
-from harness.model import Figure, Group, Report, Row, at_least, at_most, number, per_second
+from harness.model import Figure, Group, Own, Report, Row, at_least, at_most, number, per_second
 from harness.process import BenchError
 
 # A key and a value of the generator.
@@ -137,6 +137,10 @@ def share(report: Report) -> Figure:
     return Figure(ours["share"], detail, f"{ours['iops']:,.0f} IOPS; Kafka {number(kafka['share'])}")
 
 
+def own_share(report: Report) -> Own:
+    return Own(report[CASE][DIRECT]["share"], "", report[CASE][DIRECT]["broker_cpu_us"])
+
+
 def field(system: str, name: str) -> Callable[[Report], Figure | None]:
     return lambda report: Figure(report[CASE][system][name]) if system in report[CASE] else None
 
@@ -147,26 +151,33 @@ def set_latency(report: Report) -> Figure:
     return Figure(busy / idle, f"{result['sets']} SETs; idle: {number(idle)} ms", f"{number(busy)} ms")
 
 
-def on_volumes(name: str, replicas: int, partitions: int, seconds: int, has_sets: bool = False) -> Group:
+def on_volumes(name: str, replicas: int, partitions: int, seconds: int, floor: float, has_sets: bool = False) -> Group:
     cases = [
         Case(CASE, produce_to_kafka, partitions, (KAFKA,), is_on_volumes=True),
         Case(CASE, produce_beside_sets if has_sets else produce, partitions, (DIRECT,), is_on_volumes=True),
     ]
     setup = f"{'one broker' if replicas == 1 else 'three replicas'}, {partitions} partitions"
     rows = [
-        Row(f"Share of a cloud volume's bandwidth, {setup}", share, at_least(0.8), "", is_headline=has_sets),
-        Row("… device bytes per byte", field(DIRECT, "amplification"), unit="", is_internal=True),
+        Row(
+            f"Share of a cloud volume's bandwidth, {setup}",
+            share,
+            at_least(0.8, floor=floor),
+            "",
+            is_headline=has_sets,
+            own=own_share,
+        ),
+        Row("… device bytes per byte", field(DIRECT, "amplification"), at_most(floor=2.6), "", is_internal=True),
         Row("… IOPS", field(DIRECT, "iops"), at_most(3000), "", is_internal=True),
         Row("… Kafka's share", field(KAFKA, "share"), unit="", is_internal=True),
     ]
     if has_sets:
-        rows.append(Row("… p99 of a lone SET beside that load, against idle", set_latency, at_most(5)))
+        rows.append(Row("… p99 of a lone SET beside that load, against idle", set_latency, at_most(5, floor=17)))
     return group(name, replicas, cases, *rows, seconds=seconds)
 
 
 GROUPS = (
-    on_volumes("volume-12", 1, 12, seconds=5),
-    on_volumes("volume-200", 1, 200, seconds=6, has_sets=True),
-    on_volumes("volume-r3-12", 3, 12, seconds=4),
-    on_volumes("volume-r3-200", 3, 200, seconds=4),
+    on_volumes("volume-12", 1, 12, seconds=5, floor=0.36),
+    on_volumes("volume-200", 1, 200, seconds=6, floor=0.34, has_sets=True),
+    on_volumes("volume-r3-12", 3, 12, seconds=4, floor=0.12),
+    on_volumes("volume-r3-200", 3, 200, seconds=4, floor=0.19),
 )

@@ -49,13 +49,19 @@ GROUPS = (
     Group(
         "python-worker",
         python,
-        (Row("Python worker, prefetch 256, against pika on a quorum queue", ratio, at_least(3)),),
+        (Row("Python worker, prefetch 256, against pika on a quorum queue", ratio, at_least(3, floor=4.5)),),
         ("optional-peers", "workers"),
     ),
     Group(
         "node-worker",
         node,
-        (Row("Node.js worker, concurrency 256, against BullMQ with `appendfsync always`", ratio, at_least(3)),),
+        (
+            Row(
+                "Node.js worker, concurrency 256, against BullMQ with `appendfsync always`",
+                ratio,
+                at_least(3, floor=3.2),
+            ),
+        ),
         ("peers", "workers"),
     ),
 )
