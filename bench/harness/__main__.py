@@ -58,7 +58,7 @@ def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
         " floor and changes no file",
     )
     add = parser.add_argument_group("experiments, which need --print").add_argument
-    add("--quick", action="store_true", help=f"one run, passes of at most {QUICK_SECONDS} s, fewer kills and queues")
+    add("--quick", action="store_true", help="one run of each group, with short passes and fewer kills and queues")
     add("--no-kafka", action="store_true", help="leave Apache Kafka out of the kafka-* and volume-* groups")
     add("--set", type=setting, action="append", metavar="NAME=VALUE", help="a broker setting; LOCKGATE_* is ignored")
     add("--shrink", type=int, metavar="N", help="divide sizes by N where possible, for a smoke test")

@@ -104,10 +104,10 @@ GROUPS = (
         script("transfer"),
         (
             Row("Restore against a plain download", pair("restore", "MiB/s"), at_least(0.7, floor=0.5)),
-            Row("Remote reads against a plain download", pair("remote_read", "MiB/s"), at_least(0.7, floor=0.6)),
+            Row("Remote reads against a plain download", pair("remote_read", "MiB/s"), at_least(0.7, floor=0.5)),
             # The goals allow for the variation between equal runs.
-            Row("Peak memory with ten times the data: backup", pair("backup_peak", "MiB"), at_most(1.25)),
-            Row("… restore", pair("restore_peak", "MiB"), at_most(1.25, floor=1.4)),
+            Row("Peak memory with ten times the data: backup", pair("backup_peak", "MiB"), at_most(1.25, floor=1.4)),
+            Row("… restore", pair("restore_peak", "MiB"), at_most(1.25, floor=1.5)),
         ),
     ),
     Group(

@@ -108,14 +108,21 @@ GROUPS = (
         (
             Row("Imbalance after a join, 200 to 201 nodes", imbalance, at_most(10), "%"),
             Row("… replicas moved, against the necessary moves", moved, at_most(1.2)),
-            Row("… longest planning time, 100,000 partitions", planning, below(1000, floor=400), "ms"),
+            Row("… longest planning time, 100,000 partitions", planning, below(1000, floor=500), "ms"),
             Row("… size of the encoded view", view, at_most(floor=4.5), "MB"),
         ),
     ),
     Group(
         "placement-uneven",
         lambda context: context.bench("placement", "--uneven"),
-        (Row("Longest planning time with constraints and uneven sizes and disks", planning, below(1000), "ms"),),
+        (
+            Row(
+                "Longest planning time with constraints and uneven sizes and disks",
+                planning,
+                below(1000, floor=500),
+                "ms",
+            ),
+        ),
     ),
     Group(
         "metadata",

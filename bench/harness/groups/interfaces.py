@@ -100,7 +100,9 @@ GROUPS = (
     ),
     Group(
         "kafka",
-        lambda context: context.script("tests/kafka/run", "--bench", "--megabytes", 256 // context.shrink),
+        lambda context: context.script(
+            "tests/kafka/run", "--bench", "--megabytes", (128 if context.is_quick else 256) // context.shrink
+        ),
         (
             Row("Broker CPU per MB, librdkafka against native: fetch", pair("fetch", "ms"), at_most(1.2, floor=1.75)),
             Row("… produce, both with one batch in flight", pair("produce", "ms"), at_most(1.2, floor=1.45)),

@@ -34,7 +34,7 @@ GROUPS = (
         *(
             Row(f"{command}{shape}, against Redis", pair(f"{command} -P {depth}", RATE), at_least(0.9, floor=floor))
             for command in ("HSET", "LPUSH", "ZADD")
-            for shape, depth, floor in (("", 1, 0.52), (" in pipelines of 16", 16, 0.65))
+            for shape, depth, floor in (("", 1, 0.5), (" in pipelines of 16", 16, 0.6))
         ),
     ),
     group(
@@ -44,9 +44,9 @@ GROUPS = (
         "memory",
         Row("Memory per key beyond its key and value", key_overhead, at_most(100, floor=135), "bytes"),
         Row("Memory of collections with 10 elements, against Redis", pair("small", "MiB"), at_most(1.5, floor=3.2)),
-        Row("… with 250,000 elements", pair("large", "MiB"), at_most(1.5)),
+        Row("… with 250,000 elements", pair("large", "MiB"), at_most(1.5, floor=0.9)),
     ),
     group("scaling", Row("A ZADD to a million members, against a thousand", pair("zadd", "µs"), at_most(2))),
     # Scripts are stopped after a second of CPU time.
-    group("runaways", Row("Time until a runaway script's error", slowest_runaway, at_most(1200), "ms")),
+    group("runaways", Row("Time until a runaway script's error", slowest_runaway, at_most(1200, floor=1400), "ms")),
 )

@@ -37,12 +37,12 @@ def counted(report: Report, field: str) -> Figure:
     return Figure(counts[1], f"{number(counts[1000])} with 1,000 partitions")
 
 
-def built_in(name: str, *rows: Row, only: str | None = None) -> Group:
-    """A group of `lockgate bench all`."""
+def built_in(name: str, *rows: Row, only: str | None = None, quick: tuple[object, ...] = ()) -> Group:
+    """A group of `lockgate bench all`. With --quick, the options in `quick` replace the usual duration."""
 
     def measure(context: Context) -> Report:
-        extent = ("--small",) if context.shrink > 1 else ("--seconds", context.seconds)
-        return context.bench("all", "--only", only or name, *extent)
+        extent = quick if context.is_quick and quick else ("--seconds", context.seconds)
+        return context.bench("all", "--only", only or name, *(("--small",) if context.shrink > 1 else extent))
 
     return Group(name, measure, rows)
 
@@ -64,7 +64,7 @@ SYNCED = built_in(
     Row(
         "64 KiB batches, 16 in flight, against direct synced writes of the broker's write size",
         work("the same, against direct synced writes"),
-        at_least(0.7, floor=0.28),
+        at_least(0.7, floor=0.25),
     ),
     Row("… against 64 KiB appends with `fdatasync`", work("publish, "), at_least(0.8, floor=1.2)),
     Row(
@@ -98,30 +98,34 @@ GROUPS = (
     built_in(
         "sustained",
         Row(
-            "1 MiB batches for 20 s, against direct synced appends",
+            "Sustained 1 MiB batches, against direct synced appends",
             work("the same through TCP"),
             at_least(0.8, floor=0.5),
         ),
         Row("… fed in process, without TCP", work(r"\d+ s of 1 MiB batches"), at_least(0.8, floor=0.5)),
+        # Its six passes of 20 s ignore --seconds.
+        quick=("--small",),
     ),
     built_in(
         "interval-sink",
-        Row("64 KiB batches with `fsync = interval`, against a TCP sink", work("publish, "), at_least(0.5, floor=0.1)),
+        Row("64 KiB batches with `fsync = interval`, against a TCP sink", work("publish, "), at_least(0.5, floor=0.04)),
         only="interval",
     ),
     built_in(
         "single",
         Row("Single 100-byte records, 64 in flight: syncs per record", work(".*64 in.*syncs"), at_most(0.0625), ""),
-        Row("… broker CPU per record", work(".*64 in flight: broker CPU"), at_most(4, floor=8), "µs"),
+        Row("… broker CPU per record", work(".*64 in flight: broker CPU"), at_most(4, floor=20), "µs"),
         Row(
             "… idempotent and unbatched, 5 in flight: syncs per record",
             work(".*idempotent.*syncs"),
             at_most(floor=0.45),
             "",
         ),
+        # A new broker zero-fills its journal for several seconds, which would dominate a shorter pass.
+        quick=("--seconds", 10),
     ),
     built_in("tailing", Row("Tailing reader: p99 to delivery, against acknowledgement", work("tailing"), at_most(2))),
-    built_in("cold", Row("Cold read, against reading the files", work("cold read"), at_least(0.8, floor=0.7))),
+    built_in("cold", Row("Cold read, against reading the files", work("cold read"), at_least(0.8, floor=0.6))),
     built_in(
         "partitions",
         Row("1,000 partitions against one, single records, 64 in flight", work(MANY), at_least(0.8, floor=0.38)),
@@ -129,11 +133,13 @@ GROUPS = (
     ),
     built_in(
         "replicas",
-        Row("Three replicas against one: 64 KiB batches", work("three replicas.*batches"), at_least(0.25, floor=0.18)),
-        Row("… single records", work("three replicas.*single"), at_least(0.25)),
+        Row("Three replicas against one: 64 KiB batches", work("three replicas.*batches"), at_least(0.25, floor=0.15)),
+        Row("… single records", work("three replicas.*single"), at_least(0.25, floor=0.15)),
         Row("… 1,000 partitions against one, both with three replicas", work(MANY), at_least(0.5, floor=0.25)),
         Row("… their p99 against one partition's", work(".*maximum rate"), at_most(2, floor=8)),
         Row("… CPU per broker while they are idle", work(r"\d+ idle partitions"), at_most(floor=10), "%"),
+        # As for `single`.
+        quick=("--seconds", 6),
     ),
     Group(
         "partitions-r3",

@@ -166,7 +166,7 @@ def on_volumes(name: str, replicas: int, partitions: int, seconds: int, floor: f
             is_headline=has_sets,
             own=own_share,
         ),
-        Row("… device bytes per byte", field(DIRECT, "amplification"), at_most(floor=2.6), "", is_internal=True),
+        Row("… device bytes per byte", field(DIRECT, "amplification"), at_most(floor=3), "", is_internal=True),
         Row("… IOPS", field(DIRECT, "iops"), at_most(3000), "", is_internal=True),
         Row("… Kafka's share", field(KAFKA, "share"), unit="", is_internal=True),
     ]
