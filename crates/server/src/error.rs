@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use lockgate_engine::MoveError;
+use lockgate_engine::{MoveError, SetMismatch};
 use lockgate_storage::disk::DiskError;
 use lockgate_wire::ShardId;
 
@@ -40,6 +40,8 @@ pub enum ServerError {
         /// The cause.
         error: MoveError,
     },
+    /// The identity does not belong to the data directory's journals.
+    JournalSet(SetMismatch),
     /// The data directory's disk failed.
     Disk(DiskError),
     /// An address cannot be used.
@@ -117,6 +119,7 @@ impl fmt::Display for ServerError {
             Self::Move { found, error } => {
                 write!(f, "{error}. Nothing was changed; with shards.count = {found} the node starts as before")
             }
+            Self::JournalSet(error) => error.fmt(f),
             Self::Disk(error) => error.fmt(f),
             Self::Bind { what, address, error } if error.kind() == io::ErrorKind::AddrInUse => {
                 write!(

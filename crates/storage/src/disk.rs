@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
-use crate::shared::{Allowance, Report, Source};
+use crate::shared::{Collection, MissingFile, Report, Source};
 
 /// The alignment of direct I/O, for both offset and length.
 pub const BLOCK_BYTES: usize = 4096;
@@ -121,8 +121,12 @@ pub trait Disk {
         self.create_directory(crate::shared::DIRECTORY)
     }
     /// Takes the next step in freeing shared files.
-    fn collect(&self, _allowance: Allowance) -> DiskResult<Report> {
+    fn collect(&self, _collection: Collection) -> DiskResult<Report> {
         Ok(Report::default())
+    }
+    /// The shared files and references that the logs of a partition's directory need, and that are missing.
+    fn find_missing(&self, _directory: &str) -> DiskResult<Vec<MissingFile>> {
+        Ok(Vec::new())
     }
     /// Gives a file a second name. Durable after syncing that name's directory.
     fn link(&self, from: &str, _to: &str) -> DiskResult<()> {
@@ -139,6 +143,10 @@ pub trait Disk {
     /// Creates a file of this many zero bytes, with its space allocated.
     fn reserve(&self, path: &str, bytes: u64) -> DiskResult<()> {
         write_zeros(self, path, bytes)
+    }
+    /// Allocates space for a file's holes, without changing its bytes. A copy such as `rsync -S` turns zeros into holes.
+    fn fill_holes(&self, _path: &str) -> DiskResult<()> {
+        Ok(())
     }
     /// Sets the file's size, truncating it or extending it with zeros.
     fn truncate(&self, path: &str, bytes: u64) -> DiskResult<()>;
@@ -233,7 +241,12 @@ pub enum FileOp {
         sources: Vec<Source>,
     },
     /// A step of [`Disk::collect`]. It returns an encoded [`Report`].
-    Collect(Allowance),
+    Collect(Collection),
+    /// [`Disk::find_missing`]. It returns a line of text for each file.
+    FindMissing {
+        /// A partition's directory.
+        path: Path,
+    },
     /// Makes the file and its name durable.
     Sync {
         /// The file.
@@ -323,14 +336,17 @@ pub enum FileOp {
 pub(crate) const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 
 impl FileOp {
-    /// Executes the operation. Only reads and the collector return bytes.
+    /// Executes the operation. Only reads, searches and the collector return bytes.
     pub fn execute(&self, disk: &dyn Disk) -> DiskResult<Bytes> {
         match self {
             Self::Read { path, offset, len } => return disk.read(path, *offset, *len),
             Self::Reread { path, offset, len } => return disk.reread(path, *offset, *len),
             Self::Write { path, offset, pieces } => disk.write(path, *offset, pieces)?,
             Self::Share { path, offset, pieces, sources } => disk.share(path, *offset, pieces, sources)?,
-            Self::Collect(allowance) => return disk.collect(*allowance).map(Report::encode),
+            Self::Collect(collection) => return disk.collect(*collection).map(Report::encode),
+            Self::FindMissing { path } => {
+                return Ok(String::from_iter(disk.find_missing(path)?.iter().map(|file| format!("{file}\n"))).into());
+            }
             Self::Sync { path } => {
                 disk.sync(path)?;
                 disk.sync_directory(parent(path))?;

@@ -79,7 +79,8 @@ def corrupt_start(broker: Broker) -> None:
 
 
 def remove_journal(broker: Broker) -> None:
-    shutil.rmtree(broker.directory / "data/shards")
+    for directory in ("shards", "journal-ends"):
+        shutil.rmtree(broker.directory / "data" / directory)
 
 
 def damage_while_stopped(brokers: list[Broker], damage: Callable[[Broker], None]) -> None:

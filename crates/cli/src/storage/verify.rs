@@ -1,9 +1,11 @@
 //! `lockgate storage verify`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use lockgate_server::ServerError;
 use lockgate_server::dry_run::{StartupReport, simulate_startup};
-use lockgate_storage::disk::Disk;
+use lockgate_storage::disk::{Disk, parent};
 use lockgate_storage::segment::inspect as segment;
 use serde_json::{Value, json};
 
@@ -47,7 +49,12 @@ pub(super) fn run(args: &Verify, global: &Global) -> Result<(), Failure> {
 /// Reads what a start trusts: sealed segments, and checkpoints behind the newest.
 fn read_all(disk: &dyn Disk) -> Result<Reading, Failure> {
     let mut reading = Reading::default();
-    for (path, bytes) in files(disk, "").map_err(Failure::Disk)? {
+    let all = files(disk, "").map_err(Failure::Disk)?;
+    for directory in BTreeSet::from_iter(all.iter().map(|(path, _)| parent(path))) {
+        let missing = disk.find_missing(directory).map_err(Failure::Disk)?;
+        reading.damage.extend(missing.iter().map(ToString::to_string));
+    }
+    for (path, bytes) in all {
         reading.files += 1;
         reading.bytes += bytes;
         let file = summary(disk, &path, bytes).map_err(Failure::Disk)?;

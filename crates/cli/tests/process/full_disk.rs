@@ -155,6 +155,17 @@ fn a_stopped_broker_starts_on_a_full_disk() {
     wait_until("each shard has its ballast", || small.scratch.file("data/ballast/1").exists());
     broker.signal(rustix::process::Signal::TERM);
     wait_until("it has stopped", || broker.ended().is_some());
+    // A copy that keeps holes leaves spare files that hold no space.
+    let spares = ["data/ballast/0", "data/ballast/1"].map(|path| small.scratch.file(path));
+    for spare in &spares {
+        let bytes = fs::metadata(spare).unwrap().len();
+        fs::File::create(spare).unwrap().set_len(bytes).unwrap();
+    }
+    let mut broker = small.scratch.broker_with(settings);
+    let is_allocated = |file: fs::Metadata| std::os::unix::fs::MetadataExt::blocks(&file) * 512 >= file.len();
+    wait_until("the ballast is allocated", || spares.iter().all(|spare| fs::metadata(spare).is_ok_and(is_allocated)));
+    broker.signal(rustix::process::Signal::TERM);
+    wait_until("it has stopped", || broker.ended().is_some());
     small.fill();
     let broker = small.scratch.broker_with(settings);
     small.scratch.run(&broker, &["topic", "delete", "t"]);

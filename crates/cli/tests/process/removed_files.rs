@@ -59,7 +59,7 @@ fn a_journal_file_that_is_removed_while_it_is_written_is_missed_at_the_next_star
     stop(&mut broker);
     let (status, log) = begin(&scratch, SETTINGS).outcome().err().expect("the start is refused");
     assert_eq!(status.code(), Some(1), "{log}");
-    assert!(log.contains("the journal of shard 0 has no catalog"), "{log}");
+    assert!(log.contains("shards/0/journal/0000000001-*.journal is missing or empty"), "{log}");
 }
 
 #[test]

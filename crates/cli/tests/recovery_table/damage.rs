@@ -266,11 +266,19 @@ fn a_gap_in_the_file_sequence_is_damage() {
     node.is_refused(&[&files[2].name, "it is file 3 of the journal, but file 2 should come next", WHAT_TO_DO]);
 }
 
+/// Starts the broker, which refuses, and does what its error says.
+fn accept_lost_journal(node: &Node) {
+    let start = node.is_refused(&["remove journal-ends/0-0"]);
+    assert_says(&start.log, "the journal file FILE is missing or empty; put it back");
+    fs::remove_file(node.data().join("journal-ends/0-0")).unwrap();
+}
+
 #[test]
 fn a_journal_that_lost_its_newest_file_is_behind_the_files_and_refused() {
     let node = Node::with_records(&[&["a"], &["b"], &["c"]], End::Stopped);
     let newest = node.journal().pop().unwrap();
     fs::remove_file(&newest.path).unwrap();
+    accept_lost_journal(&node);
     let start = node.is_refused(&["its files go up to entry", "its journal only to"]);
     assert_says(&start.log, "partition P: its files go up to entry N, its journal only to M");
 }
@@ -281,6 +289,7 @@ fn no_journal_where_there_is_an_identity_and_data_is_damage() {
     for file in fs::read_dir(node.data().join("shards/0/journal")).unwrap() {
         fs::remove_file(file.unwrap().path()).unwrap();
     }
+    accept_lost_journal(&node);
     let message = "the journal of shard 0 has no catalog, but there are partitions or checkpoints";
     let start = node.is_refused(&[message]);
     assert_eq!(start.announced["shards"][0]["starts"], false);
@@ -291,6 +300,7 @@ fn no_journal_where_there_is_an_identity_is_damage_even_if_nothing_was_published
     for end in [End::Stopped, End::Killed] {
         let node = Node::with_records(&[&[]], end);
         fs::remove_dir_all(node.data().join("shards")).unwrap();
+        accept_lost_journal(&node);
         node.is_refused(&["the journal of shard 0 has no catalog"]);
     }
 }
@@ -304,6 +314,9 @@ fn no_journal_on_one_of_several_shards_refuses_its_partitions_and_nothing_else()
         End::Stopped,
     );
     fs::remove_dir_all(node.data().join("shards/1")).unwrap();
+    let refused = node.start();
+    assert!(refused.broker.is_none() && refused.log.contains("remove journal-ends/0-1"), "{}", refused.log);
+    fs::remove_file(node.data().join("journal-ends/0-1")).unwrap();
     for _ in 0..2 {
         let mut start = node.start();
         let broker = start.broker.take().expect("the catalog is on the other shard");

@@ -137,6 +137,10 @@ pub(crate) enum Message {
     Pack(PackMember),
     /// The response to that.
     Packed(ObjectToken, Outcome),
+    /// For the collector on shard 0: whether the files of all the sender's partitions are accounted for.
+    RollCall {
+        is_complete: bool,
+    },
     /// For shard 0, with each measurement of the disk.
     Volume(VolumeUse),
     /// What a node, which may be this one, has no space for.
@@ -257,6 +261,7 @@ impl fmt::Debug for MeshFrame {
             Message::Detours(node, report) => write!(f, "node {node} has {report:?}"),
             Message::Pack(member) => write!(f, "pack {}", member.name),
             Message::Packed(_, outcome) => write!(f, "{outcome:?}"),
+            Message::RollCall { is_complete } => write!(f, "roll call complete: {is_complete}"),
             Message::Volume(volume) => write!(f, "{} bytes are free", volume.free_bytes),
             Message::DiskShortage(node, shortage) => write!(f, "node {node} has {shortage:?}"),
             Message::Handicap(node, handicap) => write!(f, "node {node} has {handicap:?}"),

@@ -347,10 +347,14 @@ impl NodeConfig {
 
 /// Whether a name in the data directory is that of a set of journals.
 pub fn is_journals_directory(name: &str) -> bool {
-    match name.strip_prefix(SHARDS_DIRECTORY) {
-        Some("") => true,
-        Some(rest) => rest.strip_prefix('-').is_some_and(|number| number.parse::<u32>().is_ok()),
-        None => false,
+    journal_set_of(name).is_some()
+}
+
+/// The number of the set of journals that has this name in the data directory.
+pub(crate) fn journal_set_of(name: &str) -> Option<u32> {
+    match name.strip_prefix(SHARDS_DIRECTORY)? {
+        "" => Some(0),
+        rest => rest.strip_prefix('-')?.parse().ok().filter(|set: &u32| *set > 0 && rest == format!("-{set}")),
     }
 }
 

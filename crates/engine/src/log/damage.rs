@@ -25,7 +25,10 @@ struct Place {
 
 impl Damaged {
     /// Records damage that a reader found before the scrub did.
-    pub(crate) fn met(&mut self, place: ScrubPosition, words: String) {
+    pub(crate) fn met(&mut self, outbox: &mut Outbox, id: PartitionId, place: ScrubPosition, words: String) {
+        if self.0.is_empty() {
+            outbox.find_missing_files(id);
+        }
         if self.0.len() < DAMAGED_PLACES {
             self.0.entry(place).or_insert(Place { words, is_of_log: true });
         }
@@ -59,6 +62,9 @@ impl Damaged {
                     let words = describe(id, &damage);
                     let about = About::event(EventKind::DamageFound).of(id);
                     outbox.log_about(Level::Error, about, words.as_str());
+                    if known.is_empty() {
+                        outbox.find_missing_files(id);
+                    }
                     known.insert(place, Place { words, is_of_log: matches!(damage, Damage::Log(_)) });
                 }
             }

@@ -311,6 +311,7 @@ impl Partition {
     /// Fails the replica after data loss, which no restart can repair.
     pub(crate) fn fail_permanently(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, why: String) {
         self.fail_as(env, outbox, raft, ErrorKind::LogDamaged, why);
+        outbox.find_missing_files(self.id);
     }
 
     fn fail_as(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: ErrorKind, why: String) {

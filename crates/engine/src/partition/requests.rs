@@ -397,7 +397,7 @@ impl Partition {
         let has_fallback = self.replica.has_fallback(env, raft);
         let (error, damage) = self.readers.diagnose(outbox, self.id, (segment, &error), has_fallback);
         if let Some((place, description)) = damage {
-            self.damaged.met(place, description);
+            self.damaged.met(outbox, self.id, place, description);
             self.replica.leave_for_damage(env, raft, has_fallback);
         }
         error

@@ -12,7 +12,7 @@ use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, ShardId};
 
 use super::files::{is_being_copied, is_unreadable, segment_config};
 use super::state::Replays;
-use super::{RecoveryError, RecoveryReport, Tag};
+use super::{RecoveryError, RecoveryReport, Tag, journal_end};
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::placement::shard_of;
 use crate::config::{NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory};
@@ -51,7 +51,9 @@ pub(crate) fn read_journals(
         identified: BTreeSet::new(),
     };
     let mut report = RecoveryReport { ended_cleanly: true, ..RecoveryReport::default() };
+    let recorded_file = journal_end::check(disk, node, shard)?;
     let synced = journals.recover(node, shard, JournalKind::Synced, &mut report)?;
+    journal_end::prepare(disk, node, shard, recorded_file >= synced.position.next_file())?;
     let buffered = journals.recover(node, shard, JournalKind::Buffered, &mut report)?;
     let Journals { groups, replays, surveyed, marked, .. } = journals;
     Ok(ReadJournals { groups, replays, surveyed, marked, synced, buffered, report })

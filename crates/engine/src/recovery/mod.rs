@@ -6,6 +6,7 @@
 mod catalog;
 mod files;
 mod follower;
+pub(crate) mod journal_end;
 mod journals;
 mod offline;
 mod refusals;
@@ -22,7 +23,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lockgate_catalog::view::CATALOG;
 use lockgate_consensus::{Configuration, ConsensusError, RecoveredGroup, SuspectGroup};
 use lockgate_storage::checkpoint;
-use lockgate_storage::disk::{Disk, DiskError, FileOp};
+use lockgate_storage::disk::{Disk, DiskError, FileOp, Path};
 use lockgate_storage::journal::{self, Position, SuspectGroups};
 use lockgate_storage::segment::{self, LogPoint, SegmentError, Segments};
 use lockgate_wire::{Generation, GroupId, LogIndex, PartitionId, ReplicaId, ShardId, Term, TopicId};
@@ -33,7 +34,7 @@ pub(crate) use self::files::segment_config;
 use self::files::{Beyond, is_being_copied, is_unreadable, recover_files, taken_for_damage};
 pub(crate) use self::follower::{CHANGES_PREFIX, Copy, Recovered};
 use self::journals::{ReadJournals, read_journals};
-pub(crate) use self::refusals::{UNLESS_OTHERS_HAVE_IT, files_do_not_go_with, not_in_journal};
+pub(crate) use self::refusals::{UNLESS_OTHERS_HAVE_IT, assigned, files_do_not_go_with, not_in_journal};
 use crate::config::memory_budget::{Account, MemoryBudget};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
 use crate::config::{
@@ -169,6 +170,15 @@ pub enum RecoveryError {
     Malformed(String),
     /// There are partitions or a catalog's checkpoint, and no journal that knows of them.
     JournalMissing,
+    /// A synced journal lacks its newest files, or all of them.
+    JournalEndMissing {
+        /// Its directory.
+        journal: Path,
+        /// The number of a file that it had.
+        expected: u64,
+        /// The file that says so.
+        record: Path,
+    },
     /// A partition's files have more than its journal, which was synced: the journal lost something.
     JournalBehind {
         /// The partition.
@@ -217,6 +227,12 @@ impl fmt::Display for RecoveryError {
                 "the journal of shard 0 has no catalog, but there are partitions or checkpoints: the directory \
                  `shards` was lost or emptied; restore it from a backup, or start with a new data directory (a \
                  cluster node is rebuilt from its peers after `lockgate node replace` is run against one of them)",
+            ),
+            Self::JournalEndMissing { journal, expected, record } => write!(
+                f,
+                "the journal file {journal}/{expected:010}-*.journal is missing or empty; put it back. If it is lost \
+                 for good, restore a backup or replace the node. To start without its acknowledged records instead, \
+                 remove {record}"
             ),
             Self::JournalBehind { partition, files, journal } => write!(
                 f,

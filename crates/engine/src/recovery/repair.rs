@@ -20,7 +20,7 @@ use std::fmt;
 use lockgate_catalog::Catalog;
 use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
 use lockgate_catalog::view::ClusterView;
-use lockgate_consensus::{Base, RecoveredGroup, SuspectGroup};
+use lockgate_consensus::{Base, Entry, EntryKind, RecoveredGroup, SuspectGroup};
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::dry_run::DryRun;
 use lockgate_storage::disk::{Disk, DiskError};
@@ -38,6 +38,7 @@ use super::{RecoveryError, RecoveryReport, Tag, recover};
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::placement::METADATA_SHARD;
 use crate::config::{NodeConfig, partition_directory};
+use crate::service::entry;
 
 /// The partitions for which data loss may be accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,7 +103,7 @@ pub struct Kept {
     pub up_to: LogIndex,
     /// Surviving entries after a gap. They are discarded, in addition to an unknown number of lost ones.
     pub given_up: u64,
-    /// Surviving records that are truncated from its segments.
+    /// The discarded records, as far as its segments or surviving entries name them.
     pub cut: Option<Cut>,
 }
 
@@ -134,7 +135,7 @@ impl fmt::Display for Kept {
         }
         match self.cut {
             Some(Cut { first, last, bytes }) => {
-                write!(f, "; removes records {first} to {last}, {bytes} bytes, from its segments")
+                write!(f, "; removes records {first} to {last}, of which its segments have {bytes} bytes")
             }
             None => Ok(()),
         }
@@ -236,7 +237,12 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
             (Some(_), Some(left)) if scope == Scope::Alone && left.configuration.members().count() > 2 => {
                 Err(Obstacle::Hopeless(OTHERS_HAVE_IT.into()))
             }
-            (Some(id), Some(left)) => plan(disk, &trial, id, left, needs_buffered),
+            (Some(id), Some(left)) => match disk.find_missing(&partition_directory(id))?.first() {
+                Some(missing) if scope != Scope::Only(id) => {
+                    Err(Obstacle::Hopeless(format!("{missing}. To repair without it, use `--replicated {id}`")))
+                }
+                _ => plan(disk, &trial, id, left, needs_buffered),
+            },
             (_, None) => Err(Obstacle::Hopeless(NOTHING_LEFT.into())),
             (None, Some(_)) => Err(Obstacle::Hopeless("its bootstrap record names no partition".into())),
         };
@@ -319,6 +325,8 @@ fn plan(
     let mut segments = survey(Limit::None)?;
     forget_replaced(&segments, &mut left);
     let has_stale = drop_stale(&mut segments, &left, LogIndex::MAX);
+    // Stale frames were never committed.
+    let stated_end = if has_stale { segments.end().offset } else { segments.stated_end(disk)? };
     let (checkpoint, rejected) = newest_checkpoint(disk, id)?;
     // The segments have everything that the checkpoint knows of, or replay has to begin before it.
     let from = replay_from(checkpoint.index, segments.end(), &checkpoint).max(Base::default().index);
@@ -357,11 +365,7 @@ fn plan(
     if let Some(sealed) = beyond.as_ref().map(Survey::end_index).filter(|end| *end > up_to) {
         return hopeless(format!("its segments go up to entry {sealed}, but the entries after {up_to} are lost"));
     }
-    let cut = beyond.as_ref().map(|kept| Cut {
-        first: kept.end().offset,
-        last: Offset(segments.end().offset.0 - 1),
-        bytes: segments.bytes() - kept.bytes(),
-    });
+    let cut = find_cut(beyond.as_ref().unwrap_or(&segments), stated_end, &left, up_to);
     let accepted = left.accept(base, up_to);
     // Recover as the next startup will.
     let files = recover_files(
@@ -378,6 +382,17 @@ fn plan(
     // Below the accepted base, no start could tell that frames are stale.
     let beyond = beyond.or(has_stale.then_some(segments));
     Ok(Plan { id, kept: Kept { up_to, given_up, cut }, cut: beyond, accepted, accepted_buffered })
+}
+
+/// The records after entry `up_to` of which anything is left: a frame header, up to `stated_end`, or an entry.
+fn find_cut(kept: &Survey, stated_end: Offset, left: &RecoveredGroup, up_to: LogIndex) -> Option<Cut> {
+    let end_of = |entry: &Entry| entry::end_offset(entry.context.clone(), entry.data.clone());
+    let batches = || left.entries.iter().rev().filter(|entry| entry.kind != EntryKind::Configuration);
+    let first = batches().filter(|entry| entry.index <= up_to).find_map(end_of).unwrap_or_default();
+    let first = first.max(kept.end().offset);
+    let end = batches().find_map(end_of).unwrap_or_default().max(stated_end);
+    let bytes = if stated_end > first { kept.file_bytes().saturating_sub(kept.bytes()) } else { 0 };
+    (end > first).then(|| Cut { first, last: Offset(end.0 - 1), bytes })
 }
 
 /// A partition's newest checkpoint as a base, and a description of the unusable ones.

@@ -1,21 +1,21 @@
 //! Resharding: rewrites the journals for a new shard count, moving each partition's records to its new shard.
 //!
 //! Synchronous code, run before the shards start. The new journals are created beside the old ones, and become current
-//! when the caller durably replaces one file. Every startup first removes the sets that are not current, so a crash at
-//! any point leaves one complete set. (storage.md, "Resharding".)
+//! when the caller durably replaces one file. Every startup first removes what an interrupted resharding has left, so a
+//! crash at any point leaves one complete set. (storage.md, "Resharding".)
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use lockgate_consensus::{Base, RecoveredGroup};
-use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry, FileOp};
+use lockgate_storage::disk::{Disk, DiskError, DiskResult, FileOp, Path};
 use lockgate_storage::journal::{AppendRefused, Draft, JournalKind, Position, RecordKind, Sequence};
 use lockgate_wire::{PartitionId, ShardId};
 
 use super::offline::{OfflineJournal, WriteError};
-use super::{RecoveredFiles, RecoveredPartition, RecoveryError, Tag, recover};
+use super::{RecoveredFiles, RecoveredPartition, RecoveryError, Tag, journal_end, recover};
 use crate::config::placement::{METADATA_SHARD, shard_of};
-use crate::config::{NodeConfig, is_journals_directory, partition_directory};
+use crate::config::{NodeConfig, journal_set_of, partition_directory};
 
 impl From<WriteError> for MoveError {
     fn from(error: WriteError) -> Self {
@@ -47,6 +47,8 @@ pub enum MoveError {
     Refused(PartitionId, RecoveryError),
     /// The shard's journal lost records of unknown groups. The evidence must be preserved.
     Damaged(ShardId),
+    /// The shard has a partition's directory, but an empty journal. The old journals would be deleted without it.
+    JournalMissing(ShardId, PartitionId),
     /// A record does not fit the new journals, because one of their limits was lowered.
     Append(AppendRefused),
     /// The disk failed, or is full.
@@ -58,7 +60,7 @@ impl MoveError {
     pub fn disk(&self) -> Option<&DiskError> {
         match self {
             Self::Recovery(_, error) | Self::Refused(_, error) => error.disk(),
-            Self::Append(_) | Self::Damaged(_) => None,
+            Self::Append(_) | Self::Damaged(_) | Self::JournalMissing(..) => None,
             Self::Disk(error) => Some(error),
         }
     }
@@ -76,6 +78,11 @@ impl fmt::Display for MoveError {
                  what is damaged and which partitions may have lost data. If none has, or after `lockgate storage \
                  repair`, the count can be changed once the damaged files have been freed"
             ),
+            Self::JournalMissing(shard, partition) => write!(
+                f,
+                "the journal of shard {shard} is missing or empty, although that shard has partition {partition}. Put \
+                 the journal back, or start with the previous shard count"
+            ),
             Self::Append(error) => error.fmt(f),
             Self::Disk(error) => error.fmt(f),
         }
@@ -86,6 +93,7 @@ impl<E: fmt::Display> fmt::Display for FollowError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Remove(error) => error.fmt(f),
+            Self::Mismatch(error) => error.fmt(f),
             Self::Move(error) => error.fmt(f),
             Self::Switch(error) => error.fmt(f),
         }
@@ -99,11 +107,32 @@ impl From<DiskError> for MoveError {
     }
 }
 
+/// The identity is older or newer than the journals.
+#[derive(Clone, PartialEq, Debug)]
+pub struct SetMismatch {
+    named: Path,
+    found: Path,
+}
+
+impl fmt::Display for SetMismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { named, found } = self;
+        write!(
+            f,
+            "the file `identity` names the journals in {named}, but this node has last used those in {found}: the \
+             shard count has changed between the two copies. Put back the `identity` that belongs to {found}, or \
+             restore the whole data directory from one backup"
+        )
+    }
+}
+
 /// Why startup could not provide journals for the configured shard count.
 #[derive(Clone, PartialEq, Debug)]
 pub enum FollowError<E> {
     /// Obsolete journals could not be removed. The current ones are unchanged.
     Remove(DiskError),
+    /// The data directory's current journals are not those that the caller names. Nothing was changed.
+    Mismatch(SetMismatch),
     /// Nothing was moved.
     Move(MoveError),
     /// The caller could not record which journals are current.
@@ -118,18 +147,20 @@ pub fn follow_shard_count<E>(
     to: &NodeConfig,
     switch: impl FnOnce(&Moved) -> Result<(), E>,
 ) -> Result<Option<Moved>, FollowError<E>> {
-    remove_other_journals(disk, from).map_err(FollowError::Remove)?;
+    remove_other_journals(disk, from)?;
     if to.journals == from.journals {
         return Ok(None);
     }
     let moved = move_journals(disk, from, to).map_err(FollowError::Move)?;
     switch(&moved).map_err(FollowError::Switch)?;
-    remove_other_journals(disk, to).map_err(FollowError::Remove)?;
+    remove_other_journals(disk, to)?;
     Ok(Some(moved))
 }
 
 /// Durably creates the journals of `to` from those of `from`. Nothing refers to them yet.
 fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<Moved, MoveError> {
+    // New journals without the current ones would look like the work of a later start.
+    FileOp::CreateDirectory { path: from.journals_directory() }.execute(disk)?;
     FileOp::RemoveDirectory { path: to.journals_directory() }.execute(disk)?;
     let make = |shard| OfflineJournal::open(disk, to, ShardId(shard), JournalKind::Synced, Position::first());
     let mut new = (0..to.shards).map(make).collect::<Result<Vec<_>, _>>()?;
@@ -145,6 +176,9 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
         }
         if recovered.suspect_groups.has_gap() {
             return Err(MoveError::Damaged(shard));
+        }
+        if let Some(id) = recovered.unknown().next().filter(|_| recovered.has_lost_journals()) {
+            return Err(MoveError::JournalMissing(shard, id));
         }
         moved.findings.extend(recovered.report.findings);
         moved.findings.extend(recovered.report.damage);
@@ -193,17 +227,32 @@ fn take(journal: &mut OfflineJournal<'_>, group: RecoveredGroup, moved: &mut Mov
     Ok(())
 }
 
-/// Removes all journal sets but the current one: leftovers of an interrupted or completed resharding.
-fn remove_other_journals(disk: &dyn Disk, node: &NodeConfig) -> DiskResult<()> {
-    let own = node.journals_directory();
-    let is_other = |entry: &Entry| entry.is_directory && is_journals_directory(&entry.name) && entry.name != *own;
-    let others: Vec<Entry> = disk.list("")?.into_iter().filter(is_other).collect();
-    if others.is_empty() {
+/// Removes the leftovers of a resharding: the next set if it never became current, and the previous one until the
+/// current one has been used. Any other set is an operator's copy.
+fn remove_other_journals<E>(disk: &dyn Disk, node: &NodeConfig) -> Result<(), FollowError<E>> {
+    let directories = disk.list("").map_err(FollowError::Remove)?.into_iter().filter(|entry| entry.is_directory);
+    let sets = BTreeMap::from_iter(directories.filter_map(|entry| Some((journal_set_of(&entry.name)?, entry.name))));
+    let records = journal_end::recorded_sets(disk).map_err(FollowError::Remove)?;
+    let was_used = |set: u32| records.iter().any(|(_, recorded)| *recorded == set);
+    let own = node.journals;
+    let contradicts = |set: u32| !sets.contains_key(&own) || (set > own && was_used(set));
+    if let Some((_, found)) = sets.iter().rfind(|(set, _)| contradicts(**set)) {
+        return Err(FollowError::Mismatch(SetMismatch {
+            named: node.journals_directory(),
+            found: found.as_str().into(),
+        }));
+    }
+    let is_leftover = |set: u32| set.abs_diff(own) == 1 && (set > own || !was_used(own));
+    let leftovers = sets.iter().filter(|(set, _)| is_leftover(**set));
+    let mut ops = Vec::from_iter(leftovers.map(|(_, name)| FileOp::RemoveDirectory { path: name.as_str().into() }));
+    let stale = Vec::from_iter(records.iter().filter(|(_, set)| *set != own).map(|(path, _)| path.clone()));
+    ops.extend((!stale.is_empty()).then_some(FileOp::Remove { paths: stale }));
+    if ops.is_empty() {
         return Ok(());
     }
     // A process may have replaced the file that names the current set, and crashed before syncing it.
-    disk.sync_directory("")?;
-    others.into_iter().try_for_each(|other| FileOp::RemoveDirectory { path: other.name.into() }.execute(disk).map(drop))
+    disk.sync_directory("").map_err(FollowError::Remove)?;
+    ops.iter().try_for_each(|op| op.execute(disk).map(drop)).map_err(FollowError::Remove)
 }
 
 /// Recovery drops the entries that the segments have, so the segments must be durable before the journal is deleted.

@@ -20,6 +20,7 @@ use crate::api::metrics::{ShardMetrics, Traffic};
 use crate::api::output::{About, FileToken, Lane, Level, ObjectToken, Output};
 use crate::api::{Closed, Origin, Outcome, ReaderId, Reply, Response};
 use crate::config::limits::REPEAT_WARNING_MS;
+use crate::config::partition_directory;
 
 /// See the module. The shard drains it after every input.
 #[derive(Default)]
@@ -143,6 +144,11 @@ impl Outbox {
         token
     }
 
+    /// Has the log name the shared files that a failed or damaged partition lacks. Its own error shows only zeros.
+    pub(crate) fn find_missing_files(&mut self, id: PartitionId) {
+        self.file(Lane::Background, FileOwner::FindMissing(id), FileOp::FindMissing { path: partition_directory(id) });
+    }
+
     /// Starts a job for a partition.
     pub(crate) fn job<T: Send + 'static>(
         &mut self,
@@ -238,6 +244,10 @@ pub(crate) enum FileOwner {
     Scrub,
     /// The collector of shared files.
     Collector,
+    /// A search for the files that a partition lacks.
+    FindMissing(PartitionId),
+    /// An update of the record of the synced journal's end.
+    JournalEnd,
     /// The background work of the catalog.
     Catalog,
     /// The stored view of the catalog's follower.

@@ -29,7 +29,7 @@ use crate::metadata::{advance_replacement, in_doubt, locate_replicas};
 use crate::partition::replicas::contradiction;
 use crate::quota::Quotas;
 use crate::runtime::FileOwner;
-use crate::store::wants_space;
+use crate::store::{report_missing, wants_space};
 
 impl Shard {
     /// Advances all Raft groups until none has anything to do, then sends their messages.
@@ -214,6 +214,9 @@ impl Shard {
             }
             Some(FileOwner::Scrub) => self.store.scrubber.read_done(outbox, replicas, result),
             Some(FileOwner::Collector) => self.store.collector.stepped(env, outbox, result),
+            Some(FileOwner::FindMissing(id)) => report_missing(outbox, id, result),
+            // A record that stays behind detects less, and is never wrong.
+            Some(FileOwner::JournalEnd) => {}
             Some(FileOwner::Catalog) => {
                 let staged = self
                     .metadata

@@ -63,6 +63,7 @@ impl Shard {
             Message::Usage(usage) => self.with_metadata(|metadata, _| metadata.set_usage(from, usage)),
             Message::Pack(member) => self.objects.packer.add(&self.env, from, member),
             Message::Packed(token, outcome) => self.dispatch_object(token, outcome),
+            Message::RollCall { is_complete } => self.store.collector.roll_called(from, is_complete),
             Message::Volume(volume) => self.volume_measured(from, volume),
             Message::DiskShortage(node, shortage) => self.env.disks.reported(self.env.now.mono, node, shortage),
             Message::Detours(node, report) => self.router.detours.reported(self.env.now.mono, node, &report),

@@ -303,6 +303,7 @@ impl Shard {
         self.replicas.maintain(&self.env, &mut self.outbox, &mut self.raft, is_draining);
         self.with_metadata(|metadata, cx| metadata.maintain(cx, is_draining));
         self.report_view();
+        self.call_roll();
         self.reject_failed_logins();
         // Before paused connections resume, or they would take all the capacity that this round has freed.
         self.tick_quotas();

@@ -104,6 +104,12 @@ impl Shard {
         self.notify(METADATA_SHARD, Message::Volume(volume));
     }
 
+    pub(super) fn call_roll(&mut self) {
+        if let Some(is_complete) = self.store.roll_call.advance(&self.env, &self.raft, &self.replicas) {
+            self.notify(METADATA_SHARD, Message::RollCall { is_complete });
+        }
+    }
+
     pub(super) fn volume_measured(&mut self, by: ShardId, volume: VolumeUse) {
         let watermarks = &mut self.status.resources.watermarks;
         let before = watermarks.shortage();

@@ -8,6 +8,7 @@ use lockgate_wire::MonoTime;
 
 use super::JOURNALS;
 use super::buffered_sync::BufferedSync;
+use super::journal_end::JournalEnd;
 use super::sharing::{Placements, due_entries};
 use super::slow_disk::SlowDisk;
 use crate::api::output::{About, EventKind, Lane, Level, Output};
@@ -21,6 +22,7 @@ use crate::runtime::{Env, FileOwner, Outbox, Raft, journal_slot};
 pub(crate) struct JournalIo {
     sync: BufferedSync,
     placements: Placements,
+    end: JournalEnd,
     pub(crate) slow_disk: SlowDisk,
 }
 
@@ -76,6 +78,7 @@ impl JournalIo {
         let Some(write) = journal.start_write(env.now.mono) else { return };
         if is_synced {
             self.placements = Placements::of(env, journal, &write, shared);
+            self.end.write_started(journal.current_file());
             raft.device.started(write.bytes, !write.data.is_empty());
         }
         raft.writing[journal_slot(kind)] = Some(env.now.mono);
@@ -167,6 +170,7 @@ impl JournalIo {
             let placements = std::mem::take(&mut self.placements);
             if result.is_ok() {
                 placements.announce(env, replicas);
+                self.end.write_is_durable(env, outbox);
             }
         }
         let Ok(up_to) = raft.journals.get_mut(kind).finished(result, env.now.mono) else {

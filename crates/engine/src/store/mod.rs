@@ -2,8 +2,10 @@
 
 mod buffered_sync;
 mod extension;
+mod journal_end;
 mod journals;
 mod reclaim;
+mod roll_call;
 mod scrub;
 mod sharing;
 mod slow_disk;
@@ -14,8 +16,10 @@ use lockgate_wire::MonoTime;
 use self::journals::JournalIo;
 use self::reclaim::Reclaimer;
 pub(crate) use self::reclaim::wants_space;
+use self::roll_call::RollCall;
 use self::scrub::Scrubber;
 use self::sharing::Collector;
+pub(crate) use self::sharing::report_missing;
 use crate::config::limits::JOURNAL_STALL_MS;
 use crate::metadata::controller::Controller;
 use crate::partition::replicas::Replicas;
@@ -30,6 +34,7 @@ pub(crate) struct Store {
     pub(crate) reclaimer: Reclaimer,
     pub(crate) scrubber: Scrubber,
     pub(crate) collector: Collector,
+    pub(crate) roll_call: RollCall,
 }
 
 impl Store {

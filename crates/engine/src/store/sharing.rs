@@ -1,17 +1,18 @@
 //! [Shared files](lockgate_storage::shared): tells the logs where the journal has their batches, and runs the collector.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_consensus::entry_of;
 use lockgate_storage::disk::{DiskError, DiskResult, FileOp};
 use lockgate_storage::journal::{JournalWrite, JournalWriter};
-use lockgate_storage::shared::{Allowance, JournalFile, Report, SharedId, Source};
-use lockgate_wire::{GroupId, LogIndex, MonoTime};
+use lockgate_storage::shared::{Allowance, Collection, JournalFile, Report, SharedId, Source};
+use lockgate_wire::{GroupId, LogIndex, MonoTime, PartitionId, ShardId};
 
 use crate::api::output::{About, Lane, Level};
 use crate::config::Sharing;
-use crate::config::limits::REPEAT_WARNING_MS;
+use crate::config::limits::{NAMED_MAX, REPEAT_WARNING_MS};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::log::JournaledEntry;
 use crate::partition::replicas::Replicas;
@@ -81,9 +82,16 @@ pub(crate) struct Collector {
     next_warning: MonoTime,
     /// The last step found no space.
     is_blocked: bool,
+    /// The result of each shard's [roll call](super::roll_call).
+    has_every_partition: BTreeMap<ShardId, bool>,
+    held_since: Option<MonoTime>,
 }
 
 impl Collector {
+    pub(crate) fn roll_called(&mut self, shard: ShardId, is_complete: bool) {
+        self.has_every_partition.insert(shard, is_complete);
+    }
+
     pub(crate) fn measured(&mut self, env: &Env, capacity_bytes: u64) {
         self.capacity_bytes = capacity_bytes;
         self.next_step.get_or_insert(env.now.mono.plus_ms(COLLECT_EVERY_MS));
@@ -106,8 +114,10 @@ impl Collector {
             Sharing::Never => Allowance::NoFiles,
             _ => Allowance::Bytes(self.capacity_bytes / DEAD_PART),
         };
+        let complete = self.has_every_partition.values().filter(|is_complete| **is_complete).count();
+        let collection = Collection { allowance, has_every_partition: complete == usize::from(env.node.shards) };
         self.started = Some(env.now.mono);
-        outbox.file(Lane::Background, FileOwner::Collector, FileOp::Collect(allowance));
+        outbox.file(Lane::Background, FileOwner::Collector, FileOp::Collect(collection));
     }
 
     pub(crate) fn stepped(&mut self, env: &Env, outbox: &mut Outbox, result: DiskResult<Bytes>) {
@@ -117,12 +127,13 @@ impl Collector {
         self.is_blocked =
             result.as_ref().map_or_else(DiskError::is_full, |bytes| self.is_blocked && Report::decode(bytes).has_more);
         match result.map(|bytes| Report::decode(&bytes)) {
-            Ok(Report { bytes, dead_bytes, has_more }) => {
+            Ok(Report { bytes, dead_bytes, held_bytes, has_more }) => {
+                self.warn_of_held(env, outbox, held_bytes);
                 (outbox.metrics.shared_bytes, outbox.metrics.shared_dead_bytes) = (bytes, dead_bytes);
                 if has_more {
                     // It leaves the device to clients for half of the time.
                     self.next_step = Some(MonoTime(now.0 + took));
-                } else if bytes == 0 && env.node.journal.sharing != Sharing::Always {
+                } else if bytes + held_bytes == 0 && env.node.journal.sharing != Sharing::Always {
                     self.next_step = None;
                 }
             }
@@ -133,5 +144,27 @@ impl Collector {
             }
             Err(_) => {}
         }
+    }
+
+    /// Files are also held during the first seconds of an ordinary start.
+    fn warn_of_held(&mut self, env: &Env, outbox: &mut Outbox, held_bytes: u64) {
+        let now = env.now.mono;
+        self.held_since = (held_bytes > 0).then_some(self.held_since.unwrap_or(now));
+        if self.held_since.is_some_and(|since| now.ms_since(since) >= REPEAT_WARNING_MS) {
+            self.held_since = Some(now);
+            let message = format!(
+                "{held_bytes} bytes of shared files are not freed, because a partition that may need them has failed \
+                 or lacks a file; stop the broker and put back what `lockgate storage verify` names, or delete the topic"
+            );
+            outbox.log(Level::Warn, message);
+        }
+    }
+}
+
+/// A search for the files that a failed or damaged partition lacks has ended.
+pub(crate) fn report_missing(outbox: &mut Outbox, id: PartitionId, result: DiskResult<Bytes>) {
+    // The partition's own error is already in the log.
+    for line in String::from_utf8_lossy(&result.unwrap_or_default()).lines().take(NAMED_MAX) {
+        outbox.log_about(Level::Error, About::default().of(id), format!("partition {id}: {line}"));
     }
 }

@@ -254,6 +254,8 @@ fn a_replica_that_took_anothers_place_is_replaced_too_when_the_journal_lost_all_
         let mut bytes = disk.memory.file(&path).unwrap();
         change(&mut bytes);
         disk.memory.set_file(&path, bytes);
+        // The operator accepts the loss.
+        disk.files("journal-ends/").iter().for_each(|record| disk.memory.set_file(record, Vec::new()));
         rig.restart(2);
         rig.cluster.advance(10_000);
         rig.wait_for_sync(0);

@@ -533,3 +533,18 @@ fn a_batch_is_readable_when_acknowledged_during_a_change_of_journal() {
     node.advance(100);
     assert_eq!((values(&mut node, topic_id, 0).len(), node.answer(c, id).is_some()), (2, true));
 }
+
+#[test]
+fn a_start_without_the_newest_journal_file_truncates_nothing() {
+    let (node, topic) = node_with_topic(SETTINGS);
+    let mut node = node.restart();
+    assert_eq!(say(&mut node, topic, &large("a")), Ok(0));
+    let disk = node.disk.copy();
+    let newest = disk.files("shards/0/journal/").into_iter().rfind(|path| path.ends_with(".journal")).unwrap();
+    disk.remove(&newest).unwrap();
+    let error = recover(&disk, &node.config, ShardId(0)).err().unwrap();
+    assert!(matches!(error, RecoveryError::JournalEndMissing { .. }), "{error}");
+    disk.memory.set_file(&newest, node.disk.memory.file(&newest).unwrap());
+    let mut node = Node::start_at(disk, (*node.config).clone(), node.now);
+    assert_eq!(values(&mut node, topic, 0), [(0, 'a', LARGE)]);
+}

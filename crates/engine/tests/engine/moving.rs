@@ -98,7 +98,7 @@ fn with_another_number_of_shards_everything_is_there_and_goes_on() {
         node = node.restart();
         check(&mut node, topics, 0..end);
         let sets: Vec<String> = node.disk.list("").unwrap().into_iter().map(|entry| entry.name).collect();
-        assert_eq!(sets, ["metadata", "partitions", &format!("shards-{journals}")]);
+        assert_eq!(sets, ["journal-ends", "metadata", "partitions", &format!("shards-{journals}")]);
     }
 }
 
@@ -296,4 +296,41 @@ fn a_partition_that_does_not_serve_is_not_moved() {
     assert!(error.to_string().contains("is unavailable"), "{error}");
     let found = recover(&node.disk, &node.config, lockgate_engine::shard_of(id, 2)).unwrap();
     assert_eq!(found.refused().map(|(id, _)| id).collect::<Vec<_>>(), [id]);
+}
+
+#[test]
+fn an_older_identity_deletes_no_journal() {
+    let (mut node, topics) = filled(2);
+    node.stop();
+    let (old, backup) = (node.config.clone(), node.disk.copy());
+    let node = moved(node, with(3, 1));
+    for has_old_journals in [false, true] {
+        if has_old_journals {
+            backup
+                .files("shards/")
+                .iter()
+                .for_each(|path| node.disk.memory.set_file(path, backup.memory.file(path).unwrap()));
+        }
+        let error = follow(&node.disk, &old, &old).unwrap_err();
+        assert!(matches!(error, FollowError::Mismatch(_)) && error.to_string().contains("shards-1"), "{error}");
+    }
+    assert_eq!(follow(&node.disk, &node.config, &node.config), Ok(None));
+    assert_eq!(sets(&node.disk), ["shards", "shards-1"], "the operator's copy stays");
+    check(&mut node.crash(), topics, 0..10);
+}
+
+#[test]
+fn a_shard_without_its_journal_is_not_resharded() {
+    let (mut node, topics) = filled(2);
+    node.stop();
+    let before = node.disk.copy();
+    node.disk.remove_directory("shards/1").unwrap();
+    let error = follow(&node.disk, &node.config, &with(3, 1)).unwrap_err();
+    assert!(error.to_string().contains("shards/1/journal/"), "{error}");
+    // A directory of 0.5.0 has no such records.
+    node.disk.remove_directory("journal-ends").unwrap();
+    let error = follow(&node.disk, &node.config, &with(3, 1)).unwrap_err();
+    assert!(matches!(error, FollowError::Move(MoveError::JournalMissing(..))), "{error}");
+    node.disk.lose_since(&before, "shards/1/");
+    check(&mut moved(node, with(3, 1)), topics, 0..10);
 }

@@ -322,6 +322,7 @@ fn a_partition_with_data_and_without_its_journal_is_refused_and_others_serve() {
     }
     node.stop();
     node.disk.remove_directory("shards/1").unwrap();
+    node.disk.remove_directory("journal-ends").unwrap();
     let lost = [0, 1].map(|shard| {
         let found = recover(&node.disk.copy(), &node.config, ShardId(shard)).unwrap();
         (found.has_lost_journals(), found.unknown().next().is_some())
@@ -356,6 +357,7 @@ fn no_offset_is_given_again_where_the_journal_is_lost_and_all_records_were_delet
     assert_eq!(node.disk.files(".log"), Vec::<String>::new());
     node.stop();
     node.disk.remove_directory("shards/1").unwrap();
+    node.disk.remove_directory("journal-ends").unwrap();
     let mut node = node.crash();
     let c = node.connect(0);
     let error = node.publish(c, topic, partition, batch(&["1"])).unwrap_err();
@@ -373,6 +375,7 @@ fn a_partition_without_records_does_not_begin_again_either_where_its_journal_is_
     let written_down = node.disk.files(&format!("partitions/{topic}-{partition}/state."));
     assert_eq!((written_down.len(), node.disk.files(".log")), (1, Vec::new()));
     node.disk.remove_directory("shards/1").unwrap();
+    node.disk.remove_directory("journal-ends").unwrap();
     // What it took now would be behind that checkpoint, and the next start would find that the journal has less.
     for _ in 0..2 {
         node = node.crash();
@@ -391,6 +394,7 @@ fn a_data_directory_without_its_catalog_does_not_start_as_a_new_one() {
     fill(&mut node, c, topic, 0..10);
     node.stop();
     node.disk.remove_directory("shards").unwrap();
+    node.disk.remove_directory("journal-ends").unwrap();
     let error = lockgate_engine::recover(&node.disk, &config(1), lockgate_wire::ShardId(0)).map(drop).unwrap_err();
     assert_eq!(error, lockgate_engine::RecoveryError::JournalMissing);
 }

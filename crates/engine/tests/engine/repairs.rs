@@ -110,6 +110,7 @@ fn entries_behind_a_hole_are_given_up_and_counted() {
     let repairs = repair_shard_1(&rig);
     let outcome = &repairs.iter().find(|repair| repair.of == of).unwrap().outcome;
     assert_eq!(outcome.as_ref().unwrap().given_up, 1, "{outcome:?}");
+    assert_eq!(outcome.as_ref().unwrap().cut.map(|cut| (cut.first.0, cut.last.0)), Some((1, 2)));
     rig = rig.crash();
     assert_eq!(rig.first_value(hurt).as_deref(), Some("first"));
     assert_eq!(rig.node.publish(rig.c, rig.topic, hurt, batch(&["again"])).unwrap().base_offset, 1);

@@ -19,13 +19,15 @@ pub(crate) struct Ballast {
 }
 
 impl Ballast {
-    /// Creates the missing files if there is space. A failure is left to the next call.
+    /// Creates the missing files and allocates sparse ones, if there is space. A failure is left to the next call.
     pub(crate) fn replenish(&self, disk: &RealDisk, free_bytes: u64) -> DiskResult<()> {
         if free_bytes / FREE_FACTOR < u64::from(self.files) * self.file_bytes {
             return Ok(());
         }
         for to in (0..self.files).map(|number| format!("{DIRECTORY}/{number}")) {
-            if disk.size(&to).ok() != Some(self.file_bytes) {
+            if disk.size(&to).ok() == Some(self.file_bytes) {
+                disk.fill_holes(&to)?;
+            } else {
                 let from = format!("{DIRECTORY}/new");
                 FileOp::CreateDirectory { path: DIRECTORY.into() }.execute(disk)?;
                 FileOp::Remove { paths: vec![from.as_str().into()] }.execute(disk)?;

@@ -43,6 +43,8 @@ const MAX_SLICES: usize = 512;
 const TRUSTED_READ_BYTES: usize = 1024 * 1024;
 /// The largest page size of the supported platforms.
 const PAGE_BYTES: u64 = 64 * 1024;
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
 /// Only the owner may read the broker's files.
 pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 /// Open flags for direct writes that are durable on return. They come from `libc` because rustix defines `OFlags::DSYNC`
@@ -239,7 +241,10 @@ impl Disk for PlainFiles<'_> {
             let mut entries = Vec::new();
             for entry in fs::read_dir(location)? {
                 let entry = entry?;
-                let metadata = match entry.metadata() {
+                // A partition's directory may be a link to another volume.
+                let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
+                let target = is_link.then(|| fs::metadata(entry.path()).ok()).flatten();
+                let metadata = match target.map_or_else(|| entry.metadata(), Ok) {
                     // Deleted since it was listed: some shards already run while others are still recovering.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     metadata => metadata?,
@@ -333,6 +338,18 @@ impl Disk for PlainFiles<'_> {
             Ok(()) => Ok(()),
             // Without `fallocate`, only writing allocates blocks.
             Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(self, path, bytes),
+            Err(errno) => Err(error("reserve", path, &errno.into())),
+        }
+    }
+
+    fn fill_holes(&self, path: &str) -> DiskResult<()> {
+        let file = self.handle("reserve", path, false)?;
+        let status = file.metadata().map_err(|e| error("size", path, &e))?;
+        if status.blocks() * STAT_BLOCK_BYTES >= status.len() {
+            return Ok(());
+        }
+        match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, status.len()) {
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
             Err(errno) => Err(error("reserve", path, &errno.into())),
         }
     }

@@ -33,6 +33,7 @@ pub(super) fn follow_shard_count(data: &mut DataDir, config: &Config) -> Result<
     });
     followed.map(drop).map_err(|error| match error {
         FollowError::Remove(error) => ServerError::Disk(error),
+        FollowError::Mismatch(error) => ServerError::JournalSet(error),
         FollowError::Move(error) => ServerError::Move { found, error },
         FollowError::Switch(error) => failed(error),
     })

@@ -36,7 +36,7 @@ impl Survival {
     }
 }
 
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(super) struct File {
     now: Content,
     durable: Content,

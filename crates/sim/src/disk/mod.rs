@@ -50,7 +50,7 @@ pub struct SimDisk {
     shared: SharedFiles,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct State {
     rng: Rng,
     files: BTreeMap<Inode, File>,
@@ -65,6 +65,8 @@ struct State {
     is_read_only: bool,
     /// The capacity for this disk's files; `None` is unlimited.
     room: Option<u64>,
+    /// Every call on this directory or its files fails.
+    unreadable: Option<String>,
 }
 
 /// A call that is going to fail with EIO.
@@ -115,8 +117,22 @@ impl SimDisk {
             ignores_syncs: false,
             is_read_only: false,
             room: None,
+            unreadable: None,
         };
         Self { state: RefCell::new(state), shared: SharedFiles::default() }
+    }
+
+    /// An independent, healthy disk with the same files, hard links and unsynced changes.
+    pub fn fork(&self) -> Self {
+        let state = State { room: None, is_read_only: false, ..self.state.borrow().clone() };
+        let fork = Self { state: RefCell::new(state), shared: SharedFiles::default() };
+        fork.crash();
+        fork
+    }
+
+    /// Makes every call on a directory and its files fail with EIO, until the process ends.
+    pub fn make_unreadable(&self, directory: &str) {
+        self.state.borrow_mut().unreadable = Some(directory.into());
     }
 
     /// Kills the process after `calls` more calls. The next call is torn, and later ones have no effect.
@@ -190,6 +206,7 @@ impl SimDisk {
         state.is_cut = false;
         state.failure = None;
         state.refuses_files = false;
+        state.unreadable = None;
     }
 
     /// Simulates a power loss. Only synced data is guaranteed to survive.
@@ -212,6 +229,9 @@ impl State {
     fn enter(&mut self, stage: &'static str, path: &str) -> DiskResult<Extent> {
         if self.is_cut {
             return Err(error(stage, path, CUT, "the process is gone"));
+        }
+        if self.unreadable.as_deref().is_some_and(|directory| [path, parent(path)].contains(&directory)) {
+            return Err(error(stage, path, EIO, "input/output error"));
         }
         match &mut self.calls_left {
             None => {}

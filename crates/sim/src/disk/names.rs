@@ -105,7 +105,7 @@ fn is_below(path: &str, directory: &str) -> bool {
 }
 
 /// The namespace of a disk.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(super) struct Names {
     now: Tree,
     durable: Tree,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskResult, FileOp};
-use lockgate_storage::shared::{Allowance, JournalFile, Overlaid, SharedId, Source};
+use lockgate_storage::shared::{Allowance, Collection, JournalFile, Overlaid, SharedId, Source};
 use lockgate_wire::ShardId;
 
 use super::SimDisk;
@@ -116,7 +116,7 @@ impl Model {
             9..12 if self.journal.len() > 1 => self.recycle(),
             12..16 => {
                 let allowance = *self.rng.pick(&[Allowance::Bytes(0), Allowance::Bytes(1 << 20), Allowance::NoFiles]);
-                self.disk.collect(allowance).map(drop)
+                self.disk.collect(Collection { allowance, has_every_partition: self.rng.coin() }).map(drop)
             }
             16..20 if !is_empty => {
                 FileOp::Sync { path }.execute(&self.disk)?;
@@ -168,6 +168,7 @@ impl Model {
         for log in 0..LOGS {
             let bytes = &self.logs[log].bytes;
             assert!(self.read(log) == *bytes, "seed {seed}: log {log} differs");
+            assert_eq!(self.disk.find_missing(&format!("partitions/{log}")).unwrap(), [], "seed {seed}");
             if !bytes.is_empty() {
                 let (offset, len) = (self.rng.below(bytes.len() as u64) as usize, self.rng.below(2000) as usize);
                 let read = self.disk.read(&path(log), offset as u64, len).unwrap();
@@ -186,7 +187,7 @@ impl Model {
             self.recycle().unwrap();
         }
         self.journal_bytes = FILE_BYTES;
-        while self.disk.collect(allowance).unwrap().has_more {}
+        while self.disk.collect(Collection { allowance, has_every_partition: true }).unwrap().has_more {}
     }
 
     fn own_bytes(&self, log: usize) -> u64 {
@@ -240,7 +241,70 @@ fn a_failed_sync_of_the_collector_is_reported_to_the_writer_and_keeps_the_file()
     model.append(0, true).unwrap();
     model.recycle().unwrap();
     model.disk.fail_sync_after(0);
-    assert!(model.disk.collect(Allowance::NoFiles).is_err() && model.disk.collect(Allowance::NoFiles).is_err());
+    let everything = Collection { allowance: Allowance::NoFiles, has_every_partition: true };
+    assert!(model.disk.collect(everything).is_err() && model.disk.collect(everything).is_err());
     assert!(model.disk.sync(&path(0)).unwrap_err().is_sync());
     assert_eq!(model.disk.count_files("shared"), 1);
+}
+
+/// Two logs with synced references, after a restart.
+fn restarted() -> Model {
+    let mut model = Model::new(1);
+    (0..20).for_each(|turn| model.append(turn % 2, true).unwrap());
+    (0..2).for_each(|log| model.disk.sync(&path(log)).unwrap());
+    model.collect(Allowance::Bytes(u64::MAX));
+    model.disk.crash();
+    model
+}
+
+fn rename(model: &Model, from: &str, to: &str) {
+    model.disk.plain().rename(from, to).unwrap();
+    model.disk.crash();
+}
+
+#[test]
+fn absent_references_keep_inherited_files_and_are_named() {
+    let mut model = restarted();
+    rename(&model, "partitions/0/0.refs", "aside");
+    assert_eq!(model.disk.find_missing("partitions/0").unwrap()[0].path, "partitions/0/0.refs");
+    model.collect(Allowance::NoFiles);
+    rename(&model, "aside", "partitions/0/0.refs");
+    model.check(1);
+}
+
+#[test]
+fn references_without_their_log_stay_until_every_partition_has_opened() {
+    let mut model = restarted();
+    rename(&model, &path(0), "aside");
+    let held = Collection { allowance: Allowance::NoFiles, has_every_partition: false };
+    while model.disk.collect(held).unwrap().has_more {}
+    rename(&model, "aside", &path(0));
+    model.check(1);
+}
+
+#[test]
+fn new_files_are_freed_while_inherited_ones_are_held() {
+    let mut model = restarted();
+    let inherited = model.disk.count_files("shared");
+    (0..20).for_each(|_| model.append(2, true).unwrap());
+    while !model.journal.is_empty() {
+        model.recycle().unwrap();
+    }
+    let held = Collection { allowance: Allowance::NoFiles, has_every_partition: false };
+    while model.disk.collect(held).unwrap().has_more {}
+    assert_eq!(model.disk.count_files("shared"), inherited);
+    assert_eq!(model.disk.collect(held).unwrap().held_bytes, inherited * FILE_BYTES);
+    model.check(1);
+}
+
+#[test]
+fn a_journal_file_that_was_shared_elsewhere_is_not_overwritten() {
+    let mut model = Model::new(1);
+    model.append(0, true).unwrap();
+    model.disk.sync(&path(0)).unwrap();
+    rename(&model, "shared/1-0-1", "aside");
+    assert_eq!(model.disk.find_missing("partitions/0").unwrap()[0].path, "shared/1-0-1");
+    model.recycle().unwrap();
+    rename(&model, "aside", "shared/1-0-1");
+    model.check(1);
 }

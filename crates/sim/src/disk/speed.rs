@@ -43,7 +43,9 @@ impl DiskSpeed {
     /// How long a file operation takes.
     pub fn file(&self, op: &FileOp, rng: &mut Rng) -> Time {
         let base = match op {
-            FileOp::Read { .. } | FileOp::Reread { .. } | FileOp::Exists { .. } => self.read,
+            FileOp::Read { .. } | FileOp::Reread { .. } | FileOp::Exists { .. } | FileOp::FindMissing { .. } => {
+                self.read
+            }
             FileOp::Write { .. } | FileOp::Share { .. } => self.write,
             FileOp::Step(_) | FileOp::Collect(_) => self.read + self.write + self.sync,
             FileOp::Zero { .. } | FileOp::Replace { .. } | FileOp::ReplaceSector { .. } => 3 * (self.write + self.sync),

@@ -77,6 +77,9 @@ impl From<FollowError<DiskError>> for StartError {
     fn from(error: FollowError<DiskError>) -> Self {
         match error {
             FollowError::Remove(error) | FollowError::Switch(error) => error.into(),
+            FollowError::Mismatch(error) => {
+                Self { text: error.to_string(), is_disk_error: false, has_no_journal: false }
+            }
             FollowError::Move(error) => {
                 Self { text: error.to_string(), is_disk_error: error.disk().is_some(), has_no_journal: false }
             }

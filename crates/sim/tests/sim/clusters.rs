@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 56] = [
+const REQUIRED_FAULTS: [&str; 55] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -39,7 +39,6 @@ const REQUIRED_FAULTS: [&str; 56] = [
     "AMQP confirms",
     "AMQP dead letters",
     "AMQP drains",
-    "AMQP temporary queues",
     "AMQP probes",
     "accounted dead letters",
     "auto-ack gets",
@@ -112,15 +111,15 @@ fn seeds_with_an_object_store_pass() {
 
 #[test]
 fn seeds_with_kafka_transactions_pass() {
-    // The topic is compacted in the second seed.
+    // The first seed also uses exclusive queues, and the topic is compacted in the second.
     let mut faults = Counts::default();
-    for seed in [31, 34] {
+    for seed in [40, 34] {
         let outcome = run(seed, false);
         assert_eq!(outcome.violation, None, "replay: cargo sim --cluster --seed {seed} --trace");
         faults += &outcome.faults;
     }
     let summary = faults.to_string();
-    for name in ["2 transaction workloads", "transaction commits", "transaction scans"] {
+    for name in ["2 transaction workloads", "transaction commits", "transaction scans", "AMQP temporary queues"] {
         assert!(summary.contains(name), "no {name}: {summary}");
     }
 }

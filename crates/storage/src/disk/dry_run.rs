@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::{Disk, DiskError, DiskResult, Entry, parent};
+use crate::shared::MissingFile;
 
 /// The file system's own top-level directory, usually readable only by root.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -120,6 +121,10 @@ impl Disk for DryRun<'_> {
     fn read(&self, path: &str, offset: u64, len: usize) -> DiskResult<Bytes> {
         let file = self.tree().file("read", path)?.clone();
         self.read_file(&file, offset, len)
+    }
+
+    fn find_missing(&self, directory: &str) -> DiskResult<Vec<MissingFile>> {
+        self.base.find_missing(directory)
     }
 
     fn write(&self, path: &str, offset: u64, pieces: &[Bytes]) -> DiskResult<()> {

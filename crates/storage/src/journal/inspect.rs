@@ -100,6 +100,14 @@ pub fn is_file_name(name: &str) -> bool {
     matches!(format::parse_name(name), Name::File(..))
 }
 
+/// The number in the name of a journal file.
+pub fn file_number(name: &str) -> Option<u64> {
+    match format::parse_name(name) {
+        Name::File(number, _) => Some(number),
+        Name::Free(_) | Name::Other => None,
+    }
+}
+
 /// Whether a name in a journal's directory is that of a prepared file.
 pub fn is_free_name(name: &str) -> bool {
     matches!(format::parse_name(name), Name::Free(_))

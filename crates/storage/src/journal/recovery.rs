@@ -126,6 +126,11 @@ impl Position {
         Sequence(self.next_sequence)
     }
 
+    /// The number that the next file gets.
+    pub fn next_file(&self) -> u64 {
+        self.next_file
+    }
+
     /// This incarnation's number: higher than that of every earlier one that opened a file.
     pub fn epoch(&self) -> u64 {
         self.epoch

@@ -17,6 +17,8 @@
 //! replicated partition: the frame was *staged* before it was committed, and only the journal knows whether it is
 //! valid.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use lockgate_wire::batch::{BatchHeader, HEADER_BYTES as BATCH_HEADER_BYTES};
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
@@ -106,6 +108,25 @@ pub(super) fn encode_header(batch: &StoredBatch, version: u8) -> [u8; HEADER_BYT
     let crc = header_crc(&h, &batch.batch);
     h[0..4].copy_from_slice(&crc.to_le_bytes());
     h
+}
+
+/// The offsets that a header states.
+pub(crate) fn offsets(header: &[u8]) -> Range<Offset> {
+    let base = get_u64(header, 32);
+    Offset(base)..Offset(base.saturating_add(get_u32(header, 40).max(1).into()))
+}
+
+/// The position and the offsets of the first intact header in `bytes`. Its batch may be damaged or incomplete.
+pub(super) fn find_header(bytes: &[u8]) -> Option<(usize, Range<Offset>)> {
+    let is_header =
+        |front: &[u8]| front[4..7] == MAGIC && get_u32(front, 0) == header_crc(front, &front[HEADER_BYTES..]);
+    let at = bytes.windows(MIN_FRAME_BYTES).position(is_header)?;
+    Some((at, offsets(&bytes[at..])))
+}
+
+/// The size of the frame that an intact header starts.
+pub(super) fn stated_bytes(header: &[u8]) -> u64 {
+    HEADER_BYTES as u64 + u64::from(get_u32(header, 44))
 }
 
 /// The checksum of a header and the front of its batch, which has at least a batch header's bytes.

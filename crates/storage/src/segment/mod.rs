@@ -38,7 +38,7 @@ use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
 use crate::disk::{DiskError, Path};
 pub use external::{FrameLocation, WriteAhead};
-pub(crate) use frame::HEADER_BYTES as FRAME_HEADER_BYTES;
+pub(crate) use frame::{HEADER_BYTES as FRAME_HEADER_BYTES, offsets as frame_offsets};
 pub use open::{Cut, Limit, OpenReport, Survey, sealed_end};
 pub use read::{Parsed, Position};
 pub use retention::Retention;

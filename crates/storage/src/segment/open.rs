@@ -3,6 +3,7 @@
 //! A read-only survey comes first. The tail is truncated and stray files are removed only once the outcome is known to
 //! be sound, which means that no fault precedes a sealed segment.
 
+mod remains;
 mod unconfirmed;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -3,7 +3,7 @@
 //! first punches holes over dead ranges, which needs no free space.
 //!
 //! A pass closes its files to new references, and then visits every log. That visit, and not the counts by which the
-//! files were chosen, makes their removal safe.
+//! files were chosen, makes their removal safe. An inherited file also needs the proof that no log is absent.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -41,6 +41,15 @@ pub enum Allowance {
     NoFiles,
 }
 
+/// The parameters of a step of the collector.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Collection {
+    /// How much dead space may remain.
+    pub allowance: Allowance,
+    /// Recovery has found the files of every partition of this node complete, or the partition has been removed.
+    pub has_every_partition: bool,
+}
+
 /// The state after a step of the collector.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Report {
@@ -48,6 +57,8 @@ pub struct Report {
     pub bytes: u64,
     /// The part that no log refers to, including holes; 0 while that is being counted.
     pub dead_bytes: u64,
+    /// The size of the inherited files that are kept because references to them may be missing.
+    pub held_bytes: u64,
     /// Whether another step is due.
     pub has_more: bool,
 }
@@ -56,13 +67,20 @@ impl Report {
     /// As the result of a file operation.
     pub(crate) fn encode(self) -> Bytes {
         let mut out = BytesMut::new();
-        [self.bytes, self.dead_bytes, self.has_more.into()].into_iter().for_each(|field| out.put_u64_le(field));
+        for field in [self.bytes, self.dead_bytes, self.held_bytes, self.has_more.into()] {
+            out.put_u64_le(field);
+        }
         out.freeze()
     }
 
     /// From the result of [`FileOp::Collect`](crate::disk::FileOp::Collect).
     pub fn decode(bytes: &[u8]) -> Self {
-        Self { bytes: get_u64(bytes, 0), dead_bytes: get_u64(bytes, 8), has_more: get_u64(bytes, 16) != 0 }
+        Self {
+            bytes: get_u64(bytes, 0),
+            dead_bytes: get_u64(bytes, 8),
+            held_bytes: get_u64(bytes, 16),
+            has_more: get_u64(bytes, 24) != 0,
+        }
     }
 }
 
@@ -105,7 +123,7 @@ fn dead_bytes(usage: &Usage) -> u64 {
 /// The file in which the most has died since it last got holes, if that is worth it.
 fn choose_to_trim(index: &Index) -> Option<SharedId> {
     let died = |usage: &Usage| usage.trimmed_at.unwrap_or(usage.bytes).saturating_sub(usage.live_bytes);
-    let files = released(index).filter(|(_, usage)| usage.failures == 0 && died(usage) > usage.bytes / TRIMMED_PART);
+    let files = collectable(index).filter(|(_, usage)| usage.failures == 0 && died(usage) > usage.bytes / TRIMMED_PART);
     files.max_by_key(|(_, usage)| died(usage)).filter(|(_, usage)| usage.live_bytes > 0).map(|(id, _)| id)
 }
 
@@ -113,9 +131,14 @@ fn released(index: &Index) -> impl Iterator<Item = (SharedId, &Usage)> + Clone {
     index.files.iter().filter(|(_, usage)| usage.is_released).map(|(id, usage)| (*id, usage))
 }
 
+/// The released files of which every reference is known.
+fn collectable(index: &Index) -> impl Iterator<Item = (SharedId, &Usage)> + Clone {
+    released(index).filter(|(_, usage)| !index.is_held(usage))
+}
+
 /// The files of the next pass: unreferenced ones, or else the one that frees the most for its cost.
 fn choose(index: &Index, allowance: Allowance) -> BTreeSet<SharedId> {
-    let files = released(index);
+    let files = collectable(index);
     let dead = files.clone().filter(|(_, usage)| usage.live_bytes == 0 && usage.failures == 0);
     let dead = BTreeSet::from_iter(dead.map(|(id, _)| id).take(DEAD_FILES));
     if !dead.is_empty() {
@@ -139,8 +162,11 @@ fn choose(index: &Index, allowance: Allowance) -> BTreeSet<SharedId> {
 
 impl Overlay<'_> {
     /// Does a bounded amount of work.
-    pub(super) fn collect(self, allowance: Allowance) -> DiskResult<Report> {
+    pub(super) fn collect(self, Collection { allowance, has_every_partition }: Collection) -> DiskResult<Report> {
         let mut pass = lock(&self.shared.pass);
+        if has_every_partition {
+            self.index(Index::confirm_partitions)?;
+        }
         let is_counted = self.survey()?;
         if pass.is_none() && is_counted {
             *pass = self.begin(allowance)?;
@@ -162,10 +188,11 @@ impl Overlay<'_> {
         }
         self.index(|index| Report {
             bytes: released(index).map(|(_, usage)| usage.bytes).sum(),
-            dead_bytes: released(index)
+            dead_bytes: collectable(index)
                 .filter(|_| is_counted)
                 .map(|(_, usage)| usage.bytes.saturating_sub(usage.live_bytes))
                 .sum(),
+            held_bytes: index.files.values().filter(|usage| index.is_held(usage)).map(|usage| usage.bytes).sum(),
             has_more,
         })
     }
@@ -215,7 +242,7 @@ impl Overlay<'_> {
             index.files.iter_mut().filter(|(id, _)| files.contains(id)).for_each(|(_, usage)| usage.is_closed = true);
             (!files.is_empty()).then(|| Pass {
                 files,
-                logs: index.tables.keys().cloned().collect(),
+                logs: index.tables.keys().filter(|stem| !index.orphans.contains(*stem)).cloned().collect(),
                 position: 0,
                 trim: trimmed.map(|_| Trim::default()),
             })

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use super::reference::Reference;
-use super::table::{SUFFIX, SWAP_SUFFIX, Table};
+use super::table::{MARKER_SUFFIX, SUFFIX, SWAP_SUFFIX, Table};
 use super::{DIRECTORY, PARTITIONS_DIRECTORY, SharedId};
 use crate::disk::{Disk, DiskResult, Entry};
 
@@ -19,6 +19,8 @@ pub(super) struct Usage {
     pub(super) trimmed_at: Option<u64>,
     /// The journal has given up its own name for it.
     pub(super) is_released: bool,
+    /// An earlier process has shared it.
+    pub(super) is_inherited: bool,
     /// It gets no new references.
     pub(super) is_closed: bool,
     /// How often its evacuation has failed.
@@ -32,35 +34,93 @@ pub(super) struct Index {
     pub(super) tables: BTreeMap<String, Arc<Mutex<Table>>>,
     /// The tables that may have uncounted records, or an obsolete file.
     pub(super) unsurveyed: BTreeSet<String>,
+    /// The tables that were found without their log. A crash leaves such files, but so does an incomplete copy.
+    pub(super) orphans: BTreeSet<String>,
+    /// The tables whose marker was found without their file.
+    pub(super) lost: BTreeSet<String>,
+    /// The partition directories that could not be listed.
+    pub(super) unlisted: BTreeSet<String>,
     pub(super) files: BTreeMap<SharedId, Usage>,
+    /// See [`Collection::has_every_partition`](super::Collection::has_every_partition).
+    has_every_partition: bool,
     /// This process has made [`DIRECTORY`] durable.
     pub(super) has_directory: bool,
 }
 
 impl Index {
-    /// Lists the files, and changes none. [`DIRECTORY`] is durable before the first reference is written.
+    /// Lists the files, and changes none. References count even if [`DIRECTORY`] is missing, since it may be put back.
     pub(super) fn load(files: &dyn Disk) -> DiskResult<Self> {
         let mut index = Self::default();
-        let Some(shared) = list(files, DIRECTORY)? else { return Ok(index) };
-        let usage = |Entry { name, bytes, .. }| Some((SharedId::parse(&name)?, Usage { bytes, ..Usage::default() }));
-        index.files.extend(shared.into_iter().filter_map(usage));
-        for partition in list(files, PARTITIONS_DIRECTORY)?.into_iter().flatten().filter(|entry| entry.is_directory) {
+        let usage = |Entry { name, bytes, .. }| {
+            Some((SharedId::parse(&name)?, Usage { bytes, is_inherited: true, is_closed: true, ..Usage::default() }))
+        };
+        index.files.extend(list(files, DIRECTORY)?.into_iter().filter_map(usage));
+        for partition in list(files, PARTITIONS_DIRECTORY)?.into_iter().filter(|entry| entry.is_directory) {
             let directory = format!("{PARTITIONS_DIRECTORY}/{}", partition.name);
-            index.add_tables(&directory, &list(files, &directory)?.unwrap_or_default());
+            match list(files, &directory) {
+                Ok(entries) => index.add_tables(&directory, &entries),
+                Err(error) if error.is_systemic() => return Err(error),
+                // One unreadable directory must not stop the other partitions.
+                Err(_) => _ = index.unlisted.insert(directory),
+            }
         }
         Ok(index)
     }
 
+    /// Fails unless the directory's tables are known.
+    pub(super) fn require_listed(&mut self, files: &dyn Disk, directory: &str) -> DiskResult<()> {
+        if self.unlisted.contains(directory) {
+            self.add_tables(directory, &list(files, directory)?);
+            self.unlisted.remove(directory);
+        }
+        Ok(())
+    }
+
+    /// No partition lacks a log, so the orphans are only leftovers.
+    pub(super) fn confirm_partitions(&mut self) {
+        self.has_every_partition = true;
+        let orphans = std::mem::take(&mut self.orphans);
+        self.unsurveyed.extend(orphans.into_iter().filter(|stem| self.tables.contains_key(stem)));
+    }
+
+    /// Whether the file may have references that this process does not know.
+    pub(super) fn is_held(&self, usage: &Usage) -> bool {
+        let knows_every_log = self.has_every_partition && self.orphans.is_empty() && self.unlisted.is_empty();
+        usage.is_inherited && !(knows_every_log && self.lost.is_empty())
+    }
+
     fn add_tables(&mut self, directory: &str, entries: &[Entry]) {
         let has = |name: String| entries.binary_search_by(|entry| entry.name.cmp(&name)).is_ok();
+        let bases = |suffix| entries.iter().filter_map(move |entry| entry.name.strip_suffix(suffix));
         for (suffix, required) in [(SUFFIX, ".log"), (SWAP_SUFFIX, ".log.new")] {
-            for base in entries.iter().filter_map(|entry| entry.name.strip_suffix(suffix)) {
-                let stem = format!("{directory}/{base}");
-                let table = Table::found(&stem, suffix, !has(format!("{base}{required}")));
-                self.tables.insert(stem.clone(), Arc::new(Mutex::new(table)));
-                self.unsurveyed.insert(stem);
+            for base in bases(suffix) {
+                self.add_table(format!("{directory}/{base}"), suffix, !has(format!("{base}{required}")));
             }
         }
+        for base in bases(MARKER_SUFFIX) {
+            let stem = format!("{directory}/{base}");
+            if !self.tables.contains_key(&stem) {
+                let has_log = has(format!("{base}.log"));
+                self.lost.extend(has_log.then(|| stem.clone()));
+                self.add_table(stem, SUFFIX, !has_log);
+            }
+        }
+    }
+
+    fn add_table(&mut self, stem: String, suffix: &'static str, is_orphan: bool) {
+        self.tables.insert(stem.clone(), Arc::new(Mutex::new(Table::found(&stem, suffix, is_orphan))));
+        if is_orphan {
+            self.orphans.insert(stem);
+        } else {
+            self.unsurveyed.insert(stem);
+        }
+    }
+
+    /// The tables of a directory's logs.
+    pub(super) fn stems_in(&self, directory: &str) -> Vec<String> {
+        let prefix = format!("{directory}/");
+        let stems = self.tables.range(prefix.clone()..).map(|(stem, _)| stem);
+        stems.take_while(|stem| stem.starts_with(&prefix)).cloned().collect()
     }
 
     /// Counts the table's next records as live. `end` is the number after them.
@@ -83,9 +143,10 @@ impl Index {
     }
 }
 
-fn list(files: &dyn Disk, directory: &str) -> DiskResult<Option<Vec<Entry>>> {
+/// A missing directory is empty.
+fn list(files: &dyn Disk, directory: &str) -> DiskResult<Vec<Entry>> {
     match files.list(directory) {
-        Err(error) if error.is_missing() => Ok(None),
-        entries => entries.map(Some),
+        Err(error) if error.is_missing() => Ok(Vec::new()),
+        entries => entries,
     }
 }

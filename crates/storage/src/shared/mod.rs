@@ -6,9 +6,13 @@
 //!
 //! A reference applies while its shared file has the bytes. The [collector](Disk::collect) therefore frees a file by
 //! copying the live frames into their logs' holes, and changes no reference.
+//!
+//! A process knows every reference to the files that it has shared itself. For an *inherited* file it knows only the
+//! references that were in the data directory at its start, so that file stays until none can be missing.
 
 mod collect;
 mod index;
+mod missing;
 mod overlay;
 mod read;
 mod reference;
@@ -19,8 +23,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lockgate_wire::ShardId;
 
-pub use self::collect::{Allowance, Report};
+pub use self::collect::{Allowance, Collection, Report};
 use self::index::Index;
+pub use self::missing::MissingFile;
 pub use self::overlay::Overlay;
 use crate::disk::{Disk, Path};
 

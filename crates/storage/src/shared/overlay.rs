@@ -7,8 +7,10 @@ use bytes::Bytes;
 
 use super::index::{Index, Usage};
 use super::reference::Reference;
-use super::table::{SUFFIX, SWAP_SUFFIX, Table};
-use super::{Allowance, DIRECTORY, JournalFile, Overlaid, Report, SharedFiles, Source, lock};
+use super::table::{MARKER_SUFFIX, SUFFIX, SWAP_SUFFIX, Table};
+use super::{
+    Collection, DIRECTORY, JournalFile, MissingFile, Overlaid, PARTITIONS_DIRECTORY, Report, SharedFiles, Source, lock,
+};
 use crate::disk::{Disk, DiskError, DiskResult, Entry, parent, unless_missing};
 
 /// How many records are read together to count them.
@@ -33,13 +35,24 @@ impl Overlay<'_> {
 
     /// The table of a log. `None` for one without references, and for any other file.
     pub(super) fn table(self, path: &str) -> DiskResult<Option<Arc<Mutex<Table>>>> {
-        path.strip_suffix(".log").map_or(Ok(None), |stem| self.index(|index| index.tables.get(stem).cloned()))
+        let Some(stem) = path.strip_suffix(".log") else { return Ok(None) };
+        self.index(|index| index.require_listed(self.files, parent(path)).map(|()| index.tables.get(stem).cloned()))?
     }
 
     /// Prepares a change of a log or of its replacement. Call it before writing one without this overlay.
     pub fn settle(self, path: &str) -> DiskResult<()> {
-        let table = self.table(path.strip_suffix(".new").unwrap_or(path))?;
-        table.map_or(Ok(()), |table| self.settle_table(&mut lock(&table)))
+        let log = path.strip_suffix(".new").unwrap_or(path);
+        let Some(table) = self.table(log)? else { return Ok(()) };
+        let table = &mut *lock(&table);
+        if log == path { self.settle_for_change(table) } else { self.settle_table(table) }
+    }
+
+    /// Only a log that recovery has found complete is changed, so it does not need references that were lost.
+    fn settle_for_change(self, table: &mut Table) -> DiskResult<()> {
+        if self.index(|index| index.lost.remove(table.stem()))? {
+            table.abandon();
+        }
+        self.settle_table(table)
     }
 
     /// Until an obsolete file is durably gone, its references keep their shared files.
@@ -84,9 +97,12 @@ impl Overlay<'_> {
         assert_eq!(pieces.len(), 2 * sources.len(), "each frame has a header, a batch and a source");
         let new = || Arc::new(Mutex::new(Table::new(stem)));
         // The collector finds the table from now on, and waits for its lock.
-        let table = self.index(|index| index.tables.entry(stem.to_owned()).or_insert_with(new).clone())?;
+        let table = self.index(|index| {
+            index.orphans.remove(stem);
+            index.tables.entry(stem.to_owned()).or_insert_with(new).clone()
+        })?;
         let table = &mut *lock(&table);
-        self.settle_table(table)?;
+        self.settle_for_change(table)?;
         let (tail, mut position, mut references) = (table.tail(self.files)?, offset, Vec::new());
         // A failed attempt has left some of them.
         if tail.last.is_some_and(|last| last.end() > offset) {
@@ -147,8 +163,11 @@ impl Overlay<'_> {
 
     fn list(self, directory: &str) -> DiskResult<Vec<Entry>> {
         let mut entries = self.files.list(directory)?;
+        if parent(directory) == PARTITIONS_DIRECTORY {
+            self.index(|index| index.require_listed(self.files, directory))??;
+        }
         let count = entries.len();
-        entries.retain(|entry| !entry.name.ends_with(SUFFIX) && !entry.name.ends_with(SWAP_SUFFIX));
+        entries.retain(|entry| ![SUFFIX, SWAP_SUFFIX, MARKER_SUFFIX].iter().any(|end| entry.name.ends_with(end)));
         if entries.len() < count {
             for entry in entries.iter_mut().filter(|entry| !entry.is_directory) {
                 entry.bytes = self.size(&format!("{directory}/{}", entry.name), entry.bytes)?;
@@ -160,7 +179,7 @@ impl Overlay<'_> {
     fn truncate(self, path: &str, bytes: u64) -> DiskResult<()> {
         let Some(table) = self.table(path)? else { return self.files.truncate(path, bytes) };
         let table = &mut *lock(&table);
-        self.settle_table(table)?;
+        self.settle_for_change(table)?;
         let kept = table.search(self.files, |reference| reference.end() <= bytes)?;
         if kept < table.tail(self.files)?.count {
             self.uncount(table)?;
@@ -216,6 +235,7 @@ impl Overlay<'_> {
         // A failed operation may have taken effect.
         if table.has_file() && (result.is_ok() || self.files.size(path).is_err_and(|error| error.is_missing())) {
             table.abandon();
+            self.index(|index| index.lost.remove(table.stem()))?;
             // The log's next change, or the collector, repeats this.
             drop(table.settle(self.files));
         }
@@ -223,21 +243,22 @@ impl Overlay<'_> {
     }
 
     fn remove_directory(self, path: &str) -> DiskResult<()> {
-        let prefix = format!("{path}/");
-        let inside = |index: &mut Index| {
-            let tables = index.tables.range(prefix.clone()..).take_while(|(stem, _)| stem.starts_with(&prefix));
-            Vec::from_iter(tables.map(|(stem, _)| format!("{stem}.log")))
-        };
-        for log in self.index(inside)? {
+        for stem in self.index(|index| index.stems_in(path))? {
+            let log = format!("{stem}.log");
             unless_missing(self.remove(&log))?;
             self.settle(&log)?;
         }
-        self.files.remove_directory(path)
+        let result = self.files.remove_directory(path);
+        if result.as_ref().err().is_none_or(DiskError::is_missing) {
+            self.index(|index| index.unlisted.remove(path))?;
+        }
+        result
     }
 
     fn recycle(self, from: &str, to: &str) -> DiskResult<()> {
         let _linking = lock(&self.shared.linking);
-        if self.index(|index| index.files.is_empty())? || self.files.links(from)? == 1 {
+        // Only the link count shows a second name that an operator has moved elsewhere.
+        if self.files.links(from)? == 1 {
             return self.files.rename(from, to);
         }
         self.files.remove(from)?;
@@ -280,12 +301,20 @@ impl<T: Overlaid> Disk for T {
         if is_shared { Ok(()) } else { self.write(path, offset, pieces) }
     }
 
-    fn collect(&self, allowance: Allowance) -> DiskResult<Report> {
-        self.overlay(|overlay| overlay.collect(allowance))
+    fn collect(&self, collection: Collection) -> DiskResult<Report> {
+        self.overlay(|overlay| overlay.collect(collection))
+    }
+
+    fn find_missing(&self, directory: &str) -> DiskResult<Vec<MissingFile>> {
+        self.overlay(|overlay| overlay.find_missing(directory))
     }
 
     fn reserve(&self, path: &str, bytes: u64) -> DiskResult<()> {
         self.plain().reserve(path, bytes)
+    }
+
+    fn fill_holes(&self, path: &str) -> DiskResult<()> {
+        self.plain().fill_holes(path)
     }
 
     fn truncate(&self, path: &str, bytes: u64) -> DiskResult<()> {

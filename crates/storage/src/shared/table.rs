@@ -12,6 +12,8 @@ pub(super) const SUFFIX: &str = ".refs";
 /// The file's suffix while a compacted log replaces its log. It applies only as long as `<base>.log.new` exists, so the
 /// rename of that file drops the references in the same step.
 pub(super) const SWAP_SUFFIX: &str = ".refs-old";
+/// An empty file that exists only while the references do. Without it, their loss would look like a log that has none.
+pub(super) const MARKER_SUFFIX: &str = ".has-refs";
 /// How many records are read together.
 pub(super) const PAGE: u64 = 128;
 
@@ -73,8 +75,12 @@ impl Table {
         format!("{}.log", self.stem)
     }
 
-    fn path(&self) -> String {
+    pub(super) fn path(&self) -> String {
         format!("{}{}", self.stem, self.suffix.unwrap_or(SUFFIX))
+    }
+
+    fn marker(&self) -> String {
+        format!("{}{MARKER_SUFFIX}", self.stem)
     }
 
     pub(super) fn has_file(&self) -> bool {
@@ -176,6 +182,8 @@ impl Table {
             self.note_sync(files.sync(&self.path()))?;
             if self.is_new {
                 self.note_sync(files.sync_directory(parent(&self.stem)))?;
+                // The references are durable without it, so a full disk must not fail their sync.
+                drop(files.write(&self.marker(), 0, &[]));
             }
             (self.is_dirty, self.is_new) = (false, false);
         }
@@ -223,7 +231,8 @@ impl Table {
         if !self.is_obsolete {
             return self.rename(files, SUFFIX);
         }
-        // The log must not return without its references, nor these beside a new log.
+        // Neither the log nor the marker must return without the references, nor these beside a new log.
+        unless_missing(files.remove(&self.marker()))?;
         files.sync_directory(parent(&self.stem))?;
         unless_missing(files.remove(&self.path()))?;
         files.sync_directory(parent(&self.stem))?;

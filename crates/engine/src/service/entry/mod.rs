@@ -97,6 +97,16 @@ pub(crate) fn first_stamp(context: Bytes, data: Bytes) -> Option<Stamp> {
     }
 }
 
+/// The offset after an entry's last batch, if it has one.
+pub(crate) fn end_offset(context: Bytes, data: Bytes) -> Option<Offset> {
+    let last = match decode(context, data).ok()? {
+        Content::Batches(batches) => batches.last()?.0,
+        Content::External(batches) => batches.last()?.stamp,
+        Content::Command(_) => return None,
+    };
+    Some(last.base_offset.plus(last.count.into()))
+}
+
 /// The context for batches with these stamps.
 pub(crate) fn batches_context(stamps: &[Stamp]) -> Bytes {
     context(BATCHES, stamps.iter().copied())

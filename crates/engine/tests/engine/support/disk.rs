@@ -76,6 +76,10 @@ impl FaultyDisk {
     /// Puts the files whose path contains `path` back to what they were in `earlier`: what was written since then never
     /// reached the device.
     pub fn lose_since(&self, earlier: &FaultyDisk, path: &str) {
+        // The unsynced records of the journals' ends are then lost as well.
+        if path.starts_with("shards") {
+            self.lose_since(earlier, "journal-ends/");
+        }
         for file in self.files(path) {
             match earlier.memory.file(&file) {
                 Some(bytes) => self.memory.set_file(&file, bytes),

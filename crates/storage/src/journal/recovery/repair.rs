@@ -75,6 +75,8 @@ pub(super) fn tidy_free_files(
     inventory: &Inventory,
 ) -> Result<Option<Free>, RecoveryError> {
     let keep = inventory.free.iter().find(|file| file.bytes == config.file_bytes).map(|file| &file.path);
+    // A write to a file that holds no space would fail the journal on a full disk.
+    let keep = keep.filter(|path| !disk.fill_holes(path).is_err_and(|error| error.is_full()));
     for file in inventory.free.iter().filter(|file| Some(&file.path) != keep) {
         disk.remove(&file.path)?;
         disk.sync_directory(&config.directory)?;

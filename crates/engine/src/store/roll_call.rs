@@ -1,0 +1,40 @@
+//! The proof that the collector needs before it frees a file that an earlier process has shared: recovery has checked the
+//! files of every partition of this node against its journal.
+//!
+//! A partition that failed to open may lack references that its operator can still put back. It counts once it has
+//! been deleted, or rebuilt from other replicas.
+
+use lockgate_wire::PartitionId;
+
+use crate::partition::replicas::Replicas;
+use crate::recovery::assigned;
+use crate::runtime::{Env, Raft};
+
+/// One shard's part of the roll call. It completes at most once per process.
+#[derive(Default)]
+pub(crate) struct RollCall {
+    /// `None` until the shard has a view.
+    absent: Option<Vec<PartitionId>>,
+    /// What the collector was last told.
+    reported: Option<bool>,
+}
+
+impl RollCall {
+    /// Returns whether every partition of this shard is accounted for, if the collector does not know that yet.
+    pub(crate) fn advance(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) -> Option<bool> {
+        if self.reported == Some(true) || !env.view.is_initialised() {
+            return None;
+        }
+        let absent = self.absent.get_or_insert_with(|| {
+            let assigned = assigned(&env.view, &env.node, env.shard).map(|(_, id)| id);
+            assigned.chain(replicas.partitions.values().map(|partition| partition.id)).collect()
+        });
+        let is_accounted_for = |id: &mut PartitionId| match replicas.partitions.get(id) {
+            Some(partition) => !partition.replica.is_failed(),
+            None => env.view.assignment(*id).is_none_or(|one| one.replica_on(env.node.node).is_none()),
+        };
+        while absent.pop_if(is_accounted_for).is_some() {}
+        let is_complete = absent.is_empty() && !replicas.may_have_lost_data(raft);
+        (self.reported.replace(is_complete) != Some(is_complete)).then_some(is_complete)
+    }
+}
