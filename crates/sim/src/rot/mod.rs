@@ -7,6 +7,7 @@
 //!
 //! In a cluster, the node's own disk is damaged, and its replicas must fetch the lost data from the others.
 
+pub(crate) mod absence;
 mod node;
 
 use std::ops::Range;

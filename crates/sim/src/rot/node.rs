@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use lockgate_engine::{AccessSettings, HTTP_LISTENER, Input, NodeConfig, Output, Shard, recover};
-use lockgate_storage::disk::memory::MemoryDisk;
+use lockgate_storage::disk::Disk;
 use lockgate_wire::batch;
 use lockgate_wire::op::Body;
 use lockgate_wire::proto::auth::Credential;
@@ -18,6 +18,7 @@ const CLIENT: ConnectionId = ConnectionId(1);
 const READ_BYTES: u32 = 256 << 10;
 /// The maximum number of clock advances while waiting for a response.
 const TICKS_MAX: u32 = 1_000;
+const IDLE_STEP_MS: u64 = 250;
 
 /// The result of reading a partition completely.
 #[derive(Clone, PartialEq, Debug)]
@@ -36,7 +37,7 @@ pub(super) type ReadOut = BTreeMap<PartitionId, Result<Contents, Error>>;
 
 /// A standalone node with synchronous I/O.
 pub(super) struct OfflineNode<'a> {
-    disk: &'a MemoryDisk,
+    disk: &'a dyn Disk,
     shards: Vec<Shard>,
     now: Now,
     todo: VecDeque<(usize, Output)>,
@@ -46,7 +47,7 @@ pub(super) struct OfflineNode<'a> {
 
 impl<'a> OfflineNode<'a> {
     /// Starts a node on this disk. Fails if the node refuses to start.
-    pub(super) fn start(disk: &'a MemoryDisk, config: &Arc<NodeConfig>, now: Now) -> Result<Self, String> {
+    pub(super) fn start(disk: &'a dyn Disk, config: &Arc<NodeConfig>, now: Now) -> Result<Self, String> {
         // An unexposed node needs no credentials, so a copy from before the first key existed can be read.
         let access = AccessSettings { is_exposed: false, ..config.access.clone() };
         let config = &Arc::new(NodeConfig { access, ..NodeConfig::clone(config) });
@@ -183,6 +184,16 @@ impl<'a> OfflineNode<'a> {
             self.pass_time();
         }
         panic!("no response to request {id}");
+    }
+
+    /// Runs the node's background work for this long.
+    pub(super) fn idle(&mut self, ms: u64) {
+        let end = self.now.mono.plus_ms(ms);
+        while self.now.mono < end {
+            self.now.wall.0 += IDLE_STEP_MS as i64;
+            self.now.mono = self.now.mono.plus_ms(IDLE_STEP_MS);
+            self.work();
+        }
     }
 
     /// Advances time to the next shard deadline.

@@ -166,13 +166,17 @@ impl World {
         let refused = recovered.iter().flat_map(RecoveredShard::refused).next().is_some();
         self.disk.crash();
         // The copy has the current journal set only if this start did not reshard.
-        if let Some((copy, mut rng)) = rot.filter(|_| !refused && self.node.config.journals == journals) {
+        if let Some((copy, fork, mut rng)) = rot.filter(|_| !refused && self.node.config.journals == journals) {
             let (now, faults) = (self.node.clock(self.now), &mut self.faults);
             let disks = (&copy, self.node.older.as_ref());
             let result = rot::examine(disks, &self.node.config, now, &mut rng, &mut |name| faults.count(name));
             self.node.older = Some(copy);
             if let Err(text) = result {
                 return self.report(rot::NAME, text);
+            }
+            match rot::absence::examine(&fork, &self.node.config, now, &mut rng) {
+                Ok(outcome) => self.faults.count(outcome),
+                Err(text) => return self.report(rot::absence::NAME, text),
             }
         }
         if refused {
@@ -190,14 +194,14 @@ impl World {
         recover_shards(&self.disk, &self.node.config)
     }
 
-    /// Copies the disk before a start, if the corruption check is to run on it.
-    fn copy_for_rot_check(&mut self) -> Option<(MemoryDisk, Rng)> {
+    /// Copies and forks the disk before a start, if the checks of corrupt and absent files are to run on it.
+    fn copy_for_rot_check(&mut self) -> Option<(MemoryDisk, SimDisk, Rng)> {
         let mut rng = self.should_inject(Source::Rot)?;
         if !rng.per_mille(self.plan.faults.rot_per_mille) {
             return None;
         }
         let copy = rot::copy(&self.disk).expect("no failure is armed before the start");
-        Some((copy, rng))
+        Some((copy, self.disk.fork(), rng))
     }
 
     /// Arms a crash or a sync failure for the coming start. May return a new shard count.
