@@ -2,7 +2,7 @@
 //!
 //! Keys suffice to tell. The newest point stands for the live manifests: they continue its generations from its starts
 //! on, and whatever else they have was uploaded after the point before it. All ages are by the store's clock. Only
-//! for packs are the points' manifests read.
+//! for packs are the points' manifests read. Nothing is deleted while a point in the [`Ledger`] is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,13 +12,13 @@ use lockgate_catalog::{Catalog, ClusterView};
 use lockgate_wire::{Error, PartitionId, TopicId};
 
 use super::inventory::Inventory;
+use super::ledger::{self, Ledger};
 use super::losses::Review;
 use super::ownership::{check_located, inherited_until_ms};
-use super::points::is_forked;
+use super::points::{is_forked, last_point};
 use super::port::Port;
 use super::reader::{Listed, Reader};
 use crate::format::{ObjectName, PointName, Root, archive_directory, pack_key, parse_pack_key};
-use crate::store::{LISTED_MAX, Operation};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -33,21 +33,24 @@ pub(super) async fn run(port: Port) {
     loop {
         port.clock.sleep(pause_ms).await;
         port.until(None, || port.board().is_located.is_some()).await;
-        let error = collect(&port).await.err();
-        pause_ms = port.settings.grace_ms().min(if error.is_some() { FIRST_PAUSE_MS } else { u64::MAX });
-        port.board().collection_error =
-            error.map(|error| format!("expired objects cannot be deleted: {}", error.message));
+        let result = collect(&port).await;
+        pause_ms = port.settings.grace_ms().min(if result.is_err() { FIRST_PAUSE_MS } else { u64::MAX });
+        let cause = result.unwrap_or_else(|error| Some(error.message));
+        port.board().collection_error = cause.map(|cause| format!("expired objects cannot be deleted: {cause}"));
     }
 }
 
-async fn collect(port: &Port) -> Result<(), Error> {
+/// Returns a warning if a missing point has kept it from deleting.
+async fn collect(port: &Port) -> Result<Option<String>, Error> {
     check_located(port)?;
     let reader = Reader::own(port);
+    let last = last_point(port);
     let (listing, view) = (reader.listing().await?, port.view());
-    let Some(archive) = view.archive().filter(|archive| !is_forked(archive, &listing.roots())) else { return Ok(()) };
+    let Some(archive) = view.archive().filter(|archive| !is_forked(archive, &listing.roots())) else { return Ok(None) };
     let mut points = listing.complete();
     points.retain(|(point, _)| point.archive == archive.id);
-    let Some(((newest, _), earlier)) = points.split_last() else { return Ok(()) };
+    let Some(((newest, _), earlier)) = points.split_last() else { return Ok(None) };
+    let mut ledger = Ledger::read(reader, archive.id, last).await?;
     let before_ms =
         earlier.last().map_or(i64::MIN, |(_, stored)| stored.0.saturating_sub_unsigned(port.settings.grace_ms()));
     let (inherited_ms, mut inventory) = (inherited_until_ms(port, archive, &points), Inventory::default());
@@ -57,19 +60,26 @@ async fn collect(port: &Port) -> Result<(), Error> {
             || port.board().verified.contains(&root)
     };
     let (mut references, mut expired, mut later_topics) = (References::default(), Vec::new(), BTreeSet::new());
+    let mut retained = Vec::new();
     for ((point, stored), fate) in points.iter().zip(fates(&points, port.settings.retention_ms)).rev() {
         let fate = if is_in_use(point) || stored.0 <= inherited_ms { Fate::Kept } else { fate };
         let root = if fate == Fate::Expired { None } else { Some(reader.root(point).await?) };
+        root.iter().for_each(|root| ledger.add(point, root));
         match root.filter(|root| fate == Fate::Kept || has_deleted_topic(root, &later_topics)) {
             Some(root) => {
                 later_topics.extend(root.topics());
                 references.add(&root);
                 inventory.expect(&root);
+                retained.push(*point);
             }
             None => expired.push(*point),
         }
     }
-    let is_old = |stored_ms: i64| inherited_ms < stored_ms && stored_ms < before_ms;
+    let mut missing = ledger.missing(&points);
+    missing.retain(|point| is_in_use(point) || !ledger::has_lapsed(point, &points, port.settings.retention_ms));
+    // Any object may belong to a missing point. The pass continues, since it also finds lost objects.
+    let may_delete = missing.is_empty();
+    let is_old = |stored_ms: i64| may_delete && inherited_ms < stored_ms && stored_ms < before_ms;
     let mut unconfirmed = Vec::new();
     // A confirmation may arrive at any time, so an unconfirmed root keeps its objects until it is deleted.
     for (point, stored) in listing.incomplete().into_iter().filter(|(point, _)| point.archive == archive.id) {
@@ -82,12 +92,13 @@ async fn collect(port: &Port) -> Result<(), Error> {
             unconfirmed.push(own);
         }
     }
-    if expired.iter().any(is_in_use) {
-        return Ok(());
-    }
-    let expired: Vec<_> = expired.iter().flat_map(|point| [point.confirmation_key(), point.key()]).collect();
-    for keys in expired.chunks(LISTED_MAX) {
-        port.store("", Operation::Delete { keys: keys.to_vec() }).await?;
+    if may_delete && !expired.is_empty() {
+        ledger.retain(port, &retained, inherited_ms).await?;
+        if expired.iter().any(is_in_use) {
+            return Ok(None);
+        }
+        let keys = Vec::from_iter(expired.iter().flat_map(|point| [point.confirmation_key(), point.key()]));
+        port.delete(&keys).await?;
     }
     let (mut cursor, mut old_packs) = (None, BTreeSet::new());
     loop {
@@ -96,9 +107,7 @@ async fn collect(port: &Port) -> Result<(), Error> {
         let old = entries.into_iter().filter(|entry| is_old(entry.modified.0)).map(|entry| entry.key);
         let old = old.inspect(|key| old_packs.extend(parse_pack_key(key)));
         let keys: Vec<_> = old.filter(|key| references.is_garbage(&view, key)).collect();
-        if !keys.is_empty() {
-            port.store("", Operation::Delete { keys }).await?;
-        }
+        port.delete(&keys).await?;
         cursor = next;
         if cursor.is_none() {
             break;
@@ -111,7 +120,8 @@ async fn collect(port: &Port) -> Result<(), Error> {
         true => Review::Read,
         false => Review::Keep,
     };
-    inventory.check(reader, archive.id).await?.record(port, archive.id, review).await
+    inventory.check(reader, archive.id).await?.record(port, archive.id, review).await?;
+    Ok(ledger::warning(&missing, &listing, port.settings.retention_ms))
 }
 
 /// Deletes those of these packs that no part refers to.
@@ -129,10 +139,7 @@ async fn delete_packs(
         }
     }
     let keys = Vec::from_iter(packs.difference(&needed).map(|pack| pack_key(archive, *pack)));
-    for keys in keys.chunks(LISTED_MAX) {
-        reader.port.store("", Operation::Delete { keys: keys.to_vec() }).await?;
-    }
-    Ok(())
+    Ok(reader.port.delete(&keys).await?)
 }
 
 /// Whether it is the last point with a topic, and so the way to get that back. Queues that end by themselves come and

@@ -3,11 +3,12 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use lockgate_catalog::archive::{BackupAction, CompletedPoint, MAX_NOTES, Restore};
+use lockgate_catalog::archive::{BackupAction, MAX_NOTES, Restore};
 use lockgate_catalog::{Catalog, backup, plan};
 use lockgate_wire::name::{TopicName, shown};
-use lockgate_wire::{Error, ErrorKind, WallMs, proto};
+use lockgate_wire::{Error, ErrorKind, proto};
 
+use super::points::last_point;
 use super::port::Port;
 use super::reader::Reader;
 use super::{contents, invalid, losses, ownership, restore, verify};
@@ -61,13 +62,6 @@ pub(super) async fn run(port: Port, request: proto::Backup, response: Response) 
     };
     response.borrow_mut().points = points;
     Ok(())
-}
-
-/// The point that the status names, if it is in the current archive.
-fn last_point(port: &Port) -> Option<PointName> {
-    let view = port.view();
-    let CompletedPoint { archive, number, time_ms, is_manual, .. } = view.backups.last_point?;
-    (view.archive()?.id == archive).then_some(PointName { archive, number, time: WallMs(time_ms), is_manual })
 }
 
 fn describe(port: &Port, point: &PointName) -> proto::BackupPoint {

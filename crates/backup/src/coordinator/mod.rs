@@ -8,6 +8,7 @@ mod commit_pause;
 mod contents;
 mod inventory;
 mod jobs;
+mod ledger;
 mod losses;
 mod ownership;
 mod points;

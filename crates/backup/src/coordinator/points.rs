@@ -68,6 +68,13 @@ pub(super) async fn run(port: Port) {
     }
 }
 
+/// The point that the status names, if it is in the current archive.
+pub(super) fn last_point(port: &Port) -> Option<PointName> {
+    let view = port.view();
+    let CompletedPoint { archive, number, time_ms, is_manual, .. } = view.backups.last_point?;
+    (view.archive()?.id == archive).then_some(PointName { archive, number, time: WallMs(time_ms), is_manual })
+}
+
 /// Whether a copy of this cluster writes to its archive too, or this one was rolled back.
 pub(super) fn is_forked(archive: &Archive, points: &[Listed]) -> bool {
     let numbers = points.iter().filter(|(point, _)| point.archive == archive.id).map(|(point, _)| point.number);
@@ -178,7 +185,7 @@ impl Rounds<'_> {
         let catalog = port.catalog();
         self.previous = self.cut(round, &at_freeze, &catalog).await?;
         let point = PointName { archive: self.archive, number, time: round.time, is_manual: round.is_manual };
-        let mut root = Root::new(catalog.snapshot(), self.previous.values().copied().collect());
+        let mut root = Root::new(catalog.snapshot(), self.previous.values().copied().collect()).after(last_point(port));
         if port.view().uses_features(SHARED_FILES) {
             root.allow_packs();
         }

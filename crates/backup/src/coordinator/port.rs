@@ -146,6 +146,14 @@ impl Port {
         STORE_RETRY.run(&self.clock, attempt, is_transient).await
     }
 
+    /// Deletes any number of objects from the cluster's own store, in order.
+    pub(super) async fn delete(&self, keys: &[String]) -> Result<(), store::Failure> {
+        for keys in keys.chunks(store::LISTED_MAX) {
+            self.store("", Operation::Delete { keys: keys.to_vec() }).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn propose(&self, command: Command) -> Result<(), Error> {
         let Completion::Proposed(result) = self.calls.call(Effect::Propose(command)).await else {
             unreachable!("a completion is of its effect's kind")

@@ -37,13 +37,17 @@ impl Listing {
 
     /// The points that have only a root or only a confirmation.
     pub(super) fn incomplete(&self) -> Vec<Listed> {
-        let is_complete = |point: &PointName| self.has_root(point) && self.confirmations.contains_key(point);
+        let is_complete = |point: &PointName| self.has_root(point) && self.has_confirmation(point);
         let all = self.roots.iter().chain(&self.confirmations).map(|(point, stored)| (*point, *stored));
         all.filter(|(point, _)| !is_complete(point)).collect()
     }
 
     pub(super) fn has_root(&self, point: &PointName) -> bool {
         self.roots.contains_key(point)
+    }
+
+    pub(super) fn has_confirmation(&self, point: &PointName) -> bool {
+        self.confirmations.contains_key(point)
     }
 }
 

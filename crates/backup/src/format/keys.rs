@@ -21,6 +21,28 @@ pub fn marker_key(archive: u64) -> String {
     format!("{archive:016x}/marker")
 }
 
+/// The marker that has to exist beside this object. `None`: it is a marker itself, or belongs to no archive.
+pub fn required_marker(key: &str) -> Option<String> {
+    let archive = match PointName::parse(key).or_else(|| PointName::parse_confirmation(key)) {
+        Some(point) => point.archive,
+        None => {
+            let (directory, _) = key.split_once('/')?;
+            hex(directory).filter(|archive| archive_directory(*archive) == directory)?
+        }
+    };
+    Some(marker_key(archive)).filter(|marker| marker != key)
+}
+
+/// The directory of an archive's lists of retained points.
+pub fn retained_directory(archive: u64) -> String {
+    format!("{archive:016x}/retained")
+}
+
+/// One of those lists.
+pub fn retained_key(archive: u64, id: u64) -> String {
+    format!("{}/{id:016x}", retained_directory(archive))
+}
+
 /// A piece of a partition's state.
 pub fn state_key(archive: u64, partition: PartitionId, snapshot: u64, number: u32) -> String {
     format!("{archive:016x}/{}-{}/state-{snapshot:016x}-{number}", partition.topic, partition.partition)
@@ -127,7 +149,7 @@ mod tests {
         let manifest = Manifest { topic: 3, partition: 4, generation: 9, ..Manifest::default() };
         let key = manifest.key(&Extent { base: 5, end: 8, ..Extent::default() });
         assert_eq!(ObjectName::parse(&key), Some((partition, ObjectName::Extent { generation: 9, range: 5..8 })));
-        for foreign in [&marker_key(1), "points/readme", "points/1-2-3-x", "1/3-4/notes-a-b-c"] {
+        for foreign in [&marker_key(1), &retained_key(1, 2), "points/readme", "points/1-2-3-x", "1/3-4/notes-a-b-c"] {
             assert_eq!((PointName::parse(foreign), ObjectName::parse(foreign)), (None, None), "{foreign}");
         }
     }

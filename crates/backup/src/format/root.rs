@@ -8,7 +8,7 @@ use lockgate_wire::{PartitionId, TopicId};
 use prost::Message;
 
 use super::packs::located;
-use super::{Location, Manifest, state_key};
+use super::{Location, Manifest, PointName, state_key};
 
 const FORMAT: u32 = 1;
 /// The format of a point that may have packs. Older builds would report their members as missing.
@@ -25,12 +25,21 @@ pub struct Root {
     /// Ordered by partition.
     #[prost(message, repeated, tag = "3")]
     pub parts: Vec<Part>,
+    /// The root's key of the last point that was complete before this one; empty: the archive had none. 0.5.0 and
+    /// earlier neither set nor read it.
+    #[prost(string, optional, tag = "4")]
+    pub previous: Option<String>,
 }
 
 impl Root {
     /// A root in this build's format.
     pub fn new(catalog: Bytes, parts: Vec<Part>) -> Self {
-        Self { format: FORMAT, catalog, parts }
+        Self { format: FORMAT, catalog, parts, previous: None }
+    }
+
+    /// Names its predecessor, if it has one.
+    pub fn after(self, previous: Option<PointName>) -> Self {
+        Self { previous: Some(previous.map(|point| point.key()).unwrap_or_default()), ..self }
     }
 
     /// Marks it as one that may refer to packs.

@@ -11,7 +11,7 @@ use lockgate_wire::{Error, ErrorKind, WallMs};
 
 pub use self::memory::MemoryStore;
 use crate::format::Location;
-pub use crate::format::{Member, SEAL_BYTES};
+pub use crate::format::{Member, SEAL_BYTES, required_marker};
 
 const REQUEST_TIMEOUT_MS: u64 = 100_000;
 /// A repeated download starts from the beginning, so a slow one gets time to finish.

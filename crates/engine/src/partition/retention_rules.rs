@@ -1,6 +1,7 @@
 //! Decides what a replica may delete by age and size: the topic's settings, holds, and for a tiered stream its uploads.
 
-use lockgate_catalog::archive::Backups;
+use lockgate_backup::format::{Manifest, ObjectName};
+use lockgate_catalog::archive::{Backups, MAX_LOSSES};
 use lockgate_catalog::settings::{Cleanup, TopicConfig};
 use lockgate_catalog::{TopicKind, TopicView};
 use lockgate_storage::journal::Sequence;
@@ -87,7 +88,8 @@ impl RetentionRules {
         let TopicConfig { local_retention_ms, local_retention_bytes, .. } = topic.config;
         let policy =
             Retention { max_age_ms: local_retention_ms, max_bytes: local_retention_bytes, purged: log.purged() };
-        (policy, self.uploaded.follow(raft, replica, end).min(end).max(log.purged()))
+        let lost = manifest.and_then(|manifest| first_lost(env, manifest, log));
+        (policy, self.uploaded.follow(raft, replica, end).min(end).min(lost.unwrap_or(end)).max(log.purged()))
     }
 
     /// Expired records are all that a full disk or tenant can give up by itself.
@@ -116,6 +118,24 @@ impl RetentionRules {
             _ => StartupHold::Over,
         };
     }
+}
+
+/// The first offset whose object is reported lost, so that the segments may be its only copy. The members of a lost
+/// pack are reported individually.
+fn first_lost(env: &Env, manifest: &Manifest, log: &Log) -> Option<Offset> {
+    let lost = &env.view.archive()?.losses.as_ref()?.objects;
+    // A full list may omit any object.
+    if lost.len() >= MAX_LOSSES {
+        return Some(Offset(0));
+    }
+    // Keeping later segments does not bring back records that have left the disk.
+    let local_start = log.segments.start_offset().max(log.purged());
+    let bases = lost.iter().filter_map(|object| {
+        let (id, ObjectName::Extent { generation, range }) = ObjectName::parse(&object.key)? else { return None };
+        let is_own = id.topic.0 == manifest.topic && id.partition == manifest.partition;
+        (is_own && generation == manifest.generation && range.end > local_start.0).then_some(Offset(range.start))
+    });
+    bases.min()
 }
 
 /// A log is trimmed from its start, so later records wait for the restored ones.

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
-use lockgate_engine::object_store::{Entry, Failure, FailureKind, LISTED_MAX, OBJECT_BYTES_MAX};
+use lockgate_engine::object_store::{Entry, Failure, FailureKind, LISTED_MAX, OBJECT_BYTES_MAX, required_marker};
 use lockgate_wire::WallMs;
 use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
@@ -86,6 +86,22 @@ impl Store {
         }
     }
 
+    /// Fails if a directory lacks the marker of this object's archive. An unmounted volume leaves its mount point
+    /// behind, where an upload would succeed on the wrong disk.
+    async fn check_marker(&self, key: &str) -> Result<(), Failure> {
+        let Some((root, marker)) = self.root.as_ref().zip(required_marker(key)) else { return Ok(()) };
+        let path = root.join(&marker);
+        let action = format!("cannot write object {key} in {}", self.url);
+        match tokio::task::spawn_blocking(move || path.try_exists()).await {
+            Ok(Ok(true)) => Ok(()),
+            Ok(Ok(false)) => Err(misconfigured(format!(
+                "{action}: the directory lacks this cluster's archive ({marker}); mount it, or correct object_store.url"
+            ))),
+            Ok(Err(error)) => Err(unavailable(format!("{action}: cannot check {marker}: {error}; check the volume"))),
+            Err(_) => Err(unavailable(format!("{action}: the check of {marker} was interrupted"))),
+        }
+    }
+
     /// For a request that needs no existing object: "not found" then refers to the store.
     fn failure(&self, action: &str, error: &object_store::Error) -> Failure {
         let action = format!("{action} in {}", self.url);
@@ -100,7 +116,11 @@ impl Store {
     pub(super) async fn put(&self, key: &str, object: Vec<u8>) -> Result<(), Failure> {
         let path = self.path(key)?;
         self.check_root().await?;
-        self.upload(&path, object.into()).await.map_err(|error| self.failure(&format!("write object {key}"), &error))
+        // The volume may be mounted or unmounted during the upload, so one check is not enough.
+        self.check_marker(key).await?;
+        let uploaded = self.upload(&path, object.into()).await;
+        uploaded.map_err(|error| self.failure(&format!("write object {key}"), &error))?;
+        self.check_marker(key).await
     }
 
     async fn upload(&self, path: &object_store::path::Path, payload: PutPayload) -> object_store::Result<()> {

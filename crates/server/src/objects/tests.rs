@@ -87,6 +87,33 @@ async fn a_vanished_directory_is_reported_and_not_recreated() {
 }
 
 #[tokio::test]
+async fn an_empty_mount_point_takes_no_upload() {
+    const KEYS: [&str; 4] = [
+        "00000000000000ab/1-0/0000000000000001-0-1-0000000000000002",
+        "00000000000000ab/packs/0000000000000003",
+        "points/00000000000000ab-000000000001-5-a",
+        "points/00000000000000ab-000000000001-5-a-ok",
+    ];
+    let parent = tempfile::tempdir().unwrap();
+    let root = parent.path().join("mount");
+    let volume = parent.path().join("volume");
+    fs::create_dir(&root).unwrap();
+    let stores = stores(Some(root.as_path()), 1);
+    assert_eq!(run(&stores, put("00000000000000ab/marker")).await, Ok(Response::Done));
+    fs::rename(&root, &volume).unwrap();
+    fs::create_dir(&root).unwrap();
+    for key in KEYS {
+        assert_fails(run(&stores, put(key)).await, FailureKind::Misconfigured, "mount it");
+    }
+    // This fails if an upload has left anything on the mount point.
+    fs::remove_dir(&root).unwrap();
+    fs::rename(&volume, &root).unwrap();
+    for key in KEYS {
+        assert_eq!(run(&stores, put(key)).await, Ok(Response::Done));
+    }
+}
+
+#[tokio::test]
 async fn a_wrong_key_is_told_from_damage() {
     let root = tempfile::tempdir().unwrap();
     let (own, other) = (stores(Some(root.path()), 1), stores(Some(root.path()), 2));

@@ -2,12 +2,6 @@
 
 use super::*;
 
-fn lose(brokers: &Brokers, part: &str) -> String {
-    let key = key_with(&brokers.cluster.store, part);
-    brokers.cluster.store.state().memory.objects.remove(&key);
-    key
-}
-
 fn skipping(key: &str) -> proto::Backup {
     proto::Backup { skipped: vec![key.into()], ..job(BackupAction::Restore) }
 }

@@ -6,6 +6,7 @@ mod copies;
 mod definitions;
 mod holds;
 mod lost_objects;
+mod missing_points;
 mod packs;
 mod points;
 mod restore;
@@ -80,6 +81,13 @@ fn key_with(store: &Store, part: &str) -> String {
     let mut keys: Vec<_> = store.keys().into_iter().filter(|key| key.contains(part)).collect();
     assert_eq!(keys.len(), 1, "{part} in {:?}", store.keys());
     keys.remove(0)
+}
+
+/// Removes that object, and returns its key.
+fn lose(brokers: &Brokers, part: &str) -> String {
+    let key = key_with(&brokers.cluster.store, part);
+    brokers.cluster.store.state().memory.objects.remove(&key);
+    key
 }
 
 /// The operator's commands.

@@ -86,6 +86,30 @@ fn nothing_is_evicted_before_it_is_uploaded() {
 }
 
 #[test]
+fn records_of_a_lost_object_are_not_evicted() {
+    let mut brokers = with_orders(Layout::Standalone, &[("local_retention_ms", "60s"), TIERED[1]], RECORDS);
+    let point = brokers.back_up();
+    let objects = brokers.cluster.store.state().memory.objects.clone();
+    lose(&brokers, "-7-8-");
+    assert_eq!(brokers.verify(&point).problem_count, 1);
+    brokers.advance(120_000);
+    assert_eq!(offsets(&brokers.fetch_all(ORDERS)), Vec::from_iter(0..RECORDS));
+    brokers.cluster.store.state().memory.objects.extend(objects);
+    brokers.assert_intact(&point);
+    brokers.await_eviction("orders", VALUE_BYTES);
+}
+
+#[test]
+fn a_loss_of_evicted_records_does_not_stop_eviction() {
+    let (mut brokers, _) = evicted(Layout::Standalone);
+    let point = brokers.back_up();
+    lose(&brokers, "-7-8-");
+    assert_eq!(brokers.verify(&point).problem_count, 1);
+    brokers.fill(ORDERS, RECORDS..2 * RECORDS);
+    brokers.await_eviction("orders", VALUE_BYTES);
+}
+
+#[test]
 fn an_outage_gives_a_retriable_error_and_a_missing_object_is_named() {
     for (layout, is_frozen) in [(Layout::Standalone, true), (Layout::Gateway, false)] {
         let (mut brokers, expected) = evicted(layout);
