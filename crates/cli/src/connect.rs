@@ -1,5 +1,6 @@
 //! The way to a broker: the runtime that the client library runs in, and the client that the global options describe.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use lockgate_client::wait_for_broker;
@@ -17,6 +18,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Runs a command to its end and to that of its connection, so that what it sent last arrives.
 pub(crate) fn run(global: &Global, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    block_on(global, Box::pin(command))
+}
+
+/// Compiled once for all commands.
+fn block_on(global: &Global, command: Pin<Box<dyn Future<Output = Result<(), Failure>> + '_>>) -> Result<(), Failure> {
     let runtime = runtime()?;
     let result = runtime.block_on(async {
         let result = command.await;

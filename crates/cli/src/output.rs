@@ -60,14 +60,24 @@ pub(crate) fn write_failed(error: io::Error) -> Failure {
 
 /// A table without lines: columns under their names, as wide as they must be.
 pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    let rows: Vec<[String; N]> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
-    let widths: [usize; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
-    let line = |row: &[String; N]| {
-        let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+    let mut cells = Vec::new();
+    for row in rows {
+        cells.extend(row);
+    }
+    align(&header, cells)
+}
+
+/// `cells` has the rows one after the other.
+fn align(header: &[&str], cells: Vec<String>) -> String {
+    let header = Vec::from_iter(header.iter().map(|name| name.to_string()));
+    let rows = || std::iter::once(&header[..]).chain(cells.chunks(header.len()));
+    let width = |column: usize| rows().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths = Vec::from_iter((0..header.len()).map(width));
+    let line = |row: &[String]| {
+        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
         cells.join("  ").trim_end().to_owned()
     };
-    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+    rows().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// A line on standard error. Where nobody reads it, a command ends as it would have.

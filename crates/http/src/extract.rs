@@ -71,35 +71,41 @@ impl<T: DeserializeOwned, const MAX: usize, const ITEMS: usize> FromRequest<Api>
     type Rejection = ApiError;
 
     async fn from_request(request: Request, api: &Api) -> Result<Self> {
-        let (parts, body) = request.into_parts();
-        let declared = body.size_hint().exact();
-        if let Some(bytes) = declared.filter(|bytes| *bytes > MAX as u64) {
-            return Err(too_large(&format!("has {bytes} bytes"), MAX));
-        }
-        let slow = |_| ApiError::http(408, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
-        let (body, mut memory) = tokio::time::timeout(BODY_TIMEOUT, read(api, body, MAX)).await.map_err(slow)??;
-        parts.extensions.get::<IsRead>().inspect(|is_read| is_read.0.store(true, Ordering::Relaxed));
-        // A page of another origin can send other media types without a preflight request.
-        let media_type =
-            parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
-        if !body.is_empty() && !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json")) {
-            return Err(ApiError::http(
-                415,
-                "send the body with `Content-Type: application/json`, as `curl --json` does",
-            ));
-        }
-        let text = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&body);
-        let text = if text.is_empty() { b"{}" } else { text };
-        // An item takes at least two bytes, so a tiny body is within every bound.
-        let is_tiny = text.len() / 2 <= ITEMS.min(BODY_BYTES / ITEM_BYTES);
-        if !is_tiny {
-            memory.add(api, count_items(text, ITEMS)? * ITEM_BYTES)?;
-        }
-        let mut json = serde_json::Deserializer::from_slice(text);
+        let (text, memory) = receive(request, api, MAX, ITEMS).await?;
+        let mut json = serde_json::Deserializer::from_slice(json_text(&text));
         let value = serde_path_to_error::deserialize(&mut json).map_err(|error| malformed("body", error))?;
         json.end().map_err(|error| malformed("body", error))?;
         Ok(Self(value, memory))
     }
+}
+
+/// Reads a JSON body, and checks its media type and its bounds.
+async fn receive(request: Request, api: &Api, max: usize, items: usize) -> Result<(Vec<u8>, BodyMemory)> {
+    let (parts, body) = request.into_parts();
+    let declared = body.size_hint().exact();
+    if let Some(bytes) = declared.filter(|bytes| *bytes > max as u64) {
+        return Err(too_large(&format!("has {bytes} bytes"), max));
+    }
+    let slow = |_| ApiError::http(408, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
+    let (body, mut memory) = tokio::time::timeout(BODY_TIMEOUT, read(api, body, max)).await.map_err(slow)??;
+    parts.extensions.get::<IsRead>().inspect(|is_read| is_read.0.store(true, Ordering::Relaxed));
+    // A page of another origin can send other media types without a preflight request.
+    let media_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    if !body.is_empty() && !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json")) {
+        return Err(ApiError::http(415, "send the body with `Content-Type: application/json`, as `curl --json` does"));
+    }
+    let text = json_text(&body);
+    // An item takes at least two bytes, so a tiny body is within every bound.
+    let is_tiny = text.len() / 2 <= items.min(BODY_BYTES / ITEM_BYTES);
+    if !is_tiny {
+        memory.add(api, count_items(text, items)? * ITEM_BYTES)?;
+    }
+    Ok((body, memory))
+}
+
+fn json_text(body: &[u8]) -> &[u8] {
+    let text = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
+    if text.is_empty() { b"{}" } else { text }
 }
 
 #[derive(Clone)]

@@ -175,12 +175,13 @@ impl Frame {
 
     /// The body as its message.
     pub fn message<B: prost::Message + Default>(&self) -> Result<B, Error> {
-        B::decode(self.body.clone()).map_err(|e| {
-            Error::new(
-                ErrorKind::InvalidRequest,
-                format!("the body cannot be decoded as this operation's message: {e}"),
-            )
-        })
+        B::decode(self.body.clone()).map_err(undecodable)
+    }
+
+    /// Like [`Frame::message`], with the codec that this crate has compiled.
+    #[doc(hidden)]
+    pub fn decode_body<B: Body>(&self) -> Result<B, Error> {
+        B::decode_body(self.body.clone()).map_err(undecodable)
     }
 
     /// The same frame, to be sent under another request id.
@@ -195,6 +196,10 @@ impl Frame {
     pub fn size(&self) -> usize {
         HEADER_BYTES + self.body.len() + self.payload.len()
     }
+}
+
+fn undecodable(error: prost::DecodeError) -> Error {
+    Error::new(ErrorKind::InvalidRequest, format!("the body cannot be decoded as this operation's message: {error}"))
 }
 
 /// The announced size of the first frame with its length field, once four bytes are there.
@@ -253,10 +258,18 @@ fn head(kind: FrameKind, op: u16, request_id: u64, (body_len, payload_len): (usi
     head
 }
 
+fn head_of_message(kind: FrameKind, op: u16, request_id: u64, body_len: usize, payload: &[Bytes]) -> BytesMut {
+    let payload_len: usize = payload.iter().map(Bytes::len).sum();
+    assert!(body_len < MAX_BODY_BYTES || payload_len == 0, "a long body of {body_len} bytes has a payload");
+    head(kind, op, request_id, (body_len, payload_len))
+}
+
 impl OutFrame {
     /// A frame with a message and a payload in pieces.
     pub fn new<B: Body>(kind: FrameKind, request_id: u64, body: &B, payload: Vec<Bytes>) -> Self {
-        Self::encode(kind, B::OP.number(), request_id, body, payload)
+        let mut head = head_of_message(kind, B::OP.number(), request_id, body.encoded_len(), &payload);
+        body.encode_body(&mut head);
+        Self { head: head.freeze(), payload }
     }
     /// A request without payload.
     pub fn request<B: Body>(request_id: u64, body: &B) -> Self {
@@ -272,16 +285,10 @@ impl OutFrame {
     }
     /// An error in answer to a request; `op` is the request's number, known or not.
     pub fn error(op: u16, request_id: u64, error: &Error) -> Self {
-        Self::encode(FrameKind::Error, op, request_id, &error.to_proto(), Vec::new())
-    }
-
-    fn encode(kind: FrameKind, op: u16, request_id: u64, body: &impl Message, payload: Vec<Bytes>) -> Self {
-        let body_len = body.encoded_len();
-        let payload_len: usize = payload.iter().map(Bytes::len).sum();
-        assert!(body_len < MAX_BODY_BYTES || payload_len == 0, "a long body of {body_len} bytes has a payload");
-        let mut head = head(kind, op, request_id, (body_len, payload_len));
+        let body = error.to_proto();
+        let mut head = head_of_message(FrameKind::Error, op, request_id, body.encoded_len(), &[]);
         body.encode_raw(&mut head);
-        Self { head: head.freeze(), payload }
+        Self { head: head.freeze(), payload: Vec::new() }
     }
 
     /// The frame's bytes as the payload of another frame.

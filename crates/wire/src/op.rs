@@ -1,6 +1,6 @@
 //! Operations: their wire numbers and their message types.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::ids::PartitionId;
 use crate::proto;
@@ -336,7 +336,31 @@ pub trait Body: prost::Message + Default {
     fn from_response(_response: Response) -> Option<(Self, Vec<Bytes>)> {
         None
     }
+
+    #[doc(hidden)]
+    fn encode_body(&self, out: &mut BytesMut) {
+        self.encode_raw(out);
+    }
+
+    #[doc(hidden)]
+    fn decode_body(bytes: Bytes) -> Result<Self, prost::DecodeError> {
+        Self::decode(bytes)
+    }
 }
+
+/// Compiles a message's codec here, once. The codecs are generic, so every crate that uses one would compile it again.
+macro_rules! codec {
+    () => {
+        fn encode_body(&self, out: &mut bytes::BytesMut) {
+            prost::Message::encode_raw(self, out);
+        }
+
+        fn decode_body(bytes: Bytes) -> Result<Self, prost::DecodeError> {
+            prost::Message::decode(bytes)
+        }
+    };
+}
+pub(crate) use codec;
 
 macro_rules! bodies {
     ($($op:ident: $($message:ident),+);+ $(;)?) => {

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lockgate_wire::error::Advice;
-use lockgate_wire::op::Body;
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op, OutFrame, PartitionId, Reason};
 
 use super::context::{Context, Owner, is_about_leader};
 use super::ids::{CallId, ProducerKey, ReaderKey, Way};
+use super::outgoing::Outgoing;
 use super::producer::MAX_BATCH_BYTES;
 use super::retry::{ATTEMPT_MIN_MS, Backoff};
 use super::timers::{Alarm, TimerKey};
@@ -138,10 +138,10 @@ impl Calls {
         self.open.get(&id)?.last.as_ref()
     }
 
-    pub(super) fn start<B: Body>(
+    pub(super) fn start(
         &mut self,
         context: &mut Context,
-        message: &B,
+        message: &dyn Outgoing,
         payload: Option<Bytes>,
         timeout: Duration,
         resend: Resend,
@@ -154,9 +154,9 @@ impl Calls {
         let id = CallId(context.new_id());
         let now = context.now.mono;
         let call = Call {
-            frame: OutFrame::new(FrameKind::Request, id.0, message, payload.into_iter().collect()),
-            op: B::OP,
-            partition: message.partition(),
+            frame: message.frame(id.0, payload),
+            op: message.op(),
+            partition: message.target(),
             purpose,
             resend,
             started: now,
@@ -348,9 +348,9 @@ impl Calls {
 }
 
 /// A message or payload that no broker takes comes from the caller and is refused.
-pub(crate) fn check_size<B: Body>(message: &B, payload: Option<&Bytes>) -> Result<(), ClientError> {
-    let (body, payload) = (message.encoded_len(), payload.map_or(0, Bytes::len));
-    let (name, max) = (B::OP.name(), B::OP.max_request_body_bytes());
+pub(crate) fn check_size(message: &dyn Outgoing, payload: Option<&Bytes>) -> Result<(), ClientError> {
+    let (body, payload) = (message.body_bytes(), payload.map_or(0, Bytes::len));
+    let (name, max) = (message.op().name(), message.op().max_request_body_bytes());
     require(body <= max && payload <= MAX_BATCH_BYTES, || {
         format!(
             "{name} with a body of {body} bytes and a payload of {payload}; the limits are {max} and {MAX_BATCH_BYTES}"

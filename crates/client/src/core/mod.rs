@@ -22,6 +22,7 @@ mod handshake;
 mod ids;
 mod io;
 mod link;
+mod outgoing;
 mod producer;
 mod reader;
 mod retry;
@@ -60,6 +61,7 @@ pub use self::io::{Input, MAX_PARTITIONS, Output, SubscriptionState, Ticket, Top
 pub use self::link::{
     HEARTBEAT_DEFAULT_MS, HEARTBEAT_MAX_MS, HEARTBEAT_MIN_MS, MAX_UNWRITTEN_BYTES, MISSED_HEARTBEATS,
 };
+pub(crate) use self::outgoing::Outgoing;
 pub use self::producer::{CloseReport, FRAME_OVERHEAD_BYTES, MAX_BATCH_BYTES, RECORD_OVERHEAD_BYTES};
 pub use self::reader::{CREDIT_MADE_WHOLE_AFTER_MS, Chunk, Take, Taken, Unpacker};
 pub use self::retry::{
@@ -193,6 +195,17 @@ impl Core {
         &mut self,
         now: Now,
         message: &B,
+        payload: Option<Bytes>,
+        timeout: Duration,
+        resend: Resend,
+    ) -> Result<CallId, ClientError> {
+        self.start_call(now, message, payload, timeout, resend)
+    }
+
+    pub(crate) fn start_call(
+        &mut self,
+        now: Now,
+        message: &dyn Outgoing,
         payload: Option<Bytes>,
         timeout: Duration,
         resend: Resend,

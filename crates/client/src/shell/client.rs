@@ -7,7 +7,7 @@ use bytes::Bytes;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::dedup::Repeats;
 use lockgate_wire::op::Body;
-use lockgate_wire::{Frame, HostPort, Now, Offset, proto};
+use lockgate_wire::{HostPort, Offset, proto};
 use tokio::sync::oneshot;
 
 use super::access::Access;
@@ -15,16 +15,17 @@ use super::admin::Admin;
 use super::connection::CLOSE_WITHIN;
 use super::connector::Connector;
 use super::cursors::Cursors;
+use super::dispatch::{Call, await_response, dispatch};
 use super::local::{Local, LocalConnection};
 use super::outages::{ConnectionEvents, REAUTHENTICATING};
 use super::producer::Producer;
 use super::reader::Reader;
-use super::shared::{Shared, State, read_clocks};
+use super::shared::{Shared, read_clocks};
 use super::tls::Tls;
 use super::work_groups::WorkGroups;
 use super::worker::Worker;
 use crate::config::{Ack, ClientConfig, Credentials, ProducerConfig, ReaderConfig};
-use crate::core::{CallId, Core, Input, MAX_BATCH_BYTES, Resend, Stats, Topic};
+use crate::core::{Core, Input, MAX_BATCH_BYTES, Resend, Stats, Topic};
 use crate::error::ClientError;
 use crate::record::Receipt;
 use crate::work::WorkerConfig;
@@ -286,7 +287,7 @@ impl Client {
     /// [`ClientError::Unavailable`].
     pub async fn refresh_topology(&self) -> Result<(), ClientError> {
         let timeout = self.inner.config.call_timeout;
-        self.answer(|state, now| state.core.refresh_topology(now, timeout)).await.map(drop)
+        await_response(&self.inner.shared, |state, now| state.core.refresh_topology(now, timeout)).await.map(drop)
     }
 
     /// Returns a partition's first and last offsets and, if given a time (Unix time in milliseconds), the offset for
@@ -503,41 +504,8 @@ impl Client {
         timeout: Duration,
         resend: Resend,
     ) -> Result<(A, Bytes), ClientError> {
-        if let Some(local) = &self.inner.local {
-            return Box::pin(local.call(message, payload, timeout, resend)).await;
-        }
-        let frame = self.answer(|state, now| state.core.call(now, message, payload, timeout, resend)).await?;
-        let body = frame.message().map_err(|error| ClientError::Protocol(error.message))?;
-        Ok((body, frame.payload))
-    }
-
-    /// The answer to a call.
-    async fn answer(
-        &self,
-        start: impl FnOnce(&mut State, Now) -> Result<CallId, ClientError>,
-    ) -> Result<Frame, ClientError> {
-        let (told, answer) = oneshot::channel();
-        let call = self.inner.shared.with(|state, now| {
-            let call = start(state, now)?;
-            state.calls.insert(call, told);
-            Ok(call)
-        })?;
-        let waiting = Waiting { shared: &self.inner.shared, call };
-        let answer = answer.await;
-        std::mem::forget(waiting);
-        answer.map_err(|_| ClientError::Closed)?
-    }
-}
-
-/// A call whose answer is waited for. Dropped before that came, it gives the call up.
-struct Waiting<'a> {
-    shared: &'a Arc<Shared>,
-    call: CallId,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.shared.with(|state, now| state.core.abandon_call(now, self.call));
+        let call = Call { message, payload, timeout, resend };
+        dispatch(&self.inner.shared, self.inner.local.as_ref(), call).await?.into_body()
     }
 }
 

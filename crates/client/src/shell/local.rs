@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lockgate_wire::error::Advice;
-use lockgate_wire::op::{ACCEPTS_GAPS, ACCEPTS_LONG_BODIES, Body};
+use lockgate_wire::op::{ACCEPTS_GAPS, ACCEPTS_LONG_BODIES};
 use lockgate_wire::typed::{Outcome, Request, Response};
 use lockgate_wire::{Error, ErrorKind, MonoTime, proto};
 use tokio::sync::oneshot;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::client::seed;
 use crate::config::ClientConfig;
-use crate::core::{ATTEMPT_MIN_MS, Backoff, Resend, Rng, advice_for, check_size, final_error};
+use crate::core::{ATTEMPT_MIN_MS, Backoff, Outgoing, Resend, Rng, advice_for, check_size, final_error};
 use crate::error::ClientError;
 
 /// A session of a broker in this process. Dropping it closes the session.
@@ -36,26 +36,24 @@ impl Local {
             features: ACCEPTS_GAPS | ACCEPTS_LONG_BODIES,
             ..Default::default()
         };
-        self.call::<_, proto::HelloOk>(&hello, None, config.connect_timeout, Resend::Safe).await?;
+        self.call(&hello, None, config.connect_timeout, Resend::Safe).await?;
         if let Some(credentials) = &config.credentials {
-            self.call::<_, proto::AuthOk>(&credentials.to_proto(), None, config.call_timeout, Resend::Safe).await?;
+            self.call(&credentials.to_proto(), None, config.call_timeout, Resend::Safe).await?;
         }
         Ok(())
     }
 
-    pub(super) async fn call<B: Body, A: Body>(
+    pub(super) async fn call(
         &self,
-        message: &B,
+        message: &dyn Outgoing,
         payload: Option<Bytes>,
         timeout: Duration,
         resend: Resend,
-    ) -> Result<(A, Bytes), ClientError> {
+    ) -> Result<Response, ClientError> {
         check_size(message, payload.as_ref())?;
-        let request = message.to_request(payload.unwrap_or_default());
+        let request = message.typed(payload.unwrap_or_default());
         let request = request.ok_or_else(|| ClientError::InvalidArgument("the message is not a request".into()))?;
-        let response = self.retry(request, timeout, resend).await?;
-        let (body, mut pieces) = response.into_body().map_err(|error| ClientError::Protocol(error.message))?;
-        Ok((body, if pieces.len() > 1 { pieces.concat().into() } else { pieces.pop().unwrap_or_default() }))
+        self.retry(request, timeout, resend).await
     }
 
     async fn retry(&self, request: Request, timeout: Duration, resend: Resend) -> Result<Response, ClientError> {

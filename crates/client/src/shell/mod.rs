@@ -13,6 +13,7 @@ mod connection;
 mod connector;
 mod cursors;
 mod delivery;
+mod dispatch;
 mod group;
 mod key_file;
 mod local;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::op::Body;
+use crate::op::{Body, codec};
 use crate::{Error, Frame, FrameKind, Op, OutFrame, PartitionId, TopicId, proto};
 
 /// Takes the requests without a payload, then those with one. Each name is both an operation and its message. A request
@@ -65,6 +65,7 @@ macro_rules! requests {
 
         impl Body for proto::$name {
             const OP: Op = Op::$name;
+            codec!();
             $(requests!($to);)?
             fn to_request(&self, _: Bytes) -> Option<Request> {
                 Some(Request::$name(self.clone()))
@@ -73,6 +74,7 @@ macro_rules! requests {
 
         $(impl Body for proto::$bulk {
             const OP: Op = Op::$bulk;
+            codec!();
             $(requests!($bulk_to);)?
             fn to_request(&self, payload: Bytes) -> Option<Request> {
                 Some(Request::$bulk(self.clone(), payload))

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::op::Body;
+use crate::op::{Body, codec};
 use crate::{Error, ErrorKind, Frame, FrameKind, Op, OutFrame, proto};
 
 /// The result of a request.
@@ -59,6 +59,7 @@ macro_rules! responses {
 
         impl Body for proto::$body {
             const OP: Op = Op::$op;
+            codec!();
             fn from_response(response: Response) -> Option<(Self, Vec<Bytes>)> {
                 if let Response::$op(body) = response { Some((body, Vec::new())) } else { None }
             }
@@ -66,6 +67,7 @@ macro_rules! responses {
 
         $(impl Body for proto::$bulk_body {
             const OP: Op = Op::$bulk_op;
+            codec!();
             fn from_response(response: Response) -> Option<(Self, Vec<Bytes>)> {
                 if let Response::$bulk_op(body, payload) = response { Some((body, payload)) } else { None }
             }
