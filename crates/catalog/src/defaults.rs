@@ -17,7 +17,8 @@ pub const DISK_DEFAULTS: u32 = 2;
 /// SCRAM verifiers have Kafka's number of rounds.
 const SCRAM_DEFAULTS: u32 = 2;
 
-/// The version of a cluster that this build creates. Releases before 0.4.0 created version 0, and 0.4.0 version 1.
+/// The version of a cluster that this build creates. Releases before 0.4.0 created version 0, 0.4.0 version 1, and 0.5.0
+/// version 2. A changed default needs a new version.
 pub const DEFAULTS_VERSION: u32 = DISK_DEFAULTS;
 
 /// The rounds of new SCRAM verifiers. More of them slow down guessing at a stolen verifier, but a client repeats them on

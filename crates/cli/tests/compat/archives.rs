@@ -2,7 +2,8 @@
 //!
 //! The brokers that wrote them were restarted gracefully once and finally killed. `standalone.tar.xz` holds `data/`;
 //! `cluster.tar.xz` holds `node-1` to `node-3` and the cluster secret. Both include the expected results and,
-//! from the fourth release on, an object store with its key.
+//! from the fourth release on, an object store with its key. From the fifth on, journals and logs share files through
+//! hard links.
 
 use std::fs;
 use std::process::Command;
@@ -59,6 +60,7 @@ fn assert_topic_hashes(release: Release, archive: &Scratch, broker: &Broker) {
         Release::First | Release::Second => 3,
         Release::Third => 4,
         Release::Fourth => 6,
+        Release::Fifth => 7,
     };
     assert_eq!(expected.lines().count(), topics, "{expected}");
     for (topic, hash) in expected.lines().map(|line| line.split_once(' ').unwrap()) {

@@ -1,5 +1,5 @@
-//! Released names keep working: commands, flags, settings, metrics, JSON fields, HTTP routes, error kinds and operation
-//! numbers. JSON values also keep their types.
+//! Released names keep working: commands, flags, settings, metrics, JSON fields, HTTP routes, error kinds, reasons,
+//! operation numbers and cluster features. JSON values also keep their types.
 //!
 //! New names may be added, except to the enumerations in HTTP responses. `interface.txt` and `types.txt` are the
 //! inventory of a released binary. To write the latest release's, set `LOCKGATE_RELEASED_BINARY` and
@@ -8,8 +8,9 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use lockgate_wire::ErrorKind;
+use lockgate_catalog::features;
 use lockgate_wire::op::Op;
+use lockgate_wire::{ErrorKind, Reason};
 use serde_json::Value;
 
 use super::json_types::Types;
@@ -128,6 +129,19 @@ const FOURTH_JSON_COMMANDS: &[&str] = &[
     "backup release",
 ];
 
+/// The same for the fifth release. They run after the fourth's.
+const FIFTH_JSON_COMMANDS: &[&str] = &[
+    "backup show",
+    "amqp create-queue limited",
+    r#"amqp set-policy short ^limited {"max-length":500}"#,
+    "amqp policies",
+    "amqp queues --vhost /",
+    "amqp delete-policy short",
+];
+
+/// The fifth release's commands that also need a source.
+const MIGRATE_JSON_COMMANDS: &[&str] = &["migrate check", "migrate copy", "migrate verify", "migrate finish"];
+
 /// The public names of a binary, one per entry, and the types of its JSON.
 struct Inventory<'a> {
     binary: &'a str,
@@ -165,6 +179,10 @@ impl<'a> Inventory<'a> {
             let broker = self.start_with_object_store();
             self.add_json_fields(&broker, FOURTH_JSON_COMMANDS);
             self.add_metrics(&broker);
+            if release >= Release::Fifth {
+                self.add_json_fields(&broker, FIFTH_JSON_COMMANDS);
+                self.add_migration_json_fields(&broker);
+            }
         }
         self
     }
@@ -216,10 +234,15 @@ impl<'a> Inventory<'a> {
     }
 
     fn add_json_fields(&mut self, broker: &Broker, commands: &[&str]) {
+        self.add_json_fields_with(broker, commands, &[]);
+    }
+
+    /// `options` are not part of the pinned names, so they may differ between runs.
+    fn add_json_fields_with(&mut self, broker: &Broker, commands: &[&str], options: &[&str]) {
         fs::write(self.scratch.file("input"), "a line that is also a password\n").unwrap();
         for command in commands {
             let mut process = self.scratch.program(self.binary);
-            process.args(command.split(' ')).args(["--json", "--server", &broker.client]);
+            process.args(command.split(' ')).args(options).args(["--json", "--server", &broker.client]);
             let output = process.args(["--api-key-file", "data/admin-key"]).output().unwrap();
             assert_eq!(output.status.success(), !command.ends_with("missing"), "{command}: {}", shown(&output));
             let text = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };
@@ -234,6 +257,15 @@ impl<'a> Inventory<'a> {
             let names = value["settings"].as_array().unwrap().iter().map(|setting| setting["name"].as_str().unwrap());
             self.names.extend(names.map(|name| format!("{kind} {name}")));
         }
+    }
+
+    /// Adds the reports of a migration from another broker, which stands in for Kafka.
+    fn add_migration_json_fields(&mut self, target: &Broker) {
+        let scratch = Scratch::new();
+        let source = launch(&scratch, &[self.binary], &[]).wait_ready();
+        self.stdout(&["topic", "create", "moved", "--server", &source.client]);
+        self.stdout(&["produce", "moved", "--file", "input", "--server", &source.client]);
+        self.add_json_fields_with(target, MIGRATE_JSON_COMMANDS, &["--from", &format!("kafka://{}", source.client)]);
     }
 
     /// Adds the output of the commands that a standalone broker rejects, and the types of a leaderless partition.
@@ -374,10 +406,15 @@ fn released_response_enumerations_gain_no_value() {
 }
 
 #[test]
-fn released_operation_numbers_and_error_kinds_are_unchanged() {
+fn released_operations_errors_and_features_are_unchanged() {
     let operations = Op::ALL.iter().map(|op| format!("op {} {}", op.name(), op.number()));
     let errors = ErrorKind::ALL.iter().map(|kind| format!("error {} {} {:?}", kind.name(), kind.code(), kind.advice()));
-    assert_still_present("protocol.txt", &operations.chain(errors).collect());
+    let bits = (0..u64::BITS).filter(|bit| features::SUPPORTED & (1_u64 << *bit) != 0);
+    let supported = bits.map(|bit| format!("feature {} {bit}", features::names(1_u64 << bit)));
+    // Reasons cannot be listed, so the released ones are looked up.
+    let mut reasons = pinned(Release::LATEST, "protocol.txt");
+    reasons.retain(|entry| entry.strip_prefix("reason ").and_then(Reason::from_name).is_some());
+    assert_still_present("protocol.txt", &operations.chain(errors).chain(supported).chain(reasons).collect());
 }
 
 #[test]

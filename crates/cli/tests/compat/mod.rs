@@ -25,11 +25,13 @@ enum Release {
     Third,
     /// Added backups, tiered streams, Kafka transactions, AMQP, queue priorities and Redis collections.
     Fourth,
+    /// Added shared files, Redis streams, AMQP policies, delayed exchanges and migration.
+    Fifth,
 }
 
 impl Release {
-    const ALL: [Self; 4] = [Self::First, Self::Second, Self::Third, Self::Fourth];
-    const LATEST: Self = Self::Fourth;
+    const ALL: [Self; 5] = [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth];
+    const LATEST: Self = Self::Fifth;
 
     fn and_later(self) -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(move |release| *release >= self)
@@ -41,6 +43,7 @@ impl Release {
             Self::Second => "6497101f",
             Self::Third => "71388a33",
             Self::Fourth => "2d19a4cc",
+            Self::Fifth => "1e5f383e",
         };
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat").join(commit).join(name)
     }

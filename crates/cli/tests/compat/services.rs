@@ -1,6 +1,6 @@
 //! What the archives hold beyond plain streams, from the second release on: queues, a cache, groups and tenants.
 //!
-//! A delayed job and a key's time to live end on fixed dates, so their expected state depends on the current date.
+//! Delays and a key's time to live end on fixed dates, so their expected state depends on the current date.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -15,6 +15,7 @@ use crate::support::{Broker, Scratch, bound, shown};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 const JOB_DELAY_MS: i64 = 365 * DAY_MS;
+const REMINDER_DELAY_MS: i64 = 40 * DAY_MS;
 const KEY_TTL_MS: i64 = 3_000 * DAY_MS;
 
 /// Whether a deadline has passed; `None` within a day of it, when both outcomes are accepted.
@@ -46,6 +47,12 @@ pub(super) fn assert_contents(release: Release, archive: &Scratch, broker: &Brok
         assert_amqp_queue(archive, broker);
         assert_collections(archive, broker);
     }
+    if release >= Release::Fifth {
+        assert_redis_stream(archive, broker);
+        assert_eq!(redis(archive, broker, &["PFCOUNT visitors"]), [":2"]);
+        assert_policy(archive, broker);
+        assert_delayed_exchange(archive, broker, written_ms);
+    }
 
     let expected: Value = serde_json::from_str(&read(archive, "group.json")).unwrap();
     let offsets = |group: &Value| -> Vec<Value> {
@@ -69,17 +76,34 @@ fn assert_compacted_stream(archive: &Scratch, broker: &Broker) {
     assert!(settings.as_array().unwrap().iter().any(is_compacted), "{settings}");
 }
 
-/// Reads over RESP, so that a change to hash tags or to the encoding of databases shows.
-fn assert_redis_keys(archive: &Scratch, broker: &Broker) {
+/// Sends Redis commands on one authenticated connection, and returns the lines of their replies.
+fn redis(archive: &Scratch, broker: &Broker, commands: &[&str]) -> Vec<String> {
     let mut connection = TcpStream::connect(broker.client.as_str()).unwrap();
     connection.set_read_timeout(Some(bound(60))).unwrap();
     let auth = format!("AUTH {}", read(archive, "admin-key").trim());
-    for command in [auth.as_str(), "GET {u}1", "GET {u}2", "GET other", "SELECT 1", "GET other", "QUIT"] {
+    for command in [auth.as_str()].into_iter().chain(commands.iter().copied()).chain(["QUIT"]) {
         let words: Vec<String> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
         connection.write_all(format!("*{}\r\n{}", words.len(), words.concat()).as_bytes()).unwrap();
     }
-    let replies = io::read_to_string(connection).unwrap();
-    assert_eq!(replies.lines().collect::<Vec<_>>(), ["+OK", "$1", "a", "$1", "b", "$-1", "+OK", "$1", "c", "+OK"]);
+    let all = io::read_to_string(connection).unwrap();
+    let replies = all.strip_prefix("+OK\r\n").and_then(|rest| rest.strip_suffix("+OK\r\n"));
+    replies.expect(&all).lines().map(str::to_owned).collect()
+}
+
+/// Reads over RESP, so that a change to hash tags or to the encoding of databases shows.
+fn assert_redis_keys(archive: &Scratch, broker: &Broker) {
+    let replies = redis(archive, broker, &["GET {u}1", "GET {u}2", "GET other", "SELECT 1", "GET other"]);
+    assert_eq!(replies, ["$1", "a", "$1", "b", "$-1", "+OK", "$1", "c"]);
+}
+
+fn assert_redis_stream(archive: &Scratch, broker: &Broker) {
+    let entries = records(&run(archive, broker, &["cache", "get", "cache", "stream", "--json"]));
+    assert_eq!(entries.len(), 2, "{entries:?}");
+    assert_eq!(redis(archive, broker, &["XLEN stream"]), [":2"]);
+    // The summary has the count, and then the lowest pending id.
+    let pending = redis(archive, broker, &["XPENDING stream readers"]);
+    assert_eq!(pending[..2], ["*4", ":1"], "{pending:?}");
+    assert_eq!(entries[0]["element"], pending[3].as_str(), "{pending:?}");
 }
 
 fn assert_collections(archive: &Scratch, broker: &Broker) {
@@ -108,6 +132,36 @@ fn assert_amqp_queue(archive: &Scratch, broker: &Broker) {
     for expected in ["second", "first"] {
         assert_eq!(value(&json(archive, broker, &["queue", "take", "mail", "--max", "1", "--wait", "60"])), expected);
     }
+}
+
+fn assert_policy(archive: &Scratch, broker: &Broker) {
+    let definition = json!({ "max-length": 500 });
+    let policies = json(archive, broker, &["amqp", "policies"]);
+    let is_short = |one: &Value| one["name"] == "short" && one["definition"] == definition;
+    assert!(policies["policies"].as_array().unwrap().iter().any(is_short), "{policies}");
+    let queues = json(archive, broker, &["amqp", "queues"]);
+    let is_applied =
+        |one: &Value| one["name"] == "mail" && one["policy"] == "short" && one["policy_definition"] == definition;
+    assert!(queues["queues"].as_array().unwrap().iter().any(is_applied), "{queues}");
+}
+
+fn assert_delayed_exchange(archive: &Scratch, broker: &Broker, written_ms: i64) {
+    let exchanges = json(archive, broker, &["amqp", "exchanges"]);
+    let is_later = |one: &Value| one["name"] == "later" && one["kind"] == "x-delayed-message";
+    assert!(exchanges["exchanges"].as_array().unwrap().iter().any(is_later), "{exchanges}");
+    let bindings = json(archive, broker, &["amqp", "bindings"]);
+    let is_bound = |one: &Value| one["source"] == "later" && one["destination"] == "reminders";
+    assert!(bindings["bindings"].as_array().unwrap().iter().any(is_bound), "{bindings}");
+
+    let is_due = has_passed(written_ms + REMINDER_DELAY_MS);
+    let command: &[&str] = if is_due == Some(true) {
+        &["queue", "take", "reminders", "--max", "2", "--wait", "60", "--json"]
+    } else {
+        &["queue", "peek", "reminders", "--json"]
+    };
+    let reminders = records(&run(archive, broker, command));
+    assert_eq!(reminders.iter().map(value).collect::<Vec<_>>(), ["first", "second"]);
+    assert!(is_due != Some(false) || reminders.iter().all(|one| one["state"] == "delayed"), "{reminders:?}");
 }
 
 fn assert_quota(archive: &Scratch, broker: &Broker) {
