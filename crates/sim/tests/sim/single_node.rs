@@ -19,7 +19,8 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 }
 
 /// Seeds that once found a bug, with its description.
-const REGRESSIONS: [(u64, &str); 12] = [
+const REGRESSIONS: [(u64, &str); 13] = [
+    (37, "the collector deleted the shared files of a partition whose directory was absent"),
     (124_852_480_491, "an unsynced segment that retention removed on a full disk counted as a failed sync"),
     (137_057_942_641, "a journal at its bound kept a spare file beside the one being created"),
     (141_850_509_931, "a journal beyond its bound created a file for a write that fit into the newest one"),
