@@ -7,16 +7,13 @@ if the release has the line `closed SET`, no line `SET has MEMBER` may be added.
 import sys
 from pathlib import Path
 
-# Additions that break no caller. The client does not export the name `Details`, which literals and patterns need.
-ALLOWED = {"struct lockgate_wire::Details has reason"}
-
 
 def facts(inventory: str) -> set[str]:
     return {line for line in inventory.splitlines() if not line.startswith("# ")}
 
 
 def breaks(released: set[str], current: set[str]) -> list[str]:
-    added = [fact for fact in current - released - ALLOWED if f"closed {fact.partition(' has ')[0]}" in released]
+    added = [fact for fact in current - released if f"closed {fact.partition(' has ')[0]}" in released]
     return sorted([f"removed or changed: {fact}" for fact in released - current] + [f"added: {fact}" for fact in added])
 
 
