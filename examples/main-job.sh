@@ -71,7 +71,7 @@ find_installed() {
 build() {
     [[ -f Cargo.toml ]] || fail "found no lockgate $version; set LOCKGATE_BINARY"
     command -v cargo >/dev/null || fail "found neither lockgate $version nor cargo; install Rust or set LOCKGATE_BINARY"
-    echo "building lockgate $version; the first build takes about 10 minutes on two cores"
+    echo "building lockgate $version; the first build takes about 20 minutes on two cores"
     source scripts/lib.sh
     cargo build --release --locked
     lockgate=$(target_directory)/release/lockgate
