@@ -237,7 +237,7 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
             (Some(_), Some(left)) if scope == Scope::Alone && left.configuration.members().count() > 2 => {
                 Err(Obstacle::Hopeless(OTHERS_HAVE_IT.into()))
             }
-            (Some(id), Some(left)) => match disk.find_missing(&partition_directory(id))?.first() {
+            (Some(id), Some(left)) => match first_missing(disk, id)? {
                 Some(missing) if scope != Scope::Only(id) => {
                     Err(Obstacle::Hopeless(format!("{missing}. To repair without it, use `--replicated {id}`")))
                 }
@@ -269,6 +269,15 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
     let (synced, buffered) = (read.synced.position, read.buffered.position);
     carry_out(disk, node, shard, plans, (synced, buffered))?;
     Ok(Repairs { partitions, damage })
+}
+
+/// Names a partition's directory or shared file that is absent. With it, a repair may keep more.
+fn first_missing(disk: &dyn Disk, id: PartitionId) -> Result<Option<String>, DiskError> {
+    let directory = partition_directory(id);
+    match disk.list(&directory) {
+        Err(error) if error.is_missing() => Ok(Some(format!("the directory {directory} is missing; put it back"))),
+        _ => Ok(disk.find_missing(&directory)?.first().map(ToString::to_string)),
+    }
 }
 
 const OTHERS_HAVE_IT: &str = "its other replicas have the lost data: start the broker, which rebuilds it from them. \

@@ -1,6 +1,7 @@
 //! Giving up what a damaged journal has lost: what is left serves again, and nothing else goes than was said.
 
 use lockgate_engine::{Kept, Repair, RepairError, Scope, Subject, recover, repair, shard_of};
+use lockgate_storage::disk::Disk;
 use lockgate_storage::disk::dry_run::DryRun;
 use lockgate_storage::segment::{INDEX_INTERVAL_BYTES, Limit, SegmentConfig, Segments};
 use lockgate_wire::{PartitionId, ShardId, proto};
@@ -420,4 +421,19 @@ fn a_catalog_that_may_have_lost_something_is_not_repaired() {
         assert!(matches!(error, RepairError::Catalog(_)), "{error}");
         assert!(recover(&node.disk, &node.config, ShardId(0)).is_err());
     }
+}
+
+#[test]
+fn refuses_to_repair_a_partition_without_its_directory() {
+    let (mut rig, hurt) = with_a_hole(&[], "shards/1/journal/", flushed);
+    rig = rig.crash();
+    let id = PartitionId { topic: rig.topic.into(), partition: hurt };
+    rig.node.disk.remove_directory(&format!("partitions/{id}")).unwrap();
+    let outcome = |scope| {
+        let repairs = repair(&rig.node.disk, &rig.node.config, ShardId(1), scope).unwrap().partitions;
+        repairs.into_iter().find(|repair| repair.of == Subject::Partition(id)).unwrap().outcome
+    };
+    let refusal = outcome(Scope::Alone).unwrap_err();
+    assert!(refusal.contains(&format!("partitions/{id} is missing")), "{refusal}");
+    outcome(Scope::Only(id)).unwrap();
 }
