@@ -71,7 +71,7 @@ pub use lockgate_catalog::view::ClusterView;
 /// A replica's Raft status.
 pub use lockgate_consensus::GroupStatus;
 pub use recovery::repair::{Cut, Kept, Repair, RepairError, Repairs, Scope, Subject, catalog_view, repair};
-pub use recovery::resharding::{FollowError, MoveError, Moved, SetMismatch, follow_shard_count};
+pub use recovery::resharding::{FollowError, MoveError, Moved, SetMismatch, find_set_mismatch, follow_shard_count};
 pub use recovery::set_aside;
 pub use recovery::{RecoveredShard, RecoveryError, RecoveryReport, recover};
 pub use session::ConnectionUse;

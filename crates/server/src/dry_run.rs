@@ -1,6 +1,8 @@
 //! A recovery dry run: finds what startup would decide by running recovery on a disk that keeps its writes in memory.
 
-use lockgate_engine::{ClusterView, NodeConfig, RecoveryReport, ResumeKey, catalog_view, recover, repair};
+use lockgate_engine::{
+    ClusterView, NodeConfig, RecoveryReport, ResumeKey, catalog_view, find_set_mismatch, recover, repair,
+};
 pub use lockgate_engine::{Cut, Repair, RepairError, Repairs, Scope};
 use lockgate_storage::disk::dry_run::DryRun;
 use lockgate_storage::disk::{Disk, DiskError};
@@ -55,6 +57,11 @@ fn simulate_shard(data: &ReadDir, node: &NodeConfig, shard: ShardId, view: &Clus
         Ok(disk) => disk,
         Err(error @ DiskError { .. }) => return failed(&error),
     };
+    match find_set_mismatch(&disk, node) {
+        Ok(None) => {}
+        Ok(Some(mismatch)) => return failed(&mismatch),
+        Err(error) => return failed(&error),
+    }
     let recovered = match recover(&disk, node, shard) {
         Ok(recovered) => recovered,
         Err(error) => return failed(&error),

@@ -33,6 +33,7 @@ use super::files::{Beyond, recover_files, replay_from, segment_config};
 use super::journals::read_journals;
 use super::offline::{OfflineJournal, WriteError};
 use super::refusals::assigned;
+use super::resharding::{SetMismatch, find_set_mismatch};
 use super::staged::{drop_stale, forget_replaced};
 use super::{RecoveryError, RecoveryReport, Tag, recover};
 use crate::config::memory_budget::MemoryBudget;
@@ -147,6 +148,8 @@ impl fmt::Display for Kept {
 pub enum RepairError {
     /// The journals cannot be read at all.
     Recovery(RecoveryError),
+    /// The journals are not the current ones.
+    JournalSet(SetMismatch),
     /// The catalog may have lost something.
     Catalog(Damage),
     /// The journal rejected a record, because one of its limits was lowered.
@@ -159,6 +162,7 @@ impl fmt::Display for RepairError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Recovery(error) => error.fmt(f),
+            Self::JournalSet(mismatch) => mismatch.fmt(f),
             Self::Catalog(damage) => write!(
                 f,
                 "the catalog may have lost records, and without them it would reuse the ids of partitions that still \
@@ -214,6 +218,9 @@ struct Plan {
 /// Repairs a shard's partitions that startup would refuse because of journal damage. Returns every affected partition;
 /// unrepairable ones are left unchanged.
 pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) -> Result<Repairs, RepairError> {
+    if let Some(mismatch) = find_set_mismatch(disk, node)? {
+        return Err(RepairError::JournalSet(mismatch));
+    }
     let mut read = read_journals(disk, node, shard, &MemoryBudget::default())?;
     let suspects = read.take_suspects();
     let damage = read.report.damage.clone();

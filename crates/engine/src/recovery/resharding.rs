@@ -227,25 +227,50 @@ fn take(journal: &mut OfflineJournal<'_>, group: RecoveredGroup, moved: &mut Mov
     Ok(())
 }
 
+/// The sets of journals in a data directory.
+struct JournalSets {
+    /// Their directories, by number.
+    directories: BTreeMap<u32, String>,
+    /// The records of their journals' ends, each with its set.
+    records: Vec<(Path, u32)>,
+}
+
+impl JournalSets {
+    fn list(disk: &dyn Disk) -> DiskResult<Self> {
+        let entries = disk.list("")?.into_iter().filter(|entry| entry.is_directory);
+        let directories = entries.filter_map(|entry| Some((journal_set_of(&entry.name)?, entry.name))).collect();
+        Ok(Self { directories, records: journal_end::recorded_sets(disk)? })
+    }
+
+    fn was_used(&self, set: u32) -> bool {
+        self.records.iter().any(|(_, recorded)| *recorded == set)
+    }
+
+    fn mismatch(&self, node: &NodeConfig) -> Option<SetMismatch> {
+        let own = node.journals;
+        let contradicts = |set: u32| !self.directories.contains_key(&own) || (set > own && self.was_used(set));
+        let (_, found) = self.directories.iter().rfind(|(set, _)| contradicts(**set))?;
+        Some(SetMismatch { named: node.journals_directory(), found: found.as_str().into() })
+    }
+}
+
+/// Finds out whether a start would be refused because `node` names other journals than the current ones.
+pub fn find_set_mismatch(disk: &dyn Disk, node: &NodeConfig) -> DiskResult<Option<SetMismatch>> {
+    Ok(JournalSets::list(disk)?.mismatch(node))
+}
+
 /// Removes the leftovers of a resharding: the next set if it never became current, and the previous one until the
 /// current one has been used. Any other set is an operator's copy.
 fn remove_other_journals<E>(disk: &dyn Disk, node: &NodeConfig) -> Result<(), FollowError<E>> {
-    let directories = disk.list("").map_err(FollowError::Remove)?.into_iter().filter(|entry| entry.is_directory);
-    let sets = BTreeMap::from_iter(directories.filter_map(|entry| Some((journal_set_of(&entry.name)?, entry.name))));
-    let records = journal_end::recorded_sets(disk).map_err(FollowError::Remove)?;
-    let was_used = |set: u32| records.iter().any(|(_, recorded)| *recorded == set);
-    let own = node.journals;
-    let contradicts = |set: u32| !sets.contains_key(&own) || (set > own && was_used(set));
-    if let Some((_, found)) = sets.iter().rfind(|(set, _)| contradicts(**set)) {
-        return Err(FollowError::Mismatch(SetMismatch {
-            named: node.journals_directory(),
-            found: found.as_str().into(),
-        }));
+    let sets = JournalSets::list(disk).map_err(FollowError::Remove)?;
+    if let Some(mismatch) = sets.mismatch(node) {
+        return Err(FollowError::Mismatch(mismatch));
     }
-    let is_leftover = |set: u32| set.abs_diff(own) == 1 && (set > own || !was_used(own));
-    let leftovers = sets.iter().filter(|(set, _)| is_leftover(**set));
+    let own = node.journals;
+    let is_leftover = |set: u32| set.abs_diff(own) == 1 && (set > own || !sets.was_used(own));
+    let leftovers = sets.directories.iter().filter(|(set, _)| is_leftover(**set));
     let mut ops = Vec::from_iter(leftovers.map(|(_, name)| FileOp::RemoveDirectory { path: name.as_str().into() }));
-    let stale = Vec::from_iter(records.iter().filter(|(_, set)| *set != own).map(|(path, _)| path.clone()));
+    let stale = Vec::from_iter(sets.records.iter().filter(|(_, set)| *set != own).map(|(path, _)| path.clone()));
     ops.extend((!stale.is_empty()).then_some(FileOp::Remove { paths: stale }));
     if ops.is_empty() {
         return Ok(());

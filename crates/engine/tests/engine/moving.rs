@@ -2,10 +2,12 @@
 
 use std::convert::Infallible;
 
-use lockgate_engine::{FollowError, MoveError, Moved, NodeConfig, follow_shard_count, recover};
+use lockgate_engine::{
+    FollowError, MoveError, Moved, NodeConfig, RepairError, Scope, follow_shard_count, recover, repair,
+};
 use lockgate_storage::disk::{Disk, DiskError};
 use lockgate_wire::batch::Producer;
-use lockgate_wire::{ConnectionId, PartitionId, ProducerId, proto};
+use lockgate_wire::{ConnectionId, PartitionId, ProducerId, ShardId, proto};
 
 use crate::support::{Cluster, FaultyDisk, Node, Rig, config, numbered_batch};
 
@@ -313,6 +315,7 @@ fn an_older_identity_deletes_no_journal() {
         }
         let error = follow(&node.disk, &old, &old).unwrap_err();
         assert!(matches!(error, FollowError::Mismatch(_)) && error.to_string().contains("shards-1"), "{error}");
+        assert!(matches!(repair(&node.disk, &old, ShardId(0), Scope::Alone), Err(RepairError::JournalSet(_))));
     }
     assert_eq!(follow(&node.disk, &node.config, &node.config), Ok(None));
     assert_eq!(sets(&node.disk), ["shards", "shards-1"], "the operator's copy stays");
