@@ -102,6 +102,10 @@ fn leave_other_catalogs(disk: &dyn Disk, group: &RecoveredGroup) -> Result<(), R
     while let Some((header, _)) =
         checkpoint::load_newest(disk, METADATA_DIRECTORY)?.checkpoint.filter(|(header, _)| is_other(header))
     {
+        // A successor writes its first checkpoint after the journal has recorded this replica's removal.
+        if header.replica > group.replica {
+            return Err(RecoveryError::CatalogReplaced { journal: group.replica, checkpoint: header.replica });
+        }
         FileOp::Remove { paths: vec![checkpoint::path(METADATA_DIRECTORY, header.index)] }.execute(disk)?;
     }
     if is_copied {

@@ -160,6 +160,13 @@ pub enum RecoveryError {
     Segments(PartitionId, SegmentError),
     /// The catalog's checkpoints are older than the journal requires.
     CatalogBehind(ConsensusError),
+    /// The journal has an earlier replica of the catalog than its checkpoint.
+    CatalogReplaced {
+        /// The replica in the journal.
+        journal: ReplicaId,
+        /// The replica that wrote the checkpoint.
+        checkpoint: ReplicaId,
+    },
     /// This replica may have lost acknowledged records. The string gives the evidence.
     Suspect(GroupId, String),
     /// Before this restart, a leader's log showed that a local replica had lost data.
@@ -212,6 +219,12 @@ impl fmt::Display for RecoveryError {
                 f,
                 "the catalog checkpoints in {METADATA_DIRECTORY} are older than the journal requires; the newest is \
                  missing or damaged: {error}; restore the data directory from a backup"
+            ),
+            Self::CatalogReplaced { journal, checkpoint } => write!(
+                f,
+                "the catalog checkpoints in {METADATA_DIRECTORY} are from replica {checkpoint}, but the journal of \
+                 shard 0 has its predecessor {journal}, so that journal is an older copy; put back the current one, \
+                 or restore the whole data directory from one backup"
             ),
             Self::Suspect(group, why) => write!(
                 f,

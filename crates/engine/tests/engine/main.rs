@@ -39,6 +39,7 @@ mod models;
 mod moving;
 mod newest;
 mod nodes;
+mod older_copies;
 mod pacing;
 mod possible_loss;
 mod provisioning;

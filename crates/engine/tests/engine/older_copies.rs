@@ -1,0 +1,31 @@
+//! Parts of a data directory from different times. The newer part may be the only copy of its data, so it stays.
+
+use lockgate_engine::{RecoveryError, recover};
+use lockgate_storage::checkpoint::{self, CheckpointHeader};
+use lockgate_storage::disk::Disk;
+use lockgate_wire::{GroupId, LogIndex, Offset, ReplicaId, ShardId, Term};
+
+use crate::support::FaultyDisk;
+
+/// An id that these catalogs have not allocated.
+const LATER_REPLICA: ReplicaId = ReplicaId(1 << 20);
+
+/// Returns the file's path.
+fn write_checkpoint(disk: &FaultyDisk, directory: &str, replica: ReplicaId) -> String {
+    let index = LogIndex(1_000);
+    let header = CheckpointHeader { group: GroupId(0), replica, index, term: Term(2), next_offset: Offset(0) };
+    let path = checkpoint::path(directory, index).to_string();
+    disk.create_directory(directory).unwrap();
+    disk.write(&path, 0, &checkpoint::encode(&header, &[])).unwrap();
+    path
+}
+
+#[test]
+fn an_older_journal_keeps_the_checkpoint_of_a_later_catalog_replica() {
+    let mut rig = crate::suspects::Rig::new(&[]);
+    rig.node.stop();
+    let path = write_checkpoint(&rig.node.disk, "metadata", LATER_REPLICA);
+    let error = recover(&rig.node.disk, &rig.node.config, ShardId(0)).err().unwrap();
+    assert!(matches!(error, RecoveryError::CatalogReplaced { .. }), "{error}");
+    assert!(rig.node.disk.memory.file(&path).is_some());
+}
