@@ -58,8 +58,8 @@ pub struct RecoveredShard {
     pub(crate) removed: BTreeSet<(GroupId, ReplicaId)>,
     /// Losses in the synced journal, and the groups that they may affect.
     pub(crate) suspect_groups: SuspectGroups,
-    /// Partition directories of this shard that no replica belongs to, and whether they have data.
-    pub(crate) leftover: BTreeMap<PartitionId, bool>,
+    /// Partition directories of this shard that no replica belongs to.
+    pub(crate) leftover: BTreeMap<PartitionId, Leftover>,
     /// The contradicted data of this shard's partitions.
     pub(crate) set_aside: Vec<set_aside::Report>,
     /// What was found and decided, for the log.
@@ -81,7 +81,28 @@ impl RecoveredShard {
 
     /// Partitions with data of which the journals know nothing: left of a deleted topic, or of a journal that is lost.
     pub fn unknown(&self) -> impl Iterator<Item = PartitionId> {
-        self.leftover.iter().filter(|(_, has_data)| **has_data).map(|(id, _)| *id)
+        self.leftover.iter().filter(|(_, leftover)| leftover.has_data).map(|(id, _)| *id)
+    }
+}
+
+/// A partition's directory that no recovered replica belongs to.
+#[derive(Clone, Copy)]
+pub(crate) struct Leftover {
+    /// Whether its replica has stored or applied anything.
+    pub(crate) has_data: bool,
+    /// The replica that wrote its newest checkpoint.
+    pub(crate) replica: Option<ReplicaId>,
+}
+
+impl Leftover {
+    fn examine(disk: &dyn Disk, id: PartitionId, has_logs: bool) -> Self {
+        let directory = partition_directory(id);
+        // Retention may have removed all segments, but the offsets before the log's start were still assigned. A
+        // checkpoint also shows that the replica applied entries and may have voted, even if it never held a record.
+        let has_data = has_logs
+            || segment::sealed_end(disk, &directory) != Ok(LogPoint::default())
+            || checkpoint::verify_newest(disk, &directory) != Ok(checkpoint::Loaded::default());
+        Self { has_data, replica: checkpoint::peek_newest(disk, &directory).map(|header| header.replica) }
     }
 }
 
@@ -363,13 +384,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
     for owned in recovered.chain(suspects.iter().filter_map(|suspect| suspect.partition)) {
         leftover.remove(&owned);
     }
-    // Retention may have removed all segments, but the offsets before the log's start were still assigned. A checkpoint
-    // also shows that the replica applied entries and may have voted, even if it never held a record.
-    for (id, has_data) in leftover.iter_mut().filter(|(_, has_data)| !**has_data) {
-        let directory = partition_directory(*id);
-        *has_data = segment::sealed_end(disk, &directory) != Ok(LogPoint::default())
-            || checkpoint::verify_newest(disk, &directory) != Ok(checkpoint::Loaded::default());
-    }
+    let leftover = leftover.into_iter().map(|(id, has_logs)| (id, Leftover::examine(disk, id, has_logs))).collect();
     Ok(RecoveredShard {
         synced: read.synced.position,
         buffered: read.buffered.position,

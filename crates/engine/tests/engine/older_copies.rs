@@ -5,7 +5,7 @@ use lockgate_storage::checkpoint::{self, CheckpointHeader};
 use lockgate_storage::disk::Disk;
 use lockgate_wire::{GroupId, LogIndex, Offset, ReplicaId, ShardId, Term};
 
-use crate::support::FaultyDisk;
+use crate::support::{Cluster, FaultyDisk};
 
 /// An id that these catalogs have not allocated.
 const LATER_REPLICA: ReplicaId = ReplicaId(1 << 20);
@@ -28,4 +28,22 @@ fn an_older_journal_keeps_the_checkpoint_of_a_later_catalog_replica() {
     let error = recover(&rig.node.disk, &rig.node.config, ShardId(0)).err().unwrap();
     assert!(matches!(error, RecoveryError::CatalogReplaced { .. }), "{error}");
     assert!(rig.node.disk.memory.file(&path).is_some());
+}
+
+#[test]
+fn a_stray_directory_is_removed_only_if_the_catalog_knows_its_replica() {
+    let mut cluster = Cluster::new(4, 1);
+    let connection = cluster.node(0).connect(0);
+    let topic = cluster.create_topic(0, connection, "orders", 8);
+    cluster.advance(2_000);
+    cluster.stop(3);
+    let (disk, _) = cluster.down(3);
+    let directories = (0..8).map(|partition| format!("partitions/{topic}-{partition}"));
+    let elsewhere = Vec::from_iter(directories.filter(|directory| disk.list(directory).is_err()));
+    let known = write_checkpoint(disk, &elsewhere[0], ReplicaId(1));
+    let unknown = write_checkpoint(disk, &elsewhere[1], LATER_REPLICA);
+    cluster.restart(3);
+    cluster.until(|cluster| cluster.node(3).disk.memory.file(&known).is_none());
+    cluster.advance(2_000);
+    assert!(cluster.node(3).disk.memory.file(&unknown).is_some());
 }

@@ -20,7 +20,7 @@ use crate::config::placement::shard_of;
 use crate::partition::Partition;
 use crate::recovery::set_aside::SetAside;
 use crate::recovery::{
-    RecoveredFiles, RecoveredPartition, RecoveredSuspect, Tag, UNLESS_OTHERS_HAVE_IT, files_do_not_go_with,
+    Leftover, RecoveredFiles, RecoveredPartition, RecoveredSuspect, Tag, UNLESS_OTHERS_HAVE_IT, files_do_not_go_with,
     not_in_journal, segment_config,
 };
 use crate::runtime::{Env, FileOwner, Outbox, Raft};
@@ -35,7 +35,7 @@ type Placed<'a> = (&'a Arc<TopicView>, &'a Arc<Assignment>);
 impl Replicas {
     pub(crate) fn new(
         tail_bytes: u64,
-        leftover: BTreeMap<PartitionId, bool>,
+        leftover: BTreeMap<PartitionId, Leftover>,
         removed: BTreeSet<(GroupId, ReplicaId)>,
         suspect_groups: SuspectGroups,
         set_aside: SetAside,
@@ -204,7 +204,7 @@ impl Replicas {
             // A newer view may have removed it after it voted, and some of its files may remain. The journal records
             // that only until the record's file is released.
             return;
-        } else if self.leftover.get(&id) != Some(&true) {
+        } else if self.leftover.get(&id).is_none_or(|leftover| !leftover.has_data) {
             return self.start_empty(env, outbox, raft, topic, assignment, replica);
         } else if self.removed.range((group, ReplicaId(0))..(group, replica)).next().is_some() {
             // Whether the successor has since started and been lost is unknown.

@@ -65,7 +65,11 @@ impl Replicas {
     pub(super) fn remove_strays(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, view: &ClusterView) {
         let own = env.node.node;
         let is_elsewhere = |assignment: &Assignment| assignment.replica_on(own).is_none();
-        let strays = self.leftover.extract_if(.., |id, _| view.assignment(*id).is_some_and(|one| is_elsewhere(one)));
+        let strays = self.leftover.extract_if(.., |id, leftover| {
+            // A catalog that was rolled back does not know a later replica, and so has not removed it.
+            leftover.replica.is_none_or(|replica| view.has_allocated(replica))
+                && view.assignment(*id).is_some_and(|one| is_elsewhere(one))
+        });
         strays.for_each(|(id, _)| remove_directory(outbox, id));
         let suspects: Vec<GroupId> = raft.host.suspects().filter(|group| !self.groups.contains_key(group)).collect();
         if suspects.iter().any(|group| group.0 > 0) {

@@ -41,6 +41,7 @@ use crate::api::{
 use crate::assertions::impossible;
 use crate::log::JournaledEntry;
 use crate::log::readers::Inspection;
+use crate::recovery::Leftover;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::undescribed;
 use crate::runtime::{Env, Outbox, Raft};
@@ -54,8 +55,8 @@ pub(crate) struct Replicas {
     schedule: Schedule,
     /// Sessions that were detached since the last round.
     detached: Departures,
-    /// Partition directories that belong to no replica, and whether they have data.
-    leftover: BTreeMap<PartitionId, bool>,
+    /// Partition directories that belong to no replica.
+    leftover: BTreeMap<PartitionId, Leftover>,
     /// Deleted or replaced replicas whose directories still exist, each with the journal record that has to be durable
     /// before they go.
     deleted: Vec<(PartitionId, Option<Sequence>)>,
