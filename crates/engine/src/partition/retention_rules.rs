@@ -131,9 +131,16 @@ fn first_lost(env: &Env, manifest: &Manifest, log: &Log) -> Option<Offset> {
     // Keeping later segments does not bring back records that have left the disk.
     let local_start = log.segments.start_offset().max(log.purged());
     let bases = lost.iter().filter_map(|object| {
-        let (id, ObjectName::Extent { generation, range }) = ObjectName::parse(&object.key)? else { return None };
+        let (id, name) = ObjectName::parse(&object.key)?;
         let is_own = id.topic.0 == manifest.topic && id.partition == manifest.partition;
-        (is_own && generation == manifest.generation && range.end > local_start.0).then_some(Offset(range.start))
+        match name {
+            // The state lists the records' objects, so no check has reached them.
+            ObjectName::State(_) => is_own.then_some(Offset(0)),
+            ObjectName::Extent { generation, range } => {
+                (is_own && generation == manifest.generation && range.end > local_start.0)
+                    .then_some(Offset(range.start))
+            }
+        }
     });
     bases.min()
 }

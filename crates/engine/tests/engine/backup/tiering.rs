@@ -100,6 +100,18 @@ fn records_of_a_lost_object_are_not_evicted() {
 }
 
 #[test]
+fn records_behind_a_lost_state_are_not_evicted() {
+    let mut brokers = with_orders(Layout::Standalone, &[("local_retention_ms", "60s"), TIERED[1]], RECORDS);
+    let point = brokers.back_up();
+    let lost = lose(&brokers, "-7-8-");
+    let states = format!("{}/state-", lost.rsplit_once('/').unwrap().0);
+    brokers.cluster.store.state().memory.objects.retain(|key, _| !key.starts_with(&states));
+    assert_eq!(brokers.verify(&point).problem_count, 1);
+    brokers.advance(120_000);
+    assert_eq!(offsets(&brokers.fetch_all(ORDERS)), Vec::from_iter(0..RECORDS));
+}
+
+#[test]
 fn a_loss_of_evicted_records_does_not_stop_eviction() {
     let (mut brokers, _) = evicted(Layout::Standalone);
     let point = brokers.back_up();
