@@ -308,3 +308,15 @@ fn a_journal_file_that_was_shared_elsewhere_is_not_overwritten() {
     rename(&model, "aside", "shared/1-0-1");
     model.check(1);
 }
+
+#[test]
+fn a_log_does_not_leave_its_partition_while_a_shared_file_is_missing() {
+    let model = restarted();
+    rename(&model, "shared/1-0-1", "aside");
+    let error = model.disk.rename(&path(0), "moved.log").unwrap_err();
+    assert!(!error.is_missing() && error.message.contains("shared/1-0-1"), "{error}");
+    rename(&model, "aside", "shared/1-0-1");
+    let whole = model.disk.read(&path(0), 0, model.disk.size(&path(0)).unwrap() as usize).unwrap();
+    model.disk.rename(&path(0), "moved.log").unwrap();
+    assert_eq!(model.disk.read("moved.log", 0, whole.len()).unwrap(), whole);
+}

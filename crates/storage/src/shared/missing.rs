@@ -6,10 +6,13 @@ use std::ops::Range;
 use lockgate_wire::Offset;
 
 use super::reference::Reference;
-use super::table::{MARKER_SUFFIX, Table};
+use super::table::{MARKER_SUFFIX, SUFFIX, Table};
 use super::{Overlay, lock};
-use crate::disk::DiskResult;
+use crate::disk::{DiskError, DiskResult};
 use crate::segment::{FRAME_HEADER_BYTES, frame_offsets};
+
+/// Not `ENOENT`, which callers take for an absent log.
+const ENODATA: i32 = 61;
 
 /// A file that is missing or too short. Putting it back repairs the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +23,18 @@ pub struct MissingFile {
     pub log: String,
     /// The records that a shared file held. `None` for references.
     pub offsets: Option<Range<Offset>>,
+}
+
+impl MissingFile {
+    /// The error of an operation that would drop the log's references. The other frames must be in the log by now.
+    pub(super) fn refusal(&self) -> DiskError {
+        let stem = self.log.trim_end_matches(".log");
+        let message = match self.offsets {
+            Some(_) => format!("{self}. If it is lost for good, remove {stem}{SUFFIX} and {stem}{MARKER_SUFFIX}"),
+            None => self.to_string(),
+        };
+        DiskError { stage: "rename", path: self.log.as_str().into(), errno: ENODATA, message }
+    }
 }
 
 impl fmt::Display for MissingFile {
@@ -56,7 +71,7 @@ impl Overlay<'_> {
         Ok(missing)
     }
 
-    fn missing_of(self, table: &mut Table) -> DiskResult<Vec<MissingFile>> {
+    pub(super) fn missing_of(self, table: &mut Table) -> DiskResult<Vec<MissingFile>> {
         let log = table.log();
         if self.index(|index| index.lost.contains(table.stem()))? {
             return Ok(vec![MissingFile { path: table.path(), log, offsets: None }]);

@@ -137,7 +137,7 @@ impl Overlay<'_> {
         self.table(path)?.map_or(Ok(()), |table| lock(&table).sync(self.files))
     }
 
-    /// Durably copies all of a log's shared frames into it, and drops its references.
+    /// Durably copies all of a log's shared frames into it, and drops its references. Fails if a frame is missing.
     pub fn unshare(self, path: &str) -> DiskResult<()> {
         let Some(table) = self.table(path)? else { return Ok(()) };
         let table = &mut *lock(&table);
@@ -150,6 +150,9 @@ impl Overlay<'_> {
             from = last + 1;
         }
         table.sync_with_log(self.files)?;
+        if let Some(missing) = self.missing_of(table)?.first() {
+            return Err(missing.refusal());
+        }
         self.uncount(table)?;
         table.abandon();
         table.settle(self.files)
