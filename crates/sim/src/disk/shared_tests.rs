@@ -320,3 +320,21 @@ fn a_log_does_not_leave_its_partition_while_a_shared_file_is_missing() {
     model.disk.rename(&path(0), "moved.log").unwrap();
     assert_eq!(model.disk.read("moved.log", 0, whole.len()).unwrap(), whole);
 }
+
+#[test]
+fn truncated_references_of_a_sealed_log_keep_inherited_files_and_are_named() {
+    let mut model = restarted();
+    model.disk.sync(&path(0)).unwrap();
+    let seal = FileOp::Replace { path: "partitions/0/0.index".into(), pieces: vec![Bytes::from_static(b"seal")] };
+    seal.execute(&model.disk).unwrap();
+    let references = "partitions/0/0.refs";
+    let whole = model.disk.read(references, 0, model.disk.size(references).unwrap() as usize).unwrap();
+    model.disk.truncate(references, whole.len() as u64 / 2).unwrap();
+    model.disk.crash();
+    assert_eq!(model.disk.find_missing("partitions/0").unwrap()[0].path, references);
+    model.collect(Allowance::NoFiles);
+    model.disk.plain().write(references, 0, &[whole]).unwrap();
+    model.disk.remove("partitions/0/0.index").unwrap();
+    model.disk.crash();
+    model.check(1);
+}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use super::reference::Reference;
+use super::reference::{BYTES, Reference};
 use super::table::{MARKER_SUFFIX, SUFFIX, SWAP_SUFFIX, Table};
 use super::{DIRECTORY, PARTITIONS_DIRECTORY, SharedId};
 use crate::disk::{Disk, DiskResult, Entry};
@@ -36,7 +36,7 @@ pub(super) struct Index {
     pub(super) unsurveyed: BTreeSet<String>,
     /// The tables that were found without their log. A crash leaves such files, but so does an incomplete copy.
     pub(super) orphans: BTreeSet<String>,
-    /// The tables whose marker was found without their file.
+    /// The tables whose marker was found without their file, or with a truncated one.
     pub(super) lost: BTreeSet<String>,
     /// The partition directories that could not be listed.
     pub(super) unlisted: BTreeSet<String>,
@@ -90,7 +90,9 @@ impl Index {
     }
 
     fn add_tables(&mut self, directory: &str, entries: &[Entry]) {
-        let has = |name: String| entries.binary_search_by(|entry| entry.name.cmp(&name)).is_ok();
+        let find = |name: String| entries.binary_search_by(|entry| entry.name.cmp(&name)).ok();
+        let has = |name: String| find(name).is_some();
+        let size = |base: &str, suffix: &str| find(format!("{base}{suffix}")).map(|at| entries[at].bytes);
         let bases = |suffix| entries.iter().filter_map(move |entry| entry.name.strip_suffix(suffix));
         for (suffix, required) in [(SUFFIX, ".log"), (SWAP_SUFFIX, ".log.new")] {
             for base in bases(suffix) {
@@ -103,6 +105,11 @@ impl Index {
                 let has_log = has(format!("{base}.log"));
                 self.lost.extend(has_log.then(|| stem.clone()));
                 self.add_table(stem, SUFFIX, !has_log);
+            } else if let Some((records, sealed_count)) = size(base, SUFFIX).zip(size(base, MARKER_SUFFIX))
+                && records / (BYTES as u64) < sealed_count
+                && !self.orphans.contains(&stem)
+            {
+                self.lost.insert(stem);
             }
         }
     }

@@ -49,8 +49,8 @@ impl fmt::Display for MissingFile {
             ),
             None => write!(
                 f,
-                "{path} is missing, and locates records of {log}; stop the broker and put it back. If it is lost for \
-                 good, remove {}{MARKER_SUFFIX} so that shared files are freed again",
+                "{path} is missing or incomplete, and locates records of {log}; stop the broker and put it back. If it \
+                 is lost for good, remove {}{MARKER_SUFFIX} so that shared files are freed again",
                 log.trim_end_matches(".log")
             ),
         }

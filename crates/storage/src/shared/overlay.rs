@@ -49,7 +49,7 @@ impl Overlay<'_> {
 
     /// Only a log that recovery has found complete is changed, so it does not need references that were lost.
     fn settle_for_change(self, table: &mut Table) -> DiskResult<()> {
-        if self.index(|index| index.lost.remove(table.stem()))? {
+        if self.index(|index| index.lost.remove(table.stem()))? && table.tail(self.files)?.count == 0 {
             table.abandon();
         }
         self.settle_table(table)
@@ -203,6 +203,9 @@ impl Overlay<'_> {
     }
 
     fn rename(self, from: &str, to: &str) -> DiskResult<()> {
+        if let Some(table) = to.strip_suffix(".index").map_or(Ok(None), |stem| self.table(&format!("{stem}.log")))? {
+            lock(&table).note_seal(self.files)?;
+        }
         // A log that leaves its partition must be complete.
         self.unshare(from)?;
         let Some(table) = self.table(to)? else { return self.files.rename(from, to) };

@@ -12,7 +12,8 @@ pub(super) const SUFFIX: &str = ".refs";
 /// The file's suffix while a compacted log replaces its log. It applies only as long as `<base>.log.new` exists, so the
 /// rename of that file drops the references in the same step.
 pub(super) const SWAP_SUFFIX: &str = ".refs-old";
-/// An empty file that exists only while the references do. Without it, their loss would look like a log that has none.
+/// A file that exists only while the references do. Without it, their loss would look like a log that has none. It is
+/// empty until the log is sealed, and then has a zero byte per reference, so that a listing shows a truncated copy.
 pub(super) const MARKER_SUFFIX: &str = ".has-refs";
 /// How many records are read together.
 pub(super) const PAGE: u64 = 128;
@@ -170,6 +171,10 @@ impl Table {
 
     /// Durably drops the records from this number on.
     pub(super) fn truncate(&mut self, files: &dyn Disk, count: u64) -> DiskResult<()> {
+        if files.size(&self.marker()).is_ok_and(|sealed_count| sealed_count > count) {
+            files.truncate(&self.marker(), 0)?;
+            files.sync(&self.marker())?;
+        }
         (self.tail, self.is_dirty) = (None, true);
         files.truncate(&self.path(), count * BYTES as u64)?;
         self.sync(files)
@@ -188,6 +193,16 @@ impl Table {
             (self.is_dirty, self.is_new) = (false, false);
         }
         self.failed_sync.clone().map_or(Ok(()), Err)
+    }
+
+    /// Records the number of references in the marker, if all are durable. Recovery does not scan a sealed log.
+    pub(super) fn note_seal(&mut self, files: &dyn Disk) -> DiskResult<()> {
+        if self.has_file() && !self.is_unsettled() && !self.is_dirty && self.failed_sync.is_none() {
+            let count = self.tail(files)?.count;
+            // The seal is valid without it, so a full disk must not fail the seal.
+            drop(files.truncate(&self.marker(), count));
+        }
+        Ok(())
     }
 
     /// Syncs the log's own bytes, and then the references.
