@@ -114,6 +114,13 @@ impl WorkGroup {
 }
 
 impl TopicView {
+    /// Whether this work group stands for the queue itself, as AMQP clients know it, and so needs no grant of its own.
+    pub fn is_queue_itself(&self, group: &str) -> bool {
+        self.kind == TopicKind::Queue
+            && group == DEFAULT_GROUP
+            && self.work_groups.get(group).is_none_or(|own| own.share.is_none())
+    }
+
     /// The work group with this name.
     pub fn work_group(&self, name: &str) -> Result<&WorkGroup, Error> {
         self.work_groups.get(name).ok_or_else(|| {

@@ -21,6 +21,9 @@ pub enum Action {
     Assume,
     /// On a topic, [`Self::Subscribe`] without consumer groups. On a group, join it and commit offsets.
     Read,
+    /// The part of [`Self::Subscribe`] that RabbitMQ's `read` permission gives: take and settle a queue's messages,
+    /// without reading its log. No grant names it.
+    Consume,
     /// [`Self::Publish`] without describing consumer groups.
     Write,
     /// Create a topic.
@@ -74,6 +77,7 @@ impl Action {
             Self::Manage => "manage",
             Self::Assume => "assume",
             Self::Read => "read",
+            Self::Consume => "consume",
             Self::Write => "write",
             Self::Create => "create",
             Self::Delete => "delete",
@@ -111,7 +115,7 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Publish => "publish to",
-            Self::Subscribe => "subscribe to",
+            Self::Subscribe | Self::Consume => "subscribe to",
             other => other.name(),
         })
     }
@@ -127,7 +131,8 @@ impl TopicRights {
     /// Everything.
     pub const ALL: Self = Self(Self::OPERATIONS | Self::VISIBLE | Self::SETTINGS);
 
-    const OPERATIONS: u16 = 0xff;
+    const OPERATIONS: u16 = 0xff | Self::CONSUME;
+    const CONSUME: u16 = 0x400;
     /// Every grant on a topic implies these two, and a Deny rule can remove them.
     const VISIBLE: u16 = 0x100;
     const SETTINGS: u16 = 0x200;
@@ -143,7 +148,8 @@ impl TopicRights {
         const MANAGE_ONLY: u16 = 0b0100_0000;
         Self(match action {
             Action::Publish | Action::Write => 0b0000_0001,
-            Action::Subscribe | Action::Read => 0b0000_0010,
+            Action::Subscribe | Action::Read => 0b0000_0010 | Self::CONSUME,
+            Action::Consume => Self::CONSUME,
             Action::Create => 0b0000_0100,
             Action::Delete => 0b0000_1000,
             Action::Alter => 0b0001_0000,

@@ -66,7 +66,7 @@ impl<'a> Permissions<'a> {
     /// The rights on a queue's topic. `write` allows only binding the queue.
     pub(crate) fn queue_rights(&self, name: &str) -> TopicRights {
         let rights = [
-            (Action::Read, self.has(Action::Read, name)),
+            (Action::Consume, self.has(Action::Read, name)),
             (Action::Delete, self.has(Action::Configure, name)),
             (Action::View, self.may_view(Listed::Queue(name))),
         ];

@@ -10,7 +10,7 @@ use lockgate_catalog::amqp::{Listed, Permissions};
 use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::name::shown;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, PartitionId, TopicId, TopicName, WallMs};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::config::limits::TOPIC_RIGHTS_KEPT;
 
@@ -21,6 +21,8 @@ pub(crate) struct Identity {
     certificate: Option<Arc<[String]>>,
     /// Cached permissions per topic; cleared when full.
     topics: FxHashMap<TopicId, TopicRights>,
+    /// The ids of the work groups that it has been allowed to work in; cleared when full.
+    work_groups: FxHashSet<(TopicId, u64)>,
 }
 
 enum State {
@@ -35,16 +37,20 @@ enum State {
 }
 
 impl Identity {
+    fn new(state: State) -> Self {
+        Self { state, certificate: None, topics: FxHashMap::default(), work_groups: FxHashSet::default() }
+    }
+
     pub(crate) fn unauthenticated(since: MonoTime) -> Self {
-        Self { state: State::Unauthenticated { since, was: None }, certificate: None, topics: FxHashMap::default() }
+        Self::new(State::Unauthenticated { since, was: None })
     }
 
     pub(crate) fn anonymous() -> Self {
-        Self { state: State::Anonymous, certificate: None, topics: FxHashMap::default() }
+        Self::new(State::Anonymous)
     }
 
     pub(crate) fn known(principal: Arc<Principal>) -> Self {
-        Self { state: State::Known(principal), certificate: None, topics: FxHashMap::default() }
+        Self::new(State::Known(principal))
     }
 
     /// The identity of a connection whose client certificate has a rule.
@@ -115,6 +121,7 @@ impl Identity {
             },
         }
         self.topics.clear();
+        self.work_groups.clear();
         true
     }
 
@@ -242,6 +249,38 @@ impl Identity {
             Some(rule) => Err(self.forbidden(action, &format!("group {name}, because of {rule}"))),
             None => Ok(()),
         }
+    }
+
+    /// Authorizes an action on the group of this name in a full namespace.
+    pub(crate) fn check_group(&self, namespace: &str, name: &str, action: Action) -> Result<(), Error> {
+        let Some(principal) = self.principal() else { return Ok(()) };
+        let group = TopicName::parse(&format!("{namespace}/{name}"))?;
+        self.check_group_not_denied(group.as_str(), action)?;
+        if principal.may_on_group(action, &group) {
+            return Ok(());
+        }
+        Err(self.forbidden(action, &format!("group {group}; grant {action}:group:{group}")))
+    }
+
+    /// Authorizes taking and settling the messages of a work group. It has the rules of the group of its name, whichever
+    /// protocol has created it, because a share group takes over the work group that it finds.
+    pub(crate) fn check_worker(&mut self, view: &ClusterView, topic: &TopicView, group: &str) -> Result<(), Error> {
+        let id = topic.work_groups.get(group).map(|known| (topic.id, known.id));
+        if matches!(self.state, State::Anonymous) || id.is_some_and(|id| self.work_groups.contains(&id)) {
+            return Ok(());
+        }
+        if topic.is_queue_itself(group) {
+            self.topic(view, topic.id.0, Action::Consume)?;
+            self.check_group_not_denied(&format!("{}/{group}", topic.namespace()), Action::Read)?;
+        } else {
+            self.topic(view, topic.id.0, Action::Subscribe)?;
+            self.check_group(topic.namespace(), group, Action::Read)?;
+        }
+        if self.work_groups.len() >= TOPIC_RIGHTS_KEPT {
+            self.work_groups.clear();
+        }
+        self.work_groups.extend(id);
+        Ok(())
     }
 
     /// Whether it has one of Kafka's cluster operations in some namespace.

@@ -136,11 +136,13 @@ pub(crate) struct Admission<'a> {
     pub(crate) node: &'a NodeConfig,
     pub(crate) identity: &'a mut Identity,
     pub(crate) source: Source,
+    /// The client's connection. `None`: no exclusive queue locks the request out, because a broker has sent or admitted it.
+    pub(crate) connection: Option<proto::AmqpConnection>,
     /// The timestamp for catalog changes.
     pub(crate) time: WallMs,
 }
 
-impl Admission<'_> {
+impl<'a> Admission<'a> {
     /// The full name of a topic on which the action is permitted.
     pub(crate) fn named(&self, name: &str, action: Action) -> Result<String, Error> {
         let name = TopicName::parse(name)?;
@@ -175,7 +177,26 @@ impl Admission<'_> {
 
     /// The partition that a request names, if the action is permitted on it.
     pub(crate) fn locate(&mut self, topic_id: u64, partition: u32, action: Action) -> Result<PartitionId, Error> {
-        find_partition(with_records(self.identity.topic(self.view, topic_id, action)?)?, partition)
+        find_partition(self.records(topic_id, action)?, partition)
+    }
+
+    /// The stream or queue that a request names, if the action is permitted on its records.
+    pub(crate) fn records(&mut self, topic_id: u64, action: Action) -> Result<&'a TopicView, Error> {
+        let topic = with_records(self.identity.topic(self.view, topic_id, action)?)?;
+        if !matches!(action, Action::View | Action::Publish) {
+            self.check_unlocked(topic)?;
+        }
+        Ok(topic)
+    }
+
+    /// No grant lets another connection read or remove the messages of an exclusive queue.
+    pub(crate) fn check_unlocked(&self, topic: &TopicView) -> Result<(), Error> {
+        if topic.owner().zip(self.connection).is_none_or(|(owner, own)| owner == own) {
+            return Ok(());
+        }
+        let message =
+            format!("queue {} is exclusive; only the connection that has declared it can use its messages", topic.name);
+        Err(Error::new(ErrorKind::Forbidden, message))
     }
 
     /// Clients choose ids below 2^48, and gateways the ones above.

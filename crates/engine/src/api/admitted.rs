@@ -243,11 +243,13 @@ impl PartitionRequest {
         }
     }
 
-    /// The subscription that it starts, and whether that leases messages.
-    pub(crate) fn subscribes(&self) -> Option<(SubscriptionId, bool)> {
+    /// The subscription that it starts, and its work group if it leases messages.
+    pub(crate) fn subscribes(&self) -> Option<(SubscriptionId, Option<&str>)> {
         match self {
-            Self::Stream(StreamRequest::Subscribe { subscription, .. }) => Some((*subscription, false)),
-            Self::Service(ServiceRequest::Work(_, WorkRequest::Subscribe(work))) => Some((work.subscription, true)),
+            Self::Stream(StreamRequest::Subscribe { subscription, .. }) => Some((*subscription, None)),
+            Self::Service(ServiceRequest::Work(group, WorkRequest::Subscribe(work))) => {
+                Some((work.subscription, Some(group.as_str())))
+            }
             _ => None,
         }
     }

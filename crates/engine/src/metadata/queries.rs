@@ -48,7 +48,7 @@ impl Queries<'_> {
             Query::Providers(ref tenant) => providers(tenant).into(),
             Query::OwnIdentity => self.own_identity().into(),
             Query::Settings => crate::settings::list(&self.env.own, &self.view.settings).into(),
-            Query::WorkGroups(ref topic) => work_groups(topic).into(),
+            Query::WorkGroups(ref topic) => work_groups(self.identity, topic).into(),
             Query::Amqp(ref request) => {
                 amqp::list(self.view, request, |namespace, listed| self.identity.may_view_amqp(namespace, listed))
                     .into()
@@ -207,7 +207,7 @@ impl Queries<'_> {
     }
 }
 
-fn work_groups(topic: &TopicView) -> proto::ListWorkGroupsOk {
+fn work_groups(identity: &Identity, topic: &TopicView) -> proto::ListWorkGroupsOk {
     let describe = |(name, group): (&String, &WorkGroup)| {
         let settings = settings::describe(TopicKind::Queue, &group.config(topic)).into_iter();
         let settings = settings.filter(|setting| GROUP_SETTINGS.contains(&setting.name));
@@ -218,6 +218,10 @@ fn work_groups(topic: &TopicView) -> proto::ListWorkGroupsOk {
             overridden: group.overridden().into_iter().map(str::to_owned).collect(),
         }
     };
-    let groups = topic.work_groups.iter().filter(|_| topic.kind != TopicKind::Cache);
+    let is_visible = |name: &str| {
+        topic.is_queue_itself(name)
+            || identity.check_group_not_denied(&format!("{}/{name}", topic.namespace()), Action::View).is_ok()
+    };
+    let groups = topic.work_groups.iter().filter(|(name, _)| topic.kind != TopicKind::Cache && is_visible(name));
     proto::ListWorkGroupsOk { groups: groups.map(describe).collect() }
 }

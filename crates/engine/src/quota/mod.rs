@@ -175,7 +175,8 @@ impl Quotas {
         session.credit.throttled_bytes += u64::from(incoming.bytes);
         let is_long_poll = session.is_typed && matches!(request, Request::Fetch(fetch) if fetch.max_wait_ms > 0);
         let (view, node, identity) = (&*env.view, &*env.node, &mut session.identity);
-        let mut admission = Admission { view, node, identity, source: Source::Client, time: env.now.wall };
+        let mut admission =
+            Admission { view, node, identity, source: Source::Client, connection: None, time: env.now.wall };
         let charge = incoming.bytes.saturating_add(match request {
             Request::Publish(..) | Request::AppendMirror(..) => 0,
             request => admit(&mut admission, request).map_or(0, |admitted| admitted.response_bytes()),

@@ -6,6 +6,7 @@ use lockgate_catalog::access::Action;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::HEADER_BYTES;
 use lockgate_wire::proto::CloseReason;
+use lockgate_wire::queue::DEFAULT_GROUP;
 use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId, TopicId};
 
 use super::credit::Credit;
@@ -23,6 +24,8 @@ pub(crate) struct SubscriptionTable {
     by_id: Subscriptions,
     /// Keyed by the partition, and for a work subscription also by its id.
     by_partition: BTreeMap<(PartitionId, Option<SubscriptionId>), SubscriptionId>,
+    /// The work group of each work subscription.
+    groups: BTreeMap<SubscriptionId, Box<str>>,
     /// Ids whose start or end the partition has not confirmed, once per pending confirmation. They cannot be reused
     /// yet: messages about the old subscription may still arrive.
     unsettled: Vec<SubscriptionId>,
@@ -61,9 +64,12 @@ impl SubscriptionTable {
         self.by_partition.range(partitions).next().is_some()
     }
 
-    pub(crate) fn insert(&mut self, subscription: SubscriptionId, partition: PartitionId, is_work: bool) {
+    pub(crate) fn insert(&mut self, subscription: SubscriptionId, partition: PartitionId, group: Option<&str>) {
         self.by_id.insert(subscription, partition);
-        self.by_partition.insert((partition, is_work.then_some(subscription)), subscription);
+        self.by_partition.insert((partition, group.map(|_| subscription)), subscription);
+        if let Some(group) = group {
+            self.groups.insert(subscription, Box::from(if group.is_empty() { DEFAULT_GROUP } else { group }));
+        }
     }
 
     pub(super) fn started(&mut self, subscription: SubscriptionId, next: u64) {
@@ -84,6 +90,7 @@ impl SubscriptionTable {
     /// Returns whether it existed.
     pub(crate) fn remove(&mut self, subscription: SubscriptionId) -> bool {
         self.dense.remove(&subscription);
+        self.groups.remove(&subscription);
         self.held.retain(|(held, _)| *held != subscription);
         let Some(partition) = self.by_id.remove(&subscription) else { return false };
         self.by_partition.remove(&(partition, Some(subscription)));
@@ -225,7 +232,7 @@ impl Sessions {
         &mut self,
         env: &Env,
         key: SessionKey,
-        (subscription, is_work): (SubscriptionId, bool),
+        (subscription, group): (SubscriptionId, Option<&str>),
         partition: PartitionId,
     ) -> Result<Option<SubscriptionId>, Error> {
         let max = env.node.limits.subscriptions_per_session;
@@ -235,7 +242,7 @@ impl Sessions {
             let message = format!("subscription id {subscription} is in use in this session; choose another");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        let superseded = table.by_partition.get(&(partition, None)).copied().filter(|_| !is_work);
+        let superseded = table.by_partition.get(&(partition, None)).copied().filter(|_| group.is_none());
         if superseded.is_none() && table.len() >= max as usize {
             let message = format!(
                 "the session is at its limit of {max} subscriptions; raise limits.subscriptions_per_session, or read \
@@ -243,7 +250,7 @@ impl Sessions {
             );
             return Err(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
-        table.insert(subscription, partition, is_work);
+        table.insert(subscription, partition, group);
         table.unsettle(subscription);
         table.unsettled.extend(superseded);
         // A client that subscribes without reconciling starts afresh.
@@ -266,8 +273,11 @@ impl Sessions {
         let Some(session) = self.attached.get_mut(&key) else { return Vec::new() };
         let identity = &mut session.identity;
         // The partition reports a deleted topic itself.
-        let ended = session.subscriptions.iter().filter(|(_, partition)| {
-            view.topic(partition.topic).is_some() && identity.topic(view, partition.topic.0, Action::Subscribe).is_err()
+        let ended = session.subscriptions.iter().filter(|(subscription, partition)| {
+            view.topic(partition.topic).is_some_and(|topic| match session.subscriptions.groups.get(subscription) {
+                Some(group) => identity.check_worker(view, topic, group).is_err(),
+                None => identity.topic(view, topic.id.0, Action::Subscribe).is_err(),
+            })
         });
         let ended: Vec<_> = ended.map(|(subscription, partition)| (partition, subscription)).collect();
         ended.iter().for_each(|(_, subscription)| session.subscriptions.unsettle(*subscription));

@@ -57,7 +57,8 @@ impl Shard {
         let plain = if session.is_typed { Source::Frontend } else { Source::Client };
         let direct = if session.routes_publishes { Source::Router } else { plain };
         let source = if key.is_forwarded() { Source::Gateway } else { direct };
-        Some(Admission { view, node, identity: &mut session.identity, source, time })
+        let connection = (!key.is_forwarded()).then(|| self.env.connection_address(key.connection()));
+        Some(Admission { view, node, identity: &mut session.identity, source, connection, time })
     }
 
     /// Admits a request, charges its session, and dispatches it.
@@ -330,7 +331,11 @@ impl Shard {
         if let Some(session) = self.sessions.get_mut(key) {
             session.remembered.clear();
             continued.iter().for_each(|(one, entry)| {
-                session.subscriptions.insert(one.subscription, one.partition, entry.work.is_some())
+                session.subscriptions.insert(
+                    one.subscription,
+                    one.partition,
+                    entry.work.as_ref().map(|work| work.group.as_str()),
+                )
             });
         }
         for (one, entry) in continued.iter().filter(|(_, entry)| entry.partitioning_version > 0) {

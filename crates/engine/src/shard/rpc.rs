@@ -81,7 +81,7 @@ impl Shard {
         };
         let (view, node, time, identity) =
             (&*self.view, &*self.env.node, self.env.now.wall, &mut Identity::anonymous());
-        let mut admission = Admission { view, node, identity, source: Source::Broker, time };
+        let mut admission = Admission { view, node, identity, source: Source::Broker, connection: None, time };
         let admitted = request.and_then(|request| -> Result<(PartitionId, _, _), Error> {
             let Admitted::Partition(partition, admitted) = admit(&mut admission, &request)? else {
                 return Err(Error::new(ErrorKind::Forbidden, "AskLeader carries only partition requests"));

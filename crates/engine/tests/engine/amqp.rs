@@ -207,21 +207,25 @@ fn grants_limit_changes_but_not_redeclarations() {
         brokers.connect_as(("jobs", 0), &key)
     };
     let (producer, consumer) = (connect("producer", "publish:topic:*"), connect("consumer", "subscribe:topic:*"));
-    let stranger = connect("stranger", "subscribe:topic:own*");
+    let stranger = connect("stranger", "subscribe:topic:amq.gen-own*");
 
     declare(&mut brokers, &producer, all);
-    declare(&mut brokers, &consumer, [exclusive("mine"), bind("mine", "key")]);
-    declare(&mut brokers, &stranger, [exclusive("own")]);
+    let private = |name: &str| proto::ChangeAmqp { is_server_named: true, ..exclusive(name).into() };
+    brokers.ask::<_, proto::ChangeAmqpOk>(&consumer, &private("amq.gen-mine")).unwrap();
+    brokers.ask::<_, proto::ChangeAmqpOk>(&stranger, &private("amq.gen-own")).unwrap();
+    declare(&mut brokers, &consumer, [bind("amq.gen-mine", "key")]);
     let arguments = [("x-dead-letter-exchange".to_owned(), "events".into())].into();
-    let injecting = proto::AmqpQueue { name: "other".into(), exclusive: true, arguments, ..Default::default() };
+    let injecting = proto::AmqpQueue { name: "amq.gen-x".into(), exclusive: true, arguments, ..Default::default() };
+    let injecting = proto::ChangeAmqp { is_server_named: true, ..Change::DeclareQueue(injecting).into() };
+    assert_eq!(brokers.ask::<_, proto::ChangeAmqpOk>(&consumer, &injecting).unwrap_err().kind, ErrorKind::Forbidden);
     let refused = [
         (&producer, queue("other")),
         (&producer, bind("jobs", "other")),
         (&consumer, exchange("other")),
-        (&consumer, Change::DeclareQueue(injecting)),
+        (&consumer, exclusive("chosen")),
         (&consumer, Change::DeleteQueue(proto::AmqpQueue { name: "jobs".into(), ..Default::default() })),
         (&stranger, queue("jobs")),
-        (&stranger, bind("own", "key")),
+        (&stranger, bind("amq.gen-own", "key")),
     ];
     for (client, one) in refused {
         assert_eq!(change(&mut brokers, client, one.clone()).unwrap_err().kind, ErrorKind::Forbidden, "{one:?}");
@@ -231,7 +235,7 @@ fn grants_limit_changes_but_not_redeclarations() {
     declare(
         &mut brokers,
         &consumer,
-        [Change::DeleteQueue(proto::AmqpQueue { name: "mine".into(), ..Default::default() })],
+        [Change::DeleteQueue(proto::AmqpQueue { name: "amq.gen-mine".into(), ..Default::default() })],
     );
     assert_routed_everywhere(&brokers, "key", &["jobs"]);
 }

@@ -17,6 +17,7 @@ mod messages;
 mod policies;
 mod queues;
 mod statistics;
+mod tags;
 mod users;
 mod vhosts;
 
@@ -54,6 +55,7 @@ async fn dispatch(api: Api, request: Request) -> Result<Response> {
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     let (method, path) = (method.as_str(), segments.as_slice());
     let call = Box::pin(Call::open(&api, request, path)).await?;
+    tags::check(&call.identity, path)?;
     let response: BoxFuture<'_, Result<Response>> = match path {
         ["bindings", ..] | ["queues" | "exchanges", _, _, "bindings", ..] => {
             Box::pin(bindings::route(&call, method, path))

@@ -27,6 +27,9 @@ use crate::api::{
 
 const DETAILS_BYTES_MAX: u64 = 2 << 10;
 
+/// A Deny rule for one of these operations on a group forbids managing its work groups.
+const CHANGES: &[Action] = &[Action::Configure, Action::Delete];
+
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
 /// A topic id, a partition and a group.
@@ -49,27 +52,28 @@ fn locate(
     (topic_id, partition, group): Target<'_>,
     action: Action,
 ) -> Result<(PartitionId, String)> {
-    let topic = with_records(admission.identity.topic(admission.view, topic_id, action)?)?;
+    let topic = admission.records(topic_id, action)?;
     admission.check_groups_feature()?;
-    if action == Action::Subscribe {
-        check_uncompacted(topic)?;
+    let group = group_name(group)?;
+    match action {
+        Action::Subscribe | Action::Consume => {
+            admission.identity.check_worker(admission.view, topic, group)?;
+            check_uncompacted(topic)?;
+        }
+        Action::Manage => check_not_denied(admission, topic.namespace(), group, CHANGES)?,
+        // Its counts and seals are the queue's own.
+        _ if topic.is_queue_itself(group) => {}
+        _ => check_not_denied(admission, topic.namespace(), group, &[Action::View])?,
     }
-    let (partition, group) = (find_partition(topic, partition)?, group_name(group)?);
-    if topic.work_group(group)?.share.is_some() {
-        check_share_group(admission, topic, group, action)?;
-    }
+    let partition = find_partition(topic, partition)?;
+    topic.work_group(group)?;
     Ok((partition, group.to_owned()))
 }
 
-/// A share group's work group has that group's access rules on every protocol. `action` is the one on the topic.
-fn check_share_group(admission: &Admission<'_>, topic: &TopicView, group: &str, action: Action) -> Result<()> {
-    let not_denied =
-        |action| admission.identity.check_group_not_denied(&format!("{}/{group}", topic.namespace()), action);
-    match action {
-        Action::Subscribe => super::share_admission::check_group(admission, &topic.name, group, Action::Read),
-        Action::View => not_denied(Action::View),
-        _ => [Action::Configure, Action::Delete].into_iter().try_for_each(not_denied),
-    }
+/// Checks the Deny rules of the group that has a work group's name.
+fn check_not_denied(admission: &Admission<'_>, namespace: &str, group: &str, actions: &[Action]) -> Result<()> {
+    let name = format!("{namespace}/{group}");
+    actions.iter().try_for_each(|action| admission.identity.check_group_not_denied(&name, *action))
 }
 
 pub(super) fn admit(admission: &mut Admission<'_>, target: Target<'_>, action: Action, request: WorkRequest) -> Result {
@@ -84,7 +88,7 @@ pub(crate) fn subscription(
     work: &proto::WorkSubscription,
     keep_below: u64,
 ) -> Result<(PartitionId, PartitionRequest)> {
-    let (partition, group) = locate(admission, (topic_id, partition, &work.group), Action::Subscribe)?;
+    let (partition, group) = locate(admission, (topic_id, partition, &work.group), Action::Consume)?;
     if work.prefetch != UNLIMITED_PREFETCH {
         at_most("messages of prefetch", work.prefetch.into(), MAX_PREFETCH.into())?;
     }
@@ -154,7 +158,7 @@ pub(crate) fn lease(admission: &mut Admission<'_>, body: &proto::Lease) -> Resul
             is_shared: body.is_shared,
         },
     };
-    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Consume, request)
 }
 
 pub(crate) fn settle(admission: &mut Admission<'_>, body: &proto::Settle) -> Result {
@@ -177,7 +181,7 @@ pub(crate) fn settle(admission: &mut Admission<'_>, body: &proto::Settle) -> Res
         error,
         is_unstarted: body.is_unstarted,
     });
-    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Consume, request)
 }
 
 pub(crate) fn extend(admission: &mut Admission<'_>, body: &proto::Extend) -> Result {
@@ -188,7 +192,7 @@ pub(crate) fn extend(admission: &mut Admission<'_>, body: &proto::Extend) -> Res
         lease_ms: body.lease_ms,
         state: body.state,
     };
-    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Consume, request)
 }
 
 pub(crate) fn describe(admission: &mut Admission<'_>, body: &proto::DescribeWork) -> Result {
@@ -198,7 +202,7 @@ pub(crate) fn describe(admission: &mut Admission<'_>, body: &proto::DescribeWork
     let actions: &[Action] = match sealed {
         None => &[Action::View],
         // The owner of an exclusive queue deletes it with the grant that has declared it.
-        Some(queue) if queue.owner().is_some() => &[Action::Subscribe, Action::Create],
+        Some(queue) if queue.owner().is_some() => &[Action::Consume, Action::Create],
         Some(_) => &[Action::Delete],
     };
     let is_granted = |action: &&Action| admission.identity.topic(admission.view, body.topic_id, **action).is_ok();
@@ -222,9 +226,7 @@ pub(crate) fn discard(admission: &mut Admission<'_>, body: &proto::Discard) -> R
     let (action, messages) = match (body.all, body.ready, body.offsets.is_empty()) {
         (false, false, _) => (Action::Subscribe, Discard::Offsets(tags(&body.offsets)?.into_iter().collect())),
         (true, false, true) => (Action::Manage, Discard::All),
-        (false, true, true) => {
-            check_feature(admission, QUEUE_POLICIES).map(|()| (Action::Subscribe, Discard::Ready))?
-        }
+        (false, true, true) => check_feature(admission, QUEUE_POLICIES).map(|()| (Action::Consume, Discard::Ready))?,
         _ => return Err(invalid("a discard names either offsets or all messages, or only the ready ones")),
     };
     admit(admission, (body.topic_id, body.partition, &body.group), action, WorkRequest::Discard(messages))
@@ -233,29 +235,59 @@ pub(crate) fn discard(admission: &mut Admission<'_>, body: &proto::Discard) -> R
 pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGroup) -> Result {
     let proto::ChangeWorkGroup { topic, group, create, set, paused, delete, share } = body.clone();
     let only_creates = create && set.is_empty() && paused.is_none() && !delete;
-    admission.named(&topic, Action::Manage).or_else(|error| match only_creates {
-        true => admission.named(&topic, Action::Subscribe),
-        false => Err(error),
-    })?;
+    let is_manager = match admission.named(&topic, Action::Manage) {
+        Err(_) if only_creates => admission.named(&topic, Action::Subscribe).map(|_| false)?,
+        managed => managed.map(|_| true)?,
+    };
+    let (namespace, group) = (namespace_of(&topic)?, group_name(&group)?.to_owned());
+    check_not_denied(admission, &namespace, &group, if only_creates { &[Action::Read] } else { CHANGES })?;
+    let known = find_topic(admission.view, &topic).ok();
+    if !is_manager && !known.is_some_and(|known| known.is_queue_itself(&group)) {
+        admission.identity.check_group(&namespace, &group, Action::Read)?;
+    }
     check_dead_letter(admission, &topic, &set)?;
-    if let Ok(known) = find_topic(admission.view, &topic)
-        && !only_creates
-        && known.work_groups.get(group_name(&group)?).is_some_and(|own| own.share.is_some())
-    {
-        check_share_group(admission, known, group_name(&group)?, Action::Manage)?;
-    }
     check_feature(admission, needed_features(&set) & QUEUE_POLICIES)?;
-    if let Ok(known) = find_topic(admission.view, &topic)
-        && create
-    {
-        check_uncompacted(known)?;
+    if let Some(known) = known {
+        admission.check_unlocked(known)?;
+        if create {
+            check_uncompacted(known)?;
+        }
     }
-    let change = WorkGroupChange { topic, group: group_name(&group)?.to_owned(), create, set, paused, delete, share };
+    let change = WorkGroupChange { topic, group, create, set, paused, delete, share };
     Ok(Admitted::Controller(ControllerRequest::ChangeWorkGroup(change)))
 }
 
+/// The `TENANT/NAMESPACE` of a topic's short or full name.
+pub(super) fn namespace_of(topic: &str) -> Result<String> {
+    TopicName::parse(topic).map(|name| format!("{}/{}", name.tenant(), name.namespace()))
+}
+
+/// Authorizes the settings that send a topic's messages elsewhere.
+pub(crate) fn check_redirects(admission: &Admission<'_>, topic: &str, set: &BTreeMap<String, String>) -> Result<()> {
+    check_dead_letter(admission, topic, set)?;
+    check_dead_letter_exchange(admission, topic, set)
+}
+
+/// Authorizes the settings with which the broker deletes an existing queue on the principal's behalf.
+pub(crate) fn check_expiry(admission: &Admission<'_>, topic: &str, set: &BTreeMap<String, String>) -> Result<()> {
+    let is_set = |name: &&str| {
+        set.get(*name).is_some_and(|value| !matches!(value.as_str(), "" | "none" | "unlimited" | "false"))
+    };
+    let Some(setting) = ["auto_delete", "idle_expiry_ms"].into_iter().find(is_set) else { return Ok(()) };
+    let explain = |error: Error| Error::new(error.kind, format!("{}, which {setting} would do", error.message));
+    admission.identity.check_name(&TopicName::parse(topic)?, Action::Delete).map_err(explain)
+}
+
+/// A principal that chooses where dead letters go can have every message sent there.
+fn check_source(admission: &Admission<'_>, topic: &TopicName) -> Result<()> {
+    let explain =
+        |error: Error| Error::new(error.kind, format!("{}, which redirecting its dead letters needs", error.message));
+    admission.identity.check_name(topic, Action::Subscribe).map_err(explain)?;
+    admission.view.topic_by_name(topic.as_str()).map_or(Ok(()), |known| admission.check_unlocked(known))
+}
+
 /// The broker publishes dead letters on behalf of the principal that chooses their topic.
-pub(crate) fn check_dead_letter(admission: &Admission<'_>, topic: &str, set: &BTreeMap<String, String>) -> Result<()> {
+fn check_dead_letter(admission: &Admission<'_>, topic: &str, set: &BTreeMap<String, String>) -> Result<()> {
     let target = set.get("dead_letter").filter(|name| !matches!(name.as_str(), "none" | "unlimited"));
     // The catalog rejects a value that is no name.
     match target.and_then(|name| TopicName::parse(name).ok()) {
@@ -265,7 +297,7 @@ pub(crate) fn check_dead_letter(admission: &Admission<'_>, topic: &str, set: &BT
         )),
         Some(name) => {
             admission.identity.check_name(&name, Action::Publish)?;
-            admission.identity.check_not_denied(TopicName::parse(topic)?.as_str(), Action::Subscribe)?;
+            check_source(admission, &TopicName::parse(topic)?)?;
             admission.view.topic_by_name(name.as_str()).map_or(Ok(()), |topic| with_records(topic).map(drop))
         }
         None => Ok(()),
@@ -273,17 +305,13 @@ pub(crate) fn check_dead_letter(admission: &Admission<'_>, topic: &str, set: &BT
 }
 
 /// Likewise for a dead-letter exchange, which may route to any queue of the topic's namespace.
-pub(crate) fn check_dead_letter_exchange(
-    admission: &Admission<'_>,
-    topic: &str,
-    set: &BTreeMap<String, String>,
-) -> Result<()> {
+fn check_dead_letter_exchange(admission: &Admission<'_>, topic: &str, set: &BTreeMap<String, String>) -> Result<()> {
     let sets_exchange = set.get("dead_letter_exchange").is_some_and(|name| !matches!(name.as_str(), "" | "none"));
     if !sets_exchange && !set.contains_key("dead_letter_routing_key") {
         return Ok(());
     }
     let name = TopicName::parse(topic)?;
-    admission.identity.check_not_denied(name.as_str(), Action::Subscribe)?;
+    check_source(admission, &name)?;
     let all = format!("{}/{}/*", name.tenant(), name.namespace());
     if admission.identity.rights_by_name(&all).allow(Action::Publish) {
         return Ok(());
@@ -297,7 +325,7 @@ pub(crate) fn redrive(admission: &mut Admission<'_>, body: &proto::Redrive) -> R
     let source = with_records(admission.identity.topic(admission.view, body.source_topic_id, Action::Publish)?)?.id;
     check_feature(admission, DURABLE_LEASES)?;
     let request = WorkRequest::Redrive { source, offsets: tags(&body.offsets)?.into_iter().collect() };
-    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Consume, request)
 }
 
 pub(super) fn check_uncompacted(topic: &TopicView) -> Result<()> {

@@ -3,34 +3,20 @@
 use lockgate_catalog::access::Action;
 use lockgate_catalog::features::SHARE_GROUPS;
 use lockgate_catalog::work_group::WorkGroupChange;
+use lockgate_wire::Error;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::proto::{self, ShareAction};
 use lockgate_wire::queue::MAX_PREFETCH;
 use lockgate_wire::share::{DELIVERY_LIMIT, LOCK_MS};
-use lockgate_wire::{Error, ErrorKind};
 
-use super::admission::{self, check_uncompacted, group_name, member};
+use super::admission::{self, check_uncompacted, group_name, member, namespace_of};
 use crate::admission::{Admission, Admitted, Source, at_most, check_feature, find_topic, invalid};
 use crate::api::{ControllerRequest, WorkRequest};
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
-/// The full name of the share group that has this work group.
-fn group_of(topic: &str, name: &str) -> Result<TopicName> {
-    let topic = TopicName::parse(topic)?;
-    TopicName::parse(&format!("{}/{}/{}", topic.tenant(), topic.namespace(), group_name(name)?))
-}
-
-pub(super) fn check_group(admission: &Admission<'_>, topic: &str, name: &str, action: Action) -> Result<()> {
-    if let Some(principal) = admission.identity.principal() {
-        let group = group_of(topic, name)?;
-        admission.identity.check_group_not_denied(group.as_str(), action)?;
-        if !principal.may_on_group(action, &group) {
-            let message =
-                format!("{principal} has no permission to {action} group {group}; grant {action}:group:{group}");
-            return Err(Error::new(ErrorKind::Forbidden, message));
-        }
-    }
+fn check_group(admission: &Admission<'_>, topic: &str, name: &str, action: Action) -> Result<()> {
+    admission.identity.check_group(&namespace_of(topic)?, group_name(name)?, action)?;
     check_feature(admission, SHARE_GROUPS)
 }
 
@@ -75,8 +61,8 @@ pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGr
         admission.identity.check_not_denied(TopicName::parse(&topic)?.as_str(), action)?;
     }
     // Kafka deletes a whole group with the group's ACL alone. A grant on other topics is not enough.
-    let name = group_of(&topic, &group)?;
-    if !admission.identity.principal().is_some_and(|own| delete && own.has_group_grant(Action::Delete, name.as_str())) {
+    let name = format!("{}/{}", namespace_of(&topic)?, group_name(&group)?);
+    if !admission.identity.principal().is_some_and(|own| delete && own.has_group_grant(Action::Delete, &name)) {
         admission.named(&topic, Action::Subscribe)?;
     }
     if !set.is_empty() || paused.is_some() || create == delete {
@@ -84,6 +70,7 @@ pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGr
     }
     if let Some(terms) = share.as_ref().filter(|_| create) {
         let known = find_topic(admission.view, &admission.named(&topic, Action::Subscribe)?)?;
+        admission.check_unlocked(known)?;
         check_uncompacted(known)?;
         at_most("start offsets", terms.starts.len() as u64, known.partitions.len() as u64)?;
         for (config, value) in [(LOCK_MS, terms.lease_ms), (DELIVERY_LIMIT, terms.max_attempts)] {

@@ -7,7 +7,7 @@ use lockgate_catalog::access::Action::{self, Configure, Create, Delete, Publish,
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::amqp::{AmqpChange, Listed, exchange_resource, topic_name};
 use lockgate_catalog::features::{AMQP, AMQP_POLICIES, FORWARDING, QUEUE_POLICIES, STAGED_RESTORES};
-use lockgate_wire::amqp::{MAX_NAME_BYTES, full_namespace};
+use lockgate_wire::amqp::{MAX_NAME_BYTES, SERVER_NAMED_PREFIX, full_namespace};
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::{Error, ErrorKind, TopicName, proto};
 
@@ -35,9 +35,11 @@ pub(super) fn change(admission: &Admission<'_>, body: &proto::ChangeAmqp) -> Res
         Some(Change::DeleteExchange(exchange)) => {
             Name::visible(identity, &exchange.namespace, &exchange.name, Listed::Exchange)?.check(Configure, &[Delete])
         }
+        Some(Change::DeclareQueue(queue)) if body.passive && may_probe(identity, queue) => Ok(()),
         Some(Change::DeclareQueue(queue)) => {
-            // An exclusive queue is part of consuming, and ends with its connection.
-            let actions: &[Action] = if queue.exclusive { &[Create, Subscribe] } else { &[Create] };
+            // An exclusive queue is part of consuming. With a chosen name, it could take the place of another's topic.
+            let is_private = queue.exclusive && queue.name.starts_with(SERVER_NAMED_PREFIX);
+            let actions: &[Action] = if is_private { &[Create, Subscribe] } else { &[Create] };
             let name = Name::visible(identity, &queue.namespace, &queue.name, Listed::Queue)?;
             name.check(Configure, actions).and_then(|()| check_dead_letters(&name, queue))
         }
@@ -64,16 +66,23 @@ pub(super) fn change(admission: &Admission<'_>, body: &proto::ChangeAmqp) -> Res
     Ok(Admitted::Amqp(Box::new(change)))
 }
 
+/// A publisher of the default exchange learns from a returned message whether a queue exists, so it may also ask.
+fn may_probe(identity: &Identity, queue: &proto::AmqpQueue) -> bool {
+    identity.permissions(&queue.namespace).may_publish("")
+        && identity.check_not_denied(&topic_name(&queue.namespace, &queue.name), Publish).is_ok()
+}
+
 /// A policy can drop or redirect the messages of any queue in its namespace.
 fn check_policy(identity: &Identity, policy: &proto::AmqpPolicy) -> Result<(), Error> {
     let namespace = &policy.namespace;
+    let (all, deletes_queues) = (format!("{namespace}/*"), policy.definition.contains_key("expires"));
+    let mut needed = [Configure, Publish, Subscribe].into_iter().chain(deletes_queues.then_some(Delete));
+    needed.clone().try_for_each(|one| identity.check_not_denied(&all, one))?;
     if policy.is_operator {
         return identity.check_manager_of(tenant_of(namespace));
     }
-    let (all, needed) = (format!("{namespace}/*"), [Configure, Publish, Subscribe]);
-    needed.into_iter().try_for_each(|one| identity.check_not_denied(&all, one))?;
     let rights = identity.rights_by_name(&all);
-    if needed.into_iter().all(|one| rights.allow(one)) || identity.permissions(namespace).may_set_policies() {
+    if needed.all(|one| rights.allow(one)) || identity.permissions(namespace).may_set_policies() {
         return Ok(());
     }
     let message = format!("changing a policy needs the grant manage:namespace:{namespace}, or the tag policymaker");
@@ -109,12 +118,11 @@ fn check_enabled(admission: &Admission<'_>) -> Result<(), Error> {
     Err(not_enabled(AMQP, if is_new_cluster { ErrorKind::Recovering } else { ErrorKind::NotSupported }))
 }
 
-/// The broker publishes dead letters with its own permissions, so the declaring principal needs them too.
+/// The broker reads and publishes dead letters with its own permissions, so the declaring principal needs them too.
 fn check_dead_letters(name: &Name<'_>, queue: &proto::AmqpQueue) -> Result<(), Error> {
     let argument = |name: &str| queue.arguments.get(name).and_then(proto::AmqpValue::as_text);
     let Some(exchange) = argument("x-dead-letter-exchange") else { return Ok(()) };
-    name.check(Read, &[Create, Subscribe])?;
-    name.identity.check_not_denied(name.topic.as_str(), Subscribe)?;
+    name.check(Read, &[Subscribe])?;
     name.check_redirect(exchange).or_else(|error| match argument("x-dead-letter-routing-key") {
         _ if !exchange.is_empty() => Err(error),
         Some(target) => name.identity.check_name(&topic(name.namespace, target)?, Publish),
@@ -122,12 +130,12 @@ fn check_dead_letters(name: &Name<'_>, queue: &proto::AmqpQueue) -> Result<(), E
     })
 }
 
-/// Dead letters follow an alternate exchange too, so naming one needs the same permission.
+/// An alternate exchange takes messages as a binding does, and dead letters follow it too. It needs the permissions of both.
 fn check_alternate(name: &Name<'_>, exchange: &proto::AmqpExchange) -> Result<(), Error> {
     let Some(target) = exchange.arguments.get("alternate-exchange").and_then(proto::AmqpValue::as_text) else {
         return Ok(());
     };
-    name.check(Read, &[Create]).and_then(|()| name.check_redirect(target))
+    name.check(Read, &[Subscribe, Configure]).and_then(|()| name.check_redirect(target))
 }
 
 fn topic(namespace: &str, name: &str) -> Result<TopicName, Error> {

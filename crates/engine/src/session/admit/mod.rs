@@ -48,16 +48,15 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
                     body.kind
                 )));
             }
-            queue::check_dead_letter(admission, &body.name, &body.settings)?;
-            queue::check_dead_letter_exchange(admission, &body.name, &body.settings)?;
+            queue::check_redirects(admission, &body.name, &body.settings)?;
             admission.change_topic(&body.name, Action::Create, ControllerRequest::CreateTopic(body.clone()))?
         }
         Request::DeleteTopic(proto::DeleteTopic { name }) => {
             admission.change_topic(name, Action::Delete, ControllerRequest::DeleteTopic { name: name.clone() })?
         }
         Request::AlterTopic(body) => {
-            queue::check_dead_letter(admission, &body.name, &body.set)?;
-            queue::check_dead_letter_exchange(admission, &body.name, &body.set)?;
+            queue::check_redirects(admission, &body.name, &body.set)?;
+            queue::check_expiry(admission, &body.name, &body.set)?;
             let proto::AlterTopic { name, set, if_version } = body.clone();
             admission.change_topic(
                 &body.name,
@@ -209,7 +208,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             tenancy::overseen(admission, tenant).map(|_| Admitted::Quotas { tenant })?
         }
         Request::CheckQuota(body) => {
-            let action = if body.is_read { Action::Subscribe } else { Action::Publish };
+            let action = if body.is_read { Action::Consume } else { Action::Publish };
             admission.identity.topic(admission.view, body.topic_id, action).map(|_| Admitted::CheckQuota(*body))?
         }
         Request::ChangeNamespace(body) => tenancy::change(admission, TenancyChange::Namespace(body.clone()))?,

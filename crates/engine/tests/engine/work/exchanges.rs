@@ -121,7 +121,9 @@ fn a_dead_letter_exchange_needs_the_publish_permission_on_the_namespace() {
     q.brokers.create_key("root", EVERYTHING);
     let alter = proto::AlterTopic { name: "jobs".into(), set: pairs(&[DEFAULT_EXCHANGE]), if_version: None };
     for (name, topics, refusal) in [("narrow", "jobs", Some(ErrorKind::Forbidden)), ("wide", "*", None)] {
-        let key = q.brokers.create_key(name, &["manage:topic:jobs", &format!("publish:topic:{topics}")]);
+        let key = q
+            .brokers
+            .create_key(name, &["manage:topic:jobs", "subscribe:topic:jobs", &format!("publish:topic:{topics}")]);
         let client = q.brokers.connect_as(("jobs", 0), &key);
         assert_eq!(q.brokers.ask::<_, proto::AlterTopicOk>(&client, &alter).err().map(|error| error.kind), refusal);
     }

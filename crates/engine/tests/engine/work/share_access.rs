@@ -1,4 +1,4 @@
-//! Native requests obey the access rules of share groups, and Deny rules.
+//! Work groups obey the access rules of the groups of their names, and Deny rules.
 
 use lockgate_wire::ErrorKind;
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
@@ -81,4 +81,40 @@ fn a_native_consumer_neither_changes_nor_deletes_the_work_group() {
 fn a_denied_reader_cannot_choose_the_dead_letter_topic() {
     let request = proto::AlterTopic { name: "jobs".into(), set: pairs(&[("dead_letter", "mine")]), if_version: None };
     assert_needs(&mut shared(), &request, &["all:topic:*", "deny-read:topic:jobs"], &["all:topic:*"]);
+}
+
+#[test]
+fn a_work_group_needs_its_group_before_a_share_group_has_it() {
+    let mut q = shared();
+    let request =
+        proto::ChangeWorkGroup { topic: "jobs".into(), group: "later".into(), create: true, ..Default::default() };
+    assert_needs(&mut q, &request, &["read:topic:jobs"], &["read:topic:jobs", "read:group:later"]);
+}
+
+#[test]
+fn a_new_deny_rule_ends_only_the_workers_of_its_group() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[]);
+        q.create_group("billing", &[]);
+        q.brokers.create_key("root", EVERYTHING);
+        let key = q.brokers.create_key("app", &["subscribe:topic:jobs"]);
+        let [denied, mut spared] = ["billing", ""].map(|group| {
+            q.group = group;
+            q.describe();
+            let mut worker = q.member(1);
+            worker.client = q.brokers.connect_as(("jobs", 0), &key);
+            q.subscribe(&mut worker, None).unwrap();
+            worker
+        });
+        let rule = proto::ChangeGrants {
+            kind: proto::PrincipalKind::ApiKey as i32,
+            name: "app".into(),
+            grant: vec!["deny-read:group:billing".into()],
+            revoke: Vec::new(),
+        };
+        q.brokers.manage::<_, proto::ChangeGrantsOk>(&rule).unwrap();
+        assert_eq!(q.closed(&denied).0, proto::CloseReason::Unauthorized);
+        q.publish(&["job"]);
+        assert_eq!(values(&q.await_delivery(&mut spared).0), ["job"]);
+    }
 }
