@@ -11,7 +11,7 @@ from operator import getitem
 from urllib.parse import quote
 
 import pytest
-from pika.spec import Basic
+from pika.spec import Basic, Queue
 from reference.rabbitmq import ManagedRabbitMQ
 
 from harness.peer import Endpoint, Peer, closes
@@ -181,6 +181,48 @@ def test_a_monitoring_user_reads_lengths_and_rates_but_no_messages(either):
         ("GET", "definitions"),
     ]:
         assert scaler.status(*request) == 401, request
+
+
+@pytest.mark.parametrize("tag", ["", "impersonator", "management", "monitoring", "policymaker", "administrator"])
+def test_tags_decide_who_may_use_each_part_of_the_api(either, tag):
+    user = user_entry(tags=tag.split())
+    either.call("PUT", f"users/{user['name']}", user)
+    either.call("PUT", f"permissions/VHOST/{user['name']}", EVERYTHING)
+    own = either.using(user=user["name"], password=PASSWORD)
+    provision(either)
+    ordinary = [("GET", path) for path in ("whoami", "overview", "queues/VHOST", "policies/VHOST")]
+    administrative = [("GET", path) for path in ("definitions/VHOST", "vhosts/VHOST", "operator-policies/VHOST/cap")]
+    for requests, is_allowed in [
+        ([("GET", "health/checks/is-in-service")], True),
+        ([*ordinary, ("PUT", "queues/VHOST/new", {"durable": True})], tag not in ("", "impersonator")),
+        ([("GET", "parameters"), ("GET", "policies/VHOST/ttl")], tag in ("policymaker", "administrator")),
+        ([*administrative, ("POST", "definitions/VHOST", {"queues": []})], tag == "administrator"),
+    ]:
+        statuses = [own.status(*request) for request in requests]
+        assert all(status < 300 if is_allowed else status == 401 for status in statuses), (requests, statuses)
+
+
+def test_a_deny_rule_does_not_replace_a_tag(api, managed):
+    user = user_entry()
+    api.call("PUT", f"users/{user['name']}", user)
+    api.call("PUT", f"permissions/VHOST/{user['name']}", EVERYTHING)
+    for grant, status in [("deny-all:topic:payroll", 401), ("view:topic:orders", 200)]:
+        managed.cli("user", "grant", user["name"], grant)
+        assert api.using(user=user["name"], password=PASSWORD).status("GET", "whoami") == status
+
+
+def test_a_publisher_of_the_default_exchange_checks_that_a_queue_exists(either):
+    either.declare("jobs")
+    user, permissions = user_entry(), {"configure": "", "write": "^amq\\.default$", "read": ""}
+    either.call("PUT", f"users/{user['name']}", user)
+    either.call("PUT", f"permissions/VHOST/{user['name']}", permissions)
+    with Peer(replace(either.endpoint, user=user["name"], password=PASSWORD)) as peer:
+        assert peer.channel().inspect("jobs") == (0, 0)
+        with closes(404):
+            peer.channel().inspect("missing")
+        for method in (Queue.Purge, Queue.Delete, Basic.Get, Basic.Consume):
+            with closes(403):
+                peer.channel().call(method(queue="jobs"))
 
 
 def test_get_settles_as_requested(either):
