@@ -95,8 +95,8 @@ impl WorkGroup {
                 .into_iter()
                 .filter(|(name, ..)| !self.overrides.contains_key(*name))
                 .for_each(|(_, slot, value)| *slot = value);
-            // Kafka counts every delivery.
-            (config.count_requeues, config.isolate_suspects) = (true, false);
+            // Kafka counts every delivery, and isolates the last one.
+            (config.count_requeues, config.isolate_suspects) = (true, true);
         }
         config
     }

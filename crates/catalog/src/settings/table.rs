@@ -341,7 +341,7 @@ pub static SETTINGS: &[Setting] = &[
     setting("dead_letter_exchange", QUEUES, "none", Field::Text(at!(dead_letter_exchange)), "AMQP exchange that routes dead messages if there is no dead_letter topic").since(QUEUE_POLICIES),
     setting("dead_letter_routing_key", QUEUES, "none", Field::Text(at!(dead_letter_routing_key)), "routing key for that exchange; if unset, each message keeps its own").since(QUEUE_POLICIES),
     setting("count_requeues", QUEUES, "false", Field::Flag(at!(count_requeues)), "count a requeue, also by a worker that leaves, as a failure without a backoff").since(QUEUE_POLICIES),
-    setting("isolate_suspects", QUEUES, "true", Field::Flag(at!(isolate_suspects)), "deliver messages one at a time after they were lost twice with a worker").since(QUEUE_POLICIES),
+    setting("isolate_suspects", QUEUES, "true", Field::Flag(at!(isolate_suspects)), "deliver messages one at a time after they were lost twice with a worker, and for their last attempt").since(QUEUE_POLICIES),
     setting("auto_delete", QUEUES, "false", Field::Flag(at!(auto_delete)), "delete the queue and its messages when its last consumer leaves; only with one partition").since(QUEUE_POLICIES),
     setting("idle_expiry_ms", QUEUES, "none", optional!(Duration, 1, 36_500 * DAY, idle_expiry_ms), "time without consumers, lease requests or declarations after which the queue is deleted; only with one partition").since(QUEUE_POLICIES),
     setting(

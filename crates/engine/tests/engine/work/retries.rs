@@ -104,3 +104,98 @@ fn a_message_that_kills_its_workers_dies_without_its_neighbours() {
         assert_eq!((deaths, q.describe().dropped), (4, 1), "two deaths among its neighbours, and two alone");
     }
 }
+
+const BATCH: [&str; 5] = ["a", "b", "poison", "c", "d"];
+
+/// Works like a database client with one transaction per batch, and returns what it has stored.
+fn store_batches(q: &mut Queue, mut take: impl FnMut(&mut Queue) -> (Worker, Vec<Message>)) -> Vec<Message> {
+    let mut stored = Vec::new();
+    for _ in 0..20 {
+        let (worker, held) = take(q);
+        if values(&held).contains(&"poison") {
+            q.settle(&worker, SettleAction::Retry, &held);
+        } else if !held.is_empty() {
+            q.ack(&worker, &held);
+            stored.extend(held);
+        }
+    }
+    assert_eq!((q.counts(), q.describe().dropped), ([0; 5], 1));
+    stored
+}
+
+fn with_batch(layout: Layout, kind: TopicKind) -> Queue {
+    let mut q = Queue::on(Brokers::new(layout), kind, &[]);
+    q.create_group("rows", &[("max_attempts", "3"), ("retry_backoff_ms", "0")]);
+    q.publish(&BATCH);
+    q
+}
+
+#[test]
+fn a_message_that_fails_a_pullers_batch_dies_alone() {
+    for (layout, kind) in [(Layout::Standalone, TopicKind::Stream), (Layout::Gateway, TopicKind::Queue)] {
+        let mut q = with_batch(layout, kind);
+        let mut batches = 0;
+        let stored = store_batches(&mut q, |q| {
+            batches += 1;
+            // The next leader has to know the suspects too.
+            if batches == 3 {
+                q.fail_over();
+            }
+            q.describe();
+            let puller = q.member(0);
+            let request = q.lease_request(&puller, 10, 100);
+            let held = leased(q.brokers.request(&puller.client, &request, Bytes::new()).unwrap());
+            (puller, held)
+        });
+        assert_eq!((values(&stored), attempts(&stored)), (vec!["a", "b", "c", "d"], vec![(3, true); 4]));
+    }
+}
+
+#[test]
+fn a_message_that_fails_a_subscribers_batch_dies_alone() {
+    for kind in [TopicKind::Stream, TopicKind::Queue] {
+        let mut q = with_batch(Layout::Standalone, kind);
+        let mut worker = q.worker(10);
+        let stored = store_batches(&mut q, |q| {
+            q.advance(4_000);
+            let held = q.receive(&mut worker);
+            (worker.clone(), held)
+        });
+        assert_eq!(values(&stored), ["a", "b", "c", "d"]);
+    }
+}
+
+#[test]
+fn a_last_attempt_after_a_single_retry_drains_no_worker() {
+    let mut q = Queue::standalone(&[("max_attempts", "2"), ("retry_backoff_ms", "0")]);
+    q.publish(&["a", "long"]);
+    let mut worker = q.worker(10);
+    let held = q.receive(&mut worker);
+    q.settle(&worker, SettleAction::Retry, &held[..1]);
+    q.publish(&["b"]);
+    assert_eq!(values(&q.receive(&mut worker)), ["a", "b"]);
+}
+
+#[test]
+fn a_last_attempt_joins_no_batch_from_other_partitions() {
+    let mut q = Queue::standalone(&[("max_attempts", "2"), ("retry_backoff_ms", "0")]);
+    q.publish(&["a"]);
+    let puller = q.member(0);
+    let held = q.lease(&puller, 10);
+    q.settle(&puller, SettleAction::Retry, &held);
+    for (holds_others, expected) in [(true, None), (false, Some(true))] {
+        let request = proto::Lease { spans_partitions: true, holds_others, ..q.lease_request(&puller, 10, 0) };
+        let leases = q.call::<_, proto::LeaseOk>(&request).unwrap().leases;
+        assert_eq!(leases.map(|leases| leases.is_isolated), expected);
+    }
+}
+
+#[test]
+fn without_isolation_last_attempts_share_a_delivery() {
+    let mut q = Queue::standalone(&[("max_attempts", "2"), ("retry_backoff_ms", "0"), ("isolate_suspects", "false")]);
+    q.publish(&BATCH);
+    let puller = q.member(0);
+    let held = q.lease(&puller, 10);
+    q.settle(&puller, SettleAction::Retry, &held);
+    assert_eq!(attempts(&q.lease(&puller, 10)), [(2, true); 5]);
+}

@@ -12,6 +12,7 @@ use super::dispatcher::{Dispatcher, Head};
 use super::expansion::expansions_before;
 use super::grant::Grant;
 use super::hold::{HeldHead, is_held};
+use super::isolation::needs_own_delivery;
 use super::member::Link;
 use super::message::{
     builder_for, is_for_another, is_rejected, key_hash, limited_bytes, priority, record_bytes, schedule,
@@ -50,6 +51,7 @@ struct Recipient {
     max_messages: usize,
     prefetch_bytes: u64,
     lease_ms: u64,
+    is_shared: bool,
 }
 
 /// The size of a delivery whose messages resemble its first.
@@ -370,8 +372,12 @@ impl<'a, 'b> Round<'a, 'b> {
         if member.contact.is_some() && self.cx.check_space().is_err() {
             return None;
         }
+        let is_single = alone || needs_own_delivery(&group.config, self.ledger.failure(offset).count);
+        if is_single && member.pull().holds_others {
+            return None;
+        }
         let (messages, bytes) = member.capacity();
-        let share = if alone { 1 } else { (group.backlog.ready.len() as usize).div_ceil(candidates) };
+        let share = if is_single { 1 } else { (group.backlog.ready.len() as usize).div_ceil(candidates) };
         Some(Recipient {
             member: id,
             link: member.link,
@@ -379,6 +385,7 @@ impl<'a, 'b> Round<'a, 'b> {
             max_messages: messages.min(share).min(numbers),
             prefetch_bytes: bytes,
             lease_ms: member.lease_ms().unwrap_or(group.config.lease_ms),
+            is_shared: member.pull().is_shared,
         })
     }
 
@@ -401,7 +408,8 @@ impl<'a, 'b> Round<'a, 'b> {
             return None;
         }
         let (first, batch) = self.head()?;
-        let Recipient { member, link, attachment, max_messages, prefetch_bytes, lease_ms } = self.recipient(first)?;
+        let Recipient { member, link, attachment, max_messages, prefetch_bytes, lease_ms, is_shared } =
+            self.recipient(first)?;
         let (expansions, fence) = expansions_before(self.cx, first);
         let (max_messages, max_bytes) = match link {
             Link::Waiting { max_bytes, .. } => (max_messages, max_bytes),
@@ -411,25 +419,28 @@ impl<'a, 'b> Round<'a, 'b> {
         let mut builder = builder_for(batch.record(first)?, self.max_uncompressed_bytes(&batch, first)?);
         builder.reserve(expected_bytes(batch.record(first)?, max_messages, max_bytes.min(prefetch_bytes as usize)));
         let first_tag = *self.next_tag;
+        let is_isolated = alone || needs_own_delivery(&self.group.config, self.ledger.failure(first).count);
         let mut leases =
-            proto::Leases { first_tag, lease_ms: lease_ms as u32, is_isolated: alone, ..proto::Leases::default() };
+            proto::Leases { first_tag, lease_ms: lease_ms as u32, is_isolated, ..proto::Leases::default() };
         let (mut granted, mut bytes, mut next) = (Vec::new(), 0, Some((first, batch)));
         while let Some((offset, batch)) = next
             && let Some(record) = batch.record(offset)
         {
             let (size, group) = (record_bytes(record), &mut *self.group);
             let priority = group.backlog.ready.priority(offset);
+            let failures = self.ledger.failure(offset).count;
             // The fencing numbers of a delivery share their count of expansions. A lower priority may be older.
             let fits = group.horizon.allows(priority, offset)
                 && offset < fence
                 && (offset >= first || expansions_before(self.cx, offset).0 == expansions)
                 && bytes + size <= max_bytes
-                && !group.backlog.isolation.messages.contains(offset);
+                && !group.backlog.isolation.messages.contains(offset)
+                && !needs_own_delivery(&group.config, failures);
             if !(granted.is_empty() || fits) || builder.push(record).is_err() {
                 break;
             }
-            let failures = self.ledger.failure(offset).count;
             leases.offsets.push(offset);
+            leases.append_timed.extend((is_shared && batch.is_append_timed).then_some(offset));
             leases.attempts.push(failures.saturating_add(1));
             let is_inherited = group.horizon.delivering(priority, offset);
             leases.redelivered.push(is_inherited || failures > 0 || group.backlog.returned.contains(offset));

@@ -32,7 +32,7 @@ use super::redrive::Redrives;
 use super::removal;
 use super::report::{self, Arrivals, Descriptions};
 use super::reservations::Reservations;
-use super::returns::Returns;
+use super::returns::{self, Returns};
 use super::sharers::{self, Sharers};
 use super::survey::{self, Survey};
 use crate::api::{Origin, Outcome, Settle, WorkRequest, WorkSubscription};
@@ -189,24 +189,6 @@ impl Dispatcher {
         if self.config.count_requeues { self.returns.add(offsets) } else { self.backlog.requeue(offsets) }
     }
 
-    /// Takes back the messages of a lost member.
-    fn requeue_lost(&mut self, offsets: Vec<u64>) {
-        if self.config.isolate_suspects {
-            offsets.iter().for_each(|offset| self.backlog.isolation.lost_with_others(*offset));
-        }
-        self.requeue(offsets);
-    }
-
-    fn count_returns(&mut self, cx: &mut Leader<'_>) {
-        for offset in self.returns.take() {
-            // Otherwise it was discarded meanwhile.
-            if self.backlog.taken.contains(offset) {
-                self.fail(cx, offset, Some(0), false);
-                self.returns.counted(&self.changes);
-            }
-        }
-    }
-
     /// An error has changed nothing.
     pub(super) fn handle(
         &mut self,
@@ -319,6 +301,10 @@ impl Dispatcher {
         let error = error.filter(|_| cx.env.has_features(DURABLE_LEASES));
         cx.outbox.metrics.work.settles[action as usize] += offsets.len() as u64;
         cx.outbox.metrics.work.stale_settles += stale_tags.len() as u64;
+        // A worker that keeps most of its messages judges them one by one.
+        if action == SettleAction::Retry && offsets.len() >= self.members.held(member).0.max(2) {
+            self.backlog.isolation.failing_together(&self.config, cx.state.work.of(self.id), &offsets);
+        }
         for offset in offsets {
             if let Some(text) =
                 error.as_ref().filter(|_| action == SettleAction::Fail || self.is_last_attempt(cx, offset))
@@ -333,7 +319,7 @@ impl Dispatcher {
                 SettleAction::Fail => self.kill(cx, offset, Death::Rejected),
             }
         }
-        self.count_returns(cx);
+        returns::count(self, cx);
         self.changes.respond_when_committed(cx.outbox, origin, proto::SettleOk { stale_tags });
         Ok(())
     }
@@ -440,6 +426,8 @@ impl Dispatcher {
                 Some(Overdue::Lease(offset)) => {
                     cx.outbox.metrics.work.expired_leases += 1;
                     self.backlog.isolation.lost_alone(offset);
+                    // Another message may have kept the worker busy.
+                    self.backlog.isolation.failing_together(&self.config, cx.state.work.of(self.id), &[offset]);
                     self.fail(cx, offset, None, false);
                 }
                 // A message of another partition may have crashed the member. This one is marked, so that its next
@@ -454,10 +442,10 @@ impl Dispatcher {
                     self.fail(cx, offset, Some(0), was_lost);
                 }
                 Some(Overdue::Returned(offsets)) => self.requeue(offsets),
-                Some(Overdue::Suspects(offsets)) => self.requeue_lost(offsets),
+                Some(Overdue::Suspects(offsets)) => returns::requeue_lost(self, offsets),
                 Some(Overdue::Batch(offsets)) => {
                     cx.outbox.metrics.work.expired_leases += offsets.len() as u64;
-                    self.requeue_lost(offsets);
+                    returns::requeue_lost(self, offsets);
                 }
                 Some(Overdue::Unclaimed(offsets)) => self.backlog.requeue(offsets),
             }
@@ -473,7 +461,7 @@ impl Dispatcher {
             self.members.end_reservations();
         }
         self.expire(cx);
-        self.count_returns(cx);
+        returns::count(self, cx);
         if self.config.exclusive {
             self.members.replace_stopped();
             active_puller::review(self, cx.env);

@@ -4,17 +4,31 @@
 //! delivered alone, so that the next crash identifies it. That takes whole workers out of service, so it ends after a
 //! period, and the suspects then run beside other messages. The period doubles with each loss, until it is long enough
 //! for a message that crashes its worker late.
+//!
+//! A failure that does count may also be a neighbour's fault, because a worker can fail a whole batch for one message.
+//! So the last attempt always has a delivery of its own, which is all that a puller processes at once. A subscriber can
+//! combine deliveries, so messages that have failed together also become suspects for their last attempt.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use lockgate_catalog::TopicConfig;
 use lockgate_wire::MonoTime;
 use roaring::RoaringTreemap;
+
+use crate::service::queue::state::Ledger;
 
 const ISOLATED_FROM_LOSS: u32 = 2;
 const FIRST_PERIOD_MS: u64 = 3_000;
 /// The longest period exceeds the longest lease.
 const MAX_DOUBLINGS: u32 = 14;
+/// A last attempt gets no second period, so its first one is as long as after this many losses: 48 s.
+const LAST_ATTEMPT_LOSSES: u32 = 6;
+
+/// Whether the attempt after these failures shares its delivery with no other message.
+pub(super) fn needs_own_delivery(config: &TopicConfig, failures: u32) -> bool {
+    config.isolate_suspects && failures > 0 && (1..=u64::from(failures) + 1).contains(&config.max_attempts)
+}
 
 /// See the module.
 #[derive(Default)]
@@ -33,6 +47,17 @@ impl Isolation {
     pub(super) fn lost_with_others(&mut self, offset: u64) {
         *self.losses.entry(offset).or_default() += 1;
         self.lost_alone(offset);
+    }
+
+    /// These messages are about to count a failure that any one of them may have caused.
+    pub(super) fn failing_together(&mut self, config: &TopicConfig, ledger: &Ledger, offsets: &[u64]) {
+        for &offset in offsets {
+            if config.isolate_suspects && u64::from(ledger.failure(offset).count) + 2 == config.max_attempts {
+                let losses = self.losses.entry(offset).or_default();
+                *losses = LAST_ATTEMPT_LOSSES.max(*losses);
+                self.lost_alone(offset);
+            }
+        }
     }
 
     /// A suspect's remaining attempts are isolated too.

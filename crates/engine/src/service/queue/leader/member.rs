@@ -137,7 +137,12 @@ impl Member {
 
     /// Whether it holds no message, here or in another partition.
     pub(super) fn is_idle(&self) -> bool {
-        self.leases.is_empty() && !matches!(self.kind, Kind::Puller(Pull { holds_others: true, .. }))
+        self.leases.is_empty() && !self.pull().holds_others
+    }
+
+    /// The options of its Lease request. None is set for a subscriber.
+    pub(super) fn pull(&self) -> Pull {
+        if let Kind::Puller(pull) = self.kind { pull } else { Pull::default() }
     }
 
     /// Whether it is cancelled, or has stopped and settled everything.

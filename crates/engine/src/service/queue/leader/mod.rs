@@ -284,8 +284,7 @@ impl Service for WorkGroups {
     fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
         for dispatcher in self.dispatchers.values_mut() {
             for member in dispatcher.sharers.sessions_detached(outbox, departures) {
-                let released = dispatcher.members.release(member, 0);
-                dispatcher.requeue(released);
+                sharers::lose(dispatcher, member);
                 self.is_runnable = true;
             }
             if let Some(released) = dispatcher.members.sessions_detached(env, outbox, departures) {

@@ -39,6 +39,8 @@ pub(super) struct Batch {
     base: u64,
     end: u64,
     pub(super) append_time: i64,
+    /// The broker has set its records' timestamps.
+    pub(super) is_append_timed: bool,
     records: Vec<(Offset, Record)>,
     is_malformed: bool,
     /// Its size in the log, and the sum of its records' sizes.
@@ -83,12 +85,14 @@ impl Batch {
         let is_malformed = decoded.is_err() && !is_gap;
         // A failure may have taken as long as the largest batch.
         let failed_bytes = if is_malformed { CACHE_BYTES_MAX / 2 } else { 0 };
+        let is_append_timed = decoded.as_ref().is_ok_and(|batch| batch.header.is_append_time());
         let (stated, mut records) =
             decoded.map(|batch| (batch.header.base_offset as u64, batch.records)).unwrap_or_default();
         records.iter_mut().for_each(|(offset, _)| offset.0 = offset.0 - stated + base);
         let sum = records.iter().map(|(_, record)| record_bytes(record)).sum::<usize>();
         let bytes = sum + size_of_val(&records[..]) + failed_bytes + size_of::<Self>();
-        Self { base, end, append_time, records, is_malformed, stored_bytes: (stored_bytes, sum), bytes }
+        let stored_bytes = (stored_bytes, sum);
+        Self { base, end, append_time, is_append_timed, records, is_malformed, stored_bytes, bytes }
     }
 }
 

@@ -1,8 +1,10 @@
-//! Requeues that count as failures, with `count_requeues`.
+//! The messages of lost members, and requeues that count as failures, with `count_requeues`.
 //!
-//! Such a message becomes ready only when its failure is committed. Deliveries wait for that, so it keeps its place.
+//! A counted message becomes ready only when its failure is committed. Deliveries wait for that, so it keeps its place.
 
 use super::changes::Changes;
+use super::dispatcher::Dispatcher;
+use crate::service::leader::Leader;
 
 #[derive(Default)]
 pub(super) struct Returns {
@@ -17,16 +19,29 @@ impl Returns {
         self.offsets.extend(offsets);
     }
 
-    pub(super) fn take(&mut self) -> Vec<u64> {
-        std::mem::take(&mut self.offsets)
-    }
-
-    /// The latest decision counts a requeue.
-    pub(super) fn counted(&mut self, changes: &Changes) {
-        self.decision = changes.decided();
-    }
-
     pub(super) fn is_pending(&self, changes: &Changes) -> bool {
         !changes.is_committed(self.decision)
+    }
+}
+
+/// Takes back the messages of a lost member.
+pub(super) fn requeue_lost(group: &mut Dispatcher, offsets: Vec<u64>) {
+    if group.config.isolate_suspects {
+        offsets.iter().for_each(|offset| group.backlog.isolation.lost_with_others(*offset));
+    }
+    group.requeue(offsets);
+}
+
+/// Decides the failures of the messages that were returned since the last call.
+pub(super) fn count(group: &mut Dispatcher, cx: &mut Leader<'_>) {
+    let mut offsets = std::mem::take(&mut group.returns.offsets);
+    // Any other was discarded meanwhile.
+    offsets.retain(|offset| group.backlog.taken.contains(*offset));
+    if offsets.len() > 1 {
+        group.backlog.isolation.failing_together(&group.config, cx.state.work.of(group.id), &offsets);
+    }
+    for offset in offsets {
+        group.fail(cx, offset, Some(0), false);
+        group.returns.decision = group.changes.decided();
     }
 }

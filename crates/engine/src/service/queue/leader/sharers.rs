@@ -11,6 +11,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime};
 use super::changes::Decision;
 use super::dispatcher::Dispatcher;
 use super::lease_log::log_ended;
+use super::returns::requeue_lost;
 use crate::api::{Departure, Departures, Origin, SessionRef};
 use crate::runtime::Outbox;
 use crate::service::leader::Leader;
@@ -128,6 +129,17 @@ pub(super) fn acknowledge(
         cx.outbox.metrics.work.settles[counted as usize] += 1;
     }
     Ok(())
+}
+
+/// Ends the leases of a consumer whose connection has ended before its session. It may have crashed.
+pub(super) fn lose(group: &mut Dispatcher, member: u64) {
+    let is_isolated = group.members.get(member).is_some_and(|one| one.is_isolated);
+    let offsets = group.members.release(member, 0);
+    if !is_isolated {
+        return requeue_lost(group, offsets);
+    }
+    offsets.iter().for_each(|offset| group.backlog.isolation.lost_alone(*offset));
+    group.returns.add(offsets);
 }
 
 /// Ends a consumer's poll, its leases, and its role in an exclusive group.
