@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::features::COMPACTION;
-use lockgate_tasks::{Calls, Clock, TypedCall};
+use lockgate_tasks::{Calls, Clock, RetryPolicy, TypedCall};
 use lockgate_wire::op::Body;
 use lockgate_wire::typed::{Outcome, Request};
-use lockgate_wire::{MonoTime, WallMs, proto};
+use lockgate_wire::{Error, ErrorKind, MonoTime, WallMs, proto};
 
 use crate::handlers::share::ShareSession;
 use crate::handlers::{Enlistment, Fetcher, Login, Pipelines};
@@ -20,6 +20,9 @@ use crate::topics::Topics;
 use crate::{Environment, ToEngine};
 
 pub(crate) type Cx = Rc<Context>;
+
+/// It outlasts a stall and an election, but not much more, because the connection's heartbeats wait meanwhile.
+const STALL: RetryPolicy = RetryPolicy::every(25, 2_000);
 
 /// Whether every node knows the compaction settings and publishes for any partitioning. A standalone node always does.
 pub(crate) fn has_compaction(view: &ClusterView) -> bool {
@@ -89,6 +92,12 @@ impl Context {
     /// Queues a native request at once. Requests reach the engine in the order of these calls.
     pub(crate) fn call<B: Into<Request>, A: Body>(&self, request: B) -> TypedCall<A> {
         self.calls.call(ToEngine::Request(request.into())).into()
+    }
+
+    /// For a request that Kafka's clients may not repeat. It waits while the partition has no leader with a lease.
+    pub(crate) async fn call_through_stall<B: Into<Request> + Clone, A: Body>(&self, request: B) -> Result<A, Error> {
+        let is_stalled = |error: &Error| error.kind == ErrorKind::LeaderUnknown;
+        STALL.run(&self.clock, || self.call::<B, A>(request.clone()), is_stalled).await
     }
 
     pub(crate) fn view(&self) -> Arc<ClusterView> {

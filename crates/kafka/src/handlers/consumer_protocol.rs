@@ -123,7 +123,9 @@ async fn send(cx: &Cx, mut beat: ConsumerHeartbeat, assignor: Option<String>) ->
         short.clone_into(name);
     }
     (beat.group, beat.topic_id, beat.partition) = (group.name, group.topic_id, group.partition);
-    let response: ConsumerHeartbeatOk = cx.call(beat).await.map_err(Failure::of_group)?;
+    let is_leave = beat.epoch < 0;
+    let response = if is_leave { cx.call_through_stall(beat).await } else { cx.call(beat).await };
+    let response: ConsumerHeartbeatOk = response.map_err(Failure::of_group)?;
     let code = match response.outcome() {
         ConsumerOutcome::Done => return Ok(response),
         ConsumerOutcome::FencedEpoch => Code::FencedMemberEpoch,

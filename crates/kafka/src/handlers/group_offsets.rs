@@ -47,12 +47,12 @@ pub(super) fn check_partition(topic: &Outcome<Topic>, index: i32) -> Outcome<u64
 /// Negative offsets are skipped until the cluster has finalized their feature.
 async fn store(cx: &Cx, mut commit: proto::CommitOffsets) -> NativeResult<proto::CommitOffsetsOk> {
     if commit.offsets.iter().any(|offset| offset.negative < 0) {
-        match cx.call(commit.clone()).await {
+        match cx.call_through_stall(commit.clone()).await {
             Err(error) if error.kind == ErrorKind::NotSupported => commit.offsets.retain(|offset| offset.negative == 0),
             stored => return stored,
         }
     }
-    if commit.offsets.is_empty() { Ok(proto::CommitOffsetsOk {}) } else { cx.call(commit).await }
+    if commit.offsets.is_empty() { Ok(proto::CommitOffsetsOk {}) } else { cx.call_through_stall(commit).await }
 }
 
 pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {

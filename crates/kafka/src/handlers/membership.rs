@@ -42,6 +42,7 @@ impl Member {
     /// Takes a step, and repeats it for as long as it is pending.
     async fn step(&self, cx: &Cx, step: Step) -> Outcome<ClassicGroupOk> {
         let is_join = matches!(step, Step::Join(_));
+        let is_leave = matches!(step, Step::Leave(_));
         let failure = |error| match Failure::of_group(error) {
             // Clients retry this code only for a join.
             Failure { code: Code::CoordinatorLoadInProgress, message } if !is_join => {
@@ -55,7 +56,9 @@ impl Member {
         let request =
             proto::ClassicGroup { topic_id, partition, group, member, instance_id, generation, step: Some(step) };
         loop {
-            let response: ClassicGroupOk = cx.call(request.clone()).await.map_err(failure)?;
+            let attempt = request.clone();
+            let response = if is_leave { cx.call_through_stall(attempt).await } else { cx.call(attempt).await };
+            let response: ClassicGroupOk = response.map_err(failure)?;
             let code = match response.outcome() {
                 ClassicOutcome::Done => return Ok(response),
                 ClassicOutcome::Pending => continue,

@@ -9,7 +9,8 @@ use lockgate_wire::queue::MAX_PREFETCH;
 use uuid::Uuid;
 
 use super::Group;
-use super::lane::{Budget, failure};
+use super::acknowledgement::RETRY_MS;
+use super::lane::Budget;
 use super::records::Acquired;
 use super::session::{Key, ShareSession};
 use crate::context::Cx;
@@ -168,9 +169,12 @@ impl Request {
                 parts.entry(key).or_default().records = records;
             }
         }
+        let deadline = cx.clock.now().plus_ms(RETRY_MS);
         for (key, call) in calls {
-            if let Err(error) = call.await {
-                parts.entry(key).or_default().acknowledged = Err(failure(error));
+            let part = parts.entry(key).or_default();
+            let acquired = part.records.as_ref().map_or(&[][..], |acquired| &acquired.runs[..]);
+            if let Err(failure) = call.outcome(cx, acquired, deadline).await {
+                part.acknowledged = Err(failure);
             }
         }
         if let Some(session) = slot.take_if(|_| self.epoch == CLOSING_EPOCH) {

@@ -28,6 +28,13 @@ pub(super) struct Budget {
     pub(super) bytes: usize,
 }
 
+/// What else a response may contain. A suspect record is leased only for a response that has no others.
+#[derive(Clone, Copy)]
+pub(super) struct Neighbours {
+    pub(super) spans_partitions: bool,
+    pub(super) holds_others: bool,
+}
+
 pub(super) struct Lane {
     /// Names the partition, the group and the member.
     target: ShareWork,
@@ -58,9 +65,19 @@ impl Lane {
         }
     }
 
-    /// Leases records if some are known to be ready.
-    pub(super) async fn acquire(&mut self, cx: &Cx, budget: Budget) -> Outcome<Option<Acquired>> {
-        self.advance(cx, budget).await.map_err(|error| {
+    /// Whether records are known to be ready.
+    pub(super) fn is_ready(&self) -> bool {
+        matches!(self.state, State::Ready)
+    }
+
+    /// Leases records if some are known to be ready. It stays ready if they may need a response of their own.
+    pub(super) async fn acquire(
+        &mut self,
+        cx: &Cx,
+        budget: Budget,
+        neighbours: Neighbours,
+    ) -> Outcome<Option<Acquired>> {
+        self.advance(cx, budget, neighbours).await.map_err(|error| {
             self.state = State::Due(cx.clock.now().plus_ms(FAILED_PAUSE_MS));
             let is_compacted =
                 cx.view().topic(TopicId(self.target.topic_id)).is_some_and(|topic| topic.config.compacts());
@@ -75,7 +92,7 @@ impl Lane {
         })
     }
 
-    async fn advance(&mut self, cx: &Cx, budget: Budget) -> Result<Option<Acquired>, Error> {
+    async fn advance(&mut self, cx: &Cx, budget: Budget, neighbours: Neighbours) -> Result<Option<Acquired>, Error> {
         let paused = || State::Due(cx.clock.now().plus_ms(EMPTY_PAUSE_MS));
         match &self.state {
             State::Due(at) if cx.clock.has_reached(*at) => self.wait(cx),
@@ -84,7 +101,7 @@ impl Lane {
             }
             _ => {}
         }
-        if !matches!(self.state, State::Ready) {
+        if !self.is_ready() {
             return Ok(None);
         }
         let ShareWork { topic_id, partition, group, member, .. } = self.target.clone();
@@ -98,11 +115,13 @@ impl Lane {
             max_bytes,
             is_named: true,
             is_shared: true,
+            spans_partitions: neighbours.spans_partitions,
+            holds_others: neighbours.holds_others,
             ..Default::default()
         };
         let (LeaseOk { leases, ready }, payload) = cx.calls.call(ToEngine::Request(lease.into())).await?.into_body()?;
         let Some(leases) = leases else {
-            self.state = paused();
+            self.state = if neighbours.holds_others { State::Ready } else { paused() };
             return Ok(None);
         };
         if ready == 0 {

@@ -79,10 +79,13 @@ async fn send(
     let response = ShareGroupHeartbeatResponse::default().with_member_id(Some(text(&member.id)));
     // An error about the group comes first, and a refused member does not join.
     let checked = check_visible(&group, &member.topics).await.and_then(|()| check_consumable(&group, &member.topics));
+    let is_leave = member.epoch < 0;
     let (has_topics, validate_only) = (topics.is_some(), checked.is_err());
     let beat =
         proto::ShareGroup { member: Some(member), has_topics, validate_only, ..group.request(ShareStep::Heartbeat) };
-    let ShareGroupOk { members, configs, .. } = cx.call(beat).await.map_err(|error| match error.kind {
+    let outcome: NativeResult<ShareGroupOk> =
+        if is_leave { cx.call_through_stall(beat).await } else { cx.call(beat).await };
+    let ShareGroupOk { members, configs, .. } = outcome.map_err(|error| match error.kind {
         ErrorKind::MemberFenced => Failure::new(Code::FencedMemberEpoch, error.message),
         _ => Failure::of_group(error),
     })?;

@@ -1,5 +1,6 @@
 //! Share groups (KIP-932). In each of its topics, a share group is the work group of the same name.
 
+mod acknowledgement;
 pub(super) mod configs;
 mod fetch;
 mod lane;

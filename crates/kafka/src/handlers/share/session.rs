@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_tasks::TypedCall;
 use lockgate_wire::proto::{ShareAck, ShareWork, ShareWorkOk};
 use lockgate_wire::share::LOCK_MS;
 use lockgate_wire::{MonoTime, TopicId};
 use uuid::Uuid;
 
 use super::Group;
-use super::lane::{Budget, Lane};
+use super::acknowledgement::Acknowledgement;
+use super::lane::{Budget, Lane, Neighbours};
 use super::records::Acquired;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome};
@@ -88,8 +88,8 @@ impl ShareSession {
         key: Key,
         acks: Vec<ShareAck>,
         start: MonoTime,
-    ) -> Outcome<TypedCall<ShareWorkOk>> {
-        self.check(cx, key, start).await.map(|()| cx.call(ShareWork { acks, ..self.target(key) }))
+    ) -> Outcome<Acknowledgement> {
+        self.check(cx, key, start).await.map(|()| Acknowledgement::send(cx, ShareWork { acks, ..self.target(key) }))
     }
 
     /// Releases what the member still holds. Where that fails, the leases expire.
@@ -124,6 +124,7 @@ impl ShareSession {
             }
         }
         let deadline = start.plus_ms(max_wait_ms);
+        let mut neighbours = Neighbours { spans_partitions: self.lanes.len() > 1, holds_others: false };
         loop {
             let mut turns = Vec::from_iter(
                 self.lanes.iter_mut().filter(|(key, lane)| !refused.contains_key(key) && lane.is_runnable(cx)),
@@ -134,10 +135,16 @@ impl ShareSession {
                 if budget.records == 0 || budget.bytes == 0 {
                     break;
                 }
-                let Some(part) = lane.acquire(cx, budget).await.transpose() else { continue };
+                let part = match lane.acquire(cx, budget, neighbours).await.transpose() {
+                    Some(part) => part,
+                    // The next response starts with this partition.
+                    None if lane.is_ready() => break,
+                    None => continue,
+                };
                 if let Ok(acquired) = &part {
+                    neighbours.holds_others = true;
                     budget = Budget {
-                        records: budget.records.saturating_sub(acquired.count()),
+                        records: if acquired.is_isolated { 0 } else { budget.records.saturating_sub(acquired.count()) },
                         bytes: budget.bytes.saturating_sub(acquired.bytes()),
                     };
                     cx.fetching_bytes.set(cx.fetching_bytes.get() + acquired.bytes());
