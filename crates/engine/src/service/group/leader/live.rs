@@ -178,8 +178,9 @@ impl LiveGroup {
 
     /// The group as it is described, if its members differ from the stored ones.
     pub(super) fn preview(&self, stored: Option<&Group>) -> Option<Group> {
+        let has_members = self.members() > 0 || stored.is_some_and(|group| !group.members.is_empty());
         match &self.protocol {
-            Protocol::Classic(roster) if roster.members() > 0 && !roster.is_settled() => Some(roster.preview(stored)),
+            Protocol::Classic(roster) if has_members && !roster.is_settled() => Some(roster.preview(stored)),
             _ => None,
         }
     }

@@ -60,6 +60,8 @@ pub(super) struct ClassicRoster {
     /// One entry is in flight at a time.
     in_flight: Option<LogIndex>,
     retry_at: Option<MonoTime>,
+    /// The members that have left, each with its request, until their removal is committed.
+    leaving: Vec<(String, Origin)>,
 }
 
 pub(super) fn outcome(outcome: ClassicOutcome) -> ClassicGroupOk {
@@ -82,6 +84,7 @@ impl ClassicRoster {
             needs_plan: true,
             in_flight: None,
             retry_at: None,
+            leaving: Vec::new(),
         };
         if !is_assigned(group) {
             roster.rebalance(cx.now());
@@ -110,7 +113,7 @@ impl ClassicRoster {
     pub(super) fn is_settled(&self) -> bool {
         self.phase == Phase::Stable
             && self.assigned.is_empty()
-            && self.in_flight.is_none()
+            && !self.has_requests()
             && self.seats.values().all(|seat| seat.poll.is_none())
     }
 
@@ -121,12 +124,11 @@ impl ClassicRoster {
     }
 
     pub(super) fn is_unused(&self) -> bool {
-        self.seats.is_empty() && !self.needs_plan && self.in_flight.is_none()
+        self.seats.is_empty() && !self.needs_plan && !self.has_requests()
     }
 
-    /// A leave is acknowledged at once, so a graceful shutdown has only its entry to wait for.
     pub(super) fn has_requests(&self) -> bool {
-        self.in_flight.is_some()
+        self.in_flight.is_some() || !self.leaving.is_empty()
     }
 
     /// Tells a member whose generation is not stored yet apart from one that was dropped.
@@ -171,7 +173,8 @@ impl ClassicRoster {
             Some(Step::Join(join)) => return self.join(cx, origin, (id, replaced), join),
             Some(Step::Leave(_)) => {
                 self.remove(cx.env, cx.outbox, &id);
-                ClassicOutcome::Done
+                self.leaving.push((id, origin));
+                return Ok(());
             }
             _ if !self.is_current(&id, generation) => ClassicOutcome::StaleGeneration,
             Some(Step::Sync(sync)) => return self.sync(cx.env, cx.outbox, origin, &id, sync),
@@ -340,11 +343,26 @@ impl ClassicRoster {
                 self.complete_join(cx.env, cx.outbox);
             }
         }
+        self.confirm_leaves(cx);
         self.retry_at.take_if(|at| *at <= now);
         let has_proposed = self.needs_plan && self.in_flight.is_none() && self.retry_at.is_none() && self.propose(cx);
         self.respond(cx);
         self.bytes = self.seats.values().map(Seat::size).sum();
         has_proposed
+    }
+
+    /// Without disk space, a leave holds only as long as this coordinator does.
+    fn confirm_leaves(&mut self, cx: &mut Leader<'_>) {
+        // The entry in flight may store the member.
+        if self.leaving.is_empty() || self.in_flight.is_some() {
+            return;
+        }
+        let (stored, is_full) = (cx.state.groups.get(&self.name), cx.check_space().is_err());
+        let is_pending =
+            |id: &String| !self.seats.contains_key(id) && stored.is_some_and(|group| group.members.contains_key(id));
+        for (_, origin) in self.leaving.extract_if(.., |(id, _)| is_full || !is_pending(id)) {
+            cx.outbox.respond(origin, outcome(ClassicOutcome::Done));
+        }
     }
 
     fn complete_join(&mut self, env: &Env, outbox: &mut Outbox) {
@@ -472,8 +490,9 @@ impl ClassicRoster {
         self.seats.values_mut().for_each(|seat| seat.reject(outbox, error));
     }
 
-    /// Joins and syncs can be repeated, so none has an unknown outcome.
+    /// Every step can be repeated, so none has an unknown outcome.
     pub(super) fn end(mut self, outbox: &mut Outbox, error: &Error, _unknown: &Error) {
         self.reject_heartbeats(outbox, error);
+        self.leaving.into_iter().for_each(|(_, origin)| outbox.reject(origin, error));
     }
 }
