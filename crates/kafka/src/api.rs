@@ -81,6 +81,26 @@ pub(crate) fn is_produce(request: &[u8]) -> bool {
     request.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
 }
 
+/// Whether it is an administrative request that reads this broker's view before any listing has refreshed that.
+fn reads_view(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::Metadata
+            | ApiKey::DescribeCluster
+            | ApiKey::DescribeAcls
+            | ApiKey::DeleteAcls
+            | ApiKey::DescribeUserScramCredentials
+            | ApiKey::DescribeProducers
+            | ApiKey::CreatePartitions
+            | ApiKey::ListGroups
+            | ApiKey::DeleteGroups
+            | ApiKey::ShareGroupDescribe
+            | ApiKey::DescribeShareGroupOffsets
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
+    )
+}
+
 /// Serves one request, and returns its response with the length, if it gets one.
 pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
     if cx.login.borrow().expects_raw_token() {
@@ -115,6 +135,8 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
     let is_login = matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
     if !is_login && topics::namespace(&cx).await.is_err() {
         reader.max_items = MAX_ANONYMOUS_ITEMS;
+    } else if is_supported && reads_view(api) {
+        topics::refresh_view(&cx).await;
     }
     let body = match api {
         _ if !is_supported => unsupported::reject(api, &mut reader),

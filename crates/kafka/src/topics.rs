@@ -130,6 +130,13 @@ pub(crate) async fn coordinators(cx: &Cx) -> NativeResult<proto::TopicTopology> 
     }
 }
 
+/// Waits until this broker's view has every confirmed change, as it does before any listing. After an error, the
+/// request's own calls report the cause.
+pub(crate) async fn refresh_view(cx: &Cx) {
+    let nothing = proto::ListTopics { after: char::MAX.into(), limit: 1 };
+    cx.call::<_, proto::ListTopicsOk>(nothing).await.ok();
+}
+
 /// The names and ids of the namespace's streams and queues that the principal can see.
 pub(crate) async fn list(cx: &Cx, namespace: &Namespace) -> NativeResult<Vec<(String, u64)>> {
     let (mut all, mut after) = (Vec::new(), namespace.0.to_string());

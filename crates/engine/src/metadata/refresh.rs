@@ -1,13 +1,16 @@
-//! Metadata refresh before a negative response.
+//! Metadata refresh before a negative response or an administrative read.
 //!
 //! Another node may just have created a topic or granted a permission. Before a client is told that something does not
-//! exist or is forbidden, this node catches up with the catalog's leader and tries the request again.
+//! exist or is forbidden, or gets a description or a listing, this node catches up with the catalog's leader and tries
+//! the request again.
 
 use lockgate_wire::{Error, ErrorKind, MonoTime, proto};
 
-use crate::api::{NO_LEADER_ADVICE, close_reason};
+use crate::admission::{Admitted, Query};
+use crate::api::{NO_LEADER_ADVICE, SessionKey, close_reason};
 use crate::config::limits::REFRESH_BACKOFF_MS;
 use crate::runtime::Env;
+use crate::session::Sessions;
 
 /// What a shard knows about the freshness of its view.
 #[derive(Default)]
@@ -20,7 +23,23 @@ pub(crate) struct Refresh {
 impl Refresh {
     /// Whether this error may be out of date, and the request has not been retried yet.
     pub(crate) fn is_needed(&self, env: &Env, error: &Error) -> bool {
-        env.node.shares_catalog() && depends_on_view(error) && self.retrying.is_none() && !self.is_in_doubt(env)
+        depends_on_view(error) && self.may_start(env)
+    }
+
+    /// Whether this request reports the view, and has to wait for a refresh. If that fails, it is served all the same.
+    pub(crate) fn precedes(&self, env: &Env, sessions: &Sessions, key: SessionKey, admitted: &Admitted<'_>) -> bool {
+        let is_read = match admitted {
+            // Every login asks for its identity, which must not depend on the controller.
+            Admitted::Query(query) => !matches!(query, Query::OwnIdentity),
+            Admitted::Describe { .. } | Admitted::Quotas { .. } | Admitted::CheckTopic => true,
+            _ => false,
+        };
+        // A routing session lists only to check its routing lease, for each publish.
+        is_read && sessions.get(key).is_some_and(|session| !session.routes_publishes) && self.may_start(env)
+    }
+
+    fn may_start(&self, env: &Env) -> bool {
+        env.node.shares_catalog() && self.retrying.is_none() && !self.is_in_doubt(env)
     }
 
     /// Whether a refresh has just failed. Requests then do not each wait for one of their own.

@@ -78,6 +78,9 @@ impl Shard {
         };
         let origin = self.origin(key, &incoming, admitted.as_ref().map(|(_, admitted)| admitted));
         self.sessions.charge(origin);
+        if admitted.as_ref().is_ok_and(|(_, one)| self.refresh.precedes(&self.env, &self.sessions, key, one)) {
+            return self.refresh_for(origin, incoming);
+        }
         let Err(error) = admitted.and_then(|(request, admitted)| self.dispatch(origin, request, admitted)) else {
             return;
         };

@@ -66,6 +66,37 @@ fn nobody_is_told_for_good_that_a_topic_is_not_there_by_a_node_that_may_be_behin
     assert_eq!(error.kind, ErrorKind::TopicNotFound);
 }
 
+fn list_topics(rig: &mut Rig, node: usize) -> u64 {
+    let id = rig.cluster.node(node).send(rig.connections[node], &proto::ListTopics::default(), Bytes::new());
+    rig.cluster.run();
+    id
+}
+
+fn listed_topics(rig: &mut Rig, node: usize, id: u64) -> Option<usize> {
+    let response = rig.cluster.node(node).answer(rig.connections[node], id)?;
+    Some(response.unwrap().message::<proto::ListTopicsOk>().unwrap().topics.len())
+}
+
+#[test]
+fn a_listing_has_what_another_node_has_confirmed() {
+    let (mut rig, behind) = behind();
+    let id = list_topics(&mut rig, behind);
+    assert_eq!(listed_topics(&mut rig, behind, id), None);
+    rig.cluster.node(behind).release();
+    rig.cluster.run();
+    assert_eq!(listed_topics(&mut rig, behind, id), Some(2));
+}
+
+#[test]
+fn a_node_that_cannot_catch_up_lists_what_it_has() {
+    let (mut rig, behind) = behind();
+    let id = list_topics(&mut rig, behind);
+    rig.cluster.advance(600);
+    assert_eq!(listed_topics(&mut rig, behind, id), Some(1));
+    let id = list_topics(&mut rig, behind);
+    assert_eq!(listed_topics(&mut rig, behind, id), Some(1), "the next listing does not wait again");
+}
+
 /// After a reconnect a client lists a subscription of a topic that the node knows, and one of a topic that it does not know yet.
 fn list_subscriptions(rig: &mut Rig, behind: usize) -> u64 {
     let id = ask_for(rig, 0, "new");

@@ -144,7 +144,9 @@ async fn look_up(cx: &Cx, id: &str) -> NativeResult<Option<Described>> {
 
 /// Returns the topic's id too.
 async fn producers(cx: &Cx, name: &str, index: i32, only_open: bool) -> Outcome<(u64, Vec<proto::ProducerInfo>)> {
-    let (topic, mut all) = (topics::find(cx, name).await.map_err(Failure::of_read)?, Vec::<proto::ProducerInfo>::new());
+    // The connection's cache may have an earlier topic of that name.
+    let topic = topics::Topic::from(&topics::look_up(cx, name).await.map_err(Failure::of_read)?);
+    let mut all = Vec::<proto::ProducerInfo>::new();
     while all.len() <= MAX_LISTED {
         let after = all.last().map_or(0, |last| last.id);
         let request = proto::ListProducers { topic_id: topic.id, partition: index as u32, after, only_open };
