@@ -1,9 +1,10 @@
-"""Invalid acknowledgements get Kafka's errors, and settle nothing."""
+"""Share groups reject invalid acknowledgements, and redeliver records, as Kafka does."""
 
 import itertools
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME, AcknowledgeType, Producer, ShareConsumer
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
 from kafka_acls.codec import call
 from kafka_api.probe import new_topic
@@ -58,3 +59,33 @@ def test_invalid_acknowledgements(request, system, version):
             "repeated": (acknowledge(held, held), 0 if system == "kafka" else INVALID_RECORD_STATE),
         }
         assert {case: found for case, (found, expected) in errors.items() if found != expected} == {}
+
+
+@pytest.mark.parametrize("system", ["kafka", "lockgate"])
+def test_the_neighbours_of_a_bad_record_arrive_with_their_timestamp_type(request, system):
+    name, config = "rows", {"bootstrap.servers": request.getfixturevalue(system).address}
+    admin, producer = AdminClient(config), Producer(config | {"linger.ms": 500})
+    admin.create_topics([NewTopic(name, 1, config={"message.timestamp.type": "LogAppendTime"})])[name].result(PATIENCE)
+    earliest = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
+    group = ConfigResource(ResourceType.GROUP, name, incremental_configs=[earliest])
+    admin.incremental_alter_configs([group])[group].result(PATIENCE)
+    for number in range(20):
+        producer.produce(name, "bad" if number == 7 else "good", partition=0)
+    assert producer.flush(PATIENCE) == 0
+    consumer, stored = ShareConsumer(config | {"group.id": name, "share.acknowledgement.mode": "explicit"}), {}
+    consumer.subscribe([name])
+
+    def store_all_or_none():
+        batch = list(consumer.poll(0.3))
+        fails = any(record.value() == b"bad" for record in batch)
+        for record in batch:
+            consumer.acknowledge(record, AcknowledgeType.RELEASE if fails else AcknowledgeType.ACCEPT)
+        assert not any(consumer.commit_sync(PATIENCE).values())
+        stored.update({record.offset(): record.timestamp()[0] for record in batch if not fails})
+        return len(stored) == 19
+
+    try:
+        until(store_all_or_none)
+    finally:
+        consumer.close()
+    assert set(stored.values()) == {TIMESTAMP_LOG_APPEND_TIME}

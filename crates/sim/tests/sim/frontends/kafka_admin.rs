@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
 };
 use lockgate_sim::frontends::Protocol;
 use lockgate_sim::frontends::kafka::{self, text};
+use lockgate_wire::proto;
 
 use super::kafka_records::{fetch, produce};
 use super::{Fixture, layouts};
@@ -30,6 +31,22 @@ fn private_brokers_are_reached_but_never_named() {
     }
     let response = fixture.call(client, &kafka::produce(&topic, (0..6).map(|partition| (partition, batch(&["a"])))));
     assert_eq!(response.responses[0].partition_responses.iter().map(|one| one.error_code).collect::<Vec<_>>(), [0; 6]);
+}
+
+#[test]
+fn metadata_lacks_a_topic_that_another_broker_has_deleted() {
+    let mut fixture = Fixture::new(Layout::Direct);
+    fixture.kafka_topic(1, &[]);
+    let operator = fixture.brokers.connect_to(0);
+    let controller = fixture.brokers.cluster.catalogs_leader(0, operator.connection);
+    let operator = fixture.brokers.connect_to(controller);
+    let distant = (controller + 1) % 3;
+    let client = fixture.connect(Protocol::Kafka, distant);
+    assert_eq!(fixture.call(client, &kafka::metadata("t")).topics[0].error_code, 0);
+    fixture.brokers.cluster.slow_links = (vec![distant], 50);
+    fixture.brokers.ask::<_, proto::DeleteTopicOk>(&operator, &proto::DeleteTopic { name: "t".into() }).unwrap();
+    let code = fixture.call(client, &kafka::metadata("t")).topics[0].error_code;
+    assert_eq!(Code::try_from_code(code), Some(Code::UnknownTopicOrPartition));
 }
 
 #[test]

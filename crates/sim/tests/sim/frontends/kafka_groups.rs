@@ -1,7 +1,7 @@
 //! Classic consumer groups, with the Java client's default timeouts.
 
 use kafka_protocol::ResponseError as Code;
-use kafka_protocol::messages::JoinGroupRequest;
+use kafka_protocol::messages::{DescribeGroupsRequest, JoinGroupRequest};
 use lockgate_engine::Input;
 use lockgate_sim::frontends::Protocol;
 use lockgate_sim::frontends::kafka::{self, Member, SESSION_TIMEOUT_MS};
@@ -86,6 +86,34 @@ fn a_member_that_leaves_releases_its_partitions_at_once() {
         assert_eq!(first.heartbeat(&mut fixture), Some(Code::RebalanceInProgress));
         assert_eq!(rebalance(&mut fixture, [&mut first]), [[0, 1, 2, 3]]);
     }
+}
+
+#[test]
+fn a_group_is_empty_once_the_last_leave_is_acknowledged() {
+    for is_failing_over in [false, true] {
+        let mut fixture = Fixture::new(Layout::Direct);
+        let Consumer { mut client, member } = Consumer::first(&mut fixture);
+        fixture.brokers.cluster.slow_links = (vec![fixture.brokers.leader(coordinator())], 20);
+        assert_eq!(fixture.call(client, &member.leave()).error_code, 0);
+        if is_failing_over {
+            fixture.fail_over(coordinator());
+            client = fixture.connect_for(Protocol::Kafka, coordinator());
+        }
+        let describe = DescribeGroupsRequest::default().with_groups(vec![kafka::text("g").into()]);
+        let group = fixture.call(client, &describe).groups.remove(0);
+        assert_eq!((&*group.group_state, group.members.len()), ("Empty", 0));
+    }
+}
+
+#[test]
+fn a_commit_and_a_leave_outlast_a_short_stall() {
+    // An election may follow, which only a gateway hides.
+    let mut fixture = Fixture::new(Layout::Gateway);
+    let Consumer { client, member } = Consumer::first(&mut fixture);
+    let committed = fixture.call_in_stall(client, &member.commit(&[(0, 5)].into()), coordinator(), 360);
+    assert_eq!(committed.topics[0].partitions[0].error_code, 0);
+    fixture.advance(2_000);
+    assert_eq!(fixture.call_in_stall(client, &member.leave(), coordinator(), 360).error_code, 0);
 }
 
 #[test]

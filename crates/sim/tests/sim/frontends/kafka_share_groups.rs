@@ -4,9 +4,10 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
+use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition};
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, GroupId, TopicName};
 use lockgate_sim::frontends::Protocol;
-use lockgate_sim::frontends::kafka::{metadata, text};
+use lockgate_sim::frontends::kafka::{self, metadata, text};
 use lockgate_sim::frontends::kafka_share::Ack::{self, Accept, Reject, Release};
 use lockgate_sim::frontends::kafka_share::{ShareMember, acquired};
 use lockgate_wire::proto;
@@ -23,7 +24,12 @@ struct Consumer {
 impl Consumer {
     /// Its group starts at offset 1, and has three records.
     fn join(fixture: &mut Fixture) -> Self {
-        let (client, topic) = fixture.kafka_topic(1, &[]);
+        Self::join_among(fixture, 1)
+    }
+
+    /// The same for the first of these partitions.
+    fn join_among(fixture: &mut Fixture, partitions: i32) -> Self {
+        let (client, topic) = fixture.kafka_topic(partitions, &[]);
         produce(fixture, client, &topic, batch(&["earlier"])).unwrap();
         let member = ShareMember::new("g", "m", topic.clone());
         assert!((0..100).any(|_| {
@@ -65,6 +71,119 @@ fn only_a_released_record_returns_and_only_up_to_the_delivery_limit() {
             assert_eq!(consumer.ack(fixture, &[(2, Release)]), None);
         }
         assert_eq!(consumer.fetch(fixture, 9), []);
+    }
+}
+
+#[test]
+fn a_record_that_fails_its_fetch_takes_no_other_along() {
+    for layout in [Layout::Standalone, Layout::Gateway] {
+        let fixture = &mut Fixture::new(layout);
+        let Consumer { client, mut member } = Consumer::join_among(fixture, 2);
+        let topic = fixture.call(client, &metadata("t")).topics.remove(0);
+        fixture.call(client, &kafka::produce(&topic, [(1, batch(&["d", "poison", "e"]))]));
+        let (mut acks, mut stored) = ([Vec::new(), Vec::new()], Vec::new());
+        for _ in 0..30 {
+            let mut request = member.fetch(9, &[]);
+            let partition = |(index, batches): (i32, &mut Vec<AcknowledgementBatch>)| {
+                let batches = std::mem::take(batches);
+                FetchPartition::default().with_partition_index(index).with_acknowledgement_batches(batches)
+            };
+            request.topics[0].partitions = (0..).zip(&mut acks).map(partition).collect();
+            // Both partitions are ready for each fetch.
+            fixture.advance(100);
+            let mut records = Vec::new();
+            for one in fixture.call(client, &request).responses.into_iter().flat_map(|topic| topic.partitions) {
+                assert_eq!((one.error_code, one.acknowledge_error_code), (0, 0));
+                records
+                    .extend(acquired(&one).into_iter().map(|(offset, _, value)| (one.partition_index, offset, value)));
+            }
+            let ack = if records.iter().any(|(.., value)| value == "poison") { Release } else { Accept };
+            for (index, offset, value) in records {
+                let batch = AcknowledgementBatch::default().with_first_offset(offset).with_last_offset(offset);
+                acks[index as usize].push(batch.with_acknowledge_types(vec![ack as i8]));
+                stored.extend((ack == Accept).then_some(value));
+            }
+        }
+        stored.sort();
+        assert_eq!(stored, ["a", "b", "c", "d", "e"]);
+    }
+}
+
+#[test]
+fn a_record_that_crashes_its_consumers_takes_no_other_along() {
+    const POISON: i64 = 2;
+    // A work group that was created earlier keeps its settings, and does not count a lost consumer's batch.
+    for is_own in [true, false] {
+        let fixture = &mut Fixture::new(Layout::Standalone);
+        let mut consumer = Consumer::join(fixture);
+        if !is_own {
+            let group = proto::ChangeWorkGroup { topic: "t".into(), group: "g".into(), ..Default::default() };
+            let set = [("max_attempts".into(), "3".into())].into();
+            for change in [
+                proto::ChangeWorkGroup { delete: true, ..group.clone() },
+                proto::ChangeWorkGroup { create: true, set, ..group },
+            ] {
+                fixture.brokers.manage::<_, proto::ChangeWorkGroupOk>(&change).unwrap();
+            }
+        }
+        let (mut accepted, mut crashes) = (Vec::new(), 0);
+        for _ in 0..20 {
+            let offsets = Vec::from_iter(consumer.fetch(fixture, 9).into_iter().map(|(offset, _)| offset));
+            if offsets.contains(&POISON) {
+                crashes += 1;
+                let id = fixture.sockets[consumer.client.0].take().unwrap().id;
+                fixture.brokers.cluster.node(0).disconnect(id);
+                consumer = consumer.another(fixture);
+            } else if !offsets.is_empty() {
+                let acks = Vec::from_iter(offsets.iter().map(|offset| (*offset, Accept)));
+                assert_eq!(consumer.ack(fixture, &acks), None);
+                accepted.extend(offsets);
+            }
+        }
+        assert!(accepted.ends_with(&[1, 3]) && crashes == 5, "{accepted:?} after {crashes} crashes");
+    }
+}
+
+#[test]
+fn an_acknowledgement_outlasts_a_stall_and_an_election() {
+    for layout in Layout::CLUSTERS {
+        for stall_ms in [360, 2_000] {
+            let fixture = &mut Fixture::new(layout);
+            let mut consumer = Consumer::join(fixture);
+            assert_eq!(consumer.fetch(fixture, 1), [(1, 1)]);
+            // Only logged leases outlive their leader.
+            fixture.advance(200);
+            let request = consumer.member.fetch(0, &[(1, Accept)]);
+            let response = fixture.call_in_stall(consumer.client, &request, ("t", 0), stall_ms);
+            assert_eq!(response.responses[0].partitions[0].acknowledge_error_code, 0, "after {stall_ms} ms");
+            fixture.advance(40_000);
+            assert_eq!(consumer.another(fixture).fetch(fixture, 9), [(2, 1), (3, 1)]);
+        }
+    }
+}
+
+#[test]
+fn records_keep_the_timestamp_type_of_their_batch() {
+    for fixture in &mut Vec::from_iter(layouts()) {
+        let mut consumer = Consumer::join(fixture);
+        let set = [("timestamps".into(), "append".into())].into();
+        let change = proto::AlterTopic { name: "t".into(), set, if_version: None };
+        fixture.brokers.manage::<_, proto::AlterTopicOk>(&change).unwrap();
+        let topic = fixture.call(consumer.client, &metadata("t")).topics.remove(0);
+        let mut expected = vec![(3, None)];
+        for values in [&["d", "e"][..], &["f"]] {
+            fixture.advance(100);
+            let response = fixture.call(consumer.client, &kafka::produce(&topic, [(0, batch(values))]));
+            expected.push((values.len(), Some(response.responses[0].partition_responses[0].log_append_time_ms)));
+        }
+        let response = fixture.call(consumer.client, &consumer.member.fetch(9, &[]));
+        let partition = &response.responses[0].partitions[0];
+        assert_eq!(acquired(partition).len(), 6);
+        let batches = lockgate_wire::batch::split(partition.records.clone().unwrap()).map(|bytes| {
+            let batch = lockgate_wire::batch::decode(bytes.unwrap(), 1 << 20).unwrap();
+            (batch.records.len(), batch.header.is_append_time().then_some(batch.header.max_timestamp))
+        });
+        assert_eq!(Vec::from_iter(batches), expected);
     }
 }
 

@@ -142,6 +142,24 @@ impl Fixture {
         self.advance(3_000);
     }
 
+    /// Sends a request just after the partition's leader has lost its lease, in a stall of its followers of this length.
+    fn call_in_stall<R: Request>(
+        &mut self,
+        client: Client,
+        request: &R,
+        partition: (&str, u32),
+        ms: u64,
+    ) -> R::Response {
+        const LEASE_MS: u64 = 330;
+        let leader = self.brokers.leader(partition);
+        [1, 2].into_iter().for_each(|step| self.brokers.cluster.cut(leader, (leader + step) % 3));
+        self.advance(LEASE_MS);
+        let sent = self.send(client, request);
+        self.advance(ms - LEASE_MS);
+        self.brokers.cluster.heal();
+        self.response(sent)
+    }
+
     /// Works until nothing is left to do at this moment.
     fn run(&mut self) {
         let (cluster, mut has_worked) = (&mut self.brokers.cluster, true);
