@@ -9,25 +9,28 @@ mod arguments;
 mod change;
 mod consistent_hash;
 mod definitions;
+mod keys;
 mod listing;
 mod pattern;
 mod permissions;
 mod policy;
-mod policy_keys;
 mod queue;
 mod route;
+mod rules;
 mod stored;
 
 pub use self::applied::AppliedPolicies;
 pub use self::arguments::{queue_settings, quorum_defaults};
 pub use self::change::{AmqpChange, Effect};
 pub use self::definitions::Definitions;
+pub use self::keys::{Place, argument_problem, is_known_argument};
 pub use self::listing::{Listed, list};
 pub use self::pattern::Pattern;
 pub use self::permissions::{Permissions, authorize_publish, exchange_resource};
-pub use self::policy::{DECLARATIONS, DEFAULT_QUEUE_TYPE, Policies, Policy, check_policy};
-pub use self::queue::{QueueDeclaration, find_queue, topic_name};
+pub use self::policy::{DECLARATIONS, DEFAULT_QUEUE_TYPE, Policies, Policy, check_policy, policy_features};
+pub use self::queue::{FirstTtl, QueueDeclaration, find_queue, topic_name};
 pub use self::route::{Envelope, Route, check_publish, route};
+pub use self::rules::DelayedRetry;
 pub use self::stored::{StoredDefinitions, restore_commands};
 
 #[cfg(test)]

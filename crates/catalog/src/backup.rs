@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use crate::amqp::{self, AmqpChange};
 use crate::archive::BackupAction;
 use crate::change::ClusterChange;
-use crate::features::{self, AMQP, AMQP_POLICIES, MIRRORS, REDIS_STREAMS, SHARE_GROUPS};
+use crate::features::{self, AMQP, AMQP_POLICIES, MIRRORS, POLICY_CHANGES, REDIS_STREAMS, SHARE_GROUPS};
 use crate::plan::{self, NewTopic};
 use crate::work_group::{self, WorkGroupChange};
 use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
@@ -66,7 +66,11 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
     let has_caches = backup.topics().any(|topic| topic.kind == crate::TopicKind::Cache);
     let mut work_groups = backup.topics().flat_map(|topic| topic.work_groups.values());
     let of_access = principals.chain(roles).fold(0_u64, |all, features| all | features);
-    let needed = if backup.topics().any(|topic| topic.config.mirror.is_some()) {
+    let has_new_keys = backup.amqp.policies.features() & POLICY_CHANGES != 0;
+    let has_ttl_changes = backup.topics().any(|topic| topic.amqp.as_ref().is_some_and(|one| one.first_ttl.is_some()));
+    let needed = if has_new_keys || has_ttl_changes {
+        POLICY_CHANGES
+    } else if backup.topics().any(|topic| topic.config.mirror.is_some()) {
         MIRRORS
     } else if of_access & SHARE_GROUPS != 0 || work_groups.any(|group| group.share.is_some()) {
         SHARE_GROUPS

@@ -93,6 +93,8 @@ pub const REDIS_STREAMS: u64 = 1 << 40;
 pub const SHARE_GROUPS: u64 = 1 << 41;
 /// Mirrors: the setting `mirror`, appends at given offsets, the copier's progress and copied group offsets.
 pub const MIRRORS: u64 = 1 << 42;
+/// The log entry that records where an AMQP policy's time to live has changed, and RabbitMQ 4.3's policy keys.
+pub const POLICY_CHANGES: u64 = 1 << 43;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -128,6 +130,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | REDIS_STREAMS
     | SHARE_GROUPS
     | MIRRORS
+    | POLICY_CHANGES
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -185,6 +188,7 @@ pub fn names(features: u64) -> String {
         (REDIS_STREAMS, "redis streams"),
         (SHARE_GROUPS, "share groups"),
         (MIRRORS, "mirrors"),
+        (POLICY_CHANGES, "policy changes"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

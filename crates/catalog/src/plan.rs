@@ -68,7 +68,7 @@ pub fn create_queue(
     settings: BTreeMap<String, String>,
     time: WallMs,
 ) -> Result<Command, Error> {
-    let QueueDeclaration { queue, owner } = declaration;
+    let QueueDeclaration { queue, owner, .. } = declaration;
     let is_constrained = settings.contains_key("require");
     let is_fit = |node: &NodeId| {
         view.nodes.get(node).is_some_and(|known| known.is_lasting_broker() && !known.is_drained())

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use lockgate_catalog::amqp::{Place, argument_problem};
 use lockgate_wire::amqp::{CONSUMER_TIMEOUT, ReplyAddress};
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode};
 use lockgate_wire::proto::ConsumerDetails;
@@ -19,7 +20,7 @@ use crate::definitions::{describe, saturated};
 use crate::failure::{Code, Failure};
 use crate::gauge::Charge;
 use crate::members::{Disposition, Event, Holder, Lease, Leased, Pulled, Subscription, Terms};
-use crate::message::Message;
+use crate::message::{Message, to_arguments};
 
 /// The messages that a consumer with automatic acknowledgements leases ahead of its socket.
 const AUTOMATIC_PREFETCH: u32 = 4_096;
@@ -187,15 +188,10 @@ impl Consumers {
         if tags.any(|tag| *tag == method.consumer_tag) {
             return Err(Code::NotAllowed.because(format!("attempt to reuse consumer tag '{}'", method.consumer_tag)));
         }
-        for (name, value) in method.arguments.entries() {
-            let problem = match (str::from_utf8(name), value.as_integer()) {
-                (Ok(PRIORITY), None) => "expected an integer",
-                (Ok(CONSUMER_TIMEOUT), Some(..1)) => "expected milliseconds above 0",
-                _ if name.starts_with(b"x-stream-") => "stream queues are not supported; remove it",
-                _ => continue,
-            };
-            let cause = format!("invalid arg '{}': {problem}", name.escape_ascii());
-            return Err(Code::PreconditionFailed.because(cause));
+        for (name, value) in &to_arguments(&method.arguments) {
+            if let Some(problem) = argument_problem(Place::Consumer, name, value) {
+                return Err(Code::PreconditionFailed.because(format!("invalid arg '{name}': its value {problem}")));
+            }
         }
         Ok(())
     }
@@ -430,7 +426,10 @@ impl Consumers {
         if let Some(consumer) = self.by_id.get_mut(&delivery.consumer) {
             consumer.unacknowledged -= 1;
         }
-        cx.members.settle(delivery.lease, disposition);
+        // Only a delayed retry tells a failure from a requeue.
+        let has_retry = || cx.members.queue_of(delivery.lease).and_then(|id| cx.broker.view.topic(id)?.delayed_retry());
+        let is_requeue = disposition == Disposition::Retry && has_retry().is_none();
+        cx.members.settle(delivery.lease, if is_requeue { Disposition::Requeue } else { disposition });
     }
 }
 

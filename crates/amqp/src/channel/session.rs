@@ -130,14 +130,15 @@ impl Session {
 
     /// Returns the reply, if that is due at once.
     fn execute_method(&mut self, method: Method, cx: &mut Context) -> Result<Option<Method>, Failure> {
-        let rejection = |requeue: bool| if requeue { Disposition::Requeue } else { Disposition::Reject };
         match method {
             Method::BasicAck(ack) => self.acknowledge(ack.delivery_tag, ack.multiple, Disposition::Ack, cx)?,
             Method::BasicNack(nack) => {
-                self.acknowledge(nack.delivery_tag, nack.multiple, rejection(nack.requeue), cx)?
+                let disposition = if nack.requeue { Disposition::Requeue } else { Disposition::Reject };
+                self.acknowledge(nack.delivery_tag, nack.multiple, disposition, cx)?
             }
             Method::BasicReject(reject) => {
-                self.acknowledge(reject.delivery_tag, false, rejection(reject.requeue), cx)?
+                let disposition = if reject.requeue { Disposition::Retry } else { Disposition::Reject };
+                self.acknowledge(reject.delivery_tag, false, disposition, cx)?
             }
             Method::BasicRecoverAsync(recover) => self.recover(recover.requeue, cx)?,
             Method::BasicRecover(recover) => {

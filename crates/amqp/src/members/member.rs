@@ -21,8 +21,8 @@ const MAX_IN_FLIGHT: usize = 16;
 /// Leases are extended after this part of their duration.
 const EXTEND_DIVISOR: u64 = 3;
 const EXTEND_RETRY_MS: u64 = 500;
-const DISPOSITIONS: [Disposition; 4] =
-    [Disposition::Ack, Disposition::Reject, Disposition::Requeue, Disposition::Unseen];
+const DISPOSITIONS: [Disposition; 5] =
+    [Disposition::Ack, Disposition::Reject, Disposition::Requeue, Disposition::Retry, Disposition::Unseen];
 
 pub(super) struct Member {
     id: u64,
@@ -220,6 +220,7 @@ impl Member {
             let action = match disposition {
                 Disposition::Ack => SettleAction::Ack,
                 Disposition::Reject => SettleAction::Fail,
+                Disposition::Retry => SettleAction::Retry,
                 Disposition::Requeue | Disposition::Unseen => SettleAction::Requeue,
             };
             for tags in std::mem::take(&mut self.settles[disposition as usize]).chunks(MAX_TAGS) {

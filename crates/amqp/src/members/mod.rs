@@ -12,7 +12,7 @@ use bytes::Bytes;
 use lockgate_catalog::ClusterView;
 use lockgate_wire::batch::Record;
 use lockgate_wire::typed::{Closed, Delivery};
-use lockgate_wire::{Error, MonoTime, PartitionId, proto};
+use lockgate_wire::{Error, MonoTime, PartitionId, TopicId, proto};
 use rustc_hash::FxHashMap;
 
 use self::member::Member;
@@ -61,6 +61,8 @@ pub(crate) enum Disposition {
     Ack,
     Reject,
     Requeue,
+    /// A requeue that is a failure, in a queue with a delayed retry.
+    Retry,
     /// Returns a message that the client was not sent, and so does not make it a redelivery.
     Unseen,
 }
@@ -151,6 +153,10 @@ impl Members {
         if let Some(member) = self.change(lease.member) {
             member.shown_bytes += lease.bytes as u64;
         }
+    }
+
+    pub(crate) fn queue_of(&self, lease: Lease) -> Option<TopicId> {
+        self.by_id.get(&lease.member).map(|member| member.partition.topic)
     }
 
     /// Does nothing if the queue has been deleted.

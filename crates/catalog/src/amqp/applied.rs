@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lockgate_wire::amqp::{Arguments, CONSUMER_TIMEOUT};
+use lockgate_wire::amqp::Arguments;
 use lockgate_wire::proto::{AmqpPolicy, AmqpQueue, AmqpValue};
 
 use super::arguments::{QUORUM_DELIVERY_LIMIT, limits_attempts, policy_settings, queue_type};
+use super::keys::QueueType;
 use super::policy::{Policies, Policy};
-use super::policy_keys::QueueType;
 use crate::settings::{self, TopicLimits};
 use crate::{ClusterView, TopicConfig, TopicKind, TopicView};
 
@@ -30,15 +30,20 @@ impl AppliedPolicies {
         self.pair.each_ref().map(|policy| policy.as_ref().map(|one| one.definition.name.clone()).unwrap_or_default())
     }
 
-    /// The keys of both. The lower limit applies, and otherwise the operator's value.
+    /// The keys of both.
     pub fn definition(&self) -> Arguments {
-        let mut combined = Arguments::new();
-        for (key, value) in self.pair.iter().flatten().flat_map(|policy| &policy.definition.definition) {
-            if combined.get(key).is_none_or(|earlier| limit(value) <= limit(earlier)) {
-                combined.insert(key.clone(), value.clone());
-            }
+        let keys = self.pair.iter().flatten().flat_map(|policy| policy.definition.definition.keys());
+        keys.filter_map(|key| Some((key.clone(), self.get(key)?.clone()))).collect()
+    }
+
+    /// The stricter number applies, and otherwise the operator's value.
+    pub(super) fn get(&self, key: &str) -> Option<&AmqpValue> {
+        let values = self.pair.iter().rev().flatten().filter_map(|policy| policy.definition.definition.get(key));
+        if key == "delayed-retry-min" {
+            values.max_by_key(|value| limit(value))
+        } else {
+            values.min_by_key(|value| limit(value))
         }
-        combined
     }
 
     fn config(&self, queue: &AmqpQueue) -> TopicConfig {
@@ -70,7 +75,7 @@ impl AppliedPolicies {
 }
 
 /// A negative number and a text limit nothing.
-fn limit(value: &AmqpValue) -> u64 {
+pub(super) fn limit(value: &AmqpValue) -> u64 {
     value.as_integer().and_then(|number| number.try_into().ok()).unwrap_or(u64::MAX)
 }
 
@@ -78,14 +83,6 @@ impl TopicView {
     /// Its settings without any policy.
     pub fn own_config(&self) -> &TopicConfig {
         self.policies.as_ref().map_or(&self.config, |applied| &applied.own)
-    }
-
-    /// The time within which an AMQP client has to acknowledge a delivery.
-    pub fn consumer_timeout_ms(&self) -> Option<u64> {
-        let policy = self.policies.as_ref().and_then(|applied| applied.pair[0].as_ref());
-        let by_policy = policy.and_then(|policy| policy.definition.definition.get("consumer-timeout"));
-        let values = self.amqp.as_ref()?.queue.arguments.get(CONSUMER_TIMEOUT).into_iter().chain(by_policy);
-        values.map(limit).filter(|ms| *ms < u64::MAX).min()
     }
 
     /// Replaces its own settings, and keeps its policies.

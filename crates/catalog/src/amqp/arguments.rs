@@ -1,12 +1,11 @@
 //! The arguments of declarations: their checks, the topic settings that they stand for, and their equivalence.
 //!
-//! Unknown arguments are stored and ignored, as in RabbitMQ. Those that promise something there which this broker does
-//! not provide are refused.
+//! The [table of keys](super::keys) says which of them are honoured.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::Error;
-use lockgate_wire::amqp::{Arguments, CONSUMER_TIMEOUT, MAX_NAME_BYTES};
+use lockgate_wire::amqp::{Arguments, MAX_NAME_BYTES};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{AmqpExchange, AmqpQueue, AmqpValue};
 use prost::Message;
@@ -14,7 +13,7 @@ use prost::Message;
 use super::change::{described, invalid};
 use super::consistent_hash;
 use super::definitions::{CONSISTENT_HASH, DELAYED, KINDS};
-use super::policy_keys::{self, QueueType};
+use super::keys::{self, NATIVE_PREFIX, Place, QueueType, Treatment, argument_problem};
 use crate::limits::MAX_ARGUMENT_BYTES;
 use crate::settings::{self, TopicLimits, text_value};
 use crate::{TopicKind, TopicView};
@@ -28,8 +27,7 @@ pub(super) const QUEUE_TYPE: &str = "x-queue-type";
 const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
 
-/// Starts an argument that sets one of [`NATIVE_SETTINGS`], spelled with hyphens or underscores.
-const NATIVE_PREFIX: &str = "x-lockgate-";
+/// What may follow [`NATIVE_PREFIX`], spelled with hyphens or underscores.
 const NATIVE_SETTINGS: [&str; 13] = [
     "ordering",
     "lookahead",
@@ -48,20 +46,6 @@ const NATIVE_SETTINGS: [&str; 13] = [
 
 /// RabbitMQ redelivers at once and without limit.
 const DEFAULTS: [(&str, &str); 3] = [("max_attempts", "0"), ("retry_backoff_ms", "0"), ("isolate_suspects", "false")];
-
-/// The arguments that a redeclaration has to repeat, besides the native ones and the queue type.
-const COMPARED: [&str; 10] = [
-    "x-expires",
-    "x-message-ttl",
-    DEAD_LETTER_EXCHANGE,
-    DEAD_LETTER_ROUTING_KEY,
-    "x-max-length",
-    "x-max-length-bytes",
-    "x-max-priority",
-    "x-overflow",
-    "x-single-active-consumer",
-    "x-delivery-limit",
-];
 
 /// The longest time to live that RabbitMQ accepts: ten years.
 const MAX_TTL_MS: i64 = 315_360_000_000;
@@ -110,11 +94,8 @@ pub(super) fn limits_attempts(queue: &AmqpQueue) -> bool {
 
 /// The settings for one key of a policy, or what is wrong with its value.
 pub(super) fn policy_settings(key: &str, value: &AmqpValue) -> Result<BTreeMap<String, String>, String> {
-    if !policy_keys::find(key).is_some_and(|key| key.is_argument) {
+    if keys::find(Place::Policy, key).is_none_or(|key| key.treatment != Treatment::Setting) {
         return Ok(BTreeMap::new());
-    }
-    if key == "consumer-timeout" && value.as_integer().is_none() {
-        return Err("is not an integer".into());
     }
     Ok(settings_of(&format!("x-{key}"), value)?.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
@@ -124,10 +105,7 @@ fn requested_settings(queue: &AmqpQueue) -> Result<BTreeMap<String, String>, Err
     check_size(&queue.arguments)?;
     let mut set = BTreeMap::new();
     for (name, value) in &queue.arguments {
-        let refuse = |problem: String| {
-            let (name, queue) = (shown(name), described("queue", &queue.namespace, &queue.name));
-            invalid(format!("invalid arg '{name}' for {queue}: {} {problem}", quoted(Some(value))))
-        };
+        let refuse = |problem: String| invalid_argument(queue, name, &problem);
         if name == DEAD_LETTER_ROUTING_KEY && !queue.arguments.contains_key(DEAD_LETTER_EXCHANGE) {
             return Err(refuse(format!("needs {DEAD_LETTER_EXCHANGE}")));
         }
@@ -138,6 +116,24 @@ fn requested_settings(queue: &AmqpQueue) -> Result<BTreeMap<String, String>, Err
         set.insert("auto_delete".to_owned(), "true".to_owned());
     }
     Ok(set)
+}
+
+/// Refuses the arguments that cannot be honoured, unless the existing queue has them already.
+pub(super) fn check_supported(queue: &AmqpQueue, existing: Option<&TopicView>) -> Result<(), Error> {
+    let stored = existing.and_then(|topic| topic.amqp.as_ref()).map(|declaration| &declaration.queue.arguments);
+    for (name, value) in &queue.arguments {
+        if stored.and_then(|stored| stored.get(name)) != Some(value)
+            && let Some(problem) = argument_problem(Place::Queue, name, value)
+        {
+            return Err(invalid_argument(queue, name, &problem));
+        }
+    }
+    Ok(())
+}
+
+fn invalid_argument(queue: &AmqpQueue, name: &str, problem: &str) -> Error {
+    let (value, queue) = (quoted(queue.arguments.get(name)), described("queue", &queue.namespace, &queue.name));
+    invalid(format!("invalid arg '{}' for {queue}: {value} {problem}", shown(name)))
 }
 
 /// The settings for one argument, or what is wrong with its value.
@@ -173,13 +169,6 @@ fn settings_of(name: &str, value: &AmqpValue) -> Result<Vec<(&'static str, Strin
         DEAD_LETTER_ROUTING_KEY => ("dead_letter_routing_key", short_text()?),
         QUEUE_TYPE if !matches!(value.as_text(), Some("classic" | "quorum")) => {
             return Err("is not supported; use classic or quorum".into());
-        }
-        "x-max-age" | "x-stream-max-segment-size-bytes" | "x-stream-filter-size-bytes" => {
-            return Err("is for stream queues, which are not supported; use a stream topic".into());
-        }
-        CONSUMER_TIMEOUT if value.as_integer().is_some_and(|ms| ms < 1) => return Err("is not above 0".into()),
-        "x-message-deduplication" if value.as_flag() != Some(false) => {
-            return Err("needs a RabbitMQ plugin; set the header lockgate-dedup-id instead".into());
         }
         _ => {
             let Some(wanted) = name.strip_prefix(NATIVE_PREFIX).map(|rest| rest.replace('-', "_")) else {
@@ -253,7 +242,8 @@ pub(super) fn queue_difference(received: &AmqpQueue, topic: &TopicView) -> Resul
     // A declaration without a type matches any: an imported queue may have had it from its virtual host's default.
     let kind = current.arguments.get(QUEUE_TYPE).cloned().unwrap_or_else(|| "classic".into());
     let names = received.arguments.keys().chain(current.arguments.keys());
-    let mut compared = names.filter(|name| COMPARED.contains(&name.as_str()) || name.starts_with(NATIVE_PREFIX));
+    let is_compared = |name: &str| keys::find(Place::Queue, name).is_some_and(|key| key.is_compared);
+    let mut compared = names.filter(|name| is_compared(name) || name.starts_with(NATIVE_PREFIX));
     Ok(differs("durable", received.durable, current.durable)
         .or_else(|| differs("auto_delete", received.auto_delete, current.auto_delete))
         .or_else(|| {
@@ -264,6 +254,12 @@ pub(super) fn queue_difference(received: &AmqpQueue, topic: &TopicView) -> Resul
 
 /// A queue that another protocol created is equivalent if it has every setting that the declaration asks for.
 fn native_difference(received: &AmqpQueue, topic: &TopicView) -> Result<Option<Difference>, Error> {
+    let needs_declaration = |name: &str| {
+        keys::find(Place::Queue, name).is_some_and(|key| key.is_compared && key.treatment != Treatment::Setting)
+    };
+    if let Some((name, value)) = received.arguments.iter().find(|(name, _)| needs_declaration(name)) {
+        return Ok(argument_differs(name, Some(value), None));
+    }
     let wanted =
         settings::alter(TopicKind::Queue, &topic.config, &requested_settings(received)?, &TopicLimits::WIDEST)?;
     let [wanted, current] = [&wanted, &topic.config].map(|config| settings::describe(TopicKind::Queue, config));

@@ -12,7 +12,7 @@ use prost::Message;
 use super::arguments::{self, Difference};
 use super::consistent_hash;
 use super::definitions::{CONSISTENT_HASH, KINDS, is_plugin, stored_bytes};
-use super::policy::check_policy;
+use super::policy::{self, check_policy};
 use super::queue::{find_queue, topic_name};
 use crate::limits::{MAX_AMQP_BYTES, MAX_BINDINGS, MAX_EXCHANGES};
 use crate::settings::kind_word;
@@ -35,6 +35,9 @@ pub struct AmqpChange {
     /// For a new queue, the encoded [`Command::CreateTopic`](crate::Command::CreateTopic) that the controller planned.
     #[prost(bytes = "vec", tag = "4")]
     pub creation: Vec<u8>,
+    /// A policy's change leaves the time to live of existing messages alone. Needs the feature "policy changes".
+    #[prost(bool, tag = "5")]
+    pub spares_messages: bool,
 }
 
 impl Eq for AmqpChange {}
@@ -170,6 +173,18 @@ impl AmqpChange {
 
     /// What it does to this view.
     pub fn effect(&self, view: &ClusterView) -> Result<Effect<'_>, Error> {
+        if let Some(Change::DeclareQueue(queue)) = self.request.change.as_ref().filter(|_| !self.request.passive) {
+            arguments::check_supported(queue, find_queue(view, &queue.namespace, &queue.name).map(|topic| &**topic))?;
+        }
+        let effect = self.effect_in_log(view)?;
+        if let Effect::SetPolicy(new) = &effect {
+            policy::check_supported(new)?;
+        }
+        Ok(effect)
+    }
+
+    /// The same for a change that is in the log. An earlier release may have accepted what this one would refuse.
+    pub(crate) fn effect_in_log(&self, view: &ClusterView) -> Result<Effect<'_>, Error> {
         match &self.request.change {
             Some(Change::DeclareQueue(queue)) => {
                 view.backups.check_unreserved(&topic_name(&queue.namespace, &queue.name))?

@@ -164,7 +164,7 @@ impl Definitions {
     }
 
     pub(crate) fn add_queue(&mut self, id: TopicId, declaration: &QueueDeclaration) {
-        self.bytes += stored_bytes(declaration);
+        self.bytes += declared_bytes(declaration);
         if let Some(owner) = declaration.owner {
             self.owners.insert(ownership(owner, id), owner);
         }
@@ -172,7 +172,7 @@ impl Definitions {
 
     /// Removes what refers to a deleted topic.
     pub(crate) fn remove_queue(&mut self, id: TopicId, declaration: Option<&QueueDeclaration>) {
-        self.bytes -= declaration.map_or(0, stored_bytes);
+        self.bytes -= declaration.map_or(0, declared_bytes);
         if let Some(owner) = declaration.and_then(|declaration| declaration.owner) {
             self.owners.remove(&ownership(owner, id));
         }
@@ -242,6 +242,11 @@ impl Binding {
 
 pub(super) fn stored_bytes(definition: &impl Message) -> usize {
     definition.encoded_len() + STORED_OVERHEAD_BYTES
+}
+
+/// Without the part that changes later.
+fn declared_bytes(declaration: &QueueDeclaration) -> usize {
+    stored_bytes(&QueueDeclaration { first_ttl: None, ..declaration.clone() })
 }
 
 /// The values whose keys start with a prefix.

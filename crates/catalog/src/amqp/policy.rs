@@ -10,8 +10,8 @@ use lockgate_wire::{Error, ErrorKind};
 use super::arguments::{ALTERNATE_EXCHANGE, QUEUE_TYPE, check_size, policy_settings, queue_type};
 use super::change::{check_count, check_name, described, invalid};
 use super::definitions::{stored_bytes, with_prefix};
+use super::keys::{self, KEYS, Place, QueueType, Treatment, argument_problem};
 use super::pattern::Pattern;
-use super::policy_keys::{self, KEYS, QueueType};
 use crate::TopicKind;
 use crate::limits::{MAX_NAMESPACE_POLICIES, MAX_POLICIES};
 use crate::paged_map::PagedMap;
@@ -38,6 +38,22 @@ impl Eq for Policy {}
 /// Checks a policy with a full namespace, without regard to a view.
 pub fn check_policy(policy: &AmqpPolicy) -> Result<(), Error> {
     Policy::new(policy.clone(), 0).map(drop)
+}
+
+/// Refuses the values that cannot be honoured. A stored policy may have some, which earlier releases did not read.
+pub(super) fn check_supported(policy: &AmqpPolicy) -> Result<(), Error> {
+    for (key, value) in &policy.definition {
+        if let Some(problem) = argument_problem(Place::Policy, key, value) {
+            let policy = described("policy", &policy.namespace, &policy.name);
+            return Err(invalid(format!("invalid {policy}: {}", refusal(key, value, &problem))));
+        }
+    }
+    Ok(())
+}
+
+/// The cluster features without which some node would refuse one of its keys.
+pub fn policy_features(policy: &AmqpPolicy) -> u64 {
+    policy.definition.keys().filter_map(|name| keys::find(Place::Policy, name)).fold(0, |all, key| all | key.feature)
 }
 
 impl Policy {
@@ -68,7 +84,7 @@ impl Policy {
     /// Whether a queue of its namespace may get it.
     pub fn covers(&self, queue: &AmqpQueue) -> bool {
         let kind = queue_type(queue);
-        let suits = |key: &String| policy_keys::find(key).is_some_and(|key| key.queue_types.contains(&kind));
+        let suits = |key: &String| keys::find(Place::Policy, key).is_some_and(|key| key.queue_types.contains(&kind));
         matches!(
             (self.definition.apply_to.as_str(), kind),
             ("all" | "queues", _) | ("classic_queues", QueueType::Classic) | ("quorum_queues", QueueType::Quorum)
@@ -84,19 +100,27 @@ fn check_default(name: &str, value: &AmqpValue, is_operator: bool) -> Result<(),
     Err(format!("{DECLARATIONS} take only an operator policy with {DEFAULT_QUEUE_TYPE} classic or quorum"))
 }
 
-fn check_entry(name: &str, value: &AmqpValue, is_operator: bool) -> Result<(), String> {
-    let allowed = KEYS.iter().filter(|key| key.is_for_operators || !is_operator);
-    if !allowed.clone().any(|key| key.name == name) {
-        let effective = allowed.filter(|key| key.is_argument || key.name == ALTERNATE_EXCHANGE);
-        let names = Vec::from_iter(effective.map(|key| key.name)).join(", ");
-        let place = if is_operator { " in an operator policy" } else { "" };
-        return Err(format!("the key '{}' is not supported{place}; use {names}", shown(name)));
-    }
-    let refuse = |problem: &str| match &value.value {
+fn refusal(name: &str, value: &AmqpValue, problem: &str) -> String {
+    match &value.value {
         Some(Value::Text(text)) => format!("{name}: the string '{}' {problem}", shown(text)),
         Some(Value::Other(_)) => format!("{name}: a fraction, a list or a table {problem}"),
         _ => format!("{name}: {value} {problem}"),
-    };
+    }
+}
+
+fn check_entry(name: &str, value: &AmqpValue, is_operator: bool) -> Result<(), String> {
+    let place = if is_operator { Place::OperatorPolicy } else { Place::Policy };
+    match keys::find(place, name).map(|key| key.treatment) {
+        Some(Treatment::Refused(why)) => return Err(format!("the key '{name}' {why}")),
+        Some(_) => {}
+        None => {
+            let honoured = KEYS.iter().filter(|key| key.is_honoured() && key.places.contains(&place));
+            let names = Vec::from_iter(honoured.map(|key| key.name)).join(", ");
+            let place = if is_operator { " in an operator policy" } else { "" };
+            return Err(format!("the key '{}' is not supported{place}; use {names}", shown(name)));
+        }
+    }
+    let refuse = |problem: &str| refusal(name, value, problem);
     if name == ALTERNATE_EXCHANGE && value.as_text().is_none() {
         return Err(refuse("is not a string"));
     }
@@ -120,6 +144,11 @@ fn key(namespace: &str, is_operator: bool, name: &str) -> Vec<u8> {
 impl Policies {
     pub(super) fn get(&self, namespace: &str, is_operator: bool, name: &str) -> Option<&Arc<Policy>> {
         self.all.get(&key(namespace, is_operator, name)[..])
+    }
+
+    /// The [`policy_features`] of all.
+    pub(crate) fn features(&self) -> u64 {
+        self.all.values().fold(0, |all, policy| all | policy_features(&policy.definition))
     }
 
     /// A namespace's policies of one kind, the highest rank first.

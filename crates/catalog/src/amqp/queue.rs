@@ -24,9 +24,27 @@ pub struct QueueDeclaration {
     /// The connection of an exclusive queue.
     #[prost(message, optional, tag = "2")]
     pub owner: Option<AmqpConnection>,
+    /// Set once its policies have changed their time to live. Needs the feature "policy changes".
+    #[prost(message, optional, tag = "3")]
+    pub first_ttl: Option<FirstTtl>,
 }
 
 impl Eq for QueueDeclaration {}
+
+/// The time to live that a queue's policies gave to its first messages. Its partitions log the later ones.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct FirstTtl {
+    /// `None`: they gave none.
+    #[prost(uint64, optional, tag = "1")]
+    pub ms: Option<u64>,
+}
+
+impl QueueDeclaration {
+    /// That of a new queue.
+    pub fn new(queue: AmqpQueue, owner: Option<AmqpConnection>) -> Self {
+        Self { queue, owner, first_ttl: None }
+    }
+}
 
 impl TopicView {
     /// Its `tenant/namespace`.

@@ -1,6 +1,7 @@
 //! Declarations, deletions and routing. Every step also checks the stored forms of its command and of the catalog.
 
 mod exchange_types;
+mod keys;
 mod permissions;
 mod policies;
 
@@ -42,7 +43,7 @@ impl Broker {
         let creation = match change.effect(&view)? {
             Effect::Unchanged { .. } => return Ok(()),
             Effect::CreateQueue(queue) => {
-                let declaration = QueueDeclaration { queue: queue.clone(), owner: None };
+                let declaration = QueueDeclaration::new(queue.clone(), None);
                 plan::create_queue(&view, &TopicLimits::WIDEST, &declaration, queue_settings(queue)?, TIME)?
                     .encode()
                     .into()
@@ -50,6 +51,7 @@ impl Broker {
             _ => Vec::new(),
         };
         change.creation = creation;
+        change.spares_messages = true;
         self.apply(Command::ChangeAmqp { change: Box::new(change), time: TIME })
     }
 

@@ -14,7 +14,7 @@ use crate::{Catalog, Command, NodeView, Outcome, TopicKind, TopicView};
 
 impl Catalog {
     pub(crate) fn change_amqp(&mut self, change: &AmqpChange) -> Result<Outcome, Error> {
-        self.apply_effect(change, change.effect(&self.view)?)
+        self.apply_effect(change, change.effect_in_log(&self.view)?)
     }
 
     fn apply_effect(&mut self, change: &AmqpChange, effect: Effect<'_>) -> Result<Outcome, Error> {
@@ -25,26 +25,32 @@ impl Catalog {
             Effect::DeleteExchange(exchange) => self.view.amqp.delete_exchange(&exchange.namespace, &exchange.name),
             Effect::CreateQueue(queue) => {
                 let owner = change.connection.filter(|_| queue.exclusive);
-                self.create_declared(&change.creation, QueueDeclaration { queue: queue.clone(), owner })?;
+                self.create_declared(&change.creation, QueueDeclaration::new(queue.clone(), owner))?;
             }
             Effect::DeleteQueues(queues) => queues.into_iter().for_each(|id| self.view.delete_topic(id)),
             Effect::Bind(binding, queue) => self.view.amqp.add_binding(binding.clone(), queue, version),
             Effect::Unbind(binding, queue) => self.view.amqp.unbind(binding, queue),
             Effect::SetPolicy(policy) => {
                 self.view.amqp.policies.put(Policy::new(policy.clone(), version)?);
-                self.follow_policy(policy);
+                self.follow_policy(policy, change.spares_messages);
             }
             Effect::DeletePolicy(policy) => {
                 self.view.amqp.policies.remove(policy);
-                self.follow_policy(policy);
+                self.follow_policy(policy, change.spares_messages);
             }
         }
         self.view.amqp.version = version;
         Ok(Outcome::AmqpChanged)
     }
 
-    fn follow_policy(&mut self, changed: &AmqpPolicy) {
-        for topic in self.view.amqp.policies.affected_by(changed, &self.view) {
+    fn follow_policy(&mut self, changed: &AmqpPolicy, spares_messages: bool) {
+        for mut topic in self.view.amqp.policies.affected_by(changed, &self.view) {
+            if let Some(former) = self.view.topic(topic.id)
+                && spares_messages
+                && former.policy_ttl_ms() != topic.policy_ttl_ms()
+            {
+                topic.amqp = former.declaration_with_first_ttl().map(Arc::new);
+            }
             self.view.put_topic(TopicView { version: self.applied.0, ..topic });
         }
     }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use lockgate_catalog::amqp::QueueDeclaration;
 use lockgate_catalog::archive::{BackupAction, Fences, Restore, RestoredTopic};
+use lockgate_catalog::features::POLICY_CHANGES;
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::plan::{self, NewTopic};
 use lockgate_catalog::work_group::WorkGroup;
@@ -74,6 +76,16 @@ pub(in crate::coordinator) fn creation(
     Ok((plan::create_topic(&view, &world.limits, new, world.now.wall)?, notes))
 }
 
+/// A single queue gets this cluster's policies, but its messages keep the time to live that they had.
+fn declaration(port: &Port, topic: &TopicView) -> Option<QueueDeclaration> {
+    let world = port.world.borrow();
+    let is_single = world.view.backups.restore.as_ref().is_some_and(|restore| !restore.topic.is_empty());
+    if is_single && (world.view.nodes.len() <= 1 || world.view.has_features(POLICY_CHANGES)) {
+        return topic.declaration_with_first_ttl();
+    }
+    topic.amqp.as_deref().cloned()
+}
+
 /// Creates a topic's copy, or records why it is left out. Its data is `stale_ms` older than the point.
 pub(super) async fn create(
     port: &Port,
@@ -103,7 +115,7 @@ pub(super) async fn create(
                 expansions,
                 work_groups,
                 // Under another name it is an ordinary queue.
-                amqp: topic.amqp.as_deref().filter(|_| name == topic.name).cloned(),
+                amqp: declaration(port, topic).filter(|_| name == topic.name),
                 notes,
             })
             .await

@@ -1,13 +1,14 @@
 //! Plans AMQP's declarations, bindings and deletions.
 
-use lockgate_catalog::amqp::{AmqpChange, Effect, QueueDeclaration, queue_settings, quorum_defaults};
-use lockgate_catalog::features::AMQP_POLICIES;
+use lockgate_catalog::amqp::{AmqpChange, Effect, QueueDeclaration, policy_features, queue_settings, quorum_defaults};
+use lockgate_catalog::features::{AMQP_POLICIES, POLICY_CHANGES};
 use lockgate_catalog::view::ClusterView;
 use lockgate_catalog::{Command, TopicKind, plan};
-use lockgate_wire::Error;
 use lockgate_wire::proto::change_amqp::Change;
+use lockgate_wire::{Error, ErrorKind};
 
 use super::requests::default_batch_limit;
+use crate::api::not_enabled;
 use crate::runtime::Env;
 
 /// What the controller does for a change.
@@ -34,11 +35,15 @@ pub(super) fn plan_change(env: &Env, view: &ClusterView, mut change: Box<AmqpCha
             default_batch_limit(env, TopicKind::Queue, &mut settings);
             let owner = change.connection.filter(|_| queue.exclusive);
             let (declaration, limits) =
-                (QueueDeclaration { queue: queue.clone(), owner }, env.node.topic_limits(env.has_large_values()));
+                (QueueDeclaration::new(queue.clone(), owner), env.node.topic_limits(env.has_large_values()));
             plan::create_queue(view, &limits, &declaration, settings, time)?.encode().into()
+        }
+        Effect::SetPolicy(policy) if !env.has_features(policy_features(policy)) => {
+            return Err(not_enabled(policy_features(policy), ErrorKind::NotSupported));
         }
         _ => Vec::new(),
     };
     change.creation = creation;
+    change.spares_messages = change.policy().is_some() && env.has_features(POLICY_CHANGES);
     Ok(Planned::Command(Command::ChangeAmqp { change, time }))
 }

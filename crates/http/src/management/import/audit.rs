@@ -161,6 +161,7 @@ impl Export {
             self.audit_users(&parser, &mut report);
         }
         self.note_global_parameters(&mut report);
+        self.note_unknown_arguments(&mut report);
         (report, valid)
     }
 

@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use lockgate_catalog::amqp::{Place, is_known_argument};
 use lockgate_client::{Client, ClientError};
 use lockgate_wire::amqp::namespace_of;
 use lockgate_wire::name::shown;
@@ -105,6 +106,7 @@ impl Export {
             report.fail("limits of the virtual host".to_owned(), LIMITS_REFUSAL);
         }
         self.note_global_parameters(&mut report);
+        self.note_unknown_arguments(&mut report);
         if !target.is_strict {
             report.unsupported.extend(report.failed.drain(definitions..));
             report.unsupported.extend(report.failed.extract_if(.., |one| one.is_parameter()));
@@ -116,6 +118,19 @@ impl Export {
         for (at, entry) in self.section("global_parameters").iter().enumerate() {
             if !matches!(entry["name"].as_str(), Some("cluster_name" | "cluster_tags" | "internal_cluster_id")) {
                 report.note(label("global parameter", entry, at), "global parameters are not stored");
+            }
+        }
+    }
+
+    /// Only a plugin can have given them a meaning in RabbitMQ.
+    fn note_unknown_arguments(&self, report: &mut Report) {
+        for (section, kind, place) in [("exchanges", "exchange", Place::Exchange), ("queues", "queue", Place::Queue)] {
+            for (at, entry) in self.section(section).iter().enumerate() {
+                let names = entry["arguments"].as_object().into_iter().flat_map(|arguments| arguments.keys());
+                for name in names.filter(|name| !is_known_argument(place, name)) {
+                    let reason = "it is unknown and has no effect; check that no RabbitMQ plugin has read it";
+                    report.note(format!("argument `{}` of {}", shown(name), label(kind, entry, at)), reason);
+                }
             }
         }
     }
