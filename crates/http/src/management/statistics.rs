@@ -24,6 +24,8 @@ pub(super) struct Counts {
     pub(super) leased: u64,
     /// Waiting for a delay, a retry or an earlier message with the same key.
     pub(super) waiting: u64,
+    /// Those of them that were published with a delay, and have not joined the queue.
+    scheduled: u64,
     /// Dead letters that are not delivered yet.
     pub(super) dead: u64,
     pub(super) consumers: u32,
@@ -41,6 +43,7 @@ impl Counts {
             counts.ready += work.ready;
             counts.leased += work.leased;
             counts.waiting += work.delayed + work.blocked;
+            counts.scheduled += work.scheduled;
             counts.dead += work.dead;
             counts.sealed_version = counts.sealed_version.min(work.sealed_version);
             // A consumer is a member of every partition.
@@ -79,6 +82,7 @@ impl Counts {
             total.ready += part.ready;
             total.leased += part.leased;
             total.waiting += part.waiting;
+            total.scheduled += part.scheduled;
             total.dead += part.dead;
             total.consumers += part.consumers;
         }
@@ -86,7 +90,7 @@ impl Counts {
     }
 
     pub(super) fn write_messages(&self, row: &mut Value) {
-        row["messages"] = json!(self.ready + self.leased + self.waiting + self.dead);
+        row["messages"] = json!(self.ready + self.leased + self.waiting.saturating_sub(self.scheduled) + self.dead);
         row["messages_ready"] = json!(self.ready);
         row["messages_unacknowledged"] = json!(self.leased);
     }

@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 55] = [
+const REQUIRED_FAULTS: [&str; 56] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -43,6 +43,7 @@ const REQUIRED_FAULTS: [&str; 55] = [
     "accounted dead letters",
     "auto-ack gets",
     "policy changes",
+    "backlogs before a policy",
     "drops by overflow",
     "bounded caches",
     "checked group offsets",

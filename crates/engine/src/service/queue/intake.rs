@@ -10,8 +10,8 @@ use lockgate_catalog::TopicConfig;
 use lockgate_catalog::settings::ReadyOverflow;
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::batch::find_record;
-use lockgate_wire::queue::header;
-use lockgate_wire::{Error, ErrorKind, Reason};
+use lockgate_wire::queue::{Schedule, header};
+use lockgate_wire::{Error, ErrorKind, Reason, WallMs};
 
 use crate::admission::decompression_budget;
 use crate::log::Log;
@@ -44,10 +44,16 @@ impl Load {
     }
 
     /// What a batch of this many records adds. One that is too highly compressed to read counts as it is stored.
-    fn of(config: &TopicConfig, batch: &Bytes, records: u64) -> Self {
+    /// A delayed message meets the limits when it is due.
+    fn of(config: &TopicConfig, batch: &Bytes, records: u64, now: WallMs) -> Self {
         let (mut load, takes_rejected) = (Self::default(), config.ready_overflow == ReadyOverflow::RejectDeadLetter);
         let read = find_record(batch, &mut decompression_budget(batch), |record| {
-            if !(takes_rejected && record.headers().any(|(name, _)| name == header::OVERFLOW.as_bytes())) {
+            let (mut schedule, mut is_rejected) = (Schedule::default(), false);
+            for (name, value) in record.headers() {
+                is_rejected |= takes_rejected && name == header::OVERFLOW.as_bytes();
+                drop(schedule.read(name, value, now.0));
+            }
+            if !is_rejected && schedule.not_before <= now.0 {
                 load = load.plus(Self { messages: 1, bytes: record.value.map_or(0, <[u8]>::len) as u64 });
             }
             None::<()>
@@ -103,13 +109,14 @@ impl Intake {
         topic: &TopicView,
         batch: &Bytes,
         records: u64,
+        now: WallMs,
         waiting: impl FnOnce() -> Waiting,
     ) -> Result<(), Error> {
         let config = &topic.config;
         if !config.rejects_excess() {
             return Ok(());
         }
-        let (Waiting { ready, unindexed, spare }, added) = (waiting(), Load::of(config, batch, records));
+        let (Waiting { ready, unindexed, spare }, added) = (waiting(), Load::of(config, batch, records, now));
         let total = ready.plus(self.latest(unindexed)).plus(added);
         // Messages that workers take at once never count as ready.
         let passes_through = spare >= total.messages && ready.exceeded(config).is_none();

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod capacity;
 pub(crate) mod intake;
 mod leader;
+mod policy_ttls;
 pub(crate) mod share_admission;
 mod state;
 

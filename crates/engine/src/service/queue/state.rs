@@ -11,6 +11,7 @@ use std::sync::Arc;
 use prost::{Enumeration, Message};
 use roaring::RoaringTreemap;
 
+use super::policy_ttls::PolicyTtls;
 use crate::service::machine::{Applying, Items, Machine, in_parts};
 use crate::service::map::PagedMap;
 
@@ -154,6 +155,9 @@ pub(crate) struct WorkChange {
     /// Every message from `start_at` on is unsettled again, without failures. Needs the feature "share groups".
     #[prost(bool, tag = "22")]
     pub(crate) restarts: bool,
+    /// It concerns all groups, and is the entry's only content. Needs the feature "policy changes".
+    #[prost(message, optional, tag = "30")]
+    pub(crate) policy_ttls: Option<PolicyTtls>,
 }
 
 impl WorkChange {
@@ -288,6 +292,7 @@ pub(crate) struct Ledgers {
     pub(super) by_id: BTreeMap<u64, Ledger>,
     /// Stands for a group that has no entry in the log yet.
     unused: Ledger,
+    pub(super) policy_ttls: Option<PolicyTtls>,
 }
 
 impl Ledgers {
@@ -309,7 +314,7 @@ impl Ledgers {
 
     /// Its items in a backup, which has no leases and no consumers.
     pub(crate) fn export(&self) -> impl Iterator<Item = LedgerItem> + use<> {
-        self.by_id.clone().into_iter().flat_map(|(group, ledger)| {
+        let groups = self.by_id.clone().into_iter().flat_map(|(group, ledger)| {
             let progress = Progress {
                 fencing: ledger.progress.fencing + RESTORED_FENCING_STEP,
                 sealed_version: 0,
@@ -317,7 +322,12 @@ impl Ledgers {
             };
             let (leases, reservations, presence) = Default::default();
             ledger_items(group, Ledger { progress, leases, reservations, presence, ..ledger })
-        })
+        });
+        groups.chain(self.shared_item())
+    }
+
+    fn shared_item(&self) -> Option<LedgerItem> {
+        self.policy_ttls.clone().map(|ttls| LedgerItem { policy_ttls: Some(ttls), ..LedgerItem::default() })
     }
 }
 
@@ -327,6 +337,9 @@ impl Machine for Ledgers {
     type Item = LedgerItem;
 
     fn apply(&mut self, change: &WorkChange, _: Applying) {
+        if change.policy_ttls.is_some() {
+            return self.policy_ttls.clone_from(&change.policy_ttls);
+        }
         if change.delete {
             self.by_id.remove(&change.group);
             return;
@@ -382,10 +395,15 @@ impl Machine for Ledgers {
     }
 
     fn snapshot(&self) -> Items<LedgerItem> {
-        Box::new(self.by_id.clone().into_iter().flat_map(|(group, ledger)| ledger_items(group, ledger)))
+        let groups = self.by_id.clone().into_iter().flat_map(|(group, ledger)| ledger_items(group, ledger));
+        Box::new(groups.chain(self.shared_item()))
     }
 
     fn restore(&mut self, item: LedgerItem) -> Option<()> {
+        if item.policy_ttls.is_some() {
+            self.policy_ttls = item.policy_ttls;
+            return Some(());
+        }
         restore_ledger(self.by_id.entry(item.group).or_default(), item)
     }
 }
@@ -412,6 +430,9 @@ pub(crate) struct LedgerItem {
     priority_horizons: BTreeMap<u32, u64>,
     #[prost(message, optional, tag = "9")]
     presence: Option<Presence>,
+    /// An item with it belongs to no group.
+    #[prost(message, optional, tag = "15")]
+    policy_ttls: Option<PolicyTtls>,
 }
 
 fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> {

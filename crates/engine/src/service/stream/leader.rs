@@ -308,7 +308,7 @@ impl StreamService {
             && let Err(error) = capacity::check((topic, cx.state, cx.log), cx.service, size, || self.pipeline.pending())
                 .and_then(|()| {
                     let waiting = || Waiting::of(topic, cx.state, cx.log, cx.service, self.pipeline.pending().0);
-                    self.intake.admit(topic, &publish.batch, size.0, waiting)
+                    self.intake.admit(topic, &publish.batch, size.0, cx.env.now.wall, waiting)
                 })
         {
             publish.header.producer().into_iter().for_each(|producer| cx.state.stream.producers.rejected(&producer));

@@ -1,32 +1,68 @@
-//! Keeps changing the policies of the queues in use. Their limits are never reached, so they must remove nothing.
+//! Keeps changing the policies of the queues in use. Their limits are never reached, so they must remove nothing. Nor
+//! may a time to live of a few milliseconds remove a message that was confirmed before it was set.
 
-use lockgate_wire::proto::{AmqpPolicy, ChangeAmqp};
+use lockgate_wire::batch::{BatchBuilder, Codec, Record};
+use lockgate_wire::proto::change_amqp::Change;
+use lockgate_wire::proto::{self, AmqpPolicy, AmqpQueue, ChangeAmqp};
 
-use super::native::Native;
 use super::plan::LONG_MS;
 use super::queue::record;
+use super::removals::Remover;
 use crate::history::AccountingEvent;
 use crate::oracle::program::Host;
 use crate::rng::Rng;
 use crate::time::SECOND;
 
+/// The queue with that message. No other policy matches its name.
+const BACKLOG: &str = "earlier-backlog";
+
 pub(super) async fn change(host: Host, mut rng: Rng) {
-    let mut native = Native::new(&host);
+    let mut client = Remover::new(host.clone());
+    let backlog = publish_backlog(&mut client).await;
     while !host.is_settling() {
-        let (key, limit) = (*rng.pick(&["max-length", "message-ttl"]), LONG_MS / 2 + rng.below(100));
+        let (key, limit, pattern) = if rng.per_mille(300) {
+            ("message-ttl", rng.below(3), BACKLOG)
+        } else {
+            let key = *rng.pick(&["max-length", "message-ttl"]);
+            (key, LONG_MS / 2 + rng.below(100), *rng.pick(&["[0-9]$", "[024]$", "[123]$"]))
+        };
         let policy = Some(Box::new(AmqpPolicy {
             name: rng.below(3).to_string(),
             is_operator: rng.per_mille(300),
-            pattern: (*rng.pick(&["[0-9]$", "[024]$", "[123]$"])).into(),
+            pattern: pattern.into(),
             priority: rng.below(3) as i32,
             definition: [(key.into(), (limit as i64).into())].into(),
             ..Default::default()
         }));
         let (set_policy, delete_policy) = if rng.per_mille(750) { (policy, None) } else { (None, policy) };
-        let request = native.send(&ChangeAmqp { set_policy, delete_policy, ..Default::default() }, Vec::new()).await;
-        if let Some(Ok(_)) = native.response(request).await {
+        let request = ChangeAmqp { set_policy, delete_policy, ..Default::default() };
+        if client.attempt::<proto::ChangeAmqpOk>(&request).await.is_ok() {
             record(&host, AccountingEvent::Covered("policy changes"));
         }
         host.sleep(rng.within(SECOND / 5..=2 * SECOND)).await;
     }
+    let Some((topic_id, offset)) = backlog else { return };
+    let describe = proto::DescribeWork { topic_id, ..Default::default() };
+    if let (Some(work), _) = client.repeat::<proto::DescribeWorkOk>(&describe).await {
+        let failure = format!("a later policy has expired message {offset}: {work:?}");
+        client.check(work.first_unsettled <= offset, "backlogs before a policy", failure);
+    }
+}
+
+/// Returns the queue's id and the offset of a confirmed message. `None`: the faults have ended first.
+async fn publish_backlog(client: &mut Remover) -> Option<(u64, u64)> {
+    let arguments = [("x-lockgate-max-batch-bytes".to_owned(), "8KiB".into())].into();
+    let queue = AmqpQueue { name: BACKLOG.into(), durable: true, arguments, ..Default::default() };
+    let (declaration, mut batch) = (ChangeAmqp::from(Change::DeclareQueue(queue)), BatchBuilder::new(Codec::None));
+    batch.push(&Record { value: Some("earlier".into()), ..Record::default() }).expect("the batch is small");
+    let batch = batch.build(None);
+    while !client.host.is_settling() {
+        let Some(proto::ChangeAmqpOk { topic_id, .. }) = client.native.call(&declaration).await else { continue };
+        let request =
+            proto::Publish { topic_id, partition: 0, ack: proto::Ack::Quorum as i32, partitioning_version: 1 };
+        if let Some(confirmed) = client.native.call_with::<proto::PublishOk>(&request, vec![batch.clone()]).await {
+            return Some((topic_id, confirmed.base_offset));
+        }
+    }
+    None
 }

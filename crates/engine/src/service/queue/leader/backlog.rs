@@ -11,6 +11,7 @@ use roaring::RoaringTreemap;
 
 use super::isolation::Isolation;
 use super::ready::Ready;
+use super::timetable::Timetable;
 use crate::service::map::PagedMap;
 
 #[derive(Default)]
@@ -21,7 +22,10 @@ pub(super) struct Backlog {
     pub(super) indexed: u64,
     /// The index has reached a limit, and waits for deliveries.
     pub(super) is_index_full: bool,
+    /// That limit may hold until a ready message is delivered, whichever is first.
+    pub(super) is_index_stalled: bool,
     pub(super) ready: Ready,
+    pub(super) timetable: Timetable,
     /// It includes messages beyond the index, only so that they do not count as ready.
     pub(super) delayed: RoaringTreemap,
     /// Waiting for an earlier message with the same key.
@@ -30,7 +34,8 @@ pub(super) struct Backlog {
     pub(super) taken: RoaringTreemap,
     /// Waiting to be published as dead letters.
     pub(super) dead: RoaringTreemap,
-    /// Delayed messages by the partition time at which they are due. Entries of settled ones linger until then.
+    /// The delayed messages outside the timetable, by the partition time at which they are due. Entries of settled ones
+    /// linger until then.
     timers: PagedMap<(i64, u64), ()>,
     /// Per key hash whose message is in progress, the later messages. A hash collision only orders more than needed.
     keys: BTreeMap<u64, VecDeque<u64>>,
@@ -122,12 +127,29 @@ impl Backlog {
         self.timers.insert((until, offset), ());
     }
 
+    /// Like [`Self::delay`], for a message that joins the queue only then.
+    pub(super) fn schedule(&mut self, offset: u64, due: i64) {
+        self.ready.remove(offset);
+        self.delayed.insert(offset);
+        self.timetable.insert(offset, due);
+    }
+
+    /// The index has reached a message.
+    pub(super) fn reach(&mut self, offset: u64, append_time: i64) {
+        self.ready.reach(offset, append_time, self.timetable.first_due(), &self.taken);
+    }
+
+    /// Whether messages that the index is about to find, below `end`, may precede the first ready one.
+    pub(super) fn awaits_index(&self, end: impl FnOnce() -> u64) -> bool {
+        self.ready.is_first_provisional() && !self.is_index_stalled && self.indexed < end()
+    }
+
     pub(super) fn timers(&self) -> usize {
-        self.timers.len()
+        self.timers.len() + self.timetable.entries()
     }
 
     pub(super) fn next_due(&self) -> Option<i64> {
-        self.timers.first_key().map(|(time, _)| *time)
+        self.timers.first_key().map(|(time, _)| *time).into_iter().chain(self.timetable.deadline()).min()
     }
 
     /// Makes up to `max` delayed messages ready.
@@ -137,7 +159,7 @@ impl Backlog {
         }
         for _ in 0..max {
             let Some(((_, offset), ())) = self.timers.pop_first_if(|(due, _)| *due <= time) else { return };
-            if self.delayed.remove(offset) && offset < self.indexed {
+            if !self.timetable.offsets.contains(offset) && self.delayed.remove(offset) && offset < self.indexed {
                 self.ready.insert(offset);
             }
         }
@@ -145,7 +167,7 @@ impl Backlog {
 
     /// Makes the delayed messages in this range ready. Their schedules are checked again before a delivery.
     pub(super) fn release_delayed(&mut self, offsets: Range<u64>) {
-        let mut released = self.delayed.clone();
+        let mut released = &self.delayed - &self.timetable.offsets;
         released.remove_range(..offsets.start);
         released.remove_range(offsets.end.min(self.indexed)..);
         self.delayed -= &released;
@@ -160,7 +182,7 @@ impl Backlog {
 
     /// Like [`Self::take`], for a message in any state.
     pub(super) fn withdraw(&mut self, offset: u64) {
-        for set in [&mut self.delayed, &mut self.blocked, &mut self.dead] {
+        for set in [&mut self.delayed, &mut self.timetable.offsets, &mut self.blocked, &mut self.dead] {
             set.remove(offset);
         }
         self.take(offset);
@@ -212,8 +234,8 @@ impl Backlog {
         }
     }
 
-    fn sets(&mut self) -> [&mut RoaringTreemap; 7] {
-        let Self { delayed, blocked, taken, dead, fenced, returned, offered, .. } = self;
-        [delayed, blocked, taken, dead, fenced, returned, offered]
+    fn sets(&mut self) -> [&mut RoaringTreemap; 8] {
+        let Self { delayed, timetable, blocked, taken, dead, fenced, returned, offered, .. } = self;
+        [delayed, &mut timetable.offsets, blocked, taken, dead, fenced, returned, offered]
     }
 }

@@ -1,24 +1,24 @@
 //! Publishing dead messages to a group's dead-letter topic, at least once, or to its [exchange](super::exchange).
 //!
-//! A message stays dead, and retained, until the target has committed it. A lost response causes a duplicate.
-
-use std::collections::BTreeMap;
+//! Each message is routed in the [order of the deaths](super::deaths), and then waits in the [lanes](super::lanes) of
+//! its targets. It stays dead, and retained, until they have committed it. A lost response causes a duplicate.
 
 use bytes::Bytes;
 use lockgate_catalog::TopicConfig;
-use lockgate_catalog::view::TopicView;
-use lockgate_wire::MonoTime;
 use lockgate_wire::batch::{Record, RecordHeader};
 use lockgate_wire::queue::{header, parse_priority};
-use roaring::RoaringTreemap;
+use lockgate_wire::{MonoTime, TopicId};
 
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
-use super::delivery::STEP_MESSAGES;
-use super::exchange::{Exchange, Unsent};
+use super::deaths::Deaths;
+use super::delivery::STEP_BYTES;
+use super::exchange::Letter;
 use super::hold;
+use super::lanes::{Lanes, RETRY_MS};
+use super::message::record_bytes;
 use super::records::{Records, Stage};
-use super::republish::Batches;
+use super::republish::IN_FLIGHT_MESSAGES;
 use crate::api::Outcome;
 use crate::api::metrics::DropReason;
 use crate::api::output::{About, Level};
@@ -27,25 +27,39 @@ use crate::runtime::Ticket;
 use crate::service::leader::Leader;
 use crate::service::queue::state::Death;
 
-/// The pause after a failure.
-const RETRY_MS: u64 = 500;
+const HELD: &str = "restored dead messages have no destination; `lockgate backup release` drops them";
+const UNROUTABLE: &str = "the dead-letter exchange routes dead messages to no queue; bind one, or cancel them";
 
 #[derive(Default)]
 pub(super) struct DeadLetters {
-    /// One publish per target partition, with its messages.
-    in_flight: BTreeMap<Ticket, Vec<u64>>,
-    exchange: Exchange,
+    deaths: Deaths,
+    lanes: Lanes,
+    /// The dead-letter topic, exchange and routing key by which the lanes were filled.
+    destination: [Option<String>; 3],
+    /// The queue dead-letters at least once: it keeps letters without a route, and they count towards its length.
+    pub(super) keeps_all: bool,
+    /// Routing pauses until then.
     retry_at: MonoTime,
     /// Why the last attempt failed.
-    pub(super) error: Option<String>,
+    error: Option<String>,
     /// Since when attempts have been failing, or since the last warning about that.
     failing_since: Option<MonoTime>,
     has_warned: bool,
     /// The messages dropped since the last log line about that, with the first of them.
     dropped: Option<(u64, u64, Death)>,
     next_drop_warning: MonoTime,
-    /// Restored messages that have no destination in the view of this version. A hold keeps them.
-    parked: (u64, RoaringTreemap),
+}
+
+/// One step of routing, with the parts of the work group that it uses.
+struct Step<'a> {
+    group: (u64, &'a str),
+    config: &'a TopicConfig,
+    backlog: &'a mut Backlog,
+    changes: &'a mut Changes,
+    records: &'a mut Records,
+    stage: Stage,
+    /// The size of the records that this step has read.
+    read_bytes: usize,
 }
 
 impl DeadLetters {
@@ -78,7 +92,18 @@ impl DeadLetters {
         self.dropped.map(|_| self.next_drop_warning)
     }
 
-    /// Publishes the next dead messages. Returns when to call again.
+    /// The latest decision is this message's death.
+    pub(super) fn died(&mut self, offset: u64, changes: &Changes) {
+        self.deaths.push(offset, changes.decided());
+    }
+
+    /// Why dead messages wait.
+    pub(super) fn error(&self) -> Option<String> {
+        let parked = self.deaths.has_parked().then_some(if self.keeps_all { UNROUTABLE } else { HELD });
+        self.error.as_deref().or(parked).map(str::to_owned)
+    }
+
+    /// Routes and publishes the next dead messages. Returns when to call again.
     pub(super) fn run(
         &mut self,
         cx: &mut Leader<'_>,
@@ -86,90 +111,134 @@ impl DeadLetters {
         (backlog, changes): (&mut Backlog, &mut Changes),
         records: &mut Records,
     ) -> Option<MonoTime> {
-        if backlog.dead.is_empty() || !self.in_flight.is_empty() || self.exchange.is_busy() || changes.is_congested() {
+        if (backlog.dead.is_empty() && self.deaths.is_empty()) || changes.is_congested() {
             return None;
         }
-        if self.retry_at > cx.now() {
-            return Some(self.retry_at);
+        let destination = [&config.dead_letter, &config.dead_letter_exchange, &config.dead_letter_routing_key];
+        if destination != self.destination.each_ref() {
+            if self.lanes.is_busy() {
+                return None;
+            }
+            self.destination = destination.map(Clone::clone);
+            self.lanes = Lanes::default();
+            self.error = None;
+            self.deaths.forget_routes();
         }
-        let (view, mut dropped) = (cx.env.view.clone(), Vec::new());
-        if self.parked.0 != view.version {
-            self.parked = (view.version, RoaringTreemap::new());
+        self.keeps_all = cx.topic.dead_letters_at_least_once();
+        self.deaths.review(&backlog.dead, cx.env.view.version, cx.now());
+        let routing = [Stage::Rerouting, Stage::Routing]
+            .map(|stage| self.route(cx, &mut Step { group, config, backlog, changes, records, stage, read_bytes: 0 }));
+        let sending = self.lanes.send(cx, &backlog.dead, |cx, offset, target| {
+            let batch = records.batch(cx, (group.0, Stage::DeadLetters), offset)?;
+            let original = batch.record(offset).cloned().unwrap_or_default();
+            Some(match config.dead_letter {
+                Some(_) => dead_letter(original, cx, group, offset),
+                None => Letter::new(cx, group, offset, original, batch.append_time).into_record(cx, target.id),
+            })
+        });
+        if let Some(why) = self.lanes.error.take() {
+            self.failed(cx, group.1, why);
         }
-        let dead = if self.parked.1.is_empty() { &backlog.dead } else { &(&backlog.dead - &self.parked.1) };
-        if dead.is_empty() {
-            return Some(cx.now().plus_ms(hold::RECHECK_MS));
+        self.clear_error(cx.now());
+        let rerouting = self.settle_finished(backlog, changes).then(|| cx.now());
+        routing.into_iter().chain([sending, rerouting, self.deaths.deadline()]).flatten().min()
+    }
+
+    /// Finds the targets of a bounded number of messages. Returns when to call again.
+    fn route(&mut self, cx: &mut Leader<'_>, step: &mut Step<'_>) -> Option<MonoTime> {
+        for _ in 0..IN_FLIGHT_MESSAGES {
+            let offset = self.deaths.first(step.stage, step.changes).filter(|_| !self.lanes.is_full())?;
+            if step.read_bytes >= STEP_BYTES || self.retry_at > cx.now() {
+                break;
+            }
+            if step.backlog.dead.contains(offset) {
+                let Some(targets) = self.targets(cx, step, offset) else {
+                    return Some(self.retry_at).filter(|at| *at > cx.now());
+                };
+                if targets.is_empty() {
+                    self.without_target(cx, step, offset);
+                } else {
+                    self.lanes.add(offset, &targets);
+                }
+            } else {
+                self.deaths.forget(offset);
+            }
+            self.deaths.pop(step.stage);
         }
-        match config.dead_letter.as_ref().map(|name| (name, view.topic_by_name(name))) {
-            Some((_, Some(target))) => self.publish(cx, group, target, backlog, records),
-            Some((name, None)) => self.failed(cx, group.1, format!("topic {name} does not exist; create it")),
+        Some(self.retry_at.max(cx.now()))
+    }
+
+    /// `None`: the message is being read, or routing has to pause.
+    fn targets(&mut self, cx: &mut Leader<'_>, step: &mut Step<'_>, offset: u64) -> Option<Vec<TopicId>> {
+        match &step.config.dead_letter {
+            Some(name) => match cx.env.view.topic_by_name(name) {
+                Some(target) => return Some(vec![target.id]),
+                None => self.failed(cx, step.group.1, format!("topic {name} does not exist; create it")),
+            },
             // The setting may be newer than this node's view.
-            None if !cx.env.may_delete() => self.retry_at = cx.now().plus_ms(RETRY_MS),
-            None if config.dead_letter_exchange.is_none() => dropped.extend(dead.iter().take(STEP_MESSAGES)),
+            None if !cx.env.may_delete() => {}
+            None if step.config.dead_letter_exchange.is_none() => return Some(Vec::new()),
             // So may a binding.
-            None if cx.env.routing_lease_end() <= cx.now() => self.retry_at = cx.now().plus_ms(RETRY_MS),
+            None if cx.env.routing_lease_end() <= cx.now() => {}
             None => {
-                let Unsent { unroutable, error } = self.exchange.publish(cx, group, dead, records);
-                error.into_iter().for_each(|why| self.failed(cx, group.1, why));
-                dropped = unroutable;
+                let batch = step.records.batch(cx, (step.group.0, step.stage), offset)?;
+                let original = batch.record(offset).cloned().unwrap_or_default();
+                step.read_bytes += record_bytes(&original);
+                return Some(Letter::new(cx, step.group, offset, original, batch.append_time).targets(cx));
             }
         }
-        let (held, dropped) = dropped.split_at(dropped.partition_point(|offset| *offset < hold::restored_end(cx)));
-        for &offset in dropped {
-            let death = cx.state.work.of(group.0).failure(offset).death();
-            let reason =
-                config.dead_letter_exchange.as_ref().map_or(drop_reason(death), |_| DropReason::UnroutableLetter);
-            cx.outbox.metrics.work.count_drops(reason, 1);
-            backlog.withdraw(offset);
-            self.drop_message(changes, offset, death);
-        }
-        if !held.is_empty() {
-            self.parked.1.extend(held);
-            self.error =
-                Some("restored dead messages have no destination; `lockgate backup release` drops them".into());
-            return Some(cx.now());
-        }
-        Some(self.retry_at).filter(|at| *at > cx.now())
+        self.retry_at = cx.now().plus_ms(RETRY_MS);
+        None
     }
 
-    fn publish(
+    fn without_target(&mut self, cx: &mut Leader<'_>, step: &mut Step<'_>, offset: u64) {
+        if self.keeps_all || offset < hold::restored_end(cx) {
+            return self.deaths.park(offset, cx.env.view.version);
+        }
+        let death = cx.state.work.of(step.group.0).failure(offset).death();
+        let has_exchange = step.config.dead_letter_exchange.is_some();
+        let reason = if has_exchange { DropReason::UnroutableLetter } else { drop_reason(death) };
+        cx.outbox.metrics.work.count_drops(reason, 1);
+        self.deaths.forget(offset);
+        step.backlog.withdraw(offset);
+        self.drop_message(step.changes, offset, death);
+    }
+
+    /// Returns whether all targets of some message were deleted, so that it has to be routed again.
+    fn settle_finished(&mut self, backlog: &mut Backlog, changes: &mut Changes) -> bool {
+        let mut has_lost_route = false;
+        for (offset, progress) in std::mem::take(&mut self.lanes.finished) {
+            self.deaths.forget(offset);
+            if progress.is_stored && backlog.dead.contains(offset) {
+                backlog.withdraw(offset);
+                changes.push(Decision::DeadLettered, offset);
+            }
+            has_lost_route |= backlog.dead.contains(offset);
+        }
+        has_lost_route
+    }
+
+    pub(super) fn rpc_done(
         &mut self,
-        cx: &mut Leader<'_>,
-        group: (u64, &str),
-        target: &TopicView,
-        backlog: &Backlog,
-        records: &mut Records,
+        now: MonoTime,
+        ticket: Ticket,
+        outcome: &Outcome,
+        backlog: &mut Backlog,
+        changes: &mut Changes,
     ) {
-        let mut batches = Batches::new(target);
-        for offset in backlog.dead.iter().take(batches.max_messages()) {
-            let Some(batch) = records.batch(cx, (group.0, Stage::DeadLetters), offset) else { break };
-            let letter = dead_letter(batch.record(offset).cloned().unwrap_or_default(), cx, group, offset);
-            match batches.push(cx, offset, &letter) {
-                Ok(true) => {}
-                Ok(false) => break,
-                Err(error) => self.failed(cx, group.1, format!("message {offset} cannot be encoded: {error}")),
-            }
-        }
-        self.in_flight = batches.send(cx);
+        self.lanes.rpc_done(now, ticket, outcome.as_ref().err().map(|error| error.message.as_str()));
+        self.settle_finished(backlog, changes);
+        self.clear_error(now);
     }
 
-    /// Returns the messages that all their targets have committed.
-    pub(super) fn rpc_done(&mut self, cx: &mut Leader<'_>, group: &str, ticket: Ticket, outcome: &Outcome) -> Vec<u64> {
-        let own = self.in_flight.remove(&ticket).or_else(|| self.exchange.rpc_done(ticket, outcome.is_ok()));
-        let Some(offsets) = own else { return Vec::new() };
-        if let Err(error) = outcome {
-            self.failed(cx, group, error.message.clone());
-            return Vec::new();
-        }
-        if self.retry_at <= cx.now() {
+    fn clear_error(&mut self, now: MonoTime) {
+        if self.error.is_some() && self.retry_at <= now && !self.lanes.is_failing() {
             (self.error, self.failing_since, self.has_warned) = (None, None, false);
         }
-        offsets
     }
 
     /// A leader change of the target is routine, so only a failure that lasts is logged.
     fn failed(&mut self, cx: &mut Leader<'_>, group: &str, why: String) {
-        self.retry_at = cx.now().plus_ms(RETRY_MS);
         let pause_ms = if self.has_warned { REPEAT_WARNING_MS } else { 10 * RETRY_MS };
         if cx.now().ms_since(*self.failing_since.get_or_insert(cx.now())) >= pause_ms {
             (self.failing_since, self.has_warned) = (Some(cx.now()), true);

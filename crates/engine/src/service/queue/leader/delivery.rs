@@ -1,4 +1,4 @@
-//! One round of a work group: messages are indexed in log order, and ready ones are leased by priority and offset.
+//! One round of a work group: messages are indexed in log order, and ready ones are leased in [their order](super::ready).
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use lockgate_wire::batch::Record;
 use lockgate_wire::proto;
 
 use super::changes::Decision;
-use super::dispatcher::{Dispatcher, Head};
+use super::dispatcher::Dispatcher;
 use super::expansion::expansions_before;
 use super::grant::Grant;
 use super::hold::{HeldHead, is_held};
@@ -20,6 +20,7 @@ use super::message::{
 use super::records::{Batch, Records, Stage};
 use super::report::gauges;
 use super::survey::remove_gap;
+use super::timetable::admit_due;
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Death, Ledger};
 
@@ -42,6 +43,14 @@ pub(super) const MAX_INDEXED: u64 = 20_000_000;
 const ARRIVAL_MS: i64 = 1_000;
 /// Delayed messages at which indexing pauses, at about 20 bytes each.
 const MAX_DELAYED: usize = 50_000_000;
+
+/// A ready message, with the partition times at which it became due and expires.
+#[derive(Clone, Copy)]
+pub(super) struct Head {
+    pub(super) offset: u64,
+    pub(super) due: i64,
+    pub(super) expires: i64,
+}
 
 /// The member that gets a delivery, and its limits.
 struct Recipient {
@@ -110,14 +119,16 @@ impl<'a, 'b> Round<'a, 'b> {
             is_behind = self.is_spent();
             (self.examined, self.decoded_before) = (0, self.records.decoded_bytes);
         }
+        is_behind |= admit_due(self.group, self.cx) >= STEP_MESSAGES;
         loop {
             let before = self.examined;
             // Deliveries come first, so that a long run of delayed messages does not hold up a redelivery.
             while self.leased < STEP_LEASES && self.deliver().is_some() {}
             self.index();
             self.expire_behind_hold();
-            let is_at_bound = self.is_spent() || self.leased >= STEP_LEASES;
-            if is_at_bound || self.examined == before {
+            let admitted = admit_due(self.group, self.cx);
+            let is_at_bound = self.is_spent() || self.leased >= STEP_LEASES || admitted >= STEP_MESSAGES;
+            if is_at_bound || (self.examined == before && admitted == 0) {
                 return is_behind || is_at_bound;
             }
         }
@@ -157,7 +168,10 @@ impl<'a, 'b> Round<'a, 'b> {
             } else {
                 cached
             };
-            let is_full = ready >= ahead || blocked >= group.config.lookahead || group.backlog.timers() >= MAX_DELAYED;
+            let is_stalled =
+                ready >= MAX_INDEXED || blocked >= group.config.lookahead || group.backlog.timers() >= MAX_DELAYED;
+            let is_full = is_stalled || (ready >= ahead && !group.backlog.ready.is_first_provisional());
+            group.backlog.is_index_stalled = is_stalled || offset >= limit;
             group.backlog.is_index_full = is_full || offset >= limit;
             if offset >= end || is_full {
                 return;
@@ -179,6 +193,8 @@ impl<'a, 'b> Round<'a, 'b> {
         group.arrivals.note(self.ledger, offset, batch.append_time);
         // The survey may have been here first.
         group.backlog.delayed.remove(offset);
+        group.backlog.timetable.offsets.remove(offset);
+        group.backlog.reach(offset, batch.append_time);
         if is_held(self.cx, offset, batch.append_time.saturating_sub(self.cx.state.stream.clock_offsets.at(offset))) {
             group.held_head = HeldHead { next: offset + 1, expires: None };
         }
@@ -218,6 +234,10 @@ impl<'a, 'b> Round<'a, 'b> {
         group.message_bytes = (group.message_bytes * 7 + record_bytes(record) + size_of::<Record>()) / 8;
         if let Some(key) = key.filter(|key| !group.backlog.claim_key(*key, offset)) {
             group.backlog.block(key, offset);
+            let due = schedule(self.cx, group, record, offset, batch.append_time).not_before;
+            if due > self.cx.time {
+                group.backlog.timetable.insert(offset, due);
+            }
             return Placed::Blocked;
         }
         if self.check_schedule(offset, record, batch.append_time).is_none() {
@@ -234,11 +254,17 @@ impl<'a, 'b> Round<'a, 'b> {
             backlog.fence(offset);
             return None;
         }
-        let schedule = schedule(self.cx, &self.group.config, record, offset, append_time);
-        let failure = self.ledger.failure(offset);
+        let schedule = schedule(self.cx, self.group, record, offset, append_time);
+        let (failure, backlog) = (self.ledger.failure(offset), &mut self.group.backlog);
+        let joins_later = schedule.not_before > append_time && schedule.not_before <= schedule.expires;
+        if joins_later && !backlog.ready.is_late(offset) && failure.count == 0 && !backlog.returned.contains(offset) {
+            backlog.schedule(offset, schedule.not_before);
+            return None;
+        }
+        let arrival = append_time.max(schedule.not_before);
         let (due, is_exhausted) = (schedule.not_before.max(failure.retry_at), self.group.is_exhausted(failure));
         let is_expired = schedule.expires <= self.cx.time
-            && !(schedule.expires >= append_time && due <= self.cx.time && self.offer(offset, append_time));
+            && !(schedule.expires >= arrival && due <= self.cx.time && self.offer(offset, arrival));
         if offset < self.group.reservations.withheld_below() {
             let grace_ms = self.cx.env.node.limits.silence_grace_ms();
             self.group.backlog.delay(offset, self.cx.time.saturating_add_unsigned(grace_ms));
@@ -287,7 +313,7 @@ impl<'a, 'b> Round<'a, 'b> {
         if self.group.backlog.ready.contains(offset) {
             self.check_schedule(offset, record, append_time);
         }
-        match schedule(self.cx, &self.group.config, record, offset, append_time).expires {
+        match schedule(self.cx, self.group, record, offset, append_time).expires {
             expires if expires == i64::MAX || self.group.backlog.taken.contains(offset) => None,
             expires if expires > self.cx.time => Some(expires),
             _ => Some(self.cx.time.saturating_add(EXPIRY_RECHECK_MS)),
@@ -296,11 +322,12 @@ impl<'a, 'b> Round<'a, 'b> {
 
     /// Whether an expired message stays ready, because it has just arrived and a worker can take it. Otherwise a time
     /// to live below the commit latency would lose every message.
-    fn offer(&mut self, offset: u64, append_time: i64) -> bool {
+    fn offer(&mut self, offset: u64, arrival: i64) -> bool {
         let backlog = &self.group.backlog;
-        // A message is not ready yet while it is being indexed.
-        let has_waited = backlog.ready.contains(offset) && !backlog.offered.contains(offset);
-        let is_offered = self.cx.time.saturating_sub(append_time) < ARRIVAL_MS
+        // A message is not ready yet while it is being indexed. A delayed one is first examined at the head.
+        let has_waited =
+            backlog.ready.contains(offset) && !backlog.offered.contains(offset) && !backlog.ready.is_late(offset);
+        let is_offered = self.cx.time.saturating_sub(arrival) < ARRIVAL_MS
             && !has_waited
             && !backlog.returned.contains(offset)
             && self.group.has_taker();
@@ -327,6 +354,7 @@ impl<'a, 'b> Round<'a, 'b> {
     fn first_ready(&self) -> Option<u64> {
         let backlog = &self.group.backlog;
         match self.draining {
+            _ if backlog.awaits_index(|| self.cx.stable_end()) => None,
             Some(_) => backlog.ready.first_except(&backlog.isolation.messages),
             None => backlog.ready.first(),
         }

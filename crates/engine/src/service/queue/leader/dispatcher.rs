@@ -16,7 +16,8 @@ use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::consumers::Consumers;
 use super::dead_letters::{DeadLetters, drop_reason};
-use super::delivery::{Round, STEP_MESSAGES};
+use super::delayed_retry;
+use super::delivery::{Head, Round, STEP_MESSAGES};
 use super::drop_head::drop_head;
 use super::expansion::Expansion;
 use super::fencing::Fencing;
@@ -27,6 +28,7 @@ use super::member::Overdue;
 use super::member::{Kind, Link};
 use super::members::Members;
 use super::message::backoff_ms;
+use super::purges::{self, Purges};
 use super::records::Records;
 use super::redrive::Redrives;
 use super::removal;
@@ -45,14 +47,6 @@ use crate::service::queue::state::{Death, Failure, RESTORED_FENCING_STEP, WorkCh
 const READ_GRACE_MS: u64 = 2_000;
 /// How long a new leader's deliveries wait for the index of a queue with priorities. It is within [`READ_GRACE_MS`].
 const RANKING_MS: u64 = 1_500;
-
-/// A ready message, with the partition times at which it became due and expires.
-#[derive(Clone, Copy)]
-pub(super) struct Head {
-    pub(super) offset: u64,
-    pub(super) due: i64,
-    pub(super) expires: i64,
-}
 
 pub(super) struct Dispatcher {
     pub(super) id: u64,
@@ -76,6 +70,7 @@ pub(super) struct Dispatcher {
     pub(super) reservations: Reservations,
     pub(super) fencing: Fencing,
     pub(super) redrives: Redrives,
+    pub(super) purges: Purges,
     pub(super) usage: Usage,
     pub(super) arrivals: Arrivals,
     /// The first ready message, so that an idle group need not read it again.
@@ -93,7 +88,8 @@ pub(super) struct Dispatcher {
 impl Dispatcher {
     pub(super) fn new(cx: &Leader<'_>, name: &str, group: &WorkGroup) -> Self {
         let ledger = cx.state.work.of(group.id);
-        let (config, mut members, mut backlog) = (group.config(cx.topic), Members::default(), Backlog::default());
+        let config = delayed_retry::config(cx.topic, group);
+        let (mut members, mut backlog) = (Members::default(), Backlog::default());
         let mut this = Self {
             id: group.id,
             name: name.to_owned(),
@@ -105,6 +101,7 @@ impl Dispatcher {
                 ledger.progress.fencing.max(cx.state.archive.loaded.map_or(0, |_| RESTORED_FENCING_STEP)),
             ),
             redrives: Redrives::default(),
+            purges: Purges::default(),
             usage: Usage::default(),
             arrivals: Arrivals::default(),
             config,
@@ -143,7 +140,7 @@ impl Dispatcher {
     }
 
     pub(super) fn configure(&mut self, topic: &TopicView, group: &WorkGroup) {
-        let config = group.config(topic);
+        let config = delayed_retry::config(topic, group);
         let indexed = |config: &TopicConfig| {
             (config.ordering, config.message_ttl_ms, config.max_bytes.is_some(), config.max_ready_bytes.is_some())
         };
@@ -236,11 +233,7 @@ impl Dispatcher {
                 cx.check_space()?;
                 self.redrives.start(cx.outbox, origin, source, offsets)?;
             }
-            WorkRequest::Discard(messages) => {
-                cx.check_space()?;
-                let discarded = removal::discard(self, cx, messages);
-                self.changes.respond_when_committed(cx.outbox, origin, proto::DiscardOk { discarded });
-            }
+            WorkRequest::Discard(messages) => removal::discard(self, cx, origin, messages)?,
         }
         Ok(())
     }
@@ -305,11 +298,17 @@ impl Dispatcher {
         if action == SettleAction::Retry && offsets.len() >= self.members.held(member).0.max(2) {
             self.backlog.isolation.failing_together(&self.config, cx.state.work.of(self.id), &offsets);
         }
+        let takes_back = matches!(action, SettleAction::Requeue | SettleAction::Retry) && !is_unstarted;
+        let retry = (takes_back && delay_ms.is_none()).then(|| cx.topic.delayed_retry()).flatten();
         for offset in offsets {
             if let Some(text) =
                 error.as_ref().filter(|_| action == SettleAction::Fail || self.is_last_attempt(cx, offset))
             {
                 self.changes.push(Decision::Error(text.clone()), offset);
+            }
+            if let Some(retry) = retry {
+                delayed_retry::take_back(self, cx, retry, action, offset);
+                continue;
             }
             match action {
                 SettleAction::Ack => self.changes.push(Decision::Acked, offset),
@@ -368,7 +367,8 @@ impl Dispatcher {
         let count = cx.state.work.of(self.id).failure(offset).count.saturating_add(1);
         let mut failure = Failure { count, was_lost, may_be_last, ..Failure::default() };
         let delay_ms = delay_ms.unwrap_or_else(|| backoff_ms(&self.config, offset, failure));
-        failure.retry_at = cx.time.saturating_add_unsigned(delay_ms);
+        failure.retry_at =
+            cx.time.saturating_add_unsigned(delay_ms.max(delayed_retry::after_failure_ms(cx.topic, count)));
         self.changes.push(Decision::Failed(failure), offset);
     }
 
@@ -385,6 +385,7 @@ impl Dispatcher {
         let has_failed = matches!(death, Death::Rejected | Death::MaxAttempts) && !self.is_exhausted(failure);
         let count = failure.count.saturating_add(has_failed.into());
         self.changes.push(Decision::Failed(Failure { count, death: death as i32, ..Failure::default() }), offset);
+        self.dead_letters.died(offset, &self.changes);
     }
 
     /// An entry of this group is applied. Only now is a failed message retried, and a settled one's key released.
@@ -471,6 +472,7 @@ impl Dispatcher {
         let reservations = self.reservations.run(cx.now(), &mut self.changes, &mut self.backlog);
         let has_more = Round::new(self, cx, records, next_tag).run();
         let is_surveying = survey::run(self, cx, records);
+        let purge = purges::run(self, cx);
         let overflow = drop_head(self, cx);
         let (has_members, is_ranking) = (self.members.len() + self.sharers.len() > 0, self.is_ranking(cx));
         let next = self.next_position().filter(|_| !is_ranking);
@@ -496,6 +498,7 @@ impl Dispatcher {
             (is_suspended && has_members).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
             (has_more || is_surveying).then(|| cx.now()),
             is_ranking.then(|| self.started.plus_ms(RANKING_MS)),
+            purge,
             overflow,
             consumers,
             counted,
@@ -528,12 +531,7 @@ impl Dispatcher {
         if let Some(offsets) = self.redrives.rpc_done(cx.now(), ticket, outcome) {
             removal::drop_messages(self, cx, offsets);
         }
-        for offset in self.dead_letters.rpc_done(cx, &self.name, ticket, outcome) {
-            if self.backlog.dead.contains(offset) {
-                self.backlog.withdraw(offset);
-                self.changes.push(Decision::DeadLettered, offset);
-            }
-        }
+        self.dead_letters.rpc_done(cx.now(), ticket, outcome, &mut self.backlog, &mut self.changes);
     }
 
     pub(super) fn end(mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
@@ -542,6 +540,7 @@ impl Dispatcher {
         self.sharers.end(outbox, error);
         self.lease_log.end(outbox, error);
         self.redrives.end(outbox);
+        self.purges.end(outbox);
         self.descriptions.end(outbox, error);
     }
 

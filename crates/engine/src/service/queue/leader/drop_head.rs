@@ -31,7 +31,8 @@ pub(super) fn drop_head(group: &mut Dispatcher, cx: &mut Leader<'_>) -> Option<M
         if step == 0 && now < burst_end && group.has_taker() {
             return Some(burst_end);
         }
-        let offset = group.backlog.ready.first().filter(|_| !group.changes.is_congested())?;
+        let is_paused = group.changes.is_congested() || group.backlog.awaits_index(|| cx.stable_end());
+        let offset = group.backlog.ready.first().filter(|_| !is_paused)?;
         load = load.minus(Load { messages: 1, bytes: group.backlog.ready.size(offset) });
         group.kill(cx, offset, Death::Overflow);
     }

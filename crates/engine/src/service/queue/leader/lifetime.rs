@@ -98,7 +98,10 @@ fn owes_letters(group: &Dispatcher, cx: &Leader<'_>, end: u64) -> bool {
     let is_postponed = is_below(backlog.delayed.min())
         && (is_delay_queue || backlog.next_due().is_some_and(|due| due <= cx.time.saturating_add(EXPIRY_RECHECK_MS)));
     let may_expire = match backlog.ready.first() {
-        Some(_) => is_delay_queue || group.head().is_none_or(|head| head.expires <= cx.time),
+        // The head may be from before the policy that has made it a delay queue.
+        Some(_) => {
+            group.head().is_none_or(|head| head.expires <= cx.time || (is_delay_queue && head.expires < i64::MAX))
+        }
         None => backlog.indexed < end && !backlog.is_index_full,
     };
     is_below(backlog.dead.min()) || is_settling || is_postponed || may_expire

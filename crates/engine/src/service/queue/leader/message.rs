@@ -8,7 +8,8 @@ use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::partitioner::fingerprint;
 use lockgate_wire::queue::{Schedule, header, parse_priority};
 
-use super::hold;
+use super::dispatcher::Dispatcher;
+use super::{hold, ttl_changes};
 use crate::service::Leader;
 use crate::service::queue::state::Failure;
 
@@ -62,7 +63,7 @@ pub(super) fn is_for_another(record: &Record, group: &str) -> bool {
 /// When a message may be delivered, in partition time. Only a queue's records carry a schedule of their own.
 pub(super) fn schedule(
     cx: &Leader<'_>,
-    config: &TopicConfig,
+    group: &Dispatcher,
     record: &Record,
     offset: u64,
     append_time: i64,
@@ -72,9 +73,6 @@ pub(super) fn schedule(
     let (append_time, mut schedule) = (append_time.saturating_sub(clock_offset_ms), Schedule::default());
     let held_until = hold::is_held(cx, offset, append_time)
         .then(|| cx.time.saturating_add_unsigned(hold::RECHECK_MS).saturating_sub(clock_offset_ms));
-    if let Some(ttl_ms) = config.message_ttl_ms {
-        schedule.expires = append_time.saturating_add_unsigned(ttl_ms).max(held_until.unwrap_or(i64::MIN));
-    }
     for header in record.headers.iter().filter(|_| cx.topic.kind == TopicKind::Queue) {
         // Admission rejects an invalid value, unless the batch is too highly compressed to check. It is ignored then.
         drop(schedule.read(&header.name, header.value.as_deref(), append_time));
@@ -82,6 +80,10 @@ pub(super) fn schedule(
     // In RabbitMQ, the message enters its queue only after the exchange's delay.
     if schedule.not_before > append_time && record.header(header::DELAYED).is_some() {
         schedule.expires = schedule.expires.saturating_add(schedule.not_before.saturating_sub(append_time));
+    }
+    if let Some(ttl_ms) = ttl_changes::ttl_ms(cx, group, offset) {
+        let expires = append_time.max(schedule.not_before).saturating_add_unsigned(ttl_ms);
+        schedule.expires = schedule.expires.min(expires.max(held_until.unwrap_or(i64::MIN)));
     }
     // A message's own deadline applies during a hold, except in a copy for inspection.
     if let Some(until) = held_until.filter(|_| cx.env.view.backups.copies.contains(&cx.id.topic.0)) {

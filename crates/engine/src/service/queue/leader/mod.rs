@@ -8,6 +8,8 @@ mod backlog;
 mod changes;
 mod consumers;
 mod dead_letters;
+mod deaths;
+mod delayed_retry;
 mod delivery;
 mod dispatcher;
 mod drop_head;
@@ -18,11 +20,14 @@ mod grant;
 mod hold;
 mod horizon;
 mod isolation;
+mod lanes;
+mod latecomers;
 mod lease_log;
 mod lifetime;
 mod member;
 mod members;
 mod message;
+mod purges;
 mod ranking;
 mod ready;
 mod records;
@@ -36,6 +41,8 @@ mod returns;
 mod seal;
 mod sharers;
 mod survey;
+mod timetable;
+mod ttl_changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +55,7 @@ use self::lifetime::Lifetime;
 use self::records::Records;
 use self::restart::{Restarts, restarting};
 use self::seal::Seal;
+use self::ttl_changes::TtlChanges;
 use super::capacity::Retention;
 use super::intake::Waiting;
 use super::state::WorkChange;
@@ -77,6 +85,7 @@ pub(crate) struct WorkGroups {
     retention: Retention,
     lifetime: Lifetime,
     seal: Seal,
+    ttl_changes: TtlChanges,
     restarts: Restarts,
     /// 0 before the first request.
     next_tag: u64,
@@ -128,11 +137,15 @@ impl WorkGroups {
         let dispatchers = self.dispatchers.values_mut();
         let deadline = dispatchers.filter_map(|one| one.run(cx, &mut self.records, &mut self.next_tag)).min();
         let lifetime = self.lifetime.review(cx, &self.dispatchers);
-        self.deadline =
-            [deadline, lifetime, self.seal.review(cx), self.records.expire(cx.now()), self.retention.deadline(cx)]
-                .into_iter()
-                .flatten()
-                .min();
+        let deadlines = [
+            deadline,
+            lifetime,
+            self.seal.review(cx),
+            self.records.expire(cx.now()),
+            self.retention.deadline(cx),
+            self.ttl_changes.deadline(cx),
+        ];
+        self.deadline = deadlines.into_iter().flatten().min();
         self.is_runnable = self.deadline.is_some_and(|at| at <= cx.now());
         self.defer_transfer(cx);
     }
@@ -155,6 +168,7 @@ impl WorkGroups {
         self.stop_waiting(cx.outbox, &|_| true);
         for one in self.dispatchers.values_mut() {
             one.redrives.end(cx.outbox);
+            one.purges.end(cx.outbox);
             report::respond_deferred(one, cx, true);
             one.log_leases(cx, true);
         }
@@ -203,6 +217,7 @@ impl Service for WorkGroups {
         let delete = |group| Change::Work(WorkChange { group, delete: true, ..WorkChange::default() });
         self.deleted.retain(|id| cx.propose(delete(*id)).is_err());
         self.retention.propose(cx);
+        self.ttl_changes.propose(cx);
     }
 
     fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, _: Effects) {
@@ -210,6 +225,10 @@ impl Service for WorkGroups {
             return impossible("a queue's leader got another machine's command");
         };
         if change.sealed_version > 0 {
+            self.is_runnable = true;
+        } else if change.policy_ttls.is_some() {
+            self.dispatchers.values_mut().for_each(|one| (one.head, one.held_head.expires) = (None, None));
+            self.ttl_changes.is_proposed = false;
             self.is_runnable = true;
         } else if change.restarts {
             self.restarts.applied(cx.outbox, change.group);

@@ -1,12 +1,15 @@
-//! The ready messages of a work group, in delivery order: the highest priority first, then the lowest offset.
+//! The ready messages of a work group, in delivery order: the highest priority first, then the lowest offset. A message
+//! that was published with a delay [takes its place](super::latecomers) when it is due.
 //!
-//! A queue without priorities and without `max_ready_bytes` uses only one bitmap.
+//! A queue without priorities, delays and `max_ready_bytes` uses only one bitmap.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use roaring::RoaringTreemap;
 
+use super::latecomers::{Latecomers, Place};
 use crate::service::map::PagedMap;
 use crate::service::queue::intake::Load;
 
@@ -14,12 +17,19 @@ use crate::service::queue::intake::Load;
 struct Level {
     /// Its indexed, unsettled messages in any state.
     indexed: RoaringTreemap,
+    /// Without the latecomers.
     ready: RoaringTreemap,
+}
+
+fn priority_in(levels: &BTreeMap<u8, Level>, offset: u64) -> u8 {
+    levels.iter().rev().find(|(_, level)| level.indexed.contains(offset)).map_or(0, |(priority, _)| *priority)
 }
 
 #[derive(Default)]
 pub(super) struct Ready {
-    all: RoaringTreemap,
+    /// All but the latecomers.
+    punctual: RoaringTreemap,
+    late: Latecomers,
     /// The priorities above 0 that have occurred.
     levels: BTreeMap<u8, Level>,
     /// The non-zero value sizes of the indexed, unsettled messages.
@@ -31,7 +41,7 @@ pub(super) struct Ready {
 impl Ready {
     /// Records a message's priority and size, before it first becomes ready.
     pub(super) fn describe(&mut self, offset: u64, priority: u8, bytes: u32) {
-        debug_assert!(!self.all.contains(offset), "message {offset} is indexed twice");
+        debug_assert!(!self.contains(offset), "message {offset} is indexed twice");
         if priority > 0 {
             self.levels.entry(priority).or_default().indexed.insert(offset);
         }
@@ -41,7 +51,7 @@ impl Ready {
     }
 
     pub(super) fn priority(&self, offset: u64) -> u8 {
-        self.levels.iter().rev().find(|(_, level)| level.indexed.contains(offset)).map_or(0, |(priority, _)| *priority)
+        priority_in(&self.levels, offset)
     }
 
     pub(super) fn size(&self, offset: u64) -> u64 {
@@ -49,11 +59,11 @@ impl Ready {
     }
 
     pub(super) fn len(&self) -> u64 {
-        self.all.len()
+        self.punctual.len() + self.late.ready.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.punctual.is_empty() && self.late.ready.is_empty()
     }
 
     pub(super) fn load(&self) -> Load {
@@ -61,27 +71,79 @@ impl Ready {
     }
 
     pub(super) fn contains(&self, offset: u64) -> bool {
-        self.all.contains(offset)
+        self.punctual.contains(offset) || self.late.ready.contains(offset)
+    }
+
+    /// Whether it has joined the queue after a delay.
+    pub(super) fn is_late(&self, offset: u64) -> bool {
+        self.late.due(offset).is_some()
+    }
+
+    pub(super) fn latecomers(&self) -> usize {
+        self.late.len()
     }
 
     /// The lowest offset of any priority.
     pub(super) fn oldest(&self) -> Option<u64> {
-        self.all.min()
+        self.punctual.min().into_iter().chain(self.late.ready.min()).min()
     }
 
     /// The next message to deliver.
     pub(super) fn first(&self) -> Option<u64> {
-        self.levels.values().rev().find_map(|level| level.ready.min()).or_else(|| self.all.min())
+        let punctual = self.levels.values().rev().find_map(|level| level.ready.min()).or_else(|| self.punctual.min());
+        self.earlier(punctual, self.late.places.first_key())
     }
 
     /// The next message to deliver that is not one of these.
     pub(super) fn first_except(&self, skipped: &RoaringTreemap) -> Option<u64> {
         let urgent = self.levels.values().rev().flat_map(|level| level.ready.iter());
-        urgent.chain(self.all.iter()).find(|offset| !skipped.contains(*offset))
+        let punctual = urgent.chain(self.punctual.iter()).find(|offset| !skipped.contains(*offset));
+        self.earlier(
+            punctual,
+            self.late.places.iter().map(|(place, ())| place).find(|place| !skipped.contains(place.2)),
+        )
+    }
+
+    fn earlier(&self, punctual: Option<u64>, late: Option<&Place>) -> Option<u64> {
+        let Some(late) = late else { return punctual };
+        punctual.filter(|offset| self.late.place_of_other(self.priority(*offset), *offset) < *late).or(Some(late.2))
+    }
+
+    /// Whether the first message became due after the last indexed one was appended.
+    pub(super) fn is_first_provisional(&self) -> bool {
+        let first = self.late.places.first_key();
+        first.is_some_and(|(_, due, offset)| *due >= self.late.indexed_time && self.first() == Some(*offset))
+    }
+
+    /// The index has reached a message. `next_due` is that of the first message which has not joined the queue.
+    pub(super) fn reach(&mut self, offset: u64, append_time: i64, next_due: Option<i64>, taken: &RoaringTreemap) {
+        if append_time <= self.late.indexed_time {
+            return;
+        }
+        self.late.indexed_time = append_time;
+        if self.late.needs_mark() || next_due.is_some_and(|due| due < append_time) {
+            let oldest = self.punctual.min().into_iter().chain(taken.min()).fold(offset, u64::min);
+            self.late.mark(offset, append_time, oldest);
+        }
+    }
+
+    /// A message that was published with a delay becomes ready for the first time.
+    pub(super) fn join(&mut self, offset: u64, due: i64) {
+        self.remove(offset);
+        self.late.join(offset, due);
+        self.insert(offset);
+    }
+
+    fn late_place(&self, offset: u64) -> Option<Place> {
+        self.late.due(offset).map(|due| (Reverse(self.priority(offset)), due, offset))
     }
 
     pub(super) fn insert(&mut self, offset: u64) {
-        if self.all.insert(offset) {
+        if let Some(place) = self.late_place(offset) {
+            if self.late.insert(place) {
+                self.bytes += self.size(offset);
+            }
+        } else if self.punctual.insert(offset) {
             self.bytes += self.size(offset);
             if let Some(level) = self.levels.values_mut().rev().find(|level| level.indexed.contains(offset)) {
                 level.ready.insert(offset);
@@ -90,17 +152,20 @@ impl Ready {
     }
 
     pub(super) fn remove(&mut self, offset: u64) {
-        if self.all.remove(offset) {
+        if self.punctual.remove(offset) {
             self.bytes -= self.size(offset);
             if let Some(level) = self.levels.values_mut().rev().find(|level| level.ready.contains(offset)) {
                 level.ready.remove(offset);
             }
+        } else if self.late_place(offset).is_some_and(|place| self.late.remove(place)) {
+            self.bytes -= self.size(offset);
         }
     }
 
     /// A message is settled or dead.
     pub(super) fn forget(&mut self, offset: u64) {
         self.remove(offset);
+        self.late.forget(offset);
         self.sizes.remove(&offset);
         if let Some(level) = self.levels.values_mut().rev().find(|level| level.indexed.contains(offset)) {
             level.indexed.remove(offset);
@@ -108,14 +173,21 @@ impl Ready {
     }
 
     pub(super) fn forget_range(&mut self, offsets: &Range<u64>) {
-        if !self.sizes.is_empty() && !offsets.is_empty() {
-            let mut ready = self.all.iter();
-            ready.advance_to(offsets.start);
-            let bytes: u64 = ready.take_while(|offset| *offset < offsets.end).map(|offset| self.size(offset)).sum();
+        if offsets.is_empty() {
+            return;
+        }
+        if !self.sizes.is_empty() {
+            let bytes_in = |set: &RoaringTreemap| -> u64 {
+                let mut ready = set.iter();
+                ready.advance_to(offsets.start);
+                ready.take_while(|offset| *offset < offsets.end).map(|offset| self.size(offset)).sum()
+            };
+            let bytes = bytes_in(&self.punctual) + bytes_in(&self.late.ready);
             self.bytes -= bytes;
             self.sizes.remove_range(offsets);
         }
-        self.all.remove_range(offsets.clone());
+        self.punctual.remove_range(offsets.clone());
+        self.late.forget_range(offsets, |offset| priority_in(&self.levels, offset));
         for level in self.levels.values_mut() {
             level.indexed.remove_range(offsets.clone());
             level.ready.remove_range(offsets.clone());
@@ -125,7 +197,6 @@ impl Ready {
 
 #[cfg(test)]
 mod tests {
-    use std::cmp::Reverse;
     use std::collections::BTreeSet;
 
     use proptest::prelude::*;
@@ -135,11 +206,22 @@ mod tests {
     proptest! {
         #[test]
         fn it_matches_a_sorted_set(
-            messages in proptest::collection::vec((0..4_u8, 0..9_u32), 30),
+            messages in proptest::collection::vec((0..4_u8, 0..9_u32, proptest::option::of(0..20_i64)), 30),
             steps in proptest::collection::vec((0..8_u8, 0..30_u64), 0..200),
         ) {
             let (mut ready, mut model, mut gone) = (Ready::default(), BTreeSet::new(), BTreeSet::new());
-            (0..).zip(&messages).for_each(|(offset, (priority, bytes))| ready.describe(offset, *priority, *bytes));
+            // Append times are even, and due times odd.
+            let appended = |offset: u64| 2 + 2 * offset as i64;
+            let joined = |offset: u64| appended(offset) + messages[offset as usize].2.map_or(0, |delay| 2 * delay + 1);
+            let all = RoaringTreemap::from_iter(0..30_u64);
+            for (offset, (priority, bytes, delay)) in (0..).zip(&messages) {
+                ready.reach(offset, appended(offset), None, &all);
+                ready.describe(offset, *priority, *bytes);
+                if delay.is_some() {
+                    ready.join(offset, joined(offset));
+                    ready.remove(offset);
+                }
+            }
             for (action, offset) in steps {
                 match action {
                     0 => {
@@ -161,7 +243,7 @@ mod tests {
                     }
                 }
                 model.retain(|offset| !gone.contains(offset));
-                let first = model.iter().copied().min_by_key(|offset| (Reverse(messages[*offset as usize].0), *offset));
+                let first = model.iter().copied().min_by_key(|offset| (Reverse(messages[*offset as usize].0), joined(*offset), *offset));
                 let bytes: u64 = model.iter().map(|offset| u64::from(messages[*offset as usize].1)).sum();
                 prop_assert_eq!((ready.first(), ready.len(), ready.load().bytes), (first, model.len() as u64, bytes));
             }

@@ -30,6 +30,8 @@ pub(super) enum Stage {
     Index,
     Delivery,
     DeadLetters,
+    Routing,
+    Rerouting,
     Redrive,
     Survey,
     Hold,

@@ -1,28 +1,37 @@
-//! Removing a work group's messages without a worker: discards, purges, retention and `drop_oldest`.
+//! Removing a work group's messages without a worker: discards, retention and `drop_oldest`.
 
 use std::collections::BTreeSet;
 
-use roaring::RoaringTreemap;
+use lockgate_wire::{Error, proto};
 
-use super::backlog::Backlog;
-use super::changes::{Changes, Decision};
+use super::changes::Decision;
 use super::dispatcher::Dispatcher;
-use crate::api::Discard;
 use crate::api::metrics::DropReason;
+use crate::api::{Discard, Origin};
 use crate::service::leader::Leader;
 use crate::service::queue::capacity::overflow_start;
 use crate::service::queue::state::Ledger;
 
-/// Returns how many messages were unsettled.
-pub(super) fn discard(group: &mut Dispatcher, cx: &mut Leader<'_>, messages: Discard) -> u64 {
+/// The response has the number of messages that were unsettled.
+pub(super) fn discard(
+    group: &mut Dispatcher,
+    cx: &mut Leader<'_>,
+    origin: Origin,
+    messages: Discard,
+) -> Result<(), Error> {
+    cx.check_space()?;
     let (ledger, end) = (cx.state.work.of(group.id), cx.stable_end());
     let discarded = match messages {
         Discard::Offsets(offsets) => drop_messages(group, cx, offsets),
-        Discard::Ready => purge(ledger, end, &mut group.backlog, &mut group.changes),
         Discard::All => drop_below(group, ledger, end),
+        Discard::Ready => {
+            group.purges.start(origin, end);
+            return Ok(());
+        }
     };
     cx.outbox.metrics.work.count_drops(DropReason::Discarded, discarded);
-    discarded
+    group.changes.respond_when_committed(cx.outbox, origin, proto::DiscardOk { discarded });
+    Ok(())
 }
 
 /// Returns how many were unsettled.
@@ -59,30 +68,4 @@ pub(super) fn trim(group: &mut Dispatcher, cx: &mut Leader<'_>) {
             cx.outbox.metrics.work.count_drops(reason, drop_below(group, ledger, start));
         }
     }
-}
-
-/// Drops the messages below `end` that are neither leased nor dead, and returns their number. One decision covers
-/// everything between two messages that stay.
-fn purge(ledger: &Ledger, end: u64, backlog: &mut Backlog, changes: &mut Changes) -> u64 {
-    let kept = &backlog.taken | &backlog.dead;
-    let mut purged = ledger.open.clone();
-    purged.insert_range(ledger.progress.next..end);
-    purged.remove_range(..backlog.start);
-    purged.remove_range(end..);
-    purged -= &kept;
-    let mut from = 0;
-    while let Some(start) = first_from(&purged, from) {
-        from = first_from(&kept, start).map_or(end, |offset| offset.min(end));
-        backlog.remove_range(&(start..from));
-        changes.push(Decision::DroppedRange(from), start);
-    }
-    // Until the commit, this keeps the index from making them ready.
-    backlog.taken |= &purged;
-    purged.len()
-}
-
-fn first_from(offsets: &RoaringTreemap, from: u64) -> Option<u64> {
-    let mut offsets = offsets.iter();
-    offsets.advance_to(from);
-    offsets.next()
 }

@@ -15,7 +15,7 @@ use crate::config::memory_pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::State;
 use crate::service::leader::Leader;
-use crate::service::queue::intake::Waiting;
+use crate::service::queue::intake::{Load, Waiting};
 use crate::service::queue::state::Ledger;
 
 const RESOLUTION_MS: i64 = 1_000;
@@ -97,8 +97,9 @@ pub(super) fn memory_bytes(group: &Dispatcher) -> u64 {
     const LEASE_BYTES: usize = 320;
     const READY_BYTES: u64 = 4;
     const TIMER_BYTES: usize = 20;
-    (group.members.leases() * LEASE_BYTES + group.backlog.timers() * TIMER_BYTES) as u64
-        + group.backlog.ready.len() * READY_BYTES
+    const LATECOMER_BYTES: usize = 48;
+    let delays = group.backlog.timers() * TIMER_BYTES + group.backlog.ready.latecomers() * LATECOMER_BYTES;
+    (group.members.leases() * LEASE_BYTES + delays) as u64 + group.backlog.ready.len() * READY_BYTES
 }
 
 /// Whether the pool is exhausted, and this group has a good part of it.
@@ -110,7 +111,8 @@ pub(super) fn lacks_memory(group: &Dispatcher, cx: &Leader<'_>) -> bool {
 pub(super) fn waiting(group: &Dispatcher, state: &State, end: u64) -> Waiting {
     let spare = if group.is_paused { 0 } else { group.members.spare(group.config.exclusive).sum::<usize>() as u64 };
     let unindexed = state.work.of(group.id).unsettled(group.backlog.indexed, end);
-    Waiting { ready: group.backlog.ready.load(), unindexed, spare }
+    let kept = Load { messages: if group.dead_letters.keeps_all { group.backlog.dead.len() } else { 0 }, bytes: 0 };
+    Waiting { ready: group.backlog.ready.load().plus(kept), unindexed, spare }
 }
 
 pub(super) fn response(group: &Dispatcher, cx: &Leader<'_>, request: DescribeWork) -> proto::DescribeWorkOk {
@@ -140,6 +142,7 @@ fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::Des
         leased,
         blocked,
         dead,
+        scheduled: backlog.timetable.offsets.len(),
         first_unsettled,
         high_watermark: cx.stable_end(),
         members: members as u32,
@@ -148,7 +151,7 @@ fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::Des
         acked: ledger.progress.acked,
         dead_lettered: ledger.progress.dead_lettered,
         dropped: ledger.progress.dropped,
-        dead_letter_error: group.dead_letters.error.clone().filter(|_| dead > 0).unwrap_or_default(),
+        dead_letter_error: group.dead_letters.error().filter(|_| dead > 0).unwrap_or_default(),
         oldest_age_ms: oldest.map(|(_, time)| between(*time, cx.time)),
         ready_age_ms: group.head().map(|head| between(head.due, cx.time)),
         next_due_ms: backlog.next_due().filter(|_| delayed > 0).map(|due| between(cx.time, due)),

@@ -70,6 +70,11 @@ impl Survey {
         self.next.max(if self.includes_index { backlog.start } else { backlog.indexed })
     }
 
+    /// The offset below which every scheduled message is known.
+    pub(super) fn examined_end(&self, cx: &Leader<'_>, backlog: &Backlog) -> u64 {
+        if is_queue(cx) { self.position(backlog) } else { u64::MAX }
+    }
+
     /// The messages that the first pass has yet to find ready, delayed or gone.
     pub(super) fn unexamined(&self, ledger: &Ledger, backlog: &Backlog) -> u64 {
         let from = |offset: u64| ledger.unsettled(offset.min(self.first_end), self.first_end);
@@ -157,9 +162,9 @@ fn examine(group: &mut Dispatcher, cx: &Leader<'_>, offsets: Range<u64>, stored:
             // Leases and dead messages that compaction has removed end as usual.
             _ if taken.contains(offset) || dead.contains(offset) => {}
             Some(record) => {
-                let due = schedule(cx, &group.config, record, offset, batch.append_time).not_before;
+                let due = schedule(cx, group, record, offset, batch.append_time).not_before;
                 if due > cx.time {
-                    group.backlog.delay(offset, due);
+                    group.backlog.schedule(offset, due);
                 }
             }
             None => {

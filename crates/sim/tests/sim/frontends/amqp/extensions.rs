@@ -102,6 +102,35 @@ fn a_quorum_queue_has_two_priorities_and_a_delivery_limit() {
 }
 
 #[test]
+fn a_delayed_retry_grows_with_failures_and_counts_no_nack() {
+    for (kind, expected_seconds) in [("all", [2, 2, 4, 5]), ("failed", [0, 2, 4, 5]), ("returned", [2, 0, 0, 0])] {
+        for mut fixture in layouts() {
+            let (fixture, mut arguments) = (&mut fixture, TableBuilder::default());
+            arguments.text("x-queue-type", "quorum").integer("x-delivery-limit", 3).text("x-delayed-retry-type", kind);
+            arguments.integer("x-delayed-retry-min", 2_000).integer("x-delayed-retry-max", 5_000);
+            let mut peer = Peer::with_queue(fixture, arguments.build());
+            peer.enqueue(fixture, &["a"]);
+            peer.consume(fixture, 0);
+            assert_eq!(peer.deliveries(fixture), "a");
+            let seconds = [1, 2, 3, 4].map(|delivery_tag| {
+                let start_ms = fixture.brokers.now_ms();
+                if delivery_tag == 1 {
+                    peer.send(fixture, BasicNack { delivery_tag, multiple: false, requeue: true });
+                } else {
+                    peer.send(fixture, BasicReject { delivery_tag, requeue: true });
+                }
+                assert_eq!(peer.receive(fixture).body, "a");
+                (fixture.brokers.now_ms() - start_ms + 100) / 1_000
+            });
+            assert_eq!(seconds, expected_seconds, "{kind}");
+            peer.send(fixture, BasicReject { delivery_tag: 5, requeue: true });
+            fixture.advance(10_000);
+            assert_eq!(peer.deliveries(fixture), "");
+        }
+    }
+}
+
+#[test]
 fn the_client_may_close_its_socket_first() {
     let (fixture, peer) = &mut standalone(Table::default());
     assert_eq!(peer.call(fixture, ConnectionClose::default()).id(), ConnectionCloseOk::ID);
