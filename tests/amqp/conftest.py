@@ -1,8 +1,9 @@
-"""Brokers that the tests share. A test that takes `endpoint` or `peer` must also pass on RabbitMQ."""
+"""Brokers that the tests share. A test that takes `endpoint`, `peer` or `either` must also pass on RabbitMQ."""
 
 import pytest
-from reference.rabbitmq import RabbitMQ
+from reference.rabbitmq import ManagedRabbitMQ, RabbitMQ
 
+from harness.management import Api
 from harness.peer import Endpoint, Peer
 from support import brokers
 from support.waiting import unique
@@ -74,3 +75,30 @@ def channel(peer):
 @pytest.fixture
 def queue(channel):
     return channel.declare(unique("queue"))
+
+
+@pytest.fixture(scope="session")
+def managed(tmp_path_factory):
+    with brokers.single(tmp_path_factory.mktemp("managed")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def managed_rabbitmq(tmp_path_factory):
+    with ManagedRabbitMQ(tmp_path_factory.mktemp("managed-rabbitmq")) as server:
+        yield server
+
+
+@pytest.fixture
+def api(managed):
+    return Api.of(managed.nodes[1]).in_new_vhost()
+
+
+@pytest.fixture
+def reference(managed_rabbitmq):
+    return Api(managed_rabbitmq.admin, Endpoint(managed_rabbitmq.address)).in_new_vhost()
+
+
+@pytest.fixture(params=["api", pytest.param("reference", marks=[pytest.mark.full, ON_RABBITMQ])])
+def either(request):
+    return request.getfixturevalue(request.param)

@@ -7,7 +7,9 @@ import pytest
 from pika.spec import Basic, Queue
 
 from harness.differential import record, replay, report
+from harness.management import Api
 from harness.peer import Closed, Endpoint
+from harness.sequences import Policy, PolicyGenerator
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("rabbitmq")]
 SEQUENCES = int(os.environ.get("LOCKGATE_AMQP_SEQUENCES") or 100)
@@ -19,6 +21,8 @@ def requeues_into_limited_queue(difference):
     *earlier, last = difference.history
     declared = [step.method for step in earlier if isinstance(step.method, Queue.Declare)]
     arguments = [name for one in declared if one.queue.endswith(f"q{last.channel}") for name in one.arguments or {}]
+    policies = [step.method for step in earlier if isinstance(step.method, Policy)]
+    arguments += next((one.definition for one in reversed(policies) if one.queue.endswith(f"q{last.channel}")), {})
     has_consumed = any(isinstance(step.method, Basic.Consume) and step.channel == last.channel for step in earlier)
     return getattr(last.method, "requeue", False) and has_consumed and any("length" in name for name in arguments)
 
@@ -33,8 +37,12 @@ INTENDED = (requeues_into_limited_queue, commits_after_deletion)
 
 
 @pytest.fixture(scope="session")
-def recordings(rabbitmq):
-    first = int(os.environ.get("LOCKGATE_FUZZ_SEED") or random.randrange(1 << 32))
+def first():
+    return int(os.environ.get("LOCKGATE_FUZZ_SEED") or random.randrange(1 << 32))
+
+
+@pytest.fixture(scope="session")
+def recordings(rabbitmq, first):
     recorded = {}
     for seed in range(first, first + SEQUENCES):
         try:
@@ -47,13 +55,27 @@ def recordings(rabbitmq):
     return recorded
 
 
-def test_generated_sequences_get_the_reference_replies(recordings, endpoint, layout):
-    # On RabbitMQ itself, this checks that the sequences do not depend on timing.
+@pytest.fixture(scope="session")
+def policy_recordings(managed_rabbitmq, first):
+    theirs = Api(managed_rabbitmq.admin, Endpoint(managed_rabbitmq.address)).in_new_vhost()
+    return {seed: record(theirs.endpoint, seed, PolicyGenerator, theirs) for seed in range(first, first + SEQUENCES)}
+
+
+def assert_replays(recordings, endpoint, intended, management=None):
     differences = []
     for seed, recording in recordings.items():
-        differences += replay(endpoint, seed, *recording)
+        differences += replay(endpoint, seed, *recording, management)
         if sum(one.signature.endswith("TimeoutError") for one in differences) >= MAX_TIMEOUTS:
             break
-    intended = () if layout == "rabbitmq" else INTENDED
     if unexpected := [one for one in differences if not (one.history and any(it(one) for it in intended))]:
         pytest.fail(report(unexpected), pytrace=False)
+
+
+def test_generated_sequences_get_the_reference_replies(recordings, endpoint, layout):
+    # On RabbitMQ itself, this checks that the sequences do not depend on timing.
+    assert_replays(recordings, endpoint, () if layout == "rabbitmq" else INTENDED)
+
+
+def test_changing_policies_have_the_reference_effects(policy_recordings, either, request):
+    intended = () if request.node.callspec.id == "reference" else INTENDED
+    assert_replays(policy_recordings, either.endpoint, intended, either)

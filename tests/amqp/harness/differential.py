@@ -13,7 +13,7 @@ from timeouts import bound, pause
 from support.waiting import PATIENCE
 
 from .peer import Closed, Peer, Received
-from .sequences import CONFIRMS, CONTROL, PROBE, QUEUE_CHANNELS, TRANSACTIONS, Generator
+from .sequences import CONFIRMS, CONTROL, PROBE, QUEUE_CHANNELS, TRANSACTIONS, Generator, Policy
 
 STEPS = 40
 # How long a broker may take to reach the recorded outcome of a step.
@@ -46,10 +46,11 @@ def describe(received):
 
 
 class Session:
-    """A connection whose channels are opened again after an error."""
+    """A connection whose channels are opened again after an error. Policies need the management API."""
 
-    def __init__(self, peer, queues):
+    def __init__(self, peer, queues, api):
         self.peer, self.queues, self.replies, self.texts = peer, queues, {}, []
+        self.api = api
         for number in CHANNELS:
             self.open(number)
 
@@ -78,6 +79,8 @@ class Session:
 
     def send(self, step):
         channel, self.replies, self.texts = self.peer.channels[step.channel], {}, []
+        if isinstance(step.method, Policy):
+            return self.change_policy(step.method)
         if step.properties:
             channel.send_message(step.method, step.properties, step.body)
         else:
@@ -90,6 +93,13 @@ class Session:
         if isinstance(step.method, Channel.Close):
             self.open(step.channel)
         self.collect(step.channel)
+
+    def change_policy(self, policy):
+        path = f"policies/VHOST/{policy.queue}"
+        if policy.definition:
+            self.api.call("PUT", path, {"pattern": f"^{policy.queue}$", "definition": policy.definition})
+        else:
+            assert self.api.status("DELETE", path) in (204, 404)
 
     def counts(self, queue):
         try:
@@ -111,6 +121,8 @@ class Session:
         channel = self.peer.channel(number=max(CHANNELS) + 1)
         for queue in self.queues.values():
             channel.call(Queue.Delete(queue=queue))
+            if self.api:
+                self.change_policy(Policy(queue, {}))
         for exchange in exchanges:
             channel.call(Exchange.Delete(exchange=exchange))
 
@@ -139,11 +151,11 @@ def track(generator, step, outcome):
                 tags.append(reply["delivery_tag"])
 
 
-def record(endpoint, seed):
+def record(endpoint, seed, kind=Generator, api=None):
     """Returns the generator, and each step with its outcome."""
-    generator, recorded = Generator(seed, f"s{seed}-"), []
+    generator, recorded = kind(seed, f"s{seed}-"), []
     with Peer(endpoint) as peer:
-        session = Session(peer, generator.queues)
+        session = Session(peer, generator.queues, api)
         for step in generator.steps(STEPS):
             session.send(step)
             # A passive declaration waits for its queue, so a repeated outcome is final.
@@ -174,12 +186,12 @@ def settle(session, expected):
         pause(start)
 
 
-def replay(endpoint, seed, generator, recorded):
+def replay(endpoint, seed, generator, recorded, api=None):
     """Yields the differences, up to the step after which the brokers' states differ."""
     history = []
     try:
         with Peer(endpoint) as peer:
-            session = Session(peer, generator.queues)
+            session = Session(peer, generator.queues, api)
             for step, expected in recorded:
                 history.append(step)
                 session.send(step)

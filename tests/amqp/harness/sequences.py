@@ -27,6 +27,15 @@ HOUR_MS = 3_600_000
 
 
 @dataclass(frozen=True)
+class Policy:
+    """Takes the place of a method. It goes to the management API, and without a definition deletes the policy."""
+
+    NAME = "Policy"
+    queue: str
+    definition: dict
+
+
+@dataclass(frozen=True)
 class Step:
     channel: int
     method: object
@@ -167,3 +176,40 @@ class Generator:
         multiple, requeue = self.chance(0.3), self.chance(0.5)
         choices = [Basic.Ack(tag, multiple), Basic.Nack(tag, multiple, requeue), Basic.Reject(tag, requeue)]
         return Basic.Recover(requeue=True) if self.chance(0.1) else self.pick(choices)
+
+
+class PolicyGenerator(Generator):
+    """Changes the policies of the first two queues while they hold messages. The last one gets their dead letters."""
+
+    def steps(self, count):
+        for declaration in self.declarations.values():
+            yield Step(CONTROL, declaration)
+        for _ in range(count):
+            yield self.random.choices([self.define, self.publish, self.consume], [4, 9, 5])[0]()
+
+    def queue_declaration(self, channel):
+        options = [{}, {}, {"x-max-length": 4}, {"x-overflow": "reject-publish"}, {"x-message-ttl": HOUR_MS}]
+        arguments = {} if channel == QUEUE_CHANNELS[-1] else self.pick(options)
+        return Queue.Declare(queue=self.queues[channel], arguments=arguments, durable=True)
+
+    def queue(self):
+        return self.queues[self.pick(QUEUE_CHANNELS[:-1])]
+
+    def define(self):
+        if self.chance(0.1):
+            return Step(CONTROL, Queue.Purge(queue=self.queue()))
+        letters = {"dead-letter-exchange": "", "dead-letter-routing-key": self.queues[QUEUE_CHANNELS[-1]]}
+        options = [
+            {"max-length": self.pick([1, 2, 5])},
+            {"max-length-bytes": 10},
+            {"overflow": self.pick(["drop-head", "reject-publish", "reject-publish-dlx"])},
+            # Without dead letters, RabbitMQ applies a time to live of 0 at once, so no timer is involved.
+            self.pick([letters, letters, {"message-ttl": 0}, {"message-ttl": 0}, {"message-ttl": HOUR_MS}]),
+        ]
+        chances = (0.3, 0.15, 0.3, 0.8)
+        chosen = [option for option, chance in zip(options, chances, strict=True) if self.chance(chance)]
+        return Step(CONTROL, Policy(self.queue(), {key: value for option in chosen for key, value in option.items()}))
+
+    def publish(self, channel=CONFIRMS):
+        self.published += 1
+        return Step(channel, Basic.Publish(routing_key=self.queue()), BasicProperties(), b"m%03d" % self.published)
