@@ -33,7 +33,7 @@ def parse_arguments() -> argparse.Namespace:
         "--settle-mib",
         type=float,
         default=math.inf,
-        help="after each offender, wait for memory outside the pools to come this near its baseline",
+        help="after each offender, wait up to 30 s for memory outside the pools to come this near its baseline",
     )
     parser.add_argument("--keep-logs", action="store_true", help="keep all logs and the victims' samples")
     arguments = parser.parse_args()

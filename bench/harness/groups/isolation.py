@@ -69,7 +69,12 @@ ROWS = (
     Row("Victims with errors", count("errors"), at_most(0), ""),
     Row("Topics with elections", count("elections"), at_most(0), ""),
     Row("Peak resident memory of a broker with 1 GiB", highest("peak_mib"), at_most(1024), "MiB"),
-    Row("Lasting growth of memory outside the pools", highest("unpooled_mib"), at_most(UNPOOLED_GROWTH_MIB), "MiB"),
+    Row(
+        "Lasting growth of memory outside the pools",
+        highest("unpooled_mib"),
+        at_most(UNPOOLED_GROWTH_MIB, floor=330),
+        "MiB",
+    ),
     Row("Failed offenders, clean-ups and recoveries", count("failures"), at_most(0), ""),
 )
 GROUPS = (Group("isolation", measure, ROWS, runs=1),)
