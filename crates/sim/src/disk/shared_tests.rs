@@ -338,3 +338,11 @@ fn truncated_references_of_a_sealed_log_keep_inherited_files_and_are_named() {
     model.disk.crash();
     model.check(1);
 }
+
+#[test]
+fn a_frame_of_a_missing_shared_file_does_not_read_as_padding() {
+    let model = restarted();
+    rename(&model, "shared/1-0-1", "aside");
+    assert_eq!(model.disk.read(&path(0), 0, 49).unwrap(), [&model.logs[0].bytes[..48], &[0]].concat());
+    assert_eq!(model.disk.read(&path(0), 40, 4).unwrap(), model.logs[0].bytes[40..44]);
+}

@@ -19,7 +19,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 }
 
 /// Seeds that once found a bug, with its description.
-const REGRESSIONS: [(u64, &str); 13] = [
+const REGRESSIONS: [(u64, &str); 15] = [
     (37, "the collector deleted the shared files of a partition whose directory was absent"),
     (124_852_480_491, "an unsynced segment that retention removed on a full disk counted as a failed sync"),
     (137_057_942_641, "a journal at its bound kept a spare file beside the one being created"),
@@ -35,6 +35,8 @@ const REGRESSIONS: [(u64, &str); 13] = [
         826_356_384_283,
         "when the controller's journal failed, a change was acknowledged before every shard had applied it",
     ),
+    (830_672_365_541, "recovery took the frames of a missing shared file for padding, and kept their references"),
+    (830_672_365_677, "the same fault, with a hole that ended just after a block boundary"),
     (840_495_718_334, "the simulator mistook a partition that was being created for a failed one"),
     (840_495_720_947, "the simulator expected a subscription in a session that never had it"),
     (405_520_323_499, "the check was too strict: a partition was added while the clock was wrong"),

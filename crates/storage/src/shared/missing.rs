@@ -1,4 +1,4 @@
-//! Finds the files that a log needs and the data directory lacks. A reader of the log sees only zeros in their place.
+//! Finds the files that a log needs and the data directory lacks. A reader of the log sees zeros in place of their batches.
 
 use std::fmt;
 use std::ops::Range;

@@ -32,6 +32,17 @@ fn extent(run: &[Reference]) -> Range<u64> {
     run[0].offset..last.offset + last.batch_bytes()
 }
 
+/// Writes the references' headers into the log's bytes from `offset` on. The hole of a frame whose shared file is missing
+/// would otherwise pass for padding, and recovery would append behind it and keep its reference.
+fn restore_headers(bytes: &mut [u8], offset: u64, references: &[Reference]) {
+    for Reference { position, header, .. } in references {
+        let header = header.get(offset.saturating_sub(*position) as usize..).unwrap_or_default();
+        let place = bytes.get_mut(position.saturating_sub(offset) as usize..).unwrap_or_default();
+        let len = header.len().min(place.len());
+        place[..len].copy_from_slice(&header[..len]);
+    }
+}
+
 impl Overlay<'_> {
     pub(super) fn read(self, path: &str, offset: u64, len: usize, reader: Reader) -> DiskResult<Bytes> {
         let Some(table) = self.table(path)? else { return reader(self.files, path, offset, len) };
@@ -68,6 +79,9 @@ impl Overlay<'_> {
             }
         }
         fill(&mut out, end)?;
+        if frames.len() < references.len() {
+            restore_headers(&mut out, offset, &references);
+        }
         Ok(out.into())
     }
 
