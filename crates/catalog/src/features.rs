@@ -95,6 +95,8 @@ pub const SHARE_GROUPS: u64 = 1 << 41;
 pub const MIRRORS: u64 = 1 << 42;
 /// The log entry that records where an AMQP policy's time to live has changed, and RabbitMQ 4.3's policy keys.
 pub const POLICY_CHANGES: u64 = 1 << 43;
+/// Removals from a sorted set by element that do not assume equal scores.
+pub const ELEMENT_RANGES: u64 = 1 << 44;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -131,6 +133,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | SHARE_GROUPS
     | MIRRORS
     | POLICY_CHANGES
+    | ELEMENT_RANGES
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -189,6 +192,7 @@ pub fn names(features: u64) -> String {
         (SHARE_GROUPS, "share groups"),
         (MIRRORS, "mirrors"),
         (POLICY_CHANGES, "policy changes"),
+        (ELEMENT_RANGES, "element ranges"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -5,6 +5,7 @@
 //! A stream's elements are its records, see `stream`.
 
 mod cost;
+mod element_range;
 mod read;
 mod stream;
 pub(crate) mod tree;

@@ -8,7 +8,7 @@ use lockgate_wire::elements::{MAX_RESULT_BYTES, Unpack, push};
 use lockgate_wire::glob;
 use lockgate_wire::proto::{CacheFault, ElementAction, ElementOp, RangeKind, ValueType};
 
-use super::{Collection, HASH_BYTES, Outcome, Pair, Refusal, SCORE_BYTES, split_entry, stream};
+use super::{Collection, HASH_BYTES, Outcome, Pair, Refusal, SCORE_BYTES, element_range, split_entry, stream};
 
 /// The most entries that one page of a scan examines.
 pub(super) const MAX_SCANNED: u64 = 10_000;
@@ -75,7 +75,8 @@ pub fn read(
         action if action.is_for_streams() => stream::read(from, op, arguments, max_bytes),
         _ if from.value_type == ValueType::Stream => Ok(number(from.visible_len())),
         ElementAction::Range => {
-            listed_within(from, op, from.pairs_from(ranks(from, op, arguments), op.reverse), max_bytes)
+            let ranks = element_range::confine(from, op, arguments, ranks(from, op, arguments));
+            listed_within(from, op, from.pairs_from(ranks, op.reverse), max_bytes)
         }
         ElementAction::Get => {
             let mut outcome = Outcome::default();
@@ -163,7 +164,7 @@ pub(super) fn ranks(from: &Collection, op: &ElementOp, mut bounds: Unpack<'_>) -
             if op.reverse { (len - end, len - start) } else { (start, end) }
         }
         RangeKind::Score | RangeKind::Element => {
-            let mut next = |is_upper| cut(from, op.range(), bounds.next().unwrap_or_default(), is_upper);
+            let mut next = |is_upper| cut(from, op, bounds.next().unwrap_or_default(), is_upper);
             (next(false), next(true))
         }
         _ => (0, len),
@@ -173,8 +174,8 @@ pub(super) fn ranks(from: &Collection, op: &ElementOp, mut bounds: Unpack<'_>) -
     if op.reverse { end - skipped - count..end - skipped } else { start + skipped..start + skipped + count }
 }
 
-/// The rank at which a bound divides a sorted set. A range of elements assumes that all scores are equal.
-fn cut(from: &Collection, kind: RangeKind, bound: &[u8], is_upper: bool) -> usize {
+/// The rank at which a bound divides a sorted set.
+fn cut(from: &Collection, op: &ElementOp, bound: &[u8], is_upper: bool) -> usize {
     let (is_after, at) = match bound {
         [b'[', at @ ..] => (is_upper, at),
         [b'(', at @ ..] => (!is_upper, at),
@@ -182,9 +183,11 @@ fn cut(from: &Collection, kind: RangeKind, bound: &[u8], is_upper: bool) -> usiz
         _ => return 0,
     };
     let key = match <[u8; SCORE_BYTES]>::try_from(at) {
-        Ok(score) if kind == RangeKind::Score => {
+        _ if element_range::applies_to(op) => return element_range::seek(from, at, is_after),
+        Ok(score) if op.range() == RangeKind::Score => {
             u64::from_be_bytes(score).saturating_add(is_after.into()).to_be_bytes().to_vec()
         }
+        // Earlier log entries assume that all scores are equal.
         _ => {
             let score = from.pairs(0..1).next().unwrap_or_default().1;
             [score, at, &[0][..usize::from(is_after)]].concat()

@@ -9,7 +9,7 @@ use lockgate_wire::elements::{Unpack, decode_score, encode_score};
 use lockgate_wire::proto::{CacheStatus, ElementAction, ElementOp, ValueType};
 
 use super::read::{limit, listed, number, positions, random_ranks, ranks};
-use super::{Collection, Outcome, Pair, Refusal, entry_bytes, stream};
+use super::{Collection, Outcome, Pair, Refusal, element_range, entry_bytes, stream};
 use crate::decimal;
 use crate::number::{MAX_NUMBER_BYTES, add as checked_sum};
 
@@ -91,7 +91,7 @@ pub fn write(to: &mut Collection, op: &ElementOp, mut arguments: Unpack<'_>) -> 
             changed(1, number(len + 1))
         }
         _ => {
-            let ranks = ranks(to, op, arguments);
+            let ranks = element_range::confine(to, op, arguments, ranks(to, op, arguments));
             to.remove_ranks(ranks.clone());
             changed(ranks.len(), number(ranks.len()))
         }

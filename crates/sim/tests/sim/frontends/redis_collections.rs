@@ -41,6 +41,21 @@ fn collections_survive_a_failover_whether_a_command_or_a_transaction_changed_the
 }
 
 #[test]
+fn a_range_by_element_ignores_rising_scores() {
+    for mut fixture in layouts() {
+        let client = cache(&mut fixture, 1);
+        run(&mut fixture, client, "ZADD z 1 a 2 b 3 c 4 d 5 e");
+        let reads = "ZRANGEBYLEX z [b [c; ZREVRANGEBYLEX z (e (b; ZLEXCOUNT z [d +; ZRANGESTORE y z [d + BYLEX";
+        assert_eq!(run(&mut fixture, client, reads), "[b c]; [d c]; 2; 2");
+        let removals = "ZREMRANGEBYLEX z [e +; MULTI; ZREMRANGEBYLEX z [b (d; EXEC";
+        assert_eq!(run(&mut fixture, client, removals), "1; OK; QUEUED; [2]");
+        fixture.fail_over(FIRST);
+        let client = fixture.connect_for(Protocol::Redis, FIRST);
+        assert_eq!(run(&mut fixture, client, "ZRANGE z 0 -1"), "[a d]");
+    }
+}
+
+#[test]
 fn a_native_read_of_a_collection_is_an_error_that_names_the_type() {
     for mut fixture in layouts() {
         let client = cache(&mut fixture, 1);

@@ -19,10 +19,10 @@ mod watch;
 use std::collections::VecDeque;
 
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, ISOLATION, REDIS_STREAMS};
+use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, ELEMENT_RANGES, ISOLATION, REDIS_STREAMS};
 use lockgate_catalog::settings::Eviction;
 use lockgate_consensus::LARGE_ENTRY_BYTES;
-use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ElementAction, ScanCacheOk, ValueType};
+use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ElementAction, RangeKind, ScanCacheOk, ValueType};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use prost::Message;
 
@@ -290,6 +290,13 @@ fn seed(ops: &mut [CacheOp], now: MonoTime, salt: u64) {
     }
 }
 
+/// Marks removals by element, if every replica applies the mark.
+fn mark_element_ranges(ops: &mut [CacheOp], has_feature: bool) {
+    for op in ops.iter_mut().filter_map(|op| op.element_op.as_mut()) {
+        op.ignores_scores = has_feature && op.range() == RangeKind::Element;
+    }
+}
+
 /// What a cache partition without `max_bytes` holds.
 const DEFAULT_CACHE_BYTES: u64 = 4 << 30;
 
@@ -307,6 +314,7 @@ impl Service for CacheLeader {
                 let requester = Requester { origin, accepts_faults, tracker_id };
                 to_partition_time(&mut ops, cx.time, cx.clock_offset_ms());
                 seed(&mut ops, cx.now(), self.counts.read_bytes + self.waiting.len() as u64);
+                mark_element_ranges(&mut ops, cx.env.has_features(ELEMENT_RANGES));
                 if !cx.env.has_features(CACHE_TRANSACTIONS) {
                     ops.iter_mut().for_each(|op| op.with_next = false);
                 }
