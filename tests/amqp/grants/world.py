@@ -38,6 +38,17 @@ def short(name):
     return name.decode().removeprefix("default/default/")
 
 
+def causes(kind, name, *rest):
+    """The facts whose change also changes this one, which is then no effect of its own."""
+    others = {
+        "bind": {("topic", *rest), ("exchange", name)},
+        "commit": {("topic", "events"), ("delete group", name)},
+        # The other groups pass over a redriven message.
+        "drop": {("write", name)},
+    }
+    return ({("topic", name), ("work group", name, *rest)} | others.get(kind, set())) - {(kind, name, *rest)}
+
+
 class World:
     def __init__(self, cluster):
         self.cluster, self.ids = cluster, {}
@@ -110,7 +121,7 @@ class World:
             self.channel.put(name, secret(name))
 
     def observe(self):
-        """Facts by the effect that a change of them is."""
+        """The broker's state. Each fact is named after the effect that changes it."""
         self.sync()
         call, facts = self.admin.call, {}
         for name, topic in self.list_topics().items():
@@ -155,22 +166,14 @@ class World:
         before, after = self.state, self.observe()
         changed = {fact for fact in before.keys() | after.keys() if before.get(fact) != after.get(fact)}
         effects = set()
-        for kind, name, *rest in changed:
-            verb = "delete" if (kind, name, *rest) in before else "create"
+        for fact in changed:
+            (kind, name, *rest), verb = fact, "delete" if fact in before else "create"
+            if changed & causes(*fact):
+                continue
             if kind in ("topic", "exchange"):
                 effects.add((verb, name))
-            elif any(
-                (one, part) in changed
-                for one in ("topic", "exchange")
-                for part in [name, *rest][: 1 + (kind == "bind")]
-            ):
-                continue
-            elif kind == "work group":
-                effects.add((f"{verb} work group", name, *rest))
-            elif kind == "commit" and {("topic", "events"), ("delete group", name)} & changed:
-                continue
-            elif ("work group", name, *rest) not in changed:
-                effects.add((kind, name, *rest))
+            else:
+                effects.add((f"{verb} {kind}" if kind == "work group" else kind, name, *rest))
         for name in ("events", "jobs"):
             if (drops := {("drop", name, group) for group in ("default", WORK_GROUP)}) <= effects:
                 effects = effects - drops | {("truncate", name)}
