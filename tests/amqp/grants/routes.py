@@ -231,7 +231,7 @@ def set_policy(login, kind, definition):
 
 @route(POLICYMAKER)
 def dead_letter_policy(login):
-    set_policy(login, "policies", TO_OWN)
+    set_policy(login, "policies", {"dead-letter-exchange": OWN_EXCHANGE, "max-length": 0})
     drain_into_own(login, "jobs")
 
 
