@@ -32,8 +32,14 @@ def commits_after_deletion(difference):
     return has_deleted and difference.signature.endswith("is Tx.CommitOk, not Channel.Close")
 
 
+def starts_rejecting_with_a_lower_limit(difference):
+    definition = getattr(difference.history[-1].method, "definition", {})
+    has_limit = any("length" in key for key in definition)
+    return definition.get("overflow", "").startswith("reject") and has_limit and "queue.ready" in difference.signature
+
+
 # The intended differences, which docs/clients/amqp.md must list.
-INTENDED = (requeues_into_limited_queue, commits_after_deletion)
+INTENDED = (requeues_into_limited_queue, commits_after_deletion, starts_rejecting_with_a_lower_limit)
 
 
 @pytest.fixture(scope="session")

@@ -54,10 +54,10 @@ fn a_due_message_is_the_last_of_its_priority_and_keeps_that_place() {
     q.publish_records(&[urgent(delayed("late", 1_000)), record("routine"), urgent(record("urgent"))]).unwrap();
     q.until(|work| work.ready == 3);
     let puller = q.member(0);
-    let held = q.lease(&puller, 3);
+    let held = q.lease(&puller, 2);
     q.settle(&puller, SettleAction::Requeue, &held);
-    assert_eq!(values(&held), ["urgent", "late", "routine"]);
-    assert_eq!(take_all(&mut q), values(&held));
+    assert_eq!(values(&held), ["urgent", "late"]);
+    assert_eq!(take_all(&mut q), ["urgent", "late", "routine"]);
 }
 
 #[test]
