@@ -137,9 +137,10 @@ impl Quotas {
         let Some((Metered { topic, mut cost, is_ordered }, treatment)) = treatment(session, request, now) else {
             return Some(incoming);
         };
+        let read = if matches!(request, Request::Lease(_)) { Action::Consume } else { Action::Subscribe };
         // An unauthorized request must neither use nor reveal a quota.
         let authorized = match cost.publish.is_none() && cost.read.is_some() {
-            true => session.identity.topic(&env.view, topic.0, Action::Subscribe),
+            true => session.identity.topic(&env.view, topic.0, read),
             false => session.identity.destination(&env.view, topic.0, session.routes_publishes),
         };
         let Ok(topic) = authorized else { return Some(incoming) };

@@ -6,6 +6,7 @@ use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{Ack, TopicKind};
 use lockgate_wire::{Error, ErrorKind, ProducerId, proto};
 
+use crate::access::EVERYTHING;
 use crate::support::{Brokers, Client, Layout, batch, numbered_batch, publish, publish_at, subscribe};
 
 const TOPIC: &str = "acme/shop/orders";
@@ -111,6 +112,24 @@ fn a_read_rate_paces_fetches_subscriptions_and_workers() {
             assert_eq!(early + brokers.cluster.node(client.node).delivered(client.connection).len(), 1_000);
         }
     }
+}
+
+#[test]
+fn a_read_rate_paces_leases_under_rabbitmqs_read_permission() {
+    let mut brokers = with_tenant(Layout::Standalone);
+    let topic_id = brokers.create(TOPIC, TopicKind::Queue, 1, &[("lease_ms", "1h")]);
+    (0..60).for_each(|_| store(&mut brokers, topic_id, block()).unwrap());
+    limit(&mut brokers, "read_rate", Some(RATE));
+    brokers.create_key("root", EVERYTHING);
+    let key = brokers.create_key("reader", &["read:amqp:acme/shop/.*"]);
+    let client = brokers.connect_as(FIRST, &key);
+    let lease = proto::Lease { topic_id, member: 1, max_messages: 1, max_wait_ms: 1_000, ..Default::default() };
+    let start = brokers.now_ms();
+    for _ in 0..60 {
+        assert!(brokers.ask::<_, proto::LeaseOk>(&client, &lease).unwrap().leases.is_some());
+    }
+    let elapsed_ms = brokers.now_ms() - start;
+    assert!(elapsed_ms > 3_000, "{elapsed_ms}");
 }
 
 #[test]
