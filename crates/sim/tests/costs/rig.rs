@@ -1,5 +1,5 @@
-//! A standalone node with two shards and the production frontends. Its I/O completes at once and its clock stands still,
-//! so the same requests always cost the same.
+//! A standalone node with two shards and the production frontends. Its I/O completes at once and its clock does not
+//! advance, so the same requests always cost the same.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
