@@ -150,7 +150,8 @@ pub(crate) fn lease(admission: &mut Admission<'_>, body: &proto::Lease) -> Resul
         member: member(body.member)?,
         max_messages: body.max_messages.max(1),
         max_bytes: admission.long_poll(body.max_bytes, body.max_wait_ms)?,
-        max_wait_ms: body.max_wait_ms,
+        // While it waited, it could be next in turn for a message that it must not take.
+        max_wait_ms: if body.holds_others { 0 } else { body.max_wait_ms },
         pull: Pull {
             is_named: body.is_named,
             spans_partitions: body.spans_partitions,

@@ -184,8 +184,10 @@ fn a_last_attempt_joins_no_batch_from_other_partitions() {
     let held = q.lease(&puller, 10);
     q.settle(&puller, SettleAction::Retry, &held);
     for (holds_others, expected) in [(true, None), (false, Some(true))] {
-        let request = proto::Lease { spans_partitions: true, holds_others, ..q.lease_request(&puller, 10, 0) };
+        let request = proto::Lease { spans_partitions: true, holds_others, ..q.lease_request(&puller, 10, 20_000) };
+        let start = q.brokers.now_ms();
         let leases = q.call::<_, proto::LeaseOk>(&request).unwrap().leases;
+        assert!(q.brokers.now_ms() - start < 20_000, "a waiting request would hold up the other workers");
         assert_eq!(leases.map(|leases| leases.is_isolated), expected);
     }
 }
