@@ -92,7 +92,10 @@ fn a_member_that_leaves_releases_its_partitions_at_once() {
 fn a_group_is_empty_once_the_last_leave_is_acknowledged() {
     for is_failing_over in [false, true] {
         let mut fixture = Fixture::new(Layout::Direct);
-        let Consumer { mut client, member } = Consumer::first(&mut fixture);
+        let consumer = Consumer::first(&mut fixture);
+        // A group without offsets ends with its last member.
+        assert_eq!(consumer.commit(&mut fixture, 5), None);
+        let Consumer { mut client, member } = consumer;
         fixture.brokers.cluster.slow_links = (vec![fixture.brokers.leader(coordinator())], 20);
         assert_eq!(fixture.call(client, &member.leave()).error_code, 0);
         if is_failing_over {
