@@ -95,7 +95,7 @@ async fn import(call: &Call, root: Value, vhost: &str) -> Result<Response> {
     let target = Target { tenant: call.tenant(), vhost, skips_users: false, is_strict: true };
     let report = Box::pin(export.import(&call.session, target)).await?;
     if report.failed.is_empty() {
-        return Ok(if report.unsupported.is_empty() { no_content() } else { ok(json!(report)) });
+        return Ok(if report.is_complete() { no_content() } else { ok(json!(report)) });
     }
     let named: Vec<_> =
         report.failed.iter().take(NAMED_FAILURES).map(|one| format!("{}: {}", one.what, one.reason)).collect();

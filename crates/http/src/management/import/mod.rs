@@ -26,6 +26,7 @@ pub(super) const LIMITS_REFUSAL: &str = "limits of users and virtual hosts are n
 pub(super) const PARAMETERS_REFUSAL: &str =
     "shovels, federation and other runtime parameters are not supported; run them on a RabbitMQ node";
 
+const UNKNOWN_ARGUMENT: &str = "it is unknown and has no effect; check that no RabbitMQ plugin has read it";
 const EXPECTED: &str = "expected the JSON of `rabbitmqctl export_definitions`";
 const SECTIONS: [&str; 10] = [
     "exchanges",
@@ -128,8 +129,7 @@ impl Export {
             for (at, entry) in self.section(section).iter().enumerate() {
                 let names = entry["arguments"].as_object().into_iter().flat_map(|arguments| arguments.keys());
                 for name in names.filter(|name| !is_known_argument(place, name)) {
-                    let reason = "it is unknown and has no effect; check that no RabbitMQ plugin has read it";
-                    report.note(format!("argument `{}` of {}", shown(name), label(kind, entry, at)), reason);
+                    report.note(format!("argument `{}` of {}", shown(name), label(kind, entry, at)), UNKNOWN_ARGUMENT);
                 }
             }
         }

@@ -5,7 +5,7 @@ use lockgate_wire::name::shown;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{LIMITS_REFUSAL, PARAMETERS_REFUSAL};
+use super::{LIMITS_REFUSAL, PARAMETERS_REFUSAL, UNKNOWN_ARGUMENT};
 
 /// The outcome of an import. The counts include the definitions that existed already.
 #[derive(Debug, Default, Serialize)]
@@ -47,6 +47,11 @@ impl Omission {
 }
 
 impl Report {
+    /// Whether every entry is stored as it was given.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.failed.is_empty() && self.unsupported.iter().all(|one| one.reason == UNKNOWN_ARGUMENT)
+    }
+
     pub(super) fn fail(&mut self, what: String, reason: impl Into<String>) {
         self.failed.push(Omission { what, reason: reason.into() });
     }
