@@ -195,7 +195,7 @@ impl<'a> Admission<'a> {
             return Ok(());
         }
         let message =
-            format!("queue {} is exclusive; only the connection that has declared it can use its messages", topic.name);
+            format!("queue {} is exclusive; only the connection that has declared it can use or change it", topic.name);
         Err(Error::new(ErrorKind::Forbidden, message))
     }
 

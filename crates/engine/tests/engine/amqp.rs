@@ -409,3 +409,14 @@ fn an_exclusive_queue_is_gone_when_its_node_has_shut_down() {
         assert!(!has_topic(&mut brokers.cluster, (node + 1) % 3, "replies"), "node {node}");
     }
 }
+
+#[test]
+fn only_its_owner_changes_the_settings_of_an_exclusive_queue() {
+    let mut brokers = Brokers::new(Layout::Standalone);
+    let [owner, other] = [0, 0].map(|node| brokers.connect_to(node));
+    declare(&mut brokers, &owner, [exclusive("mine")]);
+    let set = [("message_ttl_ms".to_owned(), "1ms".to_owned())].into();
+    let alter = proto::AlterTopic { name: "mine".into(), set, ..Default::default() };
+    assert_eq!(brokers.ask::<_, proto::AlterTopicOk>(&other, &alter).unwrap_err().kind, ErrorKind::Forbidden);
+    brokers.ask::<_, proto::AlterTopicOk>(&owner, &alter).unwrap();
+}

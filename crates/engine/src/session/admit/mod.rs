@@ -57,12 +57,11 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::AlterTopic(body) => {
             queue::check_redirects(admission, &body.name, &body.set)?;
             queue::check_expiry(admission, &body.name, &body.set)?;
+            // A time to live or a limit would remove an exclusive queue's messages.
+            let known = admission.view.topic_by_name(&admission.named(&body.name, Action::Configure)?);
+            known.map_or(Ok(()), |topic| admission.check_unlocked(topic))?;
             let proto::AlterTopic { name, set, if_version } = body.clone();
-            admission.change_topic(
-                &body.name,
-                Action::Configure,
-                ControllerRequest::AlterTopic { name, set, if_version },
-            )?
+            Admitted::Controller(ControllerRequest::AlterTopic { name, set, if_version })
         }
         Request::AddPartitions(body) => {
             let proto::AddPartitions { name, partitions } = body.clone();
