@@ -120,13 +120,14 @@ fn check_enabled(admission: &Admission<'_>) -> Result<(), Error> {
 
 /// The broker reads and publishes dead letters with its own permissions, so the declaring principal needs them too.
 fn check_dead_letters(name: &Name<'_>, queue: &proto::AmqpQueue) -> Result<(), Error> {
+    const KEY_REMEDY: &str = "alternatively, set x-dead-letter-routing-key to a queue that it may publish to";
     let argument = |name: &str| queue.arguments.get(name).and_then(proto::AmqpValue::as_text);
     let Some(exchange) = argument("x-dead-letter-exchange") else { return Ok(()) };
     name.check(Read, &[Subscribe])?;
     name.check_redirect(exchange).or_else(|error| match argument("x-dead-letter-routing-key") {
         _ if !exchange.is_empty() => Err(error),
         Some(target) => name.identity.check_name(&topic(name.namespace, target)?, Publish),
-        None => Err(Error::new(error.kind, format!("{}, or x-dead-letter-routing-key", error.message))),
+        None => Err(Error::new(error.kind, format!("{}; {KEY_REMEDY}", error.message))),
     })
 }
 
@@ -180,8 +181,9 @@ impl<'a> Name<'a> {
 
     /// The broker routes such messages later, to any queue that is then bound, so none may be denied.
     fn check_redirect(&self, exchange: &str) -> Result<(), Error> {
-        self.check_forward(exchange)?;
-        self.identity.check_not_denied(&format!("{}/*", self.namespace), Publish)
+        // No grant would help against a Deny rule, so that is reported first.
+        self.identity.check_not_denied(&format!("{}/*", self.namespace), Publish)?;
+        self.check_forward(exchange)
     }
 
     /// Authorizes passing messages on to an exchange of the same namespace.
