@@ -85,7 +85,7 @@ def test_the_soak_stage_needs_no_warmup_and_no_build() -> None:
         {"elections": ["1 new leader epochs of jobs"]},
         {"failures": ["offender: timed out"], "peak_mib": None},
         {"peak_mib": 1025},
-        {"unpooled_mib": 257},
+        {"unpooled_mib": 331},
         {"p99_ms": {"cache": [9, 9], "queue": [12, 2]}},
     ],
 )
