@@ -35,7 +35,9 @@ def commits_after_deletion(difference):
 def starts_rejecting_with_a_lower_limit(difference):
     definition = getattr(difference.history[-1].method, "definition", {})
     has_limit = any("length" in key for key in definition)
-    return definition.get("overflow", "").startswith("reject") and has_limit and "queue.ready" in difference.signature
+    # The dropped head may also reach a consumer as a dead letter.
+    is_trim = "queue.ready" in difference.signature or difference.signature.endswith("is absent, not Basic.Deliver")
+    return definition.get("overflow", "").startswith("reject") and has_limit and is_trim
 
 
 # The intended differences, which docs/clients/amqp.md must list.

@@ -43,6 +43,8 @@ def causes(kind, name, *rest):
     others = {
         "bind": {("topic", *rest), ("exchange", name)},
         "commit": {("topic", "events"), ("delete group", name)},
+        # A group without members ends with the offsets of its last topic.
+        "delete group": {("topic", "events")},
         # The other groups pass over a redriven message.
         "drop": {("write", name)},
     }
