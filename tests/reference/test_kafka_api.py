@@ -1,6 +1,7 @@
 """Every advertised API responds as Apache Kafka does, apart from the differences that the manual lists."""
 
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from kafka_api.transcript import Transcript, of_kafka, of_lockgate
 from support.brokers import Cluster
 
 SEED = int(os.environ.get("LOCKGATE_KAFKA_SEED", "1"))
-MANUAL = Path(__file__).parents[2] / "docs/clients/kafka.md"
+MANUAL = Path(__file__).parents[2] / "docs/reference/kafka.md"
 # Without a count, a topic gets three replicas in a cluster. The reference has one broker.
 DEFAULT_REPLICAS = ["* CreateTopics.defaults.*.replication_factor", "* Metadata.auto-created.*_nodes.*"]
 Reference = tuple[Versions, Transcript]
@@ -38,5 +39,4 @@ def test_every_advertised_api_is_compared_in_every_shared_version(reference: Ref
 
 
 def test_the_manual_lists_the_differences() -> None:
-    section = MANUAL.read_text().split("### Differences in responses\n")[1].split("\n#")[0]
-    assert [" ".join(item.split()) for item in section.split("\n- ")[1:]] == list(DIFFERENCES)
+    assert re.findall(r"^\| Responses: .+? \| (.+) \|$", MANUAL.read_text(), re.MULTILINE) == list(DIFFERENCES)

@@ -1,4 +1,4 @@
-"""The intended differences from Apache Kafka: each sentence of the manual's list, with the fields that it covers.
+"""The intended differences from Apache Kafka: each "Responses" row of the manual, with the fields that it covers.
 
 A pattern has the form API.LABEL.FIELD, where the scenario has chosen the label.
 """
