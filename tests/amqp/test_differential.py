@@ -40,7 +40,7 @@ def starts_rejecting_with_a_lower_limit(difference):
     return definition.get("overflow", "").startswith("reject") and has_limit and is_trim
 
 
-# The intended differences, which docs/clients/amqp.md must list.
+# The intended differences, which docs/reference/amqp.md must list.
 INTENDED = (requeues_into_limited_queue, commits_after_deletion, starts_rejecting_with_a_lower_limit)
 
 
