@@ -1,4 +1,4 @@
-"""Libraries get the same results through a gateway as from Redis. docs/clients/redis.md has the table."""
+"""Libraries get the same results through a gateway as from Redis. docs/reference/redis.md has the table."""
 
 import pytest
 

@@ -69,7 +69,7 @@ def in_hours(reply, label=None):
 
 
 def is_known_difference(command, ours, theirs):
-    """The errors that docs/clients/redis.md lists as different from Redis's."""
+    """The errors that docs/reference/redis.md lists as different from Redis's."""
     if command[0] == b"PFCOUNT" and READ_ONLY in str(theirs):
         return True
     if not isinstance(ours, Error):
