@@ -83,6 +83,7 @@ test("an outage shows its problems, and what is unknown as unknown", async (t) =
   await page.visit("overview");
   for (const text of ["Critical", "The catalog has no leader", "without a leader", "2 not responding"])
     await shown(page, text);
+  await shown(page, "This node could not reach the catalog leader. The data shown may be out of date.");
 
   await servers[0].stop();
   await page.getByRole("heading", { level: 1 }).getByText("Unknown").waitFor();

@@ -146,3 +146,24 @@ def test_a_node_is_drained_resumed_found_dead_replaced_and_removed(tmp_path):
         admin.post("/v1/nodes/3/replace")
         admin.post("/v1/nodes/3/remove")
         until(lambda: ids(admin.items("/v1/nodes")) == [1, 2])
+
+
+def test_reads_without_a_catalog_leader_say_that_they_may_be_stale(tmp_path):
+    with start_cluster(tmp_path, [{}, {}, {}]) as cluster:
+        node = cluster[1]
+        paths = ["/v1/settings", "/v1/topics", "/v1/whoami", node.admin.create_topic(), "/api/whoami", "/api/vhosts"]
+
+        def marks():
+            responses = [node.admin.send("GET", path) for path in paths]
+            return {(response.status_code, response.headers.get("Lockgate-Stale")) for response in responses}
+
+        def warnings():
+            results = [node.try_cli(*command) for command in (["topic", "list"], ["whoami"])]
+            return {(result.returncode, "may be stale" in result.stderr) for result in results}
+
+        cluster[2].kill()
+        cluster[3].kill()
+        until(lambda: marks() == {(200, "true")})
+        assert warnings() == {(0, True)}
+        cluster[2].start()
+        until(lambda: marks() == {(200, None)} and warnings() == {(0, False)})

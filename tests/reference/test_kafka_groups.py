@@ -19,9 +19,6 @@ KAFKA_SETTINGS = {
     "group.consumer.assignment.interval.ms": 0,
 }
 DIFFERENCES = [
-    # A group without members and offsets ends at once. Kafka still lists it.
-    "uncommitted 01 left.listed*",
-    "uncommitted 01 left.consumer",
     # The removed member is told to join again. Kafka reports that the group, which is classic by then, is missing.
     "stuck-consumer-eager 02 *.errors.a",
 ]

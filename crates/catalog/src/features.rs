@@ -97,6 +97,10 @@ pub const MIRRORS: u64 = 1 << 42;
 pub const POLICY_CHANGES: u64 = 1 << 43;
 /// Removals from a sorted set by element that do not assume equal scores.
 pub const ELEMENT_RANGES: u64 = 1 << 44;
+/// The records of Kafka groups that have neither members nor offsets.
+pub const EMPTY_GROUPS: u64 = 1 << 45;
+/// The ids of a work group's consumers in its log.
+pub const CONSUMER_ROSTERS: u64 = 1 << 46;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -134,6 +138,8 @@ pub const SUPPORTED: u64 = FORWARDING
     | MIRRORS
     | POLICY_CHANGES
     | ELEMENT_RANGES
+    | EMPTY_GROUPS
+    | CONSUMER_ROSTERS
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -193,6 +199,8 @@ pub fn names(features: u64) -> String {
         (MIRRORS, "mirrors"),
         (POLICY_CHANGES, "policy changes"),
         (ELEMENT_RANGES, "element ranges"),
+        (EMPTY_GROUPS, "empty groups"),
+        (CONSUMER_ROSTERS, "consumer rosters"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

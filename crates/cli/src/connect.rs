@@ -16,6 +16,10 @@ use crate::{names, output};
 /// When nobody answers, a command ends within two seconds; half a second of that is for everything else.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
+/// It qualifies the result, so `--quiet` does not hide it.
+const STALE_WARNING: &str = "warning: this result may be stale, because the broker could not confirm its metadata with \
+                             the catalog leader; see `lockgate cluster status`";
+
 /// Runs a command to its end and to that of its connection, so that what it sent last arrives.
 pub(crate) fn run(global: &Global, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     block_on(global, Box::pin(command))
@@ -30,6 +34,9 @@ fn block_on(global: &Global, command: Pin<Box<dyn Future<Output = Result<(), Fai
             names::learn(global, &failure.to_string()).await;
         }
         if let Some(client) = global.client.get() {
+            if result.is_ok() && client.admin().stale_reads() > 0 {
+                output::complain(STALE_WARNING);
+            }
             client.end().await;
         }
         result

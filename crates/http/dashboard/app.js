@@ -1,6 +1,6 @@
 // The dashboard's frame: signing in, navigation and the current page.
 
-import { ApiError, authorization, credentials, get, setAuthorization } from "./lib/api.js";
+import { ApiError, authorization, credentials, get, mayBeStale, setAuthorization } from "./lib/api.js";
 import { h, mount, redraw } from "./lib/dom.js";
 import { shortName } from "./lib/format.js";
 import { identity, isDevelopmentMode, may } from "./lib/identity.js";
@@ -10,7 +10,7 @@ import { isReturning } from "./lib/sso.js";
 import { loginPage } from "./pages/login.js";
 import { closeDialogs } from "./ui/dialog.js";
 import { LazyPage } from "./ui/lazy.js";
-import { badge, button, loaded, switcher } from "./ui/widgets.js";
+import { badge, button, loaded, notice, switcher } from "./ui/widgets.js";
 
 /** @import { View } from "./lib/dom.js" */
 
@@ -26,6 +26,7 @@ import { badge, button, loaded, switcher } from "./ui/widgets.js";
 
 const IDENTITY_INTERVAL_MS = 30_000;
 const PRELOAD_DELAY_MS = 3000;
+const STALE = "This node could not reach the catalog leader. The data shown may be out of date.";
 
 /** @type {Section[]} */
 const SECTIONS = [
@@ -194,7 +195,7 @@ function session(scope) {
       "div.shell",
       button("Skip to content", () => document.querySelector("main")?.focus(), { class: "skip" }),
       sidebar(sections, open, info.data),
-      h("main", { tabindex: -1 }, show(`${open.id}/${name}`, start)),
+      h("main", { tabindex: -1 }, mayBeStale() && notice("warn", STALE), show(`${open.id}/${name}`, start)),
     );
   };
 }

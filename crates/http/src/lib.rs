@@ -24,10 +24,12 @@ mod publisher;
 mod response_memory;
 mod routes;
 mod session;
+mod staleness;
 pub mod token;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -182,7 +184,7 @@ impl Api {
     /// as the cause here.
     pub async fn respond(self, request: Request, next: Next) -> Response {
         let is_repeatable = request.method() == Method::GET && request.uri().path().starts_with("/v1/tenants/");
-        let response = close_after_unread_body(request, next).await;
+        let response = staleness::report(pin!(close_after_unread_body(request, next))).await;
         let mut response = response_memory::charge(&*self.0.node, response, is_repeatable).await;
         if let Some(error) = response.extensions_mut().remove::<Unavailable>()
             && self.is_draining()

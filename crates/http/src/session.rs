@@ -27,7 +27,7 @@ use ring::digest::{SHA256, digest};
 use tokio::sync::oneshot;
 
 use crate::error::{ApiError, Result};
-use crate::{Api, Peer, Port, SessionClient};
+use crate::{Api, Peer, Port, SessionClient, staleness};
 
 /// How long a native request is retried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -98,6 +98,8 @@ pub(crate) struct Session {
     credentials: Option<Credentials>,
     /// The topic of its last publish.
     topic: Option<Arc<Topic>>,
+    /// The client's count before this request.
+    stale_reads: u64,
     /// Cleared while a long poll may still occupy it.
     pub(crate) is_reusable: bool,
     pub(crate) api: Api,
@@ -143,7 +145,8 @@ impl Session {
             Some(idle) => (idle.client, idle.topic),
             None => (Box::pin(connect(api, &key, address, credentials.clone())).await?, None),
         };
-        Ok(Self { client, key, address, credentials, topic, is_reusable: true, api: api.clone() })
+        let stale_reads = client.admin().stale_reads();
+        Ok(Self { client, key, address, credentials, topic, stale_reads, is_reusable: true, api: api.clone() })
     }
 
     /// Another session of the same caller, whose publishes the engine admits on a grant for any exchange of their
@@ -191,6 +194,9 @@ impl Deref for Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
+        if self.client.admin().stale_reads() > self.stale_reads {
+            staleness::mark();
+        }
         if self.is_reusable {
             let (key, client, topic) = (self.key.clone(), self.client.clone(), self.topic.take());
             self.api.0.sessions.put(Idle { key, client, topic, since: Instant::now() });

@@ -87,9 +87,6 @@ fn reads_view(api: ApiKey) -> bool {
         api,
         ApiKey::Metadata
             | ApiKey::DescribeCluster
-            | ApiKey::DescribeAcls
-            | ApiKey::DeleteAcls
-            | ApiKey::DescribeUserScramCredentials
             | ApiKey::DescribeProducers
             | ApiKey::CreatePartitions
             | ApiKey::ListGroups
@@ -98,6 +95,14 @@ fn reads_view(api: ApiKey) -> bool {
             | ApiKey::DescribeShareGroupOffsets
             | ApiKey::AlterShareGroupOffsets
             | ApiKey::DeleteShareGroupOffsets
+    )
+}
+
+/// Whether it fails on a view that may be stale. Clients may not repeat it, so it outlasts a short controller outage.
+fn needs_current_view(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::DescribeConfigs | ApiKey::DescribeAcls | ApiKey::DeleteAcls | ApiKey::DescribeUserScramCredentials
     )
 }
 
@@ -137,6 +142,8 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
         reader.max_items = MAX_ANONYMOUS_ITEMS;
     } else if is_supported && reads_view(api) {
         topics::refresh_view(&cx).await;
+    } else if is_supported && needs_current_view(api) {
+        topics::confirm_view(&cx).await;
     }
     let body = match api {
         _ if !is_supported => unsupported::reject(api, &mut reader),

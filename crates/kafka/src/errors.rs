@@ -2,6 +2,7 @@
 
 pub(crate) use kafka_protocol::ResponseError as Code;
 use lockgate_wire::error::Advice;
+use lockgate_wire::op::Body;
 use lockgate_wire::{Error, ErrorKind as Kind};
 
 /// Why a request cannot get a response. The connection closes.
@@ -100,6 +101,13 @@ impl Failure {
         };
         Self::new(code, error.message)
     }
+}
+
+/// Kafka's responses cannot say that they may be stale, so such a read gets a retriable error instead.
+pub(crate) fn confirmed<B: Body>(response: B) -> NativeResult<B> {
+    let message =
+        "this broker's metadata may be stale because no catalog leader responded; retry, or use another broker";
+    if response.may_be_stale() { Err(Error::new(Kind::Recovering, message)) } else { Ok(response) }
 }
 
 /// A response's error code; 0 is success.

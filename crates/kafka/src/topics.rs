@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use lockgate_tasks::RetryPolicy;
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
 use lockgate_wire::{Error, ErrorKind, proto};
 
@@ -131,10 +132,17 @@ pub(crate) async fn coordinators(cx: &Cx) -> NativeResult<proto::TopicTopology> 
 }
 
 /// Waits until this broker's view has every confirmed change, as it does before any listing. After an error, the
-/// request's own calls report the cause.
-pub(crate) async fn refresh_view(cx: &Cx) {
+/// request's own calls report the cause. Returns whether the view may be stale.
+pub(crate) async fn refresh_view(cx: &Cx) -> bool {
     let nothing = proto::ListTopics { after: char::MAX.into(), limit: 1 };
-    cx.call::<_, proto::ListTopicsOk>(nothing).await.ok();
+    cx.call::<_, proto::ListTopicsOk>(nothing).await.is_ok_and(|listing| listing.may_be_stale)
+}
+
+/// Repeats the refresh for as long as an election of the controller may take.
+pub(crate) async fn confirm_view(cx: &Cx) {
+    const ELECTION: RetryPolicy = RetryPolicy::every(100, 5_000);
+    let attempt = || async { if refresh_view(cx).await { Err(()) } else { Ok(()) } };
+    ELECTION.run(&cx.clock, attempt, |()| true).await.ok();
 }
 
 /// The names and ids of the namespace's streams and queues that the principal can see.

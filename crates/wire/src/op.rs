@@ -337,6 +337,11 @@ pub trait Body: prost::Message + Default {
         None
     }
 
+    /// Whether this response reports metadata that the broker could not confirm with the catalog leader.
+    fn may_be_stale(&self) -> bool {
+        false
+    }
+
     #[doc(hidden)]
     fn encode_body(&self, out: &mut BytesMut) {
         self.encode_raw(out);

@@ -21,6 +21,7 @@ impl Selection {
     /// Resolves the name. Fails if the topic or the partition does not exist.
     pub(super) async fn check(&self, client: &Client) -> Result<(), Failure> {
         let Some(name) = &self.topic else { return Ok(()) };
+        client.admin().refresh_metadata().await?;
         let topic = client.topology(name.topic(client).await?).await?;
         match self.partition.filter(|partition| *partition >= topic.partitions) {
             None => Ok(()),

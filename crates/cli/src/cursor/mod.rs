@@ -40,6 +40,7 @@ pub(crate) struct CursorArgs {
 
 pub(crate) async fn run(command: CursorCommand, global: &Global) -> Result<(), Failure> {
     let client = connect(global).await?;
+    client.admin().refresh_metadata().await?;
     match command {
         CursorCommand::List(args) => list::run(&args, &client, global).await,
         CursorCommand::Get(args) => get::run(&args, &client, global).await,

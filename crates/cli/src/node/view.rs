@@ -169,7 +169,7 @@ mod tests {
     fn a_node_that_was_never_there_is_told_without_what_nobody_knows() {
         let why = || "n2:7401: refused".to_owned();
         let node = NodeSummary { node_id: 2, unreached_ms: 5_000, unreached_why: why(), ..NodeSummary::default() };
-        let listed = ListNodesOk { answered_by: 1, nodes: vec![node] };
+        let listed = ListNodesOk { answered_by: 1, nodes: vec![node], may_be_stale: false };
         let text = list_text(&listed);
         let row = "2     unknown  none         unknown  0      0      unknown  unknown     unreachable for 5 s: n2:7401: refused";
         assert_eq!(text.lines().nth(1), Some(row));

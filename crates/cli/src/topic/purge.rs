@@ -25,6 +25,7 @@ pub(crate) struct Purge {
 }
 
 pub(crate) async fn run(args: &Purge, client: &Client, global: &Global) -> Result<(), Failure> {
+    client.admin().refresh_metadata().await?;
     let topic = client.topology(args.name.topic(client).await?).await?;
     let chosen = partitions(&topic, args.partition);
     if args.before.is_some() && args.partition.is_none() {

@@ -1,6 +1,7 @@
 //! Administration of topics, runtime settings and nodes.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use lockgate_wire::{Offset, TopicId, proto};
 
@@ -44,6 +45,22 @@ impl Admin {
     /// Returns a handle for managing the cluster's membership, replica moves and recovery.
     pub fn cluster(&self) -> ClusterAdmin {
         ClusterAdmin::new(self.client.clone())
+    }
+
+    /// Returns how many of this client's descriptions and listings came from a broker that could not confirm its
+    /// metadata with the catalog leader. Those may lack acknowledged changes.
+    pub fn stale_reads(&self) -> u64 {
+        self.client.inner.stale_reads.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the connected broker has every acknowledged change of metadata, which [`Client::topology`] alone
+    /// does not. If the broker cannot catch up, the call succeeds and counts as a [stale read](Self::stale_reads).
+    ///
+    /// # Errors
+    /// [`ClientError::Unavailable`].
+    pub async fn refresh_metadata(&self) -> Result<(), ClientError> {
+        let nothing = proto::ListTopics { after: char::MAX.into(), limit: 1 };
+        self.client.call::<_, proto::ListTopicsOk>(&nothing, Resend::Safe).await.map(drop)
     }
 
     /// Creates a topic and returns its id.

@@ -1,5 +1,6 @@
 //! The client: connecting, and the calls that need no handle of their own.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -52,6 +53,8 @@ pub(super) struct Inner {
     timer: Option<tokio::task::AbortHandle>,
     /// Takes all calls in place of the core.
     local: Option<Local>,
+    /// See [`Admin::stale_reads`].
+    pub(super) stale_reads: AtomicU64,
 }
 
 impl Drop for Inner {
@@ -115,7 +118,9 @@ impl Client {
         core.close(read_clocks(started));
         local.handshake(&config).await?;
         let shared = Shared::new(core, started, config.max_frame_bytes, (None, None), oneshot::channel().0);
-        Ok(Self { inner: Arc::new(Inner { shared, config, timer: None, local: Some(local) }) })
+        Ok(Self {
+            inner: Arc::new(Inner { shared, config, timer: None, local: Some(local), stale_reads: AtomicU64::new(0) }),
+        })
     }
 
     /// Replaces the credentials, such as a token that is about to expire, and reconnects with them. Readers, workers and
@@ -175,7 +180,7 @@ impl Client {
         let (told, connected) = oneshot::channel();
         let shared = Shared::new(core, started, config.max_frame_bytes, (tls, connector), told);
         let timer = tokio::spawn(keep_time(Timekeeper(Arc::clone(&shared)))).abort_handle();
-        let inner = Inner { shared, config, timer: Some(timer), local: None };
+        let inner = Inner { shared, config, timer: Some(timer), local: None, stale_reads: AtomicU64::new(0) };
         inner.shared.with(|state, now| state.input(now, Input::Tick));
         connected.await.map_err(|_| ClientError::Closed)??;
         Ok(Self { inner: Arc::new(inner) })
@@ -377,6 +382,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
     pub async fn work_groups(&self, topic: &str) -> Result<WorkGroups, ClientError> {
+        self.admin().refresh_metadata().await?;
         Ok(WorkGroups::new(self.clone(), self.topology(topic).await?))
     }
 
@@ -505,7 +511,11 @@ impl Client {
         resend: Resend,
     ) -> Result<(A, Bytes), ClientError> {
         let call = Call { message, payload, timeout, resend };
-        dispatch(&self.inner.shared, self.inner.local.as_ref(), call).await?.into_body()
+        let (body, payload) = dispatch(&self.inner.shared, self.inner.local.as_ref(), call).await?.into_body::<A>()?;
+        if body.may_be_stale() {
+            self.inner.stale_reads.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok((body, payload))
     }
 }
 

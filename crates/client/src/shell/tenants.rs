@@ -51,7 +51,7 @@ impl Tenants {
     /// Returns every quota of a tenant, with its limit and usage.
     pub async fn quotas(&self, tenant: &str) -> Result<Vec<proto::QuotaStatus>, ClientError> {
         let describe = proto::DescribeQuota { tenant: tenant.into() };
-        self.client.call(&describe, Resend::Safe).await.map(|proto::DescribeQuotaOk { quotas }| quotas)
+        self.client.call(&describe, Resend::Safe).await.map(|proto::DescribeQuotaOk { quotas, .. }| quotas)
     }
 
     /// Deletes a tenant that has no topics, with its users, API keys and roles, and every grant within it.

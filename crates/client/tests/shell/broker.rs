@@ -277,7 +277,7 @@ impl State {
                     rest.map(|(name, _)| proto::TopicSummary { name: name.clone(), ..Default::default() }).collect();
                 let more = topics.len() > 2;
                 topics.truncate(2);
-                OutFrame::response(id, &proto::ListTopicsOk { topics, more })
+                OutFrame::response(id, &proto::ListTopicsOk { topics, more, may_be_stale: false })
             }
             Op::DeleteTopic => {
                 let delete: proto::DeleteTopic = frame.message()?;

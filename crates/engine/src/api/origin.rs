@@ -122,6 +122,8 @@ pub(crate) struct Origin {
     pub(crate) reply_to: ReplyTo,
     /// The request is a metadata refresh on behalf of the recipient.
     pub(crate) is_refresh: bool,
+    /// The request reports a view that could not be confirmed, and its response says so.
+    pub(crate) may_be_stale: bool,
     /// 0: no response is wanted, but the charge is still released.
     pub(crate) request_id: u64,
     pub(crate) op: u16,
@@ -148,6 +150,7 @@ impl Origin {
             shard,
             reply_to,
             is_refresh: false,
+            may_be_stale: false,
             request_id,
             op,
             charge: 0,

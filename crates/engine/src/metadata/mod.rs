@@ -49,7 +49,7 @@ pub(crate) use self::membership::{advance_replacement, locate_replicas, observe,
 use self::planner::Planner;
 use self::producer_ids::LocalProducerIds;
 pub(crate) use self::queries::Queries;
-pub(crate) use self::refresh::{Refresh, in_doubt};
+pub(crate) use self::refresh::{Refresh, in_doubt, reports_view, unchecked_change};
 use self::registration::Registration;
 pub(crate) use self::report::{redact, redact_backup};
 use crate::api::mesh::ShardHealth;

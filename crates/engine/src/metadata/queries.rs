@@ -72,7 +72,7 @@ impl Queries<'_> {
             replication_factor: topic.replication_factor,
         });
         let page = page.collect();
-        proto::ListTopicsOk { topics: page, more: topics.next().is_some() }
+        proto::ListTopicsOk { topics: page, more: topics.next().is_some(), may_be_stale: false }
     }
 
     /// A page ends early if the grants fill it.
@@ -87,7 +87,7 @@ impl Queries<'_> {
             grants: principal.grants.iter().map(ToString::to_string).collect(),
         });
         let (principals, more) = self.page(described, limit);
-        proto::ListPrincipalsOk { principals, more }
+        proto::ListPrincipalsOk { principals, more, may_be_stale: false }
     }
 
     /// The announced leader. A standalone node leads everything.
@@ -121,7 +121,7 @@ impl Queries<'_> {
         if !config.is_internal(&self.listener.name) && nodes.iter().any(|node| node.is_private) {
             nodes.iter_mut().for_each(|node| self.redact(node));
         }
-        proto::ListNodesOk { answered_by: config.node.0, nodes }
+        proto::ListNodesOk { answered_by: config.node.0, nodes, may_be_stale: false }
     }
 
     /// Removes the addresses of the private network, for a client outside it. Connection errors quote them too.
@@ -203,7 +203,7 @@ impl Queries<'_> {
             leader_node: self.leader(assignment).map_or(0, |leader| leader.0),
         });
         let replicas = page.collect();
-        proto::ListReplicasOk { replicas, more: held.next().is_some() }
+        proto::ListReplicasOk { replicas, more: held.next().is_some(), may_be_stale: false }
     }
 }
 
@@ -223,5 +223,5 @@ fn work_groups(identity: &Identity, topic: &TopicView) -> proto::ListWorkGroupsO
             || identity.check_group_not_denied(&format!("{}/{name}", topic.namespace()), Action::View).is_ok()
     };
     let groups = topic.work_groups.iter().filter(|(name, _)| topic.kind != TopicKind::Cache && is_visible(name));
-    proto::ListWorkGroupsOk { groups: groups.map(describe).collect() }
+    proto::ListWorkGroupsOk { groups: groups.map(describe).collect(), may_be_stale: false }
 }

@@ -2,12 +2,12 @@
 //!
 //! Another node may just have created a topic or granted a permission. Before a client is told that something does not
 //! exist or is forbidden, or gets a description or a listing, this node catches up with the catalog's leader and tries
-//! the request again.
+//! the request again. If it cannot, the error becomes retriable, and the description or listing is marked as stale.
 
-use lockgate_wire::{Error, ErrorKind, MonoTime, proto};
+use lockgate_wire::{Error, ErrorKind, MonoTime, Op, proto};
 
 use crate::admission::{Admitted, Query};
-use crate::api::{NO_LEADER_ADVICE, SessionKey, close_reason};
+use crate::api::{NO_LEADER_ADVICE, Origin, close_reason};
 use crate::config::limits::REFRESH_BACKOFF_MS;
 use crate::runtime::Env;
 use crate::session::Sessions;
@@ -26,19 +26,7 @@ impl Refresh {
         depends_on_view(error) && self.may_start(env)
     }
 
-    /// Whether this request reports the view, and has to wait for a refresh. If that fails, it is served all the same.
-    pub(crate) fn precedes(&self, env: &Env, sessions: &Sessions, key: SessionKey, admitted: &Admitted<'_>) -> bool {
-        let is_read = match admitted {
-            // Every login asks for its identity, which must not depend on the controller.
-            Admitted::Query(query) => !matches!(query, Query::OwnIdentity),
-            Admitted::Describe { .. } | Admitted::Quotas { .. } | Admitted::CheckTopic => true,
-            _ => false,
-        };
-        // A routing session lists only to check its routing lease, for each publish.
-        is_read && sessions.get(key).is_some_and(|session| !session.routes_publishes) && self.may_start(env)
-    }
-
-    fn may_start(&self, env: &Env) -> bool {
+    pub(crate) fn may_start(&self, env: &Env) -> bool {
         env.node.shares_catalog() && self.retrying.is_none() && !self.is_in_doubt(env)
     }
 
@@ -86,6 +74,20 @@ impl Refresh {
     }
 }
 
+/// Whether a request's response reports the view, so that a refresh has to precede it.
+pub(crate) fn reports_view(sessions: &Sessions, origin: Origin, admitted: &Admitted<'_>) -> bool {
+    let session = || sessions.get(origin.key());
+    let is_read = match admitted {
+        // A frontend asks for the identity at every login, which must not depend on the controller.
+        Admitted::Query(Query::OwnIdentity) => session().is_some_and(|session| !session.is_typed),
+        Admitted::Query(_) | Admitted::Describe { .. } | Admitted::Quotas { .. } | Admitted::CheckTopic => true,
+        // The coordinator's view decides which offsets belong to deleted topics.
+        _ => origin.op == Op::DescribeGroup.number(),
+    };
+    // A routing session lists only to check its routing lease, for each publish.
+    is_read && session().is_some_and(|session| !session.routes_publishes)
+}
+
 /// The retriable form of an error, from a broker whose view may be stale.
 pub(crate) fn in_doubt(error: &Error) -> Error {
     let message = format!(
@@ -93,6 +95,11 @@ pub(crate) fn in_doubt(error: &Error) -> Error {
         error.message
     );
     Error::new(ErrorKind::Recovering, message)
+}
+
+/// A dry run fails without the controller, as the change itself would.
+pub(crate) fn unchecked_change() -> Error {
+    in_doubt(&Error::new(ErrorKind::Recovering, "the change was not validated"))
 }
 
 fn depends_on_view(error: &Error) -> bool {

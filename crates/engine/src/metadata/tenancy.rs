@@ -35,7 +35,7 @@ impl Queries<'_> {
             }
         }
         let (tenants, more) = self.page(visible.iter().map(|(name, namespaces)| self.tenant(name, namespaces)), limit);
-        proto::ListTenantsOk { tenants, more }
+        proto::ListTenantsOk { tenants, more, may_be_stale: false }
     }
 
     fn tenant(&self, name: &str, namespaces: &BTreeMap<&str, u32>) -> proto::TenantSummary {
@@ -61,7 +61,7 @@ impl Queries<'_> {
             grants: role.grants.iter().map(Grant::to_string).collect(),
         });
         let (roles, more) = self.page(described, limit);
-        proto::ListRolesOk { roles, more }
+        proto::ListRolesOk { roles, more, may_be_stale: false }
     }
 
     pub(super) fn certificate_rules(&self, after: &str, limit: usize) -> proto::ListCertificateRulesOk {
@@ -69,7 +69,7 @@ impl Queries<'_> {
         let described =
             rules.map(|(name, rule)| proto::NamedCertificateRule { name: name.clone(), rule: Some(rule.clone()) });
         let (rules, more) = self.page(described, limit);
-        proto::ListCertificateRulesOk { rules, more }
+        proto::ListCertificateRulesOk { rules, more, may_be_stale: false }
     }
 
     pub(super) fn own_identity(&self) -> proto::WhoAmIOk {
@@ -82,6 +82,7 @@ impl Queries<'_> {
             tenant: tenant_of(&principal.name).unwrap_or_default().to_owned(),
             grants: principal.effective_grants().map(Grant::to_string).collect(),
             expires_ms: principal.token().map(|claims| claims.expires_ms),
+            may_be_stale: false,
         }
     }
 
@@ -105,5 +106,5 @@ pub(super) fn providers(tenant: &Tenant) -> proto::ListIdentityProvidersOk {
     for settings in providers.values_mut().filter_map(|provider| provider.sign_in.as_mut()) {
         settings.client_secret.clear();
     }
-    proto::ListIdentityProvidersOk { providers, keys: keys.collect() }
+    proto::ListIdentityProvidersOk { providers, keys: keys.collect(), may_be_stale: false }
 }

@@ -185,7 +185,7 @@ impl Ledger {
                 Quota::Connections => total.map(|total| total.connections),
             },
         };
-        proto::DescribeQuotaOk { quotas: Quota::ALL.map(describe).into() }
+        proto::DescribeQuotaOk { quotas: Quota::ALL.map(describe).into(), may_be_stale: false }
     }
 
     /// Fails if a request for the topic would be throttled now. A check with `hold_ms` has waited instead.

@@ -148,6 +148,7 @@ fn describe_topic(topic: &TopicView, partitions: Vec<proto::PartitionDescription
         settings: settings::describe(topic.kind, &topic.config).into_iter().map(setting).collect(),
         partitions,
         durability: settings::durability_words(&topic.config, topic.replication_factor),
+        may_be_stale: false,
     }
 }
 

@@ -199,7 +199,12 @@ impl Sessions {
         // A gateway needs every request completed, including those that a client gets no response to.
         let is_acknowledged = key.is_forwarded() && origin.op == Op::Credit.number() && !origin.is_refresh;
         let outcome = outcome.or_else(|| is_acknowledged.then_some(Ok(Response::Credit)));
-        if let Some(outcome) = session.subscriptions.adapt_fetch(origin, outcome) {
+        if let Some(mut outcome) = session.subscriptions.adapt_fetch(origin, outcome) {
+            if origin.may_be_stale
+                && let Ok(response) = &mut outcome
+            {
+                response.mark_stale();
+            }
             let outcome = subscriptions::fit_response(outbox, origin, outcome, session.max_frame_bytes);
             let outcome = cache_values::fit_response(outbox, origin, outcome, session);
             let is_native = !session.is_typed && !key.is_forwarded();

@@ -15,7 +15,7 @@ use crate::api::{
 };
 use crate::config::placement::{METADATA_SHARD, shard_of};
 use crate::frontend;
-use crate::metadata::{Queries, redact, redact_backup};
+use crate::metadata::{Queries, redact, redact_backup, reports_view, unchecked_change};
 use crate::quota::{Context, Deferred, Quotas};
 use crate::routing::{Requester, Route};
 use crate::runtime::Ticket;
@@ -76,10 +76,13 @@ impl Shard {
                 .map_err(Error::clone)
                 .and_then(|request| Ok((request, admit(&mut admission, request)?)))
         };
-        let origin = self.origin(key, &incoming, admitted.as_ref().map(|(_, admitted)| admitted));
+        let mut origin = self.origin(key, &incoming, admitted.as_ref().map(|(_, admitted)| admitted));
         self.sessions.charge(origin);
-        if admitted.as_ref().is_ok_and(|(_, one)| self.refresh.precedes(&self.env, &self.sessions, key, one)) {
-            return self.refresh_for(origin, incoming);
+        if admitted.as_ref().is_ok_and(|(_, one)| reports_view(&self.sessions, origin, one)) {
+            if self.refresh.may_start(&self.env) {
+                return self.refresh_for(origin, incoming);
+            }
+            origin.may_be_stale = self.refresh.is_in_doubt(&self.env);
         }
         let Err(error) = admitted.and_then(|(request, admitted)| self.dispatch(origin, request, admitted)) else {
             return;
@@ -139,6 +142,7 @@ impl Shard {
                 return self.authenticator.request(env, outbox, (sessions, &view.access), origin, request);
             }
             Admitted::Ping => sessions.respond(env, outbox, origin, proto::PingOk {}),
+            Admitted::CheckTopic if origin.may_be_stale => return Err(unchecked_change()),
             Admitted::CheckTopic => sessions.respond(env, outbox, origin, proto::CheckTopicOk {}),
             Admitted::Close => sessions.close(env, outbox, origin),
             Admitted::Controller(request) => self.controller_request(origin, request),

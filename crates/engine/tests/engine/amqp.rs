@@ -420,3 +420,19 @@ fn only_its_owner_changes_the_settings_of_an_exclusive_queue() {
     assert_eq!(brokers.ask::<_, proto::AlterTopicOk>(&other, &alter).unwrap_err().kind, ErrorKind::Forbidden);
     brokers.ask::<_, proto::AlterTopicOk>(&owner, &alter).unwrap();
 }
+
+#[test]
+fn a_queue_deleted_as_a_topic_is_declared_nowhere() {
+    let mut brokers = Brokers::new(Layout::Direct);
+    let (operator, follower) = leader_and_follower(&mut brokers);
+    declare(&mut brokers, &operator, [queue("jobs")]);
+    brokers.advance(1_000);
+    let client = brokers.connect_to(follower);
+    brokers.cluster.slow_links = (vec![follower], 50);
+    brokers.ask::<_, proto::DeleteTopicOk>(&operator, &proto::DeleteTopic { name: "jobs".into() }).unwrap();
+    let passive = proto::ChangeAmqp { passive: true, ..queue("jobs").into() };
+    assert_eq!(
+        brokers.ask::<_, proto::ChangeAmqpOk>(&client, &passive).unwrap_err().kind,
+        lockgate_wire::amqp::NOT_FOUND
+    );
+}

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use lockgate_engine::access::ApiKey;
 use lockgate_engine::limits::WRONG_CREDENTIAL_MS;
+use lockgate_wire::op::Body;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, proto};
 
 use crate::access::{EVERYTHING, login, texts, with_key};
@@ -95,6 +96,29 @@ fn a_node_that_cannot_catch_up_lists_what_it_has() {
     assert_eq!(listed_topics(&mut rig, behind, id), Some(1));
     let id = list_topics(&mut rig, behind);
     assert_eq!(listed_topics(&mut rig, behind, id), Some(1), "the next listing does not wait again");
+}
+
+fn is_marked<A: Body>(rig: &mut Rig, node: usize, request: &impl Body) -> bool {
+    let connection = rig.connections[node];
+    let id = rig.cluster.node(node).send(connection, request, Bytes::new());
+    rig.cluster.advance(600);
+    rig.cluster.node(node).answer(connection, id).unwrap().unwrap().message::<A>().unwrap().may_be_stale()
+}
+
+#[test]
+fn reads_are_marked_as_stale_until_the_node_catches_up() {
+    let (mut rig, behind) = behind();
+    for expected in [true, false] {
+        let marks = [
+            is_marked::<proto::ListSettingsOk>(&mut rig, behind, &proto::ListSettings {}),
+            is_marked::<proto::ListTopicsOk>(&mut rig, behind, &proto::ListTopics::default()),
+            is_marked::<proto::DescribeTopicOk>(&mut rig, behind, &proto::DescribeTopic { name: "orders".into() }),
+            is_marked::<proto::WhoAmIOk>(&mut rig, behind, &proto::WhoAmI {}),
+        ];
+        assert_eq!(marks, [expected; 4]);
+        rig.cluster.node(behind).release();
+        rig.cluster.advance(2_000);
+    }
 }
 
 /// After a reconnect a client lists a subscription of a topic that the node knows, and one of a topic that it does not know yet.

@@ -23,6 +23,20 @@ export class ApiError extends Error {
 /** Emits `rejected` when the server answers 401. */
 export const credentials = new EventTarget();
 
+/** The reads of open pages whose last response the broker marked as stale. @type {Set<string>} */
+const staleReads = new Set();
+export const mayBeStale = () => staleReads.size > 0;
+
+/** @param {string} path @param {Response} response @param {AbortSignal} signal Ends with the page. */
+function trackStaleness(path, response, signal) {
+  const [route] = path.split("?");
+  if (!response.headers.has("lockgate-stale")) staleReads.delete(route);
+  else if (!staleReads.has(route) && !signal.aborted) {
+    staleReads.add(route);
+    signal.addEventListener("abort", () => staleReads.delete(route));
+  }
+}
+
 /** @param {string | null} value The Authorization header; null forgets it. */
 export function setAuthorization(value) {
   if (value === null) sessionStorage.removeItem(STORAGE_KEY);
@@ -86,6 +100,7 @@ export async function send(method, path, body, signal) {
     const doubt = method === "GET" ? "" : "; the change may have been applied";
     throw new ApiError(0, "no_response", `the server did not respond${doubt}`);
   }
+  if (signal) trackStaleness(path, response, signal);
   if (response.ok) return text ? learnNames(JSON.parse(text)) : undefined;
   // A late response to earlier credentials says nothing about the current ones.
   if (response.status === 401 && own.authorization === authorization().authorization) {

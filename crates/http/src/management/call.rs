@@ -46,6 +46,10 @@ impl Call {
         let peer = ConnectInfo::<Peer>::from_request_parts(&mut parts, api).await;
         let ConnectInfo(peer) = peer.map_err(|error| ApiError::new(ErrorKind::Internal, error.body_text()))?;
         let session = Session::open(api, &parts.headers, &peer).await?;
+        // These routes report the identity and the view directly. Health checks must not wait for the controller.
+        if parts.method.is_safe() && !matches!(path, ["health" | "healthchecks" | "aliveness-test", ..]) {
+            session.admin().refresh_metadata().await?;
+        }
         let identity = session.access().who_am_i().await?;
         let Query(query) = Query::<Vec<(String, String)>>::from_request_parts(&mut parts, api).await?;
         let request = Request::from_parts(parts, body);

@@ -93,6 +93,7 @@ response! {
 /// Show the caller's principal and grants
 #[utoipa::path(get, path = "/v1/whoami", responses((status = 200, description = "The caller.", body = Identity)))]
 async fn who_am_i(session: Session) -> Result<Json<Identity>> {
+    session.admin().refresh_metadata().await?;
     Ok(Json(session.access().who_am_i().await?.into()))
 }
 

@@ -99,6 +99,7 @@ parameters! {
 #[utoipa::path(get, path = "/v1/groups", params(GroupFilter),
     responses((status = 200, description = "Ordered by name.", body = ConsumerGroups)))]
 async fn list_consumer_groups(session: Session, Query(filter): Query<GroupFilter>) -> Result<Json<ConsumerGroups>> {
+    session.admin().refresh_metadata().await?;
     let mut groups = session.groups().list().await?;
     if let Some(topic) = filter.topic {
         let id = session.topology(&names::topic(&topic)).await?.id;

@@ -44,6 +44,7 @@ async fn list_cursors(
     Path(path): Path<TopicPath>,
     Query(filter): Query<CursorFilter>,
 ) -> Result<Json<Cursors>> {
+    session.admin().refresh_metadata().await?;
     let (cursors, mut items) = (session.cursors(&path.name()).await?, Vec::new());
     for partition in filter.partition.map_or_else(|| (0..cursors.topic().partitions).collect(), |one| vec![one]) {
         if items.len() > MAX_LISTED {

@@ -105,7 +105,7 @@ pub(super) fn summaries(view: &ClusterView, topics: Vec<proto::TopicSummary>) ->
 
 async fn list(session: &Session, prefix: String, page: Page) -> Result<Json<Topics>> {
     let (after, limit) = page.bounds()?;
-    let proto::ListTopicsOk { mut topics, more } =
+    let proto::ListTopicsOk { mut topics, more, .. } =
         session.read(proto::ListTopics { after: after.max(prefix.clone()), limit }).await?;
     let more = more && topics.last().is_some_and(|last| last.name.starts_with(&prefix));
     topics.retain(|topic| topic.name.starts_with(&prefix));
@@ -249,6 +249,7 @@ async fn purge_partition(
     Path(path): Path<PartitionPath>,
     Body(purge, _): Body<Purge>,
 ) -> Result<Json<Purged>> {
+    session.admin().refresh_metadata().await?;
     let topic = session.topology(&path.name()).await?;
     let earliest = session.admin().purge(&topic, path.partition, purge.before.map(Offset)).await?;
     Ok(Json(Purged { earliest_offset: earliest.0 }))

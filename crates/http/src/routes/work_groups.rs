@@ -80,12 +80,12 @@ response! { WorkGroupDescription { #[serde(flatten)] group: WorkGroup, counts: W
 /// List a topic's work groups
 #[utoipa::path(get, path = in_topic!("/groups"), params(TopicPath), responses((status = 200, description = "All of them.", body = WorkGroups)))]
 async fn list_work_groups(session: Session, Path(path): Path<TopicPath>) -> Result<Json<WorkGroups>> {
-    let proto::ListWorkGroupsOk { groups } = session.read(proto::ListWorkGroups { topic: path.name() }).await?;
+    let proto::ListWorkGroupsOk { groups, .. } = session.read(proto::ListWorkGroups { topic: path.name() }).await?;
     Ok(Json(WorkGroups { items: crate::json::all(groups) }))
 }
 
 pub(super) async fn find(session: &Session, topic: &str, name: &str) -> Result<proto::WorkGroup> {
-    let proto::ListWorkGroupsOk { groups } = session.read(proto::ListWorkGroups { topic: topic.into() }).await?;
+    let proto::ListWorkGroupsOk { groups, .. } = session.read(proto::ListWorkGroups { topic: topic.into() }).await?;
     let missing =
         || ApiError::new(ErrorKind::GroupNotFound, format!("topic {topic} has no work group {}", shown(name)));
     groups.into_iter().find(|group| group.name == name).ok_or_else(missing)
@@ -180,6 +180,7 @@ async fn list_consumers(
     Path(path): Path<GroupPath>,
     Query(filter): Query<ConsumerFilter>,
 ) -> Result<Json<Consumers>> {
+    session.admin().refresh_metadata().await?;
     let (topic_id, partition) = (session.topology(&path.name()).await?.id.0, filter.partition.unwrap_or(0));
     let request =
         proto::DescribeWork { topic_id, partition, group: path.group, lists_consumers: true, ..Default::default() };

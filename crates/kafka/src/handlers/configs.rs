@@ -24,7 +24,7 @@ use super::operations::check_not_denied;
 use super::share;
 use super::topic_admin::validate;
 use crate::context::{Cx, has_compaction};
-use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
+use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, confirmed, message};
 use crate::framing::MAX_PRODUCE_BYTES;
 use crate::reader::Reader;
 use crate::response::{Body, Writer, encode, text};
@@ -106,7 +106,7 @@ async fn describe_topic(cx: &Cx, resource_type: i8, name: &str) -> Outcome<proto
         ));
     }
     let name = topics::full_name(cx, name).await.map_err(Failure::of_admin)?;
-    cx.call(proto::DescribeTopic { name }).await.map_err(Failure::of_admin)
+    cx.call(proto::DescribeTopic { name }).await.and_then(confirmed).map_err(Failure::of_admin)
 }
 
 /// Applications read these defaults and limits before they create topics, so any login may.

@@ -7,7 +7,7 @@ use lockgate_wire::proto::{self, PrincipalKind};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use crate::context::Cx;
-use crate::errors::{Code, Failure, Outcome};
+use crate::errors::{Code, Failure, Outcome, confirmed};
 
 /// How long one request repeats changes that the catalog leader has deferred, and how often.
 const RETRY: RetryPolicy = RetryPolicy::every(20, 10_000);
@@ -39,7 +39,7 @@ pub(super) async fn each(
     let mut next = Some(String::new());
     while let Some(after) = next {
         let list = proto::ListPrincipals { kind: kind as i32, after, limit: 0 };
-        let page: proto::ListPrincipalsOk = cx.call(list).await.map_err(Failure::of_cluster)?;
+        let page: proto::ListPrincipalsOk = cx.call(list).await.and_then(confirmed).map_err(Failure::of_cluster)?;
         next = page.principals.last().filter(|_| page.more).map(|last| last.name.clone());
         let view = cx.view();
         for principal in page.principals.iter().filter_map(|listed| view.access.principal(kind, &listed.name)) {

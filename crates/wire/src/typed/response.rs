@@ -9,9 +9,10 @@ use crate::{Error, ErrorKind, Frame, FrameKind, Op, OutFrame, proto};
 /// The result of a request.
 pub type Outcome = Result<Response, Error>;
 
-/// Takes every response as `Operation(Message)`: first those without a payload, then those with one.
+/// Takes every response as `Operation(Message)`: first those without a payload, then those with one. A response
+/// that reports metadata also names its field for the stale mark.
 macro_rules! responses {
-    ($($op:ident($body:ident)),+; $($bulk_op:ident($bulk_body:ident)),+) => {
+    ($($op:ident($body:ident $(, $stale:ident)?)),+; $($bulk_op:ident($bulk_body:ident)),+) => {
         /// A successful response.
         #[derive(Debug)]
         pub enum Response {
@@ -41,6 +42,14 @@ macro_rules! responses {
                 }
             }
 
+            /// Sets `may_be_stale`, if the response has that field.
+            pub fn mark_stale(&mut self) {
+                match self {
+                    $($(Self::$op(body) => body.$stale = true,)?)+
+                    _ => {}
+                }
+            }
+
             /// Encodes the response as a frame.
             pub fn encode(self, request_id: u64) -> OutFrame {
                 match self {
@@ -60,6 +69,9 @@ macro_rules! responses {
         impl Body for proto::$body {
             const OP: Op = Op::$op;
             codec!();
+            $(fn may_be_stale(&self) -> bool {
+                self.$stale
+            })?
             fn from_response(response: Response) -> Option<(Self, Vec<Bytes>)> {
                 if let Response::$op(body) = response { Some((body, Vec::new())) } else { None }
             }
@@ -77,36 +89,36 @@ macro_rules! responses {
 
 responses! {
     Hello(HelloOk), Auth(AuthOk), Ping(PingOk), Reconcile(ReconcileOk), Close(CloseOk), Topology(TopologyOk),
-    InitProducer(InitProducerOk), Subscribe(SubscribeOk), Unsubscribe(UnsubscribeOk),
-    CommitCursor(CommitCursorOk), GetCursor(GetCursorOk), ListOffsets(ListOffsetsOk), ListCursors(ListCursorsOk),
-    DeleteCursor(DeleteCursorOk), CreateTopic(CreateTopicOk), DeleteTopic(DeleteTopicOk),
-    DescribeTopic(DescribeTopicOk), ListTopics(ListTopicsOk), AlterTopic(AlterTopicOk), AddPartitions(AddPartitionsOk),
-    Purge(PurgeOk), CreateUser(CreateUserOk), SetPassword(SetPasswordOk), CreateApiKey(CreateApiKeyOk),
-    DeletePrincipal(DeletePrincipalOk), ListPrincipals(ListPrincipalsOk), ChangeGrants(ChangeGrantsOk),
-    ListSettings(ListSettingsOk), ChangeSettings(ChangeSettingsOk), ListNodes(ListNodesOk),
-    ListReplicas(ListReplicasOk), ReplaceNode(ReplaceNodeOk), AskController(AskControllerOk),
+    InitProducer(InitProducerOk), Subscribe(SubscribeOk), Unsubscribe(UnsubscribeOk), CommitCursor(CommitCursorOk),
+    GetCursor(GetCursorOk), ListOffsets(ListOffsetsOk), ListCursors(ListCursorsOk), DeleteCursor(DeleteCursorOk),
+    CreateTopic(CreateTopicOk), DeleteTopic(DeleteTopicOk), DescribeTopic(DescribeTopicOk, may_be_stale),
+    ListTopics(ListTopicsOk, may_be_stale), AlterTopic(AlterTopicOk), AddPartitions(AddPartitionsOk), Purge(PurgeOk),
+    CreateUser(CreateUserOk), SetPassword(SetPasswordOk), CreateApiKey(CreateApiKeyOk),
+    DeletePrincipal(DeletePrincipalOk), ListPrincipals(ListPrincipalsOk, may_be_stale), ChangeGrants(ChangeGrantsOk),
+    ListSettings(ListSettingsOk, may_be_stale), ChangeSettings(ChangeSettingsOk), ListNodes(ListNodesOk, may_be_stale),
+    ListReplicas(ListReplicasOk, may_be_stale), ReplaceNode(ReplaceNodeOk), AskController(AskControllerOk),
     DescribePartition(DescribePartitionOk), ForwardedSession(ForwardedSessionOk), Settle(SettleOk), Extend(ExtendOk),
-    Redrive(RedriveOk), MeasureLag(MeasureLagOk), ReadActivity(ReadActivityOk), CloseConnection(CloseConnectionOk), ChangeQuota(ChangeQuotaOk), DescribeQuota(DescribeQuotaOk), CheckQuota(CheckQuotaOk),
-    CheckTopic(CheckTopicOk), Backup(BackupOk), ArchivePartition(ArchivePartitionOk),
-    DescribeWork(DescribeWorkOk), ListMessages(ListMessagesOk), Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk),
-    ListWorkGroups(ListWorkGroupsOk), OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk),
-    LeaveGroup(LeaveGroupOk), CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
-    DeleteGroup(DeleteGroupOk), DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk),
+    Redrive(RedriveOk), MeasureLag(MeasureLagOk), ReadActivity(ReadActivityOk), CloseConnection(CloseConnectionOk),
+    ChangeQuota(ChangeQuotaOk), DescribeQuota(DescribeQuotaOk, may_be_stale), CheckQuota(CheckQuotaOk),
+    CheckTopic(CheckTopicOk), Backup(BackupOk), ArchivePartition(ArchivePartitionOk), DescribeWork(DescribeWorkOk),
+    ListMessages(ListMessagesOk), Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk),
+    ListWorkGroups(ListWorkGroupsOk, may_be_stale), OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk),
+    LeaveGroup(LeaveGroupOk), CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk, may_be_stale),
+    ListGroups(ListGroupsOk), DeleteGroup(DeleteGroupOk), DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk),
     ChangeReplication(ChangeReplicationOk), CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk),
-    MoveReplica(MoveReplicaOk), ProvisionPrincipal(ProvisionPrincipalOk),
-    ChangeAmqp(ChangeAmqpOk), ListAmqp(ListAmqpOk), AmqpReply(AmqpReplyOk),
-    RecoverCatalog(RecoverCatalogOk), ImportCatalog(ImportCatalogOk), WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk),
-    ChangeNamespace(ChangeNamespaceOk), ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
-    ChangeCertificateRule(ChangeCertificateRuleOk), ListCertificateRules(ListCertificateRulesOk),
-    ChangeIdentityProvider(ChangeIdentityProviderOk), ListIdentityProviders(ListIdentityProvidersOk),
-    RotateSigningKey(RotateSigningKeyOk), InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk),
-    ConsumerHeartbeat(ConsumerHeartbeatOk),
-    ShareGroup(ShareGroupOk), ShareWork(ShareWorkOk), AppendMirror(AppendMirrorOk), CheckpointMirror(CheckpointMirrorOk),
-    ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk),
-    CacheTransaction(CacheTransactionOk), AwaitKeys(AwaitKeysOk), Broadcast(BroadcastOk), Listen(ListenOk),
-    ListChannels(ListChannelsOk),
-    ChangeTransaction(ChangeTransactionOk), ListTransactions(ListTransactionsOk), MarkTransaction(MarkTransactionOk),
-    ListProducers(ListProducersOk),
+    MoveReplica(MoveReplicaOk), ProvisionPrincipal(ProvisionPrincipalOk), ChangeAmqp(ChangeAmqpOk),
+    ListAmqp(ListAmqpOk, may_be_stale), AmqpReply(AmqpReplyOk), RecoverCatalog(RecoverCatalogOk),
+    ImportCatalog(ImportCatalogOk), WhoAmI(WhoAmIOk, may_be_stale), ChangeTenant(ChangeTenantOk),
+    ChangeNamespace(ChangeNamespaceOk), ListTenants(ListTenantsOk, may_be_stale), ChangeRole(ChangeRoleOk),
+    ListRoles(ListRolesOk, may_be_stale), ChangeCertificateRule(ChangeCertificateRuleOk),
+    ListCertificateRules(ListCertificateRulesOk, may_be_stale), ChangeIdentityProvider(ChangeIdentityProviderOk),
+    ListIdentityProviders(ListIdentityProvidersOk, may_be_stale), RotateSigningKey(RotateSigningKeyOk),
+    InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk), ConsumerHeartbeat(ConsumerHeartbeatOk),
+    ShareGroup(ShareGroupOk), ShareWork(ShareWorkOk), AppendMirror(AppendMirrorOk),
+    CheckpointMirror(CheckpointMirrorOk), ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk),
+    ScanCache(ScanCacheOk), CacheTransaction(CacheTransactionOk), AwaitKeys(AwaitKeysOk), Broadcast(BroadcastOk),
+    Listen(ListenOk), ListChannels(ListChannelsOk), ChangeTransaction(ChangeTransactionOk),
+    ListTransactions(ListTransactionsOk), MarkTransaction(MarkTransactionOk), ListProducers(ListProducersOk),
     WatchCache(WatchCacheOk);
 
     Publish(PublishOk), Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk),

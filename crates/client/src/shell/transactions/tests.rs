@@ -42,7 +42,7 @@ impl Broker {
                 let (name, kind) = ("t/n/orders".into(), proto::TopicKind::Stream as i32);
                 let orders =
                     proto::TopicSummary { name, topic_id: ORDERS_ID, kind, partitions: 1, replication_factor: 1 };
-                proto::ListTopicsOk { topics: vec![orders], more: false }.into()
+                proto::ListTopicsOk { topics: vec![orders], more: false, may_be_stale: false }.into()
             }
             Request::ListProducers(body) => {
                 proto::ListProducersOk { producers: self.producers(body.topic_id), more: false }.into()

@@ -387,7 +387,11 @@ pub(crate) fn list(own: &NodeConfig, settings: &ClusterSettings) -> proto::ListS
             description: setting.help.into(),
         }
     };
-    proto::ListSettingsOk { version: settings.version, settings: SETTINGS.iter().map(describe).collect() }
+    proto::ListSettingsOk {
+        version: settings.version,
+        settings: SETTINGS.iter().map(describe).collect(),
+        may_be_stale: false,
+    }
 }
 
 #[cfg(test)]

@@ -122,6 +122,11 @@ impl Controller {
             (Outcome::TopicCreated { topic }, _) => Ok(self.created(topic).into()),
             (Outcome::TopicAltered { version }, _) => Ok(proto::AlterTopicOk { version }.into()),
             (Outcome::WorkGroupChanged, _) => Ok(proto::ChangeWorkGroupOk {}.into()),
+            // Brokers confirm a redeclaration from their own views. This shard's view still has the queue.
+            (Outcome::TopicDeleted { topic }, _) if env.view.topic(topic).is_some_and(|queue| queue.amqp.is_some()) => {
+                let audience = self.propagation.routing_audience(&self.catalog.view());
+                return self.propagation.hold(env.now.mono, audience, origin, Ok(proto::DeleteTopicOk {}.into()));
+            }
             (Outcome::TopicDeleted { .. }, _) => Ok(proto::DeleteTopicOk {}.into()),
             (Outcome::SettingsChanged { version }, _) => Ok(proto::ChangeSettingsOk { version }.into()),
             // Only that it was made counts.

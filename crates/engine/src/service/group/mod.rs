@@ -1,6 +1,7 @@
 //! Consumer groups: replicated members and offsets, and their coordinator on the leader.
 
 pub(crate) mod admission;
+mod emptied;
 mod leader;
 mod pending;
 pub(crate) mod share;

@@ -2,7 +2,7 @@
 //!
 //! A commit is checked against the ownership at its place in the log, so the check and the write are atomic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use lockgate_wire::proto::{self, GroupOffset};
 use lockgate_wire::{Error, ErrorKind, PartitionId, ProducerId, TopicId};
 use prost::Message;
 
+use super::emptied::{self, Emptied};
 use super::pending::{Pending, PendingOffsets};
 use super::share::state::Shares;
 use crate::api::Response;
@@ -114,6 +115,9 @@ pub(crate) struct Membership {
     /// The group uses Kafka's consumer protocol. Needs the feature "share groups".
     #[prost(bool, tag = "5")]
     pub(crate) is_consumer: bool,
+    /// If this change ends the group, it is reported as [empty](emptied) until then. Needs the feature "empty groups".
+    #[prost(int64, optional, tag = "6")]
+    pub(crate) empty_until_ms: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -295,6 +299,8 @@ impl Group {
 #[derive(Default)]
 pub(crate) struct Groups {
     pub(crate) by_name: PagedMap<String, Arc<Group>>,
+    /// None of these is in `by_name`.
+    pub(super) emptied: PagedMap<String, Emptied>,
     pub(crate) offset_bytes: usize,
     pub(super) pending: PendingOffsets,
     pub(crate) shares: Shares,
@@ -306,7 +312,28 @@ impl Groups {
     }
 
     fn entry(&mut self, name: &str) -> &mut Group {
-        Arc::make_mut(self.by_name.get_or_insert_with(name.to_owned(), Arc::default))
+        let create = || {
+            self.emptied.remove(name);
+            Arc::default()
+        };
+        Arc::make_mut(self.by_name.get_or_insert_with(name.to_owned(), create))
+    }
+
+    fn change_members(&mut self, name: &str, change: &Membership) {
+        let group = self.entry(name);
+        let leavers: Vec<_> = change.removed.iter().filter_map(|id| group.members.get(id).cloned()).collect();
+        let released = group.change_members(change);
+        if group.members.is_empty() && group.offsets.is_empty() {
+            let was_consumer = group.was_consumer;
+            self.by_name.remove(name);
+            if let Some(until_ms) = change.empty_until_ms.filter(|_| !leavers.is_empty()) {
+                let topics: BTreeSet<u64> = leavers.iter().flat_map(|member| &member.topics).copied().collect();
+                let topics = topics.into_iter().take(PER_ITEM).collect();
+                let record = Emptied { until_ms, generation: change.generation, was_consumer, topics };
+                emptied::insert(&mut self.emptied, name, record);
+            }
+        }
+        self.offset_bytes -= released;
     }
 
     fn put_offset(&mut self, name: &str, offset: GroupOffset) {
@@ -404,12 +431,7 @@ impl Machine for Groups {
     fn apply(&mut self, GroupChange { name, action }: &GroupChange, _: Applying) -> Verdict {
         match action {
             Some(Action::Membership(change)) => {
-                let group = self.entry(name);
-                let released = group.change_members(change);
-                if group.members.is_empty() && group.offsets.is_empty() {
-                    self.by_name.remove(name);
-                }
-                self.offset_bytes -= released;
+                self.change_members(name, change);
                 Ok(None)
             }
             Some(Action::Commit(commit)) => {
@@ -421,6 +443,9 @@ impl Machine for Groups {
                 Ok(Some(proto::CommitOffsetsOk {}.into()))
             }
             Some(Action::Delete(())) => {
+                if self.emptied.remove(name).is_some() {
+                    return Ok(Some(proto::DeleteGroupOk {}.into()));
+                }
                 let group = self.get(name).ok_or_else(|| not_found(name))?;
                 group.check_empty(name)?;
                 self.offset_bytes -= group.offsets.iter().map(|(_, offset)| charge(offset)).sum::<usize>();
@@ -443,10 +468,20 @@ impl Machine for Groups {
         });
         let shares =
             self.shares.items().map(|(name, share)| GroupItem { name, share: Some(share), ..GroupItem::default() });
-        Box::new(self.by_name.frozen().flat_map(|(name, group)| group_items(name, &group)).chain(pending).chain(shares))
+        let emptied = self.emptied.frozen().map(|(name, record)| GroupItem {
+            name,
+            emptied: Some(record),
+            ..GroupItem::default()
+        });
+        let groups = self.by_name.frozen().flat_map(|(name, group)| group_items(name, &group));
+        Box::new(groups.chain(pending).chain(shares).chain(emptied))
     }
 
     fn restore(&mut self, item: GroupItem) -> Option<()> {
+        if let Some(record) = item.emptied {
+            self.emptied.insert(item.name, record);
+            return Some(());
+        }
         if let Some(share) = item.share {
             return self.shares.restore(&item.name, share);
         }
@@ -488,6 +523,9 @@ pub(crate) struct GroupItem {
     share: Option<proto::ShareGroupOk>,
     #[prost(bool, tag = "11")]
     was_consumer: bool,
+    /// If set, the item has only this record.
+    #[prost(message, optional, tag = "12")]
+    emptied: Option<Emptied>,
 }
 
 fn group_items(name: String, group: &Group) -> impl Iterator<Item = GroupItem> + use<> {

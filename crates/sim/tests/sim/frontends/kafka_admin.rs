@@ -6,7 +6,8 @@ use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, D
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeConfigsRequest, MetadataRequest,
+    CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
+    DescribeUserScramCredentialsRequest, MetadataRequest,
 };
 use lockgate_sim::frontends::Protocol;
 use lockgate_sim::frontends::kafka::{self, text};
@@ -118,4 +119,24 @@ fn records_are_deleted_only_if_the_cleanup_policy_includes_delete() {
             assert_eq!(Code::try_from_code(response.topics[0].partitions[0].error_code), expected);
         }
     }
+}
+
+#[test]
+fn an_isolated_broker_serves_metadata_but_no_configs_or_users() {
+    let mut fixture = Fixture::new(Layout::Direct);
+    fixture.kafka_topic(1, &[]);
+    let client = fixture.connect(Protocol::Kafka, 0);
+    let resource = DescribeConfigsResource::default().with_resource_type(2).with_resource_name(text("t"));
+    let configs = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let codes = |fixture: &mut Fixture| {
+        let users = fixture.call(client, &DescribeUserScramCredentialsRequest::default());
+        [users.error_code, fixture.call(client, &configs).results[0].error_code].map(Code::try_from_code)
+    };
+    [1, 2].into_iter().for_each(|other| fixture.brokers.cluster.cut(0, other));
+    fixture.advance(2_000);
+    assert_eq!(codes(&mut fixture), [Some(Code::NotController); 2]);
+    assert_eq!(fixture.call(client, &kafka::metadata("t")).topics[0].partitions.len(), 1);
+    fixture.brokers.cluster.heal();
+    // The request waits while the broker finds the controller again.
+    assert_eq!(codes(&mut fixture), [None; 2]);
 }

@@ -5,8 +5,8 @@ use kafka_protocol::messages::{DescribeGroupsRequest, JoinGroupRequest};
 use lockgate_engine::Input;
 use lockgate_sim::frontends::Protocol;
 use lockgate_sim::frontends::kafka::{self, Member, SESSION_TIMEOUT_MS};
-use lockgate_wire::TopicName;
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+use lockgate_wire::{TopicName, proto};
 
 use super::{Client, Fixture, Sent, layouts};
 use crate::support::{Layout, batch};
@@ -92,10 +92,7 @@ fn a_member_that_leaves_releases_its_partitions_at_once() {
 fn a_group_is_empty_once_the_last_leave_is_acknowledged() {
     for is_failing_over in [false, true] {
         let mut fixture = Fixture::new(Layout::Direct);
-        let consumer = Consumer::first(&mut fixture);
-        // A group without offsets ends with its last member.
-        assert_eq!(consumer.commit(&mut fixture, 5), None);
-        let Consumer { mut client, member } = consumer;
+        let Consumer { mut client, member } = Consumer::first(&mut fixture);
         fixture.brokers.cluster.slow_links = (vec![fixture.brokers.leader(coordinator())], 20);
         assert_eq!(fixture.call(client, &member.leave()).error_code, 0);
         if is_failing_over {
@@ -193,4 +190,28 @@ fn offset_metadata_beyond_one_response_reads_back() {
             response.groups[0].topics[0].partitions.iter().map(|one| one.metadata.clone()).eq(wanted.map(metadata))
         );
     }
+}
+
+#[test]
+fn the_offsets_of_a_deleted_topic_are_gone_on_a_lagging_coordinator() {
+    let mut fixture = Fixture::new(Layout::Direct);
+    let mut consumer = Consumer::first(&mut fixture);
+    assert_eq!(consumer.commit(&mut fixture, 5), None);
+    let (controller, lagging) = loop {
+        let first = fixture.brokers.connect_to(0);
+        let controller = fixture.brokers.cluster.catalogs_leader(0, first.connection);
+        let leader = fixture.brokers.leader(coordinator());
+        if leader != controller {
+            break (controller, leader);
+        }
+        fixture.fail_over(coordinator());
+        fixture.brokers.start(leader);
+        fixture.advance(3_000);
+    };
+    consumer.client = fixture.connect(Protocol::Kafka, lagging);
+    let operator = fixture.brokers.connect_to(controller);
+    fixture.brokers.cluster.slow_links = (vec![lagging], 50);
+    fixture.brokers.ask::<_, proto::DeleteTopicOk>(&operator, &proto::DeleteTopic { name: "t".into() }).unwrap();
+    let group = fixture.call(consumer.client, &consumer.member.fetch_offsets(vec![0])).groups.remove(0);
+    assert_eq!((group.error_code, group.topics[0].partitions[0].committed_offset), (0, -1));
 }

@@ -25,7 +25,7 @@ use self::lag::LagMeter;
 use self::live::{Kind, LiveGroup, Protocol};
 use self::queries::Access;
 use super::share::leader::{ShareCoordinator, wrong_kind_remedy};
-use super::state::{Action, Commit, Group, GroupChange, Groups, MAX_GROUPS, Partitions, too_many_groups};
+use super::state::{Action, Commit, Group, GroupChange, Groups, MAX_GROUPS, Partitions, not_found, too_many_groups};
 use crate::api::Departures;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
@@ -76,8 +76,9 @@ impl Coordinator {
             GroupOp::Consumer(beat) => beat.epoch == JOIN_EPOCH,
             op => matches!(op, GroupOp::Delete | GroupOp::DeleteOffsets(_)),
         };
+        let permission = super::admission::permission(&request.op);
         if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
-            access.check(super::admission::permission(&request.op), &name, &queries::topics_of(group))?;
+            access.check(permission, &name, &queries::topics_of(group))?;
         }
         let needs_consumer_group =
             !matches!(request.op, GroupOp::Share(_) | GroupOp::List { .. } | GroupOp::Leave { .. });
@@ -93,7 +94,9 @@ impl Coordinator {
                 None => Action::Share(share.into()),
             },
             GroupOp::Describe(from) => {
-                let mut body = queries::describe(&access, groups, &name, self.preview(groups, &name).as_ref(), from)?;
+                let preview =
+                    self.preview(groups, &name).or_else(|| access.emptied(permission, groups, &name, cx.time));
+                let mut body = queries::describe(&access, groups, &name, preview.as_ref(), from)?;
                 body.summary.iter_mut().for_each(|group| self.mark_rebalancing(group));
                 if let Some(group) = self.rosters.get(&name) {
                     body.members.iter_mut().for_each(|member| group.describe(member));
@@ -105,7 +108,7 @@ impl Coordinator {
                 let later = self.rosters.keys().filter(|other| **other > name);
                 let previews =
                     later.filter_map(|other| self.preview(groups, other).map(|group| (other.clone(), group)));
-                let mut body = queries::list(&access, groups, previews, &name, limit);
+                let mut body = queries::list(&access, groups, previews, &name, limit, cx.time);
                 body.groups.iter_mut().for_each(|group| self.mark_rebalancing(group));
                 cx.outbox.respond(origin, body);
                 return Ok(());
@@ -131,6 +134,10 @@ impl Coordinator {
                 }
                 return self.visit(cx, &name, Kind::Consumer).consumer_heartbeat(cx, &name, &access, origin, &beat);
             }
+            GroupOp::DeleteOffsets(_) if access.emptied(permission, groups, &name, cx.time).is_some() => {
+                cx.outbox.respond(origin, proto::DeleteOffsetsOk {});
+                return Ok(());
+            }
             GroupOp::DeleteOffsets(topics) => Action::DeleteOffsets(Partitions { topics }),
             GroupOp::Commit { member, instance, epoch, mut offsets, producer } => {
                 if let Some(Protocol::Classic(roster)) = self.rosters.get(&name).map(|group| &group.protocol) {
@@ -141,6 +148,9 @@ impl Coordinator {
             }
             GroupOp::Delete => {
                 self.preview(groups, &name).map_or(Ok(()), |group| group.check_empty(&name))?;
+                if groups.emptied.get(&name).is_some() {
+                    access.emptied(permission, groups, &name, cx.time).ok_or_else(|| not_found(&name))?;
+                }
                 Action::Delete(())
             }
         };

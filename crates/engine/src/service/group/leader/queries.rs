@@ -10,6 +10,7 @@ use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
 
 use super::consumer::elect_assignor;
 use crate::api::topic_partitions;
+use crate::service::group::emptied::Emptied;
 use crate::service::group::state::{Group, Groups, Member, not_found};
 
 /// The metadata strings in one description. Further offsets are listed without theirs, so that it fits a frame.
@@ -48,9 +49,26 @@ impl Access<'_> {
         Err(Error::new(ErrorKind::Forbidden, message))
     }
 
+    fn may_list(&self, group: &str, topics: impl FnOnce() -> BTreeSet<u64>) -> bool {
+        self.principal.is_none_or(|own| {
+            own.always_lists_group(group) || (own.may_list_group(group) && self.allows(Action::View, &topics()))
+        })
+    }
+
+    /// A Kafka group that has lost its last member recently and has no offsets. For a principal without the permission
+    /// it does not exist, so that its name is free at once.
+    pub(super) fn emptied(&self, action: Action, groups: &Groups, name: &str, time: i64) -> Option<Group> {
+        let record = groups.emptied.get(name).filter(|record| time < record.until_ms)?;
+        self.check(action, name, &record.topics.iter().copied().collect()).is_ok().then(|| as_group(record))
+    }
+
     pub(super) fn check_subscribe(&self, group: &str, topics: BTreeSet<u64>) -> Result<(), Error> {
         self.check(Action::Read, group, &topics)
     }
+}
+
+fn as_group(record: &Emptied) -> Group {
+    Group { generation: record.generation, was_consumer: record.was_consumer, ..Group::default() }
 }
 
 pub(super) fn topics_of(group: &Group) -> BTreeSet<u64> {
@@ -104,13 +122,18 @@ pub(super) fn list(
     previews: impl Iterator<Item = (String, Group)>,
     after: &str,
     limit: usize,
+    time: i64,
 ) -> proto::ListGroupsOk {
-    let is_visible = |name: &str, group: &Group| {
-        access.principal.is_none_or(|own| {
-            own.always_lists_group(name) || (own.may_list_group(name) && access.allows(Action::View, &topics_of(group)))
-        })
-    };
+    let is_visible = |name: &str, group: &Group| access.may_list(name, || topics_of(group));
     let mut found = BTreeMap::new();
+    let emptied = groups.emptied.after(after).filter(|(name, record)| {
+        time < record.until_ms
+            && groups.shares.existing(name).is_none()
+            && access.may_list(name, || record.topics.iter().copied().collect())
+    });
+    for (name, record) in emptied.take(limit + 1) {
+        found.insert(name.clone(), summary(name, &as_group(record)));
+    }
     for (name, group) in groups.by_name.after(after).filter(|(name, group)| is_visible(name, group)).take(limit + 1) {
         found.insert(name.clone(), summary(name, group));
     }
@@ -171,6 +194,7 @@ pub(super) fn describe(
         metadata_end,
         topic_names,
         unstable: topic_partitions(&unstable),
+        may_be_stale: false,
     })
 }
 

@@ -61,7 +61,7 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
-    pub(super) fn existing(&self, name: &str) -> Option<&ShareGroup> {
+    pub(crate) fn existing(&self, name: &str) -> Option<&ShareGroup> {
         self.by_name.get(name).map(Arc::as_ref).filter(|group| group.epoch > 0)
     }
 

@@ -1,5 +1,6 @@
 //! Groups of Kafka's consumer protocol.
 
+mod emptied;
 mod mixed;
 
 use std::collections::BTreeSet;

@@ -22,6 +22,7 @@ use super::queries::{is_assigned, with_selected_protocol};
 use crate::api::Origin;
 use crate::runtime::{Env, Outbox};
 use crate::service::Change;
+use crate::service::group::emptied::retention_end;
 use crate::service::group::state::{Action, Group, GroupChange, Member, Membership, unknown_member};
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS};
 
@@ -392,6 +393,7 @@ impl ClassicRoster {
             generation: self.generation + u64::from(matches!(self.phase, Phase::Joining { .. })),
             changed: self.assigned.clone(),
             is_consumer: false,
+            empty_until_ms: retention_end(cx),
             removed: members.filter(|id| !self.seats.contains_key(*id)).cloned().collect(),
             deleted_topics: stored
                 .into_iter()

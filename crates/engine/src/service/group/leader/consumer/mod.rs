@@ -27,6 +27,7 @@ use self::translation::Translator;
 use crate::api::{Origin, Response};
 use crate::runtime::Outbox;
 use crate::service::Change;
+use crate::service::group::emptied::retention_end;
 use crate::service::group::state::{Action, Group, GroupChange, Member, Membership, Ownership};
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS};
 
@@ -249,6 +250,7 @@ impl ConsumerRoster {
                 change.changed.entry(id.clone()).or_insert_with(|| member.clone());
             }
         }
+        change.empty_until_ms = retention_end(cx);
         change.is_consumer = cx.env.has_features(SHARE_GROUPS);
         let generation = self.next_generation();
         let action = Some(Action::Membership(Membership { generation, ..change }));
