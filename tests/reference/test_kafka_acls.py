@@ -16,7 +16,7 @@ from kafka_api.transcript import KAFKA_SETTINGS, Transcript, settle_kafka
 from support import brokers
 from support.wire import Wire
 
-MANUAL = Path(__file__).parents[2] / "docs/operations/security.md"
+MANUAL = Path(__file__).parents[2] / "docs/reference/permissions.md"
 
 
 def of_kafka(directory: Path, versions: dict[str, int]) -> Transcript:

@@ -100,9 +100,11 @@ fn every_case_from_the_field_is_held_by_tests_that_exist() {
 
 #[test]
 fn every_message_of_the_troubleshooting_page_is_held_by_tests_that_use_its_words() {
-    let page = fs::read_to_string(root().join("docs/operations/troubleshooting.md")).unwrap();
     let mut told: Vec<String> = Vec::new();
-    for heading in ["Startup messages", "Runtime messages"] {
+    for (path, heading) in
+        [("docs/reference/messages.md", "Startup messages"), ("docs/operations/troubleshooting.md", "Runtime messages")]
+    {
+        let page = fs::read_to_string(root().join(path)).unwrap();
         let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
         let spans = section.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " "));
         // What is shorter is a name or an option.
@@ -115,7 +117,7 @@ fn every_message_of_the_troubleshooting_page_is_held_by_tests_that_use_its_words
         .filter_map(|(what, names)| Some((what.strip_prefix('`')?.strip_suffix('`')?.to_owned(), names)));
     let held: BTreeMap<String, Vec<String>> = held.collect();
     let named: Vec<String> = held.keys().cloned().collect();
-    assert_eq!(told, named, "messages of docs/operations/troubleshooting.md, and those of crates/cli/tests/README.md");
+    assert_eq!(told, named, "messages of the manual, and those of crates/cli/tests/README.md");
 
     let sources: Vec<String> = sources().iter().map(|text| spoken(text)).collect();
     let mut wrong = String::new();

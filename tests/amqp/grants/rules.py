@@ -1,4 +1,4 @@
-"""The effects that a set of grants allows, restated from docs/operations/security.md."""
+"""The effects that a set of grants allows, restated from docs/reference/permissions.md."""
 
 import re
 from fnmatch import fnmatchcase

@@ -1,4 +1,4 @@
-"""Who may use each OpenAPI operation, according to docs/operations/security.md, and a request that tries it.
+"""Who may use each OpenAPI operation, according to docs/reference/permissions.md, and a request that tries it.
 
 In paths and bodies, `$name` is the object: one that exists, or one that does not. `Target` defines the other variables.
 """

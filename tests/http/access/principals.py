@@ -1,4 +1,4 @@
-"""The principals of the matrix, and what docs/operations/security.md allows each of them."""
+"""The principals of the matrix, and what docs/reference/permissions.md allows each of them."""
 
 from dataclasses import dataclass
 

@@ -39,10 +39,10 @@ fn declarations_and_policies_follow_the_table() {
 
 #[test]
 fn the_manual_lists_every_key() {
-    let manual = include_str!("../../../../../docs/clients/amqp.md");
+    let manual = include_str!("../../../../../docs/reference/amqp.md");
     for key in KEYS {
         let is_listed = ["", "x-"].iter().any(|prefix| manual.contains(&format!("`{prefix}{}`", key.name)));
-        assert!(is_listed, "docs/clients/amqp.md lacks {}", key.name);
+        assert!(is_listed, "docs/reference/amqp.md lacks {}", key.name);
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a client sees in each situation: the outcome table of docs/operations/private-brokers.md.
+//! What a client sees in each situation: the outcome table of docs/reference/routing.md.
 
 use bytes::Bytes;
 use lockgate_wire::batch::Producer;
