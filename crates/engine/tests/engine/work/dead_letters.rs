@@ -153,3 +153,15 @@ fn failures_are_counted_per_queue_without_a_dead_letter_topic() {
     let depths = (0..2).flat_map(|shard| node.metrics(shard).sample.queues.clone().into_values());
     assert_eq!(depths.map(|depth| (depth.failed, depth.dead_letters)).collect::<Vec<_>>(), [(2, 0)]);
 }
+
+#[test]
+fn waiting_dead_letters_count_towards_the_queues_pool() {
+    let mut q = with_target(Layout::Standalone, &[], &[("max_messages", "1")]);
+    q.alter(&[("message_ttl_ms", "1")]).unwrap();
+    q.publish_numbers(50_000, 5);
+    let waiting = q.until(|work| work.dead + work.dead_lettered == 50_000).dead;
+    q.advance(5_000);
+    let report: proto::InspectNodeOk = q.brokers.manage(&proto::InspectNode::default()).unwrap();
+    let pool = report.memory_pools.into_iter().find(|pool| pool.name == "queues").unwrap();
+    assert!(waiting > 25_000 && pool.used_bytes >= 16 * waiting, "{waiting} letters: {pool:?}");
+}

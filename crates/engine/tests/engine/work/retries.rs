@@ -201,3 +201,83 @@ fn without_isolation_last_attempts_share_a_delivery() {
     q.settle(&puller, SettleAction::Retry, &held);
     assert_eq!(attempts(&q.lease(&puller, 10)), [(2, true); 5]);
 }
+
+#[test]
+fn a_new_leader_spares_the_rest_of_a_subscribers_batch() {
+    for (layout, kind) in [(Layout::Standalone, TopicKind::Stream), (Layout::Gateway, TopicKind::Queue)] {
+        let mut q = with_batch(layout, kind);
+        let mut worker = q.worker(10);
+        let held = q.await_delivery(&mut worker).0;
+        q.settle(&worker, SettleAction::Retry, &held);
+        let held = q.await_delivery(&mut worker).0;
+        q.retry_after(&worker, &held, 10_000);
+        q.fail_over();
+        let mut worker = q.worker(10);
+        let stored = store_batches(&mut q, |q| {
+            q.advance(4_000);
+            let held = q.receive(&mut worker);
+            (worker.clone(), held)
+        });
+        assert_eq!((values(&stored), attempts(&stored)), (vec!["a", "b", "c", "d"], vec![(3, true); 4]));
+    }
+}
+
+#[test]
+fn last_attempts_that_outlast_their_isolation_are_isolated_again() {
+    let mut q = Queue::standalone(&[("max_attempts", "3"), ("retry_backoff_ms", "0"), ("lease_ms", "10m")]);
+    q.publish(&BATCH);
+    let mut worker = q.worker(10);
+    let stored = store_batches(&mut q, |q| {
+        q.advance(30_000);
+        let held = q.receive(&mut worker);
+        (worker.clone(), held)
+    });
+    assert_eq!(values(&stored), ["a", "b", "c", "d"]);
+}
+
+#[test]
+fn a_batch_that_is_a_small_part_of_the_prefetch_is_isolated() {
+    let mut q = Queue::standalone(&[("max_attempts", "2"), ("retry_backoff_ms", "0")]);
+    q.publish(&["a", "poison", "b", "c", "d"]);
+    let mut worker = q.worker(10);
+    let held = q.receive(&mut worker);
+    q.settle(&worker, SettleAction::Retry, &held[..2]);
+    q.ack(&worker, &held[2..]);
+    let stored = store_batches(&mut q, |q| {
+        let held = q.receive(&mut worker);
+        (worker.clone(), held)
+    });
+    assert_eq!(values(&stored), ["a"]);
+}
+
+#[test]
+fn a_message_that_hangs_its_workers_dies_without_its_neighbours() {
+    let mut q = Queue::standalone(&[("max_attempts", "2"), ("retry_backoff_ms", "0"), ("lease_ms", "1m")]);
+    q.publish(&["poison", "a", "b"]);
+    let mut worker = q.worker(10);
+    // The worker starts on nothing else until the first message is dead, and its other leases have expired too.
+    while q.describe().dropped == 0 {
+        q.advance(10_000);
+        q.receive(&mut worker);
+    }
+    q.advance(55_000);
+    assert_eq!(values(&q.drain(&mut worker)), ["a", "b"]);
+    q.assert_drained(2);
+}
+
+#[test]
+fn messages_that_also_fail_in_isolation_get_no_further_attempt() {
+    let mut q = Queue::standalone(&[("max_attempts", "2"), ("retry_backoff_ms", "0")]);
+    q.publish_numbers(100, 3);
+    let mut worker = q.worker(100);
+    let mut deliveries = 0;
+    for _ in 0..20 {
+        q.advance(4_000);
+        let held = q.receive(&mut worker);
+        deliveries += held.len();
+        if !held.is_empty() {
+            q.settle(&worker, SettleAction::Retry, &held);
+        }
+    }
+    assert_eq!((deliveries, q.describe().dropped), (200, 100));
+}

@@ -97,6 +97,10 @@ impl DeadLetters {
         self.deaths.push(offset, changes.decided());
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.deaths.memory_bytes() + self.lanes.memory_bytes()
+    }
+
     /// Why dead messages wait.
     pub(super) fn error(&self) -> Option<String> {
         let parked = self.deaths.has_parked().then_some(if self.keeps_all { UNROUTABLE } else { HELD });

@@ -31,6 +31,10 @@ impl Deaths {
         self.known.is_empty()
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        (2 * self.unrouted.len() + self.parked.len() + self.rerouted.len()) * size_of::<u64>()
+    }
+
     pub(super) fn has_parked(&self) -> bool {
         !self.parked.is_empty() || !self.rerouted.is_empty()
     }

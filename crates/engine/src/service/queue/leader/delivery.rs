@@ -447,7 +447,8 @@ impl<'a, 'b> Round<'a, 'b> {
         let mut builder = builder_for(batch.record(first)?, self.max_uncompressed_bytes(&batch, first)?);
         builder.reserve(expected_bytes(batch.record(first)?, max_messages, max_bytes.min(prefetch_bytes as usize)));
         let first_tag = *self.next_tag;
-        let is_isolated = alone || needs_own_delivery(&self.group.config, self.ledger.failure(first).count);
+        let is_last_attempt = needs_own_delivery(&self.group.config, self.ledger.failure(first).count);
+        let is_isolated = alone || is_last_attempt;
         let mut leases =
             proto::Leases { first_tag, lease_ms: lease_ms as u32, is_isolated, ..proto::Leases::default() };
         let (mut granted, mut bytes, mut next) = (Vec::new(), 0, Some((first, batch)));
@@ -487,8 +488,12 @@ impl<'a, 'b> Round<'a, 'b> {
         }
         *self.next_tag += granted.len() as u64;
         self.leased += granted.len();
+        let is_idle = self.group.members.held(member).0 == 0;
+        if is_last_attempt {
+            self.group.backlog.isolation.starting_last_attempt(first, is_idle);
+        }
         // An idle worker sends no Extend.
-        if self.group.members.held(member).0 == 0 {
+        if is_idle {
             self.group.members.heard_from(self.cx.env, member, None);
         }
         self.group.members.grant(member, first_tag, &granted, (self.cx.now().plus_ms(lease_ms), alone));

@@ -23,6 +23,7 @@ use super::expansion::Expansion;
 use super::fencing::Fencing;
 use super::hold::HeldHead;
 use super::horizon::Horizon;
+use super::isolation::Isolation;
 use super::lease_log::{LeaseLog, TRANSFER_POLL_MS, log_ended};
 use super::member::Overdue;
 use super::member::{Kind, Link};
@@ -123,6 +124,7 @@ impl Dispatcher {
             held_head: HeldHead::default(),
             started: cx.now(),
         };
+        this.backlog.isolation = Isolation::inherit(ledger);
         this.backlog.dead.extend(ledger.failures.iter().filter(|(_, one)| one.is_dead()).map(|(offset, _)| *offset));
         for (&offset, failure) in ledger.failures.iter().filter(|(_, one)| one.retry_at > cx.time) {
             if !this.backlog.taken.contains(offset) {
@@ -294,12 +296,11 @@ impl Dispatcher {
         let error = error.filter(|_| cx.env.has_features(DURABLE_LEASES));
         cx.outbox.metrics.work.settles[action as usize] += offsets.len() as u64;
         cx.outbox.metrics.work.stale_settles += stale_tags.len() as u64;
-        // A worker that keeps most of its messages judges them one by one.
-        if action == SettleAction::Retry && offsets.len() >= self.members.held(member).0.max(2) {
-            self.backlog.isolation.failing_together(&self.config, cx.state.work.of(self.id), &offsets);
-        }
         let takes_back = matches!(action, SettleAction::Requeue | SettleAction::Retry) && !is_unstarted;
         let retry = (takes_back && delay_ms.is_none()).then(|| cx.topic.delayed_retry()).flatten();
+        if action == SettleAction::Retry && offsets.len() > 1 && retry.is_none() {
+            self.backlog.isolation.failing_together(&self.config, cx.state.work.of(self.id), &offsets);
+        }
         for offset in offsets {
             if let Some(text) =
                 error.as_ref().filter(|_| action == SettleAction::Fail || self.is_last_attempt(cx, offset))
@@ -318,6 +319,7 @@ impl Dispatcher {
                 SettleAction::Fail => self.kill(cx, offset, Death::Rejected),
             }
         }
+        self.returns.merge();
         returns::count(self, cx);
         self.changes.respond_when_committed(cx.outbox, origin, proto::SettleOk { stale_tags });
         Ok(())
@@ -351,6 +353,7 @@ impl Dispatcher {
 
     fn is_last_attempt(&self, cx: &Leader<'_>, offset: u64) -> bool {
         (1..=u64::from(cx.state.work.of(self.id).failure(offset).count) + 1).contains(&self.config.max_attempts)
+            && !self.backlog.isolation.excused.contains(offset)
     }
 
     /// Whether a message's postponed death is due by this view.
@@ -364,7 +367,8 @@ impl Dispatcher {
         if may_be_last && (cx.env.may_delete() || !cx.env.view.has_features(LASTING_FAULTS)) {
             return self.kill(cx, offset, Death::MaxAttempts);
         }
-        let count = cx.state.work.of(self.id).failure(offset).count.saturating_add(1);
+        let is_counted = !self.backlog.isolation.excused.remove(offset);
+        let count = cx.state.work.of(self.id).failure(offset).count.saturating_add(is_counted.into());
         let mut failure = Failure { count, was_lost, may_be_last, ..Failure::default() };
         let delay_ms = delay_ms.unwrap_or_else(|| backoff_ms(&self.config, offset, failure));
         failure.retry_at =
@@ -376,6 +380,7 @@ impl Dispatcher {
         cx.outbox.metrics.work.deaths[death as usize - 1] += 1;
         self.failed += u64::from(!matches!(death, Death::Expired | Death::Overflow));
         self.backlog.take(offset);
+        self.backlog.isolation.died(offset);
         // A stale view may lack the dead-letter topic.
         if !self.has_dead_letters() && cx.env.may_delete() {
             cx.outbox.metrics.work.count_drops(drop_reason(death), 1);
@@ -426,9 +431,7 @@ impl Dispatcher {
                 None => return,
                 Some(Overdue::Lease(offset)) => {
                     cx.outbox.metrics.work.expired_leases += 1;
-                    self.backlog.isolation.lost_alone(offset);
-                    // Another message may have kept the worker busy.
-                    self.backlog.isolation.failing_together(&self.config, cx.state.work.of(self.id), &[offset]);
+                    self.backlog.isolation.lease_expired(&self.config, cx.state.work.of(self.id), offset);
                     self.fail(cx, offset, None, false);
                 }
                 // A message of another partition may have crashed the member. This one is marked, so that its next

@@ -18,8 +18,10 @@ pub(super) const RETRY_MS: u64 = 500;
 /// The publishes and the bytes in flight at which no further lane sends.
 const MAX_PUBLISHES: usize = 256;
 const MAX_BYTES: usize = 16 << 20;
-/// The letters in all lanes at which routing pauses, at 8 to 40 bytes each.
+/// The letters in all lanes at which routing pauses.
 const MAX_LETTERS: usize = 4_000_000;
+/// A message's entry in a B-tree whose nodes are half full.
+const PROGRESS_BYTES: usize = 48;
 
 #[derive(Default)]
 struct Lane {
@@ -64,6 +66,10 @@ impl Lanes {
 
     pub(super) fn is_full(&self) -> bool {
         self.letters >= MAX_LETTERS
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.letters * size_of::<u64>() + self.progress.len() * PROGRESS_BYTES + self.bytes
     }
 
     pub(super) fn is_failing(&self) -> bool {

@@ -32,8 +32,9 @@ pub(super) struct Latecomers {
 }
 
 impl Latecomers {
-    pub(super) fn len(&self) -> usize {
-        self.dues.len()
+    pub(super) fn memory_bytes(&self) -> usize {
+        const LATECOMER_BYTES: usize = 48;
+        self.dues.len() * LATECOMER_BYTES + self.marks.len() * size_of::<(u64, i64)>()
     }
 
     pub(super) fn due(&self, offset: u64) -> Option<i64> {

@@ -79,8 +79,8 @@ impl Ready {
         self.late.due(offset).is_some()
     }
 
-    pub(super) fn latecomers(&self) -> usize {
-        self.late.len()
+    pub(super) fn latecomer_bytes(&self) -> usize {
+        self.late.memory_bytes()
     }
 
     /// The lowest offset of any priority.

@@ -97,9 +97,10 @@ pub(super) fn memory_bytes(group: &Dispatcher) -> u64 {
     const LEASE_BYTES: usize = 320;
     const READY_BYTES: u64 = 4;
     const TIMER_BYTES: usize = 20;
-    const LATECOMER_BYTES: usize = 48;
-    let delays = group.backlog.timers() * TIMER_BYTES + group.backlog.ready.latecomers() * LATECOMER_BYTES;
-    (group.members.leases() * LEASE_BYTES + delays) as u64 + group.backlog.ready.len() * READY_BYTES
+    const SUSPECT_BYTES: usize = 32;
+    let delays = group.backlog.timers() * TIMER_BYTES + group.backlog.ready.latecomer_bytes();
+    let failures = group.backlog.isolation.suspects() * SUSPECT_BYTES + group.dead_letters.memory_bytes();
+    (group.members.leases() * LEASE_BYTES + delays + failures) as u64 + group.backlog.ready.len() * READY_BYTES
 }
 
 /// Whether the pool is exhausted, and this group has a good part of it.

@@ -8,15 +8,22 @@ use crate::service::leader::Leader;
 
 #[derive(Default)]
 pub(super) struct Returns {
-    /// The messages whose failure is not decided yet.
-    offsets: Vec<u64>,
+    /// The messages whose failure is not decided yet, as they were returned together.
+    batches: Vec<Vec<u64>>,
     /// The last decision that counts one.
     decision: u64,
 }
 
 impl Returns {
     pub(super) fn add(&mut self, offsets: impl IntoIterator<Item = u64>) {
-        self.offsets.extend(offsets);
+        self.batches.push(offsets.into_iter().collect());
+    }
+
+    /// One request has returned them all.
+    pub(super) fn merge(&mut self) {
+        if self.batches.len() > 1 {
+            self.batches = vec![self.batches.concat()];
+        }
     }
 
     pub(super) fn is_pending(&self, changes: &Changes) -> bool {
@@ -34,14 +41,15 @@ pub(super) fn requeue_lost(group: &mut Dispatcher, offsets: Vec<u64>) {
 
 /// Decides the failures of the messages that were returned since the last call.
 pub(super) fn count(group: &mut Dispatcher, cx: &mut Leader<'_>) {
-    let mut offsets = std::mem::take(&mut group.returns.offsets);
-    // Any other was discarded meanwhile.
-    offsets.retain(|offset| group.backlog.taken.contains(*offset));
-    if offsets.len() > 1 {
-        group.backlog.isolation.failing_together(&group.config, cx.state.work.of(group.id), &offsets);
-    }
-    for offset in offsets {
-        group.fail(cx, offset, Some(0), false);
-        group.returns.decision = group.changes.decided();
+    for mut offsets in std::mem::take(&mut group.returns.batches) {
+        // Any other was discarded meanwhile.
+        offsets.retain(|offset| group.backlog.taken.contains(*offset));
+        if offsets.len() > 1 {
+            group.backlog.isolation.failing_together(&group.config, cx.state.work.of(group.id), &offsets);
+        }
+        for offset in offsets {
+            group.fail(cx, offset, Some(0), false);
+            group.returns.decision = group.changes.decided();
+        }
     }
 }
