@@ -107,6 +107,13 @@ impl Member {
         self.in_flight == 0 && self.settles.iter().all(Vec::is_empty)
     }
 
+    /// Whether the leader also has its terms. An idle consumer's cancellation does not wait for an election.
+    pub(super) fn is_synced(&self) -> bool {
+        let has_terms =
+            |one: &Subscription| one.is_synced() || (one.is_cancelled_without_leader() && self.held.is_empty());
+        self.is_settled() && self.subscription.as_ref().is_none_or(has_terms)
+    }
+
     /// Returns the error that ends its consumer, if this is one.
     pub(super) fn responded(
         &mut self,

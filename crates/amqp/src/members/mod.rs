@@ -189,9 +189,7 @@ impl Members {
 
     /// Whether the leader has processed the member's settlements and terms.
     pub(crate) fn is_synced(&self, id: u64) -> bool {
-        self.by_id.get(&id).is_none_or(|member| {
-            member.is_settled() && member.subscription.as_ref().is_none_or(Subscription::is_synced)
-        })
+        self.by_id.get(&id).is_none_or(Member::is_synced)
     }
 
     pub(crate) fn responded(&mut self, id: u64, call: Call, error: Option<Error>, now: MonoTime, view: &ClusterView) {

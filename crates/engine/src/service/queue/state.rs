@@ -155,6 +155,9 @@ pub(crate) struct WorkChange {
     /// Every message from `start_at` on is unsettled again, without failures. Needs the feature "share groups".
     #[prost(bool, tag = "22")]
     pub(crate) restarts: bool,
+    /// Whether these members are consumers. Needs the feature "consumer rosters".
+    #[prost(btree_map = "fixed64, bool", tag = "23")]
+    pub(crate) consumers: BTreeMap<u64, bool>,
     /// It concerns all groups, and is the entry's only content. Needs the feature "policy changes".
     #[prost(message, optional, tag = "30")]
     pub(crate) policy_ttls: Option<PolicyTtls>,
@@ -209,6 +212,8 @@ pub(crate) struct Ledger {
     /// Like `progress.horizon`, for the priorities above 0.
     priority_horizons: BTreeMap<u32, u64>,
     pub(crate) presence: Presence,
+    /// The member ids of all consumers, or of none.
+    pub(crate) consumers: PagedMap<u64, ()>,
 }
 
 impl Ledger {
@@ -320,8 +325,8 @@ impl Ledgers {
                 sealed_version: 0,
                 ..ledger.progress
             };
-            let (leases, reservations, presence) = Default::default();
-            ledger_items(group, Ledger { progress, leases, reservations, presence, ..ledger })
+            let (leases, reservations, presence, consumers) = Default::default();
+            ledger_items(group, Ledger { progress, leases, reservations, presence, consumers, ..ledger })
         });
         groups.chain(self.shared_item())
     }
@@ -349,6 +354,7 @@ impl Machine for Ledgers {
             *ledger = Ledger {
                 progress: Progress { next: 0, ..ledger.progress },
                 presence: ledger.presence,
+                consumers: std::mem::take(&mut ledger.consumers),
                 ..Ledger::default()
             };
         }
@@ -376,6 +382,13 @@ impl Machine for Ledgers {
                 ledger.reservations.remove(member);
             } else {
                 ledger.reservations.insert(*member, *end);
+            }
+        }
+        for (member, is_present) in &change.consumers {
+            if *is_present {
+                ledger.consumers.insert(*member, ());
+            } else {
+                ledger.consumers.remove(member);
             }
         }
         change.removed.iter().for_each(|(start, end)| _ = ledger.settle_range(*start..*end));
@@ -430,6 +443,8 @@ pub(crate) struct LedgerItem {
     priority_horizons: BTreeMap<u32, u64>,
     #[prost(message, optional, tag = "9")]
     presence: Option<Presence>,
+    #[prost(fixed64, repeated, tag = "10")]
+    consumers: Vec<u64>,
     /// An item with it belongs to no group.
     #[prost(message, optional, tag = "15")]
     policy_ttls: Option<PolicyTtls>,
@@ -460,6 +475,8 @@ fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> 
         .map(move |(offset, text)| LedgerItem { errors: [(offset, text.to_string())].into(), ..item() });
     let reservations = in_parts(ledger.reservations.frozen())
         .map(move |part| LedgerItem { reservations: part.into_iter().collect(), ..item() });
+    let consumers = in_parts(ledger.consumers.frozen().map(|(member, ())| member))
+        .map(move |consumers| LedgerItem { consumers, ..item() });
     let presence = Some(ledger.presence).filter(|presence| *presence != Presence::default());
     once(LedgerItem {
         progress: Some(ledger.progress),
@@ -472,6 +489,7 @@ fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> 
     .chain(leases)
     .chain(errors)
     .chain(reservations)
+    .chain(consumers)
 }
 
 fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
@@ -487,6 +505,7 @@ fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
     item.failures.into_iter().for_each(|(offset, failure)| ledger.failures.insert(offset, failure));
     item.leases.into_iter().for_each(|(offset, lease)| ledger.leases.insert(offset, lease));
     item.reservations.into_iter().for_each(|(member, end)| ledger.reservations.insert(member, end));
+    item.consumers.into_iter().for_each(|member| ledger.consumers.insert(member, ()));
     item.errors.into_iter().for_each(|(offset, text)| ledger.errors.insert(offset, text.into()));
     Some(())
 }
@@ -502,16 +521,20 @@ mod tests {
     #[test]
     fn a_snapshot_keeps_horizons_and_consumers_and_a_backup_only_the_horizons() {
         let (mut ledgers, presence) = (Ledgers::default(), Presence { has_consumers: true, sole: 7, is_armed: true });
-        let change =
-            WorkChange { priority_horizons: [(3, 9)].into(), presence: Some(presence), ..WorkChange::default() };
+        let change = WorkChange {
+            priority_horizons: [(3, 9)].into(),
+            presence: Some(presence),
+            consumers: [(7, true)].into(),
+            ..WorkChange::default()
+        };
         ledgers.apply(&change, Applying::default());
         let restore = |items: Vec<LedgerItem>| {
             let mut restored = Ledgers::default();
             items.into_iter().for_each(|item| restored.restore(item).unwrap());
-            (restored.of(0).horizon(3), restored.of(0).presence)
+            (restored.of(0).horizon(3), restored.of(0).presence, restored.of(0).consumers.len())
         };
-        assert_eq!(restore(ledgers.snapshot().collect()), (9, presence));
-        assert_eq!(restore(ledgers.export().collect()), (9, Presence::default()));
+        assert_eq!(restore(ledgers.snapshot().collect()), (9, presence, 1));
+        assert_eq!(restore(ledgers.export().collect()), (9, Presence::default(), 0));
     }
 
     proptest! {

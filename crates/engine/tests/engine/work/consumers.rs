@@ -257,3 +257,24 @@ fn an_expiry_that_is_set_again_starts_anew() {
     q.alter(&[("idle_expiry_ms", "10s")]).unwrap();
     assert!(await_deletion(&mut q) > 8_000);
 }
+
+#[test]
+fn a_new_leader_counts_each_consumer_until_it_leaves() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[]);
+        let [mut first, mut second] = [(); 2].map(|()| consume(&mut q, |_| {}).unwrap());
+        q.publish(&["a"]);
+        q.advance(3_000);
+        q.fail_over();
+        assert_eq!(q.describe().consumers, 2);
+        let newcomer = consume(&mut q, |_| {}).unwrap();
+        reattach(&mut q, &mut first);
+        assert_eq!(q.describe().consumers, 2);
+        unsubscribe(&mut q, &newcomer);
+        unsubscribe(&mut q, &first);
+        assert_eq!(q.describe().consumers, 1);
+        cancel(&mut q, &mut second);
+        assert_eq!(q.describe().consumers, 0);
+        consume(&mut q, |work| work.is_sole = true).unwrap();
+    }
+}

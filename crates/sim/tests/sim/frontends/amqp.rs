@@ -373,3 +373,21 @@ fn an_isolated_gateway_closes_a_publisher_with_a_reason() {
     };
     assert_eq!(close.code, 320);
 }
+
+#[test]
+fn a_consumer_that_is_cancelled_around_a_leader_change_is_not_counted() {
+    for cancel_after_ms in [0, 20, 100, 3_000] {
+        let fixture = &mut Fixture::new(Layout::Gateway);
+        let mut peer = Peer::with_queue(fixture, Table::default());
+        peer.consume(fixture, 0);
+        fixture.advance(1_000);
+        let leader = fixture.brokers.leader(("q", 0));
+        fixture.kill(leader);
+        fixture.advance(cancel_after_ms);
+        let cancel = BasicCancel { consumer_tag: "c".into(), no_wait: false };
+        assert_eq!(peer.call(fixture, cancel).id(), BasicCancelOk::ID);
+        fixture.advance(3_000);
+        let declared = peer.call(fixture, QueueDeclare { queue: "q".into(), passive: true, ..Default::default() });
+        assert!(matches!(declared, Method::QueueDeclareOk(QueueDeclareOk { consumer_count: 0, .. })), "{declared:?}");
+    }
+}

@@ -32,6 +32,8 @@ pub(super) enum Decision {
     /// Of this priority.
     Horizon(u8),
     Presence(Presence),
+    /// Whether the member with this id is a consumer.
+    Consumer(bool),
     Fencing,
     Lease(LoggedLease),
     /// The end of this member's reservation.
@@ -124,6 +126,7 @@ impl Changes {
                     Decision::Removed(end) => drop(change.removed.insert(offset, end)),
                     Decision::Reservation(member) => drop(change.reservations.insert(member, offset)),
                     Decision::Fencing => change.fencing = offset,
+                    Decision::Consumer(is_present) => drop(change.consumers.insert(offset, is_present)),
                     Decision::Tick => {}
                     Decision::StartAt => change.start_at = offset,
                     Decision::DropBelow => change.drop_below = offset,

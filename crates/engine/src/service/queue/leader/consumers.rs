@@ -4,17 +4,20 @@
 //! their [`Presence`], and its successor acts as if they were there until they have had the time to return.
 
 use lockgate_catalog::TopicConfig;
+use lockgate_catalog::features::CONSUMER_ROSTERS;
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::changes::{Changes, Decision};
 use super::members::Members;
+use super::roster::Roster;
 use crate::api::WorkSubscription;
 use crate::runtime::Env;
-use crate::service::queue::state::Presence;
+use crate::service::queue::state::{Ledger, Presence};
 
 pub(super) struct Consumers {
     /// What the log has, or is about to have.
     logged: Presence,
+    roster: Roster,
     /// The sole consumer's member id, or 0.
     sole: u64,
     /// Until then, consumers may return that the broker itself has disconnected.
@@ -26,26 +29,39 @@ pub(super) struct Consumers {
 }
 
 impl Consumers {
-    pub(super) fn inherit(env: &Env, logged: Presence) -> Self {
-        let Presence { has_consumers, sole, is_armed } = logged;
-        Self { logged, sole, awaited_until: has_consumers.then(|| grace_end(env)), is_tracked: has_consumers, is_armed }
+    pub(super) fn inherit(env: &Env, ledger: &Ledger) -> Self {
+        let logged @ Presence { has_consumers, sole, is_armed } = ledger.presence;
+        let roster = Roster::inherit(ledger);
+        let awaited_until = roster.is_waiting().then(|| grace_end(env));
+        Self { logged, roster, sole, awaited_until, is_tracked: has_consumers, is_armed }
+    }
+
+    /// Whether the ledger agrees with this leader, unless a change is in flight.
+    pub(super) fn is_logged(&self, ledger: &Ledger, changes: &Changes) -> bool {
+        !changes.is_committed(changes.decided()) || ledger.consumers.len() == self.roster.logged()
     }
 
     /// The broker is about to end every subscription with an error, after which the consumers subscribe again.
     pub(super) fn await_return(&mut self, env: &Env, members: &Members) {
         if members.consumers() > 0 {
             self.awaited_until = Some(grace_end(env));
+            self.roster.await_all(members);
         }
     }
 
     pub(super) fn count(&self, members: &Members) -> usize {
-        members.consumers().max(usize::from(self.awaited_until.is_some()))
+        self.roster.count(members)
+    }
+
+    /// A temporary queue waits for the whole grace period, since the roster may lack a consumer that had just joined.
+    pub(super) fn may_exist(&self, members: &Members) -> bool {
+        members.consumers() > 0 || self.awaited_until.is_some()
     }
 
     /// Rejects a subscription that conflicts with a sole consumer, or that wants to be one beside others.
     pub(super) fn check(&self, members: &Members, request: &WorkSubscription) -> Result<(), Error> {
         let has_others =
-            self.awaited_until.is_some() || members.consumers() > usize::from(members.is_consumer(request.member));
+            self.roster.is_waiting() || members.consumers() > usize::from(members.is_consumer(request.member));
         let conflict = if request.is_cancelled || request.member == self.sole {
             return Ok(());
         } else if self.sole != 0 {
@@ -61,7 +77,9 @@ impl Consumers {
     pub(super) fn subscribed(&mut self, request: &WorkSubscription) {
         if request.member == self.sole {
             (self.sole, self.awaited_until) = (0, None);
+            self.roster.end_wait();
         }
+        self.roster.returned(request.member);
         if request.is_sole && !request.is_cancelled {
             self.sole = request.member;
         }
@@ -71,19 +89,22 @@ impl Consumers {
     /// Follows the members, and logs a change. Returns when to call again.
     pub(super) fn review(
         &mut self,
-        now: MonoTime,
+        env: &Env,
         config: &TopicConfig,
-        members: &Members,
+        members: &mut Members,
         changes: &mut Changes,
     ) -> Option<MonoTime> {
-        self.awaited_until.take_if(|until| *until <= now);
-        if self.awaited_until.is_none() && !members.is_consumer(self.sole) {
+        if self.awaited_until.take_if(|until| *until <= env.now.mono).is_some() {
+            self.roster.end_wait();
+        }
+        if !self.roster.is_waiting() && !members.is_consumer(self.sole) {
             self.sole = 0;
         }
-        let is_consumed = self.count(members) > 0;
+        let is_consumed = members.consumers() > 0 || self.roster.is_waiting();
         self.is_tracked &= is_consumed;
         self.is_armed = config.auto_delete && (self.is_armed || is_consumed);
         let has_consumers = self.is_tracked || (is_consumed && config.is_temporary());
+        self.roster.log(has_consumers && env.has_features(CONSUMER_ROSTERS), members, changes);
         let presence = Presence { has_consumers, sole: self.sole, is_armed: self.is_armed };
         if std::mem::replace(&mut self.logged, presence) != presence {
             changes.push(Decision::Presence(presence), 0);

@@ -109,7 +109,7 @@ impl Dispatcher {
             is_paused: group.is_paused,
             backlog,
             members,
-            consumers: Consumers::inherit(cx.env, ledger.presence),
+            consumers: Consumers::inherit(cx.env, ledger),
             sharers: Sharers::default(),
             returns: Returns::default(),
             changes: Changes::default(),
@@ -179,8 +179,9 @@ impl Dispatcher {
         !self.is_paused && self.members.spare(self.config.exclusive).any(|messages| messages > 0)
     }
 
-    pub(super) fn review_consumers(&mut self, now: MonoTime) -> Option<MonoTime> {
-        self.consumers.review(now, &self.config, &self.members, &mut self.changes)
+    pub(super) fn review_consumers(&mut self, cx: &Leader<'_>) -> Option<MonoTime> {
+        debug_assert!(self.consumers.is_logged(cx.state.work.of(self.id), &self.changes), "the ledger lacks consumers");
+        self.consumers.review(cx.env, &self.config, &mut self.members, &mut self.changes)
     }
 
     /// Takes back messages that a member has returned or left behind.
@@ -256,7 +257,7 @@ impl Dispatcher {
         self.members.attach(cx.outbox, member, (link, kind), (prefetch as usize, prefetch_bytes))?;
         self.consumers.subscribed(&requested);
         self.members.set_details(member, requested.details);
-        self.review_consumers(cx.now());
+        self.review_consumers(cx);
         if cx.env.has_features(LASTING_FAULTS) {
             self.members.raise_sequence(member, requested.sequence);
         }
@@ -493,7 +494,7 @@ impl Dispatcher {
             || self.fencing.is_reserving()
             || records.is_reading(self.id);
         let expiry = self.head().map(|head| head.expires).filter(|expires| *expires > cx.time && *expires < i64::MAX);
-        let consumers = self.review_consumers(cx.now());
+        let consumers = self.review_consumers(cx);
         let counted = report::respond_deferred(self, cx, false);
         let group = (self.id, self.name.as_str());
         let active = self.members.active.filter(|_| self.config.exclusive).map(|active| active.id);

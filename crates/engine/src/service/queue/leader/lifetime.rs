@@ -73,7 +73,7 @@ impl Lifetime {
 
     /// When the queue is deleted unless it is used.
     fn due(&mut self, cx: &Leader<'_>, groups: &BTreeMap<u64, Dispatcher>) -> Option<MonoTime> {
-        let has_consumers = groups.values().any(|group| group.consumers.count(&group.members) > 0);
+        let has_consumers = groups.values().any(|group| group.consumers.may_exist(&group.members));
         if !has_consumers && groups.values().any(|group| group.consumers.is_armed) {
             return Some(cx.now());
         }

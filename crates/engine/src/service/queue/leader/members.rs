@@ -38,6 +38,8 @@ pub(super) struct Members {
     ranking: Ranking,
     counter: u64,
     consumers: usize,
+    /// The members that have become consumers, or have stopped being ones.
+    pub(super) changed_consumers: Vec<u64>,
     /// Deadline, tag and member of every lease.
     expiries: BTreeSet<(MonoTime, u64, u64)>,
     dormant: BTreeSet<(MonoTime, u64)>,
@@ -246,6 +248,7 @@ impl Members {
         member.is_reserved &= member.is_isolated;
         self.ranking.update(member);
         let is_consumer = member.is_consumer();
+        self.changed_consumers.extend((is_consumer != member.is_counted).then_some(id));
         self.consumers += usize::from(is_consumer);
         self.consumers -= usize::from(std::mem::replace(&mut member.is_counted, is_consumer));
         match (member.can_receive(), member.turn) {

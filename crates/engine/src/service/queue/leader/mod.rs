@@ -38,6 +38,7 @@ mod republish;
 mod reservations;
 mod restart;
 mod returns;
+mod roster;
 mod seal;
 mod sharers;
 mod survey;
@@ -152,7 +153,7 @@ impl WorkGroups {
 
     /// Fails if the queue is being deleted. Its last consumer may have left earlier in this round.
     fn renew(&mut self, cx: &mut Leader<'_>) -> Result<(), Error> {
-        self.dispatchers.values_mut().for_each(|dispatcher| _ = dispatcher.review_consumers(cx.now()));
+        self.dispatchers.values_mut().for_each(|dispatcher| _ = dispatcher.review_consumers(cx));
         self.lifetime.review(cx, &self.dispatchers);
         self.lifetime.renew(cx)
     }
