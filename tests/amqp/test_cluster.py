@@ -4,7 +4,7 @@ import contextlib
 
 from pika.spec import Basic, Exchange
 
-from harness.peer import REPLY_TO, Endpoint, Peer, exists
+from harness.peer import REPLY_TO, Endpoint, Peer, closes, exists
 from support import brokers
 from support.waiting import PATIENCE, unique, until
 
@@ -96,3 +96,21 @@ def test_a_crash_keeps_confirmed_messages_and_removes_exclusive_queues(tmp_path)
             channel.put("order.sent", b"after", "amq.topic")
             assert channel.drain(durable) == [b"before", b"after"]
             until(lambda: not exists(peer, exclusive))
+
+
+def test_an_exclusive_consumer_can_return_after_its_broker_shuts_down(tmp_path):
+    with brokers.direct(tmp_path) as cluster:
+        with Peer(Endpoint(cluster.address)) as peer:
+            queues = [peer.channel().declare(unique("jobs")) for _ in range(6)]
+        # This broker leads some of the queues, and forwards for the others.
+        with closes(320), Peer(Endpoint(cluster.nodes[1].address)) as peer:
+            channel = peer.channel()
+            for queue in queues:
+                channel.consume(queue, exclusive=True)
+            cluster.nodes[1].stop()
+            channel.event()
+        with Peer(Endpoint(cluster.nodes[2].address)) as peer:
+            channel = peer.channel()
+            assert [channel.inspect(queue).consumer_count for queue in queues] == [0] * len(queues)
+            for queue in queues:
+                channel.consume(queue, exclusive=True)

@@ -21,6 +21,8 @@ const MAX_IN_FLIGHT: usize = 16;
 /// Leases are extended after this part of their duration.
 const EXTEND_DIVISOR: u64 = 3;
 const EXTEND_RETRY_MS: u64 = 500;
+/// How long a consumer tries to report its departure. That outlasts an election.
+const LEAVE_MS: u64 = 3_000;
 const DISPOSITIONS: [Disposition; 5] =
     [Disposition::Ack, Disposition::Reject, Disposition::Requeue, Disposition::Retry, Disposition::Unseen];
 
@@ -42,6 +44,8 @@ pub(super) struct Member {
     extend_at: Option<MonoTime>,
     /// It completes its settlements, and then returns what it holds.
     pub(super) is_closing: bool,
+    /// Until when it still has to report its departure. Set at the first attempt.
+    leave_by: Option<MonoTime>,
     /// Its entry in the timers.
     pub(super) timer: Option<MonoTime>,
 }
@@ -61,6 +65,7 @@ impl Member {
             lease_ms: 0,
             extend_at: None,
             is_closing: false,
+            leave_by: None,
             timer: None,
         }
     }
@@ -107,13 +112,6 @@ impl Member {
         self.in_flight == 0 && self.settles.iter().all(Vec::is_empty)
     }
 
-    /// Whether the leader also has its terms. An idle consumer's cancellation does not wait for an election.
-    pub(super) fn is_synced(&self) -> bool {
-        let has_terms =
-            |one: &Subscription| one.is_synced() || (one.is_cancelled_without_leader() && self.held.is_empty());
-        self.is_settled() && self.subscription.as_ref().is_none_or(has_terms)
-    }
-
     /// Returns the error that ends its consumer, if this is one.
     pub(super) fn responded(
         &mut self,
@@ -144,6 +142,8 @@ impl Member {
             Call::Settle(..) => self.backoff.succeeded(),
             Call::Extend if is_transient => self.extend_by(now.plus_ms(EXTEND_RETRY_MS)),
             Call::Extend => {}
+            Call::Leave if is_transient => _ = self.backoff.failed(RETRY, now),
+            Call::Leave => self.leave_by = Some(now),
         }
         None
     }
@@ -264,6 +264,26 @@ impl Member {
             self.settles[Disposition::Requeue as usize].extend(std::mem::take(&mut self.held));
             self.send_settles(native);
         }
+        if self.in_flight == 0 && self.subscription.as_ref().is_some_and(|one| one.has_started) {
+            self.leave(native);
+        }
         self.in_flight == 0
+    }
+
+    /// An Unsubscribe does not reach a new leader, which would keep counting the consumer, and keep it exclusive.
+    fn leave(&mut self, native: &Native) {
+        let now = native.clock.now();
+        if now < *self.leave_by.get_or_insert(now.plus_ms(LEAVE_MS)) {
+            let request = proto::Settle {
+                topic_id: self.partition.topic.0,
+                partition: self.partition.partition,
+                member: self.id,
+                action: SettleAction::Requeue as i32,
+                is_unstarted: true,
+                ..Default::default()
+            };
+            native.send(request, Caller::Member(self.id, Call::Leave));
+            self.in_flight += 1;
+        }
     }
 }

@@ -72,6 +72,7 @@ pub(crate) enum Call {
     Unsubscribe { is_current: bool },
     Settle(Disposition, Vec<u64>),
     Extend,
+    Leave,
 }
 
 /// What a member has for its consumer.
@@ -189,7 +190,9 @@ impl Members {
 
     /// Whether the leader has processed the member's settlements and terms.
     pub(crate) fn is_synced(&self, id: u64) -> bool {
-        self.by_id.get(&id).is_none_or(Member::is_synced)
+        self.by_id.get(&id).is_none_or(|member| {
+            member.is_settled() && member.subscription.as_ref().is_none_or(Subscription::is_synced)
+        })
     }
 
     pub(crate) fn responded(&mut self, id: u64, call: Call, error: Option<Error>, now: MonoTime, view: &ClusterView) {

@@ -60,13 +60,9 @@ impl Subscription {
         !self.is_requesting && self.current.is_some_and(|current| current.terms == self.terms)
     }
 
-    /// Whether a cancellation has nothing left to tell the leader. A new leader counts the consumer until it is told.
+    /// Whether a cancellation has nothing left to tell the leader.
     pub(super) fn has_stopped(&self) -> bool {
-        (self.terms.is_cancelled && self.is_synced()) || (self.is_cancelled_without_leader() && !self.has_started)
-    }
-
-    pub(super) fn is_cancelled_without_leader(&self) -> bool {
-        self.terms.is_cancelled && self.live.is_empty()
+        self.terms.is_cancelled && (self.is_synced() || self.live.is_empty())
     }
 
     /// `shown_bytes`: the size of the unsettled messages that the client has been sent.

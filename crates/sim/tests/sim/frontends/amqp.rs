@@ -391,3 +391,17 @@ fn a_consumer_that_is_cancelled_around_a_leader_change_is_not_counted() {
         assert!(matches!(declared, Method::QueueDeclareOk(QueueDeclareOk { consumer_count: 0, .. })), "{declared:?}");
     }
 }
+
+#[test]
+fn an_exclusive_consumer_that_closes_during_an_election_frees_its_queue() {
+    let fixture = &mut Fixture::new(Layout::Gateway);
+    let mut peer = Peer::with_queue(fixture, Table::default());
+    let node = fixture.socket(peer.client).node;
+    let exclusive = BasicConsume { exclusive: true, ..consume("q") };
+    assert_eq!(peer.call(fixture, exclusive.clone()).id(), BasicConsumeOk::ID);
+    fixture.advance(1_000);
+    let leader = fixture.brokers.leader(("q", 0));
+    fixture.kill(leader);
+    assert_eq!(peer.call(fixture, ConnectionClose::default()).id(), ConnectionCloseOk::ID);
+    assert_eq!(Peer::open(fixture, node).call(fixture, exclusive).id(), BasicConsumeOk::ID);
+}

@@ -5,13 +5,17 @@
 
 use lockgate_catalog::TopicConfig;
 use lockgate_catalog::features::CONSUMER_ROSTERS;
+use lockgate_wire::proto::SettleAction;
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::changes::{Changes, Decision};
+use super::dispatcher::Dispatcher;
+use super::member::Link;
 use super::members::Members;
 use super::roster::Roster;
-use crate::api::WorkSubscription;
+use crate::api::{Settle, WorkSubscription};
 use crate::runtime::Env;
+use crate::service::leader::Leader;
 use crate::service::queue::state::{Ledger, Presence};
 
 pub(super) struct Consumers {
@@ -74,12 +78,16 @@ impl Consumers {
         Err(Error::new(ErrorKind::GroupNotEmpty, conflict))
     }
 
-    pub(super) fn subscribed(&mut self, request: &WorkSubscription) {
-        if request.member == self.sole {
+    fn stop_awaiting(&mut self, member: u64) {
+        if member == self.sole {
             (self.sole, self.awaited_until) = (0, None);
             self.roster.end_wait();
         }
-        self.roster.returned(request.member);
+        self.roster.returned(member);
+    }
+
+    pub(super) fn subscribed(&mut self, request: &WorkSubscription) {
+        self.stop_awaiting(request.member);
         if request.is_sole && !request.is_cancelled {
             self.sole = request.member;
         }
@@ -111,6 +119,30 @@ impl Consumers {
         }
         self.awaited_until
     }
+}
+
+/// An unstarted requeue of no message says that its member has left. A broker still sends settles while it shuts down,
+/// and an older leader ignores this one.
+pub(super) fn is_departure(request: &Settle) -> bool {
+    request.tags.is_empty() && request.is_unstarted && request.action == SettleAction::Requeue
+}
+
+/// Stops waiting for a member whose subscription has ended. What it still holds has never reached its client.
+pub(super) fn depart(group: &mut Dispatcher, cx: &Leader<'_>, member: u64) {
+    let mut awaited_until = group.consumers.awaited_until;
+    match group.members.get(member).filter(|one| !one.has_left).map(|one| one.link) {
+        None => {}
+        Some(Link::Dormant(until)) => {
+            awaited_until = awaited_until.max(Some(until));
+            group.backlog.requeue(group.members.leave(member));
+        }
+        // It has subscribed again, or is no subscriber.
+        Some(_) => return,
+    }
+    group.consumers.stop_awaiting(member);
+    // A temporary queue keeps its grace period, since the client may be reconnecting to another broker.
+    group.consumers.awaited_until = awaited_until;
+    group.review_consumers(cx);
 }
 
 fn grace_end(env: &Env) -> MonoTime {

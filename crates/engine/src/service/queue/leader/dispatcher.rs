@@ -14,7 +14,7 @@ use super::TAG_COUNTER_BITS;
 use super::active_puller;
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
-use super::consumers::Consumers;
+use super::consumers::{self, Consumers};
 use super::dead_letters::{DeadLetters, drop_reason};
 use super::delayed_retry;
 use super::delivery::{Head, Round, STEP_MESSAGES};
@@ -220,6 +220,10 @@ impl Dispatcher {
                     .map(|()| self.changes.respond_when_committed(cx.outbox, origin, proto::ShareWorkOk::default()))?;
             }
             WorkRequest::Restart(_) => cx.misrouted(origin),
+            WorkRequest::Settle(request) if consumers::is_departure(&request) => {
+                consumers::depart(self, cx, request.member);
+                self.changes.respond_when_committed(cx.outbox, origin, proto::SettleOk::default());
+            }
             WorkRequest::Settle(request) => self.settle(cx, origin, request)?,
             WorkRequest::Extend { member, tags, lease_ms, state } => {
                 self.heard_from(cx, member, state);

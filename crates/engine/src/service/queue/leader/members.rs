@@ -401,7 +401,7 @@ impl Members {
         self.take(id, self.tags(id, 0..u64::MAX).take(if is_large { RELEASED_AT_ONCE } else { usize::MAX }).collect()).0
     }
 
-    fn leave(&mut self, id: u64) -> Vec<u64> {
+    pub(super) fn leave(&mut self, id: u64) -> Vec<u64> {
         self.by_id.entry(id).and_modify(|member| member.has_left = true);
         self.remove(id, MonoTime::default())
     }
