@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{ApiKey, DescribeGroupsRequest};
 use kafka_protocol::protocol::Request;
+use lockgate_catalog::features::EMPTY_GROUPS;
 
 use super::connections::{BOOTSTRAP, Connections, Target, node_of};
 use super::{PARTITIONS, SharedProgress, TOPIC, decode_value};
@@ -54,6 +55,32 @@ impl Consumer {
             }
         }
         self.leave().await;
+        if host.catalog().has_features(EMPTY_GROUPS) {
+            self.check_empty_group().await;
+        }
+    }
+
+    /// A group without offsets is empty once its only member's leave is acknowledged.
+    async fn check_empty_group(&mut self) -> Option<()> {
+        let name = format!("{GROUP}-{}", self.connections.rng.below(u64::MAX));
+        self.member = Member::new(&name, TOPIC);
+        self.coordinator = None;
+        // The first join only gets a member id.
+        self.join().await;
+        if self.member.id.is_empty() {
+            return None;
+        }
+        self.join().await?;
+        let left = self.call(self.member.leave()).await?;
+        self.check(ApiKey::LeaveGroup, left.error_code)?;
+        self.check(ApiKey::LeaveGroup, left.members[0].error_code)?;
+        let describe = DescribeGroupsRequest::default().with_groups(vec![kafka::text(&name).into()]);
+        let group = self.call(describe).await?.groups.remove(0);
+        self.check(ApiKey::DescribeGroups, group.error_code)?;
+        if &*group.group_state != "Empty" {
+            self.connections.host.record(Observation::Unexpected(format!("after its last leave: {group:?}")));
+        }
+        Some(())
     }
 
     fn is_caught_up(&self) -> bool {
