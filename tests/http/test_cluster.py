@@ -152,13 +152,15 @@ def test_reads_without_a_catalog_leader_say_that_they_may_be_stale(tmp_path):
     with start_cluster(tmp_path, [{}, {}, {}]) as cluster:
         node = cluster[1]
         paths = ["/v1/settings", "/v1/topics", "/v1/whoami", node.admin.create_topic(), "/api/whoami", "/api/vhosts"]
+        paths += ["/v1/cluster", "/v1/moves"]
+        commands = [["topic", "list"], ["whoami"], ["cluster", "export", str(tmp_path / "catalog.json")]]
 
         def marks():
             responses = [node.admin.send("GET", path) for path in paths]
             return {(response.status_code, response.headers.get("Lockgate-Stale")) for response in responses}
 
         def warnings():
-            results = [node.try_cli(*command) for command in (["topic", "list"], ["whoami"])]
+            results = [node.try_cli(*command) for command in commands]
             return {(result.returncode, "may be stale" in result.stderr) for result in results}
 
         cluster[2].kill()

@@ -55,7 +55,9 @@ async fn download(global: &Global) -> Result<(proto::ExportCatalogOk, Bytes), Fa
     let client = Client::connect(ClientConfig { max_frame_bytes: HARD_MAX_FRAME_BYTES, ..config }).await?;
     let cluster = global.client.get_or_init(|| client).admin().cluster();
     // If there is a leader, the node responds once it has caught up. An export must also work without one.
-    drop(cluster.describe().await);
+    if !cluster.describe().await.is_ok_and(|status| status.catalog_leader != 0) {
+        output::complain("warning: this node's catalog may be stale, because no catalog leader responded");
+    }
     Ok(cluster.export_catalog().await?)
 }
 

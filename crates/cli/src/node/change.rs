@@ -120,7 +120,7 @@ async fn wait(
 fn progress(status: &DescribeClusterOk, node: &NodeStatus, intent: NodeIntent) -> String {
     if intent == NodeIntent::Drain {
         let partitions = count((node.leads - node.leads_alone).into(), "partition");
-        return format!("it still leads {partitions}; each needs another replica that is in sync");
+        return format!("it still leads {partitions}; each is transferred once another replica is in sync");
     }
     if node.holds == 0 {
         return "it has no replicas left, and is leaving the catalog".into();

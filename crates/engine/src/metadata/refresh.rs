@@ -90,9 +90,10 @@ pub(crate) fn reports_view(sessions: &Sessions, origin: Origin, admitted: &Admit
 
 /// The retriable form of an error, from a broker whose view may be stale.
 pub(crate) fn in_doubt(error: &Error) -> Error {
+    // What seems to be missing may exist.
+    let finding = error.message.split("; create it").next().unwrap_or_default();
     let message = format!(
-        "{}; this broker's metadata may be stale because no catalog leader responded; {NO_LEADER_ADVICE}",
-        error.message
+        "{finding}; this broker's metadata may be stale because no catalog leader responded; {NO_LEADER_ADVICE}"
     );
     Error::new(ErrorKind::Recovering, message)
 }

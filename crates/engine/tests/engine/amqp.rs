@@ -425,7 +425,7 @@ fn only_its_owner_changes_the_settings_of_an_exclusive_queue() {
 fn a_queue_deleted_as_a_topic_is_declared_nowhere() {
     let mut brokers = Brokers::new(Layout::Direct);
     let (operator, follower) = leader_and_follower(&mut brokers);
-    declare(&mut brokers, &operator, [queue("jobs")]);
+    brokers.create("jobs", proto::TopicKind::Queue, 1, &[]);
     brokers.advance(1_000);
     let client = brokers.connect_to(follower);
     brokers.cluster.slow_links = (vec![follower], 50);

@@ -63,7 +63,7 @@ async fn list_backup_points(session: Session) -> Result<Json<BackupPoints>> {
     let listed = run(&session, request, DEFAULT_WAIT_MS).await;
     // The job reports the lack of a store as a transient failure.
     if listed.as_ref().is_err_and(|error| error.is(ErrorKind::StorageFailed)) {
-        let backup = session.admin().cluster().describe().await?.backup;
+        let backup = super::cluster::describe_cluster(&session).await?.backup;
         if !backup.is_some_and(|status| status.is_enabled) {
             return Err(ApiError::invalid("backups are off; set object_store.url and object_store.key_file"));
         }

@@ -111,7 +111,16 @@ response! {
 /// Summarize the cluster's state
 #[utoipa::path(get, path = "/v1/cluster", responses((status = 200, description = "The summary.", body = Cluster)))]
 async fn get_cluster(session: Session) -> Result<Json<Cluster>> {
-    Ok(Json(session.admin().cluster().describe().await?.into()))
+    Ok(Json(describe_cluster(&session).await?.into()))
+}
+
+/// Without a catalog leader, the node describes its own view.
+pub(super) async fn describe_cluster(session: &Session) -> Result<proto::DescribeClusterOk> {
+    let cluster = session.admin().cluster().describe().await?;
+    if cluster.catalog_leader == 0 {
+        crate::staleness::mark();
+    }
+    Ok(cluster)
 }
 
 parameters! {
@@ -181,7 +190,7 @@ response! { CancelledMoves { cancelled: u32, } }
 /// List the replica moves in flight
 #[utoipa::path(get, path = "/v1/moves", responses((status = 200, description = "The moves.", body = Moves)))]
 async fn list_moves(session: Session) -> Result<Json<Moves>> {
-    let mut moves = Moves::from(session.admin().cluster().describe().await?);
+    let mut moves = Moves::from(describe_cluster(&session).await?);
     let view = session.api.view()?;
     for one in &mut moves.items {
         one.amqp_name = names::amqp_name(&view, &one.topic);

@@ -3,7 +3,8 @@
 use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_catalog::archive::BackupAction;
 use lockgate_catalog::change::ClusterChange;
-use lockgate_catalog::{Command, Outcome};
+use lockgate_catalog::features::AMQP;
+use lockgate_catalog::{Command, Outcome, TopicKind};
 use lockgate_consensus::{Entry, EntryKind};
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::{LogIndex, Op, TopicId, proto};
@@ -123,7 +124,9 @@ impl Controller {
             (Outcome::TopicAltered { version }, _) => Ok(proto::AlterTopicOk { version }.into()),
             (Outcome::WorkGroupChanged, _) => Ok(proto::ChangeWorkGroupOk {}.into()),
             // Brokers confirm a redeclaration from their own views. This shard's view still has the queue.
-            (Outcome::TopicDeleted { topic }, _) if env.view.topic(topic).is_some_and(|queue| queue.amqp.is_some()) => {
+            (Outcome::TopicDeleted { topic }, _)
+                if env.has_features(AMQP) && env.view.topic(topic).is_some_and(|one| one.kind == TopicKind::Queue) =>
+            {
                 let audience = self.propagation.routing_audience(&self.catalog.view());
                 return self.propagation.hold(env.now.mono, audience, origin, Ok(proto::DeleteTopicOk {}.into()));
             }
