@@ -100,7 +100,7 @@ def test_a_crash_keeps_confirmed_messages_and_removes_exclusive_queues(tmp_path)
 
 def test_an_exclusive_consumer_can_return_after_its_broker_shuts_down(tmp_path):
     with brokers.direct(tmp_path) as cluster:
-        with Peer(Endpoint(cluster.address)) as peer:
+        with Peer(Endpoint(cluster.nodes[1].address)) as peer:
             queues = [peer.channel().declare(unique("jobs")) for _ in range(6)]
         # This broker leads some of the queues, and forwards for the others.
         with closes(320), Peer(Endpoint(cluster.nodes[1].address)) as peer:
@@ -111,6 +111,6 @@ def test_an_exclusive_consumer_can_return_after_its_broker_shuts_down(tmp_path):
             channel.event()
         with Peer(Endpoint(cluster.nodes[2].address)) as peer:
             channel = peer.channel()
-            assert [channel.inspect(queue).consumer_count for queue in queues] == [0] * len(queues)
+            assert [channel.inspect(queue)[1] for queue in queues] == [0] * len(queues)
             for queue in queues:
                 channel.consume(queue, exclusive=True)
