@@ -179,7 +179,9 @@ impl Member {
         if self.extend_at.take_if(|at| *at <= now).is_some() && !self.held.is_empty() {
             self.extend(native);
         }
-        if now < self.backoff.retry_at() {
+        // A shutdown waits only for the requests that are in flight.
+        let is_leaving = self.is_closing && self.leave_by.is_none() && self.is_settled();
+        if now < self.backoff.retry_at() && !is_leaving {
             return false;
         }
         self.send_settles(native);

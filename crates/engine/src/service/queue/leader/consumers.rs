@@ -136,8 +136,13 @@ pub(super) fn depart(group: &mut Dispatcher, cx: &Leader<'_>, member: u64) {
             awaited_until = awaited_until.max(Some(until));
             group.backlog.requeue(group.members.leave(member));
         }
-        // It has subscribed again, or is no subscriber.
-        Some(_) => return,
+        // A gateway that shuts down ends its clients' subscriptions without telling their leaders.
+        Some(Link::Subscribed { .. }) => {
+            let until = cx.now().plus_ms(cx.env.node.limits.reconnect_grace_ms);
+            awaited_until = awaited_until.max(Some(until));
+            group.backlog.requeue(group.members.leave(member));
+        }
+        Some(Link::None | Link::Waiting { .. }) => return,
     }
     group.consumers.stop_awaiting(member);
     // A temporary queue keeps its grace period, since the client may be reconnecting to another broker.
