@@ -59,6 +59,8 @@ def recordings(rabbitmq, first):
             # RabbitMQ can route to a queue that it is deleting, and then closes the connection.
             if "failed to deliver message: {not_found" not in closed.text:
                 raise
+        except ConnectionResetError:
+            print(f"RabbitMQ reset the connection of seed {seed}")
     assert len(recorded) >= 0.9 * SEQUENCES, f"RabbitMQ completed only {len(recorded)} sequences from seed {first}"
     return recorded
 
