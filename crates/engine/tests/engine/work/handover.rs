@@ -89,3 +89,24 @@ fn a_requeued_message_is_not_leased_under_the_next_leader() {
     q.fail_over();
     assert_eq!(q.counts(), [1, 0, 0, 0, 0]);
 }
+
+#[test]
+fn a_lease_that_never_arrived_is_not_revived_by_a_later_delivery() {
+    let mut q = Queue::standalone(&[LONG, ("max_priority", "1")]);
+    let mut worker = q.worker(1);
+    let first_tag = worker.next_tag;
+    q.publish(&["missed"]);
+    q.await_delivery(&mut worker);
+    q.publish_records(&[with_header(record("urgent"), lockgate_wire::queue::header::PRIORITY, 1)]).unwrap();
+    q.advance(1_000);
+    // The worker reports that it has received nothing, and the leader dies before it has logged that.
+    q.reconnect(&mut worker);
+    q.brokers.cluster.node(0).hold_journal = true;
+    q.subscribe(&mut worker, Some(first_tag)).unwrap();
+    let next_tag = q.receive(&mut worker).last().map_or(first_tag, |message| message.tag + 1);
+    q.brokers.kill(0);
+    q.brokers.start(0);
+    q.reconnect(&mut worker);
+    q.subscribe(&mut worker, Some(next_tag)).unwrap();
+    assert_eq!(values(&q.drain(&mut worker)), ["urgent", "missed"]);
+}

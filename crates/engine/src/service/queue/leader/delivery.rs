@@ -522,7 +522,8 @@ impl<'a, 'b> Round<'a, 'b> {
         let replaces = |offset: &u64| {
             self.ledger.leases.get(offset).is_some() || (is_logging && group.backlog.returned.contains(*offset))
         };
-        if self.is_durable && (group.is_ordered() || is_unreserved || grant.leases.offsets.iter().any(replaces)) {
+        let waits = group.is_ordered() || is_unreserved || group.lease_log.is_withdrawing(&group.changes);
+        if self.is_durable && (waits || grant.leases.offsets.iter().any(replaces)) {
             return group.lease_log.hold((&mut group.members, &mut group.changes), grant);
         }
         if self.is_durable {

@@ -268,6 +268,9 @@ impl Dispatcher {
         self.reservations.subscribed(cx.now(), member, requested.keep_below.min(cx.term.0 << TAG_COUNTER_BITS));
         self.heard_from(cx, member, requested.state);
         let released = self.members.release(member, requested.keep_below);
+        if !released.is_empty() || requested.keep_below > 0 || requested.sequence > 1 {
+            self.lease_log.withdraw(&mut self.members, &mut self.changes);
+        }
         if is_throttled {
             self.backlog.put_back(released);
         } else {
@@ -426,7 +429,7 @@ impl Dispatcher {
         self.horizon.applied(change);
         cx.outbox.metrics.work.dead_lettered += change.dead_lettered.len() as u64;
         self.changes.applied(cx.outbox, index);
-        self.lease_log.release(cx, &self.changes, &mut self.members, &mut self.backlog);
+        self.lease_log.release(cx, &mut self.changes, &mut self.members, &mut self.backlog);
     }
 
     fn expire(&mut self, cx: &mut Leader<'_>) {

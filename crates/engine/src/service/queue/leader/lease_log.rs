@@ -34,6 +34,8 @@ pub(super) struct LeaseLog {
     held: VecDeque<(u64, Grant)>,
     /// The last decision that logs a lease.
     last: u64,
+    /// No later decision ends a lease that its member has never received.
+    withdrawn: u64,
     /// Some lease could not be logged, for lack of space or of the cluster feature.
     has_skipped: bool,
 }
@@ -59,6 +61,7 @@ impl LeaseLog {
             unlogged: VecDeque::new(),
             held: VecDeque::new(),
             last: 0,
+            withdrawn: 0,
             has_skipped: !cx.env.has_features(DURABLE_LEASES),
         }
     }
@@ -84,6 +87,17 @@ impl LeaseLog {
         group.0.mark_sent(grant.member, grant.tags(), None);
         self.log(group, grant.member, grant.tags());
         self.held.push_back((self.last, grant));
+    }
+
+    /// Leases may have ended that their member has never received. It reclaims everything below its latest tag, so until
+    /// those ends are committed, a later delivery would let the next leader revive leases that no worker will settle.
+    pub(super) fn withdraw(&mut self, members: &mut Members, changes: &mut Changes) {
+        log_ended(members, changes);
+        self.withdrawn = changes.decided();
+    }
+
+    pub(super) fn is_withdrawing(&self, changes: &Changes) -> bool {
+        !changes.is_committed(self.withdrawn)
     }
 
     /// Logs the leases that are due, or with `all` every one. On a full disk they wait for space.
@@ -126,7 +140,7 @@ impl LeaseLog {
     pub(super) fn release(
         &mut self,
         cx: &mut Leader<'_>,
-        changes: &Changes,
+        changes: &mut Changes,
         members: &mut Members,
         backlog: &mut Backlog,
     ) {
@@ -139,6 +153,7 @@ impl LeaseLog {
                 continue;
             }
             backlog.put_back(members.take(grant.member, grant.tags().collect()).0);
+            self.withdraw(members, changes);
             match grant.link {
                 Link::Waiting { origin, .. } => respond_empty(cx.outbox, origin),
                 Link::Subscribed { subscription, .. } if is_linked => _ = members.free_slot(subscription),
