@@ -215,3 +215,16 @@ def test_asyncio_keeps_order_and_loses_nothing_to_cancellations(single, create):
                 assert [(await anext(watcher)).key] == [key async for key in client.cache(cache).keys("k")]
 
     asyncio.run(main())
+
+
+def test_descriptions_without_a_controller_may_be_stale(private):
+    with lockgate.Client(private.address, connect_timeout=PATIENCE) as client:
+        client.create_topic("orders")
+
+        def marks():
+            return {client.describe_topic("orders").may_be_stale, client.list_topics()[0].may_be_stale}
+
+        until(lambda: marks() == {False})
+        private.nodes[2].kill()
+        private.nodes[3].kill()
+        until(lambda: marks() == {True})

@@ -18,6 +18,8 @@ export interface TopicSummary {
   kind: TopicKind;
   partitions: number;
   replicas: number;
+  /** The broker could not confirm its metadata with the controller. */
+  mayBeStale?: boolean;
 }
 
 export interface PartitionDescription {
@@ -66,16 +68,16 @@ export abstract class Admin {
   /** Lists the topics by their full names. */
   async listTopics(options?: Abortable): Promise<TopicSummary[]> {
     const topics = await call<unknown[][]>(this.handle, "topic.list", options);
-    return topics.map((fields) => named(["name", "kind", "partitions", "replicas"], fields));
+    return topics.map((fields) => named(["name", "kind", "partitions", "replicas", "mayBeStale"], fields));
   }
 
   async describeTopic(topic: string, options?: Abortable): Promise<TopicDescription> {
-    type Fields = [string, TopicKind, number, [string, string][], unknown[][]];
+    type Fields = [string, TopicKind, number, [string, string][], unknown[][], boolean];
     const fields = await call<Fields>(this.handle, "topic.describe", { ...options, topic });
-    const [name, kind, replicas, settings, rows] = fields;
+    const [name, kind, replicas, settings, rows, mayBeStale] = fields;
     const names = ["partition", "leader", "earliest", "highWatermark", "error"] as const;
     const partitions = rows.map((row) => named<PartitionDescription>(names, row));
-    return { name, kind, replicas, settings: Object.fromEntries(settings), partitions };
+    return { name, kind, replicas, settings: Object.fromEntries(settings), partitions, mayBeStale };
   }
 
   /** Changes settings. An empty string restores the default. */

@@ -37,8 +37,9 @@ def describe_topic(self: Session, topic: str) -> Request[TopicDescription]:
     """Returns a topic's settings and partitions."""
 
     def convert(fields: Any) -> TopicDescription:
-        name, kind, replicas, settings, partitions = fields
-        return TopicDescription(name, kind, replicas, dict(settings), [PartitionDescription(*p) for p in partitions])
+        name, kind, replicas, settings, rows, may_be_stale = fields
+        partitions = [PartitionDescription(*row) for row in rows]
+        return TopicDescription(name, kind, replicas, dict(settings), partitions, may_be_stale)
 
     return self._handle(), "topic.describe", encode(topic=topic), convert
 

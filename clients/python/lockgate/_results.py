@@ -81,6 +81,8 @@ class TopicSummary:
     kind: TopicKind
     partitions: int
     replicas: int
+    may_be_stale: bool = False
+    """The broker could not confirm its metadata with the controller."""
 
 
 @dataclass(frozen=True)
@@ -101,6 +103,8 @@ class TopicDescription:
     replicas: int
     settings: dict[str, str]
     partitions: list[PartitionDescription]
+    may_be_stale: bool = False
+    """The broker could not confirm its metadata with the controller."""
 
 
 @dataclass(frozen=True)

@@ -17,10 +17,12 @@ fn kind_name(kind: TopicKind) -> Option<&'static str> {
 pub(crate) async fn topic(client: &Client, action: &str, mut arguments: Arguments) -> Outcome {
     let admin = client.admin();
     if action == "list" {
+        let stale_reads = admin.stale_reads();
         let topics = admin.list_topics().await?.into_iter();
-        return Ok(Value::list(
-            topics.map(|one| fields![&*one.name, kind_name(one.kind()), one.partitions, one.replication_factor]),
-        ));
+        let may_be_stale = admin.stale_reads() > stale_reads;
+        return Ok(Value::list(topics.map(|one| {
+            fields![&*one.name, kind_name(one.kind()), one.partitions, one.replication_factor, may_be_stale]
+        })));
     }
     let name: String = arguments.take("topic")?;
     Ok(match action {
@@ -53,7 +55,14 @@ fn description(topic: DescribeTopicOk) -> Value {
         let (leader, error) = (Some(one.leader_node).filter(|node| *node > 0), one.error.map(|error| error.message));
         fields![one.partition, leader, one.earliest_offset, one.high_watermark, error]
     });
-    fields![topic.name, kind, topic.replication_factor, Value::list(settings), Value::list(partitions)]
+    fields![
+        topic.name,
+        kind,
+        topic.replication_factor,
+        Value::list(settings),
+        Value::list(partitions),
+        topic.may_be_stale
+    ]
 }
 
 pub(crate) async fn queue(client: &Client, action: &str, mut arguments: Arguments) -> Outcome {

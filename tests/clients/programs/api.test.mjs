@@ -92,7 +92,8 @@ test("administration", async () => {
   const queue = await create("queue");
   await client.alterTopic(queue, { max_attempts: 3 });
   await client.addPartitions(queue, 2);
-  const { name, settings, partitions } = await client.describeTopic(queue);
+  const { name, settings, partitions, mayBeStale } = await client.describeTopic(queue);
+  assert.deepEqual([mayBeStale, (await client.listTopics())[0].mayBeStale], [false, false]);
   assert.deepEqual([settings.max_attempts, partitions[1].highWatermark], ["3", 0]);
   assert.equal((await client.listTopics()).find((topic) => topic.name === name).kind, "queue");
   const { partition, offset } = await client.publish(queue, "later", { delayMs: 600_000 });
