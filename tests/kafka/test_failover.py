@@ -114,6 +114,16 @@ def test_killing_a_broker_neither_loses_nor_duplicates_records(tmp_path, clients
         run(clients, cluster, [until(suitable_group) for _ in CLIENTS], kill)
 
 
+def test_an_offset_fetch_outlasts_the_election_of_a_coordinator(tmp_path):
+    with LAYOUTS["proxied"](tmp_path) as cluster, Wire(cluster.address) as wire:
+        topic = cluster.topic()
+        with Wire(cluster.nodes[3].settings["listener_inside_bind"]) as inside:
+            group = until(lambda: inside.coordinator(name := unique("group")) == 3 and name)
+        until(lambda: wire.commit(group, topic, 7) == 0)
+        cluster.nodes[3].kill()
+        assert wire.committed(group, topic) == (7, "")
+
+
 def test_clients_continue_through_a_rolling_restart(tmp_path, clients):
     with LAYOUTS["proxied"](tmp_path, shutdown_pre_drain="0ms") as cluster:
 

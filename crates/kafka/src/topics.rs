@@ -138,9 +138,11 @@ pub(crate) async fn refresh_view(cx: &Cx) -> bool {
     cx.call::<_, proto::ListTopicsOk>(nothing).await.is_ok_and(|listing| listing.may_be_stale)
 }
 
+/// Retries for as long as an election may take.
+pub(crate) const ELECTION: RetryPolicy = RetryPolicy::every(100, 5_000);
+
 /// Repeats the refresh for as long as an election of the controller may take.
 pub(crate) async fn confirm_view(cx: &Cx) {
-    const ELECTION: RetryPolicy = RetryPolicy::every(100, 5_000);
     let attempt = || async { if refresh_view(cx).await { Err(()) } else { Ok(()) } };
     ELECTION.run(&cx.clock, attempt, |()| true).await.ok();
 }

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, Offse
 use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
 use lockgate_wire::group::MAX_METADATA_BYTES;
-use lockgate_wire::{ErrorKind, proto};
+use lockgate_wire::{ErrorKind, MonoTime, proto};
 
 use super::consumer_protocol::check_member;
 use super::group_admin::description_from;
@@ -22,7 +22,7 @@ use crate::context::Cx;
 use crate::errors::{Code, Failure, NativeResult, Outcome, Result, code};
 use crate::reader::{ByTopic, Reader};
 use crate::response::{Body, encode, text, topic_name};
-use crate::topics::{self, Group, Topic};
+use crate::topics::{self, ELECTION, Group, Topic};
 
 /// A topic that has at least this partition, which may be newer than the cache.
 pub(super) async fn topic_with(cx: &Cx, name: &str, last_partition: Option<i32>) -> Outcome<Topic> {
@@ -186,11 +186,39 @@ async fn try_commit(cx: &Cx, committer: Committer, requested: ByTopic<(i64, Stri
 /// The id and epoch of the member that sends an OffsetFetch, from version 9 on.
 type Requester = Option<(String, i32)>;
 
+/// Until when an OffsetFetch waits for the coordinators of all its groups. librdkafka does not repeat a failed one, and
+/// then never reads the partitions.
+#[derive(Clone, Copy)]
+struct CoordinatorWait(MonoTime);
+
+impl CoordinatorWait {
+    fn retries(self, cx: &Cx, error: &lockgate_wire::Error) -> bool {
+        matches!(error.advice(), Advice::Retry | Advice::Unknown)
+            && error.kind != ErrorKind::ShuttingDown
+            && cx.clock.now() < self.0
+    }
+}
+
+/// What an OffsetFetch asks of one group.
+struct Lookup<'a> {
+    group: &'a str,
+    member: Requester,
+    /// An offset that a transaction may change is withheld.
+    requires_stable: bool,
+    wait: CoordinatorWait,
+}
+
 /// Reads a group in as many pages as the metadata of the wanted offsets needs. `is_wanted` gets a topic's full name.
-async fn with_metadata(cx: &Cx, name: &str, is_wanted: impl Fn(&str, u32) -> bool) -> Outcome<proto::DescribeGroupOk> {
+async fn with_metadata(
+    cx: &Cx,
+    name: &str,
+    wait: CoordinatorWait,
+    is_wanted: impl Fn(&str, u32) -> bool,
+) -> Outcome<proto::DescribeGroupOk> {
     let (mut whole, mut from) = (proto::DescribeGroupOk::default(), None);
     loop {
-        let page = description_from(cx, name, from).await.map_err(Failure::of_group)?.unwrap_or_default();
+        let page = ELECTION.run(&cx.clock, || description_from(cx, name, from), |error| wait.retries(cx, error)).await;
+        let page = page.map_err(Failure::of_group)?.unwrap_or_default();
         let mut incomplete = BTreeSet::new();
         for offset in page.offsets.into_iter().chain(page.negative_offsets) {
             let key = (offset.topic_id, offset.partition);
@@ -214,10 +242,8 @@ async fn with_metadata(cx: &Cx, name: &str, is_wanted: impl Fn(&str, u32) -> boo
 /// `None`.
 async fn committed(
     cx: &Cx,
-    group: &str,
-    member: Requester,
+    Lookup { group, member, requires_stable, wait }: Lookup<'_>,
     requested: Option<&[(String, Vec<i32>)]>,
-    requires_stable: bool,
 ) -> Outcome<BTreeMap<String, BTreeMap<i32, Option<proto::GroupOffset>>>> {
     let namespace = topics::namespace(cx).await.map_err(Failure::of_group)?;
     let mut wanted = BTreeMap::<&str, BTreeSet<i32>>::new();
@@ -228,7 +254,7 @@ async fn committed(
         let partitions = wanted.get(namespace.own(topic).unwrap_or(topic));
         requested.is_none() || partitions.is_some_and(|all| all.contains(&(partition as i32)))
     };
-    let group = with_metadata(cx, group, is_wanted).await?;
+    let group = with_metadata(cx, group, wait, is_wanted).await?;
     member.map_or(Ok(()), |(id, epoch)| check_member(&group, &id, epoch))?;
     let mut by_topic = BTreeMap::<String, BTreeMap<_, _>>::new();
     let offsets = group.offsets.into_iter().map(|one| (one.topic_id, one.partition, Some(one)));
@@ -251,11 +277,13 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
         let (group, member) = (one.string()?, one.since(9, |one| Ok(Some((one.string()?, one.i32()?))))?);
         Ok((group, (member, one.nullable_structs(|topic| Ok((topic.string()?, topic.array(Reader::i32)?)))?)))
     };
+    let wait = CoordinatorWait(cx.clock.now().plus_ms(ELECTION.timeout_ms));
     let mut response = OffsetFetchResponse::default();
     if request.version < 8 {
         let (group, (member, requested)) = read(request)?;
         let requires_stable = request.since(7, Reader::bool)?;
-        let (error_code, topics) = fetch_group(cx, &group, member, requested, requires_stable).await;
+        let lookup = Lookup { group: &group, member, requires_stable, wait };
+        let (error_code, topics) = fetch_group(cx, lookup, requested).await;
         response.error_code = if request.version >= 2 { error_code } else { 0 };
         return encode(&response.with_topics(topics), request.version.max(1));
     }
@@ -268,7 +296,8 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
     };
     let (groups, requires_stable) = (BTreeMap::from_iter(request.structs(read)?), request.bool()?);
     for (group, (member, requested)) in groups {
-        let (error_code, topics) = fetch_group(cx, &group, member, requested, requires_stable).await;
+        let lookup = Lookup { group: &group, member, requires_stable, wait };
+        let (error_code, topics) = fetch_group(cx, lookup, requested).await;
         let topics = topics.into_iter().map(|topic| {
             OffsetFetchResponseTopics::default()
                 .with_name(topic.name)
@@ -283,12 +312,10 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
 /// Returns the group's error code and its offsets. `None` requests all.
 async fn fetch_group(
     cx: &Cx,
-    group: &str,
-    member: Requester,
+    lookup: Lookup<'_>,
     requested: Option<Vec<(String, Vec<i32>)>>,
-    requires_stable: bool,
 ) -> (i16, Vec<OffsetFetchResponseTopic>) {
-    let outcome = committed(cx, group, member, requested.as_deref(), requires_stable).await;
+    let outcome = committed(cx, lookup, requested.as_deref()).await;
     let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     match requested {
         Some(topics) => {
