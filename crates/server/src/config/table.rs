@@ -136,7 +136,7 @@ pub const SETTINGS: &[Setting] = &[
             "node.id",
             count(1, u32::MAX as u64),
             "1",
-            "The node's id; a data directory is permanently bound to one id.",
+            "The node's id, at most 65535 in a cluster; a data directory is permanently bound to one id.",
         ),
     ),
     setting(
