@@ -39,7 +39,8 @@ LARGE_BATCH_RECORDS = 512
 # Points are this frequent, so that a short run has several.
 INTERVAL_SECONDS = 1
 DEFAULT_INTERVAL_SECONDS = 60
-IDLE_POINTS = 4
+# The first and the last sample can each be off by the requests of one point.
+IDLE_POINTS = 16
 
 
 @dataclass
