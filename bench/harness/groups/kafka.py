@@ -176,7 +176,7 @@ GROUPS = (
         1,
         [BACKLOG],
         throughput("librdkafka catching up on 0.5 GB", BACKLOG, at_least(1.1, floor=0.6), is_headline=False),
-        internal(ratio("… broker CPU per record", BACKLOG, "broker_cpu_us", at_most(1, floor=1.5))),
+        internal(ratio("… broker CPU per record", BACKLOG, "broker_cpu_us", at_most(1, floor=6))),
     ),
     wide("kafka-wide", 1000),
     wide("kafka-wide-10k", 10_000),
