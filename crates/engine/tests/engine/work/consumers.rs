@@ -278,3 +278,19 @@ fn a_new_leader_counts_each_consumer_until_it_leaves() {
         consume(&mut q, |work| work.is_sole = true).unwrap();
     }
 }
+
+#[test]
+fn a_consumer_leaves_although_the_disk_has_no_space_to_log_that() {
+    let mut q = Queue::standalone(&[]);
+    let worker = consume(&mut q, |work| work.prefetch = 1).unwrap();
+    q.brokers.cluster.node(0).disk.fail("grow", "journal/", lockgate_storage::disk::DiskError::ENOSPC);
+    let value = "x".repeat(100_000);
+    assert!((0..200).any(|_| q.publish_records(&[record(&value)]).is_err()));
+    let commit = proto::CommitCursor { topic_id: q.topic, name: "filler".into(), ..Default::default() };
+    let refusal = (0..2_000).find_map(|_| q.brokers.ask::<_, proto::CommitCursorOk>(&worker.client, &commit).err());
+    assert_eq!(refusal.unwrap().kind, ErrorKind::StorageFull);
+    unsubscribe(&mut q, &worker);
+    let departure = proto::Settle { is_unstarted: true, ..q.settle_request(&worker, SettleAction::Requeue, vec![]) };
+    let id = q.brokers.send(&worker.client, &departure, Bytes::new());
+    assert!(q.brokers.response(&worker.client, id).unwrap().is_ok());
+}

@@ -222,7 +222,11 @@ impl Dispatcher {
             WorkRequest::Restart(_) => cx.misrouted(origin),
             WorkRequest::Settle(request) if consumers::is_departure(&request) => {
                 consumers::depart(self, cx, request.member);
-                self.changes.respond_when_committed(cx.outbox, origin, proto::SettleOk::default());
+                match cx.check_space() {
+                    Ok(()) => self.changes.respond_when_committed(cx.outbox, origin, proto::SettleOk::default()),
+                    // It is logged once there is space. Closing a consumer must not wait for that.
+                    Err(_) => cx.outbox.respond(origin, proto::SettleOk::default()),
+                }
             }
             WorkRequest::Settle(request) => self.settle(cx, origin, request)?,
             WorkRequest::Extend { member, tags, lease_ms, state } => {
