@@ -63,16 +63,16 @@ impl External {
 }
 
 impl JournalWriter {
-    /// The records of the next write; none while it cannot start. All of them go into one write, regardless of which
-    /// are externalized.
+    /// The records of the next write; none unless it can start alone. All of them go into one write, regardless of
+    /// which are externalized.
     pub fn due(&self) -> impl Iterator<Item = DueRecord<'_>> {
         let count = if self.can_write() { self.due_records().0 } else { 0 };
         self.pending.iter().take(count).map(Pending::as_due)
     }
 
-    /// The [due](Self::due) records, each with the offset of its body's end in the write.
+    /// The records of the next write, which may overlap others, each with the offset of its body's end in that write.
     pub fn due_with_ends(&self) -> impl Iterator<Item = (DueRecord<'_>, u64)> {
-        self.due().scan(WRITE_HEADER_BYTES, |start, record| {
+        self.pending.iter().take(self.due_records().0).map(Pending::as_due).scan(WRITE_HEADER_BYTES, |start, record| {
             let body_bytes = record.body.iter().map(Bytes::len).sum::<usize>();
             let end = *start + RECORD_HEADER_BYTES + body_bytes;
             *start += record_bytes(body_bytes);
@@ -119,7 +119,7 @@ impl JournalWriter {
     /// Whether the write failed because its external data hit a full disk, before the journal's own files were touched.
     pub fn is_data_out_of_space(&self, result: &DiskResult<()>) -> bool {
         let Err(error) = result else { return false };
-        let write = self.in_flight.as_ref().and_then(|write| write.retractable.as_ref());
+        let write = self.in_flight.front().and_then(|write| write.retractable.as_ref());
         let is_of_data =
             |error: &DiskError| write.is_some_and(|write| write.data.iter().any(|data| data.path == error.path));
         error.is_full() && !error.is_sync() && is_of_data(error)

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{JournalKind, Sequence};
 use crate::disk::{Disk, DiskResult, Path, parent};
 
-/// One write of a journal. At most one per journal is in flight.
+/// One write of a journal. One that opens a file, has external data or is not synced is the only one in flight.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalWrite {
     /// Which journal.

@@ -1,4 +1,4 @@
-//! The writer: collects and numbers records, plans one write at a time, and preallocates files. It is pure: the caller
+//! The writer: collects and numbers records, plans writes, and preallocates files. It is pure: the caller
 //! supplies the time and the results of its plans.
 //!
 //! It confirms only the records of the finished write, never ones appended since. A failed write or sync poisons it
@@ -95,7 +95,8 @@ pub struct JournalWriter {
     zero_fill: Option<ZeroFill>,
     /// When to retry after the next file could not be created.
     retry_prepare_at: Option<MonoTime>,
-    pub(super) in_flight: Option<InFlight>,
+    /// Oldest first.
+    pub(super) in_flight: VecDeque<InFlight>,
     dirty: VecDeque<Dirty>,
     /// The last record and the declaration that the in-flight sync covers.
     syncing: Option<(u64, u64)>,
@@ -140,7 +141,7 @@ impl JournalWriter {
             preparing: None,
             zero_fill: None,
             retry_prepare_at: None,
-            in_flight: None,
+            in_flight: VecDeque::new(),
             dirty: VecDeque::new(),
             syncing: None,
             mark_at: None,
@@ -205,9 +206,24 @@ impl JournalWriter {
         Some(self.plan(count, end, open))
     }
 
-    /// Whether a write can start, provided that a file is available.
+    /// A further write beside those in flight, if it [can overlap](Self::can_overlap) them and fits their file. It does
+    /// not declare them synced, so recovery takes it for part of a torn tail if one of them is missing.
+    pub fn start_overlapping_write(&mut self) -> Option<JournalWrite> {
+        let (count, length) = self.due_records();
+        (self.can_overlap() && count > 0 && self.fits(length)).then(|| self.plan(count, false, None))
+    }
+
+    /// Whether writes are in flight, and each only appends durable records to a file that is already open.
+    pub fn can_overlap(&self) -> bool {
+        let is_plain = |write: &InFlight| {
+            write.sync && write.records > 0 && !write.opened && !write.end && write.retractable.is_none()
+        };
+        self.poison.is_none() && self.in_flight.front().is_some_and(is_plain)
+    }
+
+    /// Whether a write can start alone, provided that a file is available.
     pub(super) fn can_write(&self) -> bool {
-        self.in_flight.is_none() && self.poison.is_none() && self.ending != Ending::Done
+        self.in_flight.is_empty() && self.poison.is_none() && self.ending != Ending::Done
     }
 
     /// When a mark is due. A mark never opens a reserve file.
@@ -290,10 +306,12 @@ impl JournalWriter {
         self.pending_bytes -= records.iter().map(Pending::weight).sum::<usize>();
         let (data, retractable) = self.external.start((file.offset, file.chain), open.as_ref());
         let external = records.iter().filter(|record| record.is_external()).count() as u64;
+        assert!(self.in_flight.is_empty() || data.is_empty(), "a write with external data overlaps no other");
+        let planned = self.in_flight.back().map_or(self.written, |newest| newest.last);
         let header = WriteHeader {
             file_sequence: file.sequence,
             epoch: file.epoch,
-            first_sequence: self.written + 1,
+            first_sequence: planned + 1,
             synced: self.synced,
             oldest_file: self.files.declare(),
             length: 0,
@@ -306,11 +324,11 @@ impl JournalWriter {
         let offset = file.offset;
         file.offset += bytes as u64;
         file.chain = chain;
-        let last = self.written + count as u64;
+        let last = planned + count as u64;
         self.files.grew(last);
         let sync = self.config.kind == JournalKind::Synced || end;
         self.mark_at = None;
-        self.in_flight = Some(InFlight {
+        self.in_flight.push_back(InFlight {
             path: file.path.clone(),
             last,
             records: count as u64,
@@ -326,7 +344,7 @@ impl JournalWriter {
         JournalWrite { kind: self.config.kind, data, path, open, offset, pieces, bytes, sync, last: Sequence(last) }
     }
 
-    /// Completes the in-flight write. Returns the last record that is now durable (synced journal) or in the page cache
+    /// Completes the oldest write. Returns the last record that is now durable (synced journal) or in the page cache
     /// (buffered journal). An error poisons the journal, except that a write whose external data [hit a full
     /// disk](Self::is_data_out_of_space) is replanned.
     ///
@@ -335,7 +353,7 @@ impl JournalWriter {
     pub fn finished(&mut self, result: DiskResult<()>, now: MonoTime) -> Result<Sequence, Poison> {
         self.clock = self.clock.max(now);
         let out_of_space = self.is_data_out_of_space(&result);
-        let write = self.in_flight.take().expect("a write that was started is finished once");
+        let write = self.in_flight.pop_front().expect("a write that was started is finished once");
         let data_bytes = write.retractable.as_ref().map_or(0, Retractable::data_bytes);
         if let Some(retractable) = write.retractable.filter(|_| out_of_space) {
             self.retract(retractable);
@@ -478,7 +496,7 @@ impl JournalWriter {
             return None;
         }
         // No mark is due while records wait for a file, and a timer would not unblock them.
-        let can_mark = self.in_flight.is_none() && self.pending.is_empty() && self.write_capacity() >= BLOCK_BYTES;
+        let can_mark = self.in_flight.is_empty() && self.pending.is_empty() && self.write_capacity() >= BLOCK_BYTES;
         let mark = self.mark_due().filter(|_| can_mark);
         let retry = self.retry_prepare_at.filter(|_| self.preparing.is_none() && self.may_prepare());
         mark.into_iter().chain(retry).chain(self.files.deadline()).min()

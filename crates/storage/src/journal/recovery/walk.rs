@@ -1,8 +1,8 @@
 //! Follows the CRC chain through all files, and classifies each break as the end, a torn tail, or damage.
 //!
 //! One rule decides. A record that a later write or header declares synced was confirmed, so its absence is damage. Any
-//! other record was never confirmed, and may be truncated. A synced journal's writes always declare all earlier
-//! records; a buffered journal's declare those that a sync has covered.
+//! other record was never confirmed, and may be truncated. A synced journal's writes declare the records of the
+//! finished ones; a buffered journal's declare those that a sync has covered.
 //!
 //! After damage the walk resumes at the next valid write, whose header can be verified alone. [`SuspectGroups`] tracks
 //! the consequences for the groups.

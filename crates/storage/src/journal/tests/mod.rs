@@ -7,6 +7,7 @@ mod external;
 mod files;
 mod format;
 mod large;
+mod overlap;
 mod recovery;
 mod starts;
 mod writer;
