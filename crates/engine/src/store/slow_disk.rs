@@ -49,7 +49,9 @@ impl SlowDisk {
         }
         if ms >= SLOW_WRITE_MS {
             let remaining_ms = self.total_ms.saturating_sub(started.ms_since(self.last.1) / DECAY_DIVISOR);
-            (self.total_ms, self.last) = (SLOW_TOTAL_MS.min(remaining_ms + ms.min(COUNTED_MS_MAX)), (started, now));
+            // Overlapping writes wait for the same pause.
+            let counted_ms = now.ms_since(started.max(self.last.1)).min(COUNTED_MS_MAX);
+            (self.total_ms, self.last) = (SLOW_TOTAL_MS.min(remaining_ms + counted_ms), (started, now));
             if self.total_ms == SLOW_TOTAL_MS || now < self.slow_until {
                 self.slow_until = now.plus_ms(RECOVERY_MS);
             }
@@ -71,6 +73,14 @@ impl SlowDisk {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_counts_once_for_all_writes_in_flight() {
+        let mut disk = SlowDisk::default();
+        let end = MonoTime(0).plus_ms(COUNTED_MS_MAX);
+        (0..4).for_each(|_| disk.written(MonoTime(0), end));
+        assert_eq!(disk.write_ms(end), None);
+    }
 
     #[test]
     fn one_fast_write_shows_that_the_latency_is_low() {
