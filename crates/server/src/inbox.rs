@@ -58,6 +58,7 @@ pub(crate) enum Message {
     },
     JournalWritten {
         journal: JournalKind,
+        offset: u64,
         result: DiskResult<()>,
         device_us: u64,
     },

@@ -137,10 +137,12 @@ pub enum Input {
         /// The frame.
         frame: MeshFrame,
     },
-    /// The journal write in flight ended: durable (synced journal) or with the operating system (buffered journal).
+    /// A journal write ended: durable (synced journal) or with the operating system (buffered journal).
     JournalWritten {
         /// Which journal.
         journal: JournalKind,
+        /// The write's offset, which tells it from the others in flight.
+        offset: u64,
         /// An error poisons the journal for good.
         result: DiskResult<()>,
         /// How long the device took, without the wait for the shard. `None`: it was not measured.

@@ -21,6 +21,25 @@ use super::response::Reply;
 /// Sessions whose permissions changed, each with the subscriptions that it lost. Their fetches stop waiting.
 pub(crate) type AccessChanges = BTreeMap<SessionKey, Vec<(PartitionId, SubscriptionId)>>;
 
+/// A shard's writes to its synced journal since its last report.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct DeviceUse {
+    /// The part of the time with many bytes in flight.
+    pub(crate) busy_percent: u64,
+    /// Never 0.
+    pub(crate) bytes_per_ms: u64,
+    /// The duration of a write that waits for no other.
+    pub(crate) latency_us: u64,
+}
+
+/// The bulk writes that a shard may have in flight while the volume is the limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct DeviceGrant {
+    pub(crate) limited_until: MonoTime,
+    pub(crate) bytes: u64,
+    pub(crate) writes: usize,
+}
+
 /// How long an object is likely to be needed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Lifetime {
@@ -141,6 +160,10 @@ pub(crate) enum Message {
     RollCall {
         is_complete: bool,
     },
+    /// For the volume's scheduler on shard 0.
+    DeviceUse(DeviceUse),
+    /// The response to that.
+    DeviceGrant(DeviceGrant),
     /// For shard 0, with each measurement of the disk.
     Volume(VolumeUse),
     /// What a node, which may be this one, has no space for.
@@ -261,6 +284,8 @@ impl fmt::Debug for MeshFrame {
             Message::Detours(node, report) => write!(f, "node {node} has {report:?}"),
             Message::Pack(member) => write!(f, "pack {}", member.name),
             Message::Packed(_, outcome) => write!(f, "{outcome:?}"),
+            Message::DeviceUse(report) => write!(f, "{report:?}"),
+            Message::DeviceGrant(grant) => write!(f, "{grant:?}"),
             Message::RollCall { is_complete } => write!(f, "roll call complete: {is_complete}"),
             Message::Volume(volume) => write!(f, "{} bytes are free", volume.free_bytes),
             Message::DiskShortage(node, shortage) => write!(f, "node {node} has {shortage:?}"),

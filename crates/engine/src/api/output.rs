@@ -195,7 +195,7 @@ pub enum Output {
         /// The frame.
         frame: MeshFrame,
     },
-    /// Carry out a journal write; at most one per journal is in flight. Answered by
+    /// Carry out a journal write; those in flight may run concurrently and end in any order. Answered by
     /// [`JournalWritten`](crate::Input::JournalWritten).
     Journal(JournalWrite),
     /// Carry out a file operation. Answered by [`FileDone`](crate::Input::FileDone).

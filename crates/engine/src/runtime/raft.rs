@@ -14,7 +14,7 @@ pub(crate) struct Raft {
     /// Events of the Raft groups that are not handled yet.
     pub(crate) events: Vec<Event>,
     pub(crate) journals: Journals,
-    /// When the in-flight write of the (synced, buffered) journal started, if any.
+    /// When the oldest in-flight write of the (synced, buffered) journal started, if any.
     pub(crate) writing: [Option<MonoTime>; 2],
     /// When the last round ran.
     pub(crate) last_round: MonoTime,
@@ -72,7 +72,6 @@ impl Raft {
         let was_poisoned = self.host.is_poisoned();
         self.host.advance(&mut self.journals, &mut self.events);
         self.proposed_bytes = [0; 2];
-        self.device.appended();
         if self.host.is_poisoned() && !was_poisoned && self.poison().is_none() {
             outbox.bug("a journal rejected a record that was proposed within its size limit");
         }
@@ -111,16 +110,24 @@ impl Raft {
             && self.journals.get(kind).capacity_for(Purpose::Publish).is_some_and(|capacity| capacity < spared)
     }
 
-    /// Whether these publishes of one partition wait for their turn in a paced journal.
-    pub(crate) fn paces(&self, kind: JournalKind, bytes: usize) -> bool {
-        kind == JournalKind::Synced && self.device.holds(bytes, self.is_writing(kind))
+    /// Whether the device decides when these publishes of one partition are proposed.
+    pub(crate) fn is_bulk(&self, kind: JournalKind, bytes: usize) -> bool {
+        kind == JournalKind::Synced && self.device.is_bulk(bytes as u64)
     }
 
-    /// Notes the duration of the write that has just ended.
-    pub(crate) fn time_write(&mut self, env: &Env, kind: JournalKind, device_us: Option<u64>) {
-        if let (JournalKind::Synced, Some(started)) = (kind, self.writing[journal_slot(kind)]) {
-            self.device.finished(env, device_us.unwrap_or(env.now.mono.us_since(started)));
-        }
+    /// Whether these publishes of one partition wait for their turn in a paced journal.
+    pub(crate) fn paces(&self, kind: JournalKind, bytes: usize) -> bool {
+        self.is_bulk(kind, bytes) && (!self.device.has_credit() || self.is_busy(kind, bytes))
+    }
+
+    /// Whether a write of this size has to wait for the end of another.
+    pub(crate) fn is_busy(&self, kind: JournalKind, bytes: usize) -> bool {
+        self.is_writing(kind) && !self.may_overlap(kind, bytes)
+    }
+
+    /// Whether a write of this size may start beside those in flight.
+    pub(crate) fn may_overlap(&self, kind: JournalKind, bytes: usize) -> bool {
+        self.journals.get(kind).can_overlap() && self.device.may_overlap(bytes as u64)
     }
 
     /// Whether the disk is full and this entry exceeds an ordinary write. It would use up the journal's reserve, or

@@ -312,7 +312,7 @@ impl Leader<'_> {
     /// Whether a proposal can wait for the end of the journal write in flight and still be part of the next one.
     pub(crate) fn can_defer_proposal(&self) -> bool {
         let (raft, kind) = (&self.raft.0, self.replica.journal());
-        raft.is_writing(kind) && raft.journals.get(kind).pending_bytes() == 0
+        raft.is_busy(kind, 0) && raft.journals.get(kind).pending_bytes() == 0
     }
 
     /// Rejects a request for another service, which admission rules out.

@@ -64,6 +64,11 @@ impl Shard {
             Message::Pack(member) => self.objects.packer.add(&self.env, from, member),
             Message::Packed(token, outcome) => self.dispatch_object(token, outcome),
             Message::RollCall { is_complete } => self.store.collector.roll_called(from, is_complete),
+            Message::DeviceUse(report) => {
+                let grant = self.store.scheduler.grant(&env.node.journal, env.now.mono, from, report);
+                self.notify(from, Message::DeviceGrant(grant));
+            }
+            Message::DeviceGrant(grant) => raft.device.granted(grant),
             Message::Volume(volume) => self.volume_measured(from, volume),
             Message::DiskShortage(node, shortage) => self.env.disks.reported(self.env.now.mono, node, shortage),
             Message::Detours(node, report) => self.router.detours.reported(self.env.now.mono, node, &report),

@@ -29,6 +29,7 @@ pub use self::amqp::SessionFacts;
 use self::shutdown::{Action, Parts, Shutdown};
 use self::status::{HealthReport, Status};
 use crate::api::input::Input;
+use crate::api::mesh::Message;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Output;
 use crate::api::progress::Progress;
@@ -49,7 +50,7 @@ use crate::recovery::set_aside::SetAside;
 use crate::routing::Router;
 use crate::runtime::{Env, Outbox, Raft};
 use crate::session::{Authenticator, ConnectionUse, Listener, Sessions};
-use crate::store::Store;
+use crate::store::{Ended, Store};
 
 /// One shard: the partitions, connections and journals of one thread.
 pub struct Shard {
@@ -216,9 +217,12 @@ impl Shard {
             },
             Input::PeerOpened { .. } | Input::DialFailed { .. } => self.peer_input(input),
             Input::Mesh { from, frame } => self.mesh(from, frame.0),
-            Input::JournalWritten { journal, result, device_us } => {
-                raft.time_write(env, journal, device_us);
-                self.store.journals.written(env, outbox, raft, &mut self.replicas, journal, result)
+            Input::JournalWritten { journal, offset, result, device_us } => {
+                let write = Ended { offset, result, device_us };
+                self.store.journals.written(env, outbox, raft, &mut self.replicas, journal, write);
+                if let Some(report) = raft.device.take_report(env.now.mono) {
+                    self.notify(METADATA_SHARD, Message::DeviceUse(report));
+                }
             }
             Input::FileDone { token, result } => self.file_done(token, result),
             Input::SecretDone { token, result } => self.secret_done(token, result),

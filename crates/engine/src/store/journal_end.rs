@@ -7,7 +7,7 @@ use crate::runtime::{Env, FileOwner, Outbox};
 /// See the module.
 #[derive(Default)]
 pub(super) struct JournalEnd {
-    /// The file of the write in flight.
+    /// The file of the writes in flight.
     writing: u64,
     recorded: u64,
 }

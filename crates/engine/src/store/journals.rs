@@ -11,6 +11,7 @@ use super::buffered_sync::BufferedSync;
 use super::journal_end::JournalEnd;
 use super::sharing::{Placements, due_entries};
 use super::slow_disk::SlowDisk;
+use super::writes::{Ended, Started, Writes};
 use crate::api::output::{About, EventKind, Lane, Level, Output};
 use crate::assertions::impossible;
 use crate::config::limits::{JOURNAL_SLOW_MS, JOURNAL_STALL_MS};
@@ -21,7 +22,8 @@ use crate::runtime::{Env, FileOwner, Outbox, Raft, journal_slot};
 #[derive(Default)]
 pub(crate) struct JournalIo {
     sync: BufferedSync,
-    placements: Placements,
+    /// Of the (synced, buffered) journal.
+    writes: [Writes; 2],
     end: JournalEnd,
     pub(crate) slow_disk: SlowDisk,
 }
@@ -71,21 +73,30 @@ impl JournalIo {
     }
 
     fn start_write(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
-        let (journal, is_synced) = (raft.journals.get_mut(kind), kind == JournalKind::Synced);
+        let now = env.now.mono;
+        let is_synced = kind == JournalKind::Synced;
+        let pending_bytes = raft.journals.get(kind).pending_bytes();
+        // What may go ahead of the journal waits until all earlier writes are applied.
+        let overlaps = (1..raft.device.external_min_bytes(env)).contains(&(pending_bytes as u64))
+            && raft.may_overlap(kind, pending_bytes);
+        let may_start = overlaps || !raft.is_writing(kind);
+        let journal = raft.journals.get_mut(kind);
         // A full disk depends on recycled files.
         let shares = is_synced && raft.device.is_sharing() && !journal.is_full() && !env.disks.is_short(env);
-        let shared = if shares { due_entries(journal) } else { Vec::new() };
-        let Some(write) = journal.start_write(env.now.mono) else { return };
+        let shared = if shares && may_start { due_entries(journal) } else { Vec::new() };
+        let write = if overlaps { journal.start_overlapping_write() } else { journal.start_write(now) };
+        let Some(write) = write else { return };
+        let placements = Placements::of(env, journal, &write, shared);
+        self.writes[journal_slot(kind)].started(Started { offset: write.offset, at: now, placements });
         if is_synced {
-            self.placements = Placements::of(env, journal, &write, shared);
             self.end.write_started(journal.current_file());
-            raft.device.started(write.bytes, !write.data.is_empty());
+            raft.device.started(&write);
         }
-        raft.writing[journal_slot(kind)] = Some(env.now.mono);
+        raft.writing[journal_slot(kind)].get_or_insert(now);
         outbox.outputs.push(Output::Journal(write));
     }
 
-    /// Starts the next write of each idle journal, and prepares files ahead of need.
+    /// Starts the next write of each journal, and prepares files ahead of need.
     pub(crate) fn start_writes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, replicas: &mut Replicas) {
         replicas.write_ahead(env, raft);
         let now = env.now.mono;
@@ -107,6 +118,7 @@ impl JournalIo {
                 outbox.file(Lane::Journal, FileOwner::Remove(kind), op);
             }
         }
+        raft.device.round_ended();
         // Behind a long sync on the same lane, a step would withhold the next file. Zeros take bandwidth too.
         if self.sync.began().is_none()
             && !raft.device.is_limited(env)
@@ -159,31 +171,41 @@ impl JournalIo {
         raft: &mut Raft,
         replicas: &mut Replicas,
         kind: JournalKind,
-        result: DiskResult<()>,
+        write: Ended,
     ) {
-        if let Some(started) = raft.writing[journal_slot(kind)].take() {
-            self.slow_disk.written(started, env.now.mono);
-        }
-        replicas.journal_written();
-        if kind == JournalKind::Synced {
-            replicas.write_ahead_done(env, raft, &result);
-            let placements = std::mem::take(&mut self.placements);
-            if result.is_ok() {
-                placements.announce(env, replicas);
-                self.end.write_is_durable(env, outbox);
+        let now = env.now.mono;
+        let slot = journal_slot(kind);
+        self.writes[slot].ended(write);
+        while let Some((started, Ended { result, device_us, .. })) = self.writes[slot].complete() {
+            // It is later than the write's start if the machine was suspended.
+            let since = raft.writing[slot].expect("a write is in flight");
+            raft.writing[slot] = self.writes[slot].oldest_start().map(|next| next.max(since));
+            self.slow_disk.written(since, now);
+            replicas.journal_written();
+            let had_failed = raft.journals.get(kind).poison().is_some();
+            if kind == JournalKind::Synced {
+                let pending_bytes = raft.journals.synced.pending_bytes();
+                raft.device.finished(env, device_us.unwrap_or(now.us_since(since)), pending_bytes);
+                replicas.write_ahead_done(env, raft, &result);
+                if result.is_ok() && !had_failed {
+                    started.placements.announce(env, replicas);
+                    self.end.write_is_durable(env, outbox);
+                }
+            }
+            let Ok(up_to) = raft.journals.get_mut(kind).finished(result, now) else {
+                if !had_failed {
+                    fail(env, outbox, raft);
+                }
+                continue;
+            };
+            raft.host.persisted(kind, up_to);
+            if kind == JournalKind::Buffered {
+                self.sync.written(next_sync(env, replicas));
             }
         }
-        let Ok(up_to) = raft.journals.get_mut(kind).finished(result, env.now.mono) else {
-            return fail(env, outbox, raft);
-        };
-        raft.host.persisted(kind, up_to);
-        if kind == JournalKind::Buffered {
-            self.sync.written(next_sync(env, replicas));
-        }
-        // With nothing left to propose, the next write is complete.
-        if !replicas.has_publishes()
-            || (kind == JournalKind::Synced && raft.device.goes_first(raft.journals.synced.pending_bytes()))
-        {
+        // With nothing left to propose, the next write is complete. In a paced journal, bulk publishes can overlap it.
+        let is_paced = kind == JournalKind::Synced && raft.device.is_pacing();
+        if !replicas.has_publishes() || (is_paced && !raft.is_bulk(kind, raft.journals.synced.pending_bytes())) {
             self.start_small_write(env, outbox, raft, kind);
         }
     }

@@ -6,9 +6,11 @@ mod journal_end;
 mod journals;
 mod reclaim;
 mod roll_call;
+pub(crate) mod scheduler;
 mod scrub;
 mod sharing;
 mod slow_disk;
+mod writes;
 
 use lockgate_storage::journal::{JournalKind, JournalWriter};
 use lockgate_wire::MonoTime;
@@ -17,9 +19,11 @@ use self::journals::JournalIo;
 use self::reclaim::Reclaimer;
 pub(crate) use self::reclaim::wants_space;
 use self::roll_call::RollCall;
+use self::scheduler::Scheduler;
 use self::scrub::Scrubber;
 use self::sharing::Collector;
 pub(crate) use self::sharing::report_missing;
+pub(crate) use self::writes::Ended;
 use crate::config::limits::JOURNAL_STALL_MS;
 use crate::metadata::controller::Controller;
 use crate::partition::replicas::Replicas;
@@ -35,6 +39,7 @@ pub(crate) struct Store {
     pub(crate) scrubber: Scrubber,
     pub(crate) collector: Collector,
     pub(crate) roll_call: RollCall,
+    pub(crate) scheduler: Scheduler,
 }
 
 impl Store {

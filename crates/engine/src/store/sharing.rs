@@ -44,7 +44,7 @@ pub(super) fn due_entries(journal: &JournalWriter) -> Vec<DueEntry> {
     entries.collect()
 }
 
-/// The entries of the synced journal's write in flight.
+/// The entries of one of the synced journal's writes in flight.
 #[derive(Default)]
 pub(super) struct Placements(Vec<(GroupId, JournaledEntry)>);
 

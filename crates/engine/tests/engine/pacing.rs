@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use lockgate_storage::disk::DiskError;
 use lockgate_wire::proto;
 
 use crate::support::{FaultyDisk, Node, batch, config, publish};
@@ -40,7 +41,7 @@ fn measure(is_paced: bool) -> (u64, usize) {
         node.run();
         let (id, since) =
             *waiting.get_or_insert_with(|| (node.send(small, &publish(lone, 0), batch(&["a"])), node.now.mono));
-        // A purge takes the partition's waiting publishes with it, beyond the budget. It must not fail for that.
+        // A purge takes the partition's waiting publishes with it, beyond the credit. It must not fail for that.
         if node.now.mono.ms_since(start) < 1_500 {
             let purge = proto::Purge { topic_id: topic, partition: sent % PARTITIONS, before: Some(0) };
             purges.push(node.send(small, &purge, Bytes::new()));
@@ -63,4 +64,30 @@ fn a_small_publish_waits_for_one_short_write() {
     let [(unpaced_ms, unpaced), (paced_ms, paced)] = [false, true].map(measure);
     assert!(unpaced_ms >= 25 && paced_ms <= 10, "{unpaced_ms} ms and {paced_ms} ms");
     assert!(10 * paced >= 9 * unpaced, "{paced} publishes against {unpaced}");
+}
+
+#[test]
+fn a_write_that_ends_early_is_acknowledged_only_if_the_earlier_one_succeeds() {
+    for fails in [false, true] {
+        let mut config = config(1);
+        config.journal.is_paced = true;
+        let mut node = Node::start(FaultyDisk::default(), config);
+        let client = node.connect(0);
+        let topic = node.create_topic(client, "bulk", 2, &[]);
+        let payload = batch(&[&"x".repeat(70_000)]);
+        node.hold_journal = true;
+        for _ in 0..12 {
+            node.send_and_run(client, &publish(topic, 0), payload.clone());
+            node.finish_journal_write(|_| 100);
+        }
+        let ids = [0, 1].map(|partition| node.send_and_run(client, &publish(topic, partition), payload.clone()));
+        assert_eq!(node.held(), 2);
+        node.finish_held_write(1, |_| 1);
+        assert!(ids.iter().all(|id| node.answer(client, *id).is_none()));
+        if fails {
+            node.disk.fail_once("write", "journal/", DiskError::EROFS);
+        }
+        node.release();
+        assert_eq!(ids.map(|id| node.answer(client, id).unwrap().is_err()), [fails; 2]);
+    }
 }

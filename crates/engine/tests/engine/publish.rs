@@ -56,7 +56,12 @@ fn the_device_gets_the_next_write_before_the_last_one_is_answered_and_all_else_c
     let mut out = Vec::new();
     node.shards[0].finish_round(node.now, &mut out);
     assert!(!out.iter().any(is_write), "one is under way");
-    let written = Input::JournalWritten { journal: write.kind, result: write.execute(&node.disk), device_us: None };
+    let written = Input::JournalWritten {
+        journal: write.kind,
+        offset: write.offset,
+        result: write.execute(&node.disk),
+        device_us: None,
+    };
     let (mut writes, mut answers, mut upkeep) = (Vec::new(), Vec::new(), Vec::new());
     node.shards[0].handle(node.now, written, &mut writes);
     node.shards[0].write(node.now, &mut writes);

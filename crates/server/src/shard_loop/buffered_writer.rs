@@ -41,6 +41,7 @@ impl BufferedWriter {
         }
         let (result, took) = JournalExecutor::execute(&self.executor, &write);
         self.delegates_until = (took >= SLOW_WRITE).then(|| Instant::now() + DELEGATED_FOR);
-        self.finished = Some(Input::JournalWritten { journal: write.kind, result, device_us: None });
+        self.finished =
+            Some(Input::JournalWritten { journal: write.kind, offset: write.offset, result, device_us: None });
     }
 }

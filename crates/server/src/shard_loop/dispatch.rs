@@ -130,7 +130,7 @@ impl<D: Driver> ShardLoop<D> {
 
     fn write_journal(&mut self, write: JournalWrite) {
         if write.kind == JournalKind::Synced {
-            return self.synced.push(write);
+            return self.synced.write(&self.context, write);
         }
         if self.buffered.is_none() {
             match BufferedWriter::start(&self.context) {

@@ -1,4 +1,4 @@
-//! The thread that executes one journal's writes, one at a time.
+//! How a thread executes a journal's writes.
 //!
 //! The synced journal uses `O_DIRECT|O_DSYNC` if the file system supports it, so each write is durable on return;
 //! otherwise it uses a plain write and fdatasync. The buffered journal uses direct I/O only for large writes, for which
@@ -26,9 +26,6 @@ use crate::disk::{DIRECT_DSYNC, RealDisk, error, is_unlinked, write_all_at};
 
 /// Buffered journal writes of at least this size bypass the page cache.
 const LARGE_BYTES: usize = 256 * 1024;
-/// Zeros that follow a direct write of that size. A small write that comes next then changes no extent, and so does not
-/// wait for the file system's journal.
-const PADDING_BYTES: usize = 2 * ALIGNMENT;
 /// How long a write retries when resources to open a file are exhausted, and how often. After that, another node had
 /// better take over leadership.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,13 +137,6 @@ impl DataWriteMode {
     }
 }
 
-/// Padding never extends the file.
-fn padding_bytes(write: &JournalWrite, file: &File) -> usize {
-    let end = write.offset + (write.bytes + PADDING_BYTES) as u64;
-    let is_padded = write.bytes >= LARGE_BYTES && file.metadata().is_ok_and(|metadata| metadata.len() >= end);
-    if is_padded { PADDING_BYTES } else { 0 }
-}
-
 /// A journal's current file and its write buffer.
 pub(crate) struct JournalFiles {
     disk: Arc<RealDisk>,
@@ -170,8 +160,17 @@ impl JournalFiles {
         copier: String,
     ) -> io::Result<Self> {
         let parts = (mode == WriteMode::Direct).then(|| PartsWriter::start(placement, copier)).transpose()?;
-        let buffer = AlignedBuffer::default();
-        Ok(Self { disk, mode, large, buffer, parts, current: None, current_large: None })
+        Ok(Self { parts, ..Self::new(disk, (mode, large)) })
+    }
+
+    /// Without a copier thread.
+    pub(crate) fn new(disk: Arc<RealDisk>, (mode, large): (WriteMode, WriteMode)) -> Self {
+        Self { disk, mode, large, buffer: AlignedBuffer::default(), parts: None, current: None, current_large: None }
+    }
+
+    /// Closes the file, whose writes must have been synced.
+    pub(crate) fn close(&mut self) {
+        self.current = None;
     }
 
     /// Executes one write.
@@ -200,8 +199,7 @@ impl JournalFiles {
             Some((path, file)) if path == write.path => file,
             _ => self.open(&write.path, mode, write.sync)?,
         };
-        let padding = if mode == WriteMode::Direct { padding_bytes(write, &file) } else { 0 };
-        self.put((&write.path, &file, mode), write.offset, &write.pieces, write.bytes + padding, write.sync)?;
+        self.put((&write.path, &file, mode), write.offset, &write.pieces, write.bytes, write.sync)?;
         self.check_exists(&write.path, &file)?;
         *self.held(mode) = Some((write.path.clone(), file));
         Ok(())

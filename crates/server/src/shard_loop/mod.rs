@@ -21,6 +21,7 @@ mod outbox;
 mod parts;
 mod peers;
 mod secrets;
+mod synced_writers;
 #[cfg(test)]
 mod tests;
 mod verified_passwords;
@@ -37,7 +38,7 @@ use lockgate_engine::{
     About, EventKind, Input, Level, NodeConfig, Output, RecoveryError, RecoveryReport, SecretJob, SecretToken, Shard,
     recover,
 };
-use lockgate_storage::journal::{JournalKind, JournalWrite};
+use lockgate_storage::journal::JournalKind;
 use lockgate_translators::Translators;
 use lockgate_wire::{ConnectionId, MonoTime, Now, ShardId};
 use rustc_hash::FxHashMap;
@@ -60,6 +61,7 @@ use journal_thread::WriteMode;
 use local_sessions::LocalSessions;
 use outbox::Outbox;
 use peers::Peers;
+use synced_writers::SyncedWriters;
 use workers::{FileJob, Worker, WorkerContext};
 
 /// The maximum number of inbox messages per round.
@@ -185,7 +187,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         read_lane: context.lane("read").map_err(ShardError::Spawn)?,
         journal_lane: context.lane("files").map_err(ShardError::Spawn)?,
         background_lane: context.lane("background").map_err(ShardError::Spawn)?,
-        synced: context.journal(JournalKind::Synced).map_err(ShardError::Spawn)?.1,
+        synced: SyncedWriters::start(&context).map_err(ShardError::Spawn)?,
         buffered: None,
         secrets: None,
         jobs: Default::default(),
@@ -235,7 +237,7 @@ struct ShardLoop<D> {
     read_lane: Worker<FileJob>,
     journal_lane: Worker<FileJob>,
     background_lane: Worker<FileJob>,
-    synced: Worker<JournalWrite>,
+    synced: SyncedWriters,
     /// Started with its first write: most nodes never need it.
     buffered: Option<buffered_writer::BufferedWriter>,
     /// Started with its first job.
@@ -457,8 +459,11 @@ impl<D: Driver> ShardLoop<D> {
                 Message::DiskSpace { capacity_bytes, free_bytes } => {
                     self.handle(now, Input::DiskSpace { capacity_bytes, free_bytes })
                 }
-                Message::JournalWritten { journal, result, device_us } => {
-                    self.handle(now, Input::JournalWritten { journal, result, device_us: Some(device_us) })
+                Message::JournalWritten { journal, offset, result, device_us } => {
+                    if journal == JournalKind::Synced {
+                        self.synced.written(offset);
+                    }
+                    self.handle(now, Input::JournalWritten { journal, offset, result, device_us: Some(device_us) })
                 }
                 Message::FileDone { token, result } => self.handle(now, Input::FileDone { token, result }),
                 Message::SecretDone { token, result } => self.handle(now, Input::SecretDone { token, result }),
@@ -486,7 +491,6 @@ impl<D: Driver> ShardLoop<D> {
         for (outbox, inbox) in self.mesh.iter_mut().zip(self.inboxes.iter()) {
             outbox.retry(|message| inbox.try_send(message));
         }
-        self.synced.retry();
         if let Some(worker) = self.buffered.as_mut().map(|writer| &mut writer.helper) {
             worker.retry();
         }

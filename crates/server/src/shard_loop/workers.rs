@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lockgate_engine::limits::SECRET_JOBS;
+use lockgate_engine::limits::{JOURNAL_WRITES_MAX, SECRET_JOBS};
 use lockgate_engine::{FileToken, SecretJob, SecretToken};
 use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_storage::journal::{JournalKind, JournalWrite};
@@ -25,8 +25,8 @@ use crate::status::NodeStatus;
 
 /// The capacity of a lane's channel. Further operations wait in the shard's outbox.
 const LANE_CAPACITY: usize = 64;
-/// The capacity of a journal thread's channel. Only one write is in flight, so none should wait.
-const JOURNAL_CAPACITY: usize = 2;
+/// A further journal thread closes its file after this idle time, since the handle would keep a removed file's space.
+const IDLE_CLOSE: Duration = Duration::from_secs(1);
 
 /// A file operation with the token for its response.
 pub(super) struct FileJob {
@@ -195,17 +195,40 @@ impl WorkerContext {
         let own = executor.clone();
         let worker = Worker::spawn(
             (format!("shard-{shard}-{what}"), &placement),
-            JOURNAL_CAPACITY,
+            JOURNAL_WRITES_MAX,
             inbox.clone(),
             move |writes: Receiver<JournalWrite>| {
                 for write in writes {
                     let (result, took) = JournalExecutor::execute(&own, &write);
-                    inbox.send(Message::JournalWritten { journal: kind, result, device_us: took.as_micros() as u64 });
+                    inbox.send(written(&write, result, took));
                 }
             },
         )?;
         Ok((executor, worker))
     }
+
+    /// Spawns a further thread for the synced journal.
+    pub(super) fn overlapping_writer(&self) -> io::Result<Worker<JournalWrite>> {
+        let Self { shard, placement, disk, inbox, status, synced_mode } = self.clone();
+        let mut files = JournalFiles::new(disk, (synced_mode, synced_mode));
+        let name = format!("shard-{shard}-journal");
+        Worker::spawn((name, &placement), JOURNAL_WRITES_MAX, inbox.clone(), move |writes: Receiver<JournalWrite>| {
+            while let Ok(write) = writes.recv_timeout(IDLE_CLOSE).or_else(|_| {
+                files.close();
+                writes.recv()
+            }) {
+                let begin = Instant::now();
+                let result = files.execute(&write);
+                let took = begin.elapsed();
+                status.shard(shard).synced_writes.record(took);
+                inbox.send(written(&write, result, took));
+            }
+        })
+    }
+}
+
+fn written(write: &JournalWrite, result: DiskResult<()>, took: Duration) -> Message {
+    Message::JournalWritten { journal: write.kind, offset: write.offset, result, device_us: took.as_micros() as u64 }
 }
 
 /// Executes and times one journal's writes.

@@ -1,5 +1,7 @@
-//! Disk I/O for shards: one write at a time per journal, one operation at a time per lane, and concurrent reads. An
+//! Disk I/O for shards: one operation at a time per lane, and concurrent reads and journal writes. An
 //! operation takes effect when it completes. A crash before that may leave any part of it behind.
+
+use std::collections::BTreeSet;
 
 use lockgate_engine::{FileToken, Input, Lane};
 use lockgate_storage::disk::FileOp;
@@ -7,7 +9,7 @@ use lockgate_storage::journal::{JournalKind, JournalWrite};
 use lockgate_wire::ShardId;
 
 use super::{Cluster, ShardRef, SimEvent};
-use crate::invariants::journals_stay_bounded;
+use crate::invariants::{journal_writes_are_independent, journals_stay_bounded};
 use crate::time::Time;
 use crate::world::storage::{InFlight, tear};
 
@@ -19,6 +21,14 @@ pub(super) enum Work {
 
 impl Cluster {
     pub(super) fn start_journal_write(&mut self, shard_ref: ShardRef, write: JournalWrite) {
+        let Some(slot) = self.slot(shard_ref) else { return };
+        let in_flight = slot.works.values().filter_map(|(_, work)| match work {
+            Work::Journal(write) => Some(write),
+            Work::File(..) => None,
+        });
+        if let Err(text) = journal_writes_are_independent::check(in_flight, &write) {
+            self.report(journal_writes_are_independent::NAME, format!("node {}: {text}", shard_ref.node + 1));
+        }
         let usual = self.machines[shard_ref.node].speed.journal(&write, &mut self.rng);
         let took = self.slowed(shard_ref.node, usual, self.now);
         self.start_work(shard_ref, (self.now, took), Work::Journal(write));
@@ -59,7 +69,7 @@ impl Cluster {
             Work::Journal(write) => {
                 let (journal, result) = (write.kind, write.execute(disk));
                 self.check_journal(shard_ref, journal);
-                Input::JournalWritten { journal, result, device_us: None }
+                Input::JournalWritten { journal, offset: write.offset, result, device_us: None }
             }
             Work::File(token, op) => Input::FileDone { token, result: op.execute(disk) },
         };
@@ -98,6 +108,11 @@ impl Cluster {
                 Work::Journal(write) => InFlight::Journal(write),
                 Work::File(_, op) => InFlight::File(op),
             }));
+        }
+        let paths =
+            torn.iter().filter_map(|one| if let InFlight::Journal(write) = one { Some(&write.path) } else { None });
+        if BTreeSet::from_iter(paths.clone()).len() < paths.count() {
+            self.faults.count("torn overlapping writes");
         }
         tear(&self.machines[node].disk, torn, &mut self.rng);
     }

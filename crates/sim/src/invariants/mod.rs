@@ -33,6 +33,7 @@ pub mod follower_views_never_go_back;
 pub mod forwarding_is_faithful;
 mod generations_fence_commits;
 mod high_watermark_never_falls;
+pub mod journal_writes_are_independent;
 pub mod journals_stay_bounded;
 mod kafka_commits_are_atomic;
 mod kafka_groups_resume_at_their_commit;

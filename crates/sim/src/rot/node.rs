@@ -242,7 +242,10 @@ impl<'a> OfflineNode<'a> {
             }
             Output::Journal(write) => {
                 let result = write.execute(self.disk);
-                self.input(shard, Input::JournalWritten { journal: write.kind, result, device_us: None });
+                self.input(
+                    shard,
+                    Input::JournalWritten { journal: write.kind, offset: write.offset, result, device_us: None },
+                );
             }
             Output::File { token, op, .. } => {
                 let result = op.execute(self.disk);

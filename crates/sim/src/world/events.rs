@@ -41,7 +41,7 @@ pub(super) enum SimEvent {
     /// A view arrives.
     View { process: Process, to: usize },
     /// A journal write completes.
-    JournalEnds { process: Process, shard: usize, journal: JournalKind },
+    JournalEnds { process: Process, shard: usize, journal: JournalKind, offset: u64 },
     /// The operation at the front of a lane completes.
     FileEnds { process: Process, shard: usize, lane: Lane },
     /// A read completes.

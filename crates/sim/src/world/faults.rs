@@ -172,6 +172,18 @@ impl World {
         }
     }
 
+    /// A journal write has ended before an earlier one. May crash the node soon, while that one can still be torn.
+    pub(super) fn schedule_crash_after_reordering(&mut self) {
+        if self.stage == Stage::Chaos
+            && self.plan.faults.node_every.is_some()
+            && self.rng.per_mille(30)
+            && let Some(mut rng) = self.should_inject(Source::Steps)
+        {
+            self.faults.count("crashes after reordered writes");
+            self.steps_to_fault = Some(rng.magnitude(1..=100));
+        }
+    }
+
     pub(super) fn count_down_to_fault(&mut self) {
         match &mut self.steps_to_fault {
             None => {}

@@ -216,8 +216,8 @@ impl World {
             SimEvent::Tick { process, shard } => self.if_alive(process, |world| world.tick(shard)),
             SimEvent::Mesh { process, from, to } => self.if_alive(process, |world| world.mesh_arrives(from, to)),
             SimEvent::View { process, to } => self.if_alive(process, |world| world.view_arrives(to)),
-            SimEvent::JournalEnds { process, shard, journal } => {
-                self.if_alive(process, |w| w.journal_ends(shard, journal))
+            SimEvent::JournalEnds { process, shard, journal, offset } => {
+                self.if_alive(process, |w| w.journal_ends(shard, journal, offset))
             }
             SimEvent::FileEnds { process, shard, lane } => self.if_alive(process, |world| world.file_ends(shard, lane)),
             SimEvent::ReadEnds { process, shard, token } => {

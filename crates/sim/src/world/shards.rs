@@ -30,7 +30,7 @@ pub(super) struct Slot {
     pub(super) readable: BTreeSet<LinkNo>,
     /// Connections that have written bytes since the last round.
     pub(super) written: BTreeSet<LinkNo>,
-    pub(super) journal_writes: BTreeMap<JournalKind, JournalWrite>,
+    pub(super) journal_writes: BTreeMap<(JournalKind, u64), JournalWrite>,
     pub(super) lanes: BTreeMap<Lane, VecDeque<FileTask>>,
     pub(super) reads: BTreeMap<u64, FileTask>,
     /// The frames in flight from each other shard, in order.

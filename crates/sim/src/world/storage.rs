@@ -1,4 +1,4 @@
-//! Simulated storage threads: one write at a time per journal, one operation at a time per lane, and concurrent reads.
+//! Simulated storage threads: one operation at a time per lane, and concurrent reads and journal writes.
 //! An operation takes effect when it completes. A crash before that may leave any part of it behind.
 
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ use super::World;
 use super::events::SimEvent;
 use crate::disk::SimDisk;
 use crate::history::Observation;
-use crate::invariants::journals_stay_bounded;
+use crate::invariants::{journal_writes_are_independent, journals_stay_bounded};
 use crate::rng::Rng;
 
 /// The disk calls of a journal write to an open file. A crash may occur during any of them, or afterwards.
@@ -39,28 +39,31 @@ pub(crate) enum InFlight {
 
 impl World {
     pub(super) fn start_journal_write(&mut self, shard: usize, write: JournalWrite) {
-        let journal = write.kind;
+        let JournalWrite { kind: journal, offset, .. } = write;
         let usual = self.plan.disk.journal(&write, &mut self.rng);
         let at = self.now + self.slowed(usual);
-        if self.node.shards[shard].journal_writes.insert(journal, write).is_some() {
-            return self.report(
-                "one_journal_write_at_a_time",
-                format!("shard {shard} starts a second write of its {journal:?} journal"),
-            );
+        if let Err(text) =
+            journal_writes_are_independent::check(self.node.shards[shard].journal_writes.values(), &write)
+        {
+            return self.report(journal_writes_are_independent::NAME, format!("shard {shard}: {text}"));
         }
-        self.queue.push(at, SimEvent::JournalEnds { process: self.node.incarnation.process, shard, journal });
+        self.node.shards[shard].journal_writes.insert((journal, offset), write);
+        self.queue.push(at, SimEvent::JournalEnds { process: self.node.incarnation.process, shard, journal, offset });
     }
 
-    pub(super) fn journal_ends(&mut self, shard: usize, journal: JournalKind) {
-        if let Some(write) = self.node.shards[shard].journal_writes.remove(&journal) {
+    pub(super) fn journal_ends(&mut self, shard: usize, journal: JournalKind, offset: u64) {
+        if let Some(write) = self.node.shards[shard].journal_writes.remove(&(journal, offset)) {
             let result = write.execute(&self.disk);
             self.note_failure(shard, &result);
+            if self.node.shards[shard].journal_writes.range((journal, 0)..(journal, offset)).next().is_some() {
+                self.schedule_crash_after_reordering();
+            }
             if result.as_ref().is_err_and(|error| !error.is_full()) && self.refuses_files() {
                 // The journal write included segment data. That failure stops the journal until the next start.
                 let mut rng = self.rng.fork();
                 self.schedule_operator_kill(&mut rng);
             }
-            self.deliver(shard, Input::JournalWritten { journal, result, device_us: None });
+            self.deliver(shard, Input::JournalWritten { journal, offset, result, device_us: None });
             self.check_journals(shard);
         }
     }

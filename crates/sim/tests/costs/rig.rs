@@ -182,7 +182,12 @@ impl Rig {
             Output::Journal(write) => {
                 self.io.syncs += u64::from(write.sync) + write.data.len() as u64;
                 self.io.journal_bytes += write.bytes as u64;
-                Input::JournalWritten { journal: write.kind, result: write.execute(&self.disk), device_us: None }
+                Input::JournalWritten {
+                    journal: write.kind,
+                    offset: write.offset,
+                    result: write.execute(&self.disk),
+                    device_us: None,
+                }
             }
             Output::File { token, op, .. } => Input::FileDone { token, result: op.execute(&self.disk) },
             Output::View(view) => return self.inputs.push_back((1 - number, Input::View(view))),

@@ -264,6 +264,10 @@ pub const SHARED_ENTRY_BYTES: usize = JOURNAL_WRITE_BYTES_MIN as usize - 1024;
 /// Publishes that wait for the journal in flight are proposed early once they are this many bytes, so that their
 /// checksums are computed while the disk works.
 pub const PROPOSE_EARLY_BYTES: usize = 256 * 1024;
+/// The most writes of one synced journal in flight.
+pub const JOURNAL_WRITES_MAX: usize = 4;
+/// How often a shard that writes in bulk reports to the volume's scheduler.
+pub const DEVICE_REPORT_MS: u64 = 500;
 /// A partition's applied batches are written to its segment at this size…
 pub const FLUSH_BYTES: u64 = 1 << 20;
 /// …or this long after the first of them.

@@ -189,7 +189,7 @@ impl Replicas {
 
     /// Proposes the requests that arrived in this round.
     pub(crate) fn propose(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
-        // Otherwise the partitions with other requests would use up the budget, out of turn.
+        // Otherwise the partitions with other requests would use up the credit, out of turn.
         if raft.device.is_pacing() {
             self.propose_publishes(env, outbox, raft);
         }
@@ -309,7 +309,7 @@ impl Replicas {
                 self.schedule.until_written.insert(id);
             }
         }
-        // What has used up a paced round's budget may not have started a write.
+        // What has used up a paced round's credit may not have started a write.
         if raft.device.is_pacing() && raft.writing == [None; 2] {
             self.journal_written();
         }

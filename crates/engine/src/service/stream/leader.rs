@@ -229,9 +229,10 @@ impl StreamService {
     /// share their entry. As in Nagle's algorithm (RFC 896), they wait only behind other publishes: a lone one is
     /// proposed while the write is in flight. Bulk publishes also wait for a paced journal.
     pub(crate) fn waits_for_journal(&self, raft: &Raft, replica: &Replica) -> bool {
-        let is_little = self.pipeline.waiting_bytes() < SHARED_ENTRY_BYTES;
-        let gathers = self.pipeline.has_proposed() && is_little && raft.is_writing(replica.journal());
-        self.pipeline.has_waiting() && (gathers || raft.paces(replica.journal(), self.pipeline.waiting_bytes()))
+        let bytes = self.pipeline.waiting_bytes();
+        let gathers =
+            self.pipeline.has_proposed() && bytes < SHARED_ENTRY_BYTES && raft.is_busy(replica.journal(), bytes);
+        self.pipeline.has_waiting() && (gathers || raft.paces(replica.journal(), bytes))
     }
 
     /// Fails while a publish that has preceded a seal is not applied or in an open transaction, and so not counted.

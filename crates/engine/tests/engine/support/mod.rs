@@ -344,10 +344,15 @@ impl Node {
     /// Executes the first held journal write after the time that `device_ms` gives for its size. Later ones stay held.
     pub fn finish_journal_write(&mut self, device_ms: impl FnOnce(usize) -> u64) {
         let at = self.held.iter().position(|(_, output)| matches!(output, Output::Journal(_))).unwrap();
+        self.finish_held_write(at, device_ms);
+    }
+
+    /// The same for the held output at this index.
+    pub fn finish_held_write(&mut self, at: usize, device_ms: impl FnOnce(usize) -> u64) {
         let Some((shard, Output::Journal(write))) = self.held.drain(at..=at).next() else { unreachable!() };
         self.advance(device_ms(write.bytes));
         let result = write.execute(&self.disk);
-        self.input(shard, Input::JournalWritten { journal: write.kind, result, device_us: None });
+        self.input(shard, Input::JournalWritten { journal: write.kind, offset: write.offset, result, device_us: None });
         self.run();
     }
 
@@ -450,7 +455,10 @@ impl Node {
             }
             Output::Journal(write) => {
                 let result = write.execute(&self.disk);
-                self.input(shard, Input::JournalWritten { journal: write.kind, result, device_us: None });
+                self.input(
+                    shard,
+                    Input::JournalWritten { journal: write.kind, offset: write.offset, result, device_us: None },
+                );
             }
             Output::File { token, op, .. } => {
                 let result = op.execute(&self.disk);
