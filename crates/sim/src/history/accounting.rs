@@ -24,6 +24,8 @@ pub enum LetterRoute {
 pub struct QueueRules {
     /// Beyond this many ready messages, the first ones die.
     pub drop_head_above: Option<u64>,
+    /// Beyond this many, a delayed message dies when it is due.
+    pub reject_due_above: Option<u64>,
     /// Beyond this many messages, the oldest are dropped without a dead letter.
     pub drop_oldest_above: Option<u64>,
     /// It has a delivery limit. A delivery that no client has received can count against it.
@@ -50,6 +52,8 @@ pub enum MessageStep {
     Published,
     /// It has a time to live that may end during the run.
     MayExpire,
+    /// It joins the queue after a delay.
+    Delayed,
     /// Its routing key has no binding.
     Misaddressed,
     /// Its publisher got a confirm.

@@ -57,11 +57,12 @@ impl Message {
 
     /// The reasons for which it may have died, in a queue that has never been longer than `length`.
     fn deaths(&self, rules: &QueueRules, length: u64) -> Reasons {
+        let due_limit = rules.reject_due_above.filter(|_| self.has(MessageStep::Delayed));
         Reasons::default()
             .with(DropReason::Rejected, self.has(MessageStep::Rejected))
             .with(DropReason::MaxAttempts, rules.limits_attempts)
             .with(DropReason::Expired, self.has(MessageStep::MayExpire))
-            .with(DropReason::Overflow, rules.drop_head_above.is_some_and(|limit| length > limit))
+            .with(DropReason::Overflow, rules.drop_head_above.or(due_limit).is_some_and(|limit| length > limit))
     }
 
     /// The reasons for which it may have been dropped.

@@ -10,6 +10,7 @@ use crate::invariants::testing::{bad, good, plain};
 
 const PLAIN: QueueRules = QueueRules {
     drop_head_above: None,
+    reject_due_above: None,
     drop_oldest_above: None,
     limits_attempts: false,
     is_temporary: false,
@@ -83,6 +84,13 @@ fn another_queues_drop_excuses_nothing() {
     let events = |dropped| [Message(1, 1, MayExpire), Message(1, 1, Confirmed), drained(dropped)];
     good::<This>(history(PLAIN, events(1), &[Reason::Expired]));
     bad::<This>(history(PLAIN, events(0), &[Reason::Expired]));
+}
+
+#[test]
+fn only_a_delayed_message_is_rejected_after_its_confirm() {
+    let rules = QueueRules { reject_due_above: Some(1), ..PLAIN };
+    good::<This>(one(rules, &[MessageStep::Delayed, Confirmed], &[Reason::Overflow]));
+    bad::<This>(one(rules, &[Confirmed], &Reason::ALL));
 }
 
 #[test]

@@ -192,6 +192,8 @@ impl Plan {
         QueueRules {
             drop_head_above: length("max_ready_messages", "max_ready_bytes", self.body_bytes())
                 .filter(|_| self.is("ready_overflow", "drop_head")),
+            reject_due_above: length("max_ready_messages", "max_ready_bytes", self.body_bytes())
+                .filter(|_| self.is("ready_overflow", "reject_dead_letter")),
             drop_oldest_above: length("max_messages", "max_bytes", self.body_bytes() + OVERHEAD_BYTES)
                 .filter(|_| self.is("overflow", "drop_oldest")),
             limits_attempts: self.settings.contains_key("max_attempts"),

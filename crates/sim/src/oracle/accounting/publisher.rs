@@ -145,6 +145,9 @@ impl<'a> Publisher<'a> {
         for _ in 0..self.rng.within(1..=5) {
             let Message { number, ttl_ms, priority } = self.next_message();
             let delay_ms = self.rng.per_mille(200).then(|| self.rng.within(1..=2_000));
+            if delay_ms.is_some() {
+                queue.record(number, MessageStep::Delayed);
+            }
             let header = |name: &'static str, value: Option<u64>| {
                 value.map(|value| RecordHeader { name: name.into(), value: Some(value.to_string().into()) })
             };
