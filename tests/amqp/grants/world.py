@@ -184,7 +184,8 @@ class World:
     def await_empty(self, name, group="default"):
         def is_empty():
             work = self.admin.call("DescribeWork", topic_id=self.ids[name], group=group)
-            return work.ready + work.dead == 0
+            # A message counts as leased until its removal is committed.
+            return work.ready + work.dead + work.leased == 0
 
         until(is_empty)
 
