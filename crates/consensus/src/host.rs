@@ -344,14 +344,6 @@ impl Host {
         self.groups.get_mut(&group).map_or(Ok(()), |state| state.mark_applied(next_offset, journals))
     }
 
-    /// Reports that entry data went to the engine's files and the journal records refer to it. Those entries can no
-    /// longer be carried forward as proposed.
-    pub fn mark_external(&mut self, group: GroupId) {
-        if let Some(state) = self.groups.get_mut(&group) {
-            state.live_mut().clear_kept();
-        }
-    }
-
     /// The group's journaled entries from an index on. Applied ones may be missing.
     pub fn entries_from(&self, group: GroupId, from: LogIndex) -> impl Iterator<Item = Entry> {
         self.groups.get(&group).into_iter().flat_map(move |state| state.log().entries_from(from))

@@ -32,5 +32,5 @@ pub use group::{Eligibility, Follower, LARGE_ENTRY_BYTES, UNCOMMITTED_BYTES_MAX,
 pub use host::{Append, Host, Laggard, Nodes};
 pub use live::Base;
 pub use log::RETAINED_BYTES_MAX;
-pub use record::{BUFFERED_MARK, ENTRY_HEAD_BYTES, LOG_INDEX_MAX, TERM_MAX, entry_of, external_body};
+pub use record::{BUFFERED_MARK, ENTRY_HEAD_BYTES, LOG_INDEX_MAX, TERM_MAX, entry_of};
 pub use recovery::{RecoveredGroup, Recovery, SuspectGroup};

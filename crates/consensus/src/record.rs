@@ -111,13 +111,6 @@ pub fn entry_of(body: &[Bytes]) -> Option<Entry> {
     written_of(body).map(|written| written.entry)
 }
 
-/// The body of an external record, with `context` and `data` referring to the entry's contents in the engine's files.
-pub fn external_body(body: &[Bytes], context: Bytes, data: Bytes) -> Option<Vec<Bytes>> {
-    let Written { written_in, entry } = written_of(body)?;
-    let mut head = BytesMut::with_capacity(ENTRY_HEAD_BYTES);
-    Some(encode_entry(&mut head, Entry { kind: EntryKind::External, context, data, ..entry }, written_in))
-}
-
 fn written_of(body: &[Bytes]) -> Option<Written> {
     let [head, context, data] = body else { return None };
     if head.len() != ENTRY_HEAD_BYTES {

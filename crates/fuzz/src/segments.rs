@@ -128,6 +128,18 @@ pub(crate) fn bases() -> &'static [Base] {
     BASES.get_or_init(|| vec![base(0, 0), base(2, 0), base(usize::MAX, 0), base(0, 3), base(2, 2)])
 }
 
+/// Gives the one frame of an append version 2, which releases up to 0.5.0 write.
+fn mark_as_ahead(append: &mut FileOp) -> FrameLocation {
+    let FileOp::Write { path, offset, pieces } = append else { unreachable!("an append only writes") };
+    let mut header = pieces[0].to_vec();
+    header[7] = 2;
+    let crc = crc32c::crc32c_append(crc32c::crc32c(&header[4..]), &pieces[1][..21]);
+    header[..4].copy_from_slice(&crc.to_le_bytes());
+    pieces[0] = header.into();
+    let segment = path.rsplit('/').next().and_then(inspect::log_base).unwrap();
+    FrameLocation { segment, byte: *offset, bytes: (pieces[0].len() + pieces[1].len()) as u64, crc }
+}
+
 /// Some segments, of which the first so many are sealed. Of so many batches one is written ahead of the journal.
 fn base(sealed: usize, ahead_of: u64) -> Base {
     let disk = MemoryDisk::new();
@@ -140,13 +152,11 @@ fn base(sealed: usize, ahead_of: u64) -> Base {
             1 + number as u32 % 3,
             200,
         );
-        if number.checked_rem(ahead_of) == Some(0) {
-            let ahead = segments.append_ahead(&[], &[], std::slice::from_ref(&next));
-            ahead.writes.iter().for_each(|write| write.execute(&disk).unwrap());
-            segments.durable();
-            places.extend(ahead.places.into_iter().map(|place| (offset, place)));
-        } else {
-            segments.append(std::slice::from_ref(&next)).iter().for_each(|op| drop(op.execute(&disk).unwrap()));
+        for mut op in segments.append(std::slice::from_ref(&next)) {
+            if number.checked_rem(ahead_of) == Some(0) {
+                places.push((offset, mark_as_ahead(&mut op)));
+            }
+            op.execute(&disk).unwrap();
         }
         segments.written(next.end_offset());
         batches.push(next);

@@ -1,4 +1,4 @@
-//! Large batches, which are durable in their segment and not in the journal.
+//! Large batches under kills.
 
 use super::load::Load;
 use crate::support::{Scratch, wait_until};
@@ -6,16 +6,14 @@ use crate::support::{Scratch, wait_until};
 const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1")];
 
 #[test]
-fn what_was_acknowledged_straight_into_segments_outlives_kills_under_load() {
+fn acknowledged_large_batches_outlive_kills_under_load() {
     let scratch = Scratch::new();
     let mut broker = scratch.broker_with(SETTINGS);
     scratch.run(&broker, &["topic", "create", "t", "--set", "segment_bytes=8MiB"]);
     let load = Load::begin(&scratch, &broker, 20_000, 1_000_000);
     for _ in 0..4 {
         let before = load.acknowledged();
-        wait_until("large batches go past the journal", || {
-            broker.metric("lockgate_journal_external_records_total") >= 5.0 && load.acknowledged() > before + 100
-        });
+        wait_until("large batches are acknowledged", || load.acknowledged() > before + 100);
         broker.kill();
         broker = broker.start_again(&scratch);
         // The log has it when the broker is ready, the metric only some time after.

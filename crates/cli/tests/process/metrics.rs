@@ -152,6 +152,8 @@ const NOT_MOVED: &[(&str, &str)] = &[
         "lockgate_sessions_closed_total{reason=\"evicted\"}",
         "it takes more sessions at rest than there is room for; the engine's tests make room for few",
     ),
+    ("lockgate_journal_external_records_total", "nothing bypasses the journal"),
+    ("lockgate_journal_external_bytes_total", "nothing bypasses the journal"),
     ("lockgate_topics_growing", "an idle topic has grown before anybody can look; the engine's tests hold one up"),
     (
         "lockgate_connections_closed_total{reason=\"half_frame\"}",
@@ -361,14 +363,12 @@ fn publish_and_read(watched: &mut Watched, topic_id: u64) {
 /// More through both journals than they may hold, and more into the topics than they keep.
 fn churn(watched: &mut Watched) {
     fs::write(watched.scratch.file("input"), format!("{}\n", "x".repeat(8_000)).repeat(2_500)).unwrap();
-    // Large batches are durable in their segments at once, which are sealed without a pause then. The scrub gives way to
-    // journals that want room.
+    // Segments with large batches are sealed without a pause. The scrub yields to journals that need space.
     watched.run(&["produce", "synced", "--file", "input", "--batch-bytes", "900000"]);
     watched.until(&["lockgate_scrub_bytes_total"], |_, _| {});
     let expected = [
         "lockgate_journal_files_freed_total{journal=\"synced\"}",
         "lockgate_journal_files_freed_total{journal=\"buffered\"}",
-        "lockgate_journal_external_records_total",
         "lockgate_journal_carried_total",
         "lockgate_segments_expired_total",
         "lockgate_publish_in_flight_bytes",
@@ -376,7 +376,6 @@ fn churn(watched: &mut Watched) {
         "lockgate_checkpoints_total",
     ];
     watched.until(&expected, |scratch, broker| {
-        // Small batches go through the journal, large ones past it.
         for (topic, bytes) in [("synced", "16000"), ("buffered", "16000"), ("synced", "900000")] {
             scratch.run(broker, &["produce", topic, "--file", "input", "--batch-bytes", bytes]);
         }

@@ -16,7 +16,7 @@ const SCRUB: &[(&str, &str)] = &[
     ("LOCKGATE_SHARDS_COUNT", "1"),
     ("LOCKGATE_SCRUB_BYTES_PER_SECOND", "64MiB"),
     ("LOCKGATE_SCRUB_EVERY", "1s"),
-    // Batches of this size are durable in their segment at once, which is sealed without a pause then.
+    // Segments with batches of this size are sealed without a pause.
     ("LOCKGATE_JOURNAL_EXTERNAL_MIN_BYTES", "64KiB"),
 ];
 

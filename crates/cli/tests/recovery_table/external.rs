@@ -4,17 +4,17 @@
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::Value;
 
 use super::node::{End, Node, ONE_SHARD};
 use crate::support::shown;
 
-/// Above the least that is written past the journal.
 const LARGE: usize = 400_000;
 const LOG: &str = "partitions/1-0/00000000000000000000.log";
 
-/// A node that was killed with large records in one segment, which are not in its journal.
+/// A node of 0.5.0 that was killed with large records in one segment, which are not in its journal.
 struct Large {
     node: Node,
     records: Vec<String>,
@@ -25,9 +25,12 @@ struct Large {
 impl Large {
     fn new() -> Self {
         let records: Vec<String> = ["a", "b", "c", "d"].iter().map(|text| text.repeat(LARGE)).collect();
-        let texts: Vec<&str> = records.iter().map(String::as_str).collect();
-        // The first one of a new partition may come before the partition's directory, and is in the journal then.
-        let node = Node::with_topic(ONE_SHARD, &[], &[&texts], End::Killed);
+        let node = Node::with_topic(ONE_SHARD, &[], &[], End::Killed);
+        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/1e5f383e/external.tar.xz");
+        let mut tar = Command::new("tar");
+        assert!(
+            tar.args(["--no-same-owner", "-xJf", archive]).current_dir(node.scratch.path()).status().unwrap().success()
+        );
         let output = node.tool(&["inspect", "--json", LOG]);
         assert!(output.status.success(), "{}", shown(&output));
         let frames: Vec<Value> = String::from_utf8(output.stdout)

@@ -18,7 +18,7 @@ pub(crate) const ONE_SHARD: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1"), 
 /// Two, to move partitions between.
 pub(crate) const TWO_SHARDS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "2"), JOURNAL_AHEAD];
 
-/// Smaller records are always written to the journal, and not directly to a segment.
+/// Larger records are flushed for their size, and not only by a timer.
 const JOURNALED_BYTES: usize = 60_000;
 
 /// What makes a node, of the records of each start.

@@ -183,8 +183,7 @@ pub struct JournalSettings {
     pub max_write_bytes: u32,
     /// Most bytes of each journal. At the bound publishes are refused until older files can go.
     pub max_bytes: u64,
-    /// The size from which a write's data for one partition goes directly to its segments: with `fsync = always`, or
-    /// while most of its batches are this large.
+    /// The size of a bulk write. The thresholds for pacing and sharing are derived from it.
     pub external_min_bytes: u64,
     /// See [`JournalConfig::allocates_on_demand`].
     pub allocates_on_demand: bool,
@@ -338,9 +337,6 @@ impl NodeConfig {
         config.max_write_bytes = self.journal.max_write_bytes;
         config.max_bytes = self.journal.max_bytes;
         config.allocates_on_demand = self.journal.allocates_on_demand;
-        if kind == JournalKind::Synced {
-            config.external_min_bytes = self.journal.external_min_bytes;
-        }
         config
     }
 }

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 
 use lockgate_catalog::settings::{Cleanup, TopicConfig};
 use lockgate_storage::disk::FileOp;
-use lockgate_storage::segment::{LogPoint, Retention, Segments, StoredBatch, ToStage, WriteAhead};
+use lockgate_storage::segment::{LogPoint, Retention, Segments, StoredBatch};
 use lockgate_wire::proto::Isolation;
 use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
 
@@ -28,7 +28,6 @@ pub(crate) use self::journaled::JournaledEntry;
 pub(crate) use self::remote::Remote;
 pub(crate) use self::scan::{Fetched, Found, ReadFailure, Scan};
 pub(crate) use self::visibility::Visibility;
-use crate::assertions::impossible;
 use crate::config::Sharing;
 use crate::config::limits::{FLUSH_BYTES, RETENTION_LATE_MS, RETENTION_LATE_PART, SEGMENTS_APART_MS};
 use crate::runtime::Env;
@@ -45,15 +44,15 @@ pub(crate) struct Log {
     /// Applied batches, contiguous, up to the end of the log.
     tail: VecDeque<StoredBatch>,
     tail_bytes: u64,
-    /// The offset after the last applied record. Segments may be planned beyond it: written ahead of the journal.
+    /// The offset after the last applied record.
     end: Offset,
     unflushed_bytes: u64,
     flush_timer: FlushTimer,
     journaled: Journaled,
-    /// The flush in flight, with its end offset.
-    flush: Option<(Offset, Vec<FileOp>)>,
-    /// The write ahead of the journal. It covers the range from the end of any flush to the segments' planned end.
-    ahead: Option<Progress>,
+    /// The end offset of the flush in flight.
+    flush: Option<Offset>,
+    /// The size of the largest batch in the last flush.
+    pub(crate) flushed_batch_bytes: u64,
     last_append_time: WallMs,
     /// Queues are compacted without being asked to, so their readers must not need to know sparse batches.
     pub(crate) serves_dense_batches: bool,
@@ -80,19 +79,6 @@ pub(crate) enum Flush {
     All,
     /// Only above a minimum size.
     Large,
-    /// Only overdue data: the rest is about to join another write.
-    Late,
-}
-
-/// The progress of the batches that the in-flight journal write refers to, and of the unflushed ones before them.
-#[derive(Debug)]
-enum Progress {
-    /// They are being written. Holds the equivalent appends, in case the disk is full.
-    Started(Vec<FileOp>),
-    /// They are durable, and about to be applied.
-    Landed,
-    /// The disk was full, so they are appended normally once they are applied.
-    Refused(Vec<FileOp>),
 }
 
 impl Log {
@@ -111,7 +97,7 @@ impl Log {
             flush_timer: FlushTimer::new(number),
             journaled: Journaled::default(),
             flush: None,
-            ahead: None,
+            flushed_batch_bytes: 0,
             serves_dense_batches: false,
             compactions: 0,
             traffic_bytes: Cell::new(0),
@@ -252,10 +238,6 @@ impl Log {
         self.unflushed_bytes += bytes;
         self.flush_timer.appended(now);
         self.tail.push_back(batch);
-        if self.has_landed() && self.end >= self.segments.end_offset() {
-            self.ahead = None;
-            self.note_written(self.segments.end_offset(), now);
-        }
         if self.segments.adopt(self.end) {
             self.note_written(self.segments.written_offset(), now);
         }
@@ -297,45 +279,19 @@ impl Log {
 
     /// Whether a segment write is in flight.
     pub(crate) fn is_in_flight(&self) -> bool {
-        self.flush.is_some() || self.ahead.is_some() || self.segments.is_stage_busy()
-    }
-
-    /// Whether a write ahead of the journal is in progress.
-    pub(crate) fn is_written_ahead(&self) -> bool {
-        self.ahead.is_some()
-    }
-
-    /// Whether the in-flight journal write relies on data written ahead of it.
-    pub(crate) fn is_relied_on(&self) -> bool {
-        matches!(self.ahead, Some(Progress::Started(_))) || self.segments.is_staging()
-    }
-
-    /// Whether the batches being applied were written ahead of the journal, so that recovery will not replay them from
-    /// it.
-    pub(crate) fn has_landed(&self) -> bool {
-        matches!(self.ahead, Some(Progress::Landed))
+        self.flush.is_some() || self.segments.is_stage_busy()
     }
 
     /// Plans a flush if the unflushed data reaches the threshold `how`, or is overdue.
     pub(crate) fn plan_flush(&mut self, now: MonoTime, how: Flush) -> Vec<FileOp> {
-        if self.flush.is_none()
-            && self.end >= self.segments.end_offset()
-            && let Some(Progress::Refused(appends)) = self.ahead.take_if(|ahead| matches!(ahead, Progress::Refused(_)))
-        {
-            self.flush = Some((self.end, appends.clone()));
-            return appends;
-        }
-        let is_enough = match how {
-            Flush::All => true,
-            Flush::Large => self.unflushed_bytes >= FLUSH_BYTES,
-            Flush::Late => false,
-        };
+        let is_enough = how == Flush::All || self.unflushed_bytes >= FLUSH_BYTES;
         let due = is_enough || self.flush_deadline().is_some_and(|at| at <= now);
         if self.is_in_flight() || self.unflushed_bytes == 0 || !due {
             return Vec::new();
         }
+        self.flushed_batch_bytes = self.unplanned().map(|batch| batch.batch.len() as u64).max().unwrap_or(0);
         let appends = self.segments.append(behind(&self.tail, self.segments.end_offset()));
-        self.flush = Some((self.end, appends.clone()));
+        self.flush = Some(self.end);
         appends.into_iter().map(|append| self.journaled.refer(append)).collect()
     }
 
@@ -351,47 +307,9 @@ impl Log {
         }
     }
 
-    /// Plans to write batches ahead of the journal, after all unflushed ones. They continue the log, all of which is in
-    /// the journal. The data of a pending flush is included: both write the same bytes, so their order does not matter.
-    pub(crate) fn plan_ahead(&mut self, batches: &[StoredBatch]) -> WriteAhead {
-        let waiting: Vec<StoredBatch> = self.unplanned().cloned().collect();
-        let ahead = self.segments.append_ahead(&self.unwritten_flush(), &waiting, batches);
-        self.ahead = Some(Progress::Started(ahead.clone().into_appends()));
-        ahead
-    }
-
-    /// Plans to stage batches. They continue what is staged, or else begin with the [unplanned](Self::unplanned) ones.
-    pub(crate) fn plan_stage(&mut self, batches: &[ToStage]) -> WriteAhead {
-        self.segments.stage(&self.unwritten_flush(), batches)
-    }
-
-    /// The appends of the flush in flight, unless an earlier write ahead of the journal has made them durable.
-    fn unwritten_flush(&self) -> Vec<FileOp> {
-        let flush = self.flush.as_ref().filter(|(end, _)| *end > self.segments.written_offset());
-        flush.map_or_else(Vec::new, |(_, appends)| appends.clone())
-    }
-
-    /// The write-ahead or staging write is durable, or has failed for lack of space.
-    pub(crate) fn ahead_done(&mut self, has_capacity: bool, now: MonoTime) {
-        if self.segments.is_staging() {
-            self.segments.staged(has_capacity);
-            self.segments.adopt(self.end);
-            return self.note_written(self.segments.written_offset(), now);
-        }
-        let Some(Progress::Started(appends)) = self.ahead.take() else {
-            return impossible("a write ahead of the journal ended without having started");
-        };
-        self.ahead = Some(if has_capacity {
-            self.segments.durable();
-            Progress::Landed
-        } else {
-            Progress::Refused(appends)
-        });
-    }
-
     /// The planned flush has reached the page cache.
     pub(crate) fn flush_done(&mut self, now: MonoTime) {
-        if let Some((end, _)) = self.flush.take() {
+        if let Some(end) = self.flush.take() {
             self.note_written(end, now);
         }
     }

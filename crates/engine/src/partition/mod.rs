@@ -17,7 +17,6 @@ mod schedule;
 mod snapshot_transfer;
 mod staging;
 mod status;
-mod write_ahead;
 
 use std::sync::Arc;
 

@@ -168,7 +168,7 @@ impl Partition {
         check_stage(&mut self.log, entry.index, entry.term);
         let is_new = entry.index > self.state.index;
         // The bytes that recovery must replay from the journal unless a newer checkpoint is written.
-        let bytes = if self.log.has_landed() { entry.context.len() } else { entry.data.len() } as u64;
+        let bytes = entry.data.len() as u64;
         if entry.kind == EntryKind::Normal {
             match entry::decode(entry.context, entry.data)? {
                 Content::Batches(batches) => {

@@ -3,13 +3,11 @@
 use bytes::Bytes;
 use lockgate_consensus::Base;
 use lockgate_storage::disk::DiskResult;
-use lockgate_storage::journal::Sequence;
 use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId, ReplicaId, proto};
 
 use super::files::FileEvent;
 use super::pressure::Pressure;
 use super::snapshot_transfer::{Fault, Source, Target};
-use super::write_ahead::{Ahead, rides_along, write_ahead};
 use super::{Partition, pressure};
 use crate::api::output::Level;
 use crate::config::limits::FLUSH_BYTES;
@@ -106,15 +104,11 @@ impl Partition {
         }
         self.files.check_mark(raft, &self.replica);
         self.staging.maintain(env, raft, &self.replica, &mut self.log, &mut self.files);
-        // Less than that is flushed late in any case.
-        let rides_along = self.log.unflushed_bytes() >= FLUSH_BYTES
-            && !env.memory().is_exhausted(Pool::Logs)
-            && self.rides_along(env, raft);
         // A move's small chunks are written as they arrive, so that they do not add up to a burst.
         let flushes_all = is_stopping || (self.receiver.is_unfinished() && self.replica.is_moving_here());
         let may_close = !self.replica.is_failed() && !self.receiver.is_unfinished();
         let is_closing = may_close && self.files.compactor.early_close.run(env.now.mono, &mut self.log);
-        self.files.flush(env, &mut self.log, flushes_all || is_closing, rides_along);
+        self.files.flush(env, &mut self.log, flushes_all || is_closing);
         // That brings the tails well within the pool's floor.
         self.log.trim(if env.memory().is_exhausted(Pool::Logs) { tail_bytes / 4 } else { tail_bytes });
         if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
@@ -147,8 +141,7 @@ impl Partition {
         if !is_stopping && !self.replica.is_failed() && !self.receiver.is_unfinished() && !is_restoring {
             self.plan_compaction(env, outbox, raft);
         }
-        let rides_along = self.rides_along(env, raft);
-        self.files.seal(env, raft, &self.replica, &mut self.log, rides_along);
+        self.files.seal(env, raft, &self.replica, &mut self.log);
         // During a shutdown, other replicas may have stopped already and would miss the entry.
         if !is_stopping && !is_restoring {
             self.with_stream(env, outbox, raft, |stream, cx| {
@@ -206,10 +199,6 @@ impl Partition {
         }
     }
 
-    fn rides_along(&self, env: &Env, raft: &Raft) -> bool {
-        rides_along(env, raft, &self.replica, &self.log, &self.files, &self.stream.pipeline)
-    }
-
     fn maintain_receiver(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
         self.receiver.maintain(env, outbox, &self.replica, &self.log, &self.files);
         self.receiver.unmark(raft, &self.replica, &self.log, &self.state, &mut self.files);
@@ -227,23 +216,6 @@ impl Partition {
             self.footprint.set(env.memory(), Pool::Logs, self.log.tail_bytes());
         }
         can_wait
-    }
-
-    /// Diverts the batches of the next journal write to the segments. `None`: they go into the journal.
-    pub(crate) fn write_ahead(
-        &mut self,
-        env: &Env,
-        raft: &Raft,
-        entries: Vec<(Sequence, Vec<Bytes>)>,
-    ) -> Option<Ahead> {
-        if raft.host.is_sole(self.replica.group) {
-            write_ahead(env, &self.replica, &mut self.log, &self.files, entries)
-        } else if self.receiver.is_unfinished() {
-            // While the transfer's marker file exists, a restart takes every frame for committed.
-            None
-        } else {
-            self.staging.stage(env, raft, &self.replica, &mut self.log, &self.files, entries)
-        }
     }
 
     /// A background file operation has ended.

@@ -1,25 +1,17 @@
-//! Large batches of a replicated partition are written once: they are staged behind the end of the segments, and the
-//! journal refers to them. Committing them takes no further write.
+//! Removes the frames that a release up to 0.5.0 has staged behind the end of a replica's segments, unless they commit.
 //!
 //! The rule: a staged frame is removed only when no live journal record refers to it. Either its entry was replaced,
 //! which is durable by the time the replacement is applied, or the journal has taken the entry again in full.
 
-use bytes::Bytes;
-use lockgate_catalog::features::WRITE_ONCE;
-use lockgate_consensus::{entry_of, external_body};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::{Purpose, Sequence};
-use lockgate_storage::segment::{StoredBatch, ToStage};
-use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::{LogIndex, MonoTime, Term};
 
 use super::files::Files;
-use super::write_ahead::{Ahead, Large, may_bypass_journal};
 use crate::config::limits::RETRY_FILE_MS;
 use crate::log::Log;
-use crate::replica::{Phase, Replica, SMALL_PART};
+use crate::replica::Replica;
 use crate::runtime::{Env, Raft};
-use crate::service::entry::{self, External};
 
 /// The state of emptying a partition's stage.
 #[derive(Default)]
@@ -31,65 +23,6 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    /// Stages the large ones of these entries, which the next journal write brings, and all batches before them.
-    pub(super) fn stage(
-        &self,
-        env: &Env,
-        raft: &Raft,
-        replica: &Replica,
-        log: &mut Log,
-        files: &Files,
-        due: Vec<(Sequence, Vec<Bytes>)>,
-    ) -> Option<Ahead> {
-        let may_stage = env.has_features(WRITE_ONCE)
-            && matches!(replica.phase, Phase::Serving(_) | Phase::Following)
-            && !log.segments.is_stage_busy()
-            && !files.changes_copying_mark()
-            && self.rewritten_at.is_none()
-            && may_bypass_journal(env, replica, log, files);
-        if !may_stage {
-            return None;
-        }
-        // Small entries stay in the journal, since their padding would waste too much.
-        let min_bytes = env.node.journal.external_min_bytes / SMALL_PART;
-        let is_large = |body: &[Bytes]| entry_of(body).is_some_and(|entry| entry.data.len() as u64 >= min_bytes);
-        let due = due.into_iter().filter(|(_, body)| is_large(body));
-        let mut due: Vec<Large> = due.filter_map(|(sequence, body)| Large::of(sequence, body)).collect();
-        let applied = raft.host.status(replica.group)?.applied;
-        let mut batches = unstaged_batches(raft, replica, log, applied, due.iter().map(|entry| entry.index).max()?)?;
-
-        // A due record may be of an entry that has been replaced since, or of one that is staged already.
-        let position = |batches: &[ToStage], entry: &Large| {
-            let first = batches.partition_point(|one| one.batch.index < entry.index);
-            let found = batches.get(first..first + entry.batches.len())?;
-            let place = |batch: &StoredBatch| (batch.index, batch.term, batch.base_offset);
-            found.iter().map(|one| place(&one.batch)).eq(entry.stored().map(|batch| place(&batch))).then_some(first)
-        };
-        due.retain(|entry| entry.index > applied && !entry.batches.is_empty());
-        let due: Vec<(usize, Large)> =
-            due.into_iter().filter_map(|entry| Some((position(&batches, &entry)?, entry))).collect();
-        let ends = due.iter().map(|(first, entry)| first + entry.batches.len());
-        batches.truncate(ends.clone().max()?);
-        ends.for_each(|end| batches[end - 1].ends_block = true);
-        // Emptying the stage puts it into the journal, whose reserve must be able to take it.
-        let unapplied = batches.iter().filter(|one| one.batch.index > applied);
-        let bytes = log.segments.staged_bytes() + unapplied.map(|one| one.batch.batch.len() as u64).sum::<u64>();
-        if bytes > env.node.journal.file_bytes / 2 {
-            return None;
-        }
-
-        let staged = log.plan_stage(&batches);
-        let refer = |(first, entry): (usize, Large)| {
-            let external = entry.batches.into_iter().zip(&staged.places[first..]);
-            let external: Vec<External> =
-                external.map(|((stamp, header), place)| External { stamp, place: *place, header }).collect();
-            let (context, data) = entry::staged(applied, &external);
-            Some((entry.sequence, external_body(&entry.body, context, data)?))
-        };
-        let bodies = due.into_iter().filter_map(refer).collect();
-        Some(Ahead { bodies, data: staged.writes })
-    }
-
     /// Whether the stage is empty, as a snapshot transfer needs it. If not, begins to empty it.
     pub(super) fn empty(
         &mut self,
@@ -118,7 +51,7 @@ impl Staging {
     /// Plans to discard stale frames.
     pub(super) fn maintain(&mut self, env: &Env, raft: &Raft, replica: &Replica, log: &mut Log, files: &mut Files) {
         let synced = raft.journals.synced.synced_sequence();
-        if self.rewritten_at.take_if(|at| *at <= synced && !log.segments.is_staging()).is_some() {
+        if self.rewritten_at.take_if(|at| *at <= synced).is_some() {
             log.segments.unstage(log.end());
         }
         if self.next_discard <= env.now.mono
@@ -145,39 +78,6 @@ impl Staging {
         }
         Ok(())
     }
-}
-
-/// The batches behind the stage up to an entry, applied or not. `None`: the Raft log does not continue the stage.
-fn unstaged_batches(
-    raft: &Raft,
-    replica: &Replica,
-    log: &Log,
-    applied: LogIndex,
-    up_to: LogIndex,
-) -> Option<Vec<ToStage>> {
-    let staged = log.segments.staged_end();
-    let from = staged.map_or(LogIndex(applied.0 + 1), |end| end.index);
-    let mut entries = raft.host.entries_from(replica.group, from).take_while(|entry| entry.index <= up_to);
-    let mut batches: Vec<StoredBatch> = Vec::new();
-    let mut end = match staged {
-        Some(end) => entries.next().filter(|entry| (entry.index, entry.term) == (end.index, end.term)).map(|_| end)?,
-        None => {
-            batches.extend(log.unplanned().cloned());
-            batches.last().map_or(log.segments.end(), StoredBatch::end)
-        }
-    };
-    for batch in entries.flat_map(entry::stored_batches) {
-        if batch.end_offset() <= log.end() {
-            continue; // Replayed.
-        }
-        let continues = batch.base_offset == end.offset && batch.index >= end.index && batch.term >= end.term;
-        if !continues || batch.count == 0 || BatchHeader::parse(&batch.batch).is_err() {
-            return None; // Applying it reports that.
-        }
-        end = batch.end();
-        batches.push(batch);
-    }
-    Some(batches.into_iter().map(|batch| ToStage { batch, ends_block: false }).collect())
 }
 
 /// Gives up the staged frames that this committed entry rules out. Called before it is applied.

@@ -8,7 +8,7 @@ use lockgate_wire::GroupId;
 use crate::runtime::{Env, Raft};
 
 /// A batch below this part of `journal.external_min_bytes` is small, whatever accompanies it.
-pub(crate) const SMALL_PART: u64 = 8;
+const SMALL_PART: u64 = 8;
 
 /// After this many bytes of large batches, a partition leaves the buffered journal without waiting for its next
 /// maintenance. Its publishes stall until all that it wrote there is synced.
@@ -21,7 +21,7 @@ pub(crate) struct Durability {
     large_surplus: i64,
     /// The bytes of the large ones.
     large_bytes: u64,
-    /// Most batches are large enough to be written ahead of the journal.
+    /// Most batches are large. Only the synced journal can share them.
     has_large_batches: bool,
     /// The partition takes part in transactions, whose writes a power loss must not undo.
     requires_sync: bool,

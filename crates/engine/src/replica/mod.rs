@@ -16,7 +16,7 @@ use lockgate_storage::journal::JournalKind;
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, PartitionId, ReplicaId, Term};
 
 use self::durability::Durability;
-pub(crate) use self::durability::{SMALL_PART, wanted_fsync};
+pub(crate) use self::durability::wanted_fsync;
 pub(crate) use self::membership::{is_placed, next_members};
 use self::movement::Mover;
 use crate::api::{NO_LEADER_ADVICE, Precondition};

@@ -20,8 +20,6 @@ use crate::config::limits::DEVICE_REPORT_MS;
 /// write or a partition's waiting publishes count as bulk.
 const BUSY_PART: u64 = 2;
 const BULK_PART: u64 = 16;
-/// While batches are shared, this many times that setting still goes straight to its segments.
-const SHARED_EXTERNAL_FACTOR: u64 = 8;
 
 /// See the module.
 #[derive(Default, Debug)]
@@ -37,9 +35,7 @@ pub(crate) struct Device {
 
 #[derive(Debug)]
 struct Write {
-    /// Includes what goes straight to segments.
     bytes: u64,
-    is_external: bool,
 }
 
 #[derive(Debug)]
@@ -64,12 +60,6 @@ impl Device {
     /// Whether logs should refer to the batches of the next write.
     pub(crate) fn is_sharing(&self) -> bool {
         self.is_sharing
-    }
-
-    /// The size from which a write's data for one partition goes straight to its segments.
-    pub(crate) fn external_min_bytes(&self, env: &Env) -> u64 {
-        let factor = if self.is_sharing { SHARED_EXTERNAL_FACTOR } else { 1 };
-        env.node.journal.external_min_bytes.saturating_mul(factor)
     }
 
     /// Whether the volume is the limit.
@@ -120,8 +110,7 @@ impl Device {
     }
 
     pub(crate) fn started(&mut self, write: &JournalWrite) {
-        let bytes = write.bytes + write.data.iter().map(|data| data.bytes).sum::<usize>();
-        self.in_flight.push_back(Write { bytes: bytes as u64, is_external: !write.data.is_empty() });
+        self.in_flight.push_back(Write { bytes: write.bytes as u64 });
     }
 
     /// The oldest write has taken `us`. The journal has `pending_bytes` for the next ones.
@@ -131,7 +120,7 @@ impl Device {
         let bulk_bytes = settings.external_min_bytes / BULK_PART;
         let was_busy = self.in_flight_bytes() >= settings.external_min_bytes / BUSY_PART;
         let write = self.in_flight.pop_front().expect("a write that was started is finished once");
-        if was_busy && !write.is_external {
+        if was_busy {
             self.meter.busy_us += us.min(now.us_since(self.meter.last_end));
         }
         if write.bytes > bulk_bytes {

@@ -60,14 +60,13 @@ impl JournalIo {
         }
     }
 
-    /// Starts the next writes before the previous ones are applied, so that the device does not idle. A write that may
-    /// go ahead of the journal has to wait: its place in the segments is behind everything that is applied.
+    /// Starts the next writes before the previous ones are applied, so that the device does not idle.
     pub(crate) fn start_small_writes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         JOURNALS.into_iter().for_each(|kind| self.start_small_write(env, outbox, raft, kind));
     }
 
     fn start_small_write(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
-        if (1..raft.device.external_min_bytes(env)).contains(&(raft.journals.get(kind).pending_bytes() as u64)) {
+        if raft.journals.get(kind).pending_bytes() > 0 {
             self.start_write(env, outbox, raft, kind);
         }
     }
@@ -76,9 +75,7 @@ impl JournalIo {
         let now = env.now.mono;
         let is_synced = kind == JournalKind::Synced;
         let pending_bytes = raft.journals.get(kind).pending_bytes();
-        // What may go ahead of the journal waits until all earlier writes are applied.
-        let overlaps = (1..raft.device.external_min_bytes(env)).contains(&(pending_bytes as u64))
-            && raft.may_overlap(kind, pending_bytes);
+        let overlaps = raft.may_overlap(kind, pending_bytes);
         let may_start = overlaps || !raft.is_writing(kind);
         let journal = raft.journals.get_mut(kind);
         // A full disk depends on recycled files.
@@ -98,7 +95,6 @@ impl JournalIo {
 
     /// Starts the next write of each journal, and prepares files ahead of need.
     pub(crate) fn start_writes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, replicas: &mut Replicas) {
-        replicas.write_ahead(env, raft);
         let now = env.now.mono;
         for kind in JOURNALS {
             // Also called during a write: it tells the journal the time, by which it prepares files.
@@ -186,7 +182,6 @@ impl JournalIo {
             if kind == JournalKind::Synced {
                 let pending_bytes = raft.journals.synced.pending_bytes();
                 raft.device.finished(env, device_us.unwrap_or(now.us_since(since)), pending_bytes);
-                replicas.write_ahead_done(env, raft, &result);
                 if result.is_ok() && !had_failed {
                     started.placements.announce(env, replicas);
                     self.end.write_is_durable(env, outbox);

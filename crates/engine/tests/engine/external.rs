@@ -1,15 +1,14 @@
-//! Large batches that go once: straight into their segment, ahead of the journal, which refers to them.
+//! Large batches, including the external ones of older releases, which only their segments have.
 
 use std::convert::Infallible;
 
 use lockgate_engine::{RecoveryError, follow_shard_count, recover, shard_of};
-use lockgate_storage::disk::{Disk, DiskError};
+use lockgate_storage::disk::Disk;
 use lockgate_wire::{ConnectionId, ErrorKind, PartitionId, ShardId, proto};
 
-use crate::support::{FaultyDisk, Node, batch, config, publish, publish_at};
+use crate::support::{FaultyDisk, Node, batch, config, image, publish, publish_at};
 
-const EIO: i32 = 5;
-/// Above the least that goes ahead, and with two of them in a segment.
+/// A bulk write. Two of them fit a segment.
 const LARGE: usize = 400_000;
 const SETTINGS: &[(&str, &str)] = &[("segment_bytes", "1MiB")];
 
@@ -52,74 +51,26 @@ fn refusal(disk: &FaultyDisk) -> Option<RecoveryError> {
     recovered.refused().next().map(|(_, error)| error.clone())
 }
 
-#[test]
-fn a_large_batch_is_written_once_and_read_before_and_after_a_crash() {
-    let (mut node, topic) = node_with_topic(SETTINGS);
-    assert_eq!(say(&mut node, topic, "small"), Ok(0));
-    let before = node.metrics(0).journal;
-    for (offset, text) in [(1, "a"), (2, "b"), (3, "c")] {
-        assert_eq!(say(&mut node, topic, &large(text)), Ok(offset));
-    }
-    assert_eq!(say(&mut node, topic, "tiny"), Ok(4));
-    let after = node.metrics(0).journal;
-    assert!(after.bytes - before.bytes < 100_000, "{after:?}");
-    assert_eq!(after.external_records, 3);
-    let expected = vec![(0, 's', 5), (1, 'a', LARGE), (2, 'b', LARGE), (3, 'c', LARGE), (4, 't', 4)];
-    assert_eq!(values(&mut node, topic, 0), expected);
-    assert!(segment_files(&node).len() == 2, "{:?}", segment_files(&node));
-    let mut node = node.crash();
-    assert_eq!(values(&mut node, topic, 0), expected);
-    assert_eq!(say(&mut node, topic, &large("d")), Ok(5));
-    let mut node = node.restart();
-    assert_eq!(values(&mut node, topic, 3)[2..], [(5, 'd', LARGE)]);
-    assert!(!node.logs.iter().any(|line| line.contains("truncated")), "{:?}", node.logs);
-}
+/// The topic of the images, and its acknowledged values.
+const TOPIC: u64 = 1;
+const STORED: [(u64, char, usize); 4] = [(0, 'a', LARGE), (1, 'b', LARGE), (2, 'c', LARGE), (3, 's', 5)];
 
 #[test]
-fn many_small_batches_of_one_round_go_once_too_and_keep_their_producers() {
-    let (mut node, topic) = node_with_topic(SETTINGS);
-    let c = node.connect(0);
-    node.hold_journal = true;
-    let first = node.send_and_run(c, &publish(topic, 0), batch(&["first"]));
-    let sent: Vec<u64> = (0..40)
-        .map(|n| node.send_and_run(c, &publish(topic, 0), batch(&[&n.to_string(), &"v".repeat(10_000)])))
-        .collect();
-    node.release();
-    for id in [first].into_iter().chain(sent) {
-        node.answer(c, id).unwrap().unwrap();
-    }
-    assert!(node.metrics(0).journal.external_records > 0);
-    let before = values(&mut node, topic, 0);
-    assert_eq!(before.len(), 81);
-    let mut node = node.crash();
-    assert_eq!(values(&mut node, topic, 0), before);
-}
-
-#[test]
-fn what_is_ahead_of_a_record_that_was_never_written_makes_no_entry_needless() {
-    let mut torn = 0;
-    for calls in 0.. {
-        // Entries without batches, which a checkpoint has and no segment: a leader's first of each start.
-        let (mut node, topic) = node_with_topic(SETTINGS);
-        for _ in 0..5 {
-            node = node.restart();
-        }
-        node.disk.cut_after(calls);
-        let answered = say(&mut node, topic, &large("a")).is_ok();
-        node.disk.heal();
-        let mut node = node.crash();
-        torn += u32::from(node.logs.iter().any(|line| line.contains("record that was never written")));
-        say(&mut node, topic, "b").expect("the partition serves");
-        if answered {
-            break;
+fn external_batches_are_read_and_one_without_a_record_is_truncated() {
+    for name in ["external", "torn"] {
+        let mut node = Node::start(image(name), config(1));
+        assert_eq!(node.logs.iter().any(|line| line.contains("record that was never written")), name == "torn");
+        assert_eq!(values(&mut node, TOPIC, 0), STORED);
+        assert_eq!(say(&mut node, TOPIC, &large("e")), Ok(4));
+        for restart in [Node::crash, Node::restart] {
+            node = restart(node);
+            assert_eq!(values(&mut node, TOPIC, 0), [&STORED[..], &[(4, 'e', LARGE)]].concat());
         }
     }
-    assert!(torn > 0, "no crash between the data and its record");
 }
 
 #[test]
 fn wherever_the_process_dies_what_was_answered_is_there_and_the_rest_leaves_no_trace() {
-    let mut torn = 0;
     for calls in 0.. {
         let (mut node, topic) = node_with_topic(SETTINGS);
         say(&mut node, topic, "small").unwrap();
@@ -132,9 +83,6 @@ fn wherever_the_process_dies_what_was_answered_is_there_and_the_rest_leaves_no_t
         let read = values(&mut node, topic, 0);
         assert_eq!(read[..3], [(0, 's', 5), (1, 'a', LARGE), (2, 'w', 5)], "after {calls} calls");
         assert!(read.len() == 4 || !answered, "after {calls} calls");
-        let cut = node.logs.iter().any(|line| line.contains("record that was never written"));
-        assert!(!cut || read.len() == 3);
-        torn += u32::from(cut);
         // What was cut is not in the way of what comes next.
         assert_eq!(say(&mut node, topic, &large("c")), Ok(read.len() as u64));
         let mut node = node.crash();
@@ -143,15 +91,11 @@ fn wherever_the_process_dies_what_was_answered_is_there_and_the_rest_leaves_no_t
             break;
         }
     }
-    assert!(torn > 0, "no crash between the data and its record");
 }
 
 #[test]
 fn a_record_without_its_data_is_damage_and_nothing_is_cut() {
-    let (mut node, topic) = node_with_topic(&[("segment_bytes", "64MiB")]);
-    for text in ["a", "b", "c"] {
-        say(&mut node, topic, &large(text)).unwrap();
-    }
+    let node = Node::start(image("external"), config(1));
     let file = segment_files(&node).pop().unwrap();
     let whole = node.disk.memory.file(&file).unwrap();
     assert_eq!(refusal(&node.disk.copy()), None);
@@ -175,54 +119,9 @@ fn a_record_without_its_data_is_damage_and_nothing_is_cut() {
 }
 
 #[test]
-fn without_room_for_the_segment_the_journal_takes_the_batch() {
-    let (mut node, topic) = node_with_topic(SETTINGS);
-    say(&mut node, topic, &large("a")).unwrap();
-    let before = node.metrics(0).journal;
-    node.disk.fail("grow", "partitions/", DiskError::ENOSPC);
-    assert_eq!(say(&mut node, topic, &large("b")), Ok(1));
-    assert_eq!(say(&mut node, topic, &large("c")), Ok(2));
-    let after = node.metrics(0).journal;
-    assert_eq!((after.external_records, node.metrics(0).journal_poisoned), (before.external_records, 0));
-    assert!(after.bytes - before.bytes > 2 * LARGE as u64);
-    let expected = [(0, 'a', LARGE), (1, 'b', LARGE), (2, 'c', LARGE)];
-    assert_eq!(values(&mut node, topic, 0), expected);
-    let mut crashed = Node::start(node.disk.copy(), config(1));
-    assert_eq!(values(&mut crashed, topic, 0), expected);
-    node.disk.heal();
-    node.advance(3_000);
-    assert_eq!(say(&mut node, topic, &large("d")), Ok(3));
-    assert_eq!(node.metrics(0).journal.external_records, before.external_records + 1);
-    let mut node = node.crash();
-    assert_eq!(values(&mut node, topic, 0)[..3], expected);
-}
-
-#[test]
-fn a_failed_write_or_sync_of_the_segment_stops_the_journal_and_nothing_is_answered() {
-    for stage in ["write", "sync"] {
-        let (mut node, topic) = node_with_topic(SETTINGS);
-        say(&mut node, topic, &large("a")).unwrap();
-        node.disk.fail(stage, ".log", EIO);
-        assert!(say(&mut node, topic, &large("b")).is_err(), "{stage}");
-        node.disk.heal();
-        assert_eq!(say(&mut node, topic, &large("c")), Err(ErrorKind::StorageFailed), "{stage}");
-        assert_eq!(node.metrics(0).journal_poisoned, 1);
-        assert_eq!(values(&mut node, topic, 0), [(0, 'a', LARGE)], "{stage}: what is not committed is not read");
-        let mut node = node.crash();
-        assert_eq!(values(&mut node, topic, 0), [(0, 'a', LARGE)], "{stage}");
-        assert_eq!(say(&mut node, topic, &large("c")), Ok(1), "{stage}");
-    }
-}
-
-#[test]
 fn the_journal_may_refer_to_segments_that_retention_has_removed() {
-    let (mut node, topic) = node_with_topic(&[("segment_bytes", "1MiB"), ("retention_bytes", "1MiB")]);
-    for n in 0..12 {
-        assert_eq!(say(&mut node, topic, &large(["a", "b"][n % 2])), Ok(n as u64));
-        node.advance(1_100);
-    }
-    assert!(segment_files(&node).len() < 5, "{:?}", segment_files(&node));
-    let mut node = node.crash();
+    let mut node = Node::start(image("expired"), config(1));
+    let topic = TOPIC;
     assert_eq!(say(&mut node, topic, &large("c")), Ok(12));
     let c = node.connect(0);
     let fetch =
@@ -233,12 +132,7 @@ fn the_journal_may_refer_to_segments_that_retention_has_removed() {
 
 #[test]
 fn another_number_of_shards_keeps_what_the_journals_refer_to() {
-    let (mut node, topic) = node_with_topic(SETTINGS);
-    let expected = [(0, 'a', LARGE), (1, 'b', LARGE), (2, 's', 5)];
-    say(&mut node, topic, &large("a")).unwrap();
-    say(&mut node, topic, &large("b")).unwrap();
-    say(&mut node, topic, "small").unwrap();
-    let disk = node.disk.copy();
+    let disk = image("external");
     let from = config(1);
     for shards in [3, 1] {
         let mut to = config(shards);
@@ -247,8 +141,8 @@ fn another_number_of_shards_keeps_what_the_journals_refer_to() {
         let moved = follow_shard_count::<Infallible>(&disk, &from, &to, |_| Ok(())).unwrap().unwrap();
         assert!(moved.records > 3 && disk.size("shards-1/0/journal").is_err());
         let mut node = Node::start(disk, to);
-        assert_eq!(values(&mut node, topic, 0), expected);
-        assert_eq!(say(&mut node, topic, &large("c")), Ok(3));
+        assert_eq!(values(&mut node, TOPIC, 0), STORED);
+        assert_eq!(say(&mut node, TOPIC, &large("c")), Ok(4));
     }
 }
 
@@ -258,7 +152,7 @@ fn on_shard_1(topic: u64) -> u32 {
     (0..4).find(is_there).unwrap()
 }
 
-/// Deletes the topic while a batch of it is being written ahead of the second shard's journal. Gives who asked, and both
+/// Deletes the topic while a batch of it is being written to the second shard's journal. Gives who asked, and both
 /// requests.
 fn delete_during_a_write(node: &mut Node, topic: u64) -> (ConnectionId, [u64; 2]) {
     let (c, partition) = (node.connect(0), on_shard_1(topic));
@@ -320,72 +214,10 @@ fn no_start_misses_the_files_of_a_topic_that_was_deleted_while_its_batch_was_bei
         let recovered = recover(&node.disk.copy(), &config(2), ShardId(1)).unwrap();
         assert_eq!(recovered.refused().next(), None, "after {calls} calls");
         if node.disk.files(&format!("partitions/{topic}-")).is_empty() {
-            assert_eq!(node.metrics(1).journal.external_records, 1, "the batch was written ahead");
             return;
         }
     }
     panic!("its files never go");
-}
-
-#[test]
-fn nothing_is_written_ahead_before_the_partitions_directory_says_where_its_log_begins() {
-    let mut node = Node::new(1);
-    let c = node.connect(0);
-    node.hold_background = true;
-    let topic = node.create_topic(c, "large", 1, SETTINGS);
-    assert_eq!(say(&mut node, topic, &large("a")), Ok(0));
-    assert_eq!(node.metrics(0).journal.external_records, 0);
-    let mut crashed = Node::start(node.disk.copy(), config(1));
-    assert_eq!(values(&mut crashed, topic, 0), [(0, 'a', LARGE)]);
-    node.release();
-    node.advance(1_100);
-    assert_eq!(say(&mut node, topic, &large("b")), Ok(1));
-    assert_eq!(node.metrics(0).journal.external_records, 1);
-}
-
-#[test]
-fn a_flush_that_is_late_keeps_no_large_batch_out_of_the_segments() {
-    let (mut node, topic) = node_with_topic(SETTINGS);
-    say(&mut node, topic, "small").unwrap();
-    node.hold_background = true;
-    node.advance(1_100);
-    assert!(node.held() > 0, "the flush is under way");
-    for (n, text) in ["a", "b", "c"].into_iter().enumerate() {
-        assert_eq!(say(&mut node, topic, &large(text)), Ok(1 + n as u64));
-        assert_eq!(node.metrics(0).journal.external_records, 1 + n as u64);
-    }
-    let expected = [(0, 's', 5), (1, 'a', LARGE), (2, 'b', LARGE), (3, 'c', LARGE)];
-    let mut crashed = Node::start(node.disk.copy(), config(1));
-    assert_eq!(values(&mut crashed, topic, 0), expected);
-    node.release();
-    assert_eq!(say(&mut node, topic, &large("d")), Ok(4));
-    let mut node = node.crash();
-    assert_eq!(values(&mut node, topic, 0)[..4], expected);
-}
-
-#[test]
-fn a_batch_that_found_no_room_ahead_of_the_journal_does_not_keep_retention_from_making_some() {
-    let (mut node, topic) = node_with_topic(SETTINGS);
-    for text in ["a", "b", "c", "d"] {
-        say(&mut node, topic, &large(text)).unwrap();
-    }
-    say(&mut node, topic, "small").unwrap();
-    node.hold_background = true;
-    node.advance(1_100);
-    assert!(node.held() > 0, "the flush is under way");
-    node.disk.fail("grow", ".log", DiskError::ENOSPC);
-    assert_eq!(say(&mut node, topic, &large("e")), Ok(5));
-    node.release();
-    let c = node.connect(0);
-    let _: proto::PurgeOk = node.ask(c, &proto::Purge { topic_id: topic, partition: 0, before: Some(2) });
-    node.advance(5_000);
-    assert_eq!(segment_files(&node).len(), 1, "the first one made room: {:?}", node.logs);
-    node.disk.heal();
-    node.advance(2_000);
-    let expected = [(2, 'c', LARGE), (3, 'd', LARGE), (4, 's', 5), (5, 'e', LARGE)];
-    assert_eq!(values(&mut node, topic, 2), expected);
-    let mut node = node.crash();
-    assert_eq!(values(&mut node, topic, 2), expected);
 }
 
 /// A topic with `fsync = interval`, whose buffered journal is not synced by itself in any of these tests.
@@ -397,24 +229,21 @@ fn interval_topic_with_large_batches() -> (Node, u64) {
     for offset in 0..2 {
         assert_eq!(say(&mut node, topic, &large("a")), Ok(offset));
     }
-    assert_eq!(node.metrics(0).journal.external_records, 0);
     (node, topic)
 }
 
 #[test]
-fn an_interval_topic_that_mostly_gets_large_batches_writes_them_once_and_loses_none_with_the_power() {
+fn an_interval_topic_that_mostly_gets_large_batches_loses_none_with_the_power() {
     let (mut node, topic) = interval_topic_with_large_batches();
     node.advance(1_100);
     for offset in 2..5 {
         assert_eq!(say(&mut node, topic, &large("b")), Ok(offset));
     }
-    assert_eq!(node.metrics(0).journal.external_records, 3);
     // A small one among them sends nobody back to the buffered journal.
     let buffered = node.metrics(0).buffered_journal.records;
     assert_eq!(say(&mut node, topic, "small"), Ok(5));
     node.advance(1_100);
     assert_eq!(say(&mut node, topic, &large("c")), Ok(6));
-    assert_eq!(node.metrics(0).journal.external_records, 4);
     assert_eq!(node.metrics(0).buffered_journal.records, buffered);
     let before = values(&mut node, topic, 0);
     assert_eq!(before.len(), 7);
@@ -448,7 +277,7 @@ fn an_interval_topic_that_gets_small_batches_again_syncs_them_by_its_interval() 
 }
 
 #[test]
-fn nothing_is_written_ahead_before_the_buffered_journal_has_what_comes_before_it_on_the_device() {
+fn nothing_is_synced_before_the_buffered_journal_has_what_comes_before_it_on_the_device() {
     let (mut node, topic) = interval_topic_with_large_batches();
     node.hold_background = true;
     node.advance(1_100);
@@ -457,12 +286,10 @@ fn nothing_is_written_ahead_before_the_buffered_journal_has_what_comes_before_it
     assert!(node.answer(c, sent).is_none(), "a loss of power would leave a hole before it");
     node.release();
     assert!(node.answer(c, sent).expect("the buffered journal is synced at once").is_ok());
-    assert_eq!(node.metrics(0).journal.external_records, 1);
 }
 
 #[test]
 fn wherever_the_power_goes_while_an_interval_topic_changes_its_journal_its_log_has_no_hole() {
-    let mut torn = 0;
     for calls in 0.. {
         let (mut node, topic) = interval_topic_with_large_batches();
         node.disk.cut_after(calls);
@@ -475,9 +302,6 @@ fn wherever_the_power_goes_while_an_interval_topic_changes_its_journal_its_log_h
         let said = [(0, 'a', LARGE), (1, 'a', LARGE), (2, 'b', LARGE)];
         assert_eq!(read, said[..read.len()], "after {calls} calls");
         assert!(read.len() == 3 || !answered, "after {calls} calls");
-        // Its data was there, and its record was not.
-        let is_cut = node.logs.iter().any(|line| line.contains("an entry that the journal does not have"));
-        torn += u32::from(is_cut && read.len() == 2);
         assert_eq!(say(&mut node, topic, &large("c")), Ok(read.len() as u64));
         let mut node = node.crash();
         assert_eq!(values(&mut node, topic, 0).last(), Some(&(read.len() as u64, 'c', LARGE)));
@@ -485,18 +309,16 @@ fn wherever_the_power_goes_while_an_interval_topic_changes_its_journal_its_log_h
             break;
         }
     }
-    assert!(torn > 0, "no loss of power between the data and its record");
 }
 
 #[test]
-fn a_topic_that_was_synced_by_interval_and_is_always_now_writes_ahead_like_any_other() {
+fn a_topic_that_was_synced_by_interval_and_is_always_now_syncs_like_any_other() {
     let (mut node, topic) = node_with_topic(INTERVAL);
     assert_eq!(say(&mut node, topic, "small"), Ok(0));
     let c = node.connect(0);
     let set = [("fsync".to_owned(), "always".to_owned())].into();
     let _: proto::AlterTopicOk = node.ask(c, &proto::AlterTopic { name: "large".into(), set, if_version: None });
     assert_eq!(say(&mut node, topic, &large("a")), Ok(1));
-    assert_eq!(node.metrics(0).journal.external_records, 1);
     node.disk.lose_unsynced();
     let mut node = node.crash();
     assert_eq!(values(&mut node, topic, 0), [(0, 's', 5), (1, 'a', LARGE)]);
@@ -508,7 +330,6 @@ fn a_flood_of_large_batches_leaves_the_buffered_journal_before_the_next_maintena
     for offset in 2..60 {
         assert_eq!(say(&mut node, topic, &large("b")), Ok(offset));
     }
-    assert!(node.metrics(0).journal.external_records > 0);
     node.disk.lose_unsynced();
     assert_eq!(values(&mut node.crash(), topic, 0).len(), 60);
 }

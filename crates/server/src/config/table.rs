@@ -385,8 +385,8 @@ pub const SETTINGS: &[Setting] = &[
         "journal.external_min_bytes",
         bytes(64 * KIB, 64 * MIB),
         "128KiB",
-        "Size from which one partition's data in a journal write goes directly to its segments. With fsync = \
-         interval, this applies while most batches are an eighth of this size and twice this size is in flight.",
+        "Size of a bulk write; a record of up to a sixteenth of it is small. With fsync = interval, a partition uses the \
+         synced journal while most batches are an eighth of this size and twice this size is in flight.",
     ),
     setting(
         "journal.sharing",

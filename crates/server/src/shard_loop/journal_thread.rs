@@ -3,10 +3,9 @@
 //! The synced journal uses `O_DIRECT|O_DSYNC` if the file system supports it, so each write is durable on return;
 //! otherwise it uses a plain write and fdatasync. The buffered journal uses direct I/O only for large writes, for which
 //! the page cache costs more than the device. The semantics are those of [`JournalWrite::execute`]; a test compares the
-//! two. Data that a write carries for other files is written in the same way, in parts with one sync if it is large.
+//! two.
 
 use std::fs::{File, OpenOptions};
-use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::sync::Arc;
 use std::thread::sleep;
@@ -14,12 +13,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Path, parent};
-use lockgate_storage::journal::{DataWrite, JournalWrite};
-use lockgate_storage::shared::Overlaid;
+use lockgate_storage::journal::JournalWrite;
 use rustix::fs::OFlags;
 
-use super::parts::{PART_BYTES, PartsWriter};
-use crate::cpus::Placement;
 use crate::data_dir::LOCK_FILE;
 use crate::disk::aligned::{ALIGNMENT, AlignedBuffer};
 use crate::disk::{DIRECT_DSYNC, RealDisk, error, is_unlinked, write_all_at};
@@ -105,38 +101,6 @@ fn retry_open<T>(mut attempt: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
     }
 }
 
-/// How a direct write to a file other than the journal becomes durable.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum DataWriteMode {
-    /// The write is durable on return, and no earlier data needs syncing.
-    Dsync,
-    /// A sync follows the write, and also covers the file's earlier data.
-    WriteThenSync,
-    /// Written in parts, followed by one sync that also covers the file's earlier data.
-    InParts,
-}
-
-impl DataWriteMode {
-    fn of(data: &DataWrite) -> Self {
-        match data {
-            _ if data.bytes > PART_BYTES => Self::InParts,
-            _ if data.is_prefix_durable => Self::Dsync,
-            _ => Self::WriteThenSync,
-        }
-    }
-
-    /// The open flags. `O_DSYNC` is omitted if a sync follows, because the write would then also report writeback
-    /// errors of earlier bytes. `ENOSPC` for those is a failed sync, not a write that can be rolled back.
-    fn flags(self) -> OFlags {
-        if self.syncs() { OFlags::DIRECT } else { DURABLE }
-    }
-
-    /// Whether a sync follows the write.
-    fn syncs(self) -> bool {
-        self != Self::Dsync
-    }
-}
-
 /// A journal's current file and its write buffer.
 pub(crate) struct JournalFiles {
     disk: Arc<RealDisk>,
@@ -144,28 +108,15 @@ pub(crate) struct JournalFiles {
     /// For writes of [`LARGE_BYTES`] and more.
     large: WriteMode,
     buffer: AlignedBuffer,
-    /// For large direct writes to other files.
-    parts: Option<PartsWriter>,
     current: Option<(Path, File)>,
     /// A second handle to the current file, if large writes use another mode.
     current_large: Option<(Path, File)>,
 }
 
 impl JournalFiles {
-    /// Takes the modes of ordinary and of large writes. Spawns a copier thread if all writes are direct.
-    pub(crate) fn start(
-        disk: Arc<RealDisk>,
-        (mode, large): (WriteMode, WriteMode),
-        placement: &Placement,
-        copier: String,
-    ) -> io::Result<Self> {
-        let parts = (mode == WriteMode::Direct).then(|| PartsWriter::start(placement, copier)).transpose()?;
-        Ok(Self { parts, ..Self::new(disk, (mode, large)) })
-    }
-
-    /// Without a copier thread.
+    /// Takes the modes of ordinary and of large writes.
     pub(crate) fn new(disk: Arc<RealDisk>, (mode, large): (WriteMode, WriteMode)) -> Self {
-        Self { disk, mode, large, buffer: AlignedBuffer::default(), parts: None, current: None, current_large: None }
+        Self { disk, mode, large, buffer: AlignedBuffer::default(), current: None, current_large: None }
     }
 
     /// Closes the file, whose writes must have been synced.
@@ -175,9 +126,6 @@ impl JournalFiles {
 
     /// Executes one write.
     pub(crate) fn execute(&mut self, write: &JournalWrite) -> DiskResult<()> {
-        for data in &write.data {
-            self.put_data(data)?;
-        }
         if let Some(next) = &write.open {
             // The previous file may now be removed, and its space is freed only once all handles are closed.
             self.current_large = None;
@@ -224,30 +172,6 @@ impl JournalFiles {
         open(&self.disk, path, mode.flags(), OpenOptions::new().read(!sync))
     }
 
-    /// Appends the data that the journal write refers to, to another file. A direct write shares no block with existing
-    /// data, so concurrent readers cannot have one of its blocks in the page cache.
-    fn put_data(&mut self, data: &DataWrite) -> DiskResult<()> {
-        let is_in_blocks = data.bytes.is_multiple_of(ALIGNMENT) && data.offset.is_multiple_of(ALIGNMENT as u64);
-        let parts = self.parts.as_ref().filter(|_| !data.pieces.is_empty() && is_in_blocks);
-        let Some(parts) = parts else { return retry_open(|| data.execute(&*self.disk)) };
-        let mode = DataWriteMode::of(data);
-        retry_open(|| self.disk.overlay(|overlay| overlay.settle(&data.path)))?;
-        let file = open(&self.disk, &data.path, mode.flags(), OpenOptions::new().create(true))?;
-        let written = if mode == DataWriteMode::InParts {
-            parts.write(&mut self.buffer, data.offset, &data.pieces, data.bytes, |part, offset| {
-                file.write_all_at(part, offset)
-            })
-        } else {
-            file.write_all_at(self.buffer.fill(&data.pieces, data.bytes), data.offset)
-        };
-        written.map_err(|e| error("write", &data.path, &e))?;
-        if mode.syncs() {
-            self.disk.sync_file(&data.path, &file)?;
-            retry_open(|| self.disk.overlay(|overlay| overlay.sync_references(&data.path)))?;
-        }
-        if data.is_new { retry_open(|| self.disk.sync_directory(parent(&data.path))) } else { Ok(()) }
-    }
-
     /// Writes the pieces at `offset`, zero-padded to `len`.
     fn put(
         &mut self,
@@ -283,25 +207,6 @@ mod tests {
         for (stage, errno) in [("open", DiskError::ENOENT), ("sync", DiskError::ENOMEM)] {
             let mut results = vec![Ok(()), Err(failure(stage, errno))];
             assert_eq!(retry_open(|| results.pop().unwrap()), Err(failure(stage, errno)), "it must not be retried");
-        }
-    }
-
-    #[test]
-    fn every_data_write_mode_is_durable() {
-        for (bytes, is_whole) in
-            [(PART_BYTES, true), (PART_BYTES, false), (2 * PART_BYTES, true), (2 * PART_BYTES, false)]
-        {
-            let data = DataWrite {
-                path: "f".into(),
-                offset: 0,
-                pieces: Vec::new(),
-                bytes,
-                is_prefix_durable: is_whole,
-                is_new: false,
-            };
-            let mode = DataWriteMode::of(&data);
-            assert_ne!(mode.flags().contains(DURABLE), mode.syncs(), "{mode:?}: exactly one of O_DSYNC and a sync");
-            assert!(is_whole || mode.syncs(), "{mode:?}: earlier data needs a sync");
         }
     }
 }

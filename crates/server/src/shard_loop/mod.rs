@@ -18,7 +18,6 @@ mod local_sessions;
 #[cfg(test)]
 mod mesh_model;
 mod outbox;
-mod parts;
 mod peers;
 mod secrets;
 mod synced_writers;

@@ -190,7 +190,7 @@ impl WorkerContext {
             }
             JournalKind::Buffered => ("buffered", (WriteMode::Buffered, WriteMode::Buffered)),
         };
-        let files = JournalFiles::start(disk, modes, &placement, format!("shard-{shard}-copy"))?;
+        let files = JournalFiles::new(disk, modes);
         let executor = Arc::new(Mutex::new(JournalExecutor { files, shard, status }));
         let own = executor.clone();
         let worker = Worker::spawn(

@@ -137,7 +137,7 @@ impl Plan {
         if journals.coin() {
             nodes.iter_mut().for_each(|node| node.journal = draw_small_journal(&mut journals));
         }
-        // In three clusters of four, a good part of the writes is staged.
+        // In three clusters of four, a good part of the writes counts as bulk.
         let mut staging = Rng::new(seed ^ 0x0073_7461_6769_6e67);
         if !staging.per_mille(250) {
             nodes.iter_mut().for_each(|node| node.journal.external_min_bytes = staging.magnitude(100..=10_000));

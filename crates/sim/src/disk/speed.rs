@@ -36,8 +36,8 @@ impl DiskSpeed {
 
     /// How long a journal write takes.
     pub fn journal(&self, write: &JournalWrite, rng: &mut Rng) -> Time {
-        let syncs = write.data.len() as u64 + u64::from(write.sync || write.open.is_some());
-        self.spread((1 + write.data.len() as u64) * self.write + syncs * self.sync, rng)
+        let syncs = u64::from(write.sync || write.open.is_some());
+        self.spread(self.write + syncs * self.sync, rng)
     }
 
     /// How long a file operation takes.

@@ -8,7 +8,7 @@ pub const NAME: &str = "journal_writes_are_independent";
 
 /// Checks a new write against its shard's writes in flight.
 pub fn check<'a>(in_flight: impl Iterator<Item = &'a JournalWrite>, write: &JournalWrite) -> Result<(), String> {
-    let is_plain = |one: &JournalWrite| one.sync && one.open.is_none() && one.data.is_empty();
+    let is_plain = |one: &JournalWrite| one.sync && one.open.is_none();
     for (count, other) in (1..).zip(in_flight.filter(|other| other.kind == write.kind)) {
         let follows = other.path == write.path && other.offset + other.bytes as u64 <= write.offset;
         if !follows || !is_plain(other) || !is_plain(write) || count >= JOURNAL_WRITES_MAX {

@@ -169,11 +169,6 @@ impl World {
         self.conditions.contains(&Condition::LoadSpike)
     }
 
-    /// Whether writes outside the journals currently fail.
-    pub(super) fn refuses_files(&self) -> bool {
-        self.conditions.contains(&Condition::RefusedFiles)
-    }
-
     /// Ends all conditions.
     pub(super) fn end_conditions(&mut self) {
         CONDITIONS.into_iter().for_each(|condition| self.condition_ends(condition));

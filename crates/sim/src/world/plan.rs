@@ -154,7 +154,7 @@ fn draw_max_bytes(file_bytes: u64, rng: &mut Rng) -> u64 {
     if rng.per_mille(200) { JournalSettings::default().max_bytes } else { file_bytes * *rng.pick(&[4, 4, 4, 5, 6, 8]) }
 }
 
-/// Usually so small that a good part of the writes is staged ahead of the journal.
+/// Usually so small that a good part of the writes counts as bulk.
 fn draw_external_min_bytes(rng: &mut Rng) -> u64 {
     if rng.per_mille(250) { JournalSettings::default().external_min_bytes } else { rng.magnitude(200..=40_000) }
 }

@@ -17,8 +17,6 @@ use crate::rng::Rng;
 
 /// The disk calls of a journal write to an open file. A crash may occur during any of them, or afterwards.
 const WRITE_CALLS: u64 = 2;
-/// The disk calls for each other file that a journal write includes.
-const DATA_CALLS: u64 = 3;
 /// The approximate disk calls of any other operation.
 const CALLS_MAX: u64 = 7;
 
@@ -57,11 +55,6 @@ impl World {
             self.note_failure(shard, &result);
             if self.node.shards[shard].journal_writes.range((journal, 0)..(journal, offset)).next().is_some() {
                 self.schedule_crash_after_reordering();
-            }
-            if result.as_ref().is_err_and(|error| !error.is_full()) && self.refuses_files() {
-                // The journal write included segment data. That failure stops the journal until the next start.
-                let mut rng = self.rng.fork();
-                self.schedule_operator_kill(&mut rng);
             }
             self.deliver(shard, Input::JournalWritten { journal, offset, result, device_us: None });
             self.check_journals(shard);
@@ -161,11 +154,8 @@ pub(crate) fn tear(disk: &SimDisk, mut torn: Vec<InFlight>, rng: &mut Rng) {
     while !torn.is_empty() {
         let operation = torn.swap_remove(rng.below(torn.len() as u64) as usize);
         let calls = match &operation {
-            InFlight::Journal(write) => {
-                let own = if write.open.is_none() { WRITE_CALLS } else { CALLS_MAX };
-                own + DATA_CALLS * write.data.len() as u64
-            }
-            InFlight::File(_) => CALLS_MAX,
+            InFlight::Journal(write) if write.open.is_none() => WRITE_CALLS,
+            InFlight::Journal(_) | InFlight::File(_) => CALLS_MAX,
         };
         disk.cut_after(rng.within(0..=calls));
         match operation {

@@ -180,7 +180,7 @@ impl Rig {
                 return self.inputs.push_back((to.0.into(), Input::Mesh { from: ShardId(number as u16), frame }));
             }
             Output::Journal(write) => {
-                self.io.syncs += u64::from(write.sync) + write.data.len() as u64;
+                self.io.syncs += u64::from(write.sync);
                 self.io.journal_bytes += write.bytes as u64;
                 Input::JournalWritten {
                     journal: write.kind,

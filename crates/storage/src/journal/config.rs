@@ -23,8 +23,6 @@ pub struct JournalConfig {
     pub max_bytes: u64,
     /// The idle time after a write at which a mark is written.
     pub mark_after_ms: u64,
-    /// Records of at least this size are usually externalized, so their checksums are deferred until that is decided.
-    pub external_min_bytes: u64,
     /// Whether to allocate space only as needed: an incarnation's first file holds one write, and the next is prepared
     /// once that is in use. Files of another size, and all old files on a full disk, are reclaimed regardless of the
     /// limit.
@@ -85,7 +83,6 @@ impl JournalConfig {
             max_write_bytes: Self::DEFAULT_MAX_WRITE_BYTES,
             max_bytes: Self::DEFAULT_MAX_BYTES,
             mark_after_ms: Self::DEFAULT_MARK_AFTER_MS,
-            external_min_bytes: u64::MAX,
             allocates_on_demand: false,
         }
     }

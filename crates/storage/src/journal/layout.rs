@@ -13,21 +13,12 @@ use super::{Draft, RecordKind, Sequence};
 pub(super) struct Pending {
     header: RecordHeader,
     body: Vec<Bytes>,
-    /// Its size as appended, including data that was externalized since.
-    weight: usize,
-    /// Whether the header has the body's checksum already.
-    has_checksum: bool,
 }
 
 impl Pending {
     pub(super) fn new(draft: Draft, body_bytes: u32, sequence: u64, counter: u64) -> Self {
-        Self::without_checksum(draft, body_bytes, sequence, counter).with_checksum()
-    }
-
-    /// Defers the body's checksum until it is known that the body stays in the journal.
-    pub(super) fn without_checksum(draft: Draft, body_bytes: u32, sequence: u64, counter: u64) -> Self {
         let header = RecordHeader {
-            body_crc: 0,
+            body_crc: draft.body.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece)),
             body_bytes,
             kind: draft.kind as u8,
             sequence,
@@ -35,23 +26,7 @@ impl Pending {
             replica: draft.replica,
             counter,
         };
-        Self { header, body: draft.body, weight: record_bytes(body_bytes as usize), has_checksum: false }
-    }
-
-    fn with_checksum(mut self) -> Self {
-        if !std::mem::replace(&mut self.has_checksum, true) {
-            self.header.body_crc = self.body.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece));
-        }
-        self
-    }
-
-    /// The same record, with a body that refers to its external data.
-    pub(super) fn external(self, body: Vec<Bytes>) -> Self {
-        let RecordHeader { sequence, group, replica, counter, .. } = self.header;
-        let bytes = body.iter().map(Bytes::len).sum::<usize>();
-        let bytes = u32::try_from(bytes).expect("a reference is smaller than its data");
-        let draft = Draft { group, replica, kind: RecordKind::ExternalEntry, body };
-        Self { weight: self.weight, ..Self::new(draft, bytes, sequence, counter) }
+        Self { header, body: draft.body }
     }
 
     /// A view of the record's sequence, group, kind and body.
@@ -59,16 +34,6 @@ impl Pending {
         let RecordHeader { sequence, group, kind, .. } = self.header;
         let is_entry = kind == RecordKind::Entry as u8;
         DueRecord { sequence: Sequence(sequence), group, is_entry, body: &self.body }
-    }
-
-    /// Whether its data is external.
-    pub(super) fn is_external(&self) -> bool {
-        self.header.kind == RecordKind::ExternalEntry as u8
-    }
-
-    /// Its charge against the write size and the journal's capacity, including external data.
-    pub(super) fn weight(&self) -> usize {
-        self.weight
     }
 
     /// Its size in a write.
@@ -88,6 +53,15 @@ pub struct DueRecord<'a> {
     pub is_entry: bool,
     /// The body, in the pieces in which it was appended.
     pub body: &'a [Bytes],
+}
+
+/// The records of one write, each with the offset of its body's end.
+pub(super) fn with_ends<'a>(records: impl Iterator<Item = &'a Pending>) -> impl Iterator<Item = (DueRecord<'a>, u64)> {
+    records.scan(WRITE_HEADER_BYTES, |start, record| {
+        let end = *start + RECORD_HEADER_BYTES + record.header.body_bytes as usize;
+        *start += record.bytes();
+        Some((record.as_due(), end as u64))
+    })
 }
 
 /// A write's bytes.
@@ -118,7 +92,6 @@ pub(super) fn lay_out(mut header: WriteHeader, salt: u32, records: Vec<Pending>)
     header.encode(salt, &mut built);
     let mut chain = header.chain;
     for record in records {
-        let record = record.with_checksum();
         let padding_bytes = record.bytes() - RECORD_HEADER_BYTES - record.header.body_bytes as usize;
         chain = record.header.encode(chain, &mut built);
         for piece in record.body {

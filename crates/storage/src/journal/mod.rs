@@ -8,7 +8,6 @@
 //! A journal lives on its shard's thread. Record bodies are opaque here; the consensus crate defines them.
 
 mod config;
-mod external;
 mod files;
 mod format;
 pub mod inspect;
@@ -33,7 +32,7 @@ pub use format::{BLOCK_BYTES, FORMAT_VERSION, RECORD_HEADER_BYTES, WRITE_HEADER_
 pub use layout::DueRecord;
 pub use outcome::{AppendRefused, JournalCounters, Poison};
 pub use recovery::{Cut, Damage, Lost, Position, Recovered, RecoveredRecord, RecoveryError, SuspectGroups, recover};
-pub use write::{DataWrite, JournalWrite, OpenFile};
+pub use write::{JournalWrite, OpenFile};
 pub use writer::JournalWriter;
 
 /// A record's number in its journal: previous + 1, over files and restarts, from 1. 0 stands for "none".
@@ -73,7 +72,8 @@ pub enum RecordKind {
     SnapshotMark = 6,
     /// A checkpoint covers the log up to here.
     CheckpointMark = 7,
-    /// A log entry whose data is in the segments of its partition, written ahead of the record.
+    /// A log entry whose data is in the segments of its partition, written ahead of the record by a release up to
+    /// 0.5.0.
     ExternalEntry = 8,
     /// The replica was removed permanently.
     Removed = 9,

@@ -14,10 +14,9 @@ use lockgate_wire::{GroupId, MonoTime};
 use rustc_hash::FxHashMap;
 
 use self::large::LargeFiles;
-use super::external::{External, Retractable};
 use super::files::{Files, Purpose};
 use super::format::{self, BLOCK_BYTES, FLAG_END, FLAG_MARK, FileHeader, WRITE_HEADER_BYTES, WriteHeader};
-use super::layout::{Layout, Pending, lay_out};
+use super::layout::{DueRecord, Layout, Pending, lay_out, with_ends};
 use super::outcome::{AppendRefused, JournalCounters, Poison};
 use super::recovery::{Current, Free};
 use super::zero_fill::ZeroFill;
@@ -35,10 +34,6 @@ pub(super) struct InFlight {
     end: bool,
     /// The oldest needed file that it declares.
     declares: u64,
-    /// The number of its external records.
-    external: u64,
-    /// Set if it starts with external data.
-    pub(super) retractable: Option<Retractable>,
 }
 
 /// A file with written records that no sync has covered yet (buffered journals).
@@ -73,12 +68,9 @@ pub struct JournalWriter {
     synced: u64,
     pub(super) pending: VecDeque<Pending>,
     pub(super) pending_bytes: usize,
-    pub(super) external: External,
     pub(super) file: Option<Current>,
     /// An earlier incarnation's file to continue in if the disk has no space for a new one.
     last_file: Option<Current>,
-    /// The pending opening of the current file, after the write that was to open it was retracted.
-    pub(super) unopened: Option<OpenFile>,
     next_file: u64,
     free: Option<Free>,
     /// Recycled files, used once the prepared one is taken.
@@ -127,10 +119,8 @@ impl JournalWriter {
             synced: recovered,
             pending: VecDeque::new(),
             pending_bytes: 0,
-            external: External::default(),
             file: position.current,
             last_file: position.last,
-            unopened: None,
             next_file: position.next_file,
             free: position.free,
             spares: Vec::new(),
@@ -171,10 +161,8 @@ impl JournalWriter {
         *counter += 1;
         let sequence = self.next;
         self.next += 1;
-        let is_large = u64::from(body_bytes) >= self.config.external_min_bytes;
-        let make = if is_large { Pending::without_checksum } else { Pending::new };
-        let pending = make(draft, body_bytes, sequence, *counter);
-        self.pending_bytes += pending.weight();
+        let pending = Pending::new(draft, body_bytes, sequence, *counter);
+        self.pending_bytes += pending.bytes();
         self.pending.push_back(pending);
         Ok(Sequence(sequence))
     }
@@ -202,7 +190,7 @@ impl JournalWriter {
         if length > self.write_capacity() || (count == 0 && !end && !mark) {
             return None;
         }
-        let open = if self.fits(length) { self.unopened.take() } else { Some(self.open_file()?) };
+        let open = if self.fits(length) { None } else { Some(self.open_file()?) };
         Some(self.plan(count, end, open))
     }
 
@@ -215,9 +203,7 @@ impl JournalWriter {
 
     /// Whether writes are in flight, and each only appends durable records to a file that is already open.
     pub fn can_overlap(&self) -> bool {
-        let is_plain = |write: &InFlight| {
-            write.sync && write.records > 0 && !write.opened && !write.end && write.retractable.is_none()
-        };
+        let is_plain = |write: &InFlight| write.sync && write.records > 0 && !write.opened && !write.end;
         self.poison.is_none() && self.in_flight.front().is_some_and(is_plain)
     }
 
@@ -235,17 +221,21 @@ impl JournalWriter {
     /// How many records the next write takes, and its bytes with header and padding.
     pub(super) fn due_records(&self) -> (usize, usize) {
         let capacity = self.write_capacity();
-        let (mut weight, mut length) = (WRITE_HEADER_BYTES, WRITE_HEADER_BYTES);
+        let mut length = WRITE_HEADER_BYTES;
         let mut count = 0;
         for record in &self.pending {
-            if weight + record.weight() > capacity && count >= self.external.records() {
+            if length + record.bytes() > capacity {
                 break;
             }
-            weight += record.weight();
             length += record.bytes();
             count += 1;
         }
         (count, length.next_multiple_of(BLOCK_BYTES))
+    }
+
+    /// The records of the next write, which may overlap others, each with the offset of its body's end in that write.
+    pub fn due_with_ends(&self) -> impl Iterator<Item = (DueRecord<'_>, u64)> {
+        with_ends(self.pending.iter().take(self.due_records().0))
     }
 
     /// The largest write that can start. Without a prepared file, that is the rest of the current one.
@@ -259,12 +249,6 @@ impl JournalWriter {
             Some(file) => max.min(file.left() as usize),
             None => 0,
         }
-    }
-
-    /// How many bytes of records fit without the creation of another file, with a margin for headers and padding.
-    pub(super) fn allocated_bytes(&self) -> usize {
-        let left = self.file.as_ref().map_or(0, Current::left).saturating_sub(self.config.max_write_bytes.into());
-        ((left + self.free.as_ref().map_or(0, |free| free.bytes)) / 4 * 3) as usize
     }
 
     pub(super) fn fits(&self, bytes: usize) -> bool {
@@ -303,10 +287,7 @@ impl JournalWriter {
         let end_flag = if end && !self.is_full() { FLAG_END } else { 0 };
         let file = self.file.as_mut().expect("a write is planned only with an open file");
         let records: Vec<Pending> = self.pending.drain(..count).collect();
-        self.pending_bytes -= records.iter().map(Pending::weight).sum::<usize>();
-        let (data, retractable) = self.external.start((file.offset, file.chain), open.as_ref());
-        let external = records.iter().filter(|record| record.is_external()).count() as u64;
-        assert!(self.in_flight.is_empty() || data.is_empty(), "a write with external data overlaps no other");
+        self.pending_bytes -= records.iter().map(Pending::bytes).sum::<usize>();
         let planned = self.in_flight.back().map_or(self.written, |newest| newest.last);
         let header = WriteHeader {
             file_sequence: file.sequence,
@@ -337,31 +318,20 @@ impl JournalWriter {
             sync,
             end,
             declares: header.oldest_file,
-            external,
-            retractable,
         });
         let path = file.path.clone();
-        JournalWrite { kind: self.config.kind, data, path, open, offset, pieces, bytes, sync, last: Sequence(last) }
+        JournalWrite { kind: self.config.kind, path, open, offset, pieces, bytes, sync, last: Sequence(last) }
     }
 
     /// Completes the oldest write. Returns the last record that is now durable (synced journal) or in the page cache
-    /// (buffered journal). An error poisons the journal, except that a write whose external data [hit a full
-    /// disk](Self::is_data_out_of_space) is replanned.
+    /// (buffered journal). An error poisons the journal.
     ///
     /// # Panics
     /// If no write is in flight.
     pub fn finished(&mut self, result: DiskResult<()>, now: MonoTime) -> Result<Sequence, Poison> {
         self.clock = self.clock.max(now);
-        let out_of_space = self.is_data_out_of_space(&result);
         let write = self.in_flight.pop_front().expect("a write that was started is finished once");
-        let data_bytes = write.retractable.as_ref().map_or(0, Retractable::data_bytes);
-        if let Some(retractable) = write.retractable.filter(|_| out_of_space) {
-            self.retract(retractable);
-            return Ok(Sequence(self.written));
-        }
         self.check(result)?;
-        self.counters.external_records += write.external;
-        self.counters.external_bytes += data_bytes;
         self.counters.writes += 1;
         self.counters.records += write.records;
         self.counters.bytes += write.bytes;

@@ -15,7 +15,7 @@
 //! journal record, which refers to it. Such writes start at a block boundary and end with zero *padding* up to the
 //! next, so the only copy of durable data never shares a block with a later write. Version 3 is version 2 for a
 //! replicated partition: the frame was *staged* before it was committed, and only the journal knows whether it is
-//! valid.
+//! valid. Only releases up to 0.5.0 write versions 2 and 3.
 
 use std::ops::Range;
 
@@ -33,9 +33,7 @@ pub(crate) const HEADER_BYTES: usize = 48;
 pub(super) const MIN_FRAME_BYTES: usize = HEADER_BYTES + BATCH_HEADER_BYTES;
 /// The version of a batch that was journaled first.
 pub(super) const VERSION: u8 = 1;
-/// The version of a batch that is written ahead of its journal record.
-pub(super) const VERSION_AHEAD: u8 = 2;
-/// The same for a batch that may never be committed. It is the latest known version.
+/// The version of a batch that may never be committed. It is the latest known version.
 pub(super) const VERSION_STAGED: u8 = 3;
 /// First byte of a batch that its own checksum covers.
 const BATCH_CRC_FROM: usize = 21;

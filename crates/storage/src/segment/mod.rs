@@ -37,14 +37,13 @@ use lockgate_wire::batch::{BatchHeader, HEADER_BYTES};
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
 use crate::disk::{DiskError, Path};
-pub use external::{FrameLocation, WriteAhead};
+pub use external::FrameLocation;
 pub(crate) use frame::{HEADER_BYTES as FRAME_HEADER_BYTES, offsets as frame_offsets};
 pub use open::{Cut, Limit, OpenReport, Survey, sealed_end};
 pub use read::{Parsed, Position};
 pub use retention::Retention;
 pub use scrub::{Damage, Scrub, ScrubPosition, Scrubbed};
 use staging::Stage;
-pub use staging::ToStage;
 use summary::Segment;
 
 /// Default distance of two entries of a segment's index.

@@ -8,6 +8,11 @@ use super::{Maintenance, Segments, index, index_path, log_path};
 use crate::disk::{DiskError, FileOp};
 
 impl Segments {
+    /// Whether all closed segments are durable, as after a start. Sealing them then writes back no data.
+    pub fn closed_are_durable(&self) -> bool {
+        self.closed_segments().all(|segment| segment.durable_bytes == segment.bytes)
+    }
+
     /// Plans to seal the oldest closed, unsealed segment: sync its log, then write the seal. Report the result to
     /// [`Segments::sealed`]; a failed plan must not be retried unchanged. A plan that has not started may be
     /// [cancelled](Segments::cancel_seal). `None` if there is no such segment, or another seal or removal is in flight.

@@ -39,8 +39,8 @@ impl Overlay<'_> {
         self.index(|index| index.require_listed(self.files, parent(path)).map(|()| index.tables.get(stem).cloned()))?
     }
 
-    /// Prepares a change of a log or of its replacement. Call it before writing one without this overlay.
-    pub fn settle(self, path: &str) -> DiskResult<()> {
+    /// Prepares a change of a log or of its replacement.
+    fn settle(self, path: &str) -> DiskResult<()> {
         let log = path.strip_suffix(".new").unwrap_or(path);
         let Some(table) = self.table(log)? else { return Ok(()) };
         let table = &mut *lock(&table);
@@ -130,11 +130,6 @@ impl Overlay<'_> {
             _ => _ = index.unsurveyed.insert(stem.to_owned()),
         })?;
         appended.map(|()| true)
-    }
-
-    /// Completes the sync of a log that was written and synced without this overlay.
-    pub fn sync_references(self, path: &str) -> DiskResult<()> {
-        self.table(path)?.map_or(Ok(()), |table| lock(&table).sync(self.files))
     }
 
     /// Durably copies all of a log's shared frames into it, and drops its references. Fails if a frame is missing.

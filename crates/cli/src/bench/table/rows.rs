@@ -22,7 +22,6 @@ const BATCH_BYTES: usize = 64 * 1024;
 /// How much longer than others many partitions get until they are measured: they make their files first, and the journal its own. From then on
 /// it uses these again, for which partitions are written down all the time.
 const SETTLING: u64 = 15;
-const EXTERNAL_BYTES: &str = "lockgate_journal_external_bytes_total";
 /// How names of segment files end.
 const SEGMENTS: &str = "log";
 
@@ -54,8 +53,7 @@ fn publish_synced(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     let published = produce::measure(&load, &target)?;
     let after = metrics(&target)?;
     let grown = |name: &str| after.value(name) - before.value(name);
-    // What one write of the journal confirms: its own bytes, and those that went straight into a segment ahead of it.
-    let written = grown("lockgate_journal_bytes_total{journal=\"synced\"}") + grown(EXTERNAL_BYTES);
+    let written = grown("lockgate_journal_bytes_total{journal=\"synced\"}");
     let write_bytes = (written / grown("lockgate_journal_writes_total{journal=\"synced\"}").max(1.0)) as usize;
     let against = |size: usize, work: &str| -> Result<(Row, f64), Failure> {
         let failed = || Failure::io("the loop of writes and syncs failed");

@@ -71,7 +71,7 @@ impl Search {
         let mut scan = match log.segments.locate_time(time.0) {
             _ if log.start() < log.local_start() => Scan::new(log.start()),
             Some(position) if position.offset <= log.end() => Scan::at(log, position),
-            // No segment has a late enough timestamp, so only memory remains. Data written ahead does not count yet.
+            // No segment has a late enough timestamp, so only memory remains.
             _ => Scan::new(log.tail_start()),
         };
         scan.isolation = isolation;

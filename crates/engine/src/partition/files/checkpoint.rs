@@ -114,10 +114,6 @@ impl Checkpointer {
         self.entries_since_checkpoint == 0 && self.checkpoint.is_none() && self.error.is_none()
     }
 
-    pub(super) fn is_flushing_all(&self) -> bool {
-        self.full_flush.is_some()
-    }
-
     pub(super) fn error(&self) -> Option<&DiskError> {
         self.error.as_ref()
     }

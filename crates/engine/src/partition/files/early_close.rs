@@ -38,32 +38,3 @@ impl EarlyClose {
         self.flush_to.is_some()
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use lockgate_storage::segment::{Segments, StoredBatch, ToStage};
-    use lockgate_wire::batch::{BatchBuilder, Codec, Record};
-    use lockgate_wire::{LogIndex, PartitionId, Term, TopicId, WallMs};
-
-    use super::*;
-    use crate::recovery::segment_config;
-
-    #[test]
-    fn a_close_waits_for_staged_frames() {
-        let (segments, _) = Segments::create(segment_config(PartitionId { topic: TopicId(1), partition: 0 }, 1 << 20));
-        let (mut log, now) = (Log::new(segments, 0), MonoTime::default());
-        let mut builder = BatchBuilder::new(Codec::None);
-        builder.push(&Record::default()).unwrap();
-        let (index, term, batch) = (LogIndex(2), Term(1), builder.build(None));
-        let batch = StoredBatch { index, term, append_time: WallMs(0), base_offset: Offset(0), count: 1, batch };
-        let _writes = log.segments.stage(&[], &[ToStage { batch, ends_block: true }]);
-        log.segments.staged(true);
-
-        let mut close = EarlyClose { interval_ms: Some(INTERVAL_MS_MIN), ..EarlyClose::default() };
-        assert!(close.run(now, &mut log));
-        assert_eq!(close.closed_at, None);
-        assert!(log.segments.adopt(Offset(1)));
-        assert!(!close.run(now, &mut log));
-        assert_eq!(close.closed_at, Some(now));
-    }
-}

@@ -56,8 +56,6 @@ pub(crate) enum FileEvent {
 /// See the module. Operations run one at a time, in order.
 pub(crate) struct Files {
     background: Background<Done>,
-    /// Whether the directory and the record of the log's start are being created.
-    is_being_created: bool,
     /// When the replica was created empty, if this process created it.
     pub(crate) begun_at: Option<MonoTime>,
     /// The directory is being removed, or is gone, because this replica is being replaced.
@@ -77,7 +75,6 @@ impl Files {
     pub(crate) fn new(id: PartitionId) -> Self {
         Self {
             background: Background::new(FileOwner::Background(id)),
-            is_being_created: false,
             begun_at: None,
             is_clearing: false,
             discard_error: None,
@@ -92,11 +89,6 @@ impl Files {
     /// The error that stalls the partition's file operations, if any.
     pub(crate) fn error(&self) -> Option<&DiskError> {
         self.background.error().or(self.discard_error.as_ref()).or(self.checkpoints.error())
-    }
-
-    /// Whether the marker file of a snapshot transfer is about to be created or removed.
-    pub(crate) fn changes_copying_mark(&self) -> bool {
-        self.background.has(&Done::CopyingMarked)
     }
 
     /// Whether file operations fail for a reason other than a lack of space or other resources.
@@ -119,13 +111,6 @@ impl Files {
         self.background.is_idle()
     }
 
-    /// Whether no planned or requested operation could conflict with a write ahead of the journal.
-    pub(crate) fn leaves_logs_alone(&self) -> bool {
-        let syncs = self.background.syncs_logs() && !self.segments.seals_durable;
-        let is_busy = self.is_being_created || self.checkpoints.is_flushing_all() || syncs;
-        self.may_flush && self.error().is_none() && !is_busy
-    }
-
     /// Whether a file operation of the partition is in flight.
     pub(crate) fn is_writing(&self) -> bool {
         self.background.is_in_flight()
@@ -133,7 +118,7 @@ impl Files {
 
     /// The plan that makes a new partition's directory.
     pub(crate) fn create_directory(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, ops: Vec<FileOp>) {
-        (self.is_being_created, self.begun_at) = (true, Some(env.now.mono));
+        self.begun_at = Some(env.now.mono);
         self.background.plan(ops, Done::Made);
         self.background.run(env, outbox, raft);
     }
@@ -186,13 +171,9 @@ impl Files {
         self.error().filter(|_| self.is_refused())
     }
 
-    /// Plans a flush of applied batches if one is due. `rides_along`: they can wait for the next write-ahead.
-    pub(crate) fn flush(&mut self, env: &Env, log: &mut Log, flushes_all: bool, rides_along: bool) {
-        let how = match flushes_all {
-            true => Flush::All,
-            false if rides_along => Flush::Late,
-            false => Flush::Large,
-        };
+    /// Plans a flush of applied batches if one is due.
+    pub(crate) fn flush(&mut self, env: &Env, log: &mut Log, flushes_all: bool) {
+        let how = if flushes_all { Flush::All } else { Flush::Large };
         let flush = if self.may_flush { log.plan_flush(env.now.mono, how) } else { Vec::new() };
         if !flush.is_empty() {
             self.background.plan(flush, Done::Flushed);
@@ -221,11 +202,10 @@ impl Files {
         self.segments.retain(raft, Queue { queue: &mut self.background, is_disk_full }, replica, log, limits, time)
     }
 
-    /// The next write ahead of the journal syncs closed segments itself, so they are left to it if batches ride along.
-    pub(crate) fn seal(&mut self, env: &Env, raft: &Raft, replica: &Replica, log: &mut Log, rides_along: bool) {
+    pub(crate) fn seal(&mut self, env: &Env, raft: &Raft, replica: &Replica, log: &mut Log) {
         let is_disk_full = self.is_out_of_space();
         let queue = Queue { queue: &mut self.background, is_disk_full };
-        self.segments.seal(env, raft, queue, replica, log, !rides_along);
+        self.segments.seal(env, raft, queue, replica, log);
     }
 
     /// Has everything flushed and checkpointed, so that the journal can release it. False: that is impossible now.
@@ -263,7 +243,7 @@ impl Files {
         self.checkpoints.write_checkpoint(env.now.mono, raft, &mut self.background);
         if self.segments.is_urgent && self.checkpoints.is_idle() && self.background.is_idle() {
             self.segments.is_urgent = log.segments.has_rolled();
-            self.seal(env, raft, replica, log, false);
+            self.seal(env, raft, replica, log);
         }
         // On a full disk, the pass only removes its temporary files, ahead of the writes that need their space.
         if self.is_out_of_space() {
@@ -289,8 +269,7 @@ impl Files {
     ) -> Option<FileEvent> {
         let (done, result) = self.background.finished(env, outbox, raft, result)?;
         match done {
-            Done::Made => self.is_being_created = false,
-            Done::Removed | Done::LogReset => {}
+            Done::Made | Done::Removed | Done::LogReset => {}
             // That was for an earlier transfer. The next one waits for its own marker.
             Done::CopyingMarked if self.background.has(&done) => {}
             Done::CopyingMarked => return Some(FileEvent::Marked),

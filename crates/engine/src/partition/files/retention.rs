@@ -15,8 +15,6 @@ use crate::runtime::{Background, Env, Outbox, Raft};
 /// See the module.
 #[derive(Default)]
 pub(super) struct SegmentLifecycle {
-    /// Whether the seal in flight syncs only data that is already durable, so that its failure loses nothing.
-    pub(super) seals_durable: bool,
     /// Seals skip their delay until no closed segment is left.
     pub(super) is_urgent: bool,
     /// Since when a rolled segment waits for its seal, and what the journal has to make durable first.
@@ -43,13 +41,9 @@ impl SegmentLifecycle {
         (policy, keep_from): (&Retention, Offset),
         time: WallMs,
     ) -> bool {
-        if !may_let_go(log) {
-            return false;
-        }
         let durable = self.durable.follow(raft, replica, log.end());
         // A seal queued behind a write that lacks space would keep retention from freeing any.
         if is_disk_full && queue.take_back(&Done::Sealed) {
-            self.seals_durable = false;
             log.segments.cancel_seal();
         }
 
@@ -58,7 +52,6 @@ impl SegmentLifecycle {
         true
     }
 
-    /// `may_sync`: nothing written ahead of the journal will rely on the closed segments.
     pub(super) fn seal(
         &mut self,
         env: &Env,
@@ -66,19 +59,19 @@ impl SegmentLifecycle {
         Queue { queue, is_disk_full }: Queue<'_>,
         replica: &Replica,
         log: &mut Log,
-        may_sync: bool,
     ) {
         if self.rolled.is_none() && log.segments.has_rolled() {
             self.rolled = Some((env.now.mono, replica.durability.durable_after(raft)));
         }
         if let Some((since, after)) = self.rolled
             && (log.segments.closed_are_durable()
+                // Large batches bypass the page cache, so there is no write-back to wait for.
+                || log.flushed_batch_bytes >= env.node.journal.external_min_bytes
                 || self.is_urgent
                 // Only sealed segments are compacted.
                 || replica.topic().is_some_and(|topic| topic.config.compacts() || Pressure::on(env, topic).is_some())
                 || env.now.mono.ms_since(since) >= env.node.limits.seal_after_ms)
             && raft.journals.buffered.synced_sequence() >= after
-            && may_let_go(log) && (log.segments.closed_are_durable() || may_sync)
             // After a failed segment sync, a successful sync by the seal would prove nothing.
             && !queue.syncs_logs()
             // The seal would queue behind a write that lacks space, and block retention.
@@ -86,7 +79,6 @@ impl SegmentLifecycle {
         {
             self.rolled = None;
             if let Some(ops) = log.segments.next_seal() {
-                self.seals_durable = log.segments.closed_are_durable();
                 queue.plan_once(ops, Done::Sealed);
             }
         }
@@ -100,7 +92,6 @@ impl SegmentLifecycle {
         log: &mut Log,
         result: &DiskResult<()>,
     ) {
-        self.seals_durable = false;
         let had_failed = log.segments.has_failed_sync();
         log.segments.sealed(result.as_ref().copied());
         if log.segments.has_failed_sync() && !had_failed {
@@ -123,9 +114,4 @@ impl SegmentLifecycle {
     pub(super) fn awaits_seal(&self) -> bool {
         self.rolled.is_some()
     }
-}
-
-/// Whether closed segments may be synced or removed: nothing written ahead of the journal relies on their sync.
-fn may_let_go(log: &Log) -> bool {
-    !log.is_relied_on() || log.segments.closed_are_durable()
 }

@@ -285,11 +285,7 @@ impl Replicas {
         self.set_aside.forget(id);
         self.groups.remove(&partition.replica.group);
         raft.host.remove(partition.replica.group);
-        if self.written_ahead.partitions.contains(&id) {
-            self.written_ahead.deleted.push(id);
-        } else {
-            self.deleted.push((id, None));
-        }
+        self.deleted.push((id, None));
     }
 
     /// Removes the files of deleted and replaced replicas once the journal durably records their removal; a restart

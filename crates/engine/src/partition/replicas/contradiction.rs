@@ -94,7 +94,6 @@ pub(crate) fn advance(env: &Env, outbox: &mut Outbox, raft: &mut Raft, replicas:
         replicas.schedule.dirty.insert(*id);
         if !partition.files.checkpoints.save_state(raft, &partition.replica, &partition.state)
             || partition.files.is_writing()
-            || replicas.written_ahead.partitions.contains(id)
         {
             return false;
         }

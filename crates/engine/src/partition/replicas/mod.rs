@@ -10,14 +10,12 @@ mod replacement;
 mod schedule;
 mod table;
 mod usage;
-mod write_ahead;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::movement::Recovery;
 use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::Event;
-use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::{Sequence, SuspectGroups};
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
 use rustc_hash::FxHashMap;
@@ -29,7 +27,6 @@ pub(crate) use self::lease::LeaseWatch;
 use self::schedule::Schedule;
 use self::table::Partitions;
 pub(crate) use self::usage::UsageMeter;
-use self::write_ahead::WrittenAhead;
 use super::Partition;
 use super::snapshot_transfer::TransferScheduler;
 use crate::api::jobs::JobResult;
@@ -68,7 +65,6 @@ pub(crate) struct Replicas {
     departing: BTreeSet<PartitionId>,
     /// The recoveries of the groups here.
     fences: FxHashMap<GroupId, Recovery>,
-    written_ahead: WrittenAhead,
     pub(crate) set_aside: SetAside,
     /// The shortest `fsync = interval` of a topic here.
     pub(crate) sync_interval_ms: Option<u64>,
@@ -344,24 +340,6 @@ impl Replicas {
             }
             None => undescribed(view, id, &Error::new(ErrorKind::Recovering, format!("partition {id} is not open"))),
         }
-    }
-
-    /// Diverts the large shares of the synced journal's next write to their segments.
-    pub(crate) fn write_ahead(&mut self, env: &Env, raft: &mut Raft) {
-        self.written_ahead.divert(env, raft, &mut self.partitions, &self.groups);
-    }
-
-    /// The synced journal's write has ended.
-    pub(crate) fn write_ahead_done(&mut self, env: &Env, raft: &Raft, result: &DiskResult<()>) {
-        let WrittenAhead { partitions, deleted } = std::mem::take(&mut self.written_ahead);
-        let is_full = raft.journals.synced.is_data_out_of_space(result);
-        if result.is_ok() || is_full {
-            partitions
-                .into_iter()
-                .for_each(|id| self.with(id, |partition| partition.log.ahead_done(!is_full, env.now.mono)));
-        }
-        // The journal still has to record their removal.
-        self.deleted.extend(deleted.into_iter().map(|id| (id, None)));
     }
 
     /// A finished journal write has put an entry's batches there.

@@ -72,7 +72,7 @@ impl Replicas {
     /// records a new replica once they are gone, or a restart would take the remains for its files.
     pub(super) fn discard(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, id: PartitionId) -> Option<bool> {
         let old = self.partitions.get_mut(&id)?;
-        if old.files.is_writing() || self.written_ahead.partitions.contains(&id) || self.set_aside.is_busy_with(id) {
+        if old.files.is_writing() || self.set_aside.is_busy_with(id) {
             return None;
         }
         self.schedule.dirty.insert(id);

@@ -3,8 +3,8 @@
 //! The batches are the entry's data, by reference; the stamps are its context. Stamp: base offset u64, append time i64,
 //! record count u32, bytes u32, little endian.
 //!
-//! Batches that went straight into the segments leave in the journal, for each, where it is and its header: what a replay
-//! needs of a batch that the log has. If they were staged, the replica's applied index (u64) precedes the stamps.
+//! Releases up to 0.5.0 wrote large batches straight into the segments. Their entries have only each batch's location
+//! and header. If the batches were staged, the replica's applied index (u64) precedes the stamps.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lockgate_consensus::{Entry, EntryKind};
@@ -56,22 +56,6 @@ pub(crate) struct External {
     pub(crate) place: FrameLocation,
     /// The batch's own header.
     pub(crate) header: Bytes,
-}
-
-/// Context and data for batches that are in the segments.
-pub(crate) fn external(batches: &[External]) -> (Bytes, Bytes) {
-    let mut data = BytesMut::with_capacity(batches.len() * EXTERNAL_BYTES);
-    for batch in batches {
-        batch.place.encode(&mut data);
-        data.put_slice(&batch.header[..HEADER_BYTES]);
-    }
-    (context(EXTERNAL, batches.iter().map(|batch| batch.stamp)), data.freeze())
-}
-
-/// The same for batches that were staged when everything up to `applied` was applied.
-pub(crate) fn staged(applied: LogIndex, batches: &[External]) -> (Bytes, Bytes) {
-    let (context, data) = external(batches);
-    ([&[STAGED][..], &applied.0.to_le_bytes(), &context[1..]].concat().into(), data)
 }
 
 /// The applied index in the context of a staged entry.

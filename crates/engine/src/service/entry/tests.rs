@@ -49,7 +49,9 @@ fn batches_that_are_in_the_segments_leave_their_places_and_headers() {
         header: Bytes::from(vec![n; 300]),
     };
     let batches = [batch(1), batch(2)];
-    let (context, data) = external(&batches);
+    let context = super::context(EXTERNAL, batches.iter().map(|batch| batch.stamp));
+    let place = [5_u64, 4096, 348].map(u64::to_le_bytes).concat();
+    let data = Bytes::from([1, 2].map(|n| [&place[..], &[n, 0, 0, 0], &[n; HEADER_BYTES]].concat()).concat());
     let headers = batches.clone().map(|batch| External { header: batch.header.slice(..HEADER_BYTES), ..batch });
     assert_eq!(decode(context.clone(), data.clone()), Ok(Content::External(headers.to_vec())));
     assert!(decode(context.clone(), data.slice(1..)).is_err());

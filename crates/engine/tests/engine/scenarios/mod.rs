@@ -180,10 +180,6 @@ impl Story {
                 let freed = self.node().metrics(0).journal.files_freed;
                 assert!(freed >= files.parse().expect("a number"), "{freed} files were freed");
             }
-            ["journal", "refers", "to", batches] => {
-                let referred = self.node().metrics(0).journal.external_records;
-                assert_eq!(referred, batches.parse::<u64>().expect("a number"), "batches that went once");
-            }
             ["journal", "damaged", _] => self.turn_a_bit("shards/", line.values()[0]),
             ["segments", "damaged", _] => self.turn_a_bit("partitions/", line.values()[0]),
             ["disk", "full"] => self.node().disk.fail("grow", "", DiskError::ENOSPC),

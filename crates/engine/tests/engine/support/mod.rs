@@ -7,6 +7,7 @@ mod client;
 mod cluster;
 mod disk;
 mod forward;
+mod image;
 mod rig;
 mod store;
 
@@ -29,6 +30,7 @@ pub use client::*;
 pub use cluster::*;
 pub use disk::FaultyDisk;
 pub use forward::ForwardLinks;
+pub use image::image;
 pub use rig::Rig;
 pub use store::Store;
 

@@ -153,14 +153,8 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         "Bytes in completed journal writes, including padding.",
         &[("synced", |p| p.engine.journal.bytes), ("buffered", |p| p.engine.buffered_journal.bytes)],
     ),
-    counter(
-        "lockgate_journal_external_records_total",
-        "Journal records whose data was written directly to segments.",
-        |p| p.engine.journal.external_records,
-    ),
-    counter("lockgate_journal_external_bytes_total", "Bytes written directly to segments, including padding.", |p| {
-        p.engine.journal.external_bytes
-    }),
+    counter("lockgate_journal_external_records_total", "Always 0, since no record bypasses the journal.", |_| 0),
+    counter("lockgate_journal_external_bytes_total", "Always 0, since no data bypasses the journal.", |_| 0),
     journal(
         "lockgate_journal_syncs_total",
         "Journal syncs, with or without a write.",

@@ -3,7 +3,6 @@
 mod crash;
 mod crash_disk;
 mod damage;
-mod external;
 mod files;
 mod format;
 mod large;

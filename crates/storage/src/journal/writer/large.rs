@@ -29,10 +29,9 @@ impl LargeFiles {
 }
 
 impl JournalWriter {
-    /// The size of the next write, if its first record is large. It includes external data, which returns to the
-    /// journal if it hits a full disk.
+    /// The size of the next write, if its first record is large.
     pub(super) fn large_write_bytes(&self) -> Option<usize> {
-        let bytes = WRITE_HEADER_BYTES + self.pending.front()?.weight();
+        let bytes = WRITE_HEADER_BYTES + self.pending.front()?.bytes();
         (bytes > self.config.max_write_bytes as usize).then(|| bytes.next_multiple_of(BLOCK_BYTES))
     }
 

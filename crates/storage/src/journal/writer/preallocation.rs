@@ -65,7 +65,7 @@ impl JournalWriter {
 
     /// Whether the open file has no space for the next record, or for a mark.
     fn is_file_used_up(&self) -> bool {
-        let next = self.pending.front().map_or(0, |record| WRITE_HEADER_BYTES + record.weight());
+        let next = self.pending.front().map_or(0, |record| WRITE_HEADER_BYTES + record.bytes());
         !self.fits(next.max(BLOCK_BYTES))
     }
 

@@ -137,7 +137,7 @@ fn sealed_segments_are_not_scanned_again() {
     assert_eq!(log.segments.synced_end(), log.segments.segments[sealed - 1].end());
     assert_eq!(log.segments.synced_end().offset, last_base);
     // An opened log is durable.
-    log.segments.durable();
+    log.segments.segments.iter_mut().for_each(|segment| segment.durable_bytes = segment.bytes);
     let before = log.segments.segments.clone();
     let report = log.reopen().unwrap();
     assert_eq!((report.sealed, report.scanned), (sealed, 1));

@@ -1,4 +1,4 @@
-//! Frames written ahead of the journal: their placement, the durability of earlier data, and recovery.
+//! Reading and recovering frames that were written ahead of the journal.
 
 use proptest::prelude::*;
 
@@ -6,6 +6,7 @@ use super::*;
 use crate::disk::BLOCK_BYTES;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
+const VERSION_AHEAD: u8 = 2;
 const FIRST: &str = "00000000000000000000.log";
 
 impl Log<MemoryDisk> {
@@ -21,21 +22,48 @@ impl Log<MemoryDisk> {
         batches
     }
 
+    /// Writes frames of these versions as 0.5.0 did, in whole blocks.
+    pub(super) fn write_padded(&mut self, frames: &[(StoredBatch, u8)]) -> Vec<(Offset, FrameLocation)> {
+        let mut places = Vec::new();
+        for (batch, version) in frames {
+            if self.segments.needs_new_segment(batch) {
+                if !places.is_empty() {
+                    self.pad();
+                }
+                self.segments.segments.push_back(summary::Segment::new(batch.base_offset));
+            } else if places.is_empty() {
+                self.pad();
+            }
+            let segment = self.segments.segments.back_mut().unwrap();
+            let header = frame::encode_header(batch, *version);
+            let byte = segment.bytes;
+            let pieces = [Bytes::copy_from_slice(&header), batch.batch.clone()];
+            self.disk.write(&log_path(&self.config.directory, segment.base), byte, &pieces).unwrap();
+            let frame = append::written_frame(batch, append::max_timestamp(batch), *version);
+            segment.add(&frame, self.config.index_interval_bytes);
+            let crc = crate::field::get_u32(&header, 0);
+            places.push((
+                batch.base_offset,
+                FrameLocation { segment: segment.base, byte, bytes: frame.bytes as u64, crc },
+            ));
+        }
+        self.pad();
+        places
+    }
+
+    fn pad(&mut self) {
+        let last = self.segments.segments.back_mut().unwrap();
+        last.pad_to_block();
+        self.disk.truncate(&log_path(&self.config.directory, last.base), last.bytes).unwrap();
+        self.segments.written = Position { segment: last.base, byte: last.bytes, offset: last.end };
+    }
+
     /// Writes batches ahead, after some waiting ones.
     fn ahead(&mut self, waiting: &[usize], sizes: &[usize]) -> Vec<(Offset, FrameLocation)> {
         let all = self.next_batches(&[waiting, sizes].concat());
-        let (waiting, batches) = all.split_at(waiting.len());
-        let ahead = self.segments.append_ahead(&[], waiting, batches);
-        for write in &ahead.writes {
-            assert!(write.offset.is_multiple_of(BLOCK) || write.pieces.is_empty(), "{write:?}");
-            assert_eq!(write.bytes, write.pieces.iter().map(Bytes::len).sum::<usize>());
-            assert!(write.bytes.is_multiple_of(BLOCK_BYTES));
-            write.execute(&self.disk).unwrap();
-        }
-        self.segments.durable();
-        self.segments.written(self.segments.end_offset());
         self.appended.extend_from_slice(&all);
-        batches.iter().map(|batch| batch.base_offset).zip(ahead.places).collect()
+        let versions = waiting.iter().map(|_| frame::VERSION).chain(std::iter::repeat(VERSION_AHEAD));
+        self.write_padded(&Vec::from_iter(all.into_iter().zip(versions))).split_off(waiting.len())
     }
 
     fn survey(&self, limit: Limit) -> Survey {
@@ -65,33 +93,6 @@ fn what_is_written_ahead_shares_no_block_with_anything_else() {
     assert_eq!((report.cut, report.scanned), (None, 1));
     log.assert_whole();
     assert_eq!(log.check(&places), Ok(()));
-}
-
-#[test]
-fn everything_before_it_in_the_log_is_made_durable_with_it() {
-    let mut log = Log::new(config(400, 100));
-    for _ in 0..4 {
-        log.push(1, 150, 1);
-    }
-    let small = log.segments.count();
-    assert!(small > 1);
-    let batches = log.next_batches(&[100]);
-    let ahead = log.segments.append_ahead(&[], &[], &batches);
-    let synced: Vec<_> =
-        ahead.writes.iter().map(|write| (&*write.path, write.is_new, write.is_prefix_durable)).collect();
-    let bases: Vec<String> =
-        log.segments.segments.iter().map(|s| format!("{DIRECTORY}/{:020}.log", s.base.0)).collect();
-    let expected: Vec<_> =
-        bases.iter().map(|path| (path.as_str(), true, bases.len() > small && *path == bases[small])).collect();
-    assert_eq!(synced, expected, "every log, and the one that is written last");
-    ahead.writes.iter().for_each(|write| write.execute(&log.disk).unwrap());
-    log.segments.durable();
-    log.segments.written(log.segments.end_offset());
-    log.appended.extend(batches);
-    // From then on there is nothing else to sync.
-    let batches = log.next_batches(&[100]);
-    let ahead = log.segments.append_ahead(&[], &[], &batches);
-    assert_eq!(ahead.writes.len(), 1, "{:?}", ahead.writes);
 }
 
 #[test]
@@ -161,52 +162,6 @@ fn what_retention_removed_and_what_is_sealed_is_not_missed() {
     assert_eq!(log.check(&places), Ok(()));
     log.reopen().unwrap();
     log.assert_whole();
-}
-
-#[test]
-fn without_room_the_same_bytes_are_appended_later() {
-    let mut log = Log::new(config(9000, 100));
-    log.push(1, 10, 1);
-    let batches = log.next_batches(&[50, 4000, 4000]);
-    let appends = log.segments.append_ahead(&[], &batches[..1], &batches[1..]).into_appends();
-    assert_eq!(appends.len(), 2, "one for each segment");
-    log.run(&appends);
-    log.run(&appends);
-    log.segments.written(log.segments.end_offset());
-    log.appended.extend(batches);
-    log.assert_whole();
-    log.push(1, 10, 1);
-    log.reopen().unwrap();
-    log.assert_whole();
-}
-
-#[test]
-fn appends_under_way_are_made_durable_too_and_may_be_carried_out_before_or_after() {
-    for is_late in [false, true] {
-        let mut log = Log::new(config(1000, 100));
-        let batches = log.next_batches(&[300, 300, 300, 50, 3000]);
-        let appends = log.segments.append(&batches[..3]);
-        assert_eq!(appends.len(), 2);
-        let ahead = log.segments.append_ahead(&appends, &batches[3..4], &batches[4..]);
-        let (first, second) = ahead.writes.split_at(2);
-        assert!(first.iter().zip(&appends).all(|(write, append)| {
-            matches!(append, FileOp::Write { path, offset, pieces } if (path, *offset, pieces) == (&write.path, write.offset, &write.pieces))
-        }));
-        assert!(!second.is_empty());
-        if !is_late {
-            log.run(&appends);
-        }
-        ahead.writes.iter().for_each(|write| write.execute(&log.disk).unwrap());
-        if is_late {
-            log.run(&appends);
-        }
-        log.segments.durable();
-        log.segments.written(log.segments.end_offset());
-        log.appended.extend(batches);
-        log.assert_whole();
-        assert_eq!(log.reopen().unwrap().cut, None);
-        log.assert_whole();
-    }
 }
 
 /// A frame may start with zeros, which must not be skipped as padding.

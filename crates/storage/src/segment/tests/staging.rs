@@ -7,8 +7,8 @@ use super::*;
 #[derive(Clone, Debug)]
 enum Step {
     Append(usize),
-    /// Batch sizes with whether each ends a block, and whether the write finds space.
-    Stage(Vec<(usize, bool)>, bool),
+    /// A start finds staged batches of these sizes.
+    Stage(Vec<usize>),
     Commit(usize),
     /// Keeps so many staged batches.
     Replace(usize),
@@ -16,10 +16,10 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let batches = proptest::collection::vec((0..9_000_usize, any::<bool>()), 1..4);
+    let batches = proptest::collection::vec(0..9_000_usize, 1..8);
     prop_oneof![
         (0..5_000_usize).prop_map(Step::Append),
-        (batches, proptest::bool::weighted(0.8)).prop_map(|(batches, has_room)| Step::Stage(batches, has_room)),
+        batches.prop_map(Step::Stage),
         (1..4_usize).prop_map(Step::Commit),
         (0..3_usize).prop_map(Step::Replace),
         Just(Step::Restart),
@@ -29,20 +29,16 @@ fn step() -> impl Strategy<Value = Step> {
 fn take(log: &mut Log<MemoryDisk>, staged: &mut Vec<StoredBatch>, step: Step) {
     match step {
         Step::Append(size) if staged.is_empty() => log.push(1, size, 1),
-        Step::Append(_) => {}
-        Step::Stage(sizes, has_room) => {
-            let mut end = staged.last().map_or(log.segments.end(), StoredBatch::end);
-            let next = |(size, ends_block)| {
-                let at = LogPoint { index: LogIndex(end.index.0 + 1), term: Term(1), ..end };
-                let batch = batch(at, 2, size, 1);
-                end = batch.end();
-                ToStage { batch, ends_block }
-            };
-            let batches: Vec<ToStage> = sizes.into_iter().map(next).collect();
-            log.segments.stage(&[], &batches).writes.iter().for_each(|write| write.execute(&log.disk).unwrap());
-            log.segments.staged(has_room);
-            staged.extend(batches.into_iter().filter(|_| has_room).map(|one| one.batch));
+        Step::Stage(sizes) if staged.is_empty() => {
+            for size in sizes {
+                let end = log.segments.end();
+                let batch = batch(LogPoint { index: LogIndex(end.index.0 + 1), term: Term(1), ..end }, 2, size, 1);
+                log.write_padded(&[(batch.clone(), frame::VERSION_STAGED)]);
+                staged.push(batch);
+            }
+            take(log, staged, Step::Restart);
         }
+        Step::Append(_) | Step::Stage(_) => {}
         Step::Commit(count) => {
             log.appended.extend(staged.drain(..count.min(staged.len())));
             log.segments.adopt(log.appended.last().map_or(Offset(0), StoredBatch::end_offset));
@@ -84,7 +80,7 @@ proptest! {
 fn retention_keeps_the_segment_that_has_staged_frames() {
     let (mut log, mut staged) = (Log::new(config(30_000, 3_000)), Vec::new());
     take(&mut log, &mut staged, Step::Append(10));
-    take(&mut log, &mut staged, Step::Stage(vec![(10, true)], true));
+    take(&mut log, &mut staged, Step::Stage(vec![10]));
     let policy = Retention { max_age_ms: Some(0), ..Retention::default() };
     log.expire(WallMs(i64::MAX), &policy, None);
     assert_eq!(log.segments.count(), 1);
