@@ -101,6 +101,8 @@ pub const ELEMENT_RANGES: u64 = 1 << 44;
 pub const EMPTY_GROUPS: u64 = 1 << 45;
 /// The ids of a work group's consumers in its log.
 pub const CONSUMER_ROSTERS: u64 = 1 << 46;
+/// The journals' express files, which may have the only copy of confirmed records after a crash.
+pub const EXPRESS_WRITES: u64 = 1 << 47;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -140,6 +142,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | ELEMENT_RANGES
     | EMPTY_GROUPS
     | CONSUMER_ROSTERS
+    | EXPRESS_WRITES
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -201,6 +204,7 @@ pub fn names(features: u64) -> String {
         (ELEMENT_RANGES, "element ranges"),
         (EMPTY_GROUPS, "empty groups"),
         (CONSUMER_ROSTERS, "consumer rosters"),
+        (EXPRESS_WRITES, "express writes"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

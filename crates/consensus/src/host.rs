@@ -253,6 +253,15 @@ impl Host {
         }
     }
 
+    /// Like [`Host::persisted`] for the synced journal, but only for one group's records.
+    pub fn persisted_early(&mut self, group: GroupId, up_to: Sequence) {
+        if let Some(state) = self.groups.get_mut(&group)
+            && state.settle(Confirmed { synced: up_to.max(self.confirmed.synced), ..self.confirmed })
+        {
+            schedule(&mut self.scheduled, state, group);
+        }
+    }
+
     /// Reports that the buffered journal is synced up to a record, which unblocks groups that are leaving it
     /// ([`Host::set_durability`]).
     pub fn buffered_synced(&mut self, up_to: Sequence) {

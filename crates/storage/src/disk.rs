@@ -229,6 +229,15 @@ pub enum FileOp {
         /// The bytes, in order.
         pieces: Vec<Bytes>,
     },
+    /// Overwrites whole blocks of an existing file, durably.
+    Overwrite {
+        /// The file.
+        path: Path,
+        /// Where to start.
+        offset: u64,
+        /// The bytes, in order.
+        pieces: Vec<Bytes>,
+    },
     /// Like [`FileOp::Write`], for frames whose batches a journal file has.
     Share {
         /// The log.
@@ -342,6 +351,11 @@ impl FileOp {
             Self::Read { path, offset, len } => return disk.read(path, *offset, *len),
             Self::Reread { path, offset, len } => return disk.reread(path, *offset, *len),
             Self::Write { path, offset, pieces } => disk.write(path, *offset, pieces)?,
+            Self::Overwrite { path, offset, pieces } => {
+                disk.size(path)?;
+                disk.write(path, *offset, pieces)?;
+                disk.sync(path)?;
+            }
             Self::Share { path, offset, pieces, sources } => disk.share(path, *offset, pieces, sources)?,
             Self::Collect(collection) => return disk.collect(*collection).map(Report::encode),
             Self::FindMissing { path } => {

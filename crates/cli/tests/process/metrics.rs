@@ -169,6 +169,7 @@ const MOVED_UNDER_LOAD: &[(&str, &str)] = &[
     ("lockgate_mesh_frames_waiting", "the shard loop's tests"),
     ("lockgate_file_ops_waiting", "the file workers' tests"),
     ("lockgate_journal_stalled", "the engine's tests"),
+    ("lockgate_journal_express_writes_total", "the test of large batches under kills"),
 ];
 
 const SETTINGS: &[(&str, &str)] = &[

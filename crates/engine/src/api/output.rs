@@ -28,6 +28,8 @@ pub enum Lane {
     Read,
     /// What the journals need (the next file, a sync of the buffered one): one at a time, in the order given.
     Journal,
+    /// The express file, which must not wait for any other: one at a time.
+    Express,
     /// Everything else: one at a time, in the order given.
     Background,
 }

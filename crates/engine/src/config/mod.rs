@@ -189,7 +189,7 @@ pub struct JournalSettings {
     pub allocates_on_demand: bool,
     /// When journal files stay on as the storage of their batches.
     pub sharing: Sharing,
-    /// Whether bulk publishes are paced while the device's bandwidth is the limit.
+    /// Whether small records overtake bulk writes, which are paced while the device's bandwidth is the limit.
     pub is_paced: bool,
 }
 
@@ -202,6 +202,13 @@ pub enum Sharing {
     Always,
     /// Not at all, and existing shared files are evacuated.
     Never,
+}
+
+impl JournalSettings {
+    /// The size up to which a record, a message or a partition's waiting publishes may overtake bulk data.
+    pub(crate) fn small_bytes(&self) -> usize {
+        (self.external_min_bytes / 16) as usize
+    }
 }
 
 impl Default for JournalSettings {

@@ -3,7 +3,7 @@
 //!
 //! While the volume is the limit, two things change. Batches are written once, because their logs
 //! [refer](lockgate_storage::shared) to the journal's files. And writes overlap, up to the granted bytes: further bulk
-//! publishes wait in their partitions, so that a small record does not wait for the whole backlog.
+//! publishes wait in their partitions, so that other records do not wait for the whole backlog.
 
 use std::collections::VecDeque;
 
@@ -14,28 +14,24 @@ use lockgate_wire::MonoTime;
 use super::Env;
 use crate::api::mesh::{DeviceGrant, DeviceUse};
 use crate::config::Sharing;
-use crate::config::limits::DEVICE_REPORT_MS;
+use crate::config::limits::{DEVICE_REPORT_MS, JOURNAL_WRITES_MAX};
 
-/// In parts of `journal.external_min_bytes`: the bytes in flight that keep the volume busy, and the size from which a
-/// write or a partition's waiting publishes count as bulk.
+/// This part of `journal.external_min_bytes` in flight keeps the volume busy.
 const BUSY_PART: u64 = 2;
-const BULK_PART: u64 = 16;
+/// A backlog fills the grant with this many writes, unless they would be below this many times that setting.
+const BACKLOG_WRITES: u64 = 2;
+const WRITE_MIN_FACTOR: u64 = 2;
 
 /// See the module.
 #[derive(Default, Debug)]
 pub(crate) struct Device {
-    /// Oldest first.
-    in_flight: VecDeque<Write>,
+    /// The sizes of the writes, oldest first.
+    in_flight: VecDeque<u64>,
     meter: Meter,
     grant: DeviceGrant,
     is_sharing: bool,
     /// Set while bulk publishes are paced.
     pacing: Option<Pacing>,
-}
-
-#[derive(Debug)]
-struct Write {
-    bytes: u64,
 }
 
 #[derive(Debug)]
@@ -80,20 +76,23 @@ impl Device {
         self.pacing.as_ref().is_none_or(|pacing| pacing.credit_bytes > 0)
     }
 
-    /// Whether a write of this size may join those in flight. Small records keep their group commit: they have one
-    /// write in flight, beside the bulk ones.
+    /// Whether a write of this size may join those in flight. Small records keep their group commit.
     pub(super) fn may_overlap(&self, bytes: u64) -> bool {
-        let bulk_writes = self.in_flight.iter().filter(|write| self.is_bulk(write.bytes)).count();
-        let fits = if self.is_bulk(bytes) {
-            bulk_writes < self.grant.writes && self.in_flight_bytes() < self.grant.bytes
-        } else {
-            bulk_writes == self.in_flight.len()
-        };
-        fits && self.in_flight.len() <= self.grant.writes
+        let bulk_writes = self.in_flight.iter().filter(|bytes| self.is_bulk(**bytes)).count();
+        self.is_bulk(bytes)
+            && bulk_writes < self.grant.writes
+            && self.in_flight.len() < JOURNAL_WRITES_MAX
+            && self.in_flight_bytes() < self.grant.bytes
+    }
+
+    /// The size of the writes into which a backlog is divided, such as that of followers, who need no credit.
+    pub(crate) fn write_bytes(&self, env: &Env) -> usize {
+        let min_bytes = env.node.journal.external_min_bytes.saturating_mul(WRITE_MIN_FACTOR);
+        self.pacing.as_ref().map_or(usize::MAX, |_| (self.grant.bytes / BACKLOG_WRITES).max(min_bytes) as usize)
     }
 
     fn in_flight_bytes(&self) -> u64 {
-        self.in_flight.iter().map(|write| write.bytes).sum()
+        self.in_flight.iter().sum()
     }
 
     pub(crate) fn admitted(&mut self, bytes: usize) {
@@ -110,21 +109,21 @@ impl Device {
     }
 
     pub(crate) fn started(&mut self, write: &JournalWrite) {
-        self.in_flight.push_back(Write { bytes: write.bytes as u64 });
+        self.in_flight.push_back(write.bytes as u64);
     }
 
     /// The oldest write has taken `us`. The journal has `pending_bytes` for the next ones.
     pub(crate) fn finished(&mut self, env: &Env, us: u64, pending_bytes: usize) {
         let now = env.now.mono;
         let settings = &env.node.journal;
-        let bulk_bytes = settings.external_min_bytes / BULK_PART;
+        let bulk_bytes = settings.small_bytes() as u64;
         let was_busy = self.in_flight_bytes() >= settings.external_min_bytes / BUSY_PART;
-        let write = self.in_flight.pop_front().expect("a write that was started is finished once");
+        let bytes = self.in_flight.pop_front().expect("a write that was started is finished once");
         if was_busy {
             self.meter.busy_us += us.min(now.us_since(self.meter.last_end));
         }
-        if write.bytes > bulk_bytes {
-            self.meter.bulk_bytes += write.bytes;
+        if bytes > bulk_bytes {
+            self.meter.bulk_bytes += bytes;
         }
         self.meter.last_end = now;
         self.meter.latency_us = Some(self.meter.latency_us.map_or(us, |latency_us| latency_us.min(us)));
@@ -134,7 +133,7 @@ impl Device {
             && (settings.sharing == Sharing::Always || (settings.sharing == Sharing::Auto && is_limited));
         let unused_bytes = self.grant.bytes.saturating_sub(self.in_flight_bytes() + pending_bytes as u64);
         // Followers' entries may fill the grant, and must not starve this shard's leaders.
-        let earned_bytes = self.pacing.as_ref().map_or(0, |pacing| pacing.credit_bytes) + write.bytes / 2;
+        let earned_bytes = self.pacing.as_ref().map_or(0, |pacing| pacing.credit_bytes) + bytes / 2;
         let credit_bytes = unused_bytes.max(earned_bytes.min(self.grant.bytes / 2));
         self.pacing = (is_limited && settings.is_paced).then_some(Pacing { bulk_bytes, credit_bytes });
     }

@@ -228,6 +228,8 @@ pub(crate) enum FileOwner {
     Prepare(JournalKind),
     /// A write of zeros to the synced journal's next file.
     Fill,
+    /// An operation on the synced journal's express file.
+    Express,
     /// Removal of a journal's oldest file, which is obsolete.
     Remove(JournalKind),
     /// The buffered journal's sync.

@@ -121,8 +121,14 @@ impl Raft {
     }
 
     /// Whether a write of this size has to wait for the end of another.
-    pub(crate) fn is_busy(&self, kind: JournalKind, bytes: usize) -> bool {
+    fn is_busy(&self, kind: JournalKind, bytes: usize) -> bool {
         self.is_writing(kind) && !self.may_overlap(kind, bytes)
+    }
+
+    /// The same for a group's next record, which the express file may take.
+    pub(crate) fn delays(&self, group: GroupId, kind: JournalKind, bytes: usize) -> bool {
+        let express = &self.journals.get(kind).express;
+        self.is_busy(kind, bytes) && !(express.is_idle() && express.serves(group))
     }
 
     /// Whether a write of this size may start beside those in flight.

@@ -312,7 +312,9 @@ impl Leader<'_> {
     /// Whether a proposal can wait for the end of the journal write in flight and still be part of the next one.
     pub(crate) fn can_defer_proposal(&self) -> bool {
         let (raft, kind) = (&self.raft.0, self.replica.journal());
-        raft.is_busy(kind, 0) && raft.journals.get(kind).pending_bytes() == 0
+        let journal = raft.journals.get(kind);
+        raft.delays(self.replica.group, kind, 0)
+            && (journal.pending_bytes() == 0 || journal.express.serves(self.replica.group))
     }
 
     /// Rejects a request for another service, which admission rules out.

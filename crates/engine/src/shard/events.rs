@@ -202,6 +202,7 @@ impl Shard {
             (&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas, &mut self.store.journals);
         match outbox.files.remove(&token) {
             None => outbox.bug("a file operation finished that was never started"),
+            Some(FileOwner::Express) => crate::store::express::finished(env, outbox, raft, replicas, result),
             Some(FileOwner::Fill) => journals.filled(env, outbox, raft, result),
             Some(FileOwner::Prepare(kind)) => journals.prepared(env, outbox, raft, kind, result),
             Some(FileOwner::Remove(kind)) => journals.removed(env, outbox, raft, kind, result),

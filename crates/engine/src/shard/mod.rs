@@ -281,7 +281,7 @@ impl Shard {
             discarded.into_iter().for_each(|id| self.store.scrubber.forget(id));
         }
         self.raft.advance_groups(&mut self.outbox);
-        self.store.journals.start_small_writes(&self.env, &mut self.outbox, &mut self.raft);
+        self.store.journals.start_early_writes(&self.env, &mut self.outbox, &mut self.raft);
         out.append(&mut self.outbox.outputs);
     }
 

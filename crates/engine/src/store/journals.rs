@@ -6,12 +6,12 @@ use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::{JournalKind, JournalWriter};
 use lockgate_wire::MonoTime;
 
-use super::JOURNALS;
 use super::buffered_sync::BufferedSync;
 use super::journal_end::JournalEnd;
 use super::sharing::{Placements, due_entries};
 use super::slow_disk::SlowDisk;
 use super::writes::{Ended, Started, Writes};
+use super::{JOURNALS, express};
 use crate::api::output::{About, EventKind, Lane, Level, Output};
 use crate::assertions::impossible;
 use crate::config::limits::{JOURNAL_SLOW_MS, JOURNAL_STALL_MS};
@@ -61,17 +61,17 @@ impl JournalIo {
     }
 
     /// Starts the next writes before the previous ones are applied, so that the device does not idle.
-    pub(crate) fn start_small_writes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
-        JOURNALS.into_iter().for_each(|kind| self.start_small_write(env, outbox, raft, kind));
+    pub(crate) fn start_early_writes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        express::start(env, outbox, raft);
+        JOURNALS.into_iter().for_each(|kind| self.start_pending(env, outbox, raft, kind));
     }
 
-    fn start_small_write(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
-        if raft.journals.get(kind).pending_bytes() > 0 {
-            self.start_write(env, outbox, raft, kind);
-        }
+    fn start_pending(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
+        while raft.journals.get(kind).pending_bytes() > 0 && self.start_write(env, outbox, raft, kind) {}
     }
 
-    fn start_write(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
+    /// Returns whether a write has started.
+    fn start_write(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) -> bool {
         let now = env.now.mono;
         let is_synced = kind == JournalKind::Synced;
         let pending_bytes = raft.journals.get(kind).pending_bytes();
@@ -82,7 +82,7 @@ impl JournalIo {
         let shares = is_synced && raft.device.is_sharing() && !journal.is_full() && !env.disks.is_short(env);
         let shared = if shares && may_start { due_entries(journal) } else { Vec::new() };
         let write = if overlaps { journal.start_overlapping_write() } else { journal.start_write(now) };
-        let Some(write) = write else { return };
+        let Some(write) = write else { return false };
         let placements = Placements::of(env, journal, &write, shared);
         self.writes[journal_slot(kind)].started(Started { offset: write.offset, at: now, placements });
         if is_synced {
@@ -91,11 +91,13 @@ impl JournalIo {
         }
         raft.writing[journal_slot(kind)].get_or_insert(now);
         outbox.outputs.push(Output::Journal(write));
+        true
     }
 
     /// Starts the next write of each journal, and prepares files ahead of need.
     pub(crate) fn start_writes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, replicas: &mut Replicas) {
         let now = env.now.mono;
+        express::start(env, outbox, raft);
         for kind in JOURNALS {
             // Also called during a write: it tells the journal the time, by which it prepares files.
             self.start_write(env, outbox, raft, kind);
@@ -182,6 +184,7 @@ impl JournalIo {
             if kind == JournalKind::Synced {
                 let pending_bytes = raft.journals.synced.pending_bytes();
                 raft.device.finished(env, device_us.unwrap_or(now.us_since(since)), pending_bytes);
+                raft.journals.synced.target_bytes = raft.device.write_bytes(env);
                 if result.is_ok() && !had_failed {
                     started.placements.announce(env, replicas);
                     self.end.write_is_durable(env, outbox);
@@ -198,10 +201,9 @@ impl JournalIo {
                 self.sync.written(next_sync(env, replicas));
             }
         }
-        // With nothing left to propose, the next write is complete. In a paced journal, bulk publishes can overlap it.
-        let is_paced = kind == JournalKind::Synced && raft.device.is_pacing();
-        if !replicas.has_publishes() || (is_paced && !raft.is_bulk(kind, raft.journals.synced.pending_bytes())) {
-            self.start_small_write(env, outbox, raft, kind);
+        // With nothing left to propose, the next write is complete.
+        if !replicas.has_publishes() {
+            self.start_pending(env, outbox, raft, kind);
         }
     }
 

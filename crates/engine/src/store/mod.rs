@@ -1,6 +1,7 @@
 //! A shard's journals and segment files: writes and syncs, space reclamation, and the scrub.
 
 mod buffered_sync;
+pub(crate) mod express;
 mod extension;
 mod journal_end;
 mod journals;

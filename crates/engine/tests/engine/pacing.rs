@@ -91,3 +91,28 @@ fn a_write_that_ends_early_is_acknowledged_only_if_the_earlier_one_succeeds() {
         assert_eq!(ids.map(|id| node.answer(client, id).unwrap().is_err()), [fails; 2]);
     }
 }
+
+#[test]
+fn a_small_publish_overtakes_a_bulk_write_and_survives_a_crash() {
+    for fails in [false, true] {
+        let mut config = config(1);
+        config.journal.is_paced = true;
+        let mut node = Node::start(FaultyDisk::default(), config);
+        let client = node.connect(0);
+        let topic = node.create_topic(client, "mixed", 2, &[]);
+        if fails {
+            node.disk.fail("sync", "express", DiskError::EROFS);
+        }
+        node.hold_journal = true;
+        node.send_and_run(client, &publish(topic, 0), batch(&[&"x".repeat(70_000)]));
+        let ids = [0, 1, 1].map(|partition| node.send_and_run(client, &publish(topic, partition), batch(&["a"])));
+        assert_eq!(ids.map(|id| node.answer(client, id).map(Result::unwrap).is_some()), [false, !fails, !fails]);
+        if fails {
+            node.release();
+        }
+        let mut node = node.crash().crash();
+        let client = node.connect(0);
+        let counts = [0, 1].map(|partition| node.read_all(client, topic, partition, 0).len());
+        assert_eq!(counts, [if fails { 2 } else { 0 }, 2]);
+    }
+}

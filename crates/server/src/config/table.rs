@@ -399,7 +399,7 @@ pub const SETTINGS: &[Setting] = &[
         "journal.pacing",
         Kind::Plain(Plain::Choice(&["on", "off"])),
         "on",
-        "Whether bulk publishes are paced while the disk's bandwidth is the limit, so that small writes stay quick.",
+        "Whether small records overtake bulk writes, which are paced while the disk's bandwidth is the limit.",
     ),
     setting(
         "limits.connections_per_shard",

@@ -66,6 +66,7 @@ impl<D: Driver> ShardLoop<D> {
                 Output::File { lane, token, op } => match lane {
                     Lane::Read => self.read_lane.push(FileJob { token, op }),
                     Lane::Journal => self.journal_lane.push(FileJob { token, op }),
+                    Lane::Express => self.write_express(FileJob { token, op }),
                     Lane::Background => self.background_lane.push(FileJob { token, op }),
                 },
                 Output::Job(job) => {
@@ -140,6 +141,12 @@ impl<D: Driver> ShardLoop<D> {
         }
         if let Some(writer) = &mut self.buffered {
             writer.write(write);
+        }
+    }
+
+    fn write_express(&mut self, job: FileJob) {
+        if let Some(failure) = self.synced.write_express(&self.context, job) {
+            self.send(self.id, failure);
         }
     }
 

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Path, parent};
-use lockgate_storage::journal::JournalWrite;
+use lockgate_storage::journal::{JournalKind, JournalWrite, Sequence};
 use rustix::fs::OFlags;
 
 use crate::data_dir::LOCK_FILE;
@@ -119,9 +119,10 @@ impl JournalFiles {
         Self { disk, mode, large, buffer: AlignedBuffer::default(), current: None, current_large: None }
     }
 
-    /// Closes the file, whose writes must have been synced.
+    /// Closes the file, whose writes must have been synced, and frees the buffer.
     pub(crate) fn close(&mut self) {
         self.current = None;
+        self.buffer = AlignedBuffer::default();
     }
 
     /// Executes one write.
@@ -151,6 +152,13 @@ impl JournalFiles {
         self.check_exists(&write.path, &file)?;
         *self.held(mode) = Some((write.path.clone(), file));
         Ok(())
+    }
+
+    /// Overwrites whole blocks durably. A failure closes the file.
+    pub(crate) fn overwrite(&mut self, path: Path, offset: u64, pieces: Vec<Bytes>) -> DiskResult<()> {
+        let bytes = pieces.iter().map(Bytes::len).sum();
+        let kind = JournalKind::Synced;
+        self.execute(&JournalWrite { kind, path, open: None, offset, pieces, bytes, sync: true, last: Sequence(0) })
     }
 
     /// Detects that the file, or the whole data directory, was deleted externally. Writes would still succeed, and be

@@ -4,17 +4,20 @@ use std::io;
 
 use lockgate_storage::journal::{JournalKind, JournalWrite};
 
-use super::workers::{Worker, WorkerContext};
+use super::workers::{FileJob, Worker, WorkerContext};
+use crate::disk::error;
+use crate::inbox::Message;
 
 /// See the module.
 pub(super) struct SyncedWriters {
     /// Each with the offset of the write that it executes. A write that overlaps no other always goes to the first.
     threads: Vec<(Worker<JournalWrite>, Option<u64>)>,
+    express: Option<Worker<FileJob>>,
 }
 
 impl SyncedWriters {
     pub(super) fn start(context: &WorkerContext) -> io::Result<Self> {
-        Ok(Self { threads: vec![(context.journal(JournalKind::Synced)?.1, None)] })
+        Ok(Self { threads: vec![(context.journal(JournalKind::Synced)?.1, None)], express: None })
     }
 
     pub(super) fn write(&mut self, context: &WorkerContext, write: JournalWrite) {
@@ -24,6 +27,19 @@ impl SyncedWriters {
         let (thread, offset) = &mut self.threads[at];
         *offset = Some(write.offset);
         thread.push(write);
+    }
+
+    /// Returns the job's failure if its thread cannot start.
+    pub(super) fn write_express(&mut self, context: &WorkerContext, job: FileJob) -> Option<Message> {
+        match self.express.take().map_or_else(|| context.express_writer(), Ok) {
+            Ok(thread) => {
+                self.express.insert(thread).push(job);
+                None
+            }
+            Err(e) => {
+                Some(Message::FileDone { token: job.token, result: Err(error("spawn", "the express writer", &e)) })
+            }
+        }
     }
 
     fn grow(&mut self, context: &WorkerContext) -> io::Result<usize> {
@@ -37,5 +53,6 @@ impl SyncedWriters {
 
     pub(super) fn finish(self) {
         self.threads.into_iter().for_each(|(thread, _)| thread.finish());
+        self.express.into_iter().for_each(Worker::finish);
     }
 }

@@ -207,6 +207,32 @@ impl WorkerContext {
         Ok((executor, worker))
     }
 
+    /// Spawns the thread of the express file.
+    pub(super) fn express_writer(&self) -> io::Result<Worker<FileJob>> {
+        let Self { shard, placement, disk, inbox, synced_mode, .. } = self.clone();
+        let mut files = JournalFiles::new(disk.clone(), (synced_mode, synced_mode));
+        Worker::spawn(
+            (format!("shard-{shard}-express"), &placement),
+            1,
+            inbox.clone(),
+            move |jobs: Receiver<FileJob>| {
+                for FileJob { token, op } in jobs {
+                    let result = match op {
+                        FileOp::Overwrite { path, offset, pieces } => {
+                            files.overwrite(path, offset, pieces).map(|()| Bytes::new())
+                        }
+                        // A cached handle may be that of a file which was deleted.
+                        FileOp::Zero { ref path, .. } => FileOp::Remove { paths: vec![path.clone()] }
+                            .execute(&*disk)
+                            .and_then(|_| op.execute(&*disk)),
+                        _ => unreachable!("the express file is only prepared and overwritten"),
+                    };
+                    inbox.send(Message::FileDone { token, result });
+                }
+            },
+        )
+    }
+
     /// Spawns a further thread for the synced journal.
     pub(super) fn overlapping_writer(&self) -> io::Result<Worker<JournalWrite>> {
         let Self { shard, placement, disk, inbox, status, synced_mode } = self.clone();

@@ -38,6 +38,9 @@ impl Cluster {
         if let FileOp::RemoveDirectory { path } = &op {
             self.check_removal(shard_ref.node, path);
         }
+        if matches!(op, FileOp::Overwrite { .. }) {
+            self.faults.count("express writes");
+        }
         let usual = self.machines[shard_ref.node].speed.file(&op, &mut self.rng);
         let now = self.now;
         let Some(slot) = self.slot(shard_ref) else { return };

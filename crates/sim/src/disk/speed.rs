@@ -47,6 +47,7 @@ impl DiskSpeed {
                 self.read
             }
             FileOp::Write { .. } | FileOp::Share { .. } => self.write,
+            FileOp::Overwrite { .. } => (self.write + self.sync) / 3,
             FileOp::Step(_) | FileOp::Collect(_) => self.read + self.write + self.sync,
             FileOp::Zero { .. } | FileOp::Replace { .. } | FileOp::ReplaceSector { .. } => 3 * (self.write + self.sync),
             FileOp::Sync { .. }

@@ -172,6 +172,9 @@ impl Display for Operation<'_> {
             FileOp::Read { path, offset, len } => write!(f, "read {path} at {offset}, {len} bytes"),
             FileOp::Reread { path, offset, len } => write!(f, "read {path} again at {offset}, {len} bytes"),
             FileOp::Write { path, offset, pieces } => write!(f, "write {path} at {offset}, {} bytes", sum(pieces)),
+            FileOp::Overwrite { path, offset, pieces } => {
+                write!(f, "overwrite {path} at {offset}, {} bytes", sum(pieces))
+            }
             FileOp::Share { path, offset, pieces, .. } => write!(f, "share {path} at {offset}, {} bytes", sum(pieces)),
             FileOp::Replace { path, pieces } => write!(f, "replace {path} by {} bytes", sum(pieces)),
             FileOp::ReplaceSector { path, bytes } => write!(f, "replace {path} by {} bytes", bytes.len()),

@@ -43,7 +43,7 @@ impl World {
                     let task = FileTask { token, op };
                     match lane {
                         Lane::Read => self.start_read(shard, task),
-                        Lane::Journal | Lane::Background => self.start_file(shard, lane, task),
+                        Lane::Journal | Lane::Express | Lane::Background => self.start_file(shard, lane, task),
                     }
                 }
                 Output::Job(job) => {

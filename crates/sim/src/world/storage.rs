@@ -82,6 +82,10 @@ impl World {
         if let Some(FileTask { token, op }) = task {
             let result = op.execute(&self.disk);
             self.note_failure(shard, &result);
+            if matches!(op, FileOp::Overwrite { .. }) {
+                self.faults.count("express writes");
+                self.schedule_crash_after_reordering();
+            }
             if matches!(op, FileOp::Reread { .. }) && result.is_ok() {
                 self.faults.count("scrub reads");
             }

@@ -122,6 +122,11 @@ impl JournalConfig {
         usize::try_from(self.max_bytes / self.file_bytes).unwrap_or(usize::MAX)
     }
 
+    /// The path of its express file, beside its directory.
+    pub(super) fn express_path(&self) -> Path {
+        format!("{}-express", self.directory).into()
+    }
+
     /// The path of a file of this journal.
     pub(super) fn path(&self, name: &str) -> Path {
         format!("{}/{name}", self.directory).into()

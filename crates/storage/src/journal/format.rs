@@ -144,8 +144,13 @@ pub(super) fn salt(identity: &JournalIdentity, kind: JournalKind) -> u32 {
     crc32c::crc32c(&bytes)
 }
 
+/// The same for the express file.
+pub(super) fn express_salt(identity: &JournalIdentity) -> u32 {
+    crc32c::crc32c_append(salt(identity, JournalKind::Synced), b"express")
+}
+
 /// The header of a write. It can be verified without any other write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct WriteHeader {
     pub(super) file_sequence: u64,
     pub(super) epoch: u64,

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use lockgate_wire::GroupId;
 
 use super::format::{BLOCK_BYTES, RECORD_HEADER_BYTES, RecordHeader, WRITE_HEADER_BYTES, WriteHeader, record_bytes};
-use super::{Draft, RecordKind, Sequence};
+use super::{Draft, RecordKind, RecoveredRecord, Sequence};
 
 /// A numbered record that waits for a write.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
-    header: RecordHeader,
+    pub(super) header: RecordHeader,
     body: Vec<Bytes>,
 }
 
@@ -27,6 +27,12 @@ impl Pending {
             counter,
         };
         Self { header, body: draft.body }
+    }
+
+    /// A record that recovery has found in the express file alone.
+    pub(super) fn rescued(RecoveredRecord { sequence, group, replica, kind, counter, body }: RecoveredRecord) -> Self {
+        let body_bytes = body.len() as u32;
+        Self::new(Draft { group, replica, kind, body: vec![body] }, body_bytes, sequence.0, counter)
     }
 
     /// A view of the record's sequence, group, kind and body.

@@ -8,6 +8,7 @@
 //! A journal lives on its shard's thread. Record bodies are opaque here; the consensus crate defines them.
 
 mod config;
+mod express;
 mod files;
 mod format;
 pub mod inspect;
@@ -27,6 +28,7 @@ use bytes::Bytes;
 use lockgate_wire::{GroupId, NodeId, ReplicaId, ShardId, Uid};
 
 pub use config::{ConfigError, JournalConfig};
+pub use express::Express;
 pub use files::Purpose;
 pub use format::{BLOCK_BYTES, FORMAT_VERSION, RECORD_HEADER_BYTES, WRITE_HEADER_BYTES};
 pub use layout::DueRecord;

@@ -6,6 +6,7 @@
 //! [`Damage`].
 
 mod error;
+mod express;
 mod inventory;
 mod repair;
 mod rewrite_last;
@@ -70,6 +71,8 @@ pub struct Position {
     pub(super) next_free: u64,
     /// Each group's last record counter.
     pub(super) counters: BTreeMap<GroupId, u64>,
+    /// The records from `next_sequence` on, which only the express file has. The writer starts with them.
+    pub(super) rescued: Vec<RecoveredRecord>,
 }
 
 /// A prepared file.
@@ -118,6 +121,7 @@ impl Position {
             free: None,
             next_free: 1,
             counters: BTreeMap::new(),
+            rescued: Vec::new(),
         }
     }
 
@@ -235,6 +239,11 @@ pub fn recover(
     } else {
         None
     };
+    let mut rescued = Vec::new();
+    if let Some(file) = express::ExpressFile::read(disk, config)? {
+        rescued = walk.rescue(file.records());
+        file.settle(disk, !rescued.is_empty())?;
+    }
     let is_last = |file: usize| file + 1 == inventory.files.len();
     Ok(Recovered {
         position: Position {
@@ -249,6 +258,7 @@ pub fn recover(
             current,
             last,
             counters: std::mem::take(&mut walk.counters),
+            rescued,
         },
         ended_cleanly: cuts.is_empty() && !is_damaged && walk.end_mark.is_some_and(is_last),
         damages: std::mem::take(&mut walk.damages),

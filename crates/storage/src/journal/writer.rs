@@ -14,6 +14,7 @@ use lockgate_wire::{GroupId, MonoTime};
 use rustc_hash::FxHashMap;
 
 use self::large::LargeFiles;
+use super::express::Express;
 use super::files::{Files, Purpose};
 use super::format::{self, BLOCK_BYTES, FLAG_END, FLAG_MARK, FileHeader, WRITE_HEADER_BYTES, WriteHeader};
 use super::layout::{DueRecord, Layout, Pending, lay_out, with_ends};
@@ -59,7 +60,12 @@ pub struct JournalWriter {
     salt: u32,
     epoch: u64,
     pub(super) files: Files,
-    counters_by_group: FxHashMap<GroupId, u64>,
+    /// Each group's last counter, and a sequence that is durable only when that record is.
+    counters_by_group: FxHashMap<GroupId, (u64, u64)>,
+    /// Copies small records beside bulk writes.
+    pub express: Express,
+    /// A write takes no further record once it has this size.
+    pub target_bytes: usize,
     /// The next record's sequence.
     next: u64,
     /// Everything up to here is in finished writes.
@@ -108,17 +114,21 @@ impl JournalWriter {
     pub fn new(config: JournalConfig, position: Position) -> Self {
         config.validate().expect("recovery validates the same configuration");
         let recovered = position.next_sequence - 1;
+        let pending = VecDeque::from_iter(position.rescued.into_iter().map(Pending::rescued));
+        let last = recovered + pending.len() as u64;
         Self {
+            express: Express::new(&config, recovered, last),
+            target_bytes: usize::MAX,
             salt: format::salt(&config.identity, config.kind),
             files: Files::new(&config, position.files, position.needed, position.gap_in),
             config,
             epoch: position.epoch,
-            counters_by_group: position.counters.into_iter().collect(),
-            next: position.next_sequence,
+            counters_by_group: position.counters.into_iter().map(|(group, counter)| (group, (counter, last))).collect(),
+            next: last + 1,
             written: recovered,
             synced: recovered,
-            pending: VecDeque::new(),
-            pending_bytes: 0,
+            pending_bytes: pending.iter().map(Pending::bytes).sum(),
+            pending,
             file: position.current,
             last_file: position.last,
             next_file: position.next_file,
@@ -157,11 +167,12 @@ impl JournalWriter {
             Ok(fits) if bytes <= limit => fits,
             _ => return Err(AppendRefused::TooLarge { bytes, limit }),
         };
-        let counter = self.counters_by_group.entry(draft.group).or_default();
+        let (counter, previous) = self.counters_by_group.entry(draft.group).or_default();
         *counter += 1;
         let sequence = self.next;
         self.next += 1;
         let pending = Pending::new(draft, body_bytes, sequence, *counter);
+        self.express.appended(&pending, std::mem::replace(previous, sequence), self.clock);
         self.pending_bytes += pending.bytes();
         self.pending.push_back(pending);
         Ok(Sequence(sequence))
@@ -224,7 +235,7 @@ impl JournalWriter {
         let mut length = WRITE_HEADER_BYTES;
         let mut count = 0;
         for record in &self.pending {
-            if length + record.bytes() > capacity {
+            if length + record.bytes() > capacity || (count > 0 && length >= self.target_bytes) {
                 break;
             }
             length += record.bytes();
@@ -288,6 +299,7 @@ impl JournalWriter {
         let file = self.file.as_mut().expect("a write is planned only with an open file");
         let records: Vec<Pending> = self.pending.drain(..count).collect();
         self.pending_bytes -= records.iter().map(Pending::bytes).sum::<usize>();
+        self.express.planned(&records);
         let planned = self.in_flight.back().map_or(self.written, |newest| newest.last);
         let header = WriteHeader {
             file_sequence: file.sequence,
@@ -345,6 +357,7 @@ impl JournalWriter {
         if write.sync {
             self.counters.syncs += 1;
             self.synced = write.last;
+            self.express.synced(write.last, self.clock);
         } else if write.records > 0 || self.files.is_unproven(write.declares) {
             self.note_dirty(Dirty { path: write.path, last: write.last, declares: write.declares });
         }

@@ -208,6 +208,8 @@ pub struct ShardMetrics {
     pub buffered_syncs: Latencies,
     /// Gauge: files of the synced journal.
     pub journal_files: u64,
+    /// Completed writes to the express file.
+    pub express_writes: u64,
     /// Gauge: files of the buffered journal.
     pub buffered_journal_files: u64,
     /// Records that were carried forward in the journals so that older files could go.

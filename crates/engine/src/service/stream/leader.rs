@@ -230,8 +230,9 @@ impl StreamService {
     /// proposed while the write is in flight. Bulk publishes also wait for a paced journal.
     pub(crate) fn waits_for_journal(&self, raft: &Raft, replica: &Replica) -> bool {
         let bytes = self.pipeline.waiting_bytes();
-        let gathers =
-            self.pipeline.has_proposed() && bytes < SHARED_ENTRY_BYTES && raft.is_busy(replica.journal(), bytes);
+        let gathers = self.pipeline.has_proposed()
+            && bytes < SHARED_ENTRY_BYTES
+            && raft.delays(replica.group, replica.journal(), bytes);
         self.pipeline.has_waiting() && (gathers || raft.paces(replica.journal(), bytes))
     }
 

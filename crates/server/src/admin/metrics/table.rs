@@ -153,6 +153,9 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         "Bytes in completed journal writes, including padding.",
         &[("synced", |p| p.engine.journal.bytes), ("buffered", |p| p.engine.buffered_journal.bytes)],
     ),
+    counter("lockgate_journal_express_writes_total", "Writes that let small records overtake bulk writes.", |p| {
+        p.engine.express_writes
+    }),
     counter("lockgate_journal_external_records_total", "Always 0, since no record bypasses the journal.", |_| 0),
     counter("lockgate_journal_external_bytes_total", "Always 0, since no data bypasses the journal.", |_| 0),
     journal(

@@ -121,6 +121,18 @@ pub(in crate::journal) fn records(
     header: &WriteHeader,
     bytes: &Bytes,
 ) -> Result<(Vec<RecoveredRecord>, u32), RecordsFault> {
+    let (found, chain) = records_with_gaps(header, bytes)?;
+    match found.iter().zip(header.first_sequence..header.next_sequence()).find(|(one, due)| one.sequence.0 != *due) {
+        Some((one, due)) => Err(RecordsFault::Contradiction(format!("record {due} says: record {}", one.sequence))),
+        None => Ok((found, chain)),
+    }
+}
+
+/// The same without the check that the records are consecutive.
+pub(super) fn records_with_gaps(
+    header: &WriteHeader,
+    bytes: &Bytes,
+) -> Result<(Vec<RecoveredRecord>, u32), RecordsFault> {
     let broken = |at: u64, what: &str| RecordsFault::Broken(format!("record {at} {what}"));
     let Some(mut rest) = bytes.get(WRITE_HEADER_BYTES..header.length as usize) else {
         return Err(broken(header.first_sequence, "is truncated"));
@@ -133,7 +145,7 @@ pub(in crate::journal) fn records(
         chain = after;
         let end = record_bytes(record.body_bytes as usize);
         let kind = RecordKind::from_code(record.kind);
-        let (Some(kind), true, true) = (kind, record.sequence == sequence, end <= rest.len()) else {
+        let Some(kind) = kind.filter(|_| end <= rest.len()) else {
             let what =
                 format!("record {sequence} says: record {} of kind {}, {end} bytes", record.sequence, record.kind);
             return Err(RecordsFault::Contradiction(what));
@@ -143,7 +155,7 @@ pub(in crate::journal) fn records(
             return Err(broken(sequence, "does not match its body's CRC"));
         }
         found.push(RecoveredRecord {
-            sequence: Sequence(sequence),
+            sequence: Sequence(record.sequence),
             group: record.group,
             replica: record.replica,
             kind,

@@ -15,7 +15,7 @@ use super::error::{Damage, Lost, RecoveryError};
 use super::inventory::{self, FoundFile, Inventory};
 use super::scan::{self, Found};
 use super::{RecoveredRecord, SuspectGroups};
-use crate::disk::Disk;
+use crate::disk::{Disk, Path};
 use crate::journal::format::{BLOCK_BYTES, WriteHeader};
 use crate::journal::{JournalConfig, JournalKind, RecordKind, Sequence};
 
@@ -183,11 +183,11 @@ impl<'a> Walk<'a> {
                     self.restart_at(file);
                     begin = index;
                 } else {
-                    self.damaged(file, 0, out_of_order(&files[index - 1], file), Lost::Nothing);
+                    self.damaged(&file.path, 0, out_of_order(&files[index - 1], file), Lost::Nothing);
                 }
             }
             if let Some((offset, what)) = &file.fault {
-                self.damaged(file, *offset, what.clone(), Lost::Nothing);
+                self.damaged(&file.path, *offset, what.clone(), Lost::Nothing);
             }
             match self.file(inventory, index)? {
                 Next::File => index += 1,
@@ -209,7 +209,7 @@ impl<'a> Walk<'a> {
                 1 => Lost::Nothing,
                 next => Lost::Records(Sequence(1), Sequence(next - 1)),
             };
-            self.damaged(first, 0, what, lost);
+            self.damaged(&first.path, 0, what, lost);
             self.suspects.gap_at_the_front();
         }
         Ok(LogEnd { unsynced: std::mem::take(&mut self.unsynced), tail })
@@ -307,21 +307,7 @@ impl<'a> Walk<'a> {
         header: &WriteHeader,
         records: Vec<RecoveredRecord>,
     ) {
-        for record in &records {
-            let (group, counter) = (record.group, record.counter);
-            let before = self.counters.insert(group, counter);
-            if !self.suspects.record(group, before, counter) {
-                let what = format!(
-                    "record {} is number {counter} of group {group}, which is out of sequence",
-                    record.sequence
-                );
-                self.damaged(file, offset, what, Lost::Nothing);
-            }
-            // A removed replica's records are unneeded, and its successor starts empty.
-            if matches!(record.kind, RecordKind::Accepted | RecordKind::Removed) {
-                self.suspects.accepted(group);
-            }
-        }
+        records.iter().for_each(|record| self.count(&file.path, offset, record));
         self.now_needed(header.oldest_file);
         self.epoch = self.epoch.max(header.epoch);
         self.now_synced(header.synced);
@@ -336,6 +322,45 @@ impl<'a> Walk<'a> {
             last: self.expected - 1,
         });
         records.into_iter().for_each(&mut *self.record);
+    }
+
+    /// Emits the records of the express file that the journal lacks, as if they were its last write, and returns them.
+    ///
+    /// They get the next sequences, which are at most their old ones, and keep their counters. So every later recovery
+    /// takes exactly those that the journal has not got by then, and reaches the same verdict on a group with a gap.
+    pub(super) fn rescue(&mut self, mut found: Vec<(u64, RecoveredRecord)>) -> Vec<RecoveredRecord> {
+        found.retain(|(_, record)| {
+            record.sequence.0 >= self.expected
+                && self.counters.get(&record.group).is_some_and(|last| *last < record.counter)
+        });
+        // The journal's end may be lost, with later records of these groups.
+        if found.iter().all(|(_, record)| self.suspects.is_suspect(record.group)) {
+            return Vec::new();
+        }
+        let path = self.config.express_path();
+        for (sequence, (offset, record)) in (self.expected..).zip(&mut found) {
+            record.sequence = Sequence(sequence);
+            self.count(&path, *offset, record);
+            self.records += 1;
+            self.bytes += record.body.len() as u64;
+            (self.record)(record.clone());
+        }
+        found.into_iter().map(|(_, record)| record).collect()
+    }
+
+    /// Follows the counter of the record's group.
+    fn count(&mut self, file: &Path, offset: u64, record: &RecoveredRecord) {
+        let (group, counter) = (record.group, record.counter);
+        let before = self.counters.insert(group, counter);
+        if !self.suspects.record(group, before, counter) {
+            let what =
+                format!("record {} is number {counter} of group {group}, which is out of sequence", record.sequence);
+            self.damaged(file, offset, what, Lost::Nothing);
+        }
+        // A removed replica's records are unneeded, and its successor starts empty.
+        if matches!(record.kind, RecordKind::Accepted | RecordKind::Removed) {
+            self.suspects.accepted(group);
+        }
     }
 
     fn now_needed(&mut self, oldest_file: u64) {
@@ -442,10 +467,10 @@ impl<'a> Walk<'a> {
             None => Lost::From(Sequence(first)),
         };
         match next_file.filter(|next| resumed.is_none() && !follows(file, next)) {
-            Some(next) => self.damaged(next, 0, out_of_order(file, next), lost),
+            Some(next) => self.damaged(&next.path, 0, out_of_order(file, next), lost),
             None => {
                 let of_the_file = file.fault.as_ref().map_or(String::new(), |(_, fault)| format!(": {fault}"));
-                self.damaged(file, stop.offset, stop.why + &of_the_file, lost);
+                self.damaged(&file.path, stop.offset, stop.why + &of_the_file, lost);
             }
         }
         if lost != Lost::Nothing {
@@ -462,9 +487,9 @@ impl<'a> Walk<'a> {
         self.damages.iter().any(|damage| damage.file == file.path)
     }
 
-    fn damaged(&mut self, file: &FoundFile, offset: u64, what: String, lost: Lost) {
+    fn damaged(&mut self, file: &Path, offset: u64, what: String, lost: Lost) {
         if self.damages.len() < REPORTED_DAMAGES_MAX {
-            self.damages.push(Damage { file: file.path.clone(), offset, what, lost });
+            self.damages.push(Damage { file: file.clone(), offset, what, lost });
         }
     }
 }

@@ -1,0 +1,237 @@
+//! The express file lets small records overtake bulk writes.
+//!
+//! While a synced journal writes in bulk, small records are also copied into a ring of blocks that are only ever
+//! overwritten, which takes one short request to the device. A record is durable once either copy is. The journal still
+//! gets every record in its usual order, so recovery needs the ring only for what a crash has kept from it.
+//!
+//! Two rules keep each group's log whole. A record is copied only if all earlier ones of its group are durable or
+//! precede it in the same write. And a block is reused only once the journal durably has its records.
+//!
+//! Its writes have the journal's format, with another salt, a chain of their own, and gaps in the sequences.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use lockgate_wire::{GroupId, MonoTime};
+use rustc_hash::FxHashMap;
+
+use super::format::{self, BLOCK_BYTES, WRITE_HEADER_BYTES, WriteHeader};
+use super::layout::{Layout, Pending, lay_out};
+use super::{JournalConfig, Sequence};
+use crate::disk::{DiskResult, FileOp, Path};
+
+/// The ring's size, unless the journal's files are smaller.
+pub(super) const FILE_BYTES: u64 = 1 << 20;
+/// The most records of one write, in bytes. A group with more waiting writes in bulk itself.
+const RECORDS_BYTES: usize = 8 * BLOCK_BYTES - WRITE_HEADER_BYTES;
+/// A journal or a group counts as writing in bulk for this long afterwards.
+const BULK_MS: u64 = 100;
+/// A write is bulk if its large records add up to this many times the size of a small one.
+const BULK_FACTOR: usize = 8;
+/// The pause after a failed operation.
+const RETRY_MS: u64 = 10_000;
+
+/// Consecutive records of one group that are neither copied nor durable.
+#[derive(Debug)]
+struct Run {
+    /// The group's last record that only the journal can make durable.
+    after: u64,
+    /// The last record that has joined the run.
+    last: u64,
+    records: VecDeque<Pending>,
+    bytes: usize,
+}
+
+/// The state of the file.
+#[derive(Debug)]
+enum State {
+    /// It has to be filled with zeros first, at this time or later.
+    Unprepared(MonoTime),
+    Preparing,
+    Idle,
+    /// With each group's last record in the write.
+    Writing(Vec<(GroupId, Sequence)>),
+}
+
+/// See the module. It is part of a journal's writer.
+#[derive(Debug)]
+pub struct Express {
+    path: Path,
+    salt: u32,
+    file_bytes: u64,
+    /// The largest record that is copied; `None` if none is.
+    small_bytes: Option<usize>,
+    state: State,
+    /// The journal is durable up to here.
+    synced: u64,
+    /// The last record of the last bulk write.
+    last_bulk: u64,
+    /// When copying ends, once that write has finished.
+    bulk_until: MonoTime,
+    /// The same time for each group whose own records are bulk.
+    bulk_groups: FxHashMap<GroupId, MonoTime>,
+    runs: BTreeMap<GroupId, Run>,
+    /// The position of the next write. Positions grow through the laps of the ring.
+    head: u64,
+    /// The position and the last record of each write that recovery may need, oldest first.
+    needed: VecDeque<(u64, u64)>,
+}
+
+impl Express {
+    /// The records after `synced` and up to `recovered` are durable only in the file, as recovery has found it.
+    pub(super) fn new(config: &JournalConfig, synced: u64, recovered: u64) -> Self {
+        Self {
+            path: config.express_path(),
+            salt: format::express_salt(&config.identity),
+            file_bytes: FILE_BYTES.min(config.file_bytes),
+            small_bytes: None,
+            state: State::Unprepared(MonoTime::default()),
+            synced,
+            last_bulk: 0,
+            bulk_until: MonoTime::default(),
+            bulk_groups: FxHashMap::default(),
+            runs: BTreeMap::new(),
+            head: 0,
+            needed: VecDeque::from_iter((recovered > synced).then_some((0, recovered))),
+        }
+    }
+
+    /// Sets the size of the largest record to copy. `None` copies nothing.
+    pub fn set_small_bytes(&mut self, bytes: Option<usize>) {
+        self.small_bytes = bytes;
+    }
+
+    /// Whether the group's next small record is likely to be copied.
+    pub fn serves(&self, group: GroupId) -> bool {
+        self.small_bytes.is_some() && self.runs.get(&group).is_some_and(|run| run.after <= self.synced)
+    }
+
+    /// Whether a write can start now.
+    pub fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle)
+    }
+
+    /// Takes note of the journal's next record. `previous` is the one before it in its group.
+    pub(super) fn appended(&mut self, record: &Pending, previous: u64, now: MonoTime) {
+        let is_bulk = self.synced < self.last_bulk || now < self.bulk_until;
+        let Some(small_bytes) = self.small_bytes.filter(|_| is_bulk) else { return self.runs.clear() };
+        let header = &record.header;
+        let waiting_bytes = self.runs.get(&header.group).map_or(0, |run| run.bytes);
+        if record.bytes() > small_bytes || waiting_bytes + record.bytes() > RECORDS_BYTES {
+            self.bulk_groups.insert(header.group, now.plus_ms(BULK_MS));
+        }
+        // Recovery ignores a group that the journal does not know, which may have been removed.
+        if header.counter == 1 || self.bulk_groups.get(&header.group).is_some_and(|until| now < *until) {
+            self.runs.remove(&header.group);
+            return;
+        }
+        let new = || Run { after: previous, last: previous, records: VecDeque::new(), bytes: 0 };
+        let run = self.runs.entry(header.group).or_insert_with(new);
+        assert_eq!(run.last, previous, "a run of group {} has no gap", header.group);
+        run.last = header.sequence;
+        run.bytes += record.bytes();
+        run.records.push_back(record.clone());
+    }
+
+    /// The journal has planned a write of these records.
+    pub(super) fn planned(&mut self, records: &[Pending]) {
+        let Some((small_bytes, last)) = self.small_bytes.zip(records.last()) else { return };
+        let large = records.iter().map(Pending::bytes).filter(|bytes| *bytes > small_bytes);
+        if large.sum::<usize>() >= small_bytes.saturating_mul(BULK_FACTOR) {
+            self.last_bulk = last.header.sequence;
+        }
+    }
+
+    /// The journal is durable up to this record.
+    pub(super) fn synced(&mut self, synced: u64, now: MonoTime) {
+        if self.synced < self.last_bulk {
+            self.bulk_until = now.plus_ms(BULK_MS);
+        }
+        self.synced = synced;
+        while self.needed.pop_front_if(|(_, last)| *last <= synced).is_some() {}
+        self.bulk_groups.retain(|_, until| now < *until);
+        self.runs.retain(|_, run| {
+            while let Some(record) = run.records.pop_front_if(|record| record.header.sequence <= synced) {
+                run.bytes -= record.bytes();
+            }
+            run.last > synced
+        });
+    }
+
+    /// The next operation, if one is due. Report its result to [`Self::finished`].
+    pub fn start(&mut self, now: MonoTime) -> Option<FileOp> {
+        self.small_bytes?;
+        match self.state {
+            State::Unprepared(at) if at <= now && self.needed.is_empty() && !self.due().is_empty() => {
+                self.state = State::Preparing;
+                Some(FileOp::Zero { path: self.path.clone(), bytes: self.file_bytes, written: true })
+            }
+            State::Idle => self.start_write(),
+            _ => None,
+        }
+    }
+
+    /// The sizes and groups of the runs that the next write takes. The smallest ones go first.
+    fn due(&self) -> Vec<(usize, GroupId)> {
+        let ready = self.runs.iter().filter(|(_, run)| run.bytes > 0 && run.after <= self.synced);
+        let mut due = Vec::from_iter(ready.map(|(group, run)| (run.bytes, *group)));
+        due.sort_unstable();
+        let mut total = 0;
+        due.retain(|(bytes, _)| {
+            total += bytes;
+            total <= RECORDS_BYTES
+        });
+        due
+    }
+
+    fn start_write(&mut self) -> Option<FileOp> {
+        let due = Some(self.due()).filter(|due| !due.is_empty())?;
+        let length = WRITE_HEADER_BYTES + due.iter().map(|(bytes, _)| bytes).sum::<usize>();
+        let position = self.place(length.next_multiple_of(BLOCK_BYTES) as u64)?;
+        let mut records = Vec::new();
+        let mut copied = Vec::with_capacity(due.len());
+        for (_, group) in due {
+            let run = self.runs.get_mut(&group).expect("a due group has a run");
+            records.extend(run.records.drain(..));
+            run.bytes = 0;
+            copied.push((group, Sequence(run.last)));
+        }
+        let offset = position % self.file_bytes;
+        let header = WriteHeader {
+            // It keeps the records of an earlier lap from completing a torn write.
+            chain: (position / BLOCK_BYTES as u64) as u32,
+            block: (offset / BLOCK_BYTES as u64) as u32,
+            ..WriteHeader::default()
+        };
+        let Layout { pieces, bytes, .. } = lay_out(header, self.salt, records);
+        self.head = position + bytes as u64;
+        self.needed.push_back((position, copied.iter().map(|(_, last)| last.0).fold(0, u64::max)));
+        self.state = State::Writing(copied);
+        Some(FileOp::Overwrite { path: self.path.clone(), offset, pieces })
+    }
+
+    /// The position for a write, which does not wrap around. `None`: the ring is full.
+    fn place(&self, bytes: u64) -> Option<u64> {
+        let fits = self.head % self.file_bytes + bytes <= self.file_bytes;
+        let position = if fits { self.head } else { self.head.next_multiple_of(self.file_bytes) };
+        let oldest = self.needed.front().map_or(position, |(oldest, _)| *oldest);
+        (position + bytes - oldest <= self.file_bytes).then_some(position)
+    }
+
+    /// Completes the operation, and returns the record up to which each of its groups is now durable. After an error,
+    /// records wait for the journal until the file is prepared again.
+    ///
+    /// # Panics
+    /// If no operation is in flight.
+    pub fn finished(&mut self, result: DiskResult<()>, now: MonoTime) -> DiskResult<Vec<(GroupId, Sequence)>> {
+        let copied = match std::mem::replace(&mut self.state, State::Idle) {
+            State::Preparing => Vec::new(),
+            State::Writing(copied) => copied,
+            state => panic!("an operation on the express file ended in the state {state:?}"),
+        };
+        if result.is_err() {
+            self.state = State::Unprepared(now.plus_ms(RETRY_MS));
+            self.runs.clear();
+        }
+        result.map(|()| copied)
+    }
+}

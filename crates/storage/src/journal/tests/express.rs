@@ -1,0 +1,125 @@
+//! Small records that overtake bulk writes.
+
+use proptest::prelude::*;
+
+use super::*;
+
+const SMALL: usize = 1_000;
+const BULK: usize = 9_000;
+
+/// Groups 1 to 3 exist, the express file is ready, and a bulk write of group 1 is in flight.
+fn beside_bulk() -> (Rig, JournalWrite) {
+    let mut rig = Rig::new(JournalKind::Synced);
+    rig.writer.express.set_small_bytes(Some(SMALL));
+    (1..=3).for_each(|group| _ = rig.write_blocks(group, 1));
+    rig.append(1, BULK);
+    let bulk = rig.writer.start_write(rig.now).unwrap();
+    rig.append(2, 10);
+    assert_eq!([copy(&mut rig), copy(&mut rig)], [vec![], vec![2]]);
+    (rig, bulk)
+}
+
+/// Executes the next operation, if there is one, and returns the groups that it confirms.
+fn copy(rig: &mut Rig) -> Vec<u64> {
+    let Some(op) = rig.writer.express.start(rig.now) else { return Vec::new() };
+    let copied = rig.writer.express.finished(op.execute(&rig.disk).map(drop), rig.now).unwrap();
+    copied.into_iter().map(|(group, _)| group.0).collect()
+}
+
+fn count(found: &Found, group: u64) -> usize {
+    found.records.iter().filter(|record| record.group.0 == group).count()
+}
+
+#[test]
+fn a_copied_record_is_recovered_once_however_often_the_process_dies() {
+    let (rig, first) = beside_bulk().0.restart();
+    assert_eq!([1, 2].map(|group| count(&first, group)), [1, 2]);
+    let (mut rig, second) = rig.restart();
+    rig.write();
+    let (rig, third) = rig.restart();
+    assert_eq!([&second.records, &third.records], [&first.records; 2]);
+    assert_eq!(rig.disk.file(&rig.config.express_path()), None);
+}
+
+#[test]
+fn a_record_does_not_overtake_its_own_group() {
+    let (mut rig, bulk) = beside_bulk();
+    [1, 3, 4, 4].into_iter().for_each(|group| _ = rig.append(group, 10));
+    assert_eq!(copy(&mut rig), [3]);
+    rig.writer.finished(bulk.execute(&rig.disk), rig.now).unwrap();
+    assert_eq!(copy(&mut rig), [1]);
+}
+
+#[test]
+fn a_full_ring_waits_for_the_journal() {
+    let (mut rig, bulk) = beside_bulk();
+    let is_copied = |rig: &mut Rig| {
+        rig.append(2, 10);
+        copy(rig) == [2]
+    };
+    assert_eq!((0..20).filter(|_| is_copied(&mut rig)).count() as u64, FILE_BYTES / BLOCK - 1);
+    rig.writer.finished(bulk.execute(&rig.disk), rig.now).unwrap();
+    rig.write();
+    assert!(is_copied(&mut rig));
+    assert_eq!(count(&rig.recover().unwrap(), 2), 23);
+}
+
+#[test]
+fn a_failed_write_keeps_the_earlier_ones_until_the_journal_has_their_records() {
+    let (mut rig, _) = beside_bulk();
+    rig.append(2, 10);
+    rig.writer.express.start(rig.now).unwrap();
+    assert!(rig.writer.express.finished(Err(failure(5)), rig.now).is_err());
+    rig.append(3, 10);
+    assert_eq!((rig.writer.express.start(rig.now.plus_ms(60_000)), rig.writer.poison()), (None, None));
+}
+
+#[test]
+fn a_damaged_write_before_another_of_its_group_makes_only_that_group_suspect() {
+    let (mut rig, _) = beside_bulk();
+    [2, 3].into_iter().for_each(|group| _ = rig.append(group, 10));
+    assert_eq!(copy(&mut rig), [2, 3]);
+    rig.flip(&rig.config.express_path(), 70);
+    let (mut rig, first) = rig.restart();
+    rig.write();
+    for found in [first, rig.recover().unwrap()] {
+        assert_eq!([2, 3].map(|group| found.recovered.suspects.is_suspect(GroupId(group))), [true, false]);
+    }
+}
+
+proptest! {
+    #![proptest_config(cases(200))]
+
+    #[test]
+    fn each_group_recovers_a_prefix_with_everything_confirmed(
+        steps in prop::collection::vec((0..16_u8, 0..3_usize), 1..150),
+    ) {
+        let mut rig = Rig::new(JournalKind::Synced);
+        let mut logs: [Vec<Bytes>; 3] = Default::default();
+        let mut confirmed = [0; 3];
+        for (seed, (step, group)) in (0..).zip(steps) {
+            rig.writer.express.set_small_bytes(Some(SMALL));
+            match step {
+                0..7 => {
+                    let body = Bytes::from(body(seed, if group == 0 { BULK } else { 900 }));
+                    logs[group].push(body.clone());
+                    rig.writer.append(draft(group as u64, body)).unwrap();
+                }
+                7..10 if rig.writer.pending_bytes() > 0 => _ = rig.write(),
+                15 => {
+                    let found;
+                    (rig, found) = rig.restart();
+                    prop_assert_eq!(&found.recovered.damages, &[]);
+                    for (group, log) in logs.iter_mut().enumerate() {
+                        let own = found.records.iter().filter(|record| record.group.0 == group as u64);
+                        let own = Vec::from_iter(own.map(|record| record.body.clone()));
+                        prop_assert!(log.starts_with(&own) && own.len() >= confirmed[group]);
+                        confirmed[group] = own.len();
+                        *log = own;
+                    }
+                }
+                _ => copy(&mut rig).into_iter().for_each(|group| confirmed[group as usize] = logs[group as usize].len()),
+            }
+        }
+    }
+}
