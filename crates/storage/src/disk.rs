@@ -144,6 +144,10 @@ pub trait Disk {
     fn reserve(&self, path: &str, bytes: u64) -> DiskResult<()> {
         write_zeros(self, path, bytes)
     }
+    /// Durably gives this name to a freed shared file of its journal, if there is one of this size.
+    fn take_spare(&self, _path: &str, _bytes: u64) -> DiskResult<bool> {
+        Ok(false)
+    }
     /// Allocates space for a file's holes, without changing its bytes. A copy such as `rsync -S` turns zeros into holes.
     fn fill_holes(&self, _path: &str) -> DiskResult<()> {
         Ok(())
@@ -297,7 +301,7 @@ pub enum FileOp {
         /// Its size.
         bytes: u64,
         /// Whether to write the zeros, so that later synced writes change no file system metadata. Otherwise the space
-        /// is only reserved.
+        /// is only reserved, or a [spare](Disk::take_spare) is taken and [`RECYCLED`] returned.
         written: bool,
     },
     /// Renames a file within its directory, durably, replacing the target.
@@ -340,12 +344,15 @@ pub enum FileOp {
     },
 }
 
+/// The result of a [`FileOp::Zero`] whose file has stale bytes instead.
+pub const RECYCLED: &[u8] = b"recycled";
+
 /// The chunk size for writing zeros. Each chunk of a new journal file is synced separately, so a concurrent journal
 /// write waits for at most one.
 pub(crate) const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 
 impl FileOp {
-    /// Executes the operation. Only reads, searches and the collector return bytes.
+    /// Executes the operation. Most return no bytes.
     pub fn execute(&self, disk: &dyn Disk) -> DiskResult<Bytes> {
         match self {
             Self::Read { path, offset, len } => return disk.read(path, *offset, *len),
@@ -372,6 +379,9 @@ impl FileOp {
             Self::CreateDirectory { path } => disk.create_directory(path)?,
             Self::Replace { path, pieces } => replace(disk, path, pieces)?,
             Self::ReplaceSector { path, bytes } => replace_sector(disk, path, bytes)?,
+            Self::Zero { path, bytes, written: false } if disk.take_spare(path, *bytes)? => {
+                return Ok(Bytes::from_static(RECYCLED));
+            }
             Self::Zero { path, bytes, written } => zero(disk, path, *bytes, *written)?,
             Self::Rename { from, to } => {
                 disk.rename(from, to)?;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use lockgate_consensus::Eligibility;
-use lockgate_storage::disk::DiskResult;
+use lockgate_storage::disk::{DiskResult, RECYCLED};
 use lockgate_storage::journal::{JournalKind, JournalWriter};
 use lockgate_wire::MonoTime;
 
@@ -249,6 +249,9 @@ impl JournalIo {
         }
         if result.as_ref().is_err_and(|error| error.is_full()) {
             raft.shrink_journals();
+        }
+        if result.as_deref() == Ok(RECYCLED) {
+            raft.journals.get_mut(kind).note_recycled();
         }
         raft.journals.get_mut(kind).prepared(result.map(drop));
         if was_full && !raft.journals.get(kind).is_full() {

@@ -56,7 +56,8 @@ impl Store {
         self.reclaimer.run(env, outbox, raft, &mut self.journals, replicas, controller);
         self.journals.start_writes(env, outbox, raft, replicas);
         replicas.remove_deleted(env, outbox, raft);
-        self.collector.run(env, outbox, || env.disks.is_short(env) || is_disk_full(raft, replicas));
+        let is_limited = self.scheduler.is_limited(env.now.mono);
+        self.collector.run(env, outbox, is_limited, || env.disks.is_short(env) || is_disk_full(raft, replicas));
     }
 
     /// `may_scrub`: the shard is ready and not stopping.

@@ -32,6 +32,11 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
+    /// Whether the volume is the limit.
+    pub(super) fn is_limited(&self, now: MonoTime) -> bool {
+        now < self.limited_until
+    }
+
     /// Takes a shard's report, and returns its grant.
     pub(crate) fn grant(
         &mut self,

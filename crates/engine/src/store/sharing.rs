@@ -23,6 +23,8 @@ const COLLECT_EVERY_MS: u64 = 2_000;
 /// The part of the volume that may be dead space in shared files, unless it runs low. Most of it is freed without any
 /// copying, once the remaining neighbours expire too.
 const DEAD_PART: u64 = 16;
+/// While the bandwidth is the limit, as much again and at most this is kept in freed files for the journals.
+const SPARE_BYTES_MAX: u64 = 4 << 30;
 
 /// An entry of the next write, with the offset of its data in that write.
 pub(super) struct DueEntry {
@@ -104,8 +106,8 @@ impl Collector {
             .filter(|_| env.shard == METADATA_SHARD && self.started.is_none() && !env.is_stopping)
     }
 
-    /// `is_short`: the disk is low on space.
-    pub(super) fn run(&mut self, env: &Env, outbox: &mut Outbox, is_short: impl FnOnce() -> bool) {
+    /// `is_limited`: the volume's bandwidth is the limit. `is_short`: it is low on space.
+    pub(super) fn run(&mut self, env: &Env, outbox: &mut Outbox, is_limited: bool, is_short: impl FnOnce() -> bool) {
         if self.deadline(env).is_none_or(|at| at > env.now.mono) {
             return;
         }
@@ -115,7 +117,12 @@ impl Collector {
             _ => Allowance::Bytes(self.capacity_bytes / DEAD_PART),
         };
         let complete = self.has_every_partition.values().filter(|is_complete| **is_complete).count();
-        let collection = Collection { allowance, has_every_partition: complete == usize::from(env.node.shards) };
+        let spare_bytes = match allowance {
+            Allowance::Bytes(bytes) if is_limited => bytes.min(SPARE_BYTES_MAX),
+            _ => 0,
+        };
+        let collection =
+            Collection { allowance, spare_bytes, has_every_partition: complete == usize::from(env.node.shards) };
         self.started = Some(env.now.mono);
         outbox.file(Lane::Background, FileOwner::Collector, FileOp::Collect(collection));
     }

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use lockgate_storage::shared;
 use rustc_hash::FxBuildHasher;
 
 use super::aligned::ALIGNMENT;
@@ -40,7 +41,8 @@ impl ColdReads {
     /// Reads from `file`, whose full path is `location`. `None` leaves the read, and any error, to the page cache.
     pub(super) fn read(&self, file: &File, location: &Path, offset: u64, len: usize) -> Option<Bytes> {
         let is_cold = (MIN_BYTES..=MAX_BYTES).contains(&len)
-            && location.extension().is_some_and(|extension| extension == "log")
+            && (location.extension().is_some_and(|extension| extension == "log")
+                || location.parent().is_some_and(|parent| parent.ends_with(shared::DIRECTORY)))
             && 2 * cached_bytes(file, offset, len)? < len as u64
             && self.is_first(location, offset, len);
         is_cold.then(|| read_direct(location, offset, len)).flatten()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lockgate_storage::disk::{Disk, DiskResult, FileOp};
+use lockgate_storage::disk::{Disk, DiskResult, Entry, FileOp, RECYCLED};
 use lockgate_storage::shared::{Allowance, Collection, JournalFile, Overlaid, SharedId, Source};
 use lockgate_wire::ShardId;
 
@@ -53,7 +53,7 @@ impl Model {
             self.files += 1;
             let id = SharedId { incarnation: 1, shard: ShardId(0), file: self.files };
             let file = Arc::new(JournalFile { id, path: format!("journal/{}", self.files).into() });
-            FileOp::Zero { path: file.path.clone(), bytes: FILE_BYTES, written: true }.execute(&self.disk)?;
+            FileOp::Zero { path: file.path.clone(), bytes: FILE_BYTES, written: false }.execute(&self.disk)?;
             self.journal.push(file);
             self.journal_bytes = 0;
         }
@@ -116,7 +116,8 @@ impl Model {
             9..12 if self.journal.len() > 1 => self.recycle(),
             12..16 => {
                 let allowance = *self.rng.pick(&[Allowance::Bytes(0), Allowance::Bytes(1 << 20), Allowance::NoFiles]);
-                self.disk.collect(Collection { allowance, has_every_partition: self.rng.coin() }).map(drop)
+                let spare_bytes = self.rng.below(4) * FILE_BYTES;
+                self.disk.collect(Collection { allowance, has_every_partition: self.rng.coin(), spare_bytes }).map(drop)
             }
             16..20 if !is_empty => {
                 FileOp::Sync { path }.execute(&self.disk)?;
@@ -187,7 +188,8 @@ impl Model {
             self.recycle().unwrap();
         }
         self.journal_bytes = FILE_BYTES;
-        while self.disk.collect(Collection { allowance, has_every_partition: true }).unwrap().has_more {}
+        while self.disk.collect(Collection { allowance, has_every_partition: true, spare_bytes: 0 }).unwrap().has_more {
+        }
     }
 
     fn own_bytes(&self, log: usize) -> u64 {
@@ -241,7 +243,7 @@ fn a_failed_sync_of_the_collector_is_reported_to_the_writer_and_keeps_the_file()
     model.append(0, true).unwrap();
     model.recycle().unwrap();
     model.disk.fail_sync_after(0);
-    let everything = Collection { allowance: Allowance::NoFiles, has_every_partition: true };
+    let everything = Collection { allowance: Allowance::NoFiles, has_every_partition: true, spare_bytes: 0 };
     assert!(model.disk.collect(everything).is_err() && model.disk.collect(everything).is_err());
     assert!(model.disk.sync(&path(0)).unwrap_err().is_sync());
     assert_eq!(model.disk.count_files("shared"), 1);
@@ -276,7 +278,7 @@ fn absent_references_keep_inherited_files_and_are_named() {
 fn references_without_their_log_stay_until_every_partition_has_opened() {
     let mut model = restarted();
     rename(&model, &path(0), "aside");
-    let held = Collection { allowance: Allowance::NoFiles, has_every_partition: false };
+    let held = Collection { allowance: Allowance::NoFiles, has_every_partition: false, spare_bytes: 0 };
     while model.disk.collect(held).unwrap().has_more {}
     rename(&model, "aside", &path(0));
     model.check(1);
@@ -290,7 +292,7 @@ fn new_files_are_freed_while_inherited_ones_are_held() {
     while !model.journal.is_empty() {
         model.recycle().unwrap();
     }
-    let held = Collection { allowance: Allowance::NoFiles, has_every_partition: false };
+    let held = Collection { allowance: Allowance::NoFiles, has_every_partition: false, spare_bytes: 0 };
     while model.disk.collect(held).unwrap().has_more {}
     assert_eq!(model.disk.count_files("shared"), inherited);
     assert_eq!(model.disk.collect(held).unwrap().held_bytes, inherited * FILE_BYTES);
@@ -345,4 +347,29 @@ fn a_frame_of_a_missing_shared_file_does_not_read_as_padding() {
     rename(&model, "shared/1-0-1", "aside");
     assert_eq!(model.disk.read(&path(0), 0, 49).unwrap(), [&model.logs[0].bytes[..48], &[0]].concat());
     assert_eq!(model.disk.read(&path(0), 40, 4).unwrap(), model.logs[0].bytes[40..44]);
+}
+
+#[test]
+fn a_freed_file_returns_to_its_own_journal_unless_it_has_another_name() {
+    let mut model = Model::new(1);
+    (0..60).for_each(|_| model.append(0, true).unwrap());
+    model.collect(Allowance::Bytes(u64::MAX));
+    let recycling =
+        Collection { allowance: Allowance::NoFiles, has_every_partition: true, spare_bytes: 3 * FILE_BYTES };
+    while model.disk.collect(recycling).unwrap().has_more {}
+    let spares = model.disk.list("shared").unwrap();
+    assert_eq!(spares.len(), 3);
+    let is_recycled = |path: &str| {
+        FileOp::Zero { path: path.into(), bytes: FILE_BYTES, written: false }.execute(&model.disk).unwrap() == RECYCLED
+    };
+    assert_eq!(["partitions/other", "journal/next"].map(is_recycled), [false, true]);
+    for Entry { name, .. } in model.disk.list("shared").unwrap() {
+        model.disk.plain().link(&format!("shared/{name}"), &format!("journal/copy-{name}")).unwrap();
+    }
+    assert!(!is_recycled("journal/third"));
+    model.disk.write("journal/next", 0, &[vec![0xff; FILE_BYTES as usize].into()]).unwrap();
+    model.disk.power_loss();
+    model.check(1);
+    model.collect(Allowance::Bytes(u64::MAX));
+    assert_eq!(model.disk.count_files("shared"), 0);
 }

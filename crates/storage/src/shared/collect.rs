@@ -15,8 +15,8 @@ use super::index::{Index, Usage};
 use super::overlay::COUNTED_RECORDS;
 use super::reference::Reference;
 use super::table::Table;
-use super::{DIRECTORY, Overlay, SharedId, lock};
-use crate::disk::{BLOCK_BYTES, DiskResult, unless_missing};
+use super::{DIRECTORY, Overlay, SharedId, lock, spares};
+use crate::disk::{BLOCK_BYTES, DiskResult};
 use crate::field::get_u64;
 
 /// The most that one step copies, unless a single frame is larger.
@@ -48,12 +48,14 @@ pub struct Collection {
     pub allowance: Allowance,
     /// Recovery has found the files of every partition of this node complete, or the partition has been removed.
     pub has_every_partition: bool,
+    /// The most bytes of freed files to keep for the journals.
+    pub spare_bytes: u64,
 }
 
 /// The state after a step of the collector.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Report {
-    /// The size of the shared files that the journals have released.
+    /// The size of the shared files that the journals have released, including spares.
     pub bytes: u64,
     /// The part that no log refers to, including holes; 0 while that is being counted.
     pub dead_bytes: u64,
@@ -162,18 +164,22 @@ fn choose(index: &Index, allowance: Allowance) -> BTreeSet<SharedId> {
 
 impl Overlay<'_> {
     /// Does a bounded amount of work.
-    pub(super) fn collect(self, Collection { allowance, has_every_partition }: Collection) -> DiskResult<Report> {
+    pub(super) fn collect(
+        self,
+        Collection { allowance, has_every_partition, spare_bytes }: Collection,
+    ) -> DiskResult<Report> {
         let mut pass = lock(&self.shared.pass);
         if has_every_partition {
             self.index(Index::confirm_partitions)?;
         }
+        let had_surplus = spares::remove_surplus(self, spare_bytes)?;
         let is_counted = self.survey()?;
-        if pass.is_none() && is_counted {
+        if pass.is_none() && is_counted && !had_surplus {
             *pass = self.begin(allowance)?;
         }
-        let has_more = pass.is_some() || !is_counted;
+        let has_more = pass.is_some() || !is_counted || had_surplus;
         if let Some(mut running) = pass.take() {
-            match self.advance(&mut running) {
+            match self.advance(&mut running, spare_bytes) {
                 Ok(is_done) => *pass = (!is_done).then_some(running),
                 // Another file would leave one more partial copy.
                 Err(error) if error.is_full() => return Err(error),
@@ -187,11 +193,12 @@ impl Overlay<'_> {
             }
         }
         self.index(|index| Report {
-            bytes: released(index).map(|(_, usage)| usage.bytes).sum(),
+            bytes: released(index).map(|(_, usage)| usage.bytes).sum::<u64>() + index.spares.bytes(),
             dead_bytes: collectable(index)
                 .filter(|_| is_counted)
                 .map(|(_, usage)| usage.bytes.saturating_sub(usage.live_bytes))
-                .sum(),
+                .sum::<u64>()
+                + index.spares.bytes(),
             held_bytes: index.files.values().filter(|usage| index.is_held(usage)).map(|usage| usage.bytes).sum(),
             has_more,
         })
@@ -250,7 +257,7 @@ impl Overlay<'_> {
     }
 
     /// Returns whether the pass is complete.
-    fn advance(self, pass: &mut Pass) -> DiskResult<bool> {
+    fn advance(self, pass: &mut Pass, spare_bytes: u64) -> DiskResult<bool> {
         let mut searched = 0;
         while let Some(stem) = pass.logs.front() {
             if let Some(table) = self.index(|index| index.tables.get(stem).cloned())? {
@@ -271,10 +278,7 @@ impl Overlay<'_> {
         if let Some((id, trim)) = pass.files.first().zip(pass.trim.as_mut()) {
             return self.punch_holes(*id, trim);
         }
-        for id in &pass.files {
-            unless_missing(self.files.remove(&id.path()))?;
-            self.index(|index| index.files.remove(id))?;
-        }
+        pass.files.iter().try_for_each(|id| spares::free(self, *id, spare_bytes))?;
         self.files.sync_directory(DIRECTORY)?;
         Ok(true)
     }
@@ -282,6 +286,7 @@ impl Overlay<'_> {
     /// Returns whether the file has all its holes.
     fn punch_holes(self, id: SharedId, trim: &mut Trim) -> DiskResult<bool> {
         let (path, file_bytes) = (id.path(), self.index(|index| index.files[&id].bytes)?);
+        self.index(|index| index.files.get_mut(&id).map(|usage| usage.journal = None))?;
         let holes = std::iter::from_fn(|| trim.next_hole(file_bytes)).filter(|hole| !hole.is_empty());
         let holes = Vec::from_iter(holes.take(HOLES));
         for hole in &holes {
@@ -328,7 +333,8 @@ impl Overlay<'_> {
             fits && wanted(one)
         })?;
         let references = Vec::from_iter(records.iter().map(|(_, reference)| *reference));
-        let frames = self.shared_frames(&references, |files, path, at, len| files.read(path, at, len))?;
+        let frames =
+            self.shared_frames(&references, &(0..u64::MAX), |files, path, at, len| files.read(path, at, len))?;
         for run in frames.chunk_by(|one, next| one.0.end() == next.0.position) {
             let pieces = run.iter().flat_map(|(one, batch)| [Bytes::copy_from_slice(&one.header), batch.clone()]);
             self.files.write(&table.log(), run[0].0.position, &Vec::from_iter(pieces))?;

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use super::reference::{BYTES, Reference};
+use super::spares::Spares;
 use super::table::{MARKER_SUFFIX, SUFFIX, SWAP_SUFFIX, Table};
 use super::{DIRECTORY, PARTITIONS_DIRECTORY, SharedId};
-use crate::disk::{Disk, DiskResult, Entry};
+use crate::disk::{Disk, DiskResult, Entry, Path};
 
 /// A shared file.
 #[derive(Default, Debug)]
@@ -21,6 +22,8 @@ pub(super) struct Usage {
     pub(super) is_released: bool,
     /// An earlier process has shared it.
     pub(super) is_inherited: bool,
+    /// The directory of its journal, if that may reuse it.
+    pub(super) journal: Option<Path>,
     /// It gets no new references.
     pub(super) is_closed: bool,
     /// How often its evacuation has failed.
@@ -41,6 +44,7 @@ pub(super) struct Index {
     /// The partition directories that could not be listed.
     pub(super) unlisted: BTreeSet<String>,
     pub(super) files: BTreeMap<SharedId, Usage>,
+    pub(super) spares: Spares,
     /// See [`Collection::has_every_partition`](super::Collection::has_every_partition).
     has_every_partition: bool,
     /// This process has made [`DIRECTORY`] durable.
@@ -54,7 +58,9 @@ impl Index {
         let usage = |Entry { name, bytes, .. }| {
             Some((SharedId::parse(&name)?, Usage { bytes, is_inherited: true, is_closed: true, ..Usage::default() }))
         };
-        index.files.extend(list(files, DIRECTORY)?.into_iter().filter_map(usage));
+        let entries = list(files, DIRECTORY)?;
+        index.spares = Spares::inherited(&entries);
+        index.files.extend(entries.into_iter().filter_map(usage));
         for partition in list(files, PARTITIONS_DIRECTORY)?.into_iter().filter(|entry| entry.is_directory) {
             let directory = format!("{PARTITIONS_DIRECTORY}/{}", partition.name);
             match list(files, &directory) {

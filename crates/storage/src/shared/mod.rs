@@ -16,6 +16,7 @@ mod missing;
 mod overlay;
 mod read;
 mod reference;
+mod spares;
 mod table;
 
 use std::fmt;

@@ -88,7 +88,8 @@ impl Overlay<'_> {
         let is_linked = self.files.link(path, &id.path()).is_ok();
         let Ok(bytes) = self.files.size(&id.path()) else { return Ok(false) };
         let is_closed = !is_linked || self.files.sync_directory(DIRECTORY).is_err();
-        self.index(|index| index.files.insert(*id, Usage { bytes, is_closed, ..Usage::default() }))?;
+        let journal = (!is_closed).then(|| parent(path).into());
+        self.index(|index| index.files.insert(*id, Usage { bytes, is_closed, journal, ..Usage::default() }))?;
         Ok(!is_closed)
     }
 
@@ -312,6 +313,10 @@ impl<T: Overlaid> Disk for T {
 
     fn reserve(&self, path: &str, bytes: u64) -> DiskResult<()> {
         self.plain().reserve(path, bytes)
+    }
+
+    fn take_spare(&self, path: &str, bytes: u64) -> DiskResult<bool> {
+        self.overlay(|overlay| super::spares::take(overlay, path, bytes))
     }
 
     fn fill_holes(&self, path: &str) -> DiskResult<()> {

@@ -14,6 +14,8 @@ const GAP_BYTES: u64 = 4096;
 /// Reads are rounded to this, so that the requests per second of a cloud volume reach its bandwidth. The other bytes
 /// belong to other partitions, whose readers usually follow.
 const PREFETCH_BYTES: u64 = 64 << 10;
+/// A run of this size is not prefetched, so that its read can bypass the page cache.
+const LARGE_RUN_BYTES: u64 = 256 << 10;
 
 /// [`Disk::read`] or [`Disk::reread`].
 pub(super) type Reader = fn(&dyn Disk, &str, u64, usize) -> DiskResult<Bytes>;
@@ -26,10 +28,11 @@ fn runs(references: &[Reference]) -> impl Iterator<Item = &[Reference]> {
     })
 }
 
-/// What a run takes of its shared file.
-fn extent(run: &[Reference]) -> Range<u64> {
-    let last = &run[run.len() - 1];
-    run[0].offset..last.offset + last.batch_bytes()
+/// The part of a reference's shared file that a window of its log needs.
+fn needed(reference: &Reference, window: &Range<u64>) -> Range<u64> {
+    let batch_position = reference.position + FRAME_HEADER_BYTES as u64;
+    let offset = |at: u64| reference.offset + at.saturating_sub(batch_position).min(reference.batch_bytes());
+    offset(window.start)..offset(window.end)
 }
 
 /// Writes the references' headers into the log's bytes from `offset` on. The hole of a frame whose shared file is missing
@@ -60,7 +63,7 @@ impl Overlay<'_> {
         let Some(end) = end else { return reader(self.files, path, offset, len) };
         let references = Vec::from_iter(references.into_iter().map(|(_, reference)| reference));
         // The log is read afterwards: if the collector has just removed a file, it has the frames by then.
-        let frames = self.shared_frames(&references, reader)?;
+        let frames = self.shared_frames(&references, &(offset..end), reader)?;
         let mut out = Vec::with_capacity((end - offset) as usize);
         let fill = |out: &mut Vec<u8>, until: u64| -> DiskResult<()> {
             let at = offset + out.len() as u64;
@@ -71,7 +74,7 @@ impl Overlay<'_> {
             Ok(())
         };
         for (reference, batch) in &frames {
-            let batch_position = reference.position + FRAME_HEADER_BYTES as u64;
+            let batch_position = offset.max(reference.position + FRAME_HEADER_BYTES as u64);
             for (position, piece) in [(reference.position, &reference.header[..]), (batch_position, &batch[..])] {
                 fill(&mut out, position.min(end))?;
                 let [from, to] = [offset + out.len() as u64, end].map(|at| at.saturating_sub(position) as usize);
@@ -85,26 +88,36 @@ impl Overlay<'_> {
         Ok(out.into())
     }
 
-    /// The batches of those references that still apply.
-    pub(super) fn shared_frames(self, references: &[Reference], reader: Reader) -> DiskResult<Vec<(Reference, Bytes)>> {
-        let exists = |run: &&[Reference]| self.index(|index| index.files.contains_key(&run[0].file)).unwrap_or(true);
-        let runs = Vec::from_iter(runs(references).filter(exists));
+    /// The batches of those references that still apply, as far as they are within a window of the log.
+    pub(super) fn shared_frames(
+        self,
+        references: &[Reference],
+        window: &Range<u64>,
+        reader: Reader,
+    ) -> DiskResult<Vec<(Reference, Bytes)>> {
+        let exists = |run: &[Reference]| self.index(|index| index.files.contains_key(&run[0].file)).unwrap_or(true);
+        let extent = |run: &[Reference]| needed(&run[0], window).start..needed(&run[run.len() - 1], window).end;
+        let runs = Vec::from_iter(runs(references).filter(|run| exists(run)));
         // The device then works on all of them at once.
         for run in runs.iter().filter(|_| runs.len() > 1) {
             let Range { start, end } = extent(run);
-            self.files
-                .prefetch(&run[0].file.path(), start - start % PREFETCH_BYTES..end.next_multiple_of(PREFETCH_BYTES));
+            if end - start < LARGE_RUN_BYTES {
+                let rounded = start - start % PREFETCH_BYTES..(end + 1).next_multiple_of(PREFETCH_BYTES);
+                self.files.prefetch(&run[0].file.path(), rounded);
+            }
         }
         let mut frames = Vec::with_capacity(references.len());
         for run in runs {
             let Range { start, end } = extent(run);
             let bytes = match reader(self.files, &run[0].file.path(), start, (end - start) as usize) {
                 Err(error) if error.is_missing() => continue,
+                // A journal may have overwritten it during the read.
+                _ if !exists(run) => continue,
                 bytes => bytes?,
             };
             for reference in run {
-                let from = (reference.offset - start) as usize;
-                let to = from + reference.batch_bytes() as usize;
+                let part = needed(reference, window);
+                let [from, to] = [part.start, part.end].map(|at| (at - start) as usize);
                 // A removed file is shrunk in steps, and may return like that after a power loss.
                 frames.extend((to <= bytes.len()).then(|| (*reference, bytes.slice(from..to))));
             }

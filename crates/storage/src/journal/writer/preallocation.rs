@@ -141,6 +141,12 @@ impl JournalWriter {
         self.counters.bytes >= LARGE_WRITE_BYTES * self.counters.writes.max(1)
     }
 
+    /// The preallocation in flight has taken a [recycled](crate::disk::RECYCLED) file.
+    pub fn note_recycled(&mut self) {
+        self.preparing.iter_mut().for_each(|free| free.reused = true);
+        self.zero_fill = None;
+    }
+
     /// Completes a preallocation. Lack of space, descriptors or memory is not fatal: it is retried after a delay, with
     /// another file.
     ///
