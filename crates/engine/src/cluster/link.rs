@@ -12,6 +12,7 @@ use super::event::PeerEvent;
 use super::handshake::Handshake;
 use super::link_log::LinkLog;
 use super::proof::check_revoked;
+use super::send_queue::{Place, SendQueue};
 use crate::api::native::{decode_response, open_envelope};
 use crate::api::output::{About, Level, Output, PeerLink, Standing};
 use crate::api::partition_of_chunk_request;
@@ -76,7 +77,7 @@ enum State {
 struct Up {
     connection: ConnectionId,
     shards: u16,
-    unwritten_bytes: usize,
+    queue: SendQueue,
     last_received: MonoTime,
     last_ping: MonoTime,
     /// When the last ping that got a response was sent.
@@ -267,25 +268,38 @@ impl Link {
 
     /// Whether the link is up and below its limit of unwritten bytes.
     pub(super) fn has_capacity(&self) -> bool {
-        matches!(&self.state, State::Up(up) if up.unwritten_bytes < PEER_UNWRITTEN_BYTES)
+        matches!(&self.state, State::Up(up) if up.queue.bytes() < PEER_UNWRITTEN_BYTES)
     }
 
     /// Whether the link is up and takes Raft messages without data.
     pub(super) fn has_control_capacity(&self) -> bool {
-        matches!(&self.state, State::Up(up) if up.unwritten_bytes < PEER_CONTROL_UNWRITTEN_BYTES)
+        matches!(&self.state, State::Up(up) if up.queue.bytes() < PEER_CONTROL_UNWRITTEN_BYTES)
     }
 
-    /// Sends a frame if the link is up, however much is unwritten.
-    pub(super) fn send(&mut self, outbox: &mut Outbox, frame: OutFrame) {
-        if let State::Up(up) = &mut self.state {
-            up.unwritten_bytes += frame.size();
+    /// The frames that wait, if the link is up.
+    pub(super) fn queue(&self) -> Option<&SendQueue> {
+        if let State::Up(up) = &self.state { Some(&up.queue) } else { None }
+    }
+
+    /// Sends a frame with messages of these flows if the link is up, however much is unwritten.
+    pub(super) fn send(
+        &mut self,
+        outbox: &mut Outbox,
+        place: Place,
+        frame: OutFrame,
+        flows: impl IntoIterator<Item = u64>,
+    ) {
+        if let State::Up(up) = &mut self.state
+            && let Some(frame) = up.queue.push(place, frame, flows)
+        {
             outbox.outputs.push(Output::Send { connection: up.connection, frame });
         }
     }
 
-    pub(super) fn written(&mut self, bytes: usize) {
+    pub(super) fn written(&mut self, outbox: &mut Outbox, bytes: usize) {
         if let State::Up(up) = &mut self.state {
-            up.unwritten_bytes = up.unwritten_bytes.saturating_sub(bytes);
+            let frames = up.queue.written(bytes).into_iter();
+            outbox.outputs.extend(frames.map(|frame| Output::Send { connection: up.connection, frame }));
         }
     }
 
@@ -332,7 +346,7 @@ impl Link {
                 self.state = State::Up(Up {
                     connection,
                     shards,
-                    unwritten_bytes: 0,
+                    queue: SendQueue::new(env.node.journal.small_bytes()),
                     last_received: now,
                     last_ping: now,
                     confirmed: MonoTime(0),
@@ -402,11 +416,8 @@ impl Link {
             }
             State::Up(up) if up.last_ping.plus_ms(PEER_PING_MS) <= now => {
                 up.last_ping = now;
-                let connection = up.connection;
                 // The response returns the id, and so the time of sending.
-                outbox
-                    .outputs
-                    .push(Output::Send { connection, frame: OutFrame::request(now.0.max(1), &proto::Ping {}) });
+                self.send(outbox, Place::Back, OutFrame::request(now.0.max(1), &proto::Ping {}), []);
             }
             _ => {}
         }

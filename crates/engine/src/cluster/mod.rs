@@ -15,6 +15,7 @@ mod link;
 mod link_log;
 mod outbound;
 mod proof;
+mod send_queue;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -283,7 +284,7 @@ impl Peers {
             },
             Input::Written { connection, bytes } => match self.inbound.get_mut(&connection) {
                 Some(inbound) => inbound.written(bytes),
-                None => link_on(&mut self.links, connection)?.written(bytes),
+                None => link_on(&mut self.links, connection)?.written(outbox, bytes),
             },
             Input::BadBytes { connection, error } => match link_on(&mut self.links, connection) {
                 Some(link) => return abort(env, outbox, link, error.to_error()),

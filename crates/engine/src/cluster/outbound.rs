@@ -1,6 +1,6 @@
 //! What a shard sends to other nodes: Raft messages, requests, responses and forwarded frames.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{self, LinkClass};
@@ -8,6 +8,7 @@ use lockgate_wire::replication::{Envelope, Message, encode};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, FrameKind, GroupId, NodeId, Op, OutFrame, PartitionId, ShardId};
 
 use super::link::Link;
+use super::send_queue::{Place, SendQueue};
 use super::{Peers, forward, replication};
 use crate::api::native::encode_response;
 use crate::api::output::Output;
@@ -20,7 +21,7 @@ impl Peers {
     /// Sends a frame on the replication link. Returns false if that is down or congested.
     pub(crate) fn send(&mut self, outbox: &mut Outbox, node: NodeId, frame: OutFrame) -> bool {
         let link = self.links.get_mut(&replication(node)).filter(|link| link.has_capacity());
-        link.map(|link| link.send(outbox, frame)).is_some()
+        link.map(|link| link.send(outbox, Place::Back, frame, [])).is_some()
     }
 
     /// Whether [`Self::send`] would succeed.
@@ -56,34 +57,19 @@ impl Peers {
                 by_shard.entry(shard).or_default().push(envelope);
             }
             for (shard, envelopes) in by_shard {
-                for envelopes in in_frames(envelopes) {
-                    if !self.send(outbox, node, replicate(shard, &envelopes)) {
-                        let dropped = self.send_control(outbox, node, shard, envelopes);
-                        raft.undelivered(outbox, &dropped);
-                    }
+                let link = self.links.get_mut(&replication(node)).expect("the node is reachable");
+                let queue = link.queue().expect("the link is up");
+                if queue.fits(envelopes.iter().map(Envelope::size).sum()) {
+                    let dropped = send_messages(outbox, link, shard, Place::Back, envelopes);
+                    raft.undelivered(outbox, &dropped);
+                    continue;
+                }
+                for (place, envelopes) in by_place(queue, envelopes) {
+                    let dropped = send_messages(outbox, link, shard, place, envelopes);
+                    raft.undelivered(outbox, &dropped);
                 }
             }
         }
-    }
-
-    /// Sends the messages without data over a congested link, and returns the others. A few large entries fill a link,
-    /// and dropping heartbeats and acknowledgements behind them would cause elections.
-    fn send_control(
-        &mut self,
-        outbox: &mut Outbox,
-        node: NodeId,
-        shard: ShardId,
-        envelopes: Vec<Envelope>,
-    ) -> Vec<Envelope> {
-        let Some(link) = self.links.get_mut(&replication(node)).filter(|link| link.has_control_capacity()) else {
-            return envelopes;
-        };
-        let has_data = |one: &Envelope| matches!(one.message, Message::Append { .. } | Message::Snapshot { .. });
-        let (dropped, control): (Vec<Envelope>, Vec<Envelope>) = envelopes.into_iter().partition(has_data);
-        if !control.is_empty() {
-            link.send(outbox, replicate(shard, &control));
-        }
-        dropped
     }
 
     /// Responds to a peer, unless its connection is gone. `version` is that of this shard's view.
@@ -173,11 +159,50 @@ impl Peers {
     }
 
     /// Never drops a frame while the link is up. The gateway checks the capacity before it sends a request.
-    pub(crate) fn send_forward(&mut self, outbox: &mut Outbox, node: NodeId, frame: OutFrame) {
-        if let Some(link) = self.links.get_mut(&forward(node)) {
-            link.send(outbox, frame);
+    pub(crate) fn send_forward(&mut self, outbox: &mut Outbox, node: NodeId, session: u64, frame: OutFrame) {
+        if let Some(link) = self.links.get_mut(&forward(node))
+            && let Some(place) = link.queue().map(|queue| queue.place(session, frame.size()))
+        {
+            link.send(outbox, place, frame, [session]);
         }
     }
+}
+
+/// Sorts messages by where they join a link's queue. Those of one group keep their order.
+fn by_place(queue: &SendQueue, envelopes: Vec<Envelope>) -> BTreeMap<Place, Vec<Envelope>> {
+    let mut places: BTreeMap<Place, Vec<Envelope>> = BTreeMap::new();
+    let mut at_back = BTreeSet::new();
+    for envelope in envelopes {
+        let flow = envelope.group.0;
+        let place = if at_back.contains(&flow) { Place::Back } else { queue.place(flow, envelope.size()) };
+        if place == Place::Back {
+            at_back.insert(flow);
+        }
+        places.entry(place).or_default().push(envelope);
+    }
+    places
+}
+
+/// Returns the messages that a congested link has dropped. It still takes those without data: a few large entries fill
+/// a link, and dropping heartbeats and acknowledgements behind them would cause elections.
+fn send_messages(
+    outbox: &mut Outbox,
+    link: &mut Link,
+    shard: ShardId,
+    place: Place,
+    envelopes: Vec<Envelope>,
+) -> Vec<Envelope> {
+    let has_data = |one: &Envelope| matches!(one.message, Message::Append { .. } | Message::Snapshot { .. });
+    let mut dropped = Vec::new();
+    for mut envelopes in in_frames(envelopes) {
+        if !link.has_capacity() {
+            dropped.extend(envelopes.extract_if(.., |one| has_data(one) || !link.has_control_capacity()));
+        }
+        if !envelopes.is_empty() {
+            link.send(outbox, place, replicate(shard, &envelopes), envelopes.iter().map(|one| one.group.0));
+        }
+    }
+    dropped
 }
 
 /// Raft messages for one shard of a node, as a frame.

@@ -85,10 +85,15 @@ struct Shared {
     refused: Mutex<LogThrottle>,
 }
 
+/// The most that the kernel queues beyond what is in flight. The rest waits where small frames can overtake it.
+const UNSENT_BYTES: u32 = 256 << 10;
+
 impl Shared {
     /// The message that hands a connection to a shard, after its preamble.
     fn connection(&self, stream: TcpStream, dialled: Option<(PeerLink, &HostPort)>) -> io::Result<Message> {
         stream.set_nodelay(true)?;
+        // Some sandboxes lack the option, which only affects latency.
+        drop(socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES));
         let (connection, peer) = (self.status.next_connection(), stream.peer_addr()?.to_string().into());
         let listener = Arc::new(self.listener(dialled.map(|(_, address)| address))?);
         let (stream, dialled) = (stream.into_std()?, dialled.map(|(link, _)| link));
