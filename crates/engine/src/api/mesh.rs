@@ -26,6 +26,10 @@ pub(crate) type AccessChanges = BTreeMap<SessionKey, Vec<(PartitionId, Subscript
 pub(crate) struct DeviceUse {
     /// The part of the time with many bytes in flight.
     pub(crate) busy_percent: u64,
+    /// Whether most writes have ended with the grant used up.
+    pub(crate) is_saturated: bool,
+    /// The size of the bulk writes.
+    pub(crate) bytes: u64,
     /// Never 0.
     pub(crate) bytes_per_ms: u64,
     /// The duration of a write that waits for no other.
@@ -36,6 +40,8 @@ pub(crate) struct DeviceUse {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct DeviceGrant {
     pub(crate) limited_until: MonoTime,
+    /// Whether the volume has been the limit for more than a burst.
+    pub(crate) is_sustained: bool,
     pub(crate) bytes: u64,
     pub(crate) writes: usize,
 }
@@ -164,6 +170,8 @@ pub(crate) enum Message {
     DeviceUse(DeviceUse),
     /// The response to that.
     DeviceGrant(DeviceGrant),
+    /// For all shards: clients' writes leave none of the volume's bandwidth, until this time.
+    DeviceSaturated(MonoTime),
     /// For shard 0, with each measurement of the disk.
     Volume(VolumeUse),
     /// What a node, which may be this one, has no space for.
@@ -286,6 +294,7 @@ impl fmt::Debug for MeshFrame {
             Message::Packed(_, outcome) => write!(f, "{outcome:?}"),
             Message::DeviceUse(report) => write!(f, "{report:?}"),
             Message::DeviceGrant(grant) => write!(f, "{grant:?}"),
+            Message::DeviceSaturated(until) => write!(f, "the volume is saturated until {until:?}"),
             Message::RollCall { is_complete } => write!(f, "roll call complete: {is_complete}"),
             Message::Volume(volume) => write!(f, "{} bytes are free", volume.free_bytes),
             Message::DiskShortage(node, shortage) => write!(f, "node {node} has {shortage:?}"),

@@ -21,6 +21,9 @@ const BUSY_PART: u64 = 2;
 /// A backlog fills the grant with this many writes, unless they would be below this many times that setting.
 const BACKLOG_WRITES: u64 = 2;
 const WRITE_MIN_FACTOR: u64 = 2;
+/// While batches are written twice, this many bytes are reported after this time already.
+const EARLY_REPORT_BYTES: u64 = 16 << 20;
+const EARLY_REPORT_MS: u64 = 20;
 
 /// See the module.
 #[derive(Default, Debug)]
@@ -47,6 +50,8 @@ struct Meter {
     start: MonoTime,
     last_end: MonoTime,
     busy_us: u64,
+    /// How many more of them have ended with the grant used up than without.
+    saturated_surplus: i64,
     bulk_bytes: u64,
     /// The shortest write since startup. A recent one would include the queue that it is used to bound.
     latency_us: Option<u64>,
@@ -118,6 +123,8 @@ impl Device {
         let settings = &env.node.journal;
         let bulk_bytes = settings.small_bytes() as u64;
         let was_busy = self.in_flight_bytes() >= settings.external_min_bytes / BUSY_PART;
+        let is_saturated = !self.has_credit() || (self.is_pacing() && pending_bytes as u64 >= self.grant.bytes);
+        self.meter.saturated_surplus += if is_saturated { 1 } else { -1 };
         let bytes = self.in_flight.pop_front().expect("a write that was started is finished once");
         if was_busy {
             self.meter.busy_us += us.min(now.us_since(self.meter.last_end));
@@ -130,7 +137,8 @@ impl Device {
 
         let is_limited = self.is_limited(env);
         self.is_sharing = env.has_features(SHARED_FILES)
-            && (settings.sharing == Sharing::Always || (settings.sharing == Sharing::Auto && is_limited));
+            && (settings.sharing == Sharing::Always
+                || (settings.sharing == Sharing::Auto && is_limited && self.grant.is_sustained));
         let unused_bytes = self.grant.bytes.saturating_sub(self.in_flight_bytes() + pending_bytes as u64);
         // Followers' entries may fill the grant, and must not starve this shard's leaders.
         let earned_bytes = self.pacing.as_ref().map_or(0, |pacing| pacing.credit_bytes) + bytes / 2;
@@ -140,13 +148,16 @@ impl Device {
 
     /// The next report for the scheduler, if one is due. A shard with only small writes sends none.
     pub(crate) fn take_report(&mut self, now: MonoTime) -> Option<DeviceUse> {
-        let Meter { start, busy_us, bulk_bytes, latency_us, .. } = self.meter;
-        if now.ms_since(start) < DEVICE_REPORT_MS {
+        let Meter { start, busy_us, bulk_bytes, latency_us, saturated_surplus, .. } = self.meter;
+        let is_urgent = !self.is_sharing && bulk_bytes >= EARLY_REPORT_BYTES;
+        if now.ms_since(start) < if is_urgent { EARLY_REPORT_MS } else { DEVICE_REPORT_MS } {
             return None;
         }
-        self.meter = Meter { start: now, busy_us: 0, bulk_bytes: 0, ..self.meter };
+        self.meter = Meter { start: now, busy_us: 0, bulk_bytes: 0, saturated_surplus: 0, ..self.meter };
         (bulk_bytes > 0).then_some(DeviceUse {
             busy_percent: busy_us * 100 / now.us_since(start),
+            is_saturated: saturated_surplus > 0,
+            bytes: bulk_bytes,
             bytes_per_ms: bulk_bytes.div_ceil(now.ms_since(start)),
             latency_us: latency_us?,
         })

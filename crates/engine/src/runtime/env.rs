@@ -21,6 +21,8 @@ use crate::config::NodeConfig;
 use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS, FLUSH_BYTES, VIEW_LEASE_MS};
 use crate::config::memory_pools::{Pool, Registry};
 
+const SATURATED_SLOWDOWN: u64 = 4;
+
 /// See the module.
 pub(crate) struct Env {
     /// The effective configuration: the node's own, overridden by the catalog's runtime settings.
@@ -49,6 +51,8 @@ pub(crate) struct Env {
     pub(crate) is_stopping: bool,
     pub(crate) handicaps: Handicaps,
     pub(crate) disks: Disks,
+    /// Until then, clients' writes take all of the volume's bandwidth.
+    pub(crate) saturated_until: MonoTime,
     /// The tenants that have reached their quota of stored bytes, each with the error for its publishes.
     pub(crate) full_tenants: BTreeMap<Arc<str>, Error>,
     /// Those, and the tenants that are close to that quota.
@@ -90,6 +94,7 @@ impl Env {
             caching: Arc::default(),
             compacting: Arc::default(),
             uploads: Uploads::default(),
+            saturated_until: MonoTime::default(),
             is_new_clone: false,
             executor: RefCell::default(),
         }
@@ -145,6 +150,12 @@ impl Env {
     /// Whether the catalog has yet to record a clone's hold, which needs a feature that the source may have lacked.
     pub(crate) fn is_unheld_clone(&self) -> bool {
         self.is_new_clone && self.view.backups.held_clone != self.node.cluster.0
+    }
+
+    /// The factor by which background work stretches its pauses. It never stops, since it frees space.
+    pub(crate) fn background_slowdown(&self) -> u64 {
+        let needs_space = || self.disks.is_short(self) || !self.nearly_full_tenants.is_empty();
+        if self.now.mono < self.saturated_until && !needs_space() { SATURATED_SLOWDOWN } else { 1 }
     }
 
     /// The archive that this shard may upload to.

@@ -66,8 +66,12 @@ impl Shard {
             Message::RollCall { is_complete } => self.store.collector.roll_called(from, is_complete),
             Message::DeviceUse(report) => {
                 let grant = self.store.scheduler.grant(&env.node.journal, env.now.mono, from, report);
+                if let Some(until) = self.store.scheduler.announce_saturation(env.now.mono) {
+                    (0..env.node.shards).for_each(|shard| self.notify(ShardId(shard), Message::DeviceSaturated(until)));
+                }
                 self.notify(from, Message::DeviceGrant(grant));
             }
+            Message::DeviceSaturated(until) => self.env.saturated_until = until,
             Message::DeviceGrant(grant) => raft.device.granted(grant),
             Message::Volume(volume) => self.volume_measured(from, volume),
             Message::DiskShortage(node, shortage) => self.env.disks.reported(self.env.now.mono, node, shortage),

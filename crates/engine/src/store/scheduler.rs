@@ -20,6 +20,8 @@ const QUEUE_US_MIN: u64 = 8_000;
 const QUEUE_LATENCIES: u64 = 12;
 /// They are at least this many times `journal.external_min_bytes`. Less would lower the measured rate in turn.
 const BYTES_MIN_FACTOR: u64 = 8;
+/// A burst of up to this many times that setting is not shared, since it would keep whole journal files.
+const BURST_FACTOR: u64 = 256;
 /// The bulk writes in flight on the volume, unless more shards than this are active.
 const BULK_WRITES: usize = 6;
 
@@ -29,12 +31,25 @@ pub(crate) struct Scheduler {
     /// Each active shard's last report, with its time.
     reports: BTreeMap<ShardId, (MonoTime, DeviceUse)>,
     limited_until: MonoTime,
+    /// The bulk bytes since the volume has become the limit.
+    limited_bytes: u64,
+    saturated_until: MonoTime,
 }
 
 impl Scheduler {
     /// Whether the volume is the limit.
     pub(super) fn is_limited(&self, now: MonoTime) -> bool {
         now < self.limited_until
+    }
+
+    /// Until when background work has to yield, if the shards need to learn that.
+    pub(crate) fn announce_saturation(&mut self, now: MonoTime) -> Option<MonoTime> {
+        let saturated = self.reports.values().filter(|(_, report)| report.is_saturated).count();
+        if 2 * saturated < self.reports.len() || now.plus_ms(ACTIVE_MS) < self.saturated_until {
+            return None;
+        }
+        self.saturated_until = now.plus_ms(2 * ACTIVE_MS);
+        Some(self.saturated_until)
     }
 
     /// Takes a shard's report, and returns its grant.
@@ -47,6 +62,7 @@ impl Scheduler {
     ) -> DeviceGrant {
         self.reports.retain(|_, (at, _)| now.ms_since(*at) < ACTIVE_MS);
         self.reports.insert(shard, (now, report));
+        self.limited_bytes = report.bytes + if self.is_limited(now) { self.limited_bytes } else { 0 };
         let reports = || self.reports.values().map(|(_, report)| report);
         if reports().map(|one| one.busy_percent).sum::<u64>() >= BUSY_PERCENT {
             self.limited_until = now.plus_ms(LIMITED_MS);
@@ -59,8 +75,9 @@ impl Scheduler {
         let by_rate = u128::from(bytes / 2) * u128::from(report.bytes_per_ms) / u128::from(bytes_per_ms);
         DeviceGrant {
             limited_until: self.limited_until,
+            is_sustained: self.limited_bytes >= settings.external_min_bytes.saturating_mul(BURST_FACTOR),
             bytes: (by_rate as u64 + bytes / 2 / self.reports.len() as u64).max(1),
-            // One write is left for small records.
+            // A write of small records may precede them.
             writes: (BULK_WRITES / self.reports.len()).clamp(1, JOURNAL_WRITES_MAX - 1),
         }
     }
@@ -74,7 +91,13 @@ mod tests {
     fn grants(scheduler: &mut Scheduler, now: MonoTime, rates: &[u64]) -> Vec<DeviceGrant> {
         let mut round = || {
             let report = |(shard, &bytes_per_ms): (u16, &u64)| {
-                let report = DeviceUse { busy_percent: 10, bytes_per_ms, latency_us: 100 };
+                let report = DeviceUse {
+                    busy_percent: 10,
+                    is_saturated: bytes_per_ms > 1_000,
+                    bytes: bytes_per_ms * DEVICE_REPORT_MS,
+                    bytes_per_ms,
+                    latency_us: 100,
+                };
                 scheduler.grant(&JournalSettings::default(), now, ShardId(shard), report)
             };
             (0..).zip(rates).map(report).collect::<Vec<_>>()
@@ -96,6 +119,17 @@ mod tests {
         for rates in [&[1_000_000][..], &[900_000, 100_000], &[62_500; 16]] {
             let grants = grants(&mut Scheduler::default(), MonoTime(1), rates);
             assert_eq!(grants.iter().map(|grant| grant.bytes).sum::<u64>(), 1_000 * QUEUE_US_MIN);
+        }
+    }
+
+    #[test]
+    fn only_sustained_saturation_shares_files_and_slows_background_work() {
+        for (rate, is_heavy) in [(1_000, false), (30_000, true)] {
+            let mut scheduler = Scheduler::default();
+            assert_eq!(grants(&mut scheduler, MonoTime(1), &[rate; 4])[3].is_sustained, is_heavy);
+            let announced =
+                [0, 1, ACTIVE_MS].map(|ms| scheduler.announce_saturation(MonoTime(1).plus_ms(ms)).is_some());
+            assert_eq!(announced, [is_heavy, false, is_heavy]);
         }
     }
 

@@ -55,7 +55,7 @@ impl Scrubber {
             return;
         };
         let FileOp::Reread { len, .. } = op else { unreachable!("a scrub only reads") };
-        let cost = (len as u64).max(SCRUB_READ_COUNTS_BYTES);
+        let cost = (len as u64).max(SCRUB_READ_COUNTS_BYTES) * env.background_slowdown();
         self.next_read = MonoTime(now.0.saturating_add(cost.saturating_mul(NANOS) / settings.bytes_per_second));
         (self.at, self.is_reading) = (Some((id, scrub)), true);
         outbox.file(Lane::Background, FileOwner::Scrub, op);

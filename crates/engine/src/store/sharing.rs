@@ -138,8 +138,8 @@ impl Collector {
                 self.warn_of_held(env, outbox, held_bytes);
                 (outbox.metrics.shared_bytes, outbox.metrics.shared_dead_bytes) = (bytes, dead_bytes);
                 if has_more {
-                    // It leaves the device to clients for half of the time.
-                    self.next_step = Some(MonoTime(now.0 + took));
+                    // It leaves the device to clients for at least half of the time.
+                    self.next_step = Some(MonoTime(now.0 + took * env.background_slowdown()));
                 } else if bytes + held_bytes == 0 && env.node.journal.sharing != Sharing::Always {
                     self.next_step = None;
                 }

@@ -190,7 +190,8 @@ impl Compactor {
             return impossible("a compaction step ended without a pass");
         };
         let (stepped, now) = (pass.stepped(&mut log.segments), env.now.mono);
-        self.next = MonoTime(self.next.0 + stepped.cost * 1_000_000_000 / env.node.limits.compaction_bytes_per_second);
+        let cost = stepped.cost * env.background_slowdown();
+        self.next = MonoTime(self.next.0 + cost * 1_000_000_000 / env.node.limits.compaction_bytes_per_second);
         outbox.metrics.compaction_freed_bytes += stepped.freed;
         if let Some(error) = stepped.error {
             outbox.metrics.compaction_failures += 1;
