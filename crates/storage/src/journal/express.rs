@@ -7,7 +7,8 @@
 //! Two rules keep each group's log whole. A record is copied only if all earlier ones of its group are durable or
 //! precede it in the same write. And a block is reused only once the journal durably has its records.
 //!
-//! Its writes have the journal's format, with another salt, a chain of their own, and gaps in the sequences.
+//! Its writes have the journal's format, with another salt, a chain of their own, and gaps in the sequences. Each
+//! block starts with a tag, so that recovery cannot take a client's payload for the start of a write.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,14 +16,18 @@ use lockgate_wire::{GroupId, MonoTime};
 use rustc_hash::FxHashMap;
 
 use super::format::{self, BLOCK_BYTES, WRITE_HEADER_BYTES, WriteHeader};
-use super::layout::{Layout, Pending, lay_out};
-use super::{JournalConfig, Sequence};
+use super::layout::{Pending, lay_out};
+use super::{JournalConfig, RecordKind, Sequence};
 use crate::disk::{DiskResult, FileOp, Path};
 
 /// The ring's size, unless the journal's files are smaller.
 pub(super) const FILE_BYTES: u64 = 1 << 20;
+/// The tag of a write's first block. That of the others is 0.
+pub(super) const FIRST_BLOCK: u8 = 1;
+/// The bytes of a block after its tag.
+pub(super) const CONTENT_BYTES: usize = BLOCK_BYTES - 1;
 /// The most records of one write, in bytes. A group with more waiting writes in bulk itself.
-const RECORDS_BYTES: usize = 8 * BLOCK_BYTES - WRITE_HEADER_BYTES;
+const RECORDS_BYTES: usize = 8 * CONTENT_BYTES - WRITE_HEADER_BYTES;
 /// A journal or a group counts as writing in bulk for this long afterwards.
 const BULK_MS: u64 = 100;
 /// A write is bulk if its large records add up to this many times the size of a small one.
@@ -120,7 +125,13 @@ impl Express {
             self.bulk_groups.insert(header.group, now.plus_ms(BULK_MS));
         }
         // Recovery ignores a group that the journal does not know, which may have been removed.
-        if header.counter == 1 || self.bulk_groups.get(&header.group).is_some_and(|until| now < *until) {
+        let may_be_unknown = match RecordKind::from_code(header.kind) {
+            Some(RecordKind::Bootstrap | RecordKind::Removed) => true,
+            // The marker of the buffered journal may precede a bootstrap.
+            Some(RecordKind::CheckpointMark) => !self.runs.contains_key(&header.group),
+            _ => header.counter == 1,
+        };
+        if may_be_unknown || self.bulk_groups.get(&header.group).is_some_and(|until| now < *until) {
             self.runs.remove(&header.group);
             return;
         }
@@ -186,7 +197,8 @@ impl Express {
     fn start_write(&mut self) -> Option<FileOp> {
         let due = Some(self.due()).filter(|due| !due.is_empty())?;
         let length = WRITE_HEADER_BYTES + due.iter().map(|(bytes, _)| bytes).sum::<usize>();
-        let position = self.place(length.next_multiple_of(BLOCK_BYTES) as u64)?;
+        let bytes = length.div_ceil(CONTENT_BYTES) * BLOCK_BYTES;
+        let position = self.place(bytes as u64)?;
         let mut records = Vec::new();
         let mut copied = Vec::with_capacity(due.len());
         for (_, group) in due {
@@ -202,11 +214,16 @@ impl Express {
             block: (offset / BLOCK_BYTES as u64) as u32,
             ..WriteHeader::default()
         };
-        let Layout { pieces, bytes, .. } = lay_out(header, self.salt, records);
+        let content = lay_out(header, self.salt, records).pieces.concat();
+        let mut blocks = vec![0; bytes];
+        blocks[0] = FIRST_BLOCK;
+        for (block, part) in blocks.chunks_mut(BLOCK_BYTES).zip(content[..length].chunks(CONTENT_BYTES)) {
+            block[1..=part.len()].copy_from_slice(part);
+        }
         self.head = position + bytes as u64;
         self.needed.push_back((position, copied.iter().map(|(_, last)| last.0).fold(0, u64::max)));
         self.state = State::Writing(copied);
-        Some(FileOp::Overwrite { path: self.path.clone(), offset, pieces })
+        Some(FileOp::Overwrite { path: self.path.clone(), offset, pieces: vec![blocks.into()] })
     }
 
     /// The position for a write, which does not wrap around. `None`: the ring is full.

@@ -200,7 +200,7 @@ pub fn recover(
     let is_next = inventory.unused.as_ref().is_some_and(|unused| unused.first_sequence == walk.expected);
     let keeps_unused = is_damaged && end.tail.is_none() && is_next;
     let keeps = repair::Keeps { unused: keeps_unused, freed: walk.reached_needed < inventory.needed };
-    let cuts = repair::repair(disk, config, &inventory, &end, keeps)?;
+    let mut cuts = repair::repair(disk, config, &inventory, &end, keeps)?;
     let mut free = repair::tidy_free_files(disk, config, &inventory)?;
     let removed = end.removed(&inventory).count();
     let kept = &inventory.files[..inventory.files.len() - removed];
@@ -239,11 +239,7 @@ pub fn recover(
     } else {
         None
     };
-    let mut rescued = Vec::new();
-    if let Some(file) = express::ExpressFile::read(disk, config)? {
-        rescued = walk.rescue(file.records());
-        file.settle(disk, !rescued.is_empty())?;
-    }
+    let rescued = express::recover(disk, config, &mut walk, &mut cuts)?;
     let is_last = |file: usize| file + 1 == inventory.files.len();
     Ok(Recovered {
         position: Position {

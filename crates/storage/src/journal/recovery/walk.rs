@@ -52,6 +52,8 @@ pub(super) struct Walk<'a> {
     pub(super) suspects: SuspectGroups,
     /// The last file in which records are missing; 0 if there is none.
     pub(super) gap_in: u64,
+    /// Whether no write follows the last missing records.
+    pub(super) ends_in_gap: bool,
     /// Writes that are not declared synced yet.
     unsynced: VecDeque<UnsyncedWrite>,
     /// The highest record declared synced so far. In a rewritten file it can be ahead of the walk.
@@ -159,6 +161,7 @@ impl<'a> Walk<'a> {
             damages: Vec::new(),
             suspects: SuspectGroups::default(),
             gap_in: 0,
+            ends_in_gap: false,
             unsynced: VecDeque::new(),
             declared: 0,
         }
@@ -258,6 +261,7 @@ impl<'a> Walk<'a> {
         self.counters.clear();
         self.damages.clear();
         (self.suspects, self.gap_in, self.unsynced) = (SuspectGroups::default(), 0, VecDeque::new());
+        self.ends_in_gap = false;
         self.has_skipped = true;
     }
 
@@ -312,6 +316,7 @@ impl<'a> Walk<'a> {
         self.epoch = self.epoch.max(header.epoch);
         self.now_synced(header.synced);
         self.expected = header.next_sequence();
+        self.ends_in_gap = false;
         self.end_mark = header.is_end().then_some(index);
         self.records += u64::from(header.count);
         self.bytes += records.iter().map(|record| record.body.len() as u64).sum::<u64>();
@@ -324,19 +329,17 @@ impl<'a> Walk<'a> {
         records.into_iter().for_each(&mut *self.record);
     }
 
+    /// Whether a record of the express file comes after all of its group's records in the journal.
+    pub(super) fn lacks(&self, record: &RecoveredRecord) -> bool {
+        record.sequence.0 >= self.expected
+            && self.counters.get(&record.group).is_some_and(|last| *last < record.counter)
+    }
+
     /// Emits the records of the express file that the journal lacks, as if they were its last write, and returns them.
     ///
     /// They get the next sequences, which are at most their old ones, and keep their counters. So every later recovery
     /// takes exactly those that the journal has not got by then, and reaches the same verdict on a group with a gap.
     pub(super) fn rescue(&mut self, mut found: Vec<(u64, RecoveredRecord)>) -> Vec<RecoveredRecord> {
-        found.retain(|(_, record)| {
-            record.sequence.0 >= self.expected
-                && self.counters.get(&record.group).is_some_and(|last| *last < record.counter)
-        });
-        // The journal's end may be lost, with later records of these groups.
-        if found.iter().all(|(_, record)| self.suspects.is_suspect(record.group)) {
-            return Vec::new();
-        }
         let path = self.config.express_path();
         for (sequence, (offset, record)) in (self.expected..).zip(&mut found) {
             record.sequence = Sequence(sequence);
@@ -476,6 +479,7 @@ impl<'a> Walk<'a> {
         if lost != Lost::Nothing {
             self.suspects.gap();
             self.gap_in = file.number;
+            self.ends_in_gap = true;
             // If the number of lost records is unknown, skip one so that the next recovery finds a gap too.
             self.expected = next.unwrap_or(first + 1);
             self.end_mark = None;

@@ -87,6 +87,36 @@ fn a_damaged_write_before_another_of_its_group_makes_only_that_group_suspect() {
     }
 }
 
+#[test]
+fn a_new_replica_of_a_known_group_is_not_copied() {
+    let (mut rig, _) = beside_bulk();
+    rig.writer.append(Draft { kind: RecordKind::Bootstrap, ..draft(3, "members") }).unwrap();
+    [2, 3].into_iter().for_each(|group| _ = rig.append(group, 10));
+    assert_eq!(copy(&mut rig), [2]);
+}
+
+#[test]
+fn no_payload_starts_a_block() {
+    let (mut rig, _) = beside_bulk();
+    (0..10).for_each(|_| _ = rig.writer.append(draft(2, vec![1; 900])).unwrap());
+    assert_eq!(copy(&mut rig), [2]);
+    let file = rig.disk.file(&rig.config.express_path()).unwrap();
+    assert_eq!(Vec::from_iter(file.into_iter().step_by(BLOCK_BYTES).take(4)), [1, 1, 0, 0]);
+    assert_eq!(count(&rig.recover().unwrap(), 2), 12);
+}
+
+#[test]
+fn the_file_is_set_aside_if_the_end_of_the_journal_is_lost() {
+    let (rig, bulk) = beside_bulk();
+    let whole = rig.disk.file(&bulk.path).unwrap();
+    rig.change(&bulk.path, |bytes| bytes.truncate(bulk.offset as usize));
+    assert!(rig.recover().unwrap().recovered.suspects.is_suspect(GroupId(2)));
+    rig.disk.set_file(&bulk.path, whole);
+    let path = rig.config.express_path();
+    rig.disk.rename(&format!("{path}.unused"), &path).unwrap();
+    assert_eq!(count(&rig.recover().unwrap(), 2), 2);
+}
+
 proptest! {
     #![proptest_config(cases(200))]
 
