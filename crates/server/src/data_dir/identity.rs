@@ -3,6 +3,7 @@
 //! It is text so that an operator can read it, has a checksum so that edits are detected, and is replaced atomically.
 
 use std::fmt;
+use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, FileOp};
@@ -18,6 +19,8 @@ const FORMAT: u64 = 1;
 const CLONE_FORMAT: u64 = 2;
 /// The format of one that has had shared files. Older builds would take their logs for damaged, and truncate them.
 const SHARING_FORMAT: u64 = 3;
+/// The format of one that may also have express files. Older builds would lose the records that only those have.
+const EXPRESS_FORMAT: u64 = 4;
 /// The spelling of booleans in the file.
 const YES: &str = "yes";
 const NO: &str = "no";
@@ -51,6 +54,8 @@ pub struct Identity {
     pub incarnation: u64,
     /// Whether its logs may refer to shared files.
     pub has_shared_files: bool,
+    /// Whether its journals may have express files.
+    pub has_express_files: bool,
     /// A random nonce for each recent start, newest first. A node started from a copy of the directory has different
     /// ones.
     pub starts: Vec<u64>,
@@ -115,6 +120,7 @@ impl Identity {
             journals: 0,
             incarnation: 1,
             has_shared_files: false,
+            has_express_files: false,
             starts,
         })
     }
@@ -211,9 +217,10 @@ impl Identity {
             starts,
             ..
         } = self;
-        let format = match (self.has_shared_files, is_clone) {
-            (true, true) => format!("{SHARING_FORMAT}\nclone = {YES}"),
-            (true, false) => SHARING_FORMAT.to_string(),
+        let newest = if self.has_express_files { EXPRESS_FORMAT } else { SHARING_FORMAT };
+        let format = match (self.has_shared_files || self.has_express_files, is_clone) {
+            (true, true) => format!("{newest}\nclone = {YES}"),
+            (true, false) => newest.to_string(),
             (false, true) => CLONE_FORMAT.to_string(),
             (false, false) => FORMAT.to_string(),
         };
@@ -242,7 +249,7 @@ impl Identity {
         };
         // Check the format first: another format may use another checksum.
         let format = number("format")?;
-        if ![FORMAT, CLONE_FORMAT, SHARING_FORMAT].contains(&format) {
+        if ![FORMAT, CLONE_FORMAT, SHARING_FORMAT, EXPRESS_FORMAT].contains(&format) {
             return Err(IdentityError::UnknownFormat(format));
         }
         let checked =
@@ -269,7 +276,8 @@ impl Identity {
             cluster: uid("cluster")?,
             journal_cluster: value("journal_cluster").ok().map(|_| uid("journal_cluster")).transpose()?,
             is_clone: format == CLONE_FORMAT || value("clone").is_ok_and(|clone| clone == YES),
-            has_shared_files: format == SHARING_FORMAT,
+            has_shared_files: format >= SHARING_FORMAT,
+            has_express_files: format >= EXPRESS_FORMAT,
             is_member,
             node: NodeId(u32::try_from(number("node")?).map_err(|_| out_of_range("node"))?),
             disk: uid("disk")?,
@@ -283,8 +291,20 @@ impl Identity {
 
 /// Records in the identity that the directory is about to get shared files.
 pub(super) fn note_sharing(disk: &dyn Disk) -> DiskResult<()> {
+    update(disk, |identity| Identity { has_shared_files: true, ..identity })
+}
+
+/// The same for express files.
+pub(crate) fn note_express_files(disk: &dyn Disk) -> DiskResult<()> {
+    update(disk, |identity| Identity { has_express_files: true, ..identity })
+}
+
+fn update(disk: &dyn Disk, change: fn(Identity) -> Identity) -> DiskResult<()> {
+    // The file workers of all shards get here, each at most a few times.
+    static UPDATING: Mutex<()> = Mutex::new(());
+    let _updating = UPDATING.lock().unwrap_or_else(PoisonError::into_inner);
     let noted = Identity::read(disk).and_then(|identity| match identity {
-        Some(identity) => Identity { has_shared_files: true, ..identity }.write(disk),
+        Some(identity) => change(identity).write(disk),
         None => Err(IdentityError::Damaged("it is missing".into())),
     });
     noted.map_err(|error| DiskError { stage: "write", path: FILE.into(), errno: 0, message: error.to_string() })
@@ -327,7 +347,7 @@ impl fmt::Display for IdentityError {
             Self::UnknownFormat(format) => {
                 write!(
                     f,
-                    "its identity has format {format}, this build supports up to {SHARING_FORMAT}; use the build that wrote it, or \
+                    "its identity has format {format}, this build supports up to {EXPRESS_FORMAT}; use the build that wrote it, or \
                      a newer one"
                 )
             }

@@ -29,6 +29,7 @@ use crate::cluster_key::ClusterKey;
 use crate::disk::{DIRECTORY_MODE, RealDisk};
 pub(crate) use admin_key::is_valid as is_valid_key;
 pub use admin_key::{FILE as ADMIN_KEY_FILE, accepts_derived_key};
+pub(crate) use identity::note_express_files;
 pub use identity::{BootstrapMode, Identity, IdentityError};
 pub use reading::ReadDir;
 

@@ -106,7 +106,7 @@ fn an_edited_damaged_or_newer_identity_is_refused() {
     assert!(matches!(refusal(&good.replace("shards = 2", "shards = 3")), IdentityError::Damaged(_)));
     assert!(matches!(refusal(""), IdentityError::Damaged(_)));
     assert!(matches!(refusal(&good[..good.len() / 2]), IdentityError::Damaged(_)));
-    assert_eq!(refusal(&good.replace("format = 1", "format = 4")), IdentityError::UnknownFormat(4));
+    assert_eq!(refusal(&good.replace("format = 1", "format = 5")), IdentityError::UnknownFormat(5));
     for flipped in 0..good.len() {
         let mut bytes = good.clone().into_bytes();
         bytes[flipped] ^= 0x80;

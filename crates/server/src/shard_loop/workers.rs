@@ -19,6 +19,7 @@ use super::journal_thread::{JournalFiles, WriteMode};
 use super::outbox::Outbox;
 use super::secrets;
 use crate::cpus::Placement;
+use crate::data_dir::note_express_files;
 use crate::disk::{DIRECT_MIN_BYTES, RealDisk, ballast};
 use crate::inbox::{InboxSender, Message};
 use crate::status::NodeStatus;
@@ -221,10 +222,7 @@ impl WorkerContext {
                         FileOp::Overwrite { path, offset, pieces } => {
                             files.overwrite(path, offset, pieces).map(|()| Bytes::new())
                         }
-                        // A cached handle may be that of a file which was deleted.
-                        FileOp::Zero { ref path, .. } => FileOp::Remove { paths: vec![path.clone()] }
-                            .execute(&*disk)
-                            .and_then(|_| op.execute(&*disk)),
+                        FileOp::Zero { ref path, .. } => prepare_express(&disk, path, &op),
                         _ => unreachable!("the express file is only prepared and overwritten"),
                     };
                     inbox.send(Message::FileDone { token, result });
@@ -251,6 +249,13 @@ impl WorkerContext {
             }
         })
     }
+}
+
+fn prepare_express(disk: &RealDisk, path: &str, zero: &FileOp) -> DiskResult<Bytes> {
+    note_express_files(disk)?;
+    // A cached handle may be that of a file which was deleted.
+    FileOp::Remove { paths: vec![path.into()] }.execute(disk)?;
+    zero.execute(disk)
 }
 
 fn written(write: &JournalWrite, result: DiskResult<()>, took: Duration) -> Message {
