@@ -17,6 +17,11 @@ impl SessionKey {
     /// Matches no session.
     const NONE: Self = Self(u64::MAX);
 
+    /// What keeps its forwarded frames in order on a link.
+    pub(crate) fn flow(self) -> u64 {
+        self.0
+    }
+
     /// The session of a client connection.
     pub(crate) fn direct(connection: ConnectionId) -> Self {
         Self(connection.0)

@@ -1,6 +1,6 @@
 //! The frames that wait for a link. The connection gets only a window of them, so that small ones can overtake the rest.
 //!
-//! A *flow* is a Raft group or a forwarded session. The frames of one flow keep their order, and so do those without any.
+//! A *flow* is a Raft group or a gateway's client. The frames of one flow keep their order, and so do those without any.
 
 use std::collections::VecDeque;
 

@@ -303,7 +303,7 @@ impl Upstream {
         cx.peers.send_forward(
             cx.outbox,
             self.owner,
-            self.id,
+            self.client.key.flow(),
             native::envelope(&proto::Forward { session: self.id, ..header }, frame),
         );
     }

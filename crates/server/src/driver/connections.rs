@@ -29,6 +29,9 @@ use ready_queue::ReadyQueue;
 pub(super) use receiving::MAX_CONNECTION_BYTES;
 use starved::Starved;
 
+/// A write of this size to a peer may have emptied the link's window.
+const PEER_REPORT_BYTES: usize = 32 << 10;
+
 /// The maximum bytes read from all clients in one round.
 const MAX_ROUND_BYTES: usize = 8 * 1024 * 1024;
 /// The time budget of a round for reading from clients, and again for writing to them: small frames may be expensive to
@@ -48,9 +51,9 @@ pub(crate) struct Connections<S> {
     writable: ReadyQueue,
     /// Bytes sent but not yet reported to the handler.
     written: Vec<(ConnectionId, usize)>,
-    /// Some of those bytes went to clients, and reporting them may release more output. Writes to peers only need
-    /// counting, so they wait for the next event.
-    wrote_to_clients: bool,
+    /// Reporting those bytes may release more output. Small writes to peers only need counting, so they wait for the
+    /// next event.
+    is_report_urgent: bool,
     /// Closed connections not yet reported to the handler.
     ended: Vec<ConnectionId>,
     /// Unread sockets that the handler takes over.
@@ -87,7 +90,7 @@ impl<S: Socket> Connections<S> {
             readable: ReadyQueue::default(),
             writable: ReadyQueue::default(),
             written: Vec::new(),
-            wrote_to_clients: false,
+            is_report_urgent: false,
             ended: Vec::new(),
             released: Vec::new(),
             deadlines: BTreeSet::new(),
@@ -127,13 +130,14 @@ impl<S: Socket> Connections<S> {
     pub(super) fn wrote(&mut self, id: ConnectionId, bytes: usize) {
         if bytes > 0 {
             self.written.push((id, bytes));
-            self.wrote_to_clients |= self.connections.get(&id).is_none_or(|it| !it.listener.is_peer);
+            self.is_report_urgent |=
+                bytes >= PEER_REPORT_BYTES || self.connections.get(&id).is_none_or(|it| !it.listener.is_peer);
         }
     }
 
     /// Takes the unreported byte counts. The caller must report them.
     pub(super) fn take_written(&mut self) -> Vec<(ConnectionId, usize)> {
-        self.wrote_to_clients = false;
+        self.is_report_urgent = false;
         std::mem::take(&mut self.written)
     }
 
@@ -144,7 +148,7 @@ impl<S: Socket> Connections<S> {
     /// True when there is work that no event will announce.
     pub(super) fn has_leftovers(&self) -> bool {
         !(self.readable.is_empty() && self.writable.is_empty() && self.bulky.is_empty() && self.ended.is_empty())
-            || self.wrote_to_clients
+            || self.is_report_urgent
     }
 
     /// The bytes buffered on a connection's receiving side.
@@ -201,7 +205,7 @@ impl<S: Socket> Connections<S> {
             Ok((sent, flushed)) => {
                 if sent > 0 {
                     self.written.push((id, sent));
-                    self.wrote_to_clients |= !connection.listener.is_peer;
+                    self.is_report_urgent |= sent >= PEER_REPORT_BYTES || !connection.listener.is_peer;
                 }
                 match flushed {
                     Flushed::All => self.sent_all(id, now),

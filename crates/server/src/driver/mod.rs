@@ -78,8 +78,8 @@ pub(crate) trait Handler {
     fn ended(&mut self, connection: ConnectionId);
     /// The input is invalid; the connection is no longer read.
     fn bad_bytes(&mut self, connection: ConnectionId, error: FrameError);
-    /// The kernel has accepted this many bytes since the last call. Reported promptly for clients, and with the next
-    /// event for peers.
+    /// The kernel has accepted this many bytes since the last call. Reported promptly, except that small writes to
+    /// peers wait for the next event.
     fn written(&mut self, connection: ConnectionId, bytes: usize);
     /// The connection is closed. This is its last event.
     fn closed(&mut self, connection: ConnectionId);

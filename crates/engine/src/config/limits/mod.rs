@@ -406,7 +406,7 @@ const _: () = assert!(TRANSFERS_UNWRITTEN_BYTES as u64 / 1_000 < CHUNK_TIMEOUT_M
 /// How often a leader says that a replica lags.
 pub const LAG_NOTICE_EVERY_MS: u64 = 500;
 /// Messages of replicas that go in one frame, unless one is larger.
-pub const REPLICATE_BYTES: usize = 1 << 20;
+pub const REPLICATE_BYTES: usize = 4 << 20;
 /// Requests in flight to the controller on another node. One more is rejected with `overloaded`.
 pub const CONTROLLER_REQUESTS: usize = 10_000;
 /// The timeout of such a request.
