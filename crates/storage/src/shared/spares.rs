@@ -42,7 +42,7 @@ impl Spares {
 pub(super) fn free(overlay: Overlay<'_>, id: SharedId, max_bytes: u64) -> DiskResult<()> {
     let (journal, bytes) = overlay.index(|index| {
         let usage = &index.files[&id];
-        (usage.journal.clone().filter(|_| usage.bytes <= max_bytes), usage.bytes)
+        (usage.journal.clone().filter(|_| index.spares.bytes() + usage.bytes <= max_bytes), usage.bytes)
     })?;
     let path = format!("{DIRECTORY}/{PREFIX}{id}");
     let is_renamed = journal.is_some() && overlay.files.rename(&id.path(), &path).is_ok();
@@ -60,15 +60,17 @@ pub(super) fn free(overlay: Overlay<'_>, id: SharedId, max_bytes: u64) -> DiskRe
     synced
 }
 
-/// Removes a spare that is unusable or exceeds the limit. Returns whether there was one.
+/// Removes a spare that is unusable or exceeds the limit. Returns whether it has.
 pub(super) fn remove_surplus(overlay: Overlay<'_>, max_bytes: u64) -> DiskResult<bool> {
     let surplus = overlay.index(|index| {
         let has_surplus = index.spares.bytes() > max_bytes;
         index.spares.take(|spare| has_surplus || spare.journal.is_none())
     })?;
     let Some(spare) = surplus else { return Ok(false) };
-    // After a failure, the next start finds it.
-    unless_missing(overlay.files.remove(&spare.path))?;
+    if unless_missing(overlay.files.remove(&spare.path)).is_err() {
+        // The collector's other work goes on, and its next step tries again.
+        return discard(overlay, spare).map(|()| false);
+    }
     overlay.files.sync_directory(DIRECTORY).map(|()| true)
 }
 
@@ -77,13 +79,16 @@ pub(super) fn take(overlay: Overlay<'_>, to: &str, bytes: u64) -> DiskResult<boo
     let fits = |spare: &Spare| spare.bytes == bytes && spare.journal.as_deref() == Some(parent(to));
     let Some(spare) = overlay.index(|index| index.spares.take(fits)).ok().flatten() else { return Ok(false) };
     // An operator may have made a copy by linking it.
-    if overlay.files.links(&spare.path) != Ok(1) {
-        return overlay.index(|index| index.spares.0.push_back(Spare { journal: None, ..spare })).map(|()| false);
+    if overlay.files.links(&spare.path) != Ok(1) || overlay.files.rename(&spare.path, to).is_err() {
+        discard(overlay, spare)?;
+        // A failed rename may have taken effect.
+        return unless_missing(overlay.files.remove(to)).map(|()| false);
     }
-    if let Err(error) = overlay.files.rename(&spare.path, to) {
-        overlay.index(|index| index.spares.0.push_back(Spare { journal: None, ..spare }))?;
-        return Err(error);
-    }
-    overlay.files.sync_directory(parent(to))?;
-    overlay.files.sync_directory(DIRECTORY).map(|()| true)
+    let synced = [parent(to), DIRECTORY].into_iter().try_for_each(|directory| overlay.files.sync_directory(directory));
+    synced.inspect_err(|_| drop(overlay.files.remove(to))).map(|()| true)
+}
+
+/// Leaves a spare to [`remove_surplus`].
+fn discard(overlay: Overlay<'_>, spare: Spare) -> DiskResult<()> {
+    overlay.index(|index| index.spares.0.push_back(Spare { journal: None, ..spare }))
 }
