@@ -17,7 +17,7 @@ use crate::config::memory_budget::MemoryBudget;
 use crate::config::placement::shard_of;
 use crate::config::{NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory};
 
-/// Beyond this many bytes of entries that precede their group's bootstrap record, checkpoints identify the caches.
+/// Beyond this many bytes of entries that precede their group's bootstrap record, checkpoints identify the groups.
 const UNIDENTIFIED_BYTES: usize = 8 << 20;
 
 /// Both journals of a shard as they were read.
@@ -47,7 +47,7 @@ pub(crate) fn read_journals(
         marked: BTreeSet::new(),
         surveyed: BTreeMap::new(),
         unidentified_bytes: 0,
-        recordless: None,
+        unidentified: None,
         identified: BTreeSet::new(),
     };
     let mut report = RecoveryReport { ended_cleanly: true, ..RecoveryReport::default() };
@@ -101,9 +101,9 @@ struct Journals<'a> {
     /// Segments surveyed during the read, to determine which entries need not stay in memory.
     surveyed: BTreeMap<GroupId, Survey>,
     unidentified_bytes: usize,
-    /// The partitions without records, as their checkpoints name them; `None` until that is needed.
-    recordless: Option<BTreeMap<(GroupId, ReplicaId), PartitionId>>,
-    /// Those whose checkpoints have been verified.
+    /// The partitions that checkpoints name, and whether they have records; `None` until that is needed.
+    unidentified: Option<BTreeMap<(GroupId, ReplicaId), (PartitionId, bool)>>,
+    /// The caches whose checkpoints have been verified.
     identified: BTreeSet<(GroupId, ReplicaId)>,
 }
 
@@ -134,7 +134,7 @@ impl Journals<'_> {
         Ok(recovered)
     }
 
-    /// Finds the cache that an entry belongs to, once. A bootstrap record that was carried forward may come after
+    /// Finds the partition that an entry belongs to, once. A bootstrap record that was carried forward may come after
     /// most of the journal, which would be held in memory until then.
     fn identify(&mut self, entry: &RecoveredRecord, is_own: impl Fn(PartitionId) -> bool) -> Option<PartitionId> {
         if entry.kind != RecordKind::Entry || self.groups.tag(entry.group, entry.replica).is_some() {
@@ -144,17 +144,18 @@ impl Journals<'_> {
         if self.unidentified_bytes <= UNIDENTIFIED_BYTES {
             return None;
         }
-        let recordless = self.recordless.get_or_insert_with(|| {
+        let unidentified = self.unidentified.get_or_insert_with(|| {
             let directories = self.disk.list(PARTITIONS_DIRECTORY).unwrap_or_default();
             let own =
                 directories.iter().filter_map(|entry| partition_of_directory(&entry.name)).filter(|id| is_own(*id));
             own.filter_map(|id| Some((checkpoint::peek_newest(self.disk, &partition_directory(id))?, id)))
-                .filter(|(header, _)| header.next_offset.0 == 0)
-                .map(|(header, id)| ((header.group, header.replica), id))
+                .map(|(header, id)| ((header.group, header.replica), (id, header.next_offset.0 > 0)))
                 .collect()
         });
         let ids = (entry.group, entry.replica);
-        recordless.get(&ids).copied().filter(|_| self.identified.insert(ids))
+        let (id, has_records) = unidentified.remove(&ids)?;
+        self.identified.extend((!has_records).then_some(ids));
+        Some(id)
     }
 
     fn record(
@@ -173,7 +174,7 @@ impl Journals<'_> {
             partition = self.groups.tag(group, replica).and_then(Tag::decode).map(|tag| tag.partition);
         }
         if let Some(id) = partition {
-            let from = match self.held_up_to(group, id) {
+            let from = match self.held_up_to(group, id, kind != RecordKind::Bootstrap || self.marked.contains(&group)) {
                 // This must not block other partitions. Opening the partition later reports the error.
                 Err(RecoveryError::Disk(error)) if is_unreadable(&error) => LogIndex(0),
                 held => held?,
@@ -190,7 +191,12 @@ impl Journals<'_> {
     /// journal is read. It is one before the last that both have: replaying may begin with that one, and needs the term
     /// before it. That stays true if what is now at the segments' end turns out to be beyond the journal's, and is cut: what
     /// comes before it is there. Files that cannot be used hold nothing here; opening them later says why.
-    fn held_up_to(&mut self, group: GroupId, id: PartitionId) -> Result<LogIndex, RecoveryError> {
+    fn held_up_to(
+        &mut self,
+        group: GroupId,
+        id: PartitionId,
+        may_be_buffered: bool,
+    ) -> Result<LogIndex, RecoveryError> {
         let directory = partition_directory(id);
         // During a snapshot transfer the files are ahead of the journal.
         if is_being_copied(self.disk, &directory)? {
@@ -206,7 +212,7 @@ impl Journals<'_> {
         let in_segments = if header.is_none_or(|header| header.next_offset.0 == 0) {
             // No entry so far has a record, as in a cache.
             checkpoint
-        } else if self.marked.contains(&group) {
+        } else if may_be_buffered {
             segment::sealed_end(self.disk, &directory).map_or(LogIndex(0), |end| end.index)
         } else {
             let surveyed = Segments::survey(self.disk, segment_config(id, SEGMENT_BYTES_DEFAULT), Limit::None).ok();
