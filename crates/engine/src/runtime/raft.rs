@@ -24,14 +24,14 @@ pub(crate) struct Raft {
     pub(crate) proposed_bytes: [u64; 2],
     /// Bytes of caches' entries that were applied since the journals were last reclaimed for them.
     pub(crate) state_entry_bytes: u64,
-    /// Until then, the journals' oldest files count as waiting for a cache's long checkpoint.
+    /// Until then, the journals' oldest files count as waiting for a checkpoint that will free them.
     pub(crate) pinned_until: MonoTime,
     pub(crate) device: Device,
 }
 
 /// Publishes of one partition that add up to this are bulk.
 const BULK_BYTES: usize = 32 << 10;
-/// The part of a journal that bulk publishes leave to the others during a long checkpoint.
+/// The part of a journal that bulk publishes leave to the others during such a checkpoint.
 const SPARED_PART: u64 = 6;
 
 impl Raft {

@@ -252,7 +252,10 @@ fn empty_oldest(
         checkpoint(env, raft, replicas, controller, kind, &to_checkpoint);
         let mut pinning =
             to_checkpoint.iter().filter_map(|group| replicas.partitions.get(&replicas.partition_of(*group)?));
-        if pinning.any(|partition| partition.files.checkpoints.is_long()) {
+        let is_progressing = pinning.clone().all(|one| one.files.error().is_none() && !one.replica.is_failed());
+        if pinning
+            .any(|one| one.files.checkpoints.is_long() || (is_progressing && one.files.checkpoints.is_flushing_all()))
+        {
             raft.pinned_until = env.now.mono.plus_ms(PINNED_MS);
         }
         return Err(Pinned::Briefly);

@@ -94,6 +94,11 @@ impl Checkpointer {
         self.is_behind_base
     }
 
+    /// Whether a full flush is requested or in flight.
+    pub(crate) fn is_flushing_all(&self) -> bool {
+        self.full_flush.is_some()
+    }
+
     /// Requests a full flush of the transferred data, which starts once nothing else is in flight.
     pub(crate) fn flush_transfer(&mut self) {
         self.full_flush = Some(FullFlush::Wanted);
