@@ -8,7 +8,7 @@ use crate::support::{Scratch, wait_until};
 
 const MIB: u64 = 1024 * 1024;
 const KEPT_BYTES: u64 = 8 * MIB;
-const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1")];
+const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1"), ("LOCKGATE_JOURNAL_SHARING", "never")];
 const TOPIC: &[&str] = &["--set", "segment_bytes=1MiB", "--set", "retention_bytes=8MiB"];
 const LINES: usize = 20_000;
 

@@ -51,7 +51,7 @@ pub(crate) struct Log {
     journaled: Journaled,
     /// The end offset of the flush in flight.
     flush: Option<Offset>,
-    /// The size of the largest batch in the last flush.
+    /// The size of the largest batch that was flushed since the last seal.
     pub(crate) flushed_batch_bytes: u64,
     last_append_time: WallMs,
     /// Queues are compacted without being asked to, so their readers must not need to know sparse batches.
@@ -289,7 +289,8 @@ impl Log {
         if self.is_in_flight() || self.unflushed_bytes == 0 || !due {
             return Vec::new();
         }
-        self.flushed_batch_bytes = self.unplanned().map(|batch| batch.batch.len() as u64).max().unwrap_or(0);
+        self.flushed_batch_bytes =
+            self.unplanned().map(|batch| batch.batch.len() as u64).fold(self.flushed_batch_bytes, u64::max);
         let appends = self.segments.append(behind(&self.tail, self.segments.end_offset()));
         self.flush = Some(self.end);
         appends.into_iter().map(|append| self.journaled.refer(append)).collect()

@@ -156,8 +156,9 @@ fn tailing_reader(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
 fn cold_read(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     let records = extent.cold_bytes / 1024;
     let load = Load { records: Some(records), seconds: None, fsync: "interval:1000".into(), ..extent.load() };
-    // Next to nothing is left in memory: it comes from segments.
-    let target = extent.target(&load, &[("LOCKGATE_LIMITS_TAIL_BYTES_PER_SHARD", "1MiB")])?;
+    // Next to nothing is left in memory: it comes from segments, which the baseline reads too.
+    let target = extent
+        .target(&load, &[("LOCKGATE_LIMITS_TAIL_BYTES_PER_SHARD", "1MiB"), ("LOCKGATE_JOURNAL_SHARING", "never")])?;
     consume::fill(&load, &target)?;
     let failed = || Failure::io("reading the segments failed");
     baseline::forget_files(directory(&target), SEGMENTS).map_err(failed())?;

@@ -66,7 +66,7 @@ impl SegmentLifecycle {
         if let Some((since, after)) = self.rolled
             && (log.segments.closed_are_durable()
                 // Large batches bypass the page cache, so there is no write-back to wait for.
-                || log.flushed_batch_bytes >= env.node.journal.external_min_bytes
+                || log.flushed_batch_bytes >= env.node.journal.external_min_bytes / 2
                 || self.is_urgent
                 // Only sealed segments are compacted.
                 || replica.topic().is_some_and(|topic| topic.config.compacts() || Pressure::on(env, topic).is_some())
@@ -100,6 +100,8 @@ impl SegmentLifecycle {
         // Seals that fell behind a fast log catch up without a pause.
         if log.segments.has_rolled() {
             self.rolled = Some((MonoTime::default(), replica.durability.durable_after(raft)));
+        } else {
+            log.flushed_batch_bytes = 0;
         }
     }
 
