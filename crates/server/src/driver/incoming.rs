@@ -2,7 +2,7 @@
 //!
 //! Small frames are read into a buffer that all connections of the driver share, and then copied together into one
 //! allocation of their exact size, so a small frame pins only its neighbors. A large frame is read directly into its
-//! own allocation. That grows with the bytes received, so a declared length costs no more memory than the connection's
+//! own allocation. That grows with the bytes received, so a declared length costs little more memory than the connection's
 //! previous large frame did.
 
 use std::io;
@@ -21,6 +21,8 @@ use crate::config::Protocol;
 pub(super) const SHARED_BUFFER_BYTES: usize = 64 * 1024;
 /// A frame with more than this many bytes missing is read into its own allocation.
 const OWN_ALLOCATION_BYTES: usize = 32 * 1024;
+/// The size of the read after a large frame. The next is probably large too, and its start is copied twice.
+const START_BYTES: usize = 4 * 1024;
 
 /// The initial size of a large frame's allocation, which then doubles up to the frame's size.
 const FIRST_ALLOCATION_BYTES: usize = 64 * 1024;
@@ -35,6 +37,8 @@ pub(super) struct Incoming {
     large_bytes: usize,
     /// The length of the last complete one.
     previous_bytes: usize,
+    /// Nothing was read since that one.
+    follows_large: bool,
     /// Set if the bytes are not frames.
     pub(super) foreign: Option<Protocol>,
     /// For a client's large frame. It lasts until the handler takes the next frame, since it may hold this one so long.
@@ -84,6 +88,7 @@ impl Incoming {
             if self.large.len() >= self.large_bytes {
                 self.bytes = BytesMut::from(Bytes::from(std::mem::take(&mut self.large)));
                 self.previous_bytes = std::mem::take(&mut self.large_bytes);
+                self.follows_large = true;
             }
             return Ok(read);
         }
@@ -93,8 +98,11 @@ impl Incoming {
             self.bytes = received;
             return Ok(Read::Bytes { count: self.bytes.len(), last: true });
         }
+        let mut start = Vec::with_capacity(if self.follows_large { START_BYTES } else { 0 });
+        let shared = if self.follows_large { &mut start } else { shared };
         shared.clear();
         let read = transport.read(shared)?;
+        self.follows_large &= shared.is_empty();
         if self.bytes.is_empty() {
             self.bytes = BytesMut::from(&shared[..])
         } else {
@@ -173,7 +181,7 @@ impl Incoming {
     }
 
     fn allocation_for(&self, received: usize) -> usize {
-        (2 * received).max(FIRST_ALLOCATION_BYTES).max(self.previous_bytes).min(self.large_bytes)
+        (2 * received).max(FIRST_ALLOCATION_BYTES).max(self.previous_bytes / 4 * 5).min(self.large_bytes)
     }
 
     /// Whether part of a frame is buffered.

@@ -338,7 +338,9 @@ impl Pipeline {
     fn entry(&self, take: usize, append_time: WallMs) -> (Bytes, Bytes) {
         let mut offset = self.next_offset;
         if let Some(Taken { publish: large, .. }) = self.waiting.front()
-            && large.batch.len() >= COPY_BELOW_BYTES
+            // Kafka's producers fill their batches to just below the threshold.
+            && take == 1
+            && large.batch.len() >= COPY_BELOW_BYTES / 4 * 3
         {
             return (entry::batches_context(&[stamp_of(large, offset, append_time)]), large.batch.clone());
         }
