@@ -22,8 +22,9 @@ const QUEUE_LATENCIES: u64 = 12;
 const BYTES_MIN_FACTOR: u64 = 8;
 /// A burst of up to this many times that setting is not shared, since it would keep whole journal files.
 const BURST_FACTOR: u64 = 256;
-/// The bulk writes in flight on the volume, unless more shards than this are active.
-const BULK_WRITES: usize = 6;
+/// The bulk writes in flight on the volume, unless more shards than this are active. A Kafka producer has five
+/// requests in flight, and each should start its writes at once.
+const BULK_WRITES: usize = 12;
 
 /// See the module.
 #[derive(Default)]

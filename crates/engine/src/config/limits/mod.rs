@@ -265,7 +265,7 @@ pub const SHARED_ENTRY_BYTES: usize = JOURNAL_WRITE_BYTES_MIN as usize - 1024;
 /// checksums are computed while the disk works.
 pub const PROPOSE_EARLY_BYTES: usize = 256 * 1024;
 /// The most writes of one synced journal in flight.
-pub const JOURNAL_WRITES_MAX: usize = 4;
+pub const JOURNAL_WRITES_MAX: usize = 7;
 /// How often a shard that writes in bulk reports to the volume's scheduler.
 pub const DEVICE_REPORT_MS: u64 = 500;
 /// A partition's applied batches are written to its segment at this size…
