@@ -172,13 +172,20 @@ impl Express {
     pub fn start(&mut self, now: MonoTime) -> Option<FileOp> {
         self.small_bytes?;
         match self.state {
-            State::Unprepared(at) if at <= now && self.needed.is_empty() && !self.due().is_empty() => {
-                self.state = State::Preparing;
-                Some(FileOp::Zero { path: self.path.clone(), bytes: self.file_bytes, written: true })
-            }
+            State::Unprepared(_) if !self.due().is_empty() => self.prepare(now),
             State::Idle => self.start_write(),
             _ => None,
         }
+    }
+
+    /// Like [`Self::start`], but only prepares the file, even if no record waits for it.
+    pub fn prepare(&mut self, now: MonoTime) -> Option<FileOp> {
+        self.small_bytes?;
+        if !matches!(self.state, State::Unprepared(at) if at <= now) || !self.needed.is_empty() {
+            return None;
+        }
+        self.state = State::Preparing;
+        Some(FileOp::Zero { path: self.path.clone(), bytes: self.file_bytes, written: true })
     }
 
     /// The sizes and groups of the runs that the next write takes. The smallest ones go first.
