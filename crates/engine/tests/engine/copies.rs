@@ -236,47 +236,64 @@ fn a_leader_has_no_more_of_its_logs_on_their_way_than_a_bound_and_the_rest_is_as
 }
 
 /// The catalog's leader of three nodes, another node, and a client there.
-fn beside_the_catalogs_leader() -> (Cluster, usize, usize, ConnectionId) {
+fn beside_the_catalogs_leader() -> (Cluster, usize, usize) {
     let mut cluster = Cluster::new(3, 1);
     let c = cluster.node(0).connect(0);
     let leader = cluster.catalogs_leader(0, c);
     let node = (leader + 1) % 3;
-    let c = cluster.node(node).connect(0);
-    (cluster, leader, node, c)
+    (cluster, leader, node)
 }
 
-/// Has a node say much to the catalog's leader. Gives why that is refused.
-fn refusal(cluster: &mut Cluster, node: usize, c: ConnectionId) -> ErrorKind {
-    // The leader gets all of it, and knows no such setting.
+/// Stalls a node's links, and gives it more requests for the catalog's leader than a link holds.
+fn congest(cluster: &mut Cluster, node: usize) -> Vec<(ConnectionId, u64)> {
+    cluster.node(node).set_hold_peers_written(true);
+    // The leader knows no such setting.
     let set = [("x".repeat(MAX_REQUEST_BODY_BYTES - 1_000), String::new())].into();
     let change = proto::ChangeSettings { set, ..Default::default() };
-    let id = cluster.node(node).send(c, &change, Bytes::new());
-    let mut answer = None;
-    cluster.until(|cluster| {
-        answer = cluster.node(node).answer(c, id);
-        answer.is_some()
-    });
-    answer.expect("it was waited for").unwrap_err().kind
+    let send = |_| {
+        let c = cluster.node(node).connect(0);
+        (c, cluster.node(node).send_and_run(c, &change, Bytes::new()))
+    };
+    (0..PEER_UNWRITTEN_BYTES / MAX_REQUEST_BODY_BYTES + 3).map(send).collect()
 }
 
 #[test]
 fn what_a_node_says_to_one_that_takes_nothing_is_lost_beyond_a_bound() {
-    let (mut cluster, _, node, c) = beside_the_catalogs_leader();
-    cluster.node(node).set_hold_peers_written(true);
-    let taken = (0..100).take_while(|_| refusal(&mut cluster, node, c) == ErrorKind::InvalidSetting).count();
-    let most = PEER_UNWRITTEN_BYTES / MAX_REQUEST_BODY_BYTES;
-    assert!((most..=most + 1).contains(&taken), "{taken}");
-    assert_eq!(refusal(&mut cluster, node, c), ErrorKind::LeaderUnknown, "it cannot be reached");
+    let (mut cluster, _, node) = beside_the_catalogs_leader();
+    let requests = congest(&mut cluster, node);
     cluster.node(node).set_hold_peers_written(false);
-    assert_eq!(refusal(&mut cluster, node, c), ErrorKind::InvalidSetting);
+    cluster.advance(100);
+    let kinds =
+        Vec::from_iter(requests.iter().map(|&(c, id)| cluster.node(node).answer(c, id).unwrap().unwrap_err().kind));
+    let taken = kinds.iter().take_while(|kind| **kind == ErrorKind::InvalidSetting).count();
+    let most = PEER_UNWRITTEN_BYTES / MAX_REQUEST_BODY_BYTES;
+    assert!((most..=most + 1).contains(&taken), "{kinds:?}");
+    assert_eq!(kinds[taken], ErrorKind::LeaderUnknown, "it cannot be reached");
+}
+
+#[test]
+fn a_small_publish_is_replicated_ahead_of_a_links_backlog() {
+    let mut rig = Rig::new(Cluster::new(3, 1), 6);
+    rig.cluster.advance(2_000);
+    let leader = rig.leader(0, 0);
+    let other = (1..6).find(|partition| rig.leader(0, *partition) == leader).unwrap();
+    let c = rig.connections[leader];
+    rig.cluster.node(leader).set_hold_peers_written(true);
+    let ids = [(0, 300_000), (0, 300_000), (0, 1), (other, 1)].map(|(partition, bytes)| {
+        rig.cluster.node(leader).send_and_run(c, &publish(rig.topic, partition), batch(&[&"x".repeat(bytes)]))
+    });
+    for expected in [[true, false, false, true], [false, true, true, false]] {
+        rig.cluster.advance(20);
+        assert_eq!(ids.map(|id| rig.cluster.node(leader).answer(c, id).map(Result::unwrap).is_some()), expected);
+        rig.cluster.node(leader).set_hold_peers_written(false);
+    }
 }
 
 #[test]
 fn a_node_that_took_nothing_for_a_while_hears_who_came_to_lead_meanwhile() {
     const PARTITIONS: usize = 24;
-    let (mut cluster, leader, node, c) = beside_the_catalogs_leader();
-    cluster.node(node).set_hold_peers_written(true);
-    while refusal(&mut cluster, node, c) == ErrorKind::InvalidSetting {}
+    let (mut cluster, leader, node) = beside_the_catalogs_leader();
+    congest(&mut cluster, node);
     let c = cluster.node(leader).connect(0);
     cluster.create_topic(leader, c, "orders", PARTITIONS as u32);
     cluster.advance(2_000);

@@ -309,6 +309,8 @@ fn a_batch_that_makes_a_larger_frame_than_a_client_takes_ends_its_subscription_o
     let mut lowered = (*node.config).clone();
     lowered.incarnation += 1;
     lowered.limits.max_frame_bytes = FRAME_BYTES;
+    // The server derives this from the frame size.
+    lowered.limits.delivery_bytes = FRAME_BYTES / 2;
     let mut node = Node::start_at(node.disk, lowered, node.now);
     let c = node.connect_raw(0);
     let _: proto::HelloOk = node.ask(c, &proto::Hello { max_frame_bytes: FRAME_BYTES, ..Default::default() });

@@ -116,3 +116,21 @@ fn a_small_publish_overtakes_a_bulk_write_and_survives_a_crash() {
         assert_eq!(counts, [if fails { 2 } else { 0 }, 2]);
     }
 }
+
+#[test]
+fn bulk_publishes_wait_for_a_slow_checkpoint_instead_of_filling_the_journal() {
+    let mut config = config(1);
+    config.journal.max_bytes = 4 * config.journal.file_bytes;
+    let mut node = Node::start(FaultyDisk::default(), config);
+    let client = node.connect(0);
+    let topic = node.create_topic(client, "mixed", 2, &[]);
+    node.hold_upkeep = true;
+    let ids = [(); 20].map(|()| {
+        node.advance(25);
+        node.send_and_run(client, &publish(topic, 0), batch(&[&"x".repeat(450_000)]))
+    });
+    node.publish(client, topic, 1, batch(&["small"])).unwrap();
+    node.release();
+    node.advance(3_000);
+    ids.into_iter().for_each(|id| drop(node.answer(client, id).unwrap().unwrap()));
+}

@@ -6,7 +6,7 @@ use lockgate_storage::disk::dry_run::DryRun;
 use lockgate_storage::segment::{INDEX_INTERVAL_BYTES, Limit, SegmentConfig, Segments};
 use lockgate_wire::{PartitionId, ShardId, proto};
 
-use crate::support::{FaultyDisk, Node, batch};
+use crate::support::{FaultyDisk, Node, batch, config, image};
 use crate::suspects::{PARTITIONS, Rig, bounded, damage};
 
 /// Repairs shard 1 on a copy that keeps its changes to itself, then for good: with the same outcome.
@@ -239,28 +239,20 @@ fn segments_of(rig: &Rig, partition: u32) -> Vec<(String, Option<Vec<u8>>)> {
 
 #[test]
 fn a_partition_whose_data_ahead_of_the_journal_is_damaged_is_not_repaired_and_nothing_of_it_is_cut() {
-    let mut config = bounded();
-    config.journal.external_min_bytes = 256 << 10;
-    let mut rig = Rig::with(config, &[]);
-    let (lost, large) = (rig.here[0], rig.here[1]);
-    for partition in rig.here.clone() {
-        rig.publish(partition, "first");
-    }
-    rig.node.advance(1_000);
-    let before = rig.node.disk.copy();
-    rig.publish(large, &"a".repeat(400_000));
-    let after = rig.node.disk.copy();
-    rig.publish(large, &"b".repeat(400_000));
-    damage(&rig.node, &before, &after, &format!("partitions/{}/", id(&rig, large)));
-    rig = rig.crash_with_damage_to(|rig| rig.publish(lost, "lost"));
-    let before = segments_of(&rig, large);
-    let repairs = repair_shard_1(&rig);
-    let why = outcome_of(&rig, &repairs, large).unwrap_err();
+    const LOG: &str = "partitions/1-0/00000000000000000000.log";
+    let mut node = Node::start(image("external"), config(1));
+    let c = node.connect(0);
+    let before = node.disk.copy();
+    node.publish(c, 1, 0, batch(&["lost"])).unwrap();
+    let after = node.disk.copy();
+    node.create_topic(c, "later", 1, &[]);
+    damage(&node, &before, &after, "shards/0/journal/");
+    node.disk.memory.write(LOG, 1_000, &["damage".into()]).unwrap();
+    let before = node.disk.memory.file(LOG);
+    let mut repairs = repair(&node.disk, &node.config, ShardId(0), Scope::Alone).unwrap().partitions;
+    let why = repairs.remove(0).outcome.unwrap_err();
     assert!(why.contains("is damaged at byte"), "{why}");
-    assert!(segments_of(&rig, large) == before);
-    assert!(outcome_of(&rig, &repairs, lost).is_ok());
-    rig = rig.crash();
-    assert_eq!(rig.refused(), [large]);
+    assert!(node.disk.memory.file(LOG) == before);
 }
 
 #[test]

@@ -179,8 +179,16 @@ fn a_scrub_gives_way_while_a_journal_wants_room_and_goes_on_by_itself() {
     let (mut node, c, topic, files) = sealed_with(config, &[("max_batch_bytes", "64KiB")]);
     node.disk.fail("write", "partitions/", EIO);
     let value = "x".repeat(50_000);
-    while node.publish(c, topic, 0, batch(&[&value])).is_ok() {
-        node.advance(25);
+    loop {
+        // A bulk publish waits near the limit, until it is clear that the checkpoint fails.
+        let id = node.send_and_run(c, &publish(topic, 0), batch(&[&value]));
+        let response = (0..100).find_map(|_| {
+            node.advance(25);
+            node.answer(c, id)
+        });
+        if response.expect("the wait is bounded").is_err() {
+            break;
+        }
     }
     assert_eq!(node.metrics(0).journal_at_bound, 1);
     node.advance(1_000);

@@ -36,10 +36,10 @@ fn assert_survives_a_crash(node: Node, topic: u64) {
 }
 
 #[test]
-fn an_interval_partitions_backlog_shares_its_syncs() {
-    for (fsync, expected) in [("always", 7), ("interval(1s)", 3)] {
+fn a_backlog_of_large_batches_fills_each_journal_write() {
+    for fsync in ["always", "interval(1s)"] {
         let (node, topic, syncs) = publish_backlog(fsync, |_| {});
-        assert_eq!(syncs, expected, "{fsync}");
+        assert_eq!(syncs, 7, "{fsync}");
         assert_survives_a_crash(node, topic);
     }
 }
