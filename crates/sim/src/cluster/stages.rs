@@ -515,7 +515,7 @@ impl Cluster {
             for partition in self.board.partitions().into_iter().filter(is_here) {
                 let disk = &self.machines[node].disk;
                 let state =
-                    if self.logs_retention(partition) { Ok(0) } else { read_state(disk, &directory_of(partition)) };
+                    if self.changes_when_idle(partition) { Ok(0) } else { read_state(disk, &directory_of(partition)) };
                 match read_log(disk, partition).and_then(|batches| Ok((batches, state?))) {
                     Ok((batches, state)) => {
                         let facts = self.board.topic(partition.topic).map(|topic| topic.facts);
@@ -531,16 +531,18 @@ impl Cluster {
         }
     }
 
-    /// Whether retention trims the partition's manifest, which is part of its state.
-    fn logs_retention(&self, partition: PartitionId) -> bool {
-        self.store.is_some() && self.board.topic(partition.topic).is_some_and(|topic| topic.facts.expires_per_replica)
+    /// Whether the partition's state changes with time alone: producers are evicted, or retention trims its manifest.
+    fn changes_when_idle(&self, partition: PartitionId) -> bool {
+        self.plan.evicts_producers
+            || (self.store.is_some()
+                && self.board.topic(partition.topic).is_some_and(|topic| topic.facts.expires_per_replica))
     }
 
     /// Compares checkpoints at equal log indexes only, because timers of queues and groups write entries until the
-    /// shutdown. So may retention.
+    /// shutdown. So may retention and eviction.
     fn compare_group_states(&mut self) {
         let mut partitions = self.board.group_partitions();
-        partitions.extend(self.board.partitions().into_iter().filter(|partition| self.logs_retention(*partition)));
+        partitions.extend(self.board.partitions().into_iter().filter(|partition| self.changes_when_idle(*partition)));
         for partition in partitions {
             let newest =
                 |machine: &Machine| checkpoint::load_newest(&machine.disk, &directory_of(partition)).ok()?.checkpoint;
