@@ -107,6 +107,8 @@ impl Raft {
         let spared = env.node.journal.max_bytes / SPARED_PART + self.proposed_bytes[journal_slot(kind)];
         bytes >= BULK_BYTES
             && env.now.mono < self.pinned_until
+            // Otherwise the checkpoint has already freed all that it can.
+            && self.journals.get(kind).files() > 1
             && self.journals.get(kind).capacity_for(Purpose::Publish).is_some_and(|capacity| capacity < spared)
     }
 

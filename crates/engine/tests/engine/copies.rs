@@ -235,7 +235,7 @@ fn a_leader_has_no_more_of_its_logs_on_their_way_than_a_bound_and_the_rest_is_as
     check(&mut rig, away, |_| 0..VALUES);
 }
 
-/// The catalog's leader of three nodes, another node, and a client there.
+/// The catalog's leader of three nodes, and another node.
 fn beside_the_catalogs_leader() -> (Cluster, usize, usize) {
     let mut cluster = Cluster::new(3, 1);
     let c = cluster.node(0).connect(0);
