@@ -90,7 +90,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 fn seeds_with_an_object_store_pass() {
     let mut faults = Counts::default();
     // In seed 45, a client competes for a name that is only reserved.
-    for seed in [22, 24, 28, 45, 93] {
+    for seed in [22, 24, 28, 45, 93, 95] {
         let outcome = run(seed, false);
         assert_eq!(outcome.violation, None, "replay: cargo sim --cluster --seed {seed} --trace");
         faults += &outcome.faults;
