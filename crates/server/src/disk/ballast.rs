@@ -21,6 +21,11 @@ pub(crate) struct Ballast {
 impl Ballast {
     /// Creates the missing files and allocates sparse ones, if there is space. A failure is left to the next call.
     pub(crate) fn replenish(&self, disk: &RealDisk, free_bytes: u64) -> DiskResult<()> {
+        // An earlier start may have had more shards.
+        let entries = disk.list(DIRECTORY).unwrap_or_default();
+        for entry in entries.iter().filter(|entry| entry.name.parse().is_ok_and(|number: u16| number >= self.files)) {
+            disk.remove(&format!("{DIRECTORY}/{}", entry.name))?;
+        }
         if free_bytes / FREE_FACTOR < u64::from(self.files) * self.file_bytes {
             return Ok(());
         }
@@ -56,4 +61,19 @@ pub(crate) fn execute(op: &FileOp, disk: &RealDisk) -> DiskResult<Bytes> {
         }
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_follow_the_shard_count() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path());
+        for files in [3, 1] {
+            Ballast { files, file_bytes: 4096 }.replenish(&disk, u64::MAX).unwrap();
+            assert_eq!(disk.list(DIRECTORY).unwrap().len(), usize::from(files));
+        }
+    }
 }
