@@ -59,7 +59,7 @@ use crate::cluster::Peers;
 use crate::config::NodeConfig;
 use crate::config::limits::CONTROLLER_OVERDUE_MS;
 use crate::config::placement::METADATA_GROUP;
-use crate::routing::Leaders;
+use crate::routing::{Detours, Leaders};
 use crate::runtime::{Env, Outbox, Raft};
 
 /// See the module.
@@ -89,6 +89,7 @@ pub(crate) struct Context<'a> {
     pub(crate) view: &'a ClusterView,
     pub(crate) peers: Option<&'a mut Peers>,
     pub(crate) leaders: &'a Leaders,
+    pub(crate) detours: &'a Detours,
     pub(crate) is_stopping: bool,
 }
 

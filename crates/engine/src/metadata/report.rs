@@ -57,7 +57,8 @@ pub(super) fn describe(
     for (topic, assignment) in view.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one))) {
         let stalled = reports.as_ref().and_then(|reports| survivors(view, reports, assignment));
         let leader = if cx.peers.is_some() { cx.leaders.of(assignment.partition) } else { Some(own) };
-        let leader = leader.filter(|_| stalled.is_none());
+        let leader =
+            leader.or_else(|| cx.detours.leader_of(cx.leaders, assignment.partition)).filter(|_| stalled.is_none());
         count(&mut nodes, assignment, leader);
         all.under_replicated +=
             u32::from(complete_replicas(assignment, is_running) < topic.replication_factor as usize);

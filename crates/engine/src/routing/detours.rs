@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::features::CONTINUITY;
-use lockgate_wire::{MonoTime, NodeId, OutFrame, proto};
+use lockgate_wire::{MonoTime, NodeId, OutFrame, PartitionId, proto};
 
 use super::Leaders;
 use crate::cluster::Peers;
@@ -38,6 +38,11 @@ impl Detours {
     /// The peer through which this node reaches a lost one.
     pub(crate) fn via(&self, node: NodeId) -> Option<NodeId> {
         self.in_use.get(&node).copied()
+    }
+
+    /// A partition's leader, if this node reaches it through a peer.
+    pub(crate) fn leader_of(&self, leaders: &Leaders, partition: PartitionId) -> Option<NodeId> {
+        leaders.last_of(partition).filter(|leader| self.via(*leader).is_some())
     }
 
     /// Whether this node forwards a gateway's requests to that leader.

@@ -21,7 +21,7 @@ use self::announce::{Announcer, Resignations};
 use self::awaited::AwaitedTopics;
 use self::describe::Descriptions;
 pub(crate) use self::describe::undescribed;
-use self::detours::Detours;
+pub(crate) use self::detours::Detours;
 pub(crate) use self::leaders::Leaders;
 use self::mesh::MeshSlots;
 use crate::api::mesh::Message;
@@ -114,8 +114,7 @@ impl Router {
 
     /// The same for clients' requests, which can take a detour.
     pub(crate) fn routed_leader(&self, assignment: &Assignment) -> Option<NodeId> {
-        let has_detour = |leader: &NodeId| self.detours.via(*leader).is_some();
-        self.leader(assignment).or_else(|| self.leaders.last_of(assignment.partition).filter(has_detour))
+        self.leader(assignment).or_else(|| self.detours.leader_of(&self.leaders, assignment.partition))
     }
 
     /// The node to which this one forwards a partition's requests.

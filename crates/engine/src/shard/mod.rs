@@ -393,6 +393,7 @@ impl Shard {
                     view,
                     peers,
                     leaders,
+                    detours: &self.router.detours,
                     is_stopping: self.shutdown.has_begun(),
                 },
             );

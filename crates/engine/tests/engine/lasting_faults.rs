@@ -372,3 +372,19 @@ fn a_node_whose_heartbeats_wait_behind_a_backlog_is_dead_only_after_a_minute() {
         assert_eq!(brokers.cluster.node(leader).logs.iter().any(|line| line.contains("is dead")), is_dead);
     }
 }
+
+#[test]
+fn a_partition_behind_a_detour_does_not_count_as_leaderless() {
+    let mut brokers = Brokers::with(Layout::Gateway, |_| {});
+    let create = proto::CreateTopic { name: "t".into(), partitions: 3, replication_factor: 1, ..Default::default() };
+    brokers.manage::<_, proto::CreateTopicOk>(&create).unwrap();
+    // The only node that reaches both others then does not lead the catalog.
+    let drain = proto::ChangeNode { node_id: 3, intent: proto::NodeIntent::Drain as i32 };
+    brokers.manage::<_, proto::ChangeNodeOk>(&drain).unwrap();
+    brokers.advance(5_000);
+    brokers.cluster.cut(0, 1);
+    brokers.advance(15_000);
+    let client = brokers.connect_to(2);
+    let status: proto::DescribeClusterOk = brokers.ask(&client, &proto::DescribeCluster {}).unwrap();
+    assert_eq!(status.leaderless, 0, "{status:?}");
+}
