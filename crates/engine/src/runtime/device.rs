@@ -21,6 +21,8 @@ const BUSY_PART: u64 = 2;
 /// A backlog fills the grant with this many writes, unless they would be below this many times that setting.
 const BACKLOG_WRITES: u64 = 2;
 const WRITE_MIN_FACTOR: u64 = 2;
+/// Writes are padded to blocks, so smaller ones would mostly fill the grant with padding.
+const WRITE_BYTES_MIN: u64 = 32 << 10;
 /// While batches are written twice, this many bytes are reported after this time already.
 const EARLY_REPORT_BYTES: u64 = 16 << 20;
 const EARLY_REPORT_MS: u64 = 20;
@@ -92,7 +94,7 @@ impl Device {
 
     /// The size of the writes into which a backlog is divided, such as that of followers, who need no credit.
     pub(crate) fn write_bytes(&self, env: &Env) -> usize {
-        let min_bytes = env.node.journal.external_min_bytes.saturating_mul(WRITE_MIN_FACTOR);
+        let min_bytes = env.node.journal.external_min_bytes.saturating_mul(WRITE_MIN_FACTOR).max(WRITE_BYTES_MIN);
         self.pacing.as_ref().map_or(usize::MAX, |_| (self.grant.bytes / BACKLOG_WRITES).max(min_bytes) as usize)
     }
 

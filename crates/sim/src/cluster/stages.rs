@@ -538,8 +538,7 @@ impl Cluster {
                 && self.board.topic(partition.topic).is_some_and(|topic| topic.facts.expires_per_replica))
     }
 
-    /// Compares checkpoints at equal log indexes only, because timers of queues and groups write entries until the
-    /// shutdown. So may retention and eviction.
+    /// Compares checkpoints at equal log indexes only, because timers, retention and eviction write until the shutdown.
     fn compare_group_states(&mut self) {
         let mut partitions = self.board.group_partitions();
         partitions.extend(self.board.partitions().into_iter().filter(|partition| self.changes_when_idle(*partition)));
