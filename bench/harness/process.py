@@ -17,6 +17,9 @@ ROOT = Path(__file__).resolve().parents[2]
 COMMAND_SECONDS = bound(3600)
 START_SECONDS = bound(60)
 STOP_SECONDS = bound(10)
+# The shard count unless a group chooses another. The broker's default depends on the machine.
+SHARDS = 2
+SHARDS_VARIABLE = "LOCKGATE_SHARDS_COUNT"
 
 Command = Sequence[object]
 # The variables of --set, which every child process gets.
@@ -28,13 +31,13 @@ class BenchError(Exception):
 
 
 def environment(variables: Mapping[str, str] | None) -> dict[str, str]:
-    """The caller's environment, with these variables in place of its Lockgate settings."""
+    """The caller's environment, with a shard count and these variables in place of its Lockgate settings."""
     inherited = {
         name: value
         for name, value in os.environ.items()
         if not name.startswith("LOCKGATE_") or name == "LOCKGATE_TEST_TIMEOUT_FACTOR"
     }
-    return {**inherited, **(variables or {}), **overrides}
+    return {**inherited, SHARDS_VARIABLE: str(SHARDS), **(variables or {}), **overrides}
 
 
 @contextlib.contextmanager

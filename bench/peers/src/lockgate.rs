@@ -72,6 +72,8 @@ async fn start(program: &Path, nodes: usize) -> Result<(Vec<Broker>, Vec<String>
         Broker::spawn(program, |command, directory| {
             command.args(["server", "--listen", &clients[node], "--admin", "127.0.0.1:0", "--end-with-stdin"]);
             command.args(["--data-dir", &format!("{directory}/data")]);
+            // The default depends on the machine.
+            command.env("LOCKGATE_SHARDS_COUNT", "2");
             if nodes > 1 {
                 command.args(["--node-id", &(node + 1).to_string(), "--peer-listen", &peers[node]]);
                 command.args(["--join", &peers.join(","), "--cluster-secret-file"]).arg(secret.path());
