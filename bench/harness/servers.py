@@ -14,11 +14,13 @@ from typing import Any
 from launcher import BrokerProcess, create_secret, free_address, free_port
 
 from harness.process import (
+    SHARDS_VARIABLE,
     START_SECONDS,
     BenchError,
     Command,
     environment,
     output,
+    overrides,
     running,
     wait_until_ready,
 )
@@ -45,6 +47,13 @@ class Broker(BrokerProcess):
             super().wait_ready()
         except AssertionError as error:
             raise BenchError(f"{self.directory.name} did not start: {error}") from None
+
+
+def exact_shards(count: int) -> dict[str, str]:
+    """The settings of a broker in a group that compares shard counts."""
+    if SHARDS_VARIABLE in overrides:
+        raise BenchError("this group compares shard counts; remove --set shards.count")
+    return {SHARDS_VARIABLE: str(count)}
 
 
 @contextlib.contextmanager

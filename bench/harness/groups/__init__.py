@@ -18,8 +18,10 @@ from harness.groups import (
     quotas,
     redis,
     search,
+    shards,
     streams,
     valkey,
+    valkey_shards,
     valkey_streams,
     volumes,
     workers,
@@ -53,6 +55,8 @@ ALL = {
         migration,
         faults,
         isolation,
+        shards,
+        valkey_shards,
     )
     for group in module.GROUPS
 }

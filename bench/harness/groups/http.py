@@ -12,6 +12,7 @@ from harness.process import BenchError, output
 CONNECTIONS = 50
 RECORD_BYTES = 100
 TOPIC = "bench"
+RECORDS_PATH = f"/v1/tenants/default/namespaces/default/topics/{TOPIC}/records"
 SCRIPT = 'wrk.method = "POST"\nwrk.headers["Content-Type"] = "application/json"\nwrk.body = [=[{}]=]\n'
 
 
@@ -29,7 +30,7 @@ def measure(context: Context) -> Report:
         native = context.bench("produce", "--server", address, "--topic", TOPIC, "--idempotent", "off", *load)
         script = broker.directory / "publish.lua"
         script.write_text(SCRIPT.format(json.dumps({"records": [{"value": "x" * RECORD_BYTES}]})))
-        url = f"{broker.url}/v1/tenants/default/namespaces/default/topics/{TOPIC}/records"
+        url = broker.url + RECORDS_PATH
         return [
             native,
             parse_wrk(output(["wrk", "-t", 1, "-c", CONNECTIONS, "-d", context.seconds, "-s", script, url])),

@@ -41,12 +41,16 @@ def parse_count(text: str) -> float:
     return sum((end - start) * rate for (start, _), (end, rate) in pairwise(samples))
 
 
-def perftest(address: str, kind: str, seconds: int) -> str:
+def program(address: str, *jvm_options: str) -> list[str]:
     jars = f"{os.environ['LOCKGATE_BENCH_TOOLS']}/perftest/*"
-    command = ["java", "-Duser.language=en", "-cp", jars, "com.rabbitmq.perf.PerfTest", "--uri", f"amqp://{address}"]
+    java = ["java", "-Duser.language=en", *jvm_options, "-cp", jars]
+    return [*java, "com.rabbitmq.perf.PerfTest", "--uri", f"amqp://{address}"]
+
+
+def perftest(address: str, kind: str, seconds: int) -> str:
     queue = ["--queue", QUEUE, "--queue-args", f"x-queue-type={kind}", "--auto-delete", "false"]
     load = ["--flag", "persistent", "--size", 1000, "--confirm", 1000, "--qos", 1000, "--multi-ack-every", 1]
-    return output([*command, *queue, *load, "--time", WARMUP_SECONDS + seconds])
+    return output([*program(address), *queue, *load, "--time", WARMUP_SECONDS + seconds])
 
 
 @contextlib.contextmanager

@@ -57,15 +57,27 @@ def timed(address: str, pid: int, load: Load, seconds: int) -> dict[str, float]:
     return result | {"cpu_us": (usage.cpu_seconds([pid]) - before) * 1e6 / requests}
 
 
+def fill(address: str) -> None:
+    """Makes every GET a hit, and every SET an overwrite."""
+    resp.store(address, (KEY % index for index in range(KEYS)), b"x" * VALUE_BYTES)
+
+
+@contextlib.contextmanager
+def lockgate(appendfsync: str, context: Context, settings: dict[str, str] | None = None) -> Iterator[tuple[str, int]]:
+    """Yields the address and process ID of a broker with an empty cache."""
+    with servers.single(context.lockgate, settings) as (broker, address):
+        assert broker.process
+        cache = ("topic", "create", "cache", "--kind", "cache", "--set", f"fsync={FSYNC[appendfsync]}")
+        output([context.lockgate, "--json", "--server", address, *cache])
+        yield address, broker.process.pid
+
+
 @contextlib.contextmanager
 def both(appendfsync: str, context: Context) -> Iterator[tuple[str, list[tuple[str, str, int]]]]:
     """Yields Valkey's version if it runs, and each server's name, address and process ID in the order of this run."""
     create = partial(peer_servers.Valkey, settings={"appendonly": "yes", "appendfsync": appendfsync})
-    with servers.single(context.lockgate) as (broker, address):
-        assert broker.process
-        cache = ("topic", "create", "cache", "--kind", "cache", "--set", f"fsync={FSYNC[appendfsync]}")
-        output([context.lockgate, "--json", "--server", address, *cache])
-        systems = [(LOCKGATE, address, broker.process.pid)]
+    with lockgate(appendfsync, context) as (address, pid):
+        systems = [(LOCKGATE, address, pid)]
         if not context.has_peers:
             yield "", systems
             return
@@ -78,8 +90,7 @@ def both(appendfsync: str, context: Context) -> Iterator[tuple[str, list[tuple[s
 def measure(appendfsync: str, loads: tuple[Load, ...], context: Context) -> Report:
     with both(appendfsync, context) as (version, systems):
         for _, where, _ in systems:
-            # Every GET is a hit, and every SET an overwrite.
-            resp.store(where, (KEY % index for index in range(KEYS)), b"x" * VALUE_BYTES)
+            fill(where)
         report: Report = {"version": version}
         for load in loads:
             report[load.label] = {name: timed(where, pid, load, context.seconds) for name, where, pid in systems}
@@ -115,12 +126,14 @@ def group(name: str, appendfsync: str, runs: int, *loads: Load) -> Group:
     return Group(name, partial(measure, appendfsync, loads), rows, ("valkey",), runs=runs, seconds=1)
 
 
+GET = Load("GET, 50 clients", "GET", at_least(1, floor=0.85), is_headline=True)
+DURABLE_SET = Load("Durable SET, 50 clients", "SET", at_least(1.1, floor=0.58), is_headline=True)
 GROUPS = (
     group(
         "valkey-get",
         "everysec",
         5,
-        Load("GET, 50 clients", "GET", at_least(1, floor=0.85), is_headline=True),
+        GET,
         Load("GET, 50 clients, pipelines of 16", "GET", at_least(1, floor=0.95), pipeline=16),
     ),
     group(
@@ -130,10 +143,5 @@ GROUPS = (
         Load("SET synced every second, one client", "SET", at_least(0.8, floor=0.42), clients=1),
         Load("SET synced every second, 50 clients", "SET", at_least(0.8, floor=0.62), is_headline=True),
     ),
-    group(
-        "valkey-always",
-        "always",
-        3,
-        Load("Durable SET, 50 clients", "SET", at_least(1.1, floor=0.58), is_headline=True),
-    ),
+    group("valkey-always", "always", 3, DURABLE_SET),
 )
