@@ -9,6 +9,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime, Op, proto};
 use crate::admission::{Admitted, Query};
 use crate::api::{NO_LEADER_ADVICE, Origin, close_reason};
 use crate::config::limits::REFRESH_BACKOFF_MS;
+use crate::config::placement::METADATA_SHARD;
 use crate::runtime::Env;
 use crate::session::Sessions;
 
@@ -23,11 +24,17 @@ pub(crate) struct Refresh {
 impl Refresh {
     /// Whether this error may be out of date, and the request has not been retried yet.
     pub(crate) fn is_needed(&self, env: &Env, error: &Error) -> bool {
-        depends_on_view(error) && self.may_start(env)
+        // Clients are told of added partitions unasked, perhaps by a shard that is ahead of this one.
+        let may_lag = env.shard != METADATA_SHARD && error.kind == ErrorKind::PartitionNotFound;
+        depends_on_view(error) && (may_lag || env.node.shares_catalog()) && self.is_untried(env)
     }
 
     pub(crate) fn may_start(&self, env: &Env) -> bool {
-        env.node.shares_catalog() && self.retrying.is_none() && !self.is_in_doubt(env)
+        env.node.shares_catalog() && self.is_untried(env)
+    }
+
+    fn is_untried(&self, env: &Env) -> bool {
+        self.retrying.is_none() && !self.is_in_doubt(env)
     }
 
     /// Whether a refresh has just failed. Requests then do not each wait for one of their own.

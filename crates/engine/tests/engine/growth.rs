@@ -6,7 +6,7 @@ use lockgate_engine::shard_of;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::{Error, ErrorKind, Frame, PartitionId, proto};
 
-use crate::support::{Cluster, Rig, batch, publish, subscribe};
+use crate::support::{Cluster, Node, Rig, batch, publish, subscribe};
 
 /// More than any topic here has partitions: each of them has some.
 const KEYS: u32 = 24;
@@ -251,4 +251,18 @@ fn a_leader_that_has_not_heard_of_a_growth_takes_nothing_that_is_older_than_its_
     rig.cluster.node(late).release();
     let _: proto::PublishOk = rig.cluster.ask(late, connection, &newer, batch(&["b"])).unwrap();
     assert_eq!(rig.read(late, 0), ["a", "b"]);
+}
+
+#[test]
+fn a_standalone_shard_with_a_late_view_does_not_deny_an_added_partition() {
+    let mut node = Node::new(2);
+    let [admin, late] = [0, 1].map(|shard| node.connect(shard));
+    let topic = node.create_topic(admin, "orders", 1, &[]);
+    node.hold_views = true;
+    node.send_and_run(admin, &proto::AddPartitions { name: "orders".into(), partitions: 2 }, Bytes::new());
+    let request = node.send_and_run(late, &subscribe(1, (topic, 1), At::Offset(0), 1 << 20), Bytes::new());
+    node.release();
+    assert_eq!(node.answer(late, request).unwrap().err(), None);
+    let absent = node.subscribe(late, 2, (topic, 2), At::Offset(0), 1 << 20);
+    assert_eq!(absent.unwrap_err().kind, ErrorKind::PartitionNotFound);
 }
