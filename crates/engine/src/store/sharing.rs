@@ -95,8 +95,9 @@ impl Collector {
     }
 
     pub(crate) fn measured(&mut self, env: &Env, capacity_bytes: u64) {
-        self.capacity_bytes = capacity_bytes;
-        self.next_step.get_or_insert(env.now.mono.plus_ms(COLLECT_EVERY_MS));
+        // The metrics have no sizes before the first pass.
+        let is_first = std::mem::replace(&mut self.capacity_bytes, capacity_bytes) == 0;
+        self.next_step.get_or_insert(env.now.mono.plus_ms(if is_first { 0 } else { COLLECT_EVERY_MS }));
     }
 
     pub(super) fn deadline(&self, env: &Env) -> Option<MonoTime> {
