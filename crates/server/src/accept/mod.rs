@@ -6,6 +6,7 @@ mod proxy;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,7 +25,7 @@ use crate::net::{ACCEPT_BACKOFF, Listener, LogThrottle};
 use crate::peers::peer_connections_max;
 use crate::status::NodeStatus;
 
-/// The retry interval when a shard's inbox is full.
+/// The retry interval when all inboxes are full.
 const RETRY: Duration = Duration::from_millis(1);
 /// Connections above the limit that a shard still receives, so that it can send them an error before closing them.
 const REJECTION_HEADROOM: usize = 64;
@@ -55,15 +56,19 @@ pub(crate) struct Admission {
     limits: AcceptLimits,
     /// Descriptors that connections use in addition to their socket.
     pub(crate) extra_descriptors: AtomicUsize,
-    is_closed: AtomicBool,
-    /// Held during each admission, so that none is in progress once [`Admission::close`] returns.
-    refused: Mutex<LogThrottle>,
+    /// Held while a connection is counted or queued, and never across a system call.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    is_closed: bool,
+    refusals: LogThrottle,
 }
 
 impl Admission {
     pub(crate) fn new(inboxes: Arc<[InboxSender]>, status: Arc<NodeStatus>, limits: AcceptLimits) -> Self {
-        let (extra_descriptors, is_closed) = (AtomicUsize::new(0), AtomicBool::new(false));
-        Self { inboxes, status, limits, extra_descriptors, is_closed, refused: Mutex::default() }
+        Self { inboxes, status, limits, extra_descriptors: AtomicUsize::new(0), state: Mutex::default() }
     }
 
     /// Assigns a connection to the least loaded eligible shard. At a limit, closes it and returns `false`.
@@ -98,26 +103,37 @@ impl Admission {
         peer: SocketAddr,
         message: impl FnOnce(ConnectionId, Arc<str>) -> Message,
     ) -> Option<(usize, ConnectionId)> {
-        let mut refused = self.refused();
-        let load = |shard: usize| self.status.shards[shard].connections.load(Ordering::Relaxed);
-        let AcceptLimits { skip_zero, per_shard, node, node_min } = self.limits;
+        let shard = self.reserve().inspect_err(|why| self.reject(peer, why)).ok()?;
+        let connection = self.status.next_connection();
+        Some((self.deliver(shard, message(connection, peer.to_string().into()))?, connection))
+    }
+
+    fn load(&self, shard: usize) -> &AtomicUsize {
+        &self.status.shards[shard].connections
+    }
+
+    fn eligible(&self) -> Range<usize> {
+        usize::from(self.limits.skip_zero && self.inboxes.len() > 1)..self.inboxes.len()
+    }
+
+    /// Counts a connection on the least loaded shard. The error names a limit.
+    fn reserve(&self) -> Result<usize, String> {
+        let _state = self.state();
+        let load = |shard: usize| self.load(shard).load(Ordering::Relaxed);
+        let AcceptLimits { per_shard, node, node_min, .. } = self.limits;
         let node = node.saturating_sub(peer_connections_max(&self.status) * self.inboxes.len()).max(node_min);
-        let first = usize::from(skip_zero && self.inboxes.len() > 1);
-        let shard =
-            (first..self.inboxes.len()).min_by_key(|shard| load(*shard)).expect("a node has at least one shard");
+        let shard = self.eligible().min_by_key(|shard| load(*shard)).expect("a node has at least one shard");
         let descriptors =
             (0..self.inboxes.len()).map(load).sum::<usize>() + self.extra_descriptors.load(Ordering::Relaxed);
-        let why = if descriptors >= node {
+        Err(if descriptors >= node {
             format!("connections use {node} file descriptors, the most that the open file limit allows")
         } else if load(shard) >= per_shard + REJECTION_HEADROOM {
-            let shards = if first == 0 { "every shard" } else { "every shard except 0" };
+            let shards = if self.eligible().start == 0 { "every shard" } else { "every shard except 0" };
             format!("{shards} is at its limit of {per_shard} connections (limits.connections_per_shard)")
         } else {
-            let connection = self.status.next_connection();
-            return self.deliver(shard, message(connection, peer.to_string().into())).then_some((shard, connection));
-        };
-        self.refuse(&mut refused, peer, &why);
-        None
+            self.load(shard).fetch_add(1, Ordering::Relaxed);
+            return Ok(shard);
+        })
     }
 
     /// Gives a shard one end of a socket pair as a client's connection, and returns the other end. Needs the context of a
@@ -132,26 +148,35 @@ impl Admission {
         if is_accepted { Ok(ours) } else { Err(io::Error::other("the node accepts no more connections")) }
     }
 
-    fn deliver(&self, shard: usize, mut message: Message) -> bool {
-        self.status.shards[shard].connections.fetch_add(1, Ordering::Relaxed);
-        // If the shard has exited, the node is shutting down, and dropping the message closes the connection. A shard
-        // with a full inbox must not delay the shutdown.
-        while !self.is_closed.load(Ordering::Acquire) {
-            let Some(full) = self.inboxes[shard].try_send(message) else { return true };
+    /// Returns the shard that has got the message: the reserved one, or another if that one's inbox is full.
+    fn deliver(&self, reserved: usize, mut message: Message) -> Option<usize> {
+        let has_capacity = |shard: &usize| self.load(*shard).load(Ordering::Relaxed) < self.limits.per_shard;
+        loop {
+            // Dropping the message closes the connection. A full inbox must not delay the shutdown.
+            let state = Some(self.state()).filter(|state| !state.is_closed)?;
+            for shard in [reserved].into_iter().chain(self.eligible().filter(has_capacity)) {
+                // First, because the shard may close the connection at once.
+                let diverted = usize::from(shard != reserved);
+                self.load(shard).fetch_add(diverted, Ordering::Relaxed);
+                let Some(refused) = self.inboxes[shard].try_put(message) else {
+                    self.load(reserved).fetch_sub(diverted, Ordering::Relaxed);
+                    drop(state);
+                    self.inboxes[shard].wake();
+                    return Some(shard);
+                };
+                self.load(shard).fetch_sub(diverted, Ordering::Relaxed);
+                message = refused;
+            }
+            drop(state);
             std::thread::sleep(RETRY);
-            message = full;
         }
-        false
     }
 
     /// Counts and logs a connection that is closed immediately.
     pub(crate) fn reject(&self, peer: SocketAddr, why: &str) {
-        self.refuse(&mut self.refused(), peer, why);
-    }
-
-    fn refuse(&self, refused: &mut LogThrottle, peer: SocketAddr, why: &str) {
         self.status.connections_refused.fetch_add(1, Ordering::Relaxed);
-        if let Some(more) = refused.permit() {
+        let permit = self.state().refusals.permit();
+        if let Some(more) = permit {
             tracing::warn!(more, %peer, "connection rejected: {why}");
             self.report(why.to_owned());
         }
@@ -164,13 +189,11 @@ impl Admission {
 
     /// No shard gets another connection once this returns.
     fn close(&self) {
-        self.is_closed.store(true, Ordering::Release);
-        // Wait for any admission in progress.
-        drop(self.refused());
+        self.state().is_closed = true;
     }
 
-    fn refused(&self) -> MutexGuard<'_, LogThrottle> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -438,6 +461,15 @@ mod tests {
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         assert!(!world.admission.admit(stream, world.address, &Arc::default()));
         assert!(world.receivers[0].is_empty());
+    }
+
+    #[test]
+    fn connections_avoid_a_shard_whose_inbox_is_full() {
+        let world = start(2, 100, 100);
+        while world.inboxes[0].try_send(Message::Stop).is_none() {}
+        let _clients = [(); 3].map(|()| (TcpStream::connect(world.address).unwrap(), accepted(&world, 1)));
+        world.acceptor.stop();
+        assert_eq!([0, 1].map(|shard| world.admission.load(shard).load(Ordering::Relaxed)), [0, 3]);
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! A bounded cache of open files by path. Idle files are evicted in LRU order.
 //!
-//! A file is opened and inserted under one lock, and its entry is removed after a rename or unlink. So a handle that
-//! another thread opens under the old name is either inserted earlier and then removed, or opened later and refers to
-//! the new file.
+//! No file is opened, synced or closed under the lock. An entry is removed after a rename or unlink, which also voids
+//! the opens of that path that are in progress, so no handle is cached under a name that it has lost.
 //!
 //! Once a file's last descriptor is closed, the kernel may drop a pending writeback error and let the next sync
 //! succeed. A dirty file is therefore synced before it is closed.
@@ -11,7 +10,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use rustix::process::{Resource, getrlimit};
@@ -31,8 +30,8 @@ const FILE_MODE: u32 = 0o600;
 #[derive(Debug)]
 pub(super) struct Handles {
     inner: Mutex<Inner>,
-    /// Files whose sync failed on eviction. Later explicit syncs of them must fail too.
-    failed_syncs: Mutex<FxHashSet<Box<str>>>,
+    /// Signals the end of an evicted file's sync.
+    evicted: Condvar,
     pub(super) max_open: usize,
     read_only: bool,
 }
@@ -42,6 +41,12 @@ struct Inner {
     files: FxHashMap<Box<str>, Open>,
     /// A logical clock, incremented by every access.
     clock: u64,
+    /// The paths that threads are opening, by the time at which they began.
+    opening: FxHashMap<u64, Box<str>>,
+    /// Likewise the evicted files that are being synced, by their last use.
+    evicting: FxHashMap<u64, Box<str>>,
+    /// Files whose sync failed on eviction. Later explicit syncs of them must fail too.
+    failed_syncs: FxHashSet<Box<str>>,
 }
 
 #[derive(Debug)]
@@ -53,6 +58,13 @@ struct Open {
 }
 
 impl Inner {
+    /// These paths name other files from now on, if any.
+    fn void(&mut self, is_gone: impl Fn(&str) -> bool) {
+        self.opening.retain(|_, path| !is_gone(path));
+        self.evicting.retain(|_, path| !is_gone(path));
+        self.failed_syncs.retain(|path| !is_gone(path));
+    }
+
     /// Evicts up to `count` idle files that are clean or, if there are none, one dirty file.
     fn evict_idle(&mut self, count: usize) -> Vec<(Box<str>, Open)> {
         let synced = self.evict_oldest(count, |open| !open.is_dirty);
@@ -80,7 +92,7 @@ impl Handles {
     pub(super) fn new(read_only: bool) -> Self {
         // A node raises its soft limit to the hard limit.
         let max_open = max_open(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX));
-        Self { inner: Mutex::default(), failed_syncs: Mutex::default(), max_open, read_only }
+        Self { inner: Mutex::default(), evicted: Condvar::new(), max_open, read_only }
     }
 
     /// The maximum number of cached files.
@@ -90,35 +102,46 @@ impl Handles {
 
     /// Opens a file for reading and, unless the cache is read-only, for writing. The standard library sets `O_CLOEXEC`.
     pub(super) fn open(&self, path: &str, location: &Path, create: bool) -> io::Result<Arc<File>> {
-        let mut inner = self.lock();
-        inner.clock += 1;
-        let used = inner.clock;
-        if let Some(open) = inner.files.get_mut(path) {
-            open.used = used;
-            return Ok(open.file.clone());
-        }
-        let (write, create) = (!self.read_only, create && !self.read_only);
         let mut options = OpenOptions::new();
-        options.read(true).write(write).create(create).truncate(false).mode(FILE_MODE);
-        let file = Arc::new(options.open(location)?);
-        let is_full = inner.files.len() >= self.max_open;
-        let closed = if is_full { inner.evict_idle(self.max_open.div_ceil(EVICTION_DIVISOR)) } else { Vec::new() };
-        inner.files.insert(path.into(), Open { file: file.clone(), used, is_dirty: false });
-        // Close evicted files outside the lock.
-        drop(inner);
-        closed.into_iter().for_each(|(path, open)| self.close(path, &open));
-        Ok(file)
+        options.read(true).write(!self.read_only).create(create && !self.read_only).truncate(false).mode(FILE_MODE);
+        self.open_with(path, || options.open(location))
     }
 
-    /// Syncs a dirty file before it is closed. A concurrent sync waits for the outcome, because the kernel reports a
-    /// writeback error only once.
-    fn close(&self, path: Box<str>, open: &Open) {
-        if open.is_dirty {
-            let mut failed_syncs = self.failed_syncs();
-            if open.file.sync_data().is_err() {
-                failed_syncs.insert(path);
+    fn open_with(&self, path: &str, mut open: impl FnMut() -> io::Result<File>) -> io::Result<Arc<File>> {
+        loop {
+            let mut inner = self.lock();
+            inner.clock += 1;
+            let used = inner.clock;
+            if let Some(open) = inner.files.get_mut(path) {
+                open.used = used;
+                return Ok(open.file.clone());
             }
+            inner.opening.insert(used, path.into());
+            drop(inner);
+            let opened = open();
+            let mut inner = self.lock();
+            let Some(path) = inner.opening.remove(&used).filter(|path| !inner.files.contains_key(path)) else {
+                continue;
+            };
+            let file = Arc::new(opened?);
+            let is_full = inner.files.len() >= self.max_open;
+            let closed = if is_full { inner.evict_idle(self.max_open.div_ceil(EVICTION_DIVISOR)) } else { Vec::new() };
+            inner.files.insert(path, Open { file: file.clone(), used, is_dirty: false });
+            let dirty = || closed.iter().filter(|(_, open)| open.is_dirty);
+            inner.evicting.extend(dirty().map(|(path, open)| (open.used, path.clone())));
+            drop(inner);
+            dirty().for_each(|(_, open)| self.sync_evicted(open));
+            return Ok(file);
         }
+    }
+
+    fn sync_evicted(&self, open: &Open) {
+        let has_failed = open.file.sync_data().is_err();
+        let mut inner = self.lock();
+        let path = inner.evicting.remove(&open.used);
+        inner.failed_syncs.extend(path.filter(|_| has_failed));
+        drop(inner);
+        self.evicted.notify_all();
     }
 
     /// Marks a file as dirty. The caller must still hold its handle.
@@ -131,7 +154,13 @@ impl Handles {
         // Clear the flag first: the sync may not cover concurrent writes.
         self.set_dirty(path, false);
         file.sync_data()?;
-        if self.failed_syncs().contains(path) { Err(rustix::io::Errno::IO.into()) } else { Ok(()) }
+        // The kernel reports a writeback error only once, perhaps to an eviction.
+        let inner = self.evicted.wait_while(self.lock(), |inner| inner.evicting.values().any(|one| **one == *path));
+        if inner.unwrap_or_else(PoisonError::into_inner).failed_syncs.contains(path) {
+            Err(rustix::io::Errno::IO.into())
+        } else {
+            Ok(())
+        }
     }
 
     fn set_dirty(&self, path: &str, is_dirty: bool) {
@@ -142,24 +171,29 @@ impl Handles {
 
     /// Adopts a dirty file that the caller has opened itself and no longer needs.
     pub(super) fn keep(&self, path: &str, file: File) {
+        let file = Arc::new(file);
         let mut inner = self.lock();
         inner.clock += 1;
         let used = inner.clock;
-        let new = || Open { file: Arc::new(file), used, is_dirty: true };
+        let new = || Open { file: file.clone(), used, is_dirty: true };
         inner.files.entry(path.into()).or_insert_with(new).is_dirty = true;
     }
 
     /// Removes and returns the cached handle. Provided that the file was never renamed, the holder of its last
     /// reference knows that no other thread uses the file.
     pub(super) fn forget(&self, path: &str) -> Option<Arc<File>> {
-        self.failed_syncs().remove(path);
-        Some(self.lock().files.remove(path)?.file)
+        let mut inner = self.lock();
+        inner.void(|other| other == path);
+        Some(inner.files.remove(path)?.file)
     }
 
     pub(super) fn forget_directory(&self, directory: &str) {
         let is_inside = |path: &str| path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'));
-        self.failed_syncs().retain(|path| !is_inside(path));
-        self.lock().files.retain(|path, _| !is_inside(path));
+        let mut inner = self.lock();
+        inner.void(is_inside);
+        let closed = Vec::from_iter(inner.files.extract_if(|path, _| is_inside(path)));
+        drop(inner);
+        drop(closed);
     }
 
     #[cfg(test)]
@@ -171,15 +205,25 @@ impl Handles {
         // No critical section leaves the map inconsistent, so poisoning can be ignored.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    fn failed_syncs(&self) -> MutexGuard<'_, FxHashSet<Box<str>>> {
-        self.failed_syncs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_is_replaced_while_it_is_opened_is_not_cached() {
+        let handles = Handles::new(false);
+        let mut sizes = 1..;
+        let file = handles.open_with("a", || {
+            let (file, bytes) = (tempfile::tempfile()?, sizes.next().unwrap());
+            if bytes == 1 {
+                handles.forget("a");
+            }
+            file.set_len(bytes).map(|()| file)
+        });
+        assert_eq!(file.unwrap().metadata().unwrap().len(), 2);
+    }
 
     #[test]
     fn the_logs_of_ten_thousand_partitions_stay_open_with_the_descriptors_that_systemd_gives() {

@@ -73,13 +73,11 @@ impl Index {
         Ok(index)
     }
 
-    /// Fails unless the directory's tables are known.
-    pub(super) fn require_listed(&mut self, files: &dyn Disk, directory: &str) -> DiskResult<()> {
-        if self.unlisted.contains(directory) {
-            self.add_tables(directory, &list(files, directory)?);
-            self.unlisted.remove(directory);
+    /// A directory has become readable.
+    pub(super) fn listed(&mut self, directory: &str, entries: &[Entry]) {
+        if self.unlisted.remove(directory) {
+            self.add_tables(directory, entries);
         }
-        Ok(())
     }
 
     /// No partition lacks a log, so the orphans are only leftovers.
@@ -157,7 +155,7 @@ impl Index {
 }
 
 /// A missing directory is empty.
-fn list(files: &dyn Disk, directory: &str) -> DiskResult<Vec<Entry>> {
+pub(super) fn list(files: &dyn Disk, directory: &str) -> DiskResult<Vec<Entry>> {
     match files.list(directory) {
         Err(error) if error.is_missing() => Ok(Vec::new()),
         entries => entries,

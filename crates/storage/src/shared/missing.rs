@@ -60,8 +60,7 @@ impl fmt::Display for MissingFile {
 impl Overlay<'_> {
     /// Reads all references of a partition's directory.
     pub(super) fn find_missing(self, directory: &str) -> DiskResult<Vec<MissingFile>> {
-        let stems =
-            self.index(|index| index.require_listed(self.files, directory).map(|()| index.stems_in(directory)))?;
+        let stems = self.require_listed(directory).and_then(|()| self.look_up(|index| index.stems_in(directory)));
         let mut missing = Vec::new();
         for stem in stems? {
             if let Some(table) = self.index(|index| index.tables.get(&stem).cloned())? {

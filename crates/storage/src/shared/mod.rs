@@ -19,8 +19,9 @@ mod reference;
 mod spares;
 mod table;
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use lockgate_wire::ShardId;
 
@@ -28,7 +29,7 @@ pub use self::collect::{Allowance, Collection, Report};
 use self::index::Index;
 pub use self::missing::MissingFile;
 pub use self::overlay::Overlay;
-use crate::disk::{Disk, Path};
+use crate::disk::{Disk, Path, parent};
 
 /// The directory of the shared files.
 pub const DIRECTORY: &str = "shared";
@@ -91,16 +92,22 @@ pub struct Source {
 /// Locks are taken in this order: the collector's, a table's, `linking`, and the index's.
 #[derive(Default, Debug)]
 pub struct SharedFiles {
-    index: Mutex<Option<Index>>,
-    /// Keeps a journal file from being recycled while it gets its second name.
-    linking: Mutex<()>,
+    index: RwLock<Option<Index>>,
+    /// By the journal's directory.
+    linking: Mutex<BTreeMap<Path, Arc<Mutex<()>>>>,
     pass: Mutex<Option<collect::Pass>>,
 }
 
 impl SharedFiles {
     /// Forgets everything, as the end of a process does.
     pub fn forget(&self) {
-        (*lock(&self.index), *lock(&self.pass)) = (None, None);
+        *self.index.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *lock(&self.pass) = None;
+    }
+
+    /// The lock that keeps a journal file from being recycled while it gets its second name. Shards do not share it.
+    fn linking(&self, journal_file: &str) -> Arc<Mutex<()>> {
+        lock(&self.linking).entry(parent(journal_file).into()).or_default().clone()
     }
 }
 

@@ -1,11 +1,11 @@
 //! The operations of [`Disk`] on logs with references. Those on other files pass through.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
-use super::index::{Index, Usage};
+use super::index::{Index, Usage, list};
 use super::reference::Reference;
 use super::table::{MARKER_SUFFIX, SUFFIX, SWAP_SUFFIX, Table};
 use super::{
@@ -25,7 +25,7 @@ pub struct Overlay<'a> {
 
 impl Overlay<'_> {
     pub(super) fn index<T>(self, act: impl FnOnce(&mut Index) -> T) -> DiskResult<T> {
-        let mut guard = lock(&self.shared.index);
+        let mut guard = self.shared.index.write().unwrap_or_else(PoisonError::into_inner);
         let index = match &mut *guard {
             Some(index) => index,
             none => none.insert(Index::load(self.files)?),
@@ -33,10 +33,26 @@ impl Overlay<'_> {
         Ok(act(index))
     }
 
+    /// Like [`Self::index`], but the file workers of all shards can do it at once.
+    pub(super) fn look_up<T>(self, read: impl Fn(&Index) -> T) -> DiskResult<T> {
+        let found = self.shared.index.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(&read);
+        found.map_or_else(|| self.index(|index| read(index)), Ok)
+    }
+
+    /// Fails unless the directory's tables are known.
+    pub(super) fn require_listed(self, directory: &str) -> DiskResult<()> {
+        if self.look_up(|index| index.unlisted.contains(directory))? {
+            let entries = list(self.files, directory)?;
+            self.index(|index| index.listed(directory, &entries))?;
+        }
+        Ok(())
+    }
+
     /// The table of a log. `None` for one without references, and for any other file.
     pub(super) fn table(self, path: &str) -> DiskResult<Option<Arc<Mutex<Table>>>> {
         let Some(stem) = path.strip_suffix(".log") else { return Ok(None) };
-        self.index(|index| index.require_listed(self.files, parent(path)).map(|()| index.tables.get(stem).cloned()))?
+        self.require_listed(parent(path))?;
+        self.look_up(|index| index.tables.get(stem).cloned())
     }
 
     /// Prepares a change of a log or of its replacement.
@@ -77,8 +93,9 @@ impl Overlay<'_> {
 
     /// Gives a journal file its second name. False: it cannot get new references.
     fn link(self, JournalFile { id, path }: &JournalFile) -> DiskResult<bool> {
-        let _linking = lock(&self.shared.linking);
-        if let Some(is_closed) = self.index(|index| index.files.get(id).map(|usage| usage.is_closed))? {
+        let linking = self.shared.linking(path);
+        let _linking = lock(&linking);
+        if let Some(is_closed) = self.look_up(|index| index.files.get(id).map(|usage| usage.is_closed))? {
             return Ok(!is_closed);
         }
         if !self.index(|index| index.has_directory)? && self.files.begin_sharing().is_err() {
@@ -163,7 +180,7 @@ impl Overlay<'_> {
     fn list(self, directory: &str) -> DiskResult<Vec<Entry>> {
         let mut entries = self.files.list(directory)?;
         if parent(directory) == PARTITIONS_DIRECTORY {
-            self.index(|index| index.require_listed(self.files, directory))??;
+            self.require_listed(directory)?;
         }
         let count = entries.len();
         entries.retain(|entry| ![SUFFIX, SWAP_SUFFIX, MARKER_SUFFIX].iter().any(|end| entry.name.ends_with(end)));
@@ -258,7 +275,8 @@ impl Overlay<'_> {
     }
 
     fn recycle(self, from: &str, to: &str) -> DiskResult<()> {
-        let _linking = lock(&self.shared.linking);
+        let linking = self.shared.linking(from);
+        let _linking = lock(&linking);
         // Only the link count shows a second name that an operator has moved elsewhere.
         if self.files.links(from)? == 1 {
             return self.files.rename(from, to);

@@ -95,7 +95,7 @@ impl Overlay<'_> {
         window: &Range<u64>,
         reader: Reader,
     ) -> DiskResult<Vec<(Reference, Bytes)>> {
-        let exists = |run: &[Reference]| self.index(|index| index.files.contains_key(&run[0].file)).unwrap_or(true);
+        let exists = |run: &[Reference]| self.look_up(|index| index.files.contains_key(&run[0].file)).unwrap_or(true);
         let extent = |run: &[Reference]| needed(&run[0], window).start..needed(&run[run.len() - 1], window).end;
         let runs = Vec::from_iter(runs(references).filter(|run| exists(run)));
         // The device then works on all of them at once.
