@@ -1,4 +1,4 @@
-//! The thread that runs the HTTP API's expensive handlers.
+//! The threads that run the HTTP API's expensive handlers.
 //!
 //! A handler may compute for long without yielding, as when it parses a large body or lists a large catalog. The
 //! connections' threads serve only probes and lightweight requests, so a probe never waits for such a handler.
@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// Owns the thread, which also ends if this is dropped.
+/// Owns the threads, which also end if this is dropped.
 pub(super) struct ApiThread {
     pub(super) handle: ApiHandle,
     stop: oneshot::Sender<()>,
@@ -31,8 +31,12 @@ pub(super) struct ApiHandle {
 }
 
 impl ApiThread {
-    pub(super) fn start(api: Api) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    pub(super) fn start(api: Api, threads: usize) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .thread_name("http-api")
+            .enable_all()
+            .build()?;
         let handle = ApiHandle { api: api.clone(), runtime: runtime.handle().clone() };
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("http-api".into()).spawn(move || {

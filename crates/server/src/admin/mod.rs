@@ -69,7 +69,9 @@ const FINAL_EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const FINAL_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connections get one thread per shard, up to this number.
-const MAX_THREADS: usize = 8;
+const MAX_THREADS: usize = 32;
+/// Expensive handlers get a thread for this many of those.
+const THREADS_PER_API_THREAD: usize = 4;
 
 /// Called with a signal's name.
 pub(crate) type OnSignal = Box<dyn Fn(&'static str) + Send>;
@@ -139,7 +141,7 @@ impl Admin {
         let (node, is_local) = (Arc::new(ApiNode::new(status.clone())), matches!(access, Access::Local));
         let version = crate::version::get();
         let api = Api::new(node.clone(), lockgate_http::Settings { node: id, version, is_local, trusted_providers });
-        let api_thread = ApiThread::start(api)?;
+        let api_thread = ApiThread::start(api, threads.div_ceil(THREADS_PER_API_THREAD))?;
         let (api, handle) = (api_thread.handle.clone(), runtime.handle().clone());
         let hooks = TestHooks::default();
         let routes = routes(status.clone(), access, api, &hooks);

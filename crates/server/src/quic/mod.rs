@@ -1,7 +1,7 @@
-//! QUIC for clients: one thread that hands each stream to a shard as one end of a socket pair. The shard treats it as
-//! an ordinary connection, with all the usual limits. This thread only relays bytes and does not interpret them.
+//! QUIC for clients: threads that hand each stream to a shard as one end of a socket pair. The shard treats it as
+//! an ordinary connection, with all the usual limits. These threads only relay bytes and do not interpret them.
 //!
-//! The thread may wait for shards, but no shard waits for it.
+//! They may wait for shards, but no shard waits for them.
 
 mod endpoint;
 mod refusal;
@@ -24,6 +24,9 @@ use crate::net::Listener;
 use crate::status::NodeStatus;
 use crate::tls::Certificate;
 use endpoint::QuicEndpoint;
+
+/// A connection's encryption and relaying run on any of the threads.
+const SHARDS_PER_THREAD: usize = 2;
 
 /// A bound address on which to serve QUIC.
 pub(crate) struct QuicSocket {
@@ -57,7 +60,12 @@ impl Quic {
         shared: Shared,
         on_end: impl FnOnce(Option<String>) + Send + 'static,
     ) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let threads = shared.status.shards.len().div_ceil(SHARDS_PER_THREAD);
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .thread_name("quic")
+            .enable_all()
+            .build()?;
         let context = runtime.enter();
         let shared = Arc::new(shared);
         let endpoints: io::Result<Vec<QuicEndpoint>> =
