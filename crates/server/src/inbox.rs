@@ -49,7 +49,7 @@ pub(crate) enum Message {
     },
     Mesh {
         from: ShardId,
-        frame: MeshFrame,
+        frames: Vec<MeshFrame>,
     },
     View(Arc<ClusterView>),
     DiskSpace {

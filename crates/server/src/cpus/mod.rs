@@ -4,6 +4,7 @@
 //! and resolved against the CPUs that this process may use ([`Topology`]).
 
 mod allocation;
+mod memory;
 pub(crate) mod policy;
 mod topology;
 
@@ -76,6 +77,7 @@ pub struct Placement {
     is_pinned: bool,
     /// There are more CPUs than shards.
     has_spare: bool,
+    binds_memory: bool,
 }
 
 impl Placement {
@@ -86,19 +88,40 @@ impl Placement {
     pub(crate) fn new(allocation: &CpuAllocation, cpus: Vec<u32>, shards: u64) -> Self {
         let available = cpus.len() as u64;
         let is_pinned = if *allocation == CpuAllocation::All { shards == available } else { shards <= available };
-        Self { cpus: cpus.into(), is_pinned, has_spare: shards < available }
+        Self {
+            cpus: cpus.into(),
+            is_pinned,
+            has_spare: shards < available,
+            binds_memory: matches!(allocation, CpuAllocation::Numa { nodes: Some(_), .. }),
+        }
     }
 
     /// A placement on all CPUs that this process may use.
     #[cfg(test)]
     pub(crate) fn here() -> Self {
-        Self { cpus: Topology::here().cpus.iter().map(|cpu| cpu.id).collect(), is_pinned: false, has_spare: false }
+        Self {
+            cpus: Topology::here().cpus.iter().map(|cpu| cpu.id).collect(),
+            is_pinned: false,
+            has_spare: false,
+            binds_memory: false,
+        }
     }
 
     /// The CPUs on which this shard's thread may run.
     pub(crate) fn of_shard(&self, shard: ShardId) -> &[u32] {
         let at = usize::from(shard.0);
         if self.is_pinned { self.cpus.get(at..=at).unwrap_or(&self.cpus) } else { &self.cpus }
+    }
+
+    /// Makes the calling thread that of a shard.
+    pub(crate) fn enter(&self, shard: ShardId) {
+        pin(self.of_shard(shard));
+        if self.binds_memory
+            && let [node] = Vec::from_iter(Topology::here().nodes())[..]
+            && let Err(error) = memory::prefer_node(node)
+        {
+            tracing::warn!(shard = shard.0, "cannot bind its memory to NUMA node {node}: {error}; allow set_mempolicy");
+        }
     }
 
     /// Whether a shard may busy-poll: it has a CPU to itself, and helper threads have a spare one.

@@ -3,14 +3,14 @@
 //! A small write to the page cache takes less time than waking a thread, and its responses then leave in the same round.
 //! If one is slow, as when the kernel throttles dirty pages, the helper takes all of them for a while.
 
-use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use lockgate_engine::Input;
 use lockgate_storage::journal::{JournalKind, JournalWrite};
 
-use super::workers::{JournalExecutor, Worker, WorkerContext};
+use super::worker::Worker;
+use super::workers::{JournalExecutor, WorkerContext};
 
 /// The largest write that the shard executes itself.
 const INLINE_BYTES_MAX: usize = 64 << 10;
@@ -29,9 +29,9 @@ pub(super) struct BufferedWriter {
 }
 
 impl BufferedWriter {
-    pub(super) fn start(context: &WorkerContext) -> io::Result<Self> {
-        let (executor, helper) = context.journal(JournalKind::Buffered)?;
-        Ok(Self { executor, helper, delegates_until: None, finished: None })
+    pub(super) fn new(context: &WorkerContext) -> Self {
+        let executor = Arc::new(context.executor(JournalKind::Buffered));
+        Self { helper: context.journal("buffered", executor.clone()), executor, delegates_until: None, finished: None }
     }
 
     pub(super) fn write(&mut self, write: JournalWrite) {

@@ -1,12 +1,10 @@
 //! Hands the engine's outputs to the driver, the frontends, the helper threads and other shards.
 
 use lockgate_engine::object_store::Request;
-use lockgate_engine::{Lane, ObjectToken, Output, SecretJob, SecretToken};
-use lockgate_storage::journal::{JournalKind, JournalWrite};
+use lockgate_engine::{ObjectToken, Output, SecretJob, SecretToken};
 use lockgate_translators::Engine;
 use lockgate_wire::{MonoTime, ShardId};
 
-use super::buffered_writer::BufferedWriter;
 use super::frontends::DriverSockets;
 use super::workers::FileJob;
 use super::{ShardError, ShardLoop};
@@ -61,19 +59,10 @@ impl<D: Driver> ShardLoop<D> {
                     self.driver.close(connection, now, now.plus_ms(flush_ms.into()));
                 }
                 Output::Dial { link, address, shard } => self.dial(link, address, shard),
-                Output::Mesh { to, frame } => self.send(to, Message::Mesh { from: self.id, frame }),
-                Output::Journal(write) => self.write_journal(write),
-                Output::File { lane, token, op } => match lane {
-                    Lane::Read => self.read_lane.push(FileJob { token, op }),
-                    Lane::Journal => self.journal_lane.push(FileJob { token, op }),
-                    Lane::Express => self.write_express(FileJob { token, op }),
-                    Lane::Background => self.background_lane.push(FileJob { token, op }),
-                },
-                Output::Job(job) => {
-                    if let Err(error) = self.jobs.submit(&self.context, job) {
-                        self.failure = Some(ShardError::Spawn(error));
-                    }
-                }
+                Output::Mesh { to, frame } => self.mesh.send_frame(to, frame),
+                Output::Journal(write) => self.helpers.write(write),
+                Output::File { lane, token, op } => self.helpers.file(lane, FileJob { token, op }),
+                Output::Job(job) => self.helpers.compute(job),
                 Output::Secret { token, job } => self.submit_secret_job(token, job),
                 Output::Database(request) => self.database.iter().for_each(|database| database.send(request.clone())),
                 Output::Object { token, request } => self.submit_object_request(token, request),
@@ -81,8 +70,8 @@ impl<D: Driver> ShardLoop<D> {
                     self.peers.update_cluster_size(&self.status, &view);
                     self.status.history.record(&view);
                     let own = self.id;
-                    for other in (0..self.inboxes.len() as u16).map(ShardId).filter(|shard| *shard != own) {
-                        self.send(other, Message::View(view.clone()));
+                    for other in (0..self.node.shards).map(ShardId).filter(|shard| *shard != own) {
+                        self.mesh.send(other, Message::View(view.clone()));
                     }
                 }
                 Output::Leaders(changes) => self.status.history.record_leaders(&changes),
@@ -117,60 +106,22 @@ impl<D: Driver> ShardLoop<D> {
         }
         // Reuse the allocation.
         self.out = outputs;
-        // Wake once per batch: a shard woken by the first message would need several rounds for the rest.
-        while let Some(shard) = self.pending_wakes.pop_first() {
-            self.inboxes[usize::from(shard.0)].wake();
-        }
-    }
-
-    pub(super) fn send(&mut self, to: ShardId, message: Message) {
-        let inbox = &self.inboxes[usize::from(to.0)];
-        self.mesh[usize::from(to.0)].push(message, |message| inbox.try_put(message));
-        self.pending_wakes.insert(to);
-    }
-
-    fn write_journal(&mut self, write: JournalWrite) {
-        if write.kind == JournalKind::Synced {
-            return self.synced.write(&self.context, write);
-        }
-        if self.buffered.is_none() {
-            match BufferedWriter::start(&self.context) {
-                Ok(writer) => self.buffered = Some(writer),
-                Err(error) => self.failure = Some(ShardError::Spawn(error)),
-            }
-        }
-        if let Some(writer) = &mut self.buffered {
-            writer.write(write);
-        }
-    }
-
-    fn write_express(&mut self, job: FileJob) {
-        if let Some(failure) = self.synced.write_express(&self.context, job) {
-            self.send(self.id, failure);
-        }
+        self.mesh.flush();
     }
 
     fn submit_object_request(&mut self, token: ObjectToken, request: Request) {
         let own = self.id;
         match &self.objects {
-            Some(objects) => objects.submit(token, request, self.inboxes[usize::from(own.0)].clone()),
-            None => self.send(own, Message::ObjectDone { token, outcome: Err(no_key()) }),
+            Some(objects) => objects.submit(token, request, self.mesh.own_inbox().clone()),
+            None => self.mesh.send(own, Message::ObjectDone { token, outcome: Err(no_key()) }),
         }
     }
 
     fn submit_secret_job(&mut self, token: SecretToken, job: SecretJob) {
         // It must not wait behind wrong passwords.
         if let Some(result) = super::secrets::recall(&job) {
-            return self.send(self.id, Message::SecretDone { token, result });
+            return self.mesh.send(self.id, Message::SecretDone { token, result });
         }
-        if self.secrets.is_none() {
-            match self.context.secrets() {
-                Ok(worker) => self.secrets = Some(worker),
-                Err(error) => self.failure = Some(ShardError::Spawn(error)),
-            }
-        }
-        if let Some(worker) = &mut self.secrets {
-            worker.push((token, job));
-        }
+        self.helpers.secrets.push((token, job));
     }
 }

@@ -1,17 +1,17 @@
 //! The threads that run a shard's long computations. One starts when a job finds the others busy.
 
-use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
+use std::time::Duration;
 
 use lockgate_engine::{Job, JobLane};
 
 use super::frontends::interpreter;
-use super::workers::{Worker, WorkerContext};
+use super::worker::{Jobs, Worker};
+use super::workers::WorkerContext;
 use crate::inbox::Message;
 
-/// Further jobs wait in the worker's outbox.
-const CAPACITY: usize = 256;
+/// A new thread has to compile its scripts again.
+const IDLE_EXIT: Duration = Duration::from_secs(60);
 /// On a CPU that it shares with a busy shard, a worker gets a quarter of the time.
 const NICENESS: i32 = 5;
 
@@ -28,31 +28,25 @@ struct Thread {
 }
 
 impl JobWorkers {
-    pub(super) fn submit(&mut self, context: &WorkerContext, job: Job) -> io::Result<()> {
+    pub(super) fn submit(&mut self, context: &WorkerContext, job: Job) {
         let threads = &mut self.0[job.lane as usize];
         if threads.len() < THREADS && threads.iter().all(|thread| Arc::strong_count(&thread.jobs) > 1) {
-            threads.push(Thread { worker: spawn(context, job.lane)?, jobs: Arc::default() });
+            threads.push(Thread { worker: worker(context, job.lane).lingering(IDLE_EXIT), jobs: Arc::default() });
         }
         let thread = threads.iter_mut().min_by_key(|thread| Arc::strong_count(&thread.jobs)).expect("one was spawned");
         thread.worker.push((job, thread.jobs.clone()));
-        Ok(())
     }
 
-    /// Retries the jobs that found a channel full.
-    pub(super) fn retry(&mut self) {
-        self.0.iter_mut().flatten().for_each(|thread| thread.worker.retry());
-    }
-
-    pub(super) fn has_waiting(&self) -> bool {
-        self.0.iter().flatten().any(|thread| thread.worker.waiting() > 0)
+    /// See [`Worker::retry`].
+    pub(super) fn retry(&mut self) -> bool {
+        self.0.iter_mut().flatten().any(|thread| thread.worker.retry())
     }
 }
 
 /// A job does no I/O, so a shutdown does not wait for the thread.
-fn spawn(context: &WorkerContext, lane: JobLane) -> io::Result<Worker<(Job, Arc<()>)>> {
-    let name = format!("shard-{}-{}", context.shard, if lane == JobLane::Script { "scripts" } else { "data" });
-    let inbox = context.inbox.clone();
-    Worker::spawn((name, &context.placement), CAPACITY, inbox.clone(), move |jobs: Receiver<(Job, Arc<()>)>| {
+fn worker(context: &WorkerContext, lane: JobLane) -> Worker<(Job, Arc<()>)> {
+    let name = if lane == JobLane::Script { "scripts" } else { "data" };
+    context.worker(name, |WorkerContext { inbox, .. }, jobs: Jobs<(Job, Arc<()>)>| {
         // On Linux this affects only the thread. Without the permission, it keeps its priority.
         _ = rustix::process::nice(NICENESS);
         let mut interpreter = interpreter();

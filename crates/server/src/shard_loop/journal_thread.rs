@@ -119,12 +119,6 @@ impl JournalFiles {
         Self { disk, mode, large, buffer: AlignedBuffer::default(), current: None, current_large: None }
     }
 
-    /// Closes the file, whose writes must have been synced, and frees the buffer.
-    pub(crate) fn close(&mut self) {
-        self.current = None;
-        self.buffer = AlignedBuffer::default();
-    }
-
     /// Executes one write.
     pub(crate) fn execute(&mut self, write: &JournalWrite) -> DiskResult<()> {
         if let Some(next) = &write.open {

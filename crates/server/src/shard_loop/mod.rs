@@ -11,10 +11,12 @@ mod cache_affinity;
 mod dispatch;
 mod frontends;
 mod handler;
+mod helpers;
 mod http_relays;
 mod jobs;
 pub(crate) mod journal_thread;
 mod local_sessions;
+mod mesh;
 #[cfg(test)]
 mod mesh_model;
 mod outbox;
@@ -24,9 +26,9 @@ mod synced_writers;
 #[cfg(test)]
 mod tests;
 mod verified_passwords;
+mod worker;
 mod workers;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,8 +36,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 use lockgate_engine::{
-    About, EventKind, Input, Level, NodeConfig, Output, RecoveryError, RecoveryReport, SecretJob, SecretToken, Shard,
-    recover,
+    About, EventKind, Input, Level, NodeConfig, Output, RecoveryError, RecoveryReport, Shard, recover,
 };
 use lockgate_storage::journal::JournalKind;
 use lockgate_translators::Translators;
@@ -43,7 +44,7 @@ use lockgate_wire::{ConnectionId, MonoTime, Now, ShardId};
 use rustc_hash::FxHashMap;
 
 use crate::clock::{Clock, until};
-use crate::cpus::{Placement, pin};
+use crate::cpus::Placement;
 use crate::disk::RealDisk;
 use crate::driver::{Driver, Wake};
 use crate::inbox::{InboxSender, Message};
@@ -55,13 +56,13 @@ use busy_poll::busy_poll;
 use cache_affinity::{CacheAffinity, cache_shard};
 use frontends::Candidate;
 use handler::{EngineHandler, NullHandler};
+use helpers::Helpers;
 use http_relays::HttpRelays;
 use journal_thread::WriteMode;
 use local_sessions::LocalSessions;
-use outbox::Outbox;
+use mesh::Mesh;
 use peers::Peers;
-use synced_writers::SyncedWriters;
-use workers::{FileJob, Worker, WorkerContext};
+use workers::WorkerContext;
 
 /// The maximum number of inbox messages per round.
 const MESSAGES_PER_ROUND: usize = 1024;
@@ -106,8 +107,6 @@ pub(crate) struct ShardSetup<D> {
 pub(crate) enum ShardError {
     /// Recovery from its disk failed.
     Recovery(RecoveryError),
-    /// A helper thread could not be spawned.
-    Spawn(io::Error),
     /// Polling its connections failed.
     Poll(io::Error),
     /// One of its helper threads panicked.
@@ -120,7 +119,6 @@ impl std::fmt::Display for ShardError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Recovery(error) => write!(f, "recovery failed: {error}"),
-            Self::Spawn(error) => write!(f, "a helper thread could not be started: {error}"),
             Self::Poll(error) => write!(f, "waiting for input failed: {error}"),
             Self::StartRefused(reason) => f.write_str(reason),
             Self::HelperPanicked(name) => write!(f, "the thread {name} panicked"),
@@ -131,7 +129,7 @@ impl std::error::Error for ShardError {}
 
 /// Recovers the shard and runs it until it has stopped.
 pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
-    pin(setup.placement.of_shard(setup.id));
+    setup.placement.enter(setup.id);
     let begin = Instant::now();
     let recovered = recover(&*setup.disk, &setup.node, setup.id).map_err(ShardError::Recovery)?;
     let RecoveryReport { journal_records, journal_bytes, ended_cleanly, findings, damage } = &recovered.report;
@@ -173,9 +171,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         node: setup.node,
         driver: setup.driver,
         inbox: setup.inbox,
-        mesh: setup.inboxes.iter().map(|_| Outbox::new()).collect(),
-        inboxes: setup.inboxes,
-        pending_wakes: BTreeSet::new(),
+        mesh: Mesh::new(setup.id, setup.inboxes),
         peers,
         candidates: FxHashMap::default(),
         affinity: CacheAffinity::default(),
@@ -183,16 +179,9 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         local: LocalSessions::new(setup.id, setup.status.clone()),
         may_busy_poll: context.placement.allows_busy_poll(),
         has_worked: false,
-        read_lane: context.lane("read").map_err(ShardError::Spawn)?,
-        journal_lane: context.lane("files").map_err(ShardError::Spawn)?,
-        background_lane: context.lane("background").map_err(ShardError::Spawn)?,
-        synced: SyncedWriters::start(&context).map_err(ShardError::Spawn)?,
-        buffered: None,
-        secrets: None,
-        jobs: Default::default(),
         database: setup.database,
         objects: setup.objects,
-        context,
+        helpers: Helpers::new(context),
         out,
         on_ready: Some(setup.on_ready),
         on_removed: Some(setup.on_removed),
@@ -218,11 +207,7 @@ struct ShardLoop<D> {
     driver: D,
     wake: Arc<Wake>,
     inbox: Receiver<Message>,
-    inboxes: Arc<[InboxSender]>,
-    /// Per destination shard, the messages that found its inbox full.
-    mesh: Vec<Outbox<Message>>,
-    /// Shards that were sent messages and have not been woken yet.
-    pending_wakes: BTreeSet<ShardId>,
+    mesh: Mesh,
     peers: Peers,
     candidates: FxHashMap<ConnectionId, Candidate>,
     affinity: CacheAffinity,
@@ -233,18 +218,9 @@ struct ShardLoop<D> {
     may_busy_poll: bool,
     /// The last round handled messages or connection events.
     has_worked: bool,
-    read_lane: Worker<FileJob>,
-    journal_lane: Worker<FileJob>,
-    background_lane: Worker<FileJob>,
-    synced: SyncedWriters,
-    /// Started with its first write: most nodes never need it.
-    buffered: Option<buffered_writer::BufferedWriter>,
-    /// Started with its first job.
-    secrets: Option<Worker<(SecretToken, SecretJob)>>,
-    jobs: jobs::JobWorkers,
+    helpers: Helpers,
     database: Option<Database>,
     objects: Option<Arc<Objects>>,
-    context: WorkerContext,
     out: Vec<Output>,
     on_ready: Option<Box<dyn FnOnce() + Send>>,
     on_removed: Option<Box<dyn FnOnce(String) + Send>>,
@@ -265,6 +241,7 @@ impl<D: Driver> ShardLoop<D> {
     fn run(mut self) -> Result<(), ShardError> {
         let now = self.clock.now();
         self.dispatch_outputs(now.mono);
+        self.retry();
         while self.is_needed() && self.failure.is_none() {
             self.poll_briefly().map_err(ShardError::Poll)?;
             // Arm before checking the inbox, so that any later message interrupts the wait.
@@ -327,7 +304,7 @@ impl<D: Driver> ShardLoop<D> {
         self.unpublished |= handler.events > 0;
         self.has_worked |= handler.events > 0;
         for (shard, connection) in std::mem::take(&mut self.affinity.leaving) {
-            self.send(shard, connection);
+            self.mesh.send(shard, connection);
         }
         let now = if self.has_peers { self.clock.now() } else { now };
         if self.shard.next_deadline().is_some_and(|deadline| deadline <= now.mono) {
@@ -369,15 +346,14 @@ impl<D: Driver> ShardLoop<D> {
 
     /// Reports a write that this thread has executed.
     fn take_inline_write(&mut self, now: Now) {
-        if let Some(written) = self.buffered.as_mut().and_then(|writer| writer.finished.take()) {
+        if let Some(written) = self.helpers.buffered.finished.take() {
             self.handle(now, written);
         }
     }
 
     /// The time until the next deadline of the engine, the driver, a translator, a retry or metrics publication.
     fn timeout(&self) -> Option<Duration> {
-        let has_written = self.buffered.as_ref().is_some_and(|writer| writer.finished.is_some());
-        if has_written
+        if self.helpers.buffered.finished.is_some()
             || !self.inbox.is_empty()
             || self.translators.has_work()
             || self.local.has_work()
@@ -395,9 +371,7 @@ impl<D: Driver> ShardLoop<D> {
             publish_at,
         ];
         let next = deadlines.into_iter().flatten().min().map(|deadline| until(now, deadline));
-        let waiting = self.metrics.mesh_frames_waiting + self.metrics.file_ops_waiting > 0
-            || self.jobs.has_waiting()
-            || self.running_token.is_none();
+        let waiting = self.mesh.waiting() > 0 || self.helpers.is_starved || self.running_token.is_none();
         next.into_iter().chain(waiting.then_some(RETRY)).min()
     }
 
@@ -405,7 +379,9 @@ impl<D: Driver> ShardLoop<D> {
         self.take_inline_write(now);
         self.unpublished |= self.local.has_work();
         self.local.run(now, &mut self.shard, &mut self.out);
-        for _ in 0..MESSAGES_PER_ROUND {
+        let mut taken = 0;
+        while taken < MESSAGES_PER_ROUND {
+            taken += 1;
             let Ok(message) = self.inbox.try_recv() else { return };
             match message {
                 // A shard takes no connection once its shutdown has begun.
@@ -453,14 +429,17 @@ impl<D: Driver> ShardLoop<D> {
                 }
                 Message::Rejected(why) => self.handle(now, Input::ConnectionRejected { why }),
                 Message::DialFailed { link, why } => self.handle(now, Input::DialFailed { link, why }),
-                Message::Mesh { from, frame } => self.handle(now, Input::Mesh { from, frame }),
+                Message::Mesh { from, frames } => {
+                    taken += frames.len() - 1;
+                    frames.into_iter().for_each(|frame| self.handle(now, Input::Mesh { from, frame }));
+                }
                 Message::View(view) => self.handle(now, Input::View(view)),
                 Message::DiskSpace { capacity_bytes, free_bytes } => {
                     self.handle(now, Input::DiskSpace { capacity_bytes, free_bytes })
                 }
                 Message::JournalWritten { journal, offset, result, device_us } => {
                     if journal == JournalKind::Synced {
-                        self.synced.written(offset);
+                        self.helpers.synced.written(offset);
                     }
                     self.handle(now, Input::JournalWritten { journal, offset, result, device_us: Some(device_us) })
                 }
@@ -485,24 +464,12 @@ impl<D: Driver> ShardLoop<D> {
         }
     }
 
-    /// Retries all items that found a queue full.
+    /// Follows up on the work that has found an inbox full, or no thread.
     fn retry(&mut self) {
-        for (outbox, inbox) in self.mesh.iter_mut().zip(self.inboxes.iter()) {
-            outbox.retry(|message| inbox.try_send(message));
-        }
-        if let Some(worker) = self.buffered.as_mut().map(|writer| &mut writer.helper) {
-            worker.retry();
-        }
-        self.jobs.retry();
-        self.read_lane.retry();
-        self.journal_lane.retry();
-        self.background_lane.retry();
-        let before = self.metrics;
-        self.metrics.mesh_frames_waiting = self.mesh.iter().map(|outbox| outbox.len() as u64).sum();
-        self.metrics.file_ops_waiting =
-            [&self.read_lane, &self.journal_lane, &self.background_lane].iter().map(|lane| lane.waiting() as u64).sum();
-        // Other threads drain these queues, so the gauges can change while the engine is idle.
-        self.unpublished |= self.metrics != before;
+        self.helpers.retry();
+        let waiting = self.mesh.waiting();
+        // Other threads drain the inboxes, so the gauge can change while the engine is idle.
+        self.unpublished |= std::mem::replace(&mut self.metrics.mesh_frames_waiting, waiting) != waiting;
     }
 
     fn publish(&mut self, now: MonoTime) {
@@ -518,7 +485,11 @@ impl<D: Driver> ShardLoop<D> {
         self.status.node.get_or_init(|| self.node.clone());
         let published = Published {
             engine: self.affinity.discount(self.shard.metrics()),
-            io: LoopMetrics { peer_connections: self.peers.len() as u64, ..self.metrics },
+            io: LoopMetrics {
+                peer_connections: self.peers.len() as u64,
+                file_ops_waiting: self.helpers.file_backlog(),
+                ..self.metrics
+            },
             transports: self.driver.transports(),
             impairments: self.shard.impairments(),
             catching_up: self.shard.catching_up(),
@@ -560,16 +531,7 @@ impl<D: Driver> ShardLoop<D> {
         self.wait_for_closes()?;
         // Drop the inbox before joining the helpers, so that none of them blocks on it.
         drop(self.inbox);
-        self.synced.finish();
-        if let Some(worker) = self.buffered.map(|writer| writer.helper) {
-            worker.finish();
-        }
-        if let Some(worker) = self.secrets {
-            worker.finish();
-        }
-        self.read_lane.finish();
-        self.journal_lane.finish();
-        self.background_lane.finish();
+        self.helpers.finish();
         self.failure.map_or(Ok(()), Err)
     }
 }

@@ -101,7 +101,7 @@ impl<D: Driver> ShardLoop<D> {
     pub(super) fn dial(&mut self, link: PeerLink, address: HostPort, shard: ShardId) {
         let dialler = self.peers.dialler.as_ref().expect("a standalone node never dials");
         if let Err(why) = dialler.dial(Dial { link, address, shard, requester: self.id }) {
-            self.send(self.id, Message::DialFailed { link, why });
+            self.mesh.send(self.id, Message::DialFailed { link, why });
         }
     }
 }

@@ -1,0 +1,81 @@
+//! All helper threads of one shard.
+
+use lockgate_engine::{Job, Lane, SecretJob, SecretToken};
+use lockgate_storage::journal::{JournalKind, JournalWrite};
+
+use super::buffered_writer::BufferedWriter;
+use super::jobs::JobWorkers;
+use super::synced_writers::SyncedWriters;
+use super::worker::Worker;
+use super::workers::{FileJob, WorkerContext};
+
+/// A lane's operations beyond this many count as its backlog.
+const LANE_CAPACITY: usize = 64;
+
+/// See the module.
+pub(super) struct Helpers {
+    context: WorkerContext,
+    lanes: [Worker<FileJob>; 4],
+    pub(super) synced: SyncedWriters,
+    pub(super) buffered: BufferedWriter,
+    pub(super) secrets: Worker<(SecretToken, SecretJob)>,
+    jobs: JobWorkers,
+    /// One of them has work, and the system has refused its thread.
+    pub(super) is_starved: bool,
+}
+
+impl Helpers {
+    pub(super) fn new(context: WorkerContext) -> Self {
+        Self {
+            lanes: [context.lane("read"), context.lane("files"), context.express_writer(), context.lane("background")],
+            synced: SyncedWriters::new(&context),
+            buffered: BufferedWriter::new(&context),
+            secrets: context.secrets(),
+            jobs: JobWorkers::default(),
+            is_starved: false,
+            context,
+        }
+    }
+
+    pub(super) fn file(&mut self, lane: Lane, job: FileJob) {
+        let [read, journal, express, background] = &mut self.lanes;
+        match lane {
+            Lane::Read => read.push(job),
+            Lane::Journal => journal.push(job),
+            Lane::Express => express.push(job),
+            Lane::Background => background.push(job),
+        }
+    }
+
+    pub(super) fn write(&mut self, write: JournalWrite) {
+        match write.kind {
+            JournalKind::Synced => self.synced.write(&self.context, write),
+            JournalKind::Buffered => self.buffered.write(write),
+        }
+    }
+
+    pub(super) fn compute(&mut self, job: Job) {
+        self.jobs.submit(&self.context, job);
+    }
+
+    /// Starts the threads that were refused, the most urgent first.
+    pub(super) fn retry(&mut self) {
+        self.is_starved = self.synced.retry()
+            || self.buffered.helper.retry()
+            || self.lanes.iter_mut().any(Worker::retry)
+            || self.secrets.retry()
+            || self.jobs.retry();
+    }
+
+    pub(super) fn file_backlog(&self) -> u64 {
+        self.lanes.iter().map(|lane| lane.queued().saturating_sub(LANE_CAPACITY) as u64).sum()
+    }
+
+    /// Waits for all I/O.
+    pub(super) fn finish(self) {
+        self.synced.finish();
+        self.buffered.helper.finish();
+        self.secrets.finish();
+        self.lanes.into_iter().for_each(Worker::finish);
+    }
+}
