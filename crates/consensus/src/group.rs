@@ -28,6 +28,7 @@ mod peers;
 mod probe;
 mod quiescence;
 mod ready;
+mod relocation;
 mod resignation;
 mod snapshot;
 mod steady_heartbeat;
@@ -72,6 +73,8 @@ pub(crate) struct Group {
     /// The group's live journal records.
     live: LiveRecords,
     in_flight: VecDeque<InFlight>,
+    /// It has come from another host, and a restart may still find it there. None of its writes counts as confirmed.
+    pub(crate) is_provisional: bool,
     /// The last confirmed entry that is withheld from the library because a replacement is being written at its index;
     /// 0 if none.
     replaced: LogIndex,
@@ -154,6 +157,7 @@ impl Group {
             last_buffered: Sequence(0),
             live,
             in_flight: VecDeque::new(),
+            is_provisional: false,
             replaced: LogIndex(0),
             persisted: None,
             delivered: applied,

@@ -22,10 +22,12 @@ use crate::{
 };
 
 mod quiescence;
+mod relocation;
 mod replicas;
 
 use quiescence::Quiescence;
 pub(crate) use quiescence::RemoteHost;
+pub use relocation::MovingGroup;
 pub use replicas::Nodes;
 
 /// Where the host's records go: the shard's two journals.
@@ -77,6 +79,8 @@ pub struct Host {
     suspects: BTreeSet<(GroupId, ReplicaId)>,
     /// Removed replicas whose record is not written yet.
     removed: Vec<(GroupId, ReplicaId)>,
+    /// Likewise those that another host has taken over.
+    moved: Vec<(GroupId, ReplicaId)>,
     /// Each group's last unconfirmed record of a round, per journal and in sequence order.
     waiting_synced: VecDeque<(Sequence, GroupId)>,
     waiting_buffered: VecDeque<(Sequence, GroupId)>,
@@ -114,6 +118,7 @@ impl Host {
             retention: Default::default(),
             suspects: BTreeSet::new(),
             removed: Vec::new(),
+            moved: Vec::new(),
             waiting_synced: VecDeque::new(),
             waiting_buffered: VecDeque::new(),
             confirmed: Confirmed::default(),
@@ -377,7 +382,7 @@ impl Host {
 
     /// Whether a removal record has yet to be appended.
     pub fn has_unwritten_removals(&self) -> bool {
-        !self.removed.is_empty()
+        !self.removed.is_empty() || !self.moved.is_empty()
     }
 
     /// The groups with live records up to `up_to` in a journal, sorted by id, and how each can release them.
@@ -387,7 +392,7 @@ impl Host {
             let entries = live.entries_floor(journal).is_some_and(|floor| floor <= up_to);
             let how = match live.uncommitted_tail_bytes() {
                 _ if !entries => Laggard::Carry,
-                _ if !live.can_carry() => Laggard::Checkpoint,
+                _ if !live.can_carry() || live.moving_bytes_max > 0 => Laggard::Checkpoint,
                 Some(_) => Laggard::CarryUncommitted,
                 None => Laggard::Carry,
             };
@@ -487,6 +492,7 @@ impl Host {
         journals: &mut impl Append,
         events: &mut Vec<Event>,
     ) -> Result<(), AppendRefused> {
+        self.write_moved(journals)?;
         for (group, replica) in self.removed.drain(..) {
             let draft = Draft { group, replica, kind: RecordKind::Removed, body: Vec::new() };
             journals.append(JournalKind::Synced, draft)?;

@@ -8,7 +8,7 @@
 //! `lockgate_wire::replication` types.
 //!
 //! A group lives on the shard of its replica, from [`Host::bootstrap`], [`Host::join`], [`Host::open`] or
-//! [`Host::rejoin`] to [`Host::remove`].
+//! [`Host::rejoin`] to [`Host::remove`]. [`Host::depart`] takes it to another shard.
 
 mod configuration;
 mod election;
@@ -29,7 +29,7 @@ pub use entry::{Entry, EntryKind};
 pub use error::{ChangeError, ConsensusError, Damage, ProposeError};
 pub use event::{Event, GroupStatus, Proposed, Role};
 pub use group::{Eligibility, Follower, LARGE_ENTRY_BYTES, UNCOMMITTED_BYTES_MAX, bootstrap_snapshot};
-pub use host::{Append, Host, Laggard, Nodes};
+pub use host::{Append, Host, Laggard, MovingGroup, Nodes};
 pub use live::Base;
 pub use log::RETAINED_BYTES_MAX;
 pub use record::{BUFFERED_MARK, ENTRY_HEAD_BYTES, LOG_INDEX_MAX, TERM_MAX, entry_of};

@@ -16,7 +16,7 @@ use crate::host::Append;
 use crate::record::{
     self, BUFFERED_MARK, HardState, Installed, LOST_MARK, SNAPSHOT_INDEX, SNAPSHOT_TERM, Truncation, Written,
 };
-use crate::{Configuration, Entry};
+use crate::{Configuration, Entry, EntryKind};
 
 /// The most bytes of a group's applied entries that stay in memory to be carried forward. A group with more above its
 /// base must be checkpointed before its journal files are reclaimed. Unapplied entries cannot be checkpointed, and are
@@ -119,6 +119,8 @@ pub(crate) struct LiveRecords {
     kept: VecDeque<(JournalKind, Written)>,
     kept_bytes: usize,
     applied: LogIndex,
+    /// While the replica prepares to change its host, the tail may have this many bytes more.
+    pub(crate) moving_bytes_max: usize,
 }
 
 impl LiveRecords {
@@ -203,7 +205,7 @@ impl LiveRecords {
 
     fn trim_kept(&mut self) {
         let applied = self.applied;
-        while self.kept_bytes > CARRY_BYTES_MAX
+        while self.kept_bytes > CARRY_BYTES_MAX + self.moving_bytes_max
             && let Some((_, oldest)) = self.kept.pop_front_if(|(_, kept)| kept.entry.index <= applied)
         {
             self.kept_bytes -= weight(&oldest.entry);
@@ -255,9 +257,35 @@ impl LiveRecords {
         first.is_some_and(|first| first.0 <= self.base.index.0 + 1)
     }
 
-    /// The bytes of the kept entries if they exceed [`CARRY_BYTES_MAX`], which only uncommitted entries can cause.
+    /// The bytes of the kept entries if they exceed [`CARRY_BYTES_MAX`], which only uncommitted entries and a move
+    /// between hosts can cause.
     pub(crate) fn uncommitted_tail_bytes(&self) -> Option<u64> {
         (self.kept_bytes > CARRY_BYTES_MAX).then_some(self.kept_bytes as u64)
+    }
+
+    /// The size of the entries above the base, if all of them are kept.
+    pub(crate) fn complete_tail_bytes(&self, last: LogIndex) -> Option<u64> {
+        let is_inline = self.kept.iter().all(|(_, kept)| kept.entry.kind != EntryKind::External);
+        (is_inline && (last <= self.base.index || self.can_carry())).then_some(self.kept_bytes as u64)
+    }
+
+    /// Appends all live records to the synced journal of another host. Returns the last one.
+    pub(crate) fn copy_to(
+        &mut self,
+        ids: (GroupId, ReplicaId),
+        journals: &mut impl Append,
+    ) -> Result<Sequence, AppendRefused> {
+        self.append_head(ids, journals)?;
+        self.kept.iter_mut().for_each(|(journal, _)| *journal = JournalKind::Synced);
+        self.buffered = Runs::default();
+        self.append_kept(ids, JournalKind::Synced, journals)?;
+        self.moving_bytes_max = 0;
+        self.trim_kept();
+        // Only as the end of the copy.
+        let body = record::encode_hard_state(self.ballot);
+        let draft = Draft { group: ids.0, replica: ids.1, kind: RecordKind::HardState, body };
+        self.hard_state = journals.append(JournalKind::Synced, draft)?;
+        Ok(self.hard_state)
     }
 
     /// Records an installed snapshot, whose record voids the previous log.
@@ -299,39 +327,61 @@ impl LiveRecords {
     /// Appends this replica's live records up to `up_to` to the journal again. Returns the number of records.
     pub(crate) fn carry(
         &mut self,
-        (group, replica): (GroupId, ReplicaId),
+        ids: (GroupId, ReplicaId),
         journal: JournalKind,
         up_to: Sequence,
         journals: &mut impl Append,
     ) -> Result<u64, AppendRefused> {
-        let draft = |kind, body| Draft { group, replica, kind, body };
         let mut carried = 0;
         if journal == JournalKind::Synced && self.head().is_some_and(|head| head <= up_to) {
             self.forget_truncations(up_to);
-            let heads = self.heads(self.ballot);
-            let places = [
-                &mut self.bootstrap,
-                &mut self.hard_state,
-                &mut self.buffered_mark,
-                &mut self.base_mark,
-                &mut self.configuration_mark,
-                &mut self.lost_mark,
-            ];
-            for (sequence, (kind, body)) in places.into_iter().zip(heads) {
-                if *sequence > Sequence(0) {
-                    *sequence = journals.append(journal, draft(kind, body))?;
-                    carried += 1;
-                }
-            }
-            for (truncation, sequence) in &mut self.truncations {
-                let body = record::encode_truncation(*truncation);
-                *sequence = journals.append(journal, draft(RecordKind::Truncate, body))?;
+            carried += self.append_head(ids, journals)?;
+        }
+        if self.entries_floor(journal).is_some_and(|floor| floor <= up_to) {
+            carried += self.append_kept(ids, journal, journals)?;
+        }
+        Ok(carried)
+    }
+
+    fn append_head(
+        &mut self,
+        (group, replica): (GroupId, ReplicaId),
+        journals: &mut impl Append,
+    ) -> Result<u64, AppendRefused> {
+        let draft = |kind, body| Draft { group, replica, kind, body };
+        let journal = JournalKind::Synced;
+        let mut carried = 0;
+        let heads = self.heads(self.ballot);
+        let places = [
+            &mut self.bootstrap,
+            &mut self.hard_state,
+            &mut self.buffered_mark,
+            &mut self.base_mark,
+            &mut self.configuration_mark,
+            &mut self.lost_mark,
+        ];
+        for (sequence, (kind, body)) in places.into_iter().zip(heads) {
+            if *sequence > Sequence(0) {
+                *sequence = journals.append(journal, draft(kind, body))?;
                 carried += 1;
             }
         }
-        if self.entries_floor(journal).is_none_or(|floor| floor > up_to) {
-            return Ok(carried);
+        for (truncation, sequence) in &mut self.truncations {
+            let body = record::encode_truncation(*truncation);
+            *sequence = journals.append(journal, draft(RecordKind::Truncate, body))?;
+            carried += 1;
         }
+        Ok(carried)
+    }
+
+    fn append_kept(
+        &mut self,
+        (group, replica): (GroupId, ReplicaId),
+        journal: JournalKind,
+        journals: &mut impl Append,
+    ) -> Result<u64, AppendRefused> {
+        let draft = |kind, body| Draft { group, replica, kind, body };
+        let mut carried = 0;
         let mut runs = Runs::default();
         let mut heads = BytesMut::new();
         for (_, Written { written_in, entry }) in self.kept.iter().filter(|(kind, _)| *kind == journal) {

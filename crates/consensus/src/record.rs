@@ -43,6 +43,9 @@ pub(crate) const SNAPSHOT_TERM: Term = Term(1);
 pub const BUFFERED_MARK: &[u8] = b"buffered";
 /// The body of the checkpoint mark that means: this replica lost acknowledged data.
 pub(crate) const LOST_MARK: &[u8] = b"lost";
+/// The body of the checkpoint mark that means: another shard's journal has this replica, and its earlier records here
+/// are void.
+pub(crate) const MOVED_MARK: &[u8] = b"moved";
 
 /// Why a body is malformed.
 pub(crate) type Malformed = &'static str;

@@ -13,7 +13,8 @@ use lockgate_wire::{GroupId, LogIndex, ReplicaId, Term};
 use crate::live::LiveRecords;
 use crate::log::{self, check_order};
 use crate::record::{
-    self, Acceptance, BUFFERED_MARK, HardState, Installed, LOST_MARK, Malformed, SNAPSHOT_TERM, Truncation, Written,
+    self, Acceptance, BUFFERED_MARK, HardState, Installed, LOST_MARK, MOVED_MARK, Malformed, SNAPSHOT_TERM, Truncation,
+    Written,
 };
 use crate::{Base, Configuration, ConsensusError, Entry, EntryKind};
 
@@ -96,6 +97,12 @@ impl RecoveredGroup {
         heads.chain(entries).chain(accepted.map(|body| draft(RecordKind::Accepted, body)))
     }
 
+    /// Changes the tag, for the [drafts](Self::into_drafts).
+    pub fn set_tag(&mut self, tag: Bytes) {
+        self.live.tag = tag.clone();
+        self.tag = tag;
+    }
+
     /// Sets the position that the engine's files durably cover, for [drafts](Self::into_drafts) without earlier
     /// entries.
     pub fn set_base(&mut self, base: Base) {
@@ -167,7 +174,8 @@ pub struct SuspectGroup {
     pub left: Option<RecoveredGroup>,
 }
 
-/// Folds the records of both journals, in any interleaving of the two.
+/// Folds the records of both journals, in any interleaving of the two. If replicas have moved between shards, the synced
+/// journal must come first.
 #[derive(Default)]
 pub struct Recovery {
     replicas: BTreeMap<(GroupId, ReplicaId), Replica>,
@@ -198,6 +206,8 @@ struct Replica {
     /// See [`Recovery::discard_data`].
     discards_data: bool,
     removed: bool,
+    /// Its last record in the synced journal says that another shard has it.
+    is_elsewhere: bool,
 }
 
 impl Recovery {
@@ -212,6 +222,19 @@ impl Recovery {
         let state = self.replicas.entry((group, replica)).or_default();
         // After a restart with an older catalog, the engine may recreate a replica that was removed permanently.
         if state.removed {
+            return Ok(());
+        }
+        if kind == RecordKind::CheckpointMark && body == MOVED_MARK {
+            *state = Replica {
+                is_elsewhere: true,
+                keep_from: state.keep_from,
+                discards_data: state.discards_data,
+                ..Replica::default()
+            };
+            return Ok(());
+        }
+        state.is_elsewhere &= journal == JournalKind::Buffered;
+        if state.is_elsewhere {
             return Ok(());
         }
         let bad = |what: Malformed| ConsensusError::BadRecord { group, journal, sequence, kind, what };
@@ -283,6 +306,17 @@ impl Recovery {
         self.replicas.get(&(group, replica))?.bootstrap.as_ref().map(|(_, tag)| tag.clone())
     }
 
+    /// The tags of all replicas that still have one.
+    pub fn tags(&self) -> Vec<((GroupId, ReplicaId), Bytes)> {
+        let present = self.replicas.iter().filter(|(_, state)| !state.removed);
+        present.filter_map(|(ids, state)| Some((*ids, state.bootstrap.as_ref()?.1.clone()))).collect()
+    }
+
+    /// Drops a replica that another shard has. The host then has to [disown](crate::Host::disown_replica) it.
+    pub fn forget(&mut self, ids: (GroupId, ReplicaId)) {
+        self.replicas.remove(&ids);
+    }
+
     /// Drops the entries before `index`, now and later, because the engine has them applied on disk. Committed entries
     /// are never voided, so the engine's copy equals the log's. An index below an earlier one is ignored.
     pub fn keep_from(&mut self, group: GroupId, replica: ReplicaId, index: LogIndex) {
@@ -324,7 +358,7 @@ impl Recovery {
     pub fn take_suspects(&mut self, is_suspect: &dyn Fn(GroupId) -> bool) -> Vec<SuspectGroup> {
         let suspects = self.replicas.extract_if(.., |(group, _), state| is_suspect(*group) || state.is_lost());
         suspects
-            .filter(|(_, state)| !state.removed)
+            .filter(|(_, state)| !state.removed && !state.is_elsewhere)
             .map(|((group, replica), state)| SuspectGroup {
                 group,
                 replica,

@@ -88,6 +88,11 @@ impl Peers {
         self.votes_from = self.ticks + ELECTION_TICKS_MAX as u64;
     }
 
+    /// The next tick may come early, and must not shorten a promise.
+    pub(super) fn discount_tick(&mut self) {
+        self.votes_from += u64::from(self.withholds_vote());
+    }
+
     /// Records contact with a leader, whose lease may now depend on this replica withholding its vote.
     pub(super) fn heard_leader(&mut self) {
         self.heard_leader_before(0);

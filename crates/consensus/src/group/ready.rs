@@ -31,6 +31,7 @@ pub(crate) struct Written {
 impl Group {
     /// Processes the journals' confirmations. Returns true if a ready or an entry became persisted.
     pub(crate) fn settle(&mut self, confirmed: Confirmed) -> bool {
+        let confirmed = if self.is_provisional { Confirmed::default() } else { confirmed };
         let (mut number, mut last) = (None, self.replaced);
         while let Some(mut ready) = self
             .in_flight
@@ -59,7 +60,8 @@ impl Group {
             }
         }
         // Withhold partial confirmations meanwhile too: a snapshot may precede them, and must be delivered first.
-        let part = confirmed_part(&self.in_flight, self.durability, confirmed).filter(|_| self.replaced == LogIndex(0));
+        let part = confirmed_part(&self.in_flight, self.durability, confirmed)
+            .filter(|_| self.replaced == LogIndex(0) && !self.is_provisional);
         part.is_some_and(|index| self.settle_part(index)) || number.is_some()
     }
 

@@ -279,7 +279,8 @@ impl Host {
 
     /// The group's applied configuration, once a restart would find it too.
     pub fn durable_configuration(&self, group: GroupId) -> Option<&Configuration> {
-        let is_durable = |state: &&Group| state.is_configuration_durable(self.confirmed.synced);
+        let is_durable =
+            |state: &&Group| !state.is_provisional && state.is_configuration_durable(self.confirmed.synced);
         self.groups.get(&group).filter(is_durable).map(Group::configuration)
     }
 
