@@ -103,6 +103,8 @@ pub const EMPTY_GROUPS: u64 = 1 << 45;
 pub const CONSUMER_ROSTERS: u64 = 1 << 46;
 /// The journals' express files, which may have the only copy of confirmed records after a crash.
 pub const EXPRESS_WRITES: u64 = 1 << 47;
+/// Replicas on another shard than their default one, and the journal records of their moves.
+pub const SHARD_MOVES: u64 = 1 << 48;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -143,6 +145,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | EMPTY_GROUPS
     | CONSUMER_ROSTERS
     | EXPRESS_WRITES
+    | SHARD_MOVES
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -205,6 +208,7 @@ pub fn names(features: u64) -> String {
         (EMPTY_GROUPS, "empty groups"),
         (CONSUMER_ROSTERS, "consumer rosters"),
         (EXPRESS_WRITES, "express writes"),
+        (SHARD_MOVES, "shard moves"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -91,7 +91,7 @@ async fn await_version(io: &Shared, cache: &str, cache_id: u64, version: u64) ->
     let (nodes, clock) = (BTreeSet::from_iter(leaders.chain([0])), io.clock());
     let deadline = clock.now().plus_ms(PROPAGATION_MS);
     while clock.now() < deadline {
-        let requests = nodes.iter().map(|&node_id| InspectNode { node_id, max_connections: 0, cache_id });
+        let requests = nodes.iter().map(|&node_id| InspectNode { node_id, cache_id, ..Default::default() });
         let responses: Vec<InspectNodeOk> = io.gather(requests.collect(), deadline).await;
         let reports = responses.into_iter().filter_map(|response| response.cache);
         if reports.filter(|report| report.topic_version >= version).count() == nodes.len() {

@@ -71,8 +71,13 @@ impl Connection {
 
     /// Lists it in its shard's directory, once it has logged in.
     pub fn with_directory(self, directory: Rc<Directory>) -> Self {
-        self.io.with(|io| io.entry.directory = directory);
+        self.set_directory(directory);
         self
+    }
+
+    /// Changes its directory, to which it then holds no other reference.
+    pub fn set_directory(&self, directory: Rc<Directory>) {
+        crate::directory::change(&self.io, directory);
     }
 
     /// Shares the broker's source of `TIME`.

@@ -78,6 +78,16 @@ pub(crate) fn register(shared: &Shared, cache: &str) {
     });
 }
 
+/// Lists a connection in this directory instead of its current one.
+pub(crate) fn change(shared: &Shared, directory: Rc<Directory>) {
+    shared.with(|io| {
+        let key = io.entry.key.clone();
+        io.entry.remove();
+        directory.connections.borrow_mut().extend(key.clone().map(|key| (key, Rc::downgrade(&shared.0))));
+        io.entry = Entry { directory, key };
+    });
+}
+
 enum Filter {
     All,
     Subscribed(bool),
@@ -114,7 +124,8 @@ impl Filter {
 pub(crate) async fn list(io: &Shared, cache: &str, arguments: &[Bytes]) -> Result<(), Failure> {
     let filter = Filter::parse(arguments)?;
     let cache_id = keyspace::find_or_create(io, cache).await?.id;
-    let request = |node_id| InspectNode { node_id, max_connections: MAX_LISTED_CLIENTS, cache_id };
+    let request =
+        |node_id| InspectNode { node_id, max_connections: MAX_LISTED_CLIENTS, cache_id, ..Default::default() };
     let own = io.call::<InspectNodeOk>(request(0)).await?.cache.unwrap_or_default();
     let deadline = io.with(|io| io.now.mono.plus_ms(WAIT_MS));
     let others: Vec<InspectNodeOk> = io.gather(own.other_nodes.into_iter().map(request).collect(), deadline).await;
