@@ -14,12 +14,14 @@ use lockgate_wire::replication::Envelope;
 use lockgate_wire::{MonoTime, NodeId, PartitionId, ReplicaId, ShardId, SubscriptionId, Term, TopicId, proto};
 
 use super::admitted::{ControllerRequest, Fence, NodeRequest, PartitionRequest, Resubscribe};
-use super::origin::{Departure, Origin, Serial, SessionKey, Subscriptions};
+use super::origin::{Departure, Origin, Serial, SessionKey, SessionRef, Subscriptions};
 use super::output::ObjectToken;
 use super::response::Reply;
+use crate::partition::Completion;
+use crate::relocation::Step;
 
 /// Sessions whose permissions changed, each with the subscriptions that it lost. Their fetches stop waiting.
-pub(crate) type AccessChanges = BTreeMap<SessionKey, Vec<(PartitionId, SubscriptionId)>>;
+pub(crate) type AccessChanges = BTreeMap<SessionRef, Vec<(PartitionId, SubscriptionId)>>;
 
 /// A shard's writes to its synced journal since its last report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,27 +107,30 @@ pub(crate) enum Message {
         request: ControllerRequest,
     },
     Reply(Reply),
+    /// Work that a partition has started on its previous shard has ended.
+    Completed(PartitionId, Box<Completion>),
+    Relocation(Step),
     /// The session took a delivery, so the subscription's slot is free.
     DeliveryTaken {
         partition: PartitionId,
-        key: SessionKey,
+        session: SessionRef,
         subscription: SubscriptionId,
     },
     Subscription {
         partition: PartitionId,
-        key: SessionKey,
+        session: SessionRef,
         subscription: SubscriptionId,
         event: SubscriptionEvent,
     },
     /// The session lost its transport: its subscriptions and waiting fetches end.
     Detached {
-        key: SessionKey,
+        session: SessionRef,
         departure: Departure,
     },
     Resume(Resume),
     /// Answered by the subscription's deliveries or its end.
     Resubscribe {
-        key: SessionKey,
+        session: SessionRef,
         resubscribe: Resubscribe,
     },
     AccessChanged(AccessChanges),
@@ -241,7 +246,7 @@ pub(crate) enum Resume {
     /// A newer transport has claimed the session: this one has to release it.
     Recall { serial: Serial, key: SessionKey },
     /// The transport has released the session; `None`: the session was closed.
-    Released { serial: Serial, key: SessionKey, subscriptions: Option<Subscriptions> },
+    Released { serial: Serial, by: SessionRef, subscriptions: Option<Subscriptions> },
 }
 
 /// A node's volume, and the bytes that one shard's topics retain on it.
@@ -271,12 +276,17 @@ impl fmt::Debug for MeshFrame {
             Message::Reply(Reply::Closed { session, closed }) => {
                 write!(f, "{} subscription {} ended", session.key, closed.subscription)
             }
-            Message::DeliveryTaken { partition, key, subscription } => {
+            Message::DeliveryTaken { partition, session: SessionRef { key, .. }, subscription } => {
                 write!(f, "{key} subscription {subscription} took its delivery of partition {partition}")
             }
-            Message::Detached { key, .. } => write!(f, "{key} is detached"),
+            Message::Detached { session: SessionRef { key, .. }, .. } => write!(f, "{key} is detached"),
+            Message::Completed(partition, _) => write!(f, "work of partition {partition} has ended"),
+            Message::Relocation(step) => write!(f, "{step:?}"),
             Message::Resume(step) => write!(f, "{step:?}"),
-            Message::Resubscribe { key, resubscribe: Resubscribe { subscription, partition, next, .. } } => {
+            Message::Resubscribe {
+                session: SessionRef { key, .. },
+                resubscribe: Resubscribe { subscription, partition, next, .. },
+            } => {
                 write!(f, "{key} subscription {subscription} continues at {next} of partition {partition}")
             }
             Message::AccessChanged(changes) => {
@@ -299,7 +309,7 @@ impl fmt::Debug for MeshFrame {
             Message::Volume(volume) => write!(f, "{} bytes are free", volume.free_bytes),
             Message::DiskShortage(node, shortage) => write!(f, "node {node} has {shortage:?}"),
             Message::Handicap(node, handicap) => write!(f, "node {node} has {handicap:?}"),
-            Message::Subscription { partition, key, subscription, event } => {
+            Message::Subscription { partition, session: SessionRef { key, .. }, subscription, event } => {
                 write!(f, "{key} {subscription} of {partition}: {event:?}")
             }
             Message::Routed { version } => write!(f, "every broker routes by view {version}"),

@@ -6,7 +6,7 @@ use std::fmt;
 use lockgate_wire::proto::Ack;
 use lockgate_wire::{ConnectionId, MonoTime, NodeId, Op, PartitionId, SessionId, ShardId, SubscriptionId};
 
-/// A session while it is attached to one transport on one shard. Never reused: a resumed session gets a new key, so
+/// A session while it is attached to one transport. Never reused: a resumed session gets a new key, so
 /// late replies for its previous transport are dropped.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct SessionKey(u64);
@@ -51,6 +51,7 @@ impl fmt::Display for SessionKey {
 /// An attached session anywhere on this node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct SessionRef {
+    /// The shard that has accepted its transport. It may have moved since.
     pub(crate) shard: ShardId,
     pub(crate) key: SessionKey,
 }
@@ -124,6 +125,8 @@ pub(crate) enum ReplyTo {
 pub(crate) struct Origin {
     /// The shard of the recipient.
     pub(crate) shard: ShardId,
+    /// See [`SessionRef::shard`].
+    pub(crate) first_shard: ShardId,
     pub(crate) reply_to: ReplyTo,
     /// The request is a metadata refresh on behalf of the recipient.
     pub(crate) is_refresh: bool,
@@ -142,8 +145,8 @@ pub(crate) struct Origin {
     pub(crate) timed: Option<(Ack, MonoTime)>,
     /// The subscription that the request starts or ends.
     pub(crate) subscription: Option<SubscriptionId>,
-    /// It is waiting for data and has released its mesh slot.
-    pub(crate) has_waited: bool,
+    /// The target shard whose mesh slot it holds, until it completes or waits for data.
+    pub(crate) slot: Option<ShardId>,
     /// The version of the access rules that authorized it; 0: none did.
     pub(crate) access_version: u64,
 }
@@ -153,6 +156,7 @@ impl Origin {
     pub(crate) fn new(shard: ShardId, reply_to: ReplyTo, request_id: u64, op: u16) -> Self {
         Self {
             shard,
+            first_shard: shard,
             reply_to,
             is_refresh: false,
             may_be_stale: false,
@@ -163,15 +167,15 @@ impl Origin {
             is_long_poll: false,
             timed: None,
             subscription: None,
-            has_waited: false,
+            slot: None,
             access_version: 0,
         }
     }
 
     /// A request that the broker makes for a session's subscription. It has no response.
-    pub(crate) fn internal(session: SessionRef, op: Op, subscription: SubscriptionId) -> Self {
-        let origin = Self::new(session.shard, ReplyTo::Session(session.key), 0, op.number());
-        Self { subscription: Some(subscription), ..origin }
+    pub(crate) fn internal(shard: ShardId, session: SessionRef, op: Op, subscription: SubscriptionId) -> Self {
+        let origin = Self::new(shard, ReplyTo::Session(session.key), 0, op.number());
+        Self { subscription: Some(subscription), first_shard: session.shard, ..origin }
     }
 
     /// The requesting session. For a peer, a key that matches no session.
@@ -183,16 +187,11 @@ impl Origin {
     }
 
     pub(crate) fn session(&self) -> SessionRef {
-        SessionRef { shard: self.shard, key: self.key() }
+        SessionRef { shard: self.first_shard, key: self.key() }
     }
 
     pub(crate) fn is_peer(&self) -> bool {
         matches!(self.reply_to, ReplyTo::Peer(_))
-    }
-
-    /// Whether it holds a mesh slot while it is on another shard.
-    pub(crate) fn holds_slot(&self) -> bool {
-        matches!(self.reply_to, ReplyTo::Session(_)) && !self.has_waited
     }
 }
 

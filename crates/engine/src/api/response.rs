@@ -10,20 +10,9 @@ pub(crate) enum Reply {
     /// Completes a request. `None`: nothing is sent, and only the request's charge is released.
     Response { origin: Origin, outcome: Option<Outcome> },
     /// A request from this shard is waiting for data, and has released its mesh slot.
-    Waiting { shard: ShardId },
+    Waiting { shard: ShardId, slot: ShardId },
     /// A delivery, which occupies its subscription's slot until the session takes it.
     Deliver { session: SessionRef, delivery: Delivery },
     /// A subscription has ended.
     Closed { session: SessionRef, closed: Closed },
-}
-
-impl Reply {
-    /// The shard that has to handle it.
-    pub(crate) fn shard(&self) -> ShardId {
-        match self {
-            Self::Response { origin, .. } => origin.shard,
-            Self::Waiting { shard } => *shard,
-            Self::Deliver { session, .. } | Self::Closed { session, .. } => session.shard,
-        }
-    }
 }

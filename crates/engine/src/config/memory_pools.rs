@@ -14,6 +14,8 @@ use lockgate_wire::proto;
 const BUDGET_PERCENT: u64 = 85;
 /// For the program, Raft's messages, acknowledgements and administration. No pool gets it.
 const SYSTEM_BYTES: u64 = 64 << 20;
+/// The same for each shard beyond the second: its threads' heaps, stacks and buffers.
+const SHARD_BYTES: u64 = 4 << 20;
 /// Limits are multiples of this, so that they rarely change.
 const LIMIT_UNIT_BYTES: u64 = 1 << 20;
 /// Smaller changes touch no memory that the shards share.
@@ -38,6 +40,21 @@ pub(crate) enum Pool {
     Compaction,
     /// Replicated state whose limits all replicas must agree on, so other pools give way to it.
     State,
+}
+
+/// What a shard can borrow from the others.
+#[derive(Clone, Copy)]
+pub(crate) enum Resource {
+    Publishes,
+    /// The entries that are retained for followers.
+    Logs,
+    Reads,
+    /// A gateway's upstream sessions and bytes in flight.
+    Forwarding,
+}
+
+impl Resource {
+    pub(crate) const COUNT: usize = Self::Forwarding as usize + 1;
 }
 
 /// Each pool with its name, and its floor in percent of what the caches leave.
@@ -112,6 +129,8 @@ pub struct Registry {
     pub(super) used: ByPool<AtomicU64>,
     /// What one request has reserved beyond its pool's limit.
     pub(super) overdraft_bytes: AtomicU64,
+    /// The shards that borrow each resource.
+    pub(crate) borrowers: [AtomicU64; Resource::COUNT],
     limits: Shares,
 }
 
@@ -140,8 +159,9 @@ impl Registry {
 
     /// Computes the limits. A pool may borrow three quarters of what the others leave, so a later one finds some, and
     /// pushes the first one back as it grows.
-    pub(crate) fn divide(&self, process_bytes: u64, cache_bytes: u64) {
-        let total = process_bytes / 100 * BUDGET_PERCENT - SYSTEM_BYTES.min(process_bytes / 4);
+    pub(crate) fn divide(&self, process_bytes: u64, cache_bytes: u64, shards: u16) {
+        let shard_bytes = (SHARD_BYTES * u64::from(shards.saturating_sub(2))).min(process_bytes / 4);
+        let total = process_bytes / 100 * BUDGET_PERCENT - SYSTEM_BYTES.min(process_bytes / 4) - shard_bytes;
         let (spare, mut floors, mut borrowed) = (total.saturating_sub(cache_bytes), Usage::default(), Usage::default());
         for (pool, _, percent) in POOLS {
             floors[pool] = if pool == Pool::Caches { cache_bytes } else { spare / 100 * percent };
@@ -242,11 +262,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_budget_leaves_memory_for_each_shard() {
+        let [few, many] = [2, 64].map(|shards| {
+            let pools = MemoryPools::default();
+            pools.divide(1 << 30, 0, shards);
+            pools.unused_bytes()
+        });
+        assert_eq!(few - many, 62 * SHARD_BYTES);
+    }
+
+    #[test]
     fn greedy_pools_keep_their_floors_and_fit_the_budget() {
         let (pools, mut held) = (MemoryPools::default(), Footprint::default());
         let greedy = POOLS.into_iter().map(|(pool, ..)| pool).filter(|pool| *pool != Pool::Scripts);
         for pool in greedy.cycle().take(100) {
-            pools.divide(1 << 30, 300 << 20);
+            pools.divide(1 << 30, 300 << 20, 2);
             assert!(pools.limit(pool) >= pools.floor(pool));
             held.set(&pools, pool, 0);
             held.set(&pools, pool, pools.limit(pool) - LIMIT_UNIT_BYTES);

@@ -1,10 +1,10 @@
-//! The shard of each partition, and the place of the catalog.
+//! The default shard of each partition, and the place of the catalog.
 
 use lockgate_wire::{GroupId, PartitionId, ReplicaId, ShardId};
 
 use super::NodeConfig;
 
-/// The shard of a partition: a written-out hash over the shard count, the same in every build and at every start.
+/// The default shard of a partition: a written-out hash over the shard count, the same in every build and at every start.
 pub fn shard_of(partition: PartitionId, shards: u16) -> ShardId {
     ShardId((hash(partition) % u64::from(shards)) as u16)
 }

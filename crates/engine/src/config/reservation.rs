@@ -105,7 +105,7 @@ mod tests {
 
     fn pools() -> MemoryPools {
         let pools = MemoryPools::default();
-        pools.divide(256 << 20, 40 << 20);
+        pools.divide(256 << 20, 40 << 20, 2);
         pools
     }
 

@@ -41,7 +41,7 @@ fn unused_timeout_ms(env: &Env) -> u64 {
     if is_set { env.node.limits.hello_timeout_ms } else { UNUSED_MS }
 }
 
-struct Connection {
+pub(crate) struct Connection {
     /// `None`: it has sent nothing, so its protocol is unknown.
     first_received: Option<MonoTime>,
     last_received: MonoTime,
@@ -140,6 +140,17 @@ impl Connections {
             sessions.abort(outbox, SessionKey::direct(id), &error);
             self.rejections.record(now, why);
         }
+    }
+
+    /// Hands a connection to another shard.
+    pub(crate) fn take_out(&mut self, id: ConnectionId) -> Connection {
+        self.paused.remove(&id);
+        self.open.remove(&id).expect("every direct session has a connection")
+    }
+
+    pub(crate) fn take_in(&mut self, id: ConnectionId, connection: Connection) {
+        self.paused.extend(connection.is_paused.then_some(id));
+        self.open.insert(id, connection);
     }
 
     /// The server has rejected a connection before it reached a shard.

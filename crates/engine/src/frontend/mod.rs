@@ -12,6 +12,7 @@ mod tunnels;
 use lockgate_catalog::features::ISOLATION;
 use lockgate_wire::{Error, ErrorKind, FrameKind, MonoTime, Op};
 
+pub(crate) use self::connections::Connection;
 use self::connections::Connections;
 use self::tunnels::Tunnels;
 use crate::api::metrics::ShardMetrics;

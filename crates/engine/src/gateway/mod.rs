@@ -61,6 +61,20 @@ impl Gateway {
         self.clients.get(&key).is_some_and(|client| client.has_lane(partition))
     }
 
+    /// Whether a shard with this many sessions may need more than an equal share of the limits. After a leader change,
+    /// all of them may be forwarded at once.
+    pub(crate) fn needs_to_borrow(&self, env: &Env, sessions: usize) -> bool {
+        let limits = env.node.limits.routing;
+        env.shares
+            .is_large(sessions as u64, limits.max_upstream_sessions.min(limits.max_upstream_sessions_per_owner).into())
+            || env.shares.is_large(self.pool.in_flight_bytes, limits.max_inflight_forward_bytes)
+    }
+
+    /// Whether it has anything of this session, such as an upstream session.
+    pub(crate) fn serves(&self, key: SessionKey) -> bool {
+        self.clients.contains_key(&key)
+    }
+
     /// Whether a subscription is served by an owner, or about to be.
     pub(crate) fn relays(&self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) -> bool {
         self.clients.get(&key).is_some_and(|client| client.relays(partition, subscription))

@@ -13,6 +13,7 @@ use crate::api::output::Level;
 use crate::api::shared_payloads::{Decoder, Payloads};
 use crate::assertions::impossible;
 use crate::config::limits::{FORWARD_FAIL_FAST_MS, REPEAT_WARNING_MS};
+use crate::config::memory_pools::Resource;
 use crate::runtime::{Env, Outbox};
 
 #[derive(Default)]
@@ -37,9 +38,9 @@ struct Owner {
     shared: Decoder,
 }
 
-/// A shard's share of a broker-wide limit. Shards share no memory, and clients are spread evenly over them.
+/// A shard's share of a broker-wide limit.
 pub(super) fn share(env: &Env, limit: u64) -> u64 {
-    limit.div_ceil(env.node.shards.into())
+    env.shares.of(Resource::Forwarding, limit)
 }
 
 impl Pool {

@@ -70,7 +70,7 @@ impl Upstream {
         Self {
             id,
             owner,
-            client: SessionRef { shard: env.shard, key },
+            client: SessionRef { shard: session.first_shard, key },
             principal: session.identity.principal().cloned(),
             state: State::Connecting,
             since: env.now.mono,

@@ -296,6 +296,10 @@ impl Log {
         appends.into_iter().map(|append| self.journaled.refer(append)).collect()
     }
 
+    pub(crate) fn forget_journaled(&mut self) {
+        self.journaled = Journaled::default();
+    }
+
     /// Lets a flush refer to the entry's batches.
     pub(crate) fn note_journaled(&mut self, env: &Env, entry: JournaledEntry) {
         let min_batch_bytes = match env.node.journal.sharing {

@@ -9,7 +9,7 @@ use lockgate_backup::store::{Failure, Operation, Outcome, Request};
 use lockgate_wire::MonoTime;
 
 use crate::api::output::ObjectToken;
-use crate::config::memory_pools::{Footprint, Pool};
+use crate::config::memory_pools::{Footprint, Pool, Resource};
 use crate::runtime::{Env, ObjectOwner, Outbox};
 
 /// How long an unused object stays.
@@ -167,5 +167,5 @@ impl Cache {
 }
 
 fn capacity(env: &Env) -> u64 {
-    (env.node.limits.backup.cache_bytes / u64::from(env.node.shards)).min(env.memory_share(Pool::Objects))
+    env.shares.of(Resource::Reads, env.node.limits.backup.cache_bytes).min(env.memory_share(Pool::Objects))
 }

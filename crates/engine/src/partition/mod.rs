@@ -6,6 +6,7 @@
 
 mod apply_queue;
 mod archive;
+mod completion;
 mod files;
 mod memory;
 mod pressure;
@@ -29,6 +30,7 @@ use lockgate_wire::{Error, ErrorKind, GroupId, PartitionId, ReplicaId, Term};
 
 use self::apply_queue::ApplyQueue;
 use self::archive::Archiver;
+pub(crate) use self::completion::Completion;
 use self::files::Files;
 use self::memory::MemoryShare;
 use self::retention_rules::RetentionRules;
@@ -74,6 +76,8 @@ pub(crate) struct Partition {
     lacks_lease: bool,
     /// In this round, the service's writes wait for a checkpoint or a snapshot transfer to advance.
     is_paced: bool,
+    /// Estimates its CPU time since the shard's last report of its load: one per request, delivery and small entry.
+    pub(crate) work: u64,
 }
 
 impl Partition {
@@ -106,6 +110,7 @@ impl Partition {
             schedule: MaintenanceSchedule::default(),
             lacks_lease: false,
             is_paced: false,
+            work: 0,
         }
     }
 
@@ -374,6 +379,41 @@ impl Partition {
         let (nothing, _) = Segments::create(segment_config(self.id, SEGMENT_BYTES_DEFAULT));
         *self = Self::new(self.id, (self.replica.group, self.replica.id), nothing, State::default());
         self.replica.phase = Phase::Failed(error);
+    }
+
+    /// Whether it needs nothing from its shard's journals but its group's live records.
+    pub(crate) fn can_change_shard(&self, env: &Env) -> bool {
+        matches!(self.replica.phase, Phase::Serving(_) | Phase::Following)
+            && self.replica.placed.is_some()
+            && self.state.index.0 > 0
+            && !self.receiver.is_unfinished()
+            && self.restore_refusal(env).is_none()
+            && !self.log.segments.has_stage()
+            && !self.staging.has_work(&self.replica, &self.log)
+            && self.files.error().is_none()
+            && !self.files.checkpoints.is_behind_base()
+            && (self.replica.has_peers() || self.stream.loss.is_recorded())
+    }
+
+    /// Stops using the buffered journal, and referring to the files of the synced one.
+    pub(crate) fn begin_shard_change(&mut self, raft: &mut Raft) {
+        self.replica.durability.set_moving(raft, self.replica.group, true);
+        self.log.forget_journaled();
+    }
+
+    /// Drops its positions in the previous shard's journals, which had synced everything that those waited for.
+    pub(crate) fn forget_journals(&mut self) {
+        if self.replica.durability.is_marked() {
+            self.replica.durability.found_mark();
+        }
+        self.files.forget_journals();
+        self.retention.forget_journals();
+        self.stream.forget_journals();
+    }
+
+    pub(crate) fn end_shard_change(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        self.replica.durability.set_moving(raft, self.replica.group, false);
+        self.with_stream(env, outbox, raft, |stream, cx| stream.loss.repeat_boot(cx));
     }
 
     /// Forgets its files, which are being set aside. It keeps its assignment, so that it can be replaced.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use lockgate_backup::store;
 use lockgate_consensus::{Entry, EntryKind};
-use lockgate_wire::{Error, LogIndex, ShardId, SubscriptionId, Term};
+use lockgate_wire::{Error, LogIndex, SubscriptionId, Term};
 
 use super::Partition;
 use super::apply_queue::Pending;
@@ -26,6 +26,9 @@ use crate::service::entry::{self, Content, External, Stamp};
 use crate::service::stream::{Destination, StreamService, resubscribe};
 use crate::service::{Change, Deliveries, Effects};
 
+/// Storing this much takes about as much CPU time as a small request.
+const REQUEST_COST_BYTES: u64 = 8 << 10;
+
 impl Partition {
     pub(crate) fn handle(
         &mut self,
@@ -35,6 +38,7 @@ impl Partition {
         origin: Origin,
         request: PartitionRequest,
     ) {
+        self.work += 1;
         let needs = request.needs();
         if !self.replica.meets(env, raft, needs.precondition) {
             return outbox.reject(origin, &self.replica.refusal());
@@ -83,6 +87,7 @@ impl Partition {
 
     /// Calls `read` if this replica would serve a cache request now.
     pub(crate) fn read_directly(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, read: DirectRead<'_>) {
+        self.work += 1;
         if self.replica.meets(env, raft, Precondition::ServingAndReadable) && self.restore_refusal(env).is_none() {
             self.with_service(env, outbox, raft, |service, leader| service.read_directly(leader, read));
         }
@@ -169,6 +174,7 @@ impl Partition {
         let is_new = entry.index > self.state.index;
         // The bytes that recovery must replay from the journal unless a newer checkpoint is written.
         let bytes = entry.data.len() as u64;
+        self.work += 1 + bytes / REQUEST_COST_BYTES;
         if entry.kind == EntryKind::Normal {
             match entry::decode(entry.context, entry.data)? {
                 Content::Batches(batches) => {
@@ -295,6 +301,7 @@ impl Partition {
 
     /// The session has taken a subscription's last delivery.
     pub(crate) fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId) {
+        self.work += 1;
         self.readers.slot_free(ReaderId::Subscription(session, subscription));
         self.deliveries().into_iter().for_each(|service| service.delivery_taken(session, subscription));
     }
@@ -324,8 +331,8 @@ impl Partition {
     }
 
     /// Completes the long polls of these sessions with the data available.
-    pub(crate) fn stop_waiting(&mut self, env: &Env, outbox: &mut Outbox, shard: ShardId, sessions: &AccessChanges) {
-        let is_theirs = |origin: &Origin| origin.shard == shard && sessions.contains_key(&origin.key());
+    pub(crate) fn stop_waiting(&mut self, env: &Env, outbox: &mut Outbox, sessions: &AccessChanges) {
+        let is_theirs = |origin: &Origin| sessions.contains_key(&origin.session());
         self.readers.stop_waiting(env.now.mono, is_theirs);
         self.service.iter_mut().for_each(|service| service.stop_waiting(outbox, &is_theirs));
     }

@@ -43,6 +43,10 @@ pub(super) struct DurableOffset {
 }
 
 impl DurableOffset {
+    pub(super) fn forget_journals(&mut self) {
+        self.next.1 = Sequence(0);
+    }
+
     pub(super) fn follow(&mut self, raft: &Raft, replica: &Replica, applied: Offset) -> Offset {
         if raft.journals.buffered.synced_sequence() >= self.next.1 {
             *self = Self { durable: self.next.0, next: (applied, replica.durability.durable_after(raft)) };
@@ -52,6 +56,10 @@ impl DurableOffset {
 }
 
 impl RetentionRules {
+    pub(super) fn forget_journals(&mut self) {
+        self.uploaded.forget_journals();
+    }
+
     pub(super) fn is_held_at_startup(&self) -> bool {
         matches!(self.hold, StartupHold::Held(..))
     }

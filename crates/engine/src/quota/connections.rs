@@ -51,6 +51,14 @@ impl Connections {
         Ok(())
     }
 
+    /// Counts a connection that another shard has admitted.
+    pub(super) fn take_in(&mut self, ledger: &mut Ledger, key: SessionKey, session: &Session) {
+        if let Some(name) = tenant(ledger, key, session).cloned() {
+            count(ledger, &name, 1);
+            self.0.insert(key, name);
+        }
+    }
+
     pub(super) fn remove(&mut self, ledger: &mut Ledger, key: SessionKey) {
         self.0.remove(&key).iter().for_each(|tenant| count(ledger, tenant, -1));
     }

@@ -199,9 +199,12 @@ impl Lanes {
         self.lanes.remove(&id).unwrap_or_default()
     }
 
+    pub(super) fn has_session(&self, key: SessionKey) -> bool {
+        self.lanes.range(lanes_of(key)).next().is_some()
+    }
+
     pub(super) fn remove_session(&mut self, key: SessionKey) -> Vec<Waiting> {
-        let own = (key, Lane::Ordered(TopicId(0)))..=(key, Lane::Subscription(SubscriptionId(u64::MAX)));
-        let removed: Vec<_> = self.lanes.extract_if(own, |_, _| true).flat_map(|(_, lane)| lane).collect();
+        let removed: Vec<_> = self.lanes.extract_if(lanes_of(key), |_, _| true).flat_map(|(_, lane)| lane).collect();
         removed.iter().for_each(|waiting| self.uncount(waiting));
         removed
     }
@@ -226,4 +229,8 @@ impl Lanes {
         keys.dedup();
         keys
     }
+}
+
+fn lanes_of(key: SessionKey) -> std::ops::RangeInclusive<LaneId> {
+    (key, Lane::Ordered(TopicId(0)))..=(key, Lane::Subscription(SubscriptionId(u64::MAX)))
 }

@@ -62,6 +62,16 @@ impl Quotas {
         !self.ledger.accounts.is_empty() || !self.lanes.is_empty()
     }
 
+    /// Whether any work of this session waits for a quota.
+    pub(crate) fn delays(&self, key: SessionKey) -> bool {
+        self.lanes.has_session(key)
+    }
+
+    /// A session has come from another shard.
+    pub(crate) fn take_in(&mut self, key: SessionKey, session: &crate::session::Session) {
+        self.connections.take_in(&mut self.ledger, key, session);
+    }
+
     /// The access rules have changed.
     pub(crate) fn follow_view(&mut self, cx: Context<'_>) {
         self.ledger.follow_view(cx.env);
@@ -161,7 +171,7 @@ impl Quotas {
         }
         let counts = &mut cx.outbox.metrics.quotas;
         *if cost.publish.is_some() { &mut counts.throttled_publishes } else { &mut counts.throttled_reads } += 1;
-        let max = env.node.limits.publish_bytes_per_shard.min(env.memory_share(Pool::Publishes));
+        let max = env.publish_share().min(env.memory_share(Pool::Publishes));
         // The frontends hold their clients' bytes in any case, and those clients take a rejection for a failure.
         let may_reject = !session.is_typed && (cost.priority == Priority::Bulk || session.credit.is_throttled());
         if cost.publish.is_some() && may_reject && !self.lanes.has_memory(&tenant, max) {

@@ -12,9 +12,8 @@ use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, ShardId};
 
 use super::files::{is_being_copied, is_unreadable, segment_config};
 use super::state::Replays;
-use super::{RecoveryError, RecoveryReport, Tag, journal_end};
+use super::{RecoveryError, RecoveryReport, Tag, journal_end, shard_file};
 use crate::config::memory_budget::MemoryBudget;
-use crate::config::placement::shard_of;
 use crate::config::{NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory};
 
 /// Beyond this many bytes of entries that precede their group's bootstrap record, checkpoints identify the groups.
@@ -27,6 +26,10 @@ pub(crate) struct ReadJournals {
     pub(super) surveyed: BTreeMap<GroupId, Survey>,
     /// Groups whose entries may have gone to the buffered journal.
     pub(super) marked: BTreeSet<GroupId>,
+    /// Replicas that were dropped from `groups`, because they belong to another shard.
+    pub(super) disowned: Vec<(GroupId, ReplicaId)>,
+    /// Groups that may belong to another shard, each with the reason why that is unknown.
+    pub(super) undecided: BTreeMap<GroupId, RecoveryError>,
     pub(crate) synced: Recovered,
     pub(crate) buffered: Recovered,
     pub(crate) report: RecoveryReport,
@@ -56,10 +59,41 @@ pub(crate) fn read_journals(
     journal_end::prepare(disk, node, shard, recorded_file >= synced.position.next_file())?;
     let buffered = journals.recover(node, shard, JournalKind::Buffered, &mut report)?;
     let Journals { groups, replays, surveyed, marked, .. } = journals;
-    Ok(ReadJournals { groups, replays, surveyed, marked, synced, buffered, report })
+    let mut read = ReadJournals {
+        groups,
+        replays,
+        surveyed,
+        marked,
+        disowned: Vec::new(),
+        undecided: BTreeMap::new(),
+        synced,
+        buffered,
+        report,
+    };
+    read.decide_moves(disk, node, shard);
+    Ok(read)
 }
 
 impl ReadJournals {
+    /// Ends the moves between shards that a crash has interrupted, or whose records damage may have taken.
+    fn decide_moves(&mut self, disk: &dyn Disk, node: &NodeConfig, shard: ShardId) {
+        for (ids @ (group, _), tag) in self.groups.tags() {
+            let owner = match Tag::decode(tag) {
+                Some(tag) if tag.is_moving => shard_file::decide(disk, node, tag.partition),
+                Some(tag) if self.is_suspect(group) => Ok(shard_file::hint(disk, node, tag.partition).unwrap_or(shard)),
+                _ => continue,
+            };
+            match owner {
+                Ok(owner) if owner == shard => {}
+                Ok(_) => {
+                    self.groups.forget(ids);
+                    self.disowned.push(ids);
+                }
+                Err(why) => _ = self.undecided.insert(group, why),
+            }
+        }
+    }
+
     /// Whether the group may have lost data. Unmarked groups have no entries in the buffered journal.
     pub(super) fn is_suspect(&self, group: GroupId) -> bool {
         let in_buffered = self.marked.contains(&group) && self.buffered.suspects.is_suspect(group);
@@ -119,7 +153,7 @@ impl Journals<'_> {
         let disk = self.disk;
         let recovered = journal::recover(disk, &node.journal(shard, kind), &mut |record| {
             if failed.is_none() {
-                failed = self.record(kind, record, |id| shard_of(id, node.shards) == shard).err();
+                failed = self.record(kind, record).err();
             }
         })?;
         if let Some(error) = failed {
@@ -136,7 +170,7 @@ impl Journals<'_> {
 
     /// Finds the partition that an entry belongs to, once. A bootstrap record that was carried forward may come after
     /// most of the journal, which would be held in memory until then.
-    fn identify(&mut self, entry: &RecoveredRecord, is_own: impl Fn(PartitionId) -> bool) -> Option<PartitionId> {
+    fn identify(&mut self, entry: &RecoveredRecord) -> Option<PartitionId> {
         if entry.kind != RecordKind::Entry || self.groups.tag(entry.group, entry.replica).is_some() {
             return None;
         }
@@ -146,9 +180,8 @@ impl Journals<'_> {
         }
         let unidentified = self.unidentified.get_or_insert_with(|| {
             let directories = self.disk.list(PARTITIONS_DIRECTORY).unwrap_or_default();
-            let own =
-                directories.iter().filter_map(|entry| partition_of_directory(&entry.name)).filter(|id| is_own(*id));
-            own.filter_map(|id| Some((checkpoint::peek_newest(self.disk, &partition_directory(id))?, id)))
+            let all = directories.iter().filter_map(|entry| partition_of_directory(&entry.name));
+            all.filter_map(|id| Some((checkpoint::peek_newest(self.disk, &partition_directory(id))?, id)))
                 .map(|(header, id)| ((header.group, header.replica), (id, header.next_offset.0 > 0)))
                 .collect()
         });
@@ -158,17 +191,12 @@ impl Journals<'_> {
         Some(id)
     }
 
-    fn record(
-        &mut self,
-        journal: JournalKind,
-        record: RecoveredRecord,
-        is_own: impl Fn(PartitionId) -> bool,
-    ) -> Result<(), RecoveryError> {
+    fn record(&mut self, journal: JournalKind, record: RecoveredRecord) -> Result<(), RecoveryError> {
         let (group, replica, kind) = (record.group, record.replica, record.kind);
         if kind == RecordKind::CheckpointMark && record.body == BUFFERED_MARK {
             self.marked.insert(group);
         }
-        let mut partition = self.identify(&record, is_own);
+        let mut partition = self.identify(&record);
         self.groups.fold(journal, record)?;
         if kind == RecordKind::Bootstrap && !self.identified.contains(&(group, replica)) {
             partition = self.groups.tag(group, replica).and_then(Tag::decode).map(|tag| tag.partition);

@@ -4,6 +4,7 @@
 //! never trusted beyond it.
 
 mod catalog;
+mod directories;
 mod files;
 mod follower;
 pub(crate) mod journal_end;
@@ -13,6 +14,7 @@ mod refusals;
 pub(crate) mod repair;
 pub(crate) mod resharding;
 pub mod set_aside;
+pub(crate) mod shard_file;
 mod staged;
 mod state;
 
@@ -30,16 +32,15 @@ use lockgate_wire::{Generation, GroupId, LogIndex, PartitionId, ReplicaId, Shard
 
 pub(crate) use self::catalog::{LostCatalog, Presumed, RecoveredMetadata};
 use self::catalog::{check_nothing_is_known, lose_catalog, recover_metadata, remove_demoted};
+use self::directories::ExpectedShards;
 pub(crate) use self::files::segment_config;
-use self::files::{Beyond, is_being_copied, is_unreadable, recover_files, taken_for_damage};
+use self::files::{Beyond, is_being_copied, recover_files, taken_for_damage};
 pub(crate) use self::follower::{CHANGES_PREFIX, Copy, Recovered};
 use self::journals::{ReadJournals, read_journals};
 pub(crate) use self::refusals::{UNLESS_OTHERS_HAVE_IT, assigned, files_do_not_go_with, not_in_journal};
 use crate::config::memory_budget::{Account, MemoryBudget};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
-use crate::config::{
-    METADATA_DIRECTORY, NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory,
-};
+use crate::config::{METADATA_DIRECTORY, NodeConfig, partition_directory};
 use crate::service::State;
 use crate::service::stream::Found;
 
@@ -56,6 +57,9 @@ pub struct RecoveredShard {
     pub(crate) suspects: Vec<RecoveredSuspect>,
     /// Removed replicas, which must not be recreated.
     pub(crate) removed: BTreeSet<(GroupId, ReplicaId)>,
+    /// Replicas in the journals that belong to another shard.
+    pub(crate) disowned: Vec<(GroupId, ReplicaId)>,
+    pub(crate) expected_shards: ExpectedShards,
     /// Losses in the synced journal, and the groups that they may affect.
     pub(crate) suspect_groups: SuspectGroups,
     /// Partition directories of this shard that no replica belongs to.
@@ -67,6 +71,11 @@ pub struct RecoveredShard {
 }
 
 impl RecoveredShard {
+    /// The replicas that the shard will open.
+    pub fn replicas(&self) -> impl Iterator<Item = (GroupId, ReplicaId)> {
+        self.partitions.iter().filter(|found| found.files.is_ok()).map(|found| (found.group.group, found.group.replica))
+    }
+
     /// Partitions that will not serve, each with the reason.
     pub fn refused(&self) -> impl Iterator<Item = (PartitionId, &RecoveryError)> {
         let suspects = self.suspects.iter().filter_map(|suspect| Some((suspect.partition?, &suspect.why)));
@@ -294,11 +303,14 @@ impl From<DiskError> for RecoveryError {
     }
 }
 
-/// What a replica's bootstrap record says it is: topic u64, partition u32, generation u64, little endian.
+/// What a replica's bootstrap record says it is: topic u64, partition u32, generation u64, little endian. A byte
+/// of 1 follows during a move between shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Tag {
     pub(crate) partition: PartitionId,
     pub(crate) generation: Generation,
+    /// Another shard's journal may have it too, and its [`shard_file`] decides.
+    pub(crate) is_moving: bool,
 }
 
 impl Tag {
@@ -309,22 +321,25 @@ impl Tag {
         bytes.put_u64_le(self.partition.topic.0);
         bytes.put_u32_le(self.partition.partition);
         bytes.put_u64_le(self.generation.0);
+        bytes.extend(self.is_moving.then_some(1_u8));
         bytes.freeze()
     }
 
     pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
-        if bytes.len() != Self::BYTES {
-            return None;
-        }
+        let is_moving = match bytes.get(Self::BYTES..)? {
+            [] => false,
+            [1] => true,
+            _ => return None,
+        };
         let partition = PartitionId { topic: TopicId(bytes.get_u64_le()), partition: bytes.get_u32_le() };
-        Some(Self { partition, generation: Generation(bytes.get_u64_le()) })
+        Some(Self { partition, generation: Generation(bytes.get_u64_le()), is_moving })
     }
 }
 
 /// Recovers a shard's state from `disk`.
 pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<RecoveredShard, RecoveryError> {
     let home = |id| if id == CATALOG { METADATA_SHARD } else { shard_of(id, node.shards) };
-    let set_aside = set_aside::recover(disk, |id| home(id) == shard)?;
+    let set_aside = set_aside::recover(disk, |report| report.last_shard(node).unwrap_or(home(report.id())) == shard)?;
     let mut read = read_journals(disk, node, shard, &node.limits.cache_memory)?;
     let (of_catalog, suspects): (Vec<_>, Vec<_>) =
         read.take_suspects().into_iter().partition(|suspect| suspect.group == METADATA_GROUP);
@@ -360,10 +375,10 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
     if followed.is_some() && metadata.is_none() && lost_catalog.is_none() {
         remove_demoted(disk, &removed)?;
     }
-    let mut leftover = directories(disk)?;
+    let (mut leftover, expected_shards) = directories::scan(disk, node)?;
     // A follower's journal has no catalog, and nothing at all unless this shard has partitions.
     let has_partitions = if has_followed {
-        read.synced.files == 0 && leftover.iter().any(|(id, has_data)| *has_data && shard_of(*id, node.shards) == shard)
+        read.synced.files == 0 && leftover.iter().any(|(id, has_data)| *has_data && expected_shards.of(*id) == shard)
     } else {
         !leftover.is_empty()
     };
@@ -379,7 +394,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
         }
         lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, BTreeSet::new(), why)?);
     }
-    leftover.retain(|id, _| shard_of(*id, node.shards) == shard);
+    leftover.retain(|id, _| expected_shards.of(*id) == shard);
     let recovered = partitions.iter().map(|partition| partition.tag.partition);
     for owned in recovered.chain(suspects.iter().filter_map(|suspect| suspect.partition)) {
         leftover.remove(&owned);
@@ -394,6 +409,8 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
         partitions,
         suspects,
         removed,
+        disowned: read.disowned,
+        expected_shards,
         suspect_groups: read.synced.suspects,
         leftover,
         set_aside,
@@ -419,6 +436,7 @@ fn recover_partition(
         false if is_marked && read.buffered.files > 0 => Beyond::Cut,
         false => Beyond::Damage,
     });
+    let beyond = read.undecided.remove(&group.group).map_or(beyond, Err);
     let is_copied = matches!(beyond, Ok(Beyond::Copied));
     let (replay, beyond) = match read.replays.take(tag.partition, budget, (group.group, group.replica)) {
         Ok(replay) => (replay, beyond),
@@ -440,27 +458,6 @@ fn recover_partition(
     let is_cut_off = read.buffered.files > 0 && !read.buffered.ended_cleanly;
     let found = Found { is_cut_off, repaired_in: group.accepted_in };
     Ok(RecoveredPartition { tag, group, files, is_marked, is_copied, found, replay })
-}
-
-/// The partitions that have a directory, and whether there is data in it.
-fn directories(disk: &dyn Disk) -> Result<BTreeMap<PartitionId, bool>, RecoveryError> {
-    let entries = match disk.list(PARTITIONS_DIRECTORY) {
-        Ok(entries) => entries,
-        Err(error) if error.is_missing() => return Ok(BTreeMap::new()),
-        Err(error) => return Err(error.into()),
-    };
-    let mut found = BTreeMap::new();
-    for id in entries.iter().filter_map(|entry| partition_of_directory(&entry.name)) {
-        let has_data = match disk.list(&partition_directory(id)) {
-            // A shard that is already running removed a deleted topic's directory during this scan.
-            Err(error) if error.is_missing() => continue,
-            // Assume that it has data.
-            Err(error) if is_unreadable(&error) => true,
-            files => files?.iter().any(|file| file.name.ends_with(".log")),
-        };
-        found.insert(id, has_data);
-    }
-    Ok(found)
 }
 
 fn load(disk: &dyn Disk, directory: &str, report: &mut RecoveryReport) -> Result<checkpoint::Loaded, RecoveryError> {

@@ -8,7 +8,6 @@ use lockgate_wire::{GroupId, PartitionId, ShardId};
 
 use super::RecoveredShard;
 use crate::config::NodeConfig;
-use crate::config::placement::shard_of;
 
 /// The first advice for a partition that lost data: the operator must not delete a topic that is intact on other nodes.
 pub(crate) const UNLESS_OTHERS_HAVE_IT: &str =
@@ -34,11 +33,11 @@ pub(crate) fn files_do_not_go_with(error: &ConsensusError) -> String {
 pub(crate) fn assigned<'a>(
     view: &'a ClusterView,
     node: &'a NodeConfig,
-    shard: ShardId,
+    is_own: impl Fn(PartitionId) -> bool + 'a,
 ) -> impl Iterator<Item = (GroupId, PartitionId)> + 'a {
-    let here = view.assignments().filter(move |assignment| {
-        assignment.replica_on(node.node).is_some() && shard_of(assignment.partition, node.shards) == shard
-    });
+    let here = view
+        .assignments()
+        .filter(move |assignment| assignment.replica_on(node.node).is_some() && is_own(assignment.partition));
     here.map(|assignment| (assignment.group, assignment.partition))
 }
 
@@ -53,7 +52,7 @@ impl RecoveredShard {
         let found: BTreeSet<PartitionId> = (self.partitions.iter().map(|found| found.tag.partition))
             .chain(self.suspects.iter().filter_map(|suspect| suspect.partition))
             .collect();
-        let lost = assigned(view, node, shard)
+        let lost = assigned(view, node, |id| self.expected_shards.of(id) == shard)
             .filter(|(group, id)| !found.contains(id) && self.suspect_groups.is_suspect(*group))
             .map(|(_, id)| (id, not_in_journal()));
         checked.chain(lost).collect()

@@ -35,7 +35,7 @@ use super::offline::{OfflineJournal, WriteError};
 use super::refusals::assigned;
 use super::resharding::{SetMismatch, find_set_mismatch};
 use super::staged::{drop_stale, forget_replaced};
-use super::{RecoveryError, RecoveryReport, Tag, recover};
+use super::{RecoveryError, RecoveryReport, Tag, directories, recover};
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::placement::METADATA_SHARD;
 use crate::config::{NodeConfig, partition_directory};
@@ -228,7 +228,9 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
         return Ok(Repairs { partitions: Vec::new(), damage });
     }
     let view = catalog_view(disk, node)?;
-    let mut known: BTreeMap<GroupId, PartitionId> = assigned(&view, node, shard).collect();
+    let (_, expected_shards) = directories::scan(disk, node)?;
+    let (mut known, elsewhere): (BTreeMap<GroupId, PartitionId>, _) =
+        assigned(&view, node, |_| true).partition(|(_, id)| expected_shards.of(*id) == shard);
     let trial = DryRun::new(disk)?;
     let mut partitions = Vec::new();
     let mut plans = Vec::new();
@@ -236,7 +238,7 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
     for SuspectGroup { group, left, .. } in suspects.into_iter().filter(|suspect| !view.is_deleted(suspect.group)) {
         let named = left.as_ref().and_then(|left| Tag::decode(left.tag.clone())).map(|tag| tag.partition);
         let id = known.remove(&group).or(named);
-        if !scope.has(id) {
+        if !scope.has(id) || (id.is_none() && elsewhere.contains_key(&group)) {
             continue;
         }
         let needs_buffered = read.buffered.suspects.is_suspect(group);

@@ -192,7 +192,9 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
         if let Some(metadata) = recovered.metadata {
             take(&mut new[usize::from(METADATA_SHARD.0)], metadata.group, &mut moved)?;
         }
-        for RecoveredPartition { tag: Tag { partition: id, .. }, mut group, files, found, .. } in recovered.partitions {
+        for RecoveredPartition { tag, mut group, files, found, .. } in recovered.partitions {
+            let id = tag.partition;
+            group.set_tag(Tag { is_moving: false, ..tag }.encode());
             sync_log(disk, id)?;
             let RecoveredFiles { applied: (index, term), segments, .. } = files.expect("nobody is refused");
             if index > group.base.index {

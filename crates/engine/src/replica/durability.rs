@@ -25,6 +25,8 @@ pub(crate) struct Durability {
     has_large_batches: bool,
     /// The partition takes part in transactions, whose writes a power loss must not undo.
     requires_sync: bool,
+    /// The replica is changing its shard.
+    pub(crate) is_moving: bool,
     /// The record in the synced journal that says that the buffered journal is in use.
     mark: Option<Sequence>,
 }
@@ -37,6 +39,7 @@ impl Default for Durability {
             large_bytes: 0,
             has_large_batches: false,
             requires_sync: false,
+            is_moving: false,
             mark: None,
         }
     }
@@ -46,7 +49,9 @@ impl Durability {
     /// The journal that carries the partition's entries.
     pub(crate) fn journal(&self) -> JournalKind {
         match self.fsync {
-            Fsync::Interval { .. } if !self.has_large_batches && !self.requires_sync => JournalKind::Buffered,
+            Fsync::Interval { .. } if !self.has_large_batches && !self.requires_sync && !self.is_moving => {
+                JournalKind::Buffered
+            }
             Fsync::Always | Fsync::Interval { .. } => JournalKind::Synced,
         }
     }
@@ -99,6 +104,11 @@ impl Durability {
         if self.journal() != before {
             raft.host.set_durability(group, self.journal());
         }
+    }
+
+    pub(crate) fn set_moving(&mut self, raft: &mut Raft, group: GroupId, is_moving: bool) {
+        self.is_moving = is_moving;
+        raft.host.set_durability(group, self.journal());
     }
 
     /// The partition's entries may go to the buffered journal. A record of that must be durable before any file is

@@ -14,8 +14,7 @@ use crate::api::mesh::Message;
 use crate::assertions::impossible;
 use crate::cluster::Peers;
 use crate::config::limits::GATHERS;
-use crate::config::placement::shard_of;
-use crate::runtime::{Env, Outbox};
+use crate::runtime::{Env, Movable, Outbox};
 
 /// The descriptions that a shard is collecting.
 #[derive(Default)]
@@ -49,11 +48,10 @@ impl Router {
         for assignment in &topic.partitions {
             let partition = assignment.partition;
             let remote = self.leader(assignment).filter(|leader| *leader != env.node.node);
-            let shard = shard_of(partition, env.node.shards);
             match remote.zip(peers.as_deref_mut()) {
                 Some((leader, peers)) => self.descriptions.request(outbox, (view, peers), leader, (gather, partition)),
-                None if shard == env.shard => local.push((gather, partition)),
-                None => outbox.send_mesh(shard, Message::Describe { gather, partition }),
+                None if outbox.is_local(partition) => local.push((gather, partition)),
+                None => outbox.send_to(Movable::Partition(partition), Message::Describe { gather, partition }),
             }
         }
         Ok(local)

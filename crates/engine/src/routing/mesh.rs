@@ -8,7 +8,7 @@ use lockgate_wire::ShardId;
 use crate::api::mesh::Message;
 use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, PartitionRequest, SessionKey, StreamRequest};
-use crate::runtime::{Env, Outbox};
+use crate::runtime::{Env, Movable, Outbox};
 use crate::session::{Session, Sessions};
 
 /// The slots of one shard, by target shard.
@@ -50,9 +50,17 @@ impl MeshSlots {
     }
 
     /// Sends a request whether or not a slot is free.
-    pub(crate) fn send(&mut self, outbox: &mut Outbox, to: ShardId, message: Message) {
+    pub(crate) fn send(&mut self, outbox: &mut Outbox, to: ShardId, mut message: Message) {
         self.in_flight[usize::from(to.0)] += 1;
-        outbox.send_mesh(to, message);
+        let (Message::Partition { origin, .. } | Message::Controller { origin, .. }) = &mut message else {
+            unreachable!("only requests take a slot");
+        };
+        origin.slot = Some(to);
+        match message {
+            // It may have moved while the request was parked.
+            Message::Partition { partition, .. } => outbox.send_to(Movable::Partition(partition), message),
+            _ => outbox.send_mesh(to, message),
+        }
     }
 
     /// Frees a slot for the session that has waited longest.

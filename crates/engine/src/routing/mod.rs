@@ -319,7 +319,7 @@ impl Router {
         }
     }
 
-    /// Reports the round's leader changes for the change feed, each on its partition's own shard.
+    /// Reports the round's leader changes for the change feed, each on its partition's default shard.
     pub(crate) fn report_leaders(&mut self, env: &Env, outbox: &mut Outbox) {
         let is_own = |id: PartitionId| id != CATALOG && shard_of(id, env.node.shards) == env.shard;
         let changes: Vec<_> = self.leaders.take_changes().filter(|(id, ..)| is_own(*id)).collect();

@@ -10,16 +10,17 @@ use lockgate_catalog::features::{LASTING_FAULTS, MEMBERSHIP};
 use lockgate_catalog::view::{Assignment, ClusterView};
 use lockgate_wire::WallMs;
 use lockgate_wire::proto::AmqpConnection;
-use lockgate_wire::{ConnectionId, Error, MonoTime, NodeId, Now, ShardId, TopicId};
+use lockgate_wire::{Error, MonoTime, NodeId, Now, ShardId, TopicId};
 
 use super::disks::Disks;
 use super::executor::Executor;
 use super::handicaps::Handicaps;
 use super::objects::Uploads;
-use crate::api::{SessionKey, SessionRef};
+use super::shares::Shares;
+use crate::api::SessionRef;
 use crate::config::NodeConfig;
 use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS, FLUSH_BYTES, VIEW_LEASE_MS};
-use crate::config::memory_pools::{Pool, Registry};
+use crate::config::memory_pools::{Pool, Registry, Resource};
 
 const SATURATED_SLOWDOWN: u64 = 4;
 
@@ -51,6 +52,7 @@ pub(crate) struct Env {
     pub(crate) is_stopping: bool,
     pub(crate) handicaps: Handicaps,
     pub(crate) disks: Disks,
+    pub(crate) shares: Shares,
     /// Until then, clients' writes take all of the volume's bandwidth.
     pub(crate) saturated_until: MonoTime,
     /// The tenants that have reached their quota of stored bytes, each with the error for its publishes.
@@ -72,8 +74,13 @@ pub(crate) struct Env {
 
 impl Env {
     pub(crate) fn new(node: Arc<NodeConfig>, shard: ShardId, now: Now) -> Self {
-        node.limits.memory.divide(node.limits.cache_memory.process_bytes(), node.limits.cache_memory.bytes());
+        node.limits.memory.divide(
+            node.limits.cache_memory.process_bytes(),
+            node.limits.cache_memory.bytes(),
+            node.shards,
+        );
         Self {
+            shares: Shares::new(&node),
             own: node.clone(),
             node,
             is_behind: false,
@@ -133,9 +140,14 @@ impl Env {
         }
     }
 
-    pub(crate) fn connection_address(&self, connection: ConnectionId) -> AmqpConnection {
+    pub(crate) fn connection_address(&self, session: SessionRef) -> AmqpConnection {
         let (node_id, incarnation) = (self.node.node.0, self.node.incarnation);
-        AmqpConnection { node_id, incarnation, shard: self.shard.0.into(), connection_id: connection.0 }
+        AmqpConnection {
+            node_id,
+            incarnation,
+            shard: session.shard.0.into(),
+            connection_id: session.key.connection().0,
+        }
     }
 
     pub(crate) fn uptime_ms(&self) -> u64 {
@@ -197,7 +209,23 @@ impl Env {
 
     /// This shard's part of a pool's current limit.
     pub(crate) fn memory_share(&self, pool: Pool) -> u64 {
-        self.memory().limit(pool) / u64::from(self.node.shards)
+        let limit = self.memory().limit(pool);
+        match pool {
+            Pool::Publishes => self.shares.of(Resource::Publishes, limit),
+            Pool::Logs => self.shares.of(Resource::Logs, limit),
+            Pool::Reads | Pool::Objects => self.shares.of(Resource::Reads, limit),
+            _ => limit / u64::from(self.node.shards),
+        }
+    }
+
+    /// `limits.publish_bytes`.
+    pub(crate) fn publish_limit(&self) -> u64 {
+        self.node.limits.publish_bytes_per_shard.saturating_mul(self.node.shards.into())
+    }
+
+    /// This shard's part of that.
+    pub(crate) fn publish_share(&self) -> u64 {
+        self.shares.of(Resource::Publishes, self.publish_limit())
     }
 
     /// The unflushed bytes of a partition at which its publishes wait.
@@ -212,10 +240,6 @@ impl Env {
         let all = u64::from(self.node.limits.catch_up_bytes_per_shard).min(self.memory_share(Pool::Reads) / 2);
         let share = all as usize / (CATCH_UP_READS * readers);
         share.clamp(CATCH_UP_BYTES_MIN, CATCH_UP_BYTES_MAX)
-    }
-
-    pub(crate) fn session(&self, key: SessionKey) -> SessionRef {
-        SessionRef { shard: self.shard, key }
     }
 }
 

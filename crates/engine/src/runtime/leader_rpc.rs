@@ -38,6 +38,10 @@ struct InFlight {
 }
 
 impl LeaderRpc {
+    pub(super) fn after(last: u64) -> Self {
+        Self { last, ..Self::default() }
+    }
+
     pub(crate) fn send(&mut self, now: MonoTime, (from, to): (PartitionId, PartitionId), request: Request) -> Ticket {
         let ticket = self.expect(now, from);
         self.unrouted.push((ticket, to, request));

@@ -10,15 +10,18 @@ mod env;
 pub(crate) mod executor;
 mod handicaps;
 mod leader_rpc;
+mod locations;
 mod objects;
 mod outbox;
 mod raft;
 mod reads;
+mod shares;
 
 pub(crate) use self::background::Background;
 pub(crate) use self::env::{Env, brokers, complete_replicas};
 pub(crate) use self::handicaps::FAST_WRITE_MS;
 pub(crate) use self::leader_rpc::{Requester, Ticket};
+pub(crate) use self::locations::{Locations, Movable};
 pub(crate) use self::objects::{ObjectOwner, UploadSlot};
 pub(crate) use self::outbox::{FileOwner, Outbox};
 pub(crate) use self::raft::{Raft, journal_slot};

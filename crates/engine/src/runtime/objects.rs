@@ -43,6 +43,10 @@ pub(crate) struct ObjectRequests {
 }
 
 impl ObjectRequests {
+    pub(super) fn after(last: u64) -> Self {
+        Self { last, ..Self::default() }
+    }
+
     pub(super) fn start(&mut self, owner: ObjectOwner, bytes: u64) -> ObjectToken {
         self.last += 1;
         self.in_flight.insert(ObjectToken(self.last), (owner, bytes));
@@ -96,7 +100,7 @@ impl Uploads {
     pub(crate) fn member_slot(&self, bytes: usize, object_bytes: usize) -> Option<UploadSlot> {
         let total = self.member_bytes.load(Ordering::Relaxed) + bytes;
         (bytes <= object_bytes / MEMBER_PART && total <= object_bytes * MEMBERS_OBJECTS).then(|| {
-            self.member_bytes.store(total, Ordering::Relaxed);
+            self.member_bytes.fetch_add(bytes, Ordering::Relaxed);
             UploadSlot { _count: None, member: Some((self.member_bytes.clone(), bytes)) }
         })
     }

@@ -12,6 +12,7 @@ use rustc_hash::FxHashMap;
 
 use super::Env;
 use super::leader_rpc::LeaderRpc;
+use super::locations::{Locations, Movable};
 use super::objects::{ObjectOwner, ObjectRequests};
 use super::reads::{Read, RemoteRead};
 use crate::api::jobs::{Job, JobLane, JobToken};
@@ -30,6 +31,9 @@ pub(crate) struct Outbox {
     /// Replies for sessions on any shard.
     pub(crate) replies: VecDeque<Reply>,
     pub(crate) outputs: Vec<Output>,
+    /// Messages that have turned out to be for this shard.
+    pub(crate) local: VecDeque<Message>,
+    pub(crate) locations: Locations,
     /// Frames from partitions to other nodes.
     pub(crate) to_nodes: Vec<(NodeId, OutFrame)>,
     /// The partitions that want their next snapshot chunk, each with its leader's node.
@@ -58,7 +62,17 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     pub(crate) fn new(env: &Env) -> Self {
-        Self { shard: env.shard, shards: env.node.shards, ..Self::default() }
+        // A partition takes its tokens along to another shard.
+        let next_token = u64::from(env.shard.0) << 48;
+        Self {
+            shard: env.shard,
+            shards: env.node.shards,
+            locations: Locations::new(env.node.shards),
+            leader_rpc: LeaderRpc::after(next_token),
+            objects: ObjectRequests::after(next_token),
+            next_token,
+            ..Self::default()
+        }
     }
 
     /// Ends the process, because this node was removed from the cluster.
@@ -112,14 +126,31 @@ impl Outbox {
 
     /// Marks a request as waiting for data or its turn, which releases its mesh slot.
     pub(crate) fn waits(&mut self, origin: &mut Origin) {
-        if origin.shard != self.shard && !std::mem::replace(&mut origin.has_waited, true) {
-            self.replies.push_back(Reply::Waiting { shard: origin.shard });
+        if let Some(slot) = origin.slot.take() {
+            self.replies.push_back(Reply::Waiting { shard: origin.shard, slot });
         }
     }
 
     pub(crate) fn send_mesh(&mut self, to: ShardId, message: Message) {
         self.metrics.mesh_frames += 1;
         self.outputs.push(Output::Mesh { to, frame: MeshFrame(message) });
+    }
+
+    /// Sends a message to a shard, which may be this one.
+    pub(crate) fn send(&mut self, to: ShardId, message: Message) {
+        if to == self.shard { self.local.push_back(message) } else { self.send_mesh(to, message) }
+    }
+
+    /// Sends a message to the shard of a partition or a session.
+    pub(crate) fn send_to(&mut self, to: Movable, message: Message) {
+        if let Some((shard, message)) = self.locations.route(to, message) {
+            self.send(shard, message);
+        }
+    }
+
+    /// Whether a partition's requests go to this shard now.
+    pub(crate) fn is_local(&self, id: PartitionId) -> bool {
+        self.locations.destination(Movable::Partition(id)) == Some(self.shard)
     }
 
     /// Sends a message to every other shard.
@@ -242,6 +273,8 @@ pub(crate) enum FileOwner {
     Messages(PartitionId),
     /// A read for the upload of a partition.
     Upload(PartitionId),
+    /// The file that names a moving partition's shard.
+    ShardFile(PartitionId),
     /// The shard's scrub.
     Scrub,
     /// The collector of shared files.

@@ -81,6 +81,9 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
     Some(match request {
         Request::CreateTopic(body) => format!("create topic {} with {}", shown(&body.name), settings(&body.settings)),
         Request::CloseConnection(body) => format!("close connection {} on node {}", body.connection_id, body.node_id),
+        Request::InspectNode(body) if body.rebalance_shards && body.cache_id == 0 => {
+            format!("rebalance the shards of node {}", body.node_id)
+        }
         Request::DeleteTopic(body) => format!("delete topic {}", shown(&body.name)),
         Request::AlterTopic(body) => format!("set {} on topic {}", settings(&body.set), shown(&body.name)),
         Request::AddPartitions(body) => format!("expand topic {} to {} partitions", shown(&body.name), body.partitions),

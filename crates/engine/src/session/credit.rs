@@ -123,7 +123,7 @@ impl Totals {
     pub(super) fn bound(&self, env: &Env, key: SessionKey, is_light: bool) -> Option<Bound> {
         let is_exempt = key.is_forwarded() && self.forwarded_publish_bytes == 0;
         let share = env.memory_share(Pool::Publishes);
-        let max = env.node.limits.publish_bytes_per_shard.min(if is_light { share + share / 4 } else { share });
+        let max = env.publish_share().min(if is_light { share + share / 4 } else { share });
         (self.publish_bytes >= max && !is_exempt).then_some(Bound::PublishBytes(max))
     }
 

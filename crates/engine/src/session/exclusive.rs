@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::AmqpConnection;
-use lockgate_wire::{ConnectionId, MonoTime, NodeId, TopicId};
+use lockgate_wire::{ConnectionId, MonoTime, NodeId, ShardId, TopicId};
 
-use crate::api::SessionKey;
+use crate::api::{SessionKey, SessionRef};
 use crate::config::placement::METADATA_SHARD;
 use crate::runtime::Env;
 
@@ -25,17 +25,18 @@ pub(crate) struct ExclusiveQueues {
 }
 
 impl ExclusiveQueues {
-    pub(super) fn detached(&mut self, env: &Env, key: SessionKey) {
-        let owner = env.connection_address(key.connection());
-        if env.view.amqp.queues_of(owner).next().is_some() {
+    /// A session's first shard is in charge, wherever the session has moved.
+    pub(crate) fn detached(&mut self, env: &Env, session: SessionRef) {
+        let owner = env.connection_address(session);
+        if session.shard == env.shard && env.view.amqp.queues_of(owner).next().is_some() {
             self.orphans.push_front((env.now.mono, owner));
         }
     }
 
     /// Notes the new queues whose connections are gone.
-    pub(super) fn follow_view(&mut self, env: &Env, before: &ClusterView, is_attached: impl Fn(SessionKey) -> bool) {
+    pub(super) fn follow_view(&mut self, env: &Env, before: &ClusterView, is_attached: impl Fn(SessionRef) -> bool) {
         let is_gone = |owner: &AmqpConnection| match local_session(env, *owner) {
-            Some(key) => !is_attached(key),
+            Some(session) => session.shard == env.shard && !is_attached(session),
             None => {
                 let is_earlier = owner.node_id == env.node.node.0 && owner.incarnation < env.node.incarnation;
                 is_earlier && env.shard == METADATA_SHARD
@@ -65,7 +66,7 @@ impl ExclusiveQueues {
     }
 }
 
-/// The sessions of this shard whose queues the controller has deleted because it gave up this node, or the queue's.
+/// The sessions of this node whose queues the controller has deleted because it gave up this node, or the queue's.
 pub(super) fn dispossessed(env: &Env, before: &ClusterView) -> Vec<SessionKey> {
     if Arc::ptr_eq(&before.nodes, &env.view.nodes) {
         return Vec::new();
@@ -81,13 +82,14 @@ pub(super) fn dispossessed(env: &Env, before: &ClusterView) -> Vec<SessionKey> {
         env.view.topic(id).is_none() && (has_changed(env.node.node) || replicas.any(|placed| has_changed(placed.node)))
     };
     let lost = before.amqp.queues_on(env.node.node).filter(|(_, queue)| is_lost(*queue));
-    let mut sessions: Vec<_> = lost.filter_map(|(owner, _)| local_session(env, owner)).collect();
+    let mut sessions: Vec<_> = lost.filter_map(|(owner, _)| Some(local_session(env, owner)?.key)).collect();
     sessions.dedup();
     sessions
 }
 
-/// The session of a connection, if that is or was on this shard.
-pub(super) fn local_session(env: &Env, address: AmqpConnection) -> Option<SessionKey> {
-    let connection = ConnectionId(address.connection_id);
-    (env.connection_address(connection) == address).then(|| SessionKey::direct(connection))
+/// The session of a connection, if that is or was in this process.
+pub(crate) fn local_session(env: &Env, address: AmqpConnection) -> Option<SessionRef> {
+    let shard = ShardId(address.shard.try_into().ok()?);
+    let session = SessionRef { shard, key: SessionKey::direct(ConnectionId(address.connection_id)) };
+    (env.connection_address(session) == address).then_some(session)
 }

@@ -21,7 +21,7 @@ use crate::api::mesh::{Message, Resume};
 use crate::api::{Departure, Origin, Serial, SessionKey, SessionRef, Subscriptions};
 use crate::assertions::impossible;
 use crate::config::limits::{FORWARD_VERSION, HEARTBEAT_MS};
-use crate::runtime::{Env, Outbox};
+use crate::runtime::{Env, Movable, Outbox};
 
 impl Sessions {
     /// Handles Hello. A rejected Hello closes the connection.
@@ -186,20 +186,22 @@ impl Sessions {
     }
 
     /// Handles one step of a resume, from any shard.
-    pub(crate) fn resume_step(&mut self, env: &Env, outbox: &mut Outbox, from: ShardId, step: Resume) {
+    pub(crate) fn resume_step(&mut self, env: &Env, outbox: &mut Outbox, step: Resume) {
         match step {
             Resume::Claim { serial, by } => match self.registry.claim(serial, by) {
                 Claimed::Granted(subscriptions) => self.grant(env, outbox, serial, by, Some(subscriptions)),
                 Claimed::NotFound => self.grant(env, outbox, serial, by, None),
                 Claimed::Displaces(older) => self.grant(env, outbox, serial, older, None),
-                Claimed::Recall(SessionRef { shard, key }) => {
-                    self.notify(env, outbox, shard, Resume::Recall { serial, key })
+                Claimed::Recall(session) => {
+                    outbox.send_to(
+                        Movable::Session(session),
+                        Message::Resume(Resume::Recall { serial, key: session.key }),
+                    );
                 }
             },
             Resume::Granted { serial, to, subscriptions } => self.granted(env, outbox, serial, to, subscriptions),
             Resume::Recall { serial, key } => self.recall(env, outbox, serial, key),
-            Resume::Released { serial, key, subscriptions } => {
-                let by = SessionRef { shard: from, key };
+            Resume::Released { serial, by, subscriptions } => {
                 if let Some((to, subscriptions)) = self.registry.released(env, outbox, serial, by, subscriptions) {
                     self.grant(env, outbox, serial, to, subscriptions);
                 }
@@ -229,7 +231,7 @@ impl Sessions {
         if self.get(to.key()).is_none_or(|session| session.phase != Phase::Resuming) {
             // The transport broke meanwhile, so the session waits for the next one.
             if subscriptions.is_some() {
-                self.release(env, outbox, serial, to.key(), subscriptions);
+                self.release(env, outbox, serial, to.session(), subscriptions);
             }
             return self.complete(env, outbox, to, None);
         }
@@ -248,7 +250,7 @@ impl Sessions {
         let message = "the session was resumed on a newer connection";
         self.abort(outbox, key, &Error::new(ErrorKind::ConnectionLost, message));
         if let Some((serial, subscriptions)) = released {
-            self.release(env, outbox, serial, key, Some(subscriptions));
+            self.release(env, outbox, serial, self.reference(env, key), Some(subscriptions));
         }
     }
 
@@ -258,19 +260,15 @@ impl Sessions {
         env: &Env,
         outbox: &mut Outbox,
         serial: Serial,
-        key: SessionKey,
+        by: SessionRef,
         kept: Option<Subscriptions>,
     ) {
         let subscriptions = kept.filter(|_| !self.is_draining);
-        self.notify(env, outbox, serial.origin(env.node.shards), Resume::Released { serial, key, subscriptions });
+        self.notify(env, outbox, serial.origin(env.node.shards), Resume::Released { serial, by, subscriptions });
     }
 
     fn notify(&mut self, env: &Env, outbox: &mut Outbox, to: ShardId, step: Resume) {
-        if to == env.shard {
-            self.resume_step(env, outbox, to, step)
-        } else {
-            outbox.send_mesh(to, Message::Resume(step))
-        }
+        if to == env.shard { self.resume_step(env, outbox, step) } else { outbox.send_mesh(to, Message::Resume(step)) }
     }
 }
 

@@ -26,6 +26,10 @@ pub(crate) struct Interests {
 pub(crate) const BROKER_LIST: TopicId = TopicId(0);
 
 impl Interests {
+    pub(super) fn is_current(&self) -> bool {
+        self.stale.is_empty()
+    }
+
     /// Drops deleted topics if `more` would not fit: a session can last for a year.
     pub(crate) fn reserve(&mut self, more: usize, view: &ClusterView) {
         if self.followed.len() + more > TOPICS_FOLLOWED {

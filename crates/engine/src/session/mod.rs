@@ -4,6 +4,7 @@
 //! typed messages in an outbox; the frontend encodes them and reports how many bytes are still unsent.
 
 mod admit;
+mod affinity;
 mod audit;
 mod authentication;
 mod cache_values;
@@ -32,7 +33,8 @@ pub(crate) use self::authentication::Authenticator;
 use self::authentication::is_authentication_required;
 pub(crate) use self::credit::Bound;
 use self::credit::Totals;
-use self::exclusive::{ExclusiveQueues, dispossessed, local_session};
+pub(crate) use self::exclusive::local_session;
+use self::exclusive::{ExclusiveQueues, dispossessed};
 use self::expiry::Expiry;
 pub(crate) use self::interests::{BROKER_LIST, TopologyQueue};
 use self::rationed::Rationed;
@@ -42,7 +44,7 @@ pub(crate) use self::state::{Client, Listener, Phase, Session, VIA_NODE};
 pub(crate) use self::subscriptions::Delivered;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Level;
-use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey};
+use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey, SessionRef};
 use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::CLOSE_FLUSH_MS;
 use crate::runtime::brokers;
@@ -121,13 +123,36 @@ impl Sessions {
     /// Removes a session whose transport is gone. Unless it was closed, it stays resumable for the reconnect grace.
     pub(crate) fn detach(&mut self, env: &Env, outbox: &mut Outbox, key: SessionKey) -> Option<Session> {
         let mut session = self.attached.remove(&key)?;
-        self.exclusive.detached(env, key);
+        let reference = SessionRef { shard: session.first_shard, key };
         if let Some((serial, subscriptions)) = session.release() {
             // Unauthenticated clients must not take dormant memory from others.
             let kept = Some(subscriptions).filter(|known| session.was_authenticated || !known.is_empty());
-            self.release(env, outbox, serial, key, kept);
+            self.release(env, outbox, serial, reference, kept);
         }
         Some(session)
+    }
+
+    /// How other shards know a session. For a detached one, the result matches no session.
+    pub(crate) fn reference(&self, env: &Env, key: SessionKey) -> SessionRef {
+        SessionRef { shard: self.get(key).map_or(env.shard, |session| session.first_shard), key }
+    }
+
+    /// Whether a session is open, and waits for nothing on this shard.
+    pub(crate) fn is_quiet(&self, key: SessionKey) -> bool {
+        let is_quiet =
+            |one: &Session| one.phase == Phase::Open && one.credit.requests == 0 && one.interests.is_current();
+        self.get(key).is_some_and(is_quiet) && !self.rationed.sessions.contains(&key)
+    }
+
+    /// Hands a quiet session to another shard.
+    pub(crate) fn take_out(&mut self, key: SessionKey) -> Session {
+        assert!(self.is_quiet(key), "session {key} leaves with work in progress");
+        self.attached.remove(&key).expect("it is quiet")
+    }
+
+    pub(crate) fn take_in(&mut self, key: SessionKey, session: Session) {
+        self.expiry.note(&session.identity);
+        assert!(self.attached.insert(key, session).is_none(), "connection ids are unique on a node");
     }
 
     /// The next message for a transport.
@@ -150,7 +175,9 @@ impl Sessions {
         let is_open = |key: &SessionKey| {
             self.get(*key).is_some_and(|one| one.is_typed && one.protocol == "amqp" && one.phase == Phase::Open)
         };
-        let Some(key) = body.to.and_then(|to| local_session(env, to)).filter(is_open) else { return false };
+        let Some(key) = body.to.and_then(|to| local_session(env, to)).map(|session| session.key).filter(is_open) else {
+            return false;
+        };
         self.push(key, Push::AmqpReply(body, payload));
         true
     }
@@ -158,9 +185,14 @@ impl Sessions {
     /// Finds the exclusive queues that a new view has without their connections, and closes the connections that have
     /// lost theirs.
     pub(crate) fn follow_exclusive_queues(&mut self, env: &Env, outbox: &mut Outbox, before: &ClusterView) {
-        self.exclusive.follow_view(env, before, |key| self.attached.contains_key(&key));
+        self.exclusive
+            .follow_view(env, before, |one| self.attached.contains_key(&one.key) || outbox.locations.has_moved(one));
+        self.close_dispossessed(env, outbox, before);
+    }
+
+    pub(crate) fn close_dispossessed(&mut self, env: &Env, outbox: &mut Outbox, before: &ClusterView) {
         for key in dispossessed(env, before) {
-            if self.attached.contains_key(&key) {
+            if self.get(key).is_some_and(|session| session.phase != Phase::Closed) {
                 let message = "an exclusive queue of this connection was deleted, because its broker stopped or lost \
                                contact with the cluster; reconnect and declare it again";
                 self.abort(outbox, key, &Error::new(ErrorKind::ConnectionLost, message));
@@ -241,7 +273,7 @@ impl Sessions {
         let Some(session) = self.attached.get_mut(&key) else { return };
         if let Some((serial, _)) = session.release() {
             session.departure = Departure::Closed;
-            self.release(env, outbox, serial, key, None);
+            self.release(env, outbox, serial, self.reference(env, key), None);
         }
     }
 
@@ -302,7 +334,7 @@ impl Sessions {
             if !session.client.signals_lease_loss {
                 session.departure = Departure::Closed;
             }
-            self.release(env, outbox, serial, key, None);
+            self.release(env, outbox, serial, self.reference(env, key), None);
         }
         self.abort(outbox, key, &Error::new(ErrorKind::ConnectionLost, "an operator closed this connection"));
         true
@@ -356,6 +388,10 @@ impl Sessions {
     /// Whether no attached session has a request in flight. A shutdown does not wait for slow readers.
     pub(crate) fn are_settled(&self) -> bool {
         self.attached.values().all(|session| session.credit.requests == 0)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.attached.len()
     }
 
     pub(crate) fn publish_bytes(&self) -> u64 {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{MonoTime, ShardId, proto};
 
+use super::affinity::Affinity;
 use super::credit::Credit;
 use super::interests::Interests;
 use super::subscriptions::SubscriptionTable;
@@ -75,6 +76,9 @@ pub(crate) struct Transferred {
 
 /// A session that is attached to a transport on this shard.
 pub(crate) struct Session {
+    /// See [`SessionRef::shard`](crate::api::SessionRef).
+    pub(crate) first_shard: ShardId,
+    pub(crate) affinity: Affinity,
     pub(crate) client: Client,
     pub(crate) listener: Listener,
     pub(crate) phase: Phase,
@@ -124,6 +128,8 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(env: &Env, address: Arc<str>, listener: Listener) -> Self {
         Self {
+            first_shard: env.shard,
+            affinity: Affinity::default(),
             client: Client {
                 address,
                 id: String::new(),
@@ -168,6 +174,11 @@ impl Session {
         if self.always_forwards || must_forward { crate::config::HTTP_LISTENER } else { &self.listener.name }
     }
 
+    /// Whether other shards send it more than responses. A Redis session has no subscription, and is never resumed.
+    pub(crate) fn needs_barrier(&self) -> bool {
+        self.protocol != "resp"
+    }
+
     pub(crate) fn authenticate(&mut self, identity: Identity) {
         (self.identity, self.was_authenticated) = (identity, true);
     }
@@ -200,6 +211,7 @@ impl Session {
         // An unauthenticated client may have no more buffered for it than it may send.
         let max = env.node.limits.max_frame_bytes_before_hello as usize;
         is_open
+            && !self.affinity.is_leaving
             && self.refreshing.is_none()
             && self.credit.may_throttle_more()
             && (self.was_authenticated || self.credit.unsent_bytes <= max)

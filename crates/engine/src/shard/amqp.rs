@@ -6,7 +6,7 @@ use bytes::Bytes;
 use lockgate_catalog::access::Principal;
 use lockgate_catalog::amqp::{AmqpChange, Effect};
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::{ConnectionId, MonoTime, Op, ShardId, proto};
+use lockgate_wire::{ConnectionId, MonoTime, Op, proto};
 
 use super::Shard;
 use crate::api::mesh::Message;
@@ -14,6 +14,8 @@ use crate::api::metrics::DropReason;
 use crate::api::{ControllerRequest, Origin, ReplyTo, Request, SessionKey};
 use crate::config::placement::METADATA_SHARD;
 use crate::metadata::Metadata;
+use crate::runtime::Movable;
+use crate::session::local_session;
 
 /// What a frontend may know of its connection's session.
 #[derive(Clone, Default)]
@@ -39,7 +41,7 @@ impl Shard {
 
     /// Identifies a connection of this shard in the cluster.
     pub fn connection_address(&self, connection: ConnectionId) -> proto::AmqpConnection {
-        self.env.connection_address(connection)
+        self.env.connection_address(self.sessions.reference(&self.env, SessionKey::direct(connection)))
     }
 
     /// Describes a connection's session.
@@ -70,7 +72,7 @@ impl Shard {
     /// Responds from the view if the request changes nothing that any broker lacks. Everything else goes to the
     /// controller, including refusals, because the view may be a moment behind.
     pub(super) fn change_amqp(&mut self, origin: Origin, request: &Request, mut change: Box<AmqpChange>) {
-        change.connection = Some(self.env.connection_address(origin.key().connection()));
+        change.connection = Some(self.env.connection_address(origin.session()));
         let is_current = self.env.now.mono < self.env.routing_lease_end();
         let is_audited = match change.effect(&self.view) {
             Ok(Effect::Unchanged { since }) if is_current && since <= self.env.routed_version => {
@@ -115,8 +117,14 @@ impl Shard {
 
     /// Passes a direct reply for this node to the shard of its connection.
     pub(super) fn pass_amqp_reply(&mut self, origin: Origin, body: proto::AmqpReply, payload: Bytes) {
-        match body.to.and_then(|to| u16::try_from(to.shard).ok()).filter(|shard| *shard < self.env.node.shards) {
-            Some(shard) => self.notify(ShardId(shard), Message::AmqpReply { origin, body, payload }),
+        match body
+            .to
+            .and_then(|to| local_session(&self.env, to))
+            .filter(|session| session.shard.0 < self.env.node.shards)
+        {
+            Some(session) => {
+                self.notify_host_of(Movable::Session(session), Message::AmqpReply { origin, body, payload })
+            }
             None => self.outbox.respond(origin, proto::AmqpReplyOk { is_delivered: false }),
         }
     }

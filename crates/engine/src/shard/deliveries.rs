@@ -6,8 +6,7 @@ use lockgate_wire::{ConnectionId, Now, PartitionId, SubscriptionId};
 
 use super::Shard;
 use crate::api::mesh::{Message, SubscriptionEvent};
-use crate::api::{Delivery, SessionKey};
-use crate::config::placement::shard_of;
+use crate::api::{Delivery, SessionKey, SessionRef};
 use crate::quota::Deferred;
 use crate::session::{Delivered, Phase};
 
@@ -29,6 +28,7 @@ impl Shard {
             && let Some(session) = self.sessions.get_mut(key).filter(|session| session.phase == Phase::Open)
             && session.identity.topic(&self.view, id.topic.0, Action::Subscribe).is_ok()
         {
+            self.relocation.sessions.count(&self.env, key, session, self.env.shard);
             partition.read_directly(&self.env, &mut self.outbox, &mut self.raft, &mut |strings| {
                 let (received, sent) = read(strings);
                 session.transferred.requests += u64::from(received > 0);
@@ -42,8 +42,9 @@ impl Shard {
         let subscription = delivery.subscription();
         let is_local = |partition| !self.gateway.relays(key, partition, subscription);
         if let Some(partition) = self.sessions.defer(key, &delivery, is_local) {
+            let session = self.sessions.reference(&self.env, key);
             let event = SubscriptionEvent::Dropped;
-            return self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
+            return self.notify_shard_of(partition, Message::Subscription { partition, session, subscription, event });
         }
         let first_tag = delivery.body.leases.as_ref().map(|leases| leases.first_tag);
         match self.sessions.deliver(key, delivery) {
@@ -71,8 +72,9 @@ impl Shard {
         if self.gateway.relays(key, partition, subscription) {
             return self.with_gateway(|gateway, cx| gateway.interrupt(cx, key, subscription, tag));
         }
+        let session = self.sessions.reference(&self.env, key);
         let event = SubscriptionEvent::Interrupted { undelivered_tag: tag };
-        self.notify_shard_of(partition, Message::Subscription { partition, key, subscription, event });
+        self.notify_shard_of(partition, Message::Subscription { partition, session, subscription, event });
     }
 
     /// A session's transport has passed on bytes.
@@ -88,11 +90,9 @@ impl Shard {
         if self.gateway.relays(key, partition, subscription) {
             return;
         }
-        match (shard_of(partition, self.env.node.shards), self.env.session(key)) {
-            (shard, session) if shard == session.shard => {
-                self.replicas.with(partition, |partition| partition.delivery_taken(session, subscription));
-            }
-            (shard, _) => self.outbox.send_mesh(shard, Message::DeliveryTaken { partition, key, subscription }),
-        }
+        let Some(attached) = self.sessions.get_mut(key) else { return };
+        self.relocation.sessions.count(&self.env, key, attached, self.outbox.locations.of(partition));
+        let session = SessionRef { shard: attached.first_shard, key };
+        self.notify_shard_of(partition, Message::DeliveryTaken { partition, session, subscription });
     }
 }

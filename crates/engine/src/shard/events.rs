@@ -26,9 +26,10 @@ use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::config::settings;
 use crate::log::Fetched;
 use crate::metadata::{advance_replacement, in_doubt, locate_replicas};
+use crate::partition::Completion;
 use crate::partition::replicas::contradiction;
 use crate::quota::Quotas;
-use crate::runtime::FileOwner;
+use crate::runtime::{FileOwner, Movable};
 use crate::store::{report_missing, wants_space};
 
 impl Shard {
@@ -119,6 +120,9 @@ impl Shard {
 
     /// Gives the catalog's new view, if there is one, to this shard and all others.
     pub(super) fn publish_view(&mut self) {
+        if !self.relocation.census.is_complete {
+            return;
+        }
         let view = self.metadata.as_mut().and_then(|metadata| metadata.new_view(&self.env.node, self.peers.as_mut()));
         if let Some(view) = view.filter(|view| view.version >= self.view.version) {
             self.outbox.outputs.push(Output::View(view.clone()));
@@ -132,6 +136,10 @@ impl Shard {
         if view.version < self.view.version {
             return;
         }
+        if !self.relocation.census.is_complete {
+            self.relocation.census.view = Some(view);
+            return;
+        }
         let before = std::mem::replace(&mut self.view, view);
         self.env.view = self.view.clone();
         self.env.is_new_clone |= self.env.node.is_source_view(&self.view);
@@ -140,6 +148,7 @@ impl Shard {
         }
         let (env, outbox, raft, view) = (&mut self.env, &mut self.outbox, &mut self.raft, &*self.view);
         (env.is_behind, env.features) = (view.presumed.is_some(), view.features);
+        outbox.locations.follow_view(view, &before);
         self.replicas.apply_view(env, outbox, raft, view, &before, self.shutdown.has_drained());
         self.store.journals.intervals_changed(env, &self.replicas);
         self.status.unreported_view = Some(view.version);
@@ -154,6 +163,7 @@ impl Shard {
         self.router.refresh(env, view, self.peers.as_ref(), &before);
         self.gateway.routes_changed();
         if let Some(metadata) = &self.metadata {
+            self.relocation.balancer.follow_view(env, &before);
             metadata.record_changes(outbox, view, &before);
             if env.node.peers.as_ref().is_some_and(|own| view.is_removed(env.node.node, &own.disk.0)) {
                 outbox.removed(removal_reason(env.node.node));
@@ -207,9 +217,12 @@ impl Shard {
             Some(FileOwner::Prepare(kind)) => journals.prepared(env, outbox, raft, kind, result),
             Some(FileOwner::Remove(kind)) => journals.removed(env, outbox, raft, kind, result),
             Some(FileOwner::SyncBuffered) => journals.synced(env, outbox, raft, replicas, result),
-            Some(FileOwner::Background(id)) => {
-                replicas.with(id, |partition| partition.file_done(env, outbox, raft, result))
-            }
+            Some(FileOwner::Background(id)) => self.complete(id, Completion::Background(result)),
+            Some(FileOwner::ShardFile(id)) => self.with_relocation(|relocation, cx| {
+                if !relocation.departures.file_done(id, result.is_ok()) {
+                    relocation.arrivals.file_done(cx, id, result);
+                }
+            }),
             Some(owner @ (FileOwner::Read(..) | FileOwner::Messages(_) | FileOwner::Upload(_))) => {
                 self.read_done(token, owner, Fetched::File(result))
             }
@@ -279,6 +292,12 @@ impl Shard {
                 let Resources { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes } =
                     self.monitor.sample.resources;
                 let mut part = self.health().inspection(body.max_connections as usize);
+                let balancer = &mut self.relocation.balancer;
+                if body.rebalance_shards && self.env.shard == METADATA_SHARD {
+                    balancer.rebalance(&self.env, &self.outbox.locations, |_| true);
+                }
+                part.planned_shard_moves = balancer.pending(&self.env, &self.outbox.locations) as u32;
+                part.shards.push(self.relocation.load.describe(&self.env, &self.replicas, part.connection_count));
                 part.memory_pools = self.env.memory().describe();
                 part.redis_errors.clone_from(&self.monitor.redis_errors);
                 proto::InspectNodeOk { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes, ..part }
@@ -473,13 +492,15 @@ impl Shard {
                     gateway.unsubscribe(cx, key, partition, subscription, Departure::Interrupted)
                 });
             });
-            changes.insert(key, ended);
+            changes.insert(self.sessions.reference(&self.env, key), ended);
         }
         // Once for all: thousands of sessions may share a key, and every partition is asked.
         if !changes.is_empty() {
             self.outbox.broadcast(|| Message::AccessChanged(changes.clone()));
-            let shard = self.env.shard;
-            self.replicas.access_changed(&self.env, &mut self.outbox, &self.raft, shard, &changes);
+            for id in Vec::from_iter(self.outbox.locations.held_partitions()) {
+                self.outbox.send_to(Movable::Partition(id), Message::AccessChanged(changes.clone()));
+            }
+            self.replicas.access_changed(&self.env, &mut self.outbox, &self.raft, &changes);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Messages from other shards and from other nodes, dispatched to the components that they concern.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_catalog::view::CATALOG;
@@ -11,13 +12,13 @@ use crate::api::input::Input;
 use crate::api::mesh::SubscriptionEvent;
 use crate::api::mesh::{Message, Reporter};
 use crate::api::output::Output;
-use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request, SessionRef};
+use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, ReplyTo, Request};
 use crate::cluster::{Caller, PeerEvent};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
 use crate::metadata::{Leadership, Metadata, observe};
 use crate::partition::replicas::{Replicas, contradiction};
 use crate::recovery::set_aside::check_catalog;
-use crate::runtime::Ticket;
+use crate::runtime::{Movable, Ticket};
 
 impl Shard {
     pub(super) fn mesh(&mut self, from: ShardId, message: Message) {
@@ -25,37 +26,31 @@ impl Shard {
             (&self.env, &mut self.outbox, &mut self.raft, &*self.view, &mut self.replicas);
         match message {
             Message::Partition { origin, partition, request } => {
-                if shard_of(partition, env.node.shards) != env.shard {
+                // Shards assume the default one before the census, and once they know of a deletion.
+                let shards = [outbox.locations.of(partition), shard_of(partition, env.node.shards)];
+                if !shards.contains(&env.shard) && view.assignment(partition).is_some() {
                     outbox.metrics.mesh_misrouted += 1;
                     outbox.bug("a mesh frame is for a partition of another shard");
                 }
                 replicas.handle(env, outbox, raft, origin, partition, request);
             }
             Message::Controller { origin, request } => self.controller_request(origin, request),
-            Message::Reply(reply) => {
-                let frees_slot = match &reply {
-                    Reply::Response { origin, .. } => origin.holds_slot(),
-                    Reply::Waiting { .. } => true,
-                    Reply::Deliver { .. } | Reply::Closed { .. } => false,
-                };
-                if frees_slot {
-                    self.router.mesh.release(env, outbox, &mut self.sessions, from);
-                }
-                self.reply(reply);
+            Message::Reply(reply) => self.reply(reply),
+            Message::Completed(id, result) => replicas.complete(env, outbox, raft, id, *result),
+            Message::Relocation(step) => self.relocation_step(from, step),
+            Message::DeliveryTaken { partition, session, subscription } => {
+                replicas.with(partition, |partition| partition.delivery_taken(session, subscription));
             }
-            Message::DeliveryTaken { partition, key, subscription } => {
-                replicas.with(partition, |partition| {
-                    partition.delivery_taken(SessionRef { shard: from, key }, subscription)
-                });
+            Message::Detached { session, departure } => {
+                outbox.locations.forget(session).into_iter().for_each(|held| outbox.send(from, held));
+                self.sessions.exclusive.detached(env, session);
+                replicas.session_detached(session, departure);
             }
-            Message::Detached { key, departure } => {
-                replicas.session_detached(SessionRef { shard: from, key }, departure)
+            Message::Resume(step) => self.sessions.resume_step(env, outbox, step),
+            Message::Resubscribe { session, resubscribe } => {
+                replicas.resubscribe(env, outbox, raft, view, session, resubscribe)
             }
-            Message::Resume(step) => self.sessions.resume_step(env, outbox, from, step),
-            Message::Resubscribe { key, resubscribe } => {
-                replicas.resubscribe(env, outbox, raft, view, SessionRef { shard: from, key }, resubscribe);
-            }
-            Message::AccessChanged(changes) => replicas.access_changed(env, outbox, raft, from, &changes),
+            Message::AccessChanged(changes) => replicas.access_changed(env, outbox, raft, &changes),
             Message::ViewTaken { version } => {
                 self.with_metadata(|metadata, _| metadata.controller.view_taken(usize::from(from.0), version));
             }
@@ -77,8 +72,7 @@ impl Shard {
             Message::DiskShortage(node, shortage) => self.env.disks.reported(self.env.now.mono, node, shortage),
             Message::Detours(node, report) => self.router.detours.reported(self.env.now.mono, node, &report),
             Message::Handicap(node, handicap) => self.env.handicaps.reported(self.env.now.mono, node, handicap),
-            Message::Subscription { partition, key, subscription, event } => {
-                let session = SessionRef { shard: from, key };
+            Message::Subscription { partition, session, subscription, event } => {
                 replicas.with(partition, |partition| match event {
                     SubscriptionEvent::Dropped => partition.delivery_dropped(session, subscription),
                     SubscriptionEvent::Interrupted { undelivered_tag } => {
@@ -113,7 +107,7 @@ impl Shard {
             }
             Message::Describe { gather, partition } => {
                 let description = replicas.describe(env, raft, view, partition);
-                outbox.send_mesh(from, Message::Described { gather, description });
+                outbox.send(from, Message::Described { gather, description });
             }
             Message::Inspect { gather, request } => {
                 let part = Box::new(self.inspect_shard(&request));
@@ -130,7 +124,26 @@ impl Shard {
     }
 
     pub(super) fn notify_shard_of(&mut self, partition: PartitionId, message: Message) {
-        self.notify(shard_of(partition, self.env.node.shards), message);
+        self.notify_host_of(Movable::Partition(partition), message);
+    }
+
+    pub(super) fn notify_host_of(&mut self, to: Movable, message: Message) {
+        if let Some((shard, message)) = self.outbox.locations.route(to, message) {
+            self.notify(shard, message);
+        }
+    }
+
+    /// Passes on a node's Raft messages, which it has addressed to their groups' default shard.
+    fn route_envelopes(&mut self, from: NodeId, default: ShardId, mut envelopes: Vec<Envelope>) {
+        let locations = &self.outbox.locations;
+        let mut moved: BTreeMap<PartitionId, Vec<Envelope>> = BTreeMap::new();
+        for envelope in envelopes.extract_if(.., |one| locations.moved_group(one.group).is_some()) {
+            moved.entry(locations.moved_group(envelope.group).expect("it has moved")).or_default().push(envelope);
+        }
+        moved.into_iter().for_each(|(id, envelopes)| self.notify_shard_of(id, Message::Replicas { from, envelopes }));
+        if !envelopes.is_empty() {
+            self.notify(default, Message::Replicas { from, envelopes });
+        }
     }
 
     /// An input about a link between nodes.
@@ -185,7 +198,7 @@ impl Shard {
             }
             // The sender may assume another shard count.
             PeerEvent::Replicas { shard, .. } if shard.0 >= env.node.shards => outbox.metrics.mesh_misrouted += 1,
-            PeerEvent::Replicas { from, shard, envelopes } => self.notify(shard, Message::Replicas { from, envelopes }),
+            PeerEvent::Replicas { from, shard, envelopes } => self.route_envelopes(from, shard, envelopes),
             PeerEvent::ControllerRequest { from, relayed } => self.relayed_request(from, &relayed),
             PeerEvent::Heartbeat { .. }
             | PeerEvent::HeartbeatDone { .. }

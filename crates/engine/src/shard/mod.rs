@@ -10,7 +10,10 @@ mod fitness;
 mod messages;
 mod node_inspection;
 mod objects;
+mod observation;
 mod readiness;
+mod relocation;
+mod replies;
 mod requests;
 mod resources;
 mod rpc;
@@ -21,35 +24,34 @@ mod watermarks;
 use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
-use lockgate_consensus::{GroupStatus, Host};
+use lockgate_consensus::Host;
 use lockgate_storage::journal::{JournalKind, JournalWriter, Journals};
-use lockgate_wire::{ConnectionId, Error, ErrorKind, GroupId, MonoTime, Now, ReplicaId, ShardId, Term};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, Now, ShardId};
 
 pub use self::amqp::SessionFacts;
 use self::shutdown::{Action, Parts, Shutdown};
-use self::status::{HealthReport, Status};
+use self::status::Status;
 use crate::api::input::Input;
 use crate::api::mesh::Message;
-use crate::api::metrics::ShardMetrics;
 use crate::api::output::Output;
-use crate::api::progress::Progress;
 use crate::api::{Incoming, SessionKey};
 use crate::cluster::Peers;
 use crate::config::NodeConfig;
-use crate::config::memory_pools::Pool;
-use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
+use crate::config::placement::METADATA_SHARD;
 use crate::frontend::Frontend;
 use crate::gateway::{self, Gateway};
-use crate::metadata::{self, Metadata, Refresh, wanted_replicas};
+use crate::metadata::{self, Metadata, Refresh};
 use crate::monitor::Monitor;
 use crate::objects::Objects;
+use crate::partition::Completion;
 use crate::partition::replicas::{Replicas, contradiction};
 use crate::quota::Quotas;
 use crate::recovery::RecoveredShard;
 use crate::recovery::set_aside::SetAside;
+use crate::relocation::{Inventory, Relocation, Step};
 use crate::routing::Router;
 use crate::runtime::{Env, Outbox, Raft};
-use crate::session::{Authenticator, ConnectionUse, Listener, Sessions};
+use crate::session::{Authenticator, Listener, Sessions};
 use crate::store::{Ended, Store};
 
 /// One shard: the partitions, connections and journals of one thread.
@@ -68,6 +70,7 @@ pub struct Shard {
     /// `None` on a standalone node.
     peers: Option<Peers>,
     replicas: Replicas,
+    relocation: Relocation,
     /// On shard 0 only.
     metadata: Option<Metadata>,
     store: Store,
@@ -87,6 +90,7 @@ impl Shard {
         now: Now,
         out: &mut Vec<Output>,
     ) -> Shard {
+        let inventory = Inventory::of(shard, &recovered);
         let journals = Journals {
             synced: JournalWriter::new(node.journal(shard, JournalKind::Synced), recovered.synced),
             buffered: JournalWriter::new(node.journal(shard, JournalKind::Buffered), recovered.buffered),
@@ -108,13 +112,9 @@ impl Shard {
             )
         });
         let set_aside = SetAside::new(recovered.set_aside);
-        let mut replicas = Replicas::new(
-            node.limits.tail_bytes_per_shard,
-            recovered.leftover,
-            recovered.removed,
-            recovered.suspect_groups,
-            set_aside,
-        );
+        let mut replicas =
+            Replicas::new(node.limits.tail_bytes_per_shard, recovered.leftover, recovered.suspect_groups, set_aside);
+        recovered.disowned.into_iter().for_each(|(group, replica)| raft.host.disown_replica(group, replica));
         replicas.open(&env, &mut outbox, &mut raft, recovered.partitions, recovered.suspects);
         peers.iter().filter_map(Peers::presumed_view).for_each(|view| replicas.presume_fences(&view));
         let mut shard = Shard {
@@ -132,12 +132,15 @@ impl Shard {
             peers,
             replicas,
             metadata,
+            relocation: Relocation::default(),
             store: Store::default(),
             objects: Objects::default(),
             monitor: Monitor::default(),
             status: Status::default(),
             shutdown: Shutdown::default(),
         };
+        shard.notify(METADATA_SHARD, Step::Inventory(Box::new(inventory)).into());
+        shard.settle();
         shard.finish_round(now, out);
         shard
     }
@@ -228,7 +231,9 @@ impl Shard {
             Input::SecretDone { token, result } => self.secret_done(token, result),
             Input::DatabaseDone(result) => self.with_metadata(|metadata, cx| metadata.database_done(cx, result)),
             Input::ObjectDone { token, outcome } => self.object_done(token, outcome),
-            Input::JobDone(result) => self.replicas.job_done(env, outbox, raft, result),
+            Input::JobDone(result) => {
+                self.replicas.complete(env, outbox, raft, result.partition, Completion::Job(result))
+            }
             Input::View(view) => self.apply_view(view),
             Input::DiskSpace { capacity_bytes, free_bytes } => self.measure(capacity_bytes, free_bytes),
             Input::Tick => {}
@@ -262,6 +267,7 @@ impl Shard {
         self.refresh_for_logins();
         self.store.journals.update_eligibility(&self.env, &mut self.outbox, &mut self.raft, self.shutdown.has_begun());
         self.raft.host.tick(now.mono);
+        self.advance_relocation();
         self.tick_cluster();
         self.tick_amqp();
         self.tick_quotas();
@@ -341,6 +347,7 @@ impl Shard {
             self.gateway.deadline(now),
             self.peers.as_ref().and_then(Peers::deadline),
             self.replicas.deadline(),
+            self.relocation.deadline(),
             self.metadata.as_ref().and_then(|metadata| metadata.deadline(env, &self.view, is_stopping)),
             self.store.deadline(env, raft, &self.replicas, self.may_scrub()),
             self.objects.deadline(env, outbox),
@@ -427,7 +434,8 @@ impl Shard {
 
     fn advance_shutdown(&mut self) {
         let (sessions, replicas, store) = (&self.sessions, &mut self.replicas, &mut self.store);
-        let mut parts = Parts { sessions, replicas, metadata: self.metadata.as_ref(), store };
+        let is_moving = !self.relocation.is_idle() || self.outbox.locations.held_partitions().next().is_some();
+        let mut parts = Parts { is_moving, sessions, replicas, metadata: self.metadata.as_ref(), store };
         match self.shutdown.advance(&self.env, &mut self.outbox, &mut self.raft, &mut parts) {
             None => return,
             Some(Action::Wait) => {}
@@ -462,136 +470,5 @@ impl Shard {
         self.store.journals.end(&mut self.raft);
         self.shutdown.begin_end();
         self.store.journals.start_writes(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas);
-    }
-
-    /// The current counters and gauges.
-    pub fn metrics(&mut self) -> ShardMetrics {
-        let is_leader = self.metadata.as_ref().is_some_and(|metadata| metadata.controller.leads_in().is_some());
-        let members = self.raft.host.configuration(METADATA_GROUP).filter(|_| is_leader);
-        let catalog = members.map(|members| (METADATA_GROUP, wanted_replicas(&self.view, members)));
-        self.replicas.health().gauge(
-            &self.env,
-            &mut self.outbox,
-            &self.raft,
-            &self.view,
-            &self.router.leaders,
-            catalog,
-        );
-        self.metadata.iter().for_each(|metadata| metadata.gauge(&self.env, &mut self.outbox, &self.view));
-        self.store.gauge(&self.env, &mut self.outbox, &self.raft, &self.replicas);
-        self.outbox.metrics.catalog_leaderless = u64::from(self.health().is_catalog_leaderless());
-        self.load().clone()
-    }
-
-    /// The metrics with current counters, damage, and gauges of connections, sessions and links. The gauges of replicas
-    /// and journals, which cost far more, are those of the last [`Shard::metrics`].
-    pub fn load(&mut self) -> &ShardMetrics {
-        let metrics = &mut self.outbox.metrics;
-        self.frontend.gauge(metrics);
-        self.sessions.gauge(metrics);
-        self.router.mesh.gauge(metrics);
-        self.gateway.gauge(metrics);
-        self.peers.iter().for_each(|peers| peers.gauge(metrics));
-        if self.metadata.is_some() {
-            metrics.forward.public_brokers = if self.peers.is_some() { self.router.public_brokers() as u64 } else { 1 };
-        }
-        metrics.publish_in_flight_max_bytes =
-            self.env.node.limits.publish_bytes_per_shard.min(self.env.memory_share(Pool::Publishes));
-        metrics.sample = self.monitor.sample.clone();
-        metrics.view_version = self.view.version;
-        metrics.damaged_places = self.replicas.partitions.values().map(|one| one.damaged_places().0 as u64).sum();
-        metrics
-    }
-
-    /// How far the shard has applied the catalog and its replicas' logs.
-    pub fn progress(&self) -> Progress {
-        Progress {
-            view_version: self.view.version,
-            is_view_open: self.status.unreported_view.is_none(),
-            applied: self.group_statuses().map(|(group, status, _)| (group, status.applied)).collect(),
-            is_flushing: self.replicas.partitions.values().any(|partition| partition.files.is_flush_requested()),
-        }
-    }
-
-    /// What each session currently uses.
-    pub fn connections(&self) -> impl Iterator<Item = ConnectionUse> + '_ {
-        self.sessions.uses()
-    }
-
-    /// The progress of each running replica, the catalog's included, with the term of its last committed entry if that
-    /// is known. For comparing nodes.
-    pub fn group_statuses(&self) -> impl Iterator<Item = (GroupId, GroupStatus, Option<Term>)> + '_ {
-        let (host, catalog) = (&self.raft.host, self.metadata.as_ref().map(|_| METADATA_GROUP));
-        let groups = self.replicas.partitions.values().map(|partition| partition.replica.group).chain(catalog);
-        groups.filter_map(move |group| Some((group, host.status(group)?, host.committed_term(group))))
-    }
-
-    /// Whether a replica here would serve a read at this time. For comparing nodes.
-    pub fn has_leader_lease(&self, group: GroupId, now: MonoTime) -> bool {
-        self.raft.host.has_lease(group, now)
-    }
-
-    /// The leader that this shard reports for a partition. For comparing nodes.
-    pub fn known_leader(&self, partition: lockgate_wire::PartitionId) -> Option<lockgate_wire::NodeId> {
-        self.router.leaders.of(partition)
-    }
-
-    /// The synced journal's limit in effect, and the uncommitted bytes that may extend it. For checking the bounds.
-    pub fn journal_limit_and_uncommitted_bytes(&self) -> (u64, u64) {
-        (self.raft.journals.synced.limit_bytes(), self.raft.host.uncommitted_tails_bytes())
-    }
-
-    /// The view by whose rules the shard may have deleted data in its last round. For comparing nodes.
-    pub fn deleting_view(&self) -> Option<&ClusterView> {
-        self.env.may_delete().then_some(&self.view)
-    }
-
-    /// A running replica's id, and the voters of its group as far as it has applied the log. For comparing nodes.
-    pub fn group_voters(&self, group: GroupId) -> Option<(ReplicaId, impl Iterator<Item = ReplicaId> + '_)> {
-        let configuration = self.raft.host.configuration(group)?;
-        Some((
-            self.raft.host.replica(group)?,
-            configuration.voters.iter().chain(&configuration.voters_outgoing).copied(),
-        ))
-    }
-
-    /// What the shard currently cannot do although it serves, for operators.
-    pub fn impairments(&self) -> Vec<String> {
-        self.health().rated_impairments().into_iter().map(|(_, message)| message).collect()
-    }
-
-    /// Describes the replicas that are still catching up after a restart. Clients are served meanwhile. It ends after
-    /// [`CATCH_UP_MS`](crate::limits::CATCH_UP_MS) at the latest, and does not recur.
-    pub fn catching_up(&self) -> Option<String> {
-        self.status.catch_up.describe(&self.env)
-    }
-
-    /// Why this node cannot serve its clients.
-    pub fn unreadiness(&self) -> Option<String> {
-        let metadata = self.metadata.as_ref()?;
-        let peers = self.peers.as_ref().filter(|_| self.status.is_ready);
-        peers
-            .and_then(|peers| readiness::obstacle(&self.health(), peers))
-            .or_else(|| metadata.database_unreadiness(&self.env, self.status.is_ready))
-    }
-
-    fn health(&self) -> HealthReport<'_> {
-        let Self { env, outbox, raft, frontend, sessions, router, replicas, store, objects, status, .. } = self;
-        let (peers, metadata) = (self.peers.as_ref(), self.metadata.as_ref());
-        HealthReport {
-            env,
-            outbox,
-            raft,
-            view: &self.view,
-            frontend,
-            sessions,
-            router,
-            peers,
-            replicas,
-            metadata,
-            store,
-            objects,
-            status,
-        }
     }
 }

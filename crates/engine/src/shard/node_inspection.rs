@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
-use lockgate_catalog::features::{self, INSPECTION, MONITORING, REDIS_STREAMS};
+use lockgate_catalog::features::{self, INSPECTION, MONITORING, REDIS_STREAMS, SHARD_MOVES};
 use lockgate_wire::proto::{CacheInspection, InspectNode, InspectNodeOk, Severity};
 use lockgate_wire::{Error, ErrorKind, NodeId, Reason};
 use prost::Message as _;
 
 use crate::api::mesh::Message;
 use crate::api::metrics::{LATENCY_BOUNDS_US, Latencies};
-use crate::api::{NodeRequest, Origin, Outcome, ReplyTo, Request, Response};
+use crate::api::{NodeRequest, Origin, Outcome, ReplyTo, Request, Response, not_enabled};
 use crate::assertions::impossible;
 use crate::cluster::Peers;
 use crate::config::limits::GATHERS;
@@ -63,6 +63,9 @@ impl NodeInspections {
         request: &NodeRequest,
     ) -> Result<Option<u64>, Error> {
         let (node, feature, max_connections) = match request {
+            NodeRequest::Inspect(body) if body.rebalance_shards && !env.has_features(SHARD_MOVES) => {
+                return Err(not_enabled(SHARD_MOVES, ErrorKind::NotSupported));
+            }
             // An older node would send its whole report.
             NodeRequest::Inspect(body) if body.cache_id != 0 => {
                 (NodeId(body.node_id), REDIS_STREAMS, body.max_connections as usize)
@@ -229,6 +232,9 @@ fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
     sum.severities.extend(other.severities);
     sum.reasons.extend(other.reasons);
     sum.connections.extend(other.connections);
+    sum.planned_shard_moves += other.planned_shard_moves;
+    sum.shards.extend(other.shards);
+    sum.shards.sort_by_key(|load| load.shard);
     sum.redis_errors.extend(other.redis_errors);
 }
 

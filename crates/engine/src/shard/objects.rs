@@ -1,6 +1,7 @@
 //! Results from object stores and reads of logs, dispatched to the components that wait for them.
 
 use lockgate_backup::store::{Outcome, Response};
+use lockgate_wire::PartitionId;
 
 use super::Shard;
 use crate::api::mesh::Message;
@@ -8,6 +9,7 @@ use crate::api::output::{FileToken, ObjectToken};
 use crate::config::placement::METADATA_SHARD;
 use crate::log::Fetched;
 use crate::objects::Packed;
+use crate::partition::Completion;
 use crate::runtime::{FileOwner, ObjectOwner};
 
 impl Shard {
@@ -40,7 +42,7 @@ impl Shard {
                     .zip([outcome])
                     .for_each(|(one, outcome)| one.backups.object_done(token, outcome));
             }
-            ObjectOwner::Partition(id) => self.replicas.with(id, |partition| partition.object_done(token, outcome)),
+            ObjectOwner::Partition(id) => self.complete(id, Completion::Object(token, outcome)),
             ObjectOwner::Reads => self.objects.reads.downloaded(&self.env, token, outcome),
             ObjectOwner::Packer => {
                 let members = self.objects.packer.uploaded(token, &outcome);
@@ -67,14 +69,15 @@ impl Shard {
     }
 
     pub(super) fn read_done(&mut self, token: FileToken, owner: FileOwner, result: Fetched) {
-        let (env, outbox, raft, replicas) = (&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas);
         match owner {
-            FileOwner::Read(id, reader) => {
-                replicas.with(id, |one| one.read_done(env, outbox, raft, (reader, token), result))
-            }
-            FileOwner::Messages(id) => replicas.with(id, |one| one.service_read_done(env, outbox, raft, token, result)),
-            FileOwner::Upload(id) => replicas.with(id, |one| one.upload_read_done(env, outbox, raft, token, result)),
-            _ => outbox.bug("a log was read for a component that reads none"),
+            FileOwner::Read(id, reader) => self.complete(id, Completion::Read(reader, token, result)),
+            FileOwner::Messages(id) => self.complete(id, Completion::ServiceRead(token, result)),
+            FileOwner::Upload(id) => self.complete(id, Completion::UploadRead(token, result)),
+            _ => self.outbox.bug("a log was read for a component that reads none"),
         }
+    }
+
+    pub(super) fn complete(&mut self, id: PartitionId, result: Completion) {
+        self.replicas.complete(&self.env, &mut self.outbox, &mut self.raft, id, result);
     }
 }

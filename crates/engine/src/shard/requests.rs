@@ -1,5 +1,4 @@
-//! The path of a request: frontend, admission, routing, then a replica, the gateway or the controller. And the path of
-//! its reply back to the session.
+//! The path of a request: frontend, admission, routing, then a replica, the gateway or the controller.
 
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::proto::start_position::At;
@@ -10,15 +9,14 @@ use super::Shard;
 use crate::admission::{Admission, Admitted, Query, Source};
 use crate::api::mesh::Message;
 use crate::api::{
-    Closed, ControllerRequest, Departure, Incoming, Origin, Outcome, PartitionRequest, Properties, Reply, ReplyTo,
-    Request, Response, SessionKey, StreamRequest, native,
+    Closed, ControllerRequest, Departure, Incoming, Origin, Outcome, PartitionRequest, Properties, ReplyTo, Request,
+    Response, SessionKey, SessionRef, StreamRequest, native,
 };
-use crate::config::placement::{METADATA_SHARD, shard_of};
+use crate::config::placement::METADATA_SHARD;
 use crate::frontend;
-use crate::metadata::{Queries, redact, redact_backup, reports_view, unchecked_change};
+use crate::metadata::{Queries, reports_view, unchecked_change};
 use crate::quota::{Context, Deferred, Quotas};
 use crate::routing::{Requester, Route};
-use crate::runtime::Ticket;
 use crate::session::{Continued, Phase, admit, reconcile};
 
 impl Shard {
@@ -57,7 +55,8 @@ impl Shard {
         let plain = if session.is_typed { Source::Frontend } else { Source::Client };
         let direct = if session.routes_publishes { Source::Router } else { plain };
         let source = if key.is_forwarded() { Source::Gateway } else { direct };
-        let connection = (!key.is_forwarded()).then(|| self.env.connection_address(key.connection()));
+        let connection =
+            (!key.is_forwarded()).then(|| self.env.connection_address(SessionRef { shard: session.first_shard, key }));
         Some(Admission { view, node, identity: &mut session.identity, source, connection, time })
     }
 
@@ -98,6 +97,7 @@ impl Shard {
     fn origin(&self, key: SessionKey, incoming: &Incoming, admitted: Result<&Admitted<'_>, &Error>) -> Origin {
         let mut origin = Origin::new(self.env.shard, ReplyTo::Session(key), incoming.request_id, incoming.op);
         (origin.publish, origin.access_version) = (crate::api::is_append(incoming.op), self.view.access.version);
+        origin.first_shard = self.sessions.reference(&self.env, key).shard;
         origin.is_long_poll = matches!(&incoming.request, Ok(Request::Fetch(fetch)) if fetch.max_wait_ms > 0)
             && (key.is_forwarded() || self.sessions.get(key).is_some_and(|session| session.is_typed));
         origin.charge = match admitted {
@@ -274,8 +274,15 @@ impl Shard {
         if let Some(heartbeat) = request.heartbeat_mut() {
             heartbeat.host = self.sessions.get(origin.key()).map(|session| session.client.host()).unwrap_or_default();
         }
-        let shard = shard_of(partition, self.env.node.shards);
-        if shard == self.env.shard {
+        let shard = self.outbox.locations.of(partition);
+        let is_behind_parked = self.sessions.get_mut(origin.key()).is_some_and(|session| {
+            self.relocation.sessions.count(&self.env, origin.key(), session, shard);
+            session
+                .parked
+                .iter()
+                .any(|(_, one)| matches!(one, Message::Partition { partition: id, .. } if *id == partition))
+        });
+        if self.outbox.is_local(partition) && !is_behind_parked {
             return self.replicas.handle(&self.env, &mut self.outbox, &mut self.raft, origin, partition, request);
         }
         let message = Message::Partition { origin, partition, request };
@@ -318,7 +325,8 @@ impl Shard {
         partition: PartitionId,
         subscription: SubscriptionId,
     ) {
-        let origin = Origin::internal(self.env.session(key), Op::Unsubscribe, subscription);
+        let origin =
+            Origin::internal(self.env.shard, self.sessions.reference(&self.env, key), Op::Unsubscribe, subscription);
         self.sessions.charge(origin);
         self.unsubscribe(origin, partition, subscription);
     }
@@ -355,22 +363,11 @@ impl Shard {
 
     fn resubscribe(&mut self, key: SessionKey, (resubscribe, entry): Continued<'_>) {
         let (session, partition, subscription) =
-            (self.env.session(key), resubscribe.partition, resubscribe.subscription);
+            (self.sessions.reference(&self.env, key), resubscribe.partition, resubscribe.subscription);
         self.sessions.track_position(key, subscription, entry.next_offset, !entry.filter.is_empty());
-        let shard = shard_of(partition, self.env.node.shards);
         match self.route(key, partition, false) {
-            Ok(Destination::Replica) if entry.work.is_none() && shard == session.shard => {
-                self.replicas.resubscribe(
-                    &self.env,
-                    &mut self.outbox,
-                    &mut self.raft,
-                    &self.view,
-                    session,
-                    resubscribe,
-                );
-            }
             Ok(Destination::Replica) if entry.work.is_none() => {
-                self.outbox.send_mesh(shard, Message::Resubscribe { key, resubscribe })
+                self.notify_shard_of(partition, Message::Resubscribe { session, resubscribe });
             }
             Ok(destination) => {
                 let request = Request::Subscribe(proto::Subscribe {
@@ -383,7 +380,7 @@ impl Shard {
                     filter: entry.filter.clone(),
                     work: entry.work.clone(),
                 });
-                let origin = Origin::internal(session, Op::Subscribe, subscription);
+                let origin = Origin::internal(self.env.shard, session, Op::Subscribe, subscription);
                 self.sessions.charge(origin);
                 self.sessions.get_mut(key).into_iter().for_each(|session| session.subscriptions.unsettle(subscription));
                 match destination {
@@ -410,75 +407,6 @@ impl Shard {
         );
     }
 
-    // ── replies ──────────────────────────────────────────────────────────────────────────────────────────────────
-
-    /// Routes pending replies, sends what sessions have queued, and detaches sessions whose tunnels have ended.
-    pub(super) fn settle(&mut self) {
-        loop {
-            self.frontend.flush(&self.env, &mut self.outbox, &mut self.sessions);
-            if let Some(reply) = self.outbox.replies.pop_front() {
-                match reply.shard() {
-                    shard if shard == self.env.shard => self.reply(reply),
-                    shard => self.outbox.send_mesh(shard, Message::Reply(reply)),
-                }
-            } else if let Some(key) = self.frontend.tunnels.next_ended() {
-                self.detach(key);
-            } else {
-                return;
-            }
-        }
-    }
-
-    /// Handles a reply for a session or a peer of this shard.
-    pub(super) fn reply(&mut self, reply: Reply) {
-        match reply {
-            Reply::Response { origin, outcome } => match (origin.reply_to, outcome) {
-                (ReplyTo::Peer(link), Some(outcome)) => self.respond_to_peer(link, origin, outcome),
-                (ReplyTo::LeaderRpc, Some(outcome)) => self.rpc_done(Ticket(origin.request_id), outcome),
-                (ReplyTo::Peer(_) | ReplyTo::LeaderRpc, None) => {}
-                (ReplyTo::Session(_), outcome) if origin.is_refresh => self.refreshed(origin, outcome.as_ref()),
-                (ReplyTo::Session(key), Some(Ok(Response::DescribeCluster(mut body)))) => {
-                    self.sessions.get(key).into_iter().for_each(|session| redact(&mut body, &session.identity));
-                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(body.into())));
-                }
-                (ReplyTo::Session(key), Some(Ok(Response::Backup(mut body)))) => {
-                    let status = body.status.as_mut().zip(self.sessions.get(key));
-                    status.into_iter().for_each(|(status, session)| redact_backup(status, &session.identity));
-                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(body.into())));
-                }
-                (ReplyTo::Session(_), outcome) => self.metered_response(origin, outcome),
-            },
-            Reply::Deliver { session, delivery } => {
-                self.pace(session.key, delivery.subscription(), Deferred::Delivery(delivery))
-            }
-            Reply::Closed { session, closed } => {
-                self.quotas
-                    .flush(session.key, closed.subscription)
-                    .into_iter()
-                    .for_each(|one| self.deliver(session.key, one));
-                self.sessions.end_subscription(session.key, closed);
-            }
-            Reply::Waiting { .. } => {}
-        }
-    }
-
-    /// A session's transport is gone.
-    pub(super) fn detach(&mut self, key: SessionKey) {
-        let Some(mut session) = self.sessions.detach(&self.env, &mut self.outbox, key) else { return };
-        for origin in self.router.mesh.cancel(&self.env, &mut self.outbox, key, &mut session, false) {
-            self.sessions.complete(&self.env, &mut self.outbox, origin, None);
-        }
-        self.router.updates.remove(key);
-        self.with_quotas(|quotas, cx| quotas.detached(cx, key));
-        let departure = session.departure;
-        self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, departure));
-        // No partition knows a session that never authenticated.
-        if session.was_authenticated {
-            self.replicas.session_detached(self.env.session(key), departure);
-            self.outbox.broadcast(|| Message::Detached { key, departure });
-        }
-    }
-
     // ── metadata refresh ─────────────────────────────────────────────────────────────────────────────────────────
 
     /// Retries a request after a refresh. The refresh carries its charge, and later requests wait behind it.
@@ -494,7 +422,7 @@ impl Shard {
         self.controller_request(origin, ControllerRequest::Newest);
     }
 
-    fn refreshed(&mut self, origin: Origin, outcome: Option<&Outcome>) {
+    pub(super) fn refreshed(&mut self, origin: Origin, outcome: Option<&Outcome>) {
         let (key, succeeded) = (origin.key(), outcome.is_some_and(Result::is_ok));
         self.refresh.completed(self.env.now.mono, succeeded);
         // A refresh for failed logins has no charge.
@@ -545,7 +473,7 @@ impl Shard {
         }
     }
 
-    fn metered_response(&mut self, origin: Origin, outcome: Option<Outcome>) {
+    pub(super) fn metered_response(&mut self, origin: Origin, outcome: Option<Outcome>) {
         self.with_quotas(|quotas, cx| match &outcome {
             Some(Ok(Response::Auth(_))) => {
                 quotas.admit_connection(cx, origin.key(), Some((origin.op, origin.request_id)));

@@ -16,7 +16,7 @@ use crate::api::mesh::{Message, VolumeUse};
 use crate::api::output::Level;
 use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::CATCH_UP_READS;
-use crate::config::memory_pools::{Footprint, Pool};
+use crate::config::memory_pools::{Footprint, Pool, Resource};
 use crate::config::placement::METADATA_SHARD;
 
 const DIVIDE_EVERY_MS: u64 = 5;
@@ -70,7 +70,15 @@ impl Shard {
         let caches = limits.cache_memory.totals();
         pools.set_used(Pool::Caches, caches.state_bytes + caches.incoming_bytes);
         pools.set_used(Pool::Connections, limits.connection_memory.used_bytes());
-        pools.divide(limits.cache_memory.process_bytes(), env.node.limits.cache_memory.bytes());
+        pools.divide(limits.cache_memory.process_bytes(), env.node.limits.cache_memory.bytes(), env.node.shards);
+        let publish_limit = env.publish_limit().min(pools.limit(Pool::Publishes));
+        let needs = [
+            (Resource::Publishes, env.shares.is_large(self.sessions.publish_bytes(), publish_limit)),
+            (Resource::Logs, env.shares.is_large(retained as u64, pools.limit(Pool::Logs) / 2)),
+            (Resource::Reads, readers > 0 || Arc::strong_count(&env.caching) > 1),
+            (Resource::Forwarding, self.gateway.needs_to_borrow(env, self.sessions.count())),
+        ];
+        needs.into_iter().for_each(|(resource, borrows)| self.env.shares.set_borrowing(resource, borrows));
     }
 
     /// Measures the replicas together with the disk, so that the difference is the space that other files take.
@@ -105,7 +113,9 @@ impl Shard {
     }
 
     pub(super) fn call_roll(&mut self) {
-        if let Some(is_complete) = self.store.roll_call.advance(&self.env, &self.raft, &self.replicas) {
+        if let Some(is_complete) =
+            self.store.roll_call.advance(&self.env, &self.outbox.locations, &self.raft, &self.replicas)
+        {
             self.notify(METADATA_SHARD, Message::RollCall { is_complete });
         }
     }

@@ -10,7 +10,7 @@ use super::Shard;
 use crate::admission::{Admission, Admitted, Identity, Source};
 use crate::api::mesh::Message;
 use crate::api::{Origin, Outcome, Reply, ReplyTo, Request, native};
-use crate::config::placement::shard_of;
+use crate::partition::Completion;
 use crate::runtime::{Requester, Ticket};
 use crate::session::admit;
 
@@ -91,8 +91,7 @@ impl Shard {
         match admitted {
             Ok((to, _, request)) if relay => self.outbox.leader_rpc.relay(self.env.now.mono, origin, to, request),
             Ok((partition, request, _)) => {
-                let shard = shard_of(partition, self.env.node.shards);
-                self.notify(shard, Message::Partition { origin, partition, request });
+                self.notify_shard_of(partition, Message::Partition { origin, partition, request });
             }
             Err(error) => self.outbox.reject(origin, &error),
         }
@@ -101,9 +100,7 @@ impl Shard {
     pub(super) fn rpc_done(&mut self, ticket: Ticket, outcome: Outcome) {
         match (self.outbox.leader_rpc.complete(ticket), &mut self.metadata) {
             (Some(Requester::Partition(CATALOG)), Some(metadata)) => metadata.backups.rpc_done(ticket, outcome),
-            (Some(Requester::Partition(from)), _) => self.replicas.with(from, |partition| {
-                partition.rpc_done(&self.env, &mut self.outbox, &mut self.raft, ticket, &outcome)
-            }),
+            (Some(Requester::Partition(from)), _) => self.complete(from, Completion::Rpc(ticket, Box::new(outcome))),
             (Some(Requester::Peer(origin)), _) => {
                 self.reply(Reply::Response { origin, outcome: (origin.request_id != 0).then_some(outcome) });
             }

@@ -173,12 +173,15 @@ impl Shutdown {
             && parts.replicas.partitions.values().all(Partition::is_settled)
             && parts.store.journals.is_settled(raft)
             && parts.sessions.are_settled()
+            && !parts.is_moving
             && outbox.files.is_empty()
     }
 }
 
 /// The components whose progress a shutdown waits for.
 pub(super) struct Parts<'a> {
+    /// A replica may be on its way to or from this shard.
+    pub(super) is_moving: bool,
     pub(super) sessions: &'a Sessions,
     pub(super) replicas: &'a mut Replicas,
     pub(super) metadata: Option<&'a Metadata>,

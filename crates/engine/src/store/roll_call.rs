@@ -8,7 +8,7 @@ use lockgate_wire::PartitionId;
 
 use crate::partition::replicas::Replicas;
 use crate::recovery::assigned;
-use crate::runtime::{Env, Raft};
+use crate::runtime::{Env, Locations, Raft};
 
 /// One shard's part of the roll call. It completes at most once per process.
 #[derive(Default)]
@@ -21,16 +21,24 @@ pub(crate) struct RollCall {
 
 impl RollCall {
     /// Returns whether every partition of this shard is accounted for, if the collector does not know that yet.
-    pub(crate) fn advance(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) -> Option<bool> {
+    pub(crate) fn advance(
+        &mut self,
+        env: &Env,
+        locations: &Locations,
+        raft: &Raft,
+        replicas: &Replicas,
+    ) -> Option<bool> {
         if self.reported == Some(true) || !env.view.is_initialised() {
             return None;
         }
         let absent = self.absent.get_or_insert_with(|| {
-            let assigned = assigned(&env.view, &env.node, env.shard).map(|(_, id)| id);
+            let assigned = assigned(&env.view, &env.node, |id| locations.of(id) == env.shard).map(|(_, id)| id);
             assigned.chain(replicas.partitions.values().map(|partition| partition.id)).collect()
         });
         let is_accounted_for = |id: &mut PartitionId| match replicas.partitions.get(id) {
             Some(partition) => !partition.replica.is_failed(),
+            // Only a replica that has opened moves to another shard.
+            None if locations.of(*id) != env.shard => true,
             None => env.view.assignment(*id).is_none_or(|one| one.replica_on(env.node.node).is_none()),
         };
         while absent.pop_if(is_accounted_for).is_some() {}

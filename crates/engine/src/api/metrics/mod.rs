@@ -5,6 +5,7 @@ mod cluster;
 mod drops;
 mod latencies;
 mod sample;
+mod shard_moves;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ pub use self::drops::DropReason;
 pub use self::latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
 pub(crate) use self::sample::Traffic;
 pub use self::sample::{GroupTopic, Lag, OwnerMetrics, QueueDepth, Resources, Sample};
+pub use self::shard_moves::ShardMoveMetrics;
 pub use self::transactions::{OpenTransactions, TransactionMetrics, UnfinishedTransactions};
 
 /// A snapshot of a shard's metrics. Fields are counters since startup unless marked otherwise.
@@ -136,6 +138,8 @@ pub struct ShardMetrics {
     pub mesh_parked: u64,
     /// Frames of the mesh for a partition that is not here, which is a bug.
     pub mesh_misrouted: u64,
+    /// Moves between shards.
+    pub shard_moves: ShardMoveMetrics,
     /// Gauge: partitions with a replica here.
     pub partitions: u64,
     /// Gauge: of these, serving as leader.

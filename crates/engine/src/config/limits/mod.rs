@@ -95,6 +95,8 @@ pub struct Limits {
     pub cluster: ClusterLimits,
     /// Features are not finalized, so that an upgrade can still be rolled back.
     pub hold_features: bool,
+    /// Whether replicas change their shard without an operator's request.
+    pub balances_shards: bool,
     /// Whether metrics have series per topic.
     pub per_topic_metrics: bool,
     /// The limit on the series of each lag and queue metric, and on those with a history.
@@ -198,6 +200,7 @@ impl Default for Limits {
             routing: RoutingLimits::default(),
             cluster: ClusterLimits::default(),
             hold_features: false,
+            balances_shards: true,
             per_topic_metrics: false,
             max_series: 1_000,
             sample_interval_ms: 5_000,
@@ -509,6 +512,8 @@ pub const CLOSE_FLUSH_MS: u32 = 5_000;
 pub const LAST_FRAMES_MS: u64 = 500;
 /// Partitions that a shard's impairments name individually.
 pub const NAMED_MAX: usize = 8;
+/// A shard whose thread takes this much CPU time gets no further connection from others, and sheds a busy partition.
+pub const SATURATED_PERCENT: u32 = 85;
 /// The version of the forwarding protocol.
 pub const FORWARD_VERSION: u32 = 1;
 /// Clients choose subscription ids below this, and gateways from here on.

@@ -94,6 +94,10 @@ impl Checkpointer {
         self.is_behind_base
     }
 
+    pub(super) fn forget_journals(&mut self) {
+        self.checkpoint.iter_mut().for_each(|pending| pending.after = Sequence(0));
+    }
+
     /// Whether a full flush is requested or in flight.
     pub(crate) fn is_flushing_all(&self) -> bool {
         self.full_flush.is_some()

@@ -86,6 +86,11 @@ impl Files {
         }
     }
 
+    pub(super) fn forget_journals(&mut self) {
+        self.checkpoints.forget_journals();
+        self.segments.forget_journals();
+    }
+
     /// The error that stalls the partition's file operations, if any.
     pub(crate) fn error(&self) -> Option<&DiskError> {
         self.background.error().or(self.discard_error.as_ref()).or(self.checkpoints.error())

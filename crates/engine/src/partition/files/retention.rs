@@ -31,6 +31,11 @@ pub(super) struct Queue<'a> {
 }
 
 impl SegmentLifecycle {
+    pub(super) fn forget_journals(&mut self) {
+        self.durable.forget_journals();
+        self.rolled.iter_mut().for_each(|(_, after)| *after = Sequence(0));
+    }
+
     /// Returns whether segments have expired.
     pub(super) fn retain(
         &mut self,

@@ -21,7 +21,7 @@ use crate::partition::Partition;
 use crate::recovery::set_aside::SetAside;
 use crate::recovery::{
     Leftover, RecoveredFiles, RecoveredPartition, RecoveredSuspect, Tag, UNLESS_OTHERS_HAVE_IT, files_do_not_go_with,
-    not_in_journal, segment_config,
+    not_in_journal, segment_config, shard_file,
 };
 use crate::runtime::{Env, FileOwner, Outbox, Raft};
 use crate::service::State;
@@ -36,13 +36,11 @@ impl Replicas {
     pub(crate) fn new(
         tail_bytes: u64,
         leftover: BTreeMap<PartitionId, Leftover>,
-        removed: BTreeSet<(GroupId, ReplicaId)>,
         suspect_groups: SuspectGroups,
         set_aside: SetAside,
     ) -> Self {
         Self {
             leftover,
-            removed,
             suspect_groups: Some(suspect_groups).filter(SuspectGroups::has_gap),
             set_aside,
             tail_share_bytes: tail_bytes,
@@ -73,6 +71,41 @@ impl Replicas {
         self.groups.insert(partition.replica.group, id);
         self.partitions.insert(id, partition);
         self.schedule.dirty.insert(id);
+    }
+
+    /// Gives up what the [census](crate::relocation) has assigned to other shards. Returns the groups of those replicas.
+    pub(crate) fn follow_census(
+        &mut self,
+        env: &Env,
+        outbox: &Outbox,
+        removed: Arc<BTreeSet<(GroupId, ReplicaId)>>,
+    ) -> Vec<(PartitionId, GroupId)> {
+        self.removed = removed;
+        self.leftover.retain(|id, _| outbox.is_local(*id));
+        let foreign = Vec::from_iter(self.partitions.keys().copied().filter(|id| !outbox.is_local(*id)));
+        foreign.into_iter().map(|id| (id, self.take_out(env, id).replica.group)).collect()
+    }
+
+    /// Hands a partition to another shard.
+    pub(crate) fn take_out(&mut self, env: &Env, id: PartitionId) -> Box<Partition> {
+        let partition = self.partitions.remove(&id).expect("only a partition of this shard leaves it");
+        self.groups.remove(&partition.replica.group);
+        self.schedule.set_due(id, None);
+        self.partitions_changed(env);
+        partition
+    }
+
+    /// Takes over another shard's partition, which may have missed views.
+    pub(crate) fn take_in(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, partition: Partition) {
+        let id = partition.id;
+        let is_deleted = env.view.is_deleted(partition.replica.group);
+        self.add(partition);
+        if is_deleted {
+            self.delete(env, outbox, raft, id);
+        } else if let Some(placed) = env.view.topic(id.topic).zip(env.view.assignment(id)) {
+            self.assign(env, outbox, raft, &env.view, placed, (env.view.begun_before, false));
+        }
+        self.partitions_changed(env);
     }
 
     /// Applies a view, visiting only the changed topics. After `has_drained`, the journals accept nothing more.
@@ -116,6 +149,10 @@ impl Replicas {
         // Directories that a crash left behind after a deletion. One without a tombstone is never touched.
         let orphans = self.leftover.extract_if(.., |id, _| view.deleted_topics().contains(id.topic.0));
         orphans.for_each(|(id, _)| remove_directory(outbox, id));
+        self.partitions_changed(env);
+    }
+
+    fn partitions_changed(&mut self, env: &Env) {
         self.sync_interval_ms =
             self.partitions.values().filter_map(|partition| partition.replica.durability.sync_interval_ms()).min();
         self.share_tail(env);
@@ -123,8 +160,10 @@ impl Replicas {
 
     /// Divides the memory for log tails evenly. Partitions above their share release the excess.
     pub(super) fn share_tail(&mut self, env: &Env) {
-        let floor = env.memory().floor(Pool::Logs) / u64::from(env.node.shards);
-        let share = env.node.limits.tail_bytes_per_shard.min(2 * floor) / self.partitions.len().max(1) as u64;
+        let on_shard = self.partitions.len().max(1);
+        let on_node = env.view.load(env.node.node).held.max(on_shard);
+        let share = (env.node.limits.tail_bytes_per_shard / on_shard as u64)
+            .min(2 * env.memory().floor(Pool::Logs) / on_node as u64);
         if share < self.tail_share_bytes {
             self.wake(|partition| partition.log.tail_bytes() > share);
         }
@@ -142,7 +181,7 @@ impl Replicas {
         (existed, has_drained): (ReplicaId, bool),
     ) {
         let (id, group) = (assignment.partition, assignment.group);
-        if shard_of(id, env.node.shards) != env.shard {
+        if outbox.locations.of(id) != env.shard {
             return;
         }
         self.fences.extend(assignment.recovery.map(|recovery| (group, recovery)));
@@ -251,10 +290,11 @@ impl Replicas {
         self.leftover.remove(&id);
         // For a suspect predecessor, the journals would keep every file.
         raft.host.remove(group);
-        let (segments, make) = Segments::create(segment_config(id, topic.config.segment_bytes));
+        let (segments, mut make) = Segments::create(segment_config(id, topic.config.segment_bytes));
+        make.extend((shard_of(id, env.node.shards) != env.shard).then(|| shard_file::write(&env.node, id, env.shard)));
         let mut partition = Partition::new(id, (group, replica), segments, State::default());
         partition.files.create_directory(env, outbox, raft, make);
-        let tag = Tag { partition: id, generation: assignment.generation }.encode();
+        let tag = Tag { partition: id, generation: assignment.generation, is_moving: false }.encode();
         // `place` selects the topic's journal before anything is written.
         let started = if assignment.replicas.len() == 1 && assignment.founders == [replica] {
             raft.host.bootstrap(group, replica, tag, JournalKind::Synced)
@@ -352,6 +392,9 @@ fn reopen(env: &Env, outbox: &mut Outbox, raft: &mut Raft, recovered: RecoveredP
         // The next start may succeed.
         Err(error @ ConsensusError::Poisoned) => partition.fail(env, outbox, raft, error.to_string()),
         Err(error) => partition.fail_permanently(env, outbox, raft, files_do_not_go_with(&error)),
+    }
+    if tag.is_moving {
+        raft.host.retag(ids.0, Tag { is_moving: false, ..tag }.encode(), &mut raft.journals);
     }
     partition
 }

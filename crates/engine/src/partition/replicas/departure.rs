@@ -73,8 +73,13 @@ impl Replicas {
         strays.for_each(|(id, _)| remove_directory(outbox, id));
         let suspects: Vec<GroupId> = raft.host.suspects().filter(|group| !self.groups.contains_key(group)).collect();
         if suspects.iter().any(|group| group.0 > 0) {
-            let moved = view.assignments().filter(|one| is_elsewhere(one) && suspects.contains(&one.group));
-            moved.for_each(|assignment| raft.host.remove(assignment.group));
+            for assignment in view.assignments().filter(|one| suspects.contains(&one.group)) {
+                if is_elsewhere(assignment) {
+                    raft.host.remove(assignment.group);
+                } else if outbox.locations.of(assignment.partition) != env.shard {
+                    raft.host.disown(assignment.group);
+                }
+            }
         }
     }
 

@@ -12,12 +12,13 @@ mod table;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use lockgate_catalog::movement::Recovery;
 use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::Event;
 use lockgate_storage::journal::{Sequence, SuspectGroups};
-use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
+use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, Term, proto};
 use rustc_hash::FxHashMap;
 
 use self::health::Health;
@@ -27,10 +28,9 @@ pub(crate) use self::lease::LeaseWatch;
 use self::schedule::Schedule;
 use self::table::Partitions;
 pub(crate) use self::usage::UsageMeter;
-use super::Partition;
 use super::snapshot_transfer::TransferScheduler;
-use crate::api::jobs::JobResult;
-use crate::api::mesh::AccessChanges;
+use super::{Completion, Partition};
+use crate::api::mesh::{AccessChanges, Message};
 use crate::api::{
     Closed, Departure, Departures, Fence, NO_LEADER_ADVICE, Origin, PartitionRequest, Reply, Resubscribe, SessionRef,
     StreamRequest,
@@ -41,7 +41,7 @@ use crate::log::readers::Inspection;
 use crate::recovery::Leftover;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::undescribed;
-use crate::runtime::{Env, Outbox, Raft};
+use crate::runtime::{Env, Movable, Outbox, Raft};
 use crate::service::stream::StreamService;
 
 /// See the module.
@@ -57,8 +57,8 @@ pub(crate) struct Replicas {
     /// Deleted or replaced replicas whose directories still exist, each with the journal record that has to be durable
     /// before they go.
     deleted: Vec<(PartitionId, Option<Sequence>)>,
-    /// Replicas that the previous process removed.
-    removed: BTreeSet<(GroupId, ReplicaId)>,
+    /// Replicas that the previous process removed, on any shard.
+    removed: Arc<BTreeSet<(GroupId, ReplicaId)>>,
     /// What the journal lost, until a view that is as recent as this node's last one shows which replicas are affected.
     suspect_groups: Option<SuspectGroups>,
     /// Replicas that have moved away, until their files are gone.
@@ -150,37 +150,32 @@ impl Replicas {
         self.detached.insert(session, departure);
     }
 
-    /// Ends the subscriptions that sessions of a shard have lost, and stops their fetches from waiting. A client that
+    /// Ends the subscriptions that sessions have lost, and stops their fetches from waiting. A client that
     /// asks again is authorized again.
-    pub(crate) fn access_changed(
-        &mut self,
-        env: &Env,
-        outbox: &mut Outbox,
-        raft: &Raft,
-        shard: ShardId,
-        changes: &AccessChanges,
-    ) {
-        for (&key, ended) in changes {
+    pub(crate) fn access_changed(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, changes: &AccessChanges) {
+        for (&session, ended) in changes {
             for &(id, subscription) in ended {
-                self.with(id, |partition| {
-                    partition.interrupt(env, outbox, (SessionRef { shard, key }, subscription), None)
-                });
+                self.with(id, |partition| partition.interrupt(env, outbox, (session, subscription), None));
             }
         }
-        self.partitions.for_each(|partition| partition.stop_waiting(env, outbox, shard, changes));
+        self.partitions.for_each(|partition| partition.stop_waiting(env, outbox, changes));
         self.wake(|partition| partition.has_work(raft));
     }
 
     /// Starts a round: ends what detached sessions had, and collects the partitions that are due. Thousands of
     /// sessions can break together and every partition has to be asked, so that is done once for all.
     pub(crate) fn collect(&mut self, env: &Env, outbox: &mut Outbox) {
+        self.end_detached(env, outbox);
+        self.schedule.collect_due(env.now.mono);
+    }
+
+    pub(crate) fn end_detached(&mut self, env: &Env, outbox: &mut Outbox) {
         let detached = std::mem::take(&mut self.detached);
         if !detached.is_empty() {
             outbox.metrics.partitions_maintained += self.partitions.len() as u64;
             self.partitions.for_each(|partition| partition.sessions_detached(env, outbox, &detached));
             self.wake(Partition::has_runnable_service);
         }
-        self.schedule.collect_due(env.now.mono);
     }
 
     /// Proposes the requests that arrived in this round.
@@ -262,9 +257,22 @@ impl Replicas {
         }
     }
 
-    pub(crate) fn job_done(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, mut result: JobResult) {
-        self.with(result.partition, |partition| partition.job_done(env, outbox, raft, &mut result));
-        result.value.into_iter().for_each(|unclaimed| outbox.discard(unclaimed));
+    /// Passes a result to its partition, on whichever shard that is now.
+    pub(crate) fn complete(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        id: PartitionId,
+        result: Completion,
+    ) {
+        if self.partitions.contains_key(&id) {
+            self.with(id, |partition| result.apply(env, outbox, raft, partition));
+        } else if outbox.is_local(id) || env.view.deleted_topics().contains(id.topic.0) {
+            result.discard(outbox);
+        } else {
+            outbox.send_to(Movable::Partition(id), Message::Completed(id, Box::new(result)));
+        }
     }
 
     /// Whether a follower has to apply its entries, or to free disk space, before it takes more.
@@ -344,7 +352,9 @@ impl Replicas {
 
     /// A finished journal write has put an entry's batches there.
     pub(crate) fn journaled(&mut self, env: &Env, group: GroupId, entry: JournaledEntry) {
-        if let Some(partition) = self.groups.get(&group).and_then(|id| self.partitions.get_mut(id)) {
+        if let Some(partition) = self.groups.get(&group).and_then(|id| self.partitions.get_mut(id))
+            && !partition.replica.durability.is_moving
+        {
             partition.log.note_journaled(env, entry);
         }
     }

@@ -115,7 +115,15 @@ impl SetAside {
         let what = if id == CATALOG { "catalog".to_owned() } else { id.to_string() };
         // The time keeps names unique, also on a disk that was itself rolled back.
         let (found_ms, topic_id, partition) = (env.now.wall.0, id.topic.0, id.partition);
-        Report { name: format!("{what}.{found_ms}"), topic_id, partition, found_ms, reason, ..Report::default() }
+        Report {
+            name: format!("{what}.{found_ms}"),
+            topic_id,
+            partition,
+            found_ms,
+            reason,
+            shard: Some(env.shard.0.into()),
+            ..Report::default()
+        }
     }
 
     /// Peers' pings cause rounds often enough that a retry needs no deadline.

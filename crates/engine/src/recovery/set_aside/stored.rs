@@ -8,11 +8,11 @@ use lockgate_catalog::view::CATALOG;
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{Disk, DiskResult, FileOp, Path};
 use lockgate_storage::segment::{StoredBatch, inspect};
-use lockgate_wire::{Offset, PartitionId, TopicId, WallMs};
+use lockgate_wire::{Offset, PartitionId, ShardId, TopicId, WallMs};
 use prost::Message;
 
 use super::rebuilt::{Presence, Rebuilt};
-use crate::config::partition_directory;
+use crate::config::{NodeConfig, partition_directory};
 use crate::service::State;
 
 /// The directory, below the data directory.
@@ -46,6 +46,8 @@ pub struct Report {
     /// What showed the contradiction.
     #[prost(string, tag = "10")]
     pub reason: String,
+    #[prost(uint32, optional, tag = "11")]
+    pub(super) shard: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -74,6 +76,11 @@ impl From<StoredBatch> for TailBatch {
 }
 
 impl Report {
+    /// The shard that has had the replica, if that is recorded.
+    pub(crate) fn last_shard(&self, node: &NodeConfig) -> Option<ShardId> {
+        self.shard.map(|shard| ShardId(shard as u16 % node.shards))
+    }
+
     /// The partition.
     pub fn id(&self) -> PartitionId {
         PartitionId { topic: TopicId(self.topic_id), partition: self.partition }
@@ -194,11 +201,11 @@ pub fn list(disk: &dyn Disk) -> DiskResult<Vec<Report>> {
 }
 
 /// Finishes interrupted moves of a shard's replicas, and returns that shard's reports.
-pub(crate) fn recover(disk: &dyn Disk, is_own: impl Fn(PartitionId) -> bool) -> DiskResult<Vec<Report>> {
-    for report in reports(disk, PENDING)?.iter().filter(|report| is_own(report.id())) {
+pub(crate) fn recover(disk: &dyn Disk, is_own: impl Fn(&Report) -> bool) -> DiskResult<Vec<Report>> {
+    for report in reports(disk, PENDING)?.iter().filter(|report| is_own(report)) {
         report.completion().try_for_each(|op| op.execute(disk).map(drop))?;
     }
-    Ok(list(disk)?.into_iter().filter(|report| is_own(report.id())).collect())
+    Ok(list(disk)?.into_iter().filter(is_own).collect())
 }
 
 fn reports(disk: &dyn Disk, file: &str) -> DiskResult<Vec<Report>> {

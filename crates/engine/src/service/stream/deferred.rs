@@ -26,6 +26,10 @@ pub(super) enum Effect {
 }
 
 impl Deferred {
+    pub(super) fn forget_journals(&mut self) {
+        self.0.iter_mut().for_each(|(after, _)| *after = Sequence(0));
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -48,6 +48,10 @@ pub(crate) struct StreamService {
 }
 
 impl StreamService {
+    pub(crate) fn forget_journals(&mut self) {
+        self.deferred.forget_journals();
+    }
+
     pub(crate) fn new(state: &State) -> Self {
         Self { fencing: Fencing::after(state.stream.fence), ..Self::default() }
     }

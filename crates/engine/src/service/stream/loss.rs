@@ -38,6 +38,20 @@ pub(crate) struct LossMarker {
 }
 
 impl LossMarker {
+    /// Whether the log has what recovery has found.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.found == Found::default() || self.logged_boot.is_some()
+    }
+
+    /// Writes to another shard's buffered journal, whose unclean end from an earlier crash would look like a loss.
+    pub(crate) fn repeat_boot(&mut self, cx: &mut StreamContext<'_>) {
+        let is_logged = self.logged_boot.unwrap_or(cx.state.stream.boot) == cx.env.node.boot;
+        if is_logged && cx.replica.is_serving() && cx.replica.journal() == JournalKind::Buffered {
+            self.found.is_cut_off = true;
+            self.record(cx);
+        }
+    }
+
     /// Logs recovery's findings, and the boot in which records are acknowledged before they are synced. This precedes
     /// all records that this leader accepts.
     pub(crate) fn record(&mut self, cx: &mut StreamContext<'_>) {

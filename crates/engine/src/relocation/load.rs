@@ -1,0 +1,51 @@
+//! A shard's load in one period, and the partitions behind it.
+
+use std::cmp::Reverse;
+
+use lockgate_wire::{PartitionId, proto};
+
+use crate::partition::replicas::Replicas;
+use crate::runtime::Env;
+
+/// The partitions that are candidates for a move.
+const BUSIEST_MAX: usize = 4;
+
+/// See the module.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Load {
+    /// The CPU time of the shard's thread.
+    pub(super) busy_percent: u32,
+    /// Each with its percentage of the work of all partitions, the highest first.
+    pub(super) busiest: Vec<(PartitionId, u32)>,
+}
+
+impl Load {
+    /// Ends a period.
+    pub(crate) fn measure(replicas: &mut Replicas, busy_percent: u32) -> Self {
+        let mut active = Vec::new();
+        replicas
+            .partitions
+            .for_each(|one| active.extend((one.work > 0).then(|| (one.id, std::mem::take(&mut one.work)))));
+        let total: u64 = active.iter().map(|(_, work)| work).sum();
+        active.sort_by_key(|(_, work)| Reverse(*work));
+        let busiest = active.iter().take(BUSIEST_MAX).map(|(id, work)| (*id, (100 * work / total) as u32)).collect();
+        Self { busy_percent: busy_percent.min(100), busiest }
+    }
+
+    pub(crate) fn describe(&self, env: &Env, replicas: &Replicas, connections: u32) -> proto::ShardLoad {
+        let named =
+            |(id, percent): &(PartitionId, u32)| Some((env.view.topic(id.topic)?.name.clone(), id.partition, *percent));
+        let (busiest_topic, busiest_partition, busiest_percent) =
+            self.busiest.iter().find_map(named).unwrap_or_default();
+        proto::ShardLoad {
+            shard: env.shard.0.into(),
+            busy_percent: self.busy_percent,
+            replicas: replicas.partitions.len() as u32,
+            leaders: replicas.led().count() as u32,
+            connections,
+            busiest_topic,
+            busiest_partition,
+            busiest_percent,
+        }
+    }
+}
