@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::driver::{EventFd, Signal, Wake};
 use crate::net::Listener;
+use crate::shard_loop::{LocalRoute, MovingConnection};
 
 #[derive(Debug)]
 pub(crate) enum Message {
@@ -25,10 +26,9 @@ pub(crate) enum Message {
         stream: TcpStream,
         peer: Arc<str>,
         listener: Arc<Listener>,
-        /// It comes from another shard.
-        was_moved: bool,
     },
-    Local(ConnectionId, LocalEvent),
+    Moved(Box<MovingConnection>),
+    Local(Arc<LocalRoute>, LocalEvent),
     /// A client's connection was rejected for this reason.
     Rejected(String),
     /// See [`lockgate_engine::Input::Sample`].

@@ -8,10 +8,11 @@
 mod translator;
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use lockgate_engine::{Input, Output, Shard};
-use lockgate_resp::End;
+use lockgate_resp::{Directory, End};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, MonoTime, Now, OutFrame};
 use rustc_hash::FxHashMap;
@@ -54,6 +55,9 @@ struct Translated {
     deadline: Option<MonoTime>,
 }
 
+/// A translator between two shards. It shares nothing with its old one.
+pub struct MovingTranslator(Translated);
+
 /// The translated connections of one shard.
 #[derive(Default)]
 pub struct Translators {
@@ -76,9 +80,29 @@ impl Translators {
 
     /// Drops the translator of a closed connection.
     pub fn closed(&mut self, id: ConnectionId) {
-        if let Some(at) = self.connections.remove(&id).and_then(|one| one.deadline) {
+        self.remove(id);
+    }
+
+    fn remove(&mut self, id: ConnectionId) -> Option<Translated> {
+        let mut one = self.connections.remove(&id)?;
+        if let Some(at) = one.deadline.take() {
             self.deadlines.remove(&(at, id));
         }
+        Some(one)
+    }
+
+    /// Takes out the translator, if any, of a connection that changes its shard.
+    pub fn release(&mut self, id: ConnectionId) -> Option<MovingTranslator> {
+        let mut one = self.remove(id)?;
+        one.connection.set_directory(Rc::default());
+        Some(MovingTranslator(one))
+    }
+
+    /// Takes over another shard's translator.
+    pub fn adopt(&mut self, id: ConnectionId, MovingTranslator(mut one): MovingTranslator, directory: Rc<Directory>) {
+        one.connection.set_directory(directory);
+        self.connections.insert(id, one);
+        self.due.insert(id);
     }
 
     /// `None`: it is not translated.

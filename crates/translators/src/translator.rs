@@ -1,15 +1,21 @@
 //! The interface between a shard and a protocol frontend.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use lockgate_engine::{Input, Shard};
 use lockgate_kafka::ToEngine;
-use lockgate_resp::End;
+use lockgate_resp::{Directory, End};
 use lockgate_wire::typed::{Outcome, Push};
 use lockgate_wire::{ConnectionId, MonoTime, Now, OutFrame};
 
 /// Turns one connection's bytes into typed requests, and their outcomes into bytes. After every event, the shard polls
 /// it and takes its output.
+///
+/// It moves between threads as a whole. Apart from its directory, it must share only thread-safe state.
 pub trait Translator {
+    /// Lists it among another shard's Redis clients.
+    fn set_directory(&mut self, _directory: Rc<Directory>) {}
     /// Whether it accepts more bytes.
     fn may_read(&self) -> bool;
     /// The largest request that the driver may read for it.
@@ -137,6 +143,10 @@ impl Translator for lockgate_kafka::Connection {
 
 impl Translator for lockgate_resp::Connection {
     delegate!();
+
+    fn set_directory(&mut self, directory: Rc<Directory>) {
+        Self::set_directory(self, directory);
+    }
 
     fn read_directly(&mut self, shard: &mut Shard, now: Now, connection: ConnectionId) {
         if let Some(partition) = self.direct_partition() {

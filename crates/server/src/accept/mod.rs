@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use lockgate_wire::ConnectionId;
+use lockgate_wire::{ConnectionId, ShardId};
 use mio::{Events, Interest, Poll, Token};
 
 use self::local_connection::LocalConnection;
@@ -23,6 +23,7 @@ use self::proxy::{Headers, Outcome, is_proxy};
 use crate::inbox::{InboxSender, LocalEvent, Message};
 use crate::net::{ACCEPT_BACKOFF, Listener, LogThrottle};
 use crate::peers::peer_connections_max;
+use crate::shard_loop::LocalRoute;
 use crate::status::NodeStatus;
 
 /// The retry interval when all inboxes are full.
@@ -73,14 +74,8 @@ impl Admission {
 
     /// Assigns a connection to the least loaded eligible shard. At a limit, closes it and returns `false`.
     pub(crate) fn admit(&self, stream: TcpStream, peer: SocketAddr, listener: &Arc<Listener>) -> bool {
-        self.assign(peer, |connection, peer| Message::Accepted {
-            connection,
-            stream,
-            peer,
-            listener: listener.clone(),
-            was_moved: false,
-        })
-        .is_some()
+        self.assign(peer, |connection, peer| Message::Accepted { connection, stream, peer, listener: listener.clone() })
+            .is_some()
     }
 
     /// Opens an in-process session, which counts as a connection.
@@ -90,22 +85,22 @@ impl Admission {
     ) -> io::Result<LocalConnection> {
         let liveness = Arc::new(());
         let weak = Arc::downgrade(&liveness);
+        let mut route = None;
         let assigned = self.assign(address, |id, peer| {
-            Message::Local(id, LocalEvent::Opened { peer, certificate, listener, liveness })
+            let route = route.insert(Arc::new(LocalRoute::new(id))).clone();
+            Message::Local(route, LocalEvent::Opened { peer, certificate, listener, liveness })
         });
-        let (shard, id) = assigned.ok_or_else(|| io::Error::other("the node accepts no more connections"))?;
-        Ok(LocalConnection { id, inbox: self.inboxes[shard].clone(), liveness: weak })
+        let (shard, route) =
+            assigned.zip(route).ok_or_else(|| io::Error::other("the node accepts no more connections"))?;
+        route.arrived(ShardId(shard as u16));
+        Ok(LocalConnection { route, inboxes: self.inboxes.clone(), liveness: weak })
     }
 
-    /// Returns the shard that was given the connection, and the connection's id.
-    fn assign(
-        &self,
-        peer: SocketAddr,
-        message: impl FnOnce(ConnectionId, Arc<str>) -> Message,
-    ) -> Option<(usize, ConnectionId)> {
+    /// Returns the shard that was given the connection.
+    fn assign(&self, peer: SocketAddr, message: impl FnOnce(ConnectionId, Arc<str>) -> Message) -> Option<usize> {
         let shard = self.reserve().inspect_err(|why| self.reject(peer, why)).ok()?;
         let connection = self.status.next_connection();
-        Some((self.deliver(shard, message(connection, peer.to_string().into()))?, connection))
+        self.deliver(shard, message(connection, peer.to_string().into()))
     }
 
     fn load(&self, shard: usize) -> &AtomicUsize {

@@ -451,6 +451,7 @@ impl Config {
                     moves_paused: values.word("placement.moves") == "paused",
                     replace_after_ms: values.number("placement.replace_after"),
                 },
+                balances_shards: values.word("shards.balancing") == "auto",
                 per_topic_metrics: values.word("metrics.per_topic") == "on",
                 max_series: values.number("metrics.max_series") as u32,
                 sample_interval_ms: values.number("metrics.sample_interval"),

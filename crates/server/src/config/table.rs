@@ -338,7 +338,13 @@ pub const SETTINGS: &[Setting] = &[
         "shards.skip_zero_for_clients",
         Kind::Plain(Plain::Choice(&["off", "on"])),
         "off",
-        "Whether new client connections avoid shard 0, which also hosts the catalog, if there are other shards.",
+        "Whether client connections avoid shard 0, which also hosts the catalog; they then do not follow their traffic.",
+    ),
+    setting(
+        "shards.balancing",
+        Kind::Plain(Plain::Choice(&["auto", "manual"])),
+        "auto",
+        "Whether new and busy partitions move to other shards automatically, or only on lockgate node rebalance.",
     ),
     setting(
         "mesh.inbox_capacity",

@@ -54,7 +54,7 @@ pub struct Identity {
     pub incarnation: u64,
     /// Whether its logs may refer to shared files.
     pub has_shared_files: bool,
-    /// Whether its journals may have express files.
+    /// Whether its journals may have express files, or its partitions shard files.
     pub has_express_files: bool,
     /// A random nonce for each recent start, newest first. A node started from a copy of the directory has different
     /// ones.
@@ -294,16 +294,17 @@ pub(super) fn note_sharing(disk: &dyn Disk) -> DiskResult<()> {
     update(disk, |identity| Identity { has_shared_files: true, ..identity })
 }
 
-/// The same for express files.
+/// The same for express files, or shard files.
 pub(crate) fn note_express_files(disk: &dyn Disk) -> DiskResult<()> {
     update(disk, |identity| Identity { has_express_files: true, ..identity })
 }
 
 fn update(disk: &dyn Disk, change: fn(Identity) -> Identity) -> DiskResult<()> {
-    // The file workers of all shards get here, each at most a few times.
+    // The file workers of all shards get here, but rarely.
     static UPDATING: Mutex<()> = Mutex::new(());
     let _updating = UPDATING.lock().unwrap_or_else(PoisonError::into_inner);
     let noted = Identity::read(disk).and_then(|identity| match identity {
+        Some(identity) if change(identity.clone()) == identity => Ok(()),
         Some(identity) => change(identity).write(disk),
         None => Err(IdentityError::Damaged("it is missing".into())),
     });

@@ -56,8 +56,6 @@ pub(crate) struct Connections<S> {
     is_report_urgent: bool,
     /// Closed connections not yet reported to the handler.
     ended: Vec<ConnectionId>,
-    /// Unread sockets that the handler takes over.
-    released: Vec<(ConnectionId, S)>,
     /// When closes must be enforced.
     deadlines: BTreeSet<(MonoTime, ConnectionId)>,
     /// When to check connections with a partial frame for a stall ([`Connection::stall_check_at`]).
@@ -70,6 +68,13 @@ pub(crate) struct Connections<S> {
     shared: Vec<u8>,
     cut_off: u64,
     transports: Transports,
+}
+
+/// A connection between two shards, with its buffers and its TLS session.
+pub(crate) struct MovingSocket<S = mio::net::TcpStream> {
+    connection: Connection<S>,
+    /// Bytes sent but not yet reported.
+    written: usize,
 }
 
 /// A socket's new readiness since the last event.
@@ -92,7 +97,6 @@ impl<S: Socket> Connections<S> {
             written: Vec::new(),
             is_report_urgent: false,
             ended: Vec::new(),
-            released: Vec::new(),
             deadlines: BTreeSet::new(),
             stall_checks: BTreeSet::new(),
             starved: Starved::default(),
@@ -108,6 +112,29 @@ impl<S: Socket> Connections<S> {
         let connection = Connection::new(socket, listener).map_err(io::Error::other)?;
         self.connections.insert(id, connection);
         Ok(())
+    }
+
+    pub(super) fn is_open(&self, id: ConnectionId) -> bool {
+        self.connections.get(&id).is_some_and(|connection| connection.state == State::Open)
+    }
+
+    /// Takes out an open connection, without an event for the handler.
+    pub(super) fn release(&mut self, id: ConnectionId) -> MovingSocket<S> {
+        let mut connection = self.connections.remove(&id).expect("only an open connection moves");
+        if let Some(at) = connection.stall_check_at.take() {
+            self.stall_checks.remove(&(at, id));
+        }
+        (connection.in_read_queue, connection.in_write_queue) = (false, false);
+        let written = self.written.extract_if(.., |(other, _)| *other == id).map(|(_, bytes)| bytes).sum();
+        MovingSocket { connection, written }
+    }
+
+    pub(super) fn adopt(&mut self, id: ConnectionId, MovingSocket { connection, written }: MovingSocket<S>) -> &mut S {
+        self.connections.insert(id, connection);
+        self.wrote(id, written);
+        self.queue_read(id);
+        self.queue_write(id);
+        self.socket(id).expect("it was just added")
     }
 
     pub(super) fn socket(&mut self, id: ConnectionId) -> Option<&mut S> {
@@ -139,10 +166,6 @@ impl<S: Socket> Connections<S> {
     pub(super) fn take_written(&mut self) -> Vec<(ConnectionId, usize)> {
         self.is_report_urgent = false;
         std::mem::take(&mut self.written)
-    }
-
-    pub(super) fn take_released(&mut self) -> Vec<(ConnectionId, S)> {
-        std::mem::take(&mut self.released)
     }
 
     /// True when there is work that no event will announce.
@@ -337,7 +360,7 @@ impl<S: Socket> Connections<S> {
             self.submit_io(id, &mut submit);
         }
         for id in self.starved.take_due(now) {
-            if self.connections.get(&id).is_some_and(|connection| connection.state == State::Open) {
+            if self.is_open(id) {
                 handler.progressed(id);
                 self.queue_read(id);
             }
@@ -364,11 +387,6 @@ impl<S: Socket> Connections<S> {
     fn receive_next(&mut self, id: ConnectionId, now: MonoTime, handler: &mut dyn Handler) -> usize {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.in_read_queue = false;
-            if connection.is_unread() && handler.takes_resp(id) && connection.transport.socket.peek_byte() == Some(b'*')
-            {
-                self.released.extend(self.connections.remove(&id).map(|connection| (id, connection.transport.socket)));
-                return 0;
-            }
         }
         let (bytes, again) = self.receive_from(id, now, handler);
         if again {

@@ -10,7 +10,7 @@ use lockgate_wire::ConnectionId;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 
-use super::connections::{Connections, Ready};
+use super::connections::{Connections, MovingSocket, Ready};
 use super::sockets::{Kernel, SocketDriver};
 use super::{EventFd, Wake};
 
@@ -36,8 +36,15 @@ impl EpollDriver {
     }
 }
 
+impl Epoll {
+    fn register(&self, id: ConnectionId, socket: &mut mio::net::TcpStream) -> io::Result<()> {
+        self.poll.registry().register(socket, Token(id.0 as usize), Interest::READABLE | Interest::WRITABLE)
+    }
+}
+
 impl Kernel for Epoll {
     type Socket = mio::net::TcpStream;
+    const MOVES_SOCKETS: bool = true;
 
     fn wake_handle(&self) -> Arc<Wake> {
         self.wake.clone()
@@ -46,13 +53,21 @@ impl Kernel for Epoll {
     fn open(&mut self, id: ConnectionId, stream: TcpStream) -> io::Result<Self::Socket> {
         stream.set_nonblocking(true)?;
         let mut stream = mio::net::TcpStream::from_std(stream);
-        self.poll.registry().register(&mut stream, Token(id.0 as usize), Interest::READABLE | Interest::WRITABLE)?;
+        self.register(id, &mut stream)?;
         Ok(stream)
     }
 
-    fn release(&mut self, mut socket: Self::Socket) -> io::Result<TcpStream> {
-        self.poll.registry().deregister(&mut socket)?;
-        Ok(socket.into())
+    fn release(&mut self, id: ConnectionId, connections: &mut Connections<Self::Socket>) -> MovingSocket {
+        let socket = connections.socket(id).expect("only an open connection moves");
+        self.poll.registry().deregister(socket).expect("an open socket is registered");
+        connections.release(id)
+    }
+
+    fn adopt(&mut self, id: ConnectionId, socket: MovingSocket, connections: &mut Connections<Self::Socket>) {
+        if let Err(error) = self.register(id, connections.adopt(id, socket)) {
+            tracing::warn!("cannot register a connection from another shard: {error}");
+            connections.remove(id);
+        }
     }
 
     fn wait(&mut self, timeout: Option<Duration>, connections: &mut Connections<Self::Socket>) -> io::Result<()> {

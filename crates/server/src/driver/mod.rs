@@ -33,6 +33,7 @@ use lockgate_wire::{ConnectionId, Frame, MonoTime, OutFrame};
 
 use crate::config::Protocol;
 use crate::net::Listener;
+pub(crate) use connections::MovingSocket;
 use handshake::Transports;
 pub(crate) use wake::{EventFd, Signal, Wake};
 
@@ -55,12 +56,6 @@ pub(crate) trait Handler {
     fn memory(&self) -> Option<&lockgate_engine::MemoryPools> {
         None
     }
-    /// Whether the handler wants this unread connection's socket if it starts with a RESP command.
-    fn takes_resp(&self, _connection: ConnectionId) -> bool {
-        false
-    }
-    /// That socket, still unread. [`Handler::closed`] follows.
-    fn released(&mut self, _connection: ConnectionId, _stream: TcpStream) {}
     /// The client has a verified certificate with these names. Precedes its first frame.
     fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>);
     /// A complete Kafka request without its length prefix, or any bytes of RESP or HTTP. From now on, output to this
@@ -92,6 +87,18 @@ pub(crate) trait Driver {
     fn wake_handle(&self) -> Arc<Wake>;
     /// Takes ownership of a connection from this listener. On an error, the socket is closed and the id stays unknown.
     fn open(&mut self, connection: ConnectionId, stream: TcpStream, listener: Arc<Listener>) -> io::Result<()>;
+    /// Whether the connection is open, and can move to another shard's driver.
+    fn can_release(&self, _connection: ConnectionId) -> bool {
+        false
+    }
+    /// Takes out such a connection.
+    fn release(&mut self, _connection: ConnectionId) -> MovingSocket {
+        unreachable!("its connections do not move")
+    }
+    /// Takes over a released connection. If that fails, [`Handler::closed`] follows.
+    fn adopt(&mut self, _connection: ConnectionId, _socket: MovingSocket) {
+        unreachable!("all shards have the same driver")
+    }
     /// Queues a frame.
     fn send(&mut self, connection: ConnectionId, frame: OutFrame);
     /// Resumes reading from a connection that the handler had paused.

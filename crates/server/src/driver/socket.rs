@@ -33,11 +33,6 @@ pub(crate) trait Socket: io::Read + io::Write + Sized {
     /// Reads into the vector's spare capacity.
     fn read_into(&mut self, into: &mut Vec<u8>) -> io::Result<Read>;
 
-    /// The next byte, if one has arrived and the socket can be released with it unread.
-    fn peek_byte(&self) -> Option<u8> {
-        None
-    }
-
     /// Takes all received bytes without copying, if the socket has already buffered them.
     fn take_received(&mut self) -> Option<BytesMut> {
         None
@@ -67,11 +62,6 @@ pub(crate) trait Socket: io::Read + io::Write + Sized {
 }
 
 impl Socket for TcpStream {
-    fn peek_byte(&self) -> Option<u8> {
-        let mut byte = [0];
-        (self.peek(&mut byte).ok()? == 1).then_some(byte[0])
-    }
-
     fn read_into(&mut self, into: &mut Vec<u8>) -> io::Result<Read> {
         let spare = into.capacity() - into.len();
         loop {

@@ -10,21 +10,28 @@ use lockgate_wire::{ConnectionId, MonoTime, OutFrame};
 use super::connections::Connections;
 use super::handshake::Transports;
 use super::socket::Socket;
-use super::{Driver, Handler, Wake};
+use super::{Driver, Handler, MovingSocket, Wake};
 use crate::net::Listener;
 
 /// A kernel interface for socket I/O.
 pub(crate) trait Kernel {
     type Socket: Socket;
+    /// Its sockets have no operations in flight between rounds, and so can change their shard.
+    const MOVES_SOCKETS: bool = false;
 
     fn wake_handle(&self) -> Arc<Wake>;
 
     /// Takes ownership of a connection's socket.
     fn open(&mut self, id: ConnectionId, stream: TcpStream) -> io::Result<Self::Socket>;
 
-    /// Undoes [`Kernel::open`]. Needed only if its sockets support [`Socket::peek_byte`].
-    fn release(&mut self, _socket: Self::Socket) -> io::Result<TcpStream> {
-        Err(io::ErrorKind::Unsupported.into())
+    /// See [`Driver::release`].
+    fn release(&mut self, _id: ConnectionId, _connections: &mut Connections<Self::Socket>) -> MovingSocket {
+        unreachable!("its sockets do not move")
+    }
+
+    /// See [`Driver::adopt`].
+    fn adopt(&mut self, _id: ConnectionId, _socket: MovingSocket, _connections: &mut Connections<Self::Socket>) {
+        unreachable!("its sockets do not move")
     }
 
     /// Waits for events, and passes them to the connections.
@@ -62,6 +69,18 @@ impl<K: Kernel> Driver for SocketDriver<K> {
         self.connections.add(id, socket, listener)
     }
 
+    fn can_release(&self, id: ConnectionId) -> bool {
+        K::MOVES_SOCKETS && self.connections.is_open(id)
+    }
+
+    fn release(&mut self, id: ConnectionId) -> MovingSocket {
+        self.kernel.release(id, &mut self.connections)
+    }
+
+    fn adopt(&mut self, id: ConnectionId, socket: MovingSocket) {
+        self.kernel.adopt(id, socket, &mut self.connections);
+    }
+
     fn send(&mut self, id: ConnectionId, frame: OutFrame) {
         self.connections.send(id, frame);
     }
@@ -97,13 +116,6 @@ impl<K: Kernel> Driver for SocketDriver<K> {
 
     fn receive(&mut self, now: MonoTime, handler: &mut dyn Handler) {
         self.connections.receive(now, handler, |id, socket| self.kernel.submit_io(id, socket));
-        for (id, socket) in self.connections.take_released() {
-            match self.kernel.release(socket) {
-                Ok(stream) => handler.released(id, stream),
-                Err(error) => tracing::warn!("cannot move a connection to another shard: {error}"),
-            }
-            handler.closed(id);
-        }
     }
 
     fn next_deadline(&self) -> Option<MonoTime> {

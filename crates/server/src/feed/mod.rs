@@ -84,6 +84,7 @@ pub fn run(config: &Config, directory: &Path, feed: Feed) -> Result<FeedResult, 
     let stream = placeholder_stream().map_err(thread)?;
     let (ready_sender, ready) = bounded(1);
     let setup = ShardSetup {
+        moves_connections: false,
         id: ShardId(0),
         placement: config.placement.clone(),
         node: Arc::new(config.for_node(&data.identity, data.resume_key.clone())),
@@ -109,7 +110,6 @@ pub fn run(config: &Config, directory: &Path, feed: Feed) -> Result<FeedResult, 
     let mut fed = None;
     if ready.recv().is_ok() {
         inboxes[0].send(Message::Accepted {
-            was_moved: false,
             connection: ConnectionId(1),
             stream,
             peer: "fed".into(),

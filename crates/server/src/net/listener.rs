@@ -31,8 +31,6 @@ pub(crate) struct Listener {
     /// Shared by all listeners.
     pub(crate) kafka_memory: Arc<lockgate_kafka::RequestMemory>,
     pub(crate) resp_topic: Arc<str>,
-    /// Its connections may change their shard.
-    pub(crate) moves_connections: bool,
     /// Its connections are QUIC streams, which are already encrypted.
     pub(crate) over_quic: bool,
     /// For the streams of one QUIC connection: the names in its client certificate.

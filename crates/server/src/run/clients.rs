@@ -110,7 +110,6 @@ impl Node {
                 kafka: config.kafka,
                 kafka_memory: kafka_memory.clone(),
                 resp_topic: config.resp_topic.as_str().into(),
-                moves_connections: !config.skip_zero_for_clients,
                 ..Listener::default()
             };
             let socket = bound.listen().map_err(|error| Failure::of("listener", format!("{address}: {error}")))?;

@@ -101,6 +101,7 @@ impl Node {
             let on_removed = Box::new(move |reason| drop(sender.send(Event::Removed(reason))));
             let setup = ShardSetup {
                 id,
+                moves_connections: !config.skip_zero_for_clients,
                 placement: config.placement.clone(),
                 node: node.clone(),
                 disk: self.data.disk.clone(),

@@ -24,7 +24,7 @@ impl<D: Driver> ShardLoop<D> {
         }
     }
 
-    fn dispatch_outputs_once(&mut self, now: MonoTime) {
+    pub(super) fn dispatch_outputs_once(&mut self, now: MonoTime) {
         let mut outputs = std::mem::take(&mut self.out);
         for output in outputs.drain(..) {
             match output {

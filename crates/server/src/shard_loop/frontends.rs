@@ -28,6 +28,11 @@ thread_local! {
     static DIRECTORY: Rc<Directory> = Rc::new(Directory::new(CLIENT_STATS.clone(), MonoTime(START.as_nanos() as u64)));
 }
 
+/// The calling shard's Redis clients.
+pub(super) fn directory() -> Rc<Directory> {
+    DIRECTORY.with(Rc::clone)
+}
+
 /// A cache's Redis clients on the calling shard.
 pub(super) fn redis_clients(cache: &str, limit: usize, now: MonoTime) -> Vec<String> {
     DIRECTORY.with(|directory| directory.list(cache, limit, now))
@@ -62,7 +67,7 @@ impl Candidate {
             let connection = lockgate_resp::Connection::new(environment, now)
                 .with_addresses(peer.to_string(), local.map(|local| local.to_string()).unwrap_or_default())
                 .with_microclock(MICROCLOCK.clone())
-                .with_directory(DIRECTORY.with(Rc::clone))
+                .with_directory(directory())
                 .with_fanout(FANOUT.clone())
                 .with_errors(status.redis_errors.clone(), |line| tracing::warn!("{line}"));
             return Some(Box::new(connection));

@@ -1,6 +1,5 @@
 //! Passes the driver's events to the engine.
 
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,7 +10,6 @@ use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, Now, ShardId};
 use rustc_hash::FxHashMap;
 
-use super::cache_affinity::CacheAffinity;
 use super::frontends::Candidate;
 use super::http_relays::HttpRelays;
 use super::peers::Peers;
@@ -30,7 +28,6 @@ pub(super) struct EngineHandler<'a> {
     pub(super) status: &'a Arc<NodeStatus>,
     pub(super) peers: &'a mut Peers,
     pub(super) candidates: &'a mut FxHashMap<ConnectionId, Candidate>,
-    pub(super) affinity: &'a mut CacheAffinity,
     pub(super) node: &'a NodeConfig,
     pub(super) translators: &'a mut Translators,
     pub(super) http: &'a mut HttpRelays,
@@ -78,15 +75,6 @@ impl Handler for EngineHandler<'_> {
     fn memory(&self) -> Option<&MemoryPools> {
         Some(&self.node.limits.memory)
     }
-    fn takes_resp(&self, connection: ConnectionId) -> bool {
-        let settings = self.status.settings.load();
-        let limit = settings.as_deref().unwrap_or(self.node).limits.connections_per_shard;
-        self.affinity.would_move(connection, self.status, limit)
-    }
-    fn released(&mut self, connection: ConnectionId, stream: TcpStream) {
-        let candidate = self.candidates.remove(&connection).expect("an unread connection has no protocol yet");
-        self.affinity.released(connection, stream, candidate, self.status);
-    }
     fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>) {
         self.candidates.entry(connection).and_modify(|candidate| candidate.certificate = Some(names.clone()));
         self.handle(Input::ClientCertificate { connection, names });
@@ -133,7 +121,6 @@ impl Handler for EngineHandler<'_> {
         }
     }
     fn closed(&mut self, connection: ConnectionId) {
-        self.affinity.closed(connection);
         self.http.closed(connection);
         self.candidates.remove(&connection);
         self.translators.closed(connection);

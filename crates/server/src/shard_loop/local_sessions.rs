@@ -10,20 +10,34 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, Now, ShardId, proto};
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot::Sender;
 
+use super::LocalRoute;
 use crate::inbox::LocalEvent;
 use crate::status::NodeStatus;
 
 /// Requests that wait while the engine admits none of their session's. A handler sends at most one per partition.
 const MAX_QUEUED: usize = 4096;
 
-#[derive(Default)]
-struct Session {
+pub(super) struct Session {
+    route: Arc<LocalRoute>,
     /// Dropping it tells the caller that the session has ended.
     _liveness: Arc<()>,
     queued: VecDeque<(Request, Sender<Outcome>)>,
     in_flight: FxHashMap<u64, Sender<Outcome>>,
     last_request_id: u64,
     is_closing: bool,
+}
+
+impl Session {
+    fn new(route: Arc<LocalRoute>, liveness: Arc<()>) -> Self {
+        Self {
+            route,
+            _liveness: liveness,
+            queued: VecDeque::new(),
+            in_flight: FxHashMap::default(),
+            last_request_id: 0,
+            is_closing: false,
+        }
+    }
 }
 
 pub(super) struct LocalSessions {
@@ -42,14 +56,15 @@ impl LocalSessions {
     pub(super) fn handle(
         &mut self,
         now: Now,
-        connection: ConnectionId,
+        route: Arc<LocalRoute>,
         event: LocalEvent,
         shard: &mut Shard,
         out: &mut Vec<Output>,
     ) {
+        let connection = route.id;
         match (event, self.sessions.get_mut(&connection)) {
             (LocalEvent::Opened { peer, certificate, listener: name, liveness }, _) => {
-                self.sessions.insert(connection, Session { _liveness: liveness, ..Session::default() });
+                self.sessions.insert(connection, Session::new(route, liveness));
                 let (endpoints, listener) = (Arc::default(), HTTP_LISTENER.into());
                 shard.handle(now, Input::ConnectionOpened { connection, peer, endpoints, listener }, out);
                 shard.handle(now, Input::TypedConnection { connection }, out);
@@ -84,6 +99,17 @@ impl LocalSessions {
         self.sessions.contains_key(&connection)
     }
 
+    /// Takes out a session that moves to another shard, if it is an in-process one.
+    pub(super) fn release(&mut self, connection: ConnectionId, to: ShardId) -> Option<Session> {
+        self.sessions.remove(&connection).inspect(|session| session.route.left(self.shard, to))
+    }
+
+    pub(super) fn adopt(&mut self, session: Session) {
+        session.route.arrived(self.shard);
+        self.due.push(session.route.id);
+        self.sessions.insert(session.route.id, session);
+    }
+
     pub(super) fn responded(&mut self, connection: ConnectionId, request_id: u64, outcome: Outcome) {
         if let Some(caller) = self.sessions.get_mut(&connection).and_then(|one| one.in_flight.remove(&request_id)) {
             drop(caller.send(outcome));
@@ -97,7 +123,8 @@ impl LocalSessions {
     pub(super) fn close(&mut self, connection: ConnectionId) {
         // Release the callers now: after a shutdown's last round, `run` is not called again.
         if let Some(session) = self.sessions.get_mut(&connection) {
-            let closed = std::mem::replace(session, Session { is_closing: true, ..Session::default() });
+            let closing = Session { is_closing: true, ..Session::new(session.route.clone(), Arc::default()) };
+            let closed = std::mem::replace(session, closing);
             closed.queued.into_iter().for_each(|(_, caller)| reject(caller));
         }
         self.due.push(connection);

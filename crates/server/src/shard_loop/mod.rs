@@ -7,7 +7,6 @@
 
 mod buffered_writer;
 mod busy_poll;
-mod cache_affinity;
 mod dispatch;
 mod frontends;
 mod handler;
@@ -15,10 +14,13 @@ mod helpers;
 mod http_relays;
 mod jobs;
 pub(crate) mod journal_thread;
+mod load_meter;
+mod local_route;
 mod local_sessions;
 mod mesh;
 #[cfg(test)]
 mod mesh_model;
+mod moving_connection;
 mod outbox;
 mod peers;
 mod secrets;
@@ -47,20 +49,22 @@ use crate::clock::{Clock, until};
 use crate::cpus::Placement;
 use crate::disk::RealDisk;
 use crate::driver::{Driver, Wake};
-use crate::inbox::{InboxSender, Message};
+use crate::inbox::{InboxSender, LocalEvent, Message};
 use crate::objects::Objects;
 use crate::peers::Dialler;
 use crate::postgres::Database;
 use crate::status::{LoopMetrics, NodeStatus, Published};
 use busy_poll::busy_poll;
-use cache_affinity::{CacheAffinity, cache_shard};
 use frontends::Candidate;
 use handler::{EngineHandler, NullHandler};
 use helpers::Helpers;
 use http_relays::HttpRelays;
 use journal_thread::WriteMode;
+use load_meter::LoadMeter;
+pub(crate) use local_route::LocalRoute;
 use local_sessions::LocalSessions;
 use mesh::Mesh;
+pub(crate) use moving_connection::MovingConnection;
 use peers::Peers;
 use workers::WorkerContext;
 
@@ -74,6 +78,8 @@ const PUBLISH_EVERY_MS: u64 = 250;
 /// 1/`PUBLISH_COST_RATIO` of the shard's time.
 const PUBLISH_EVERY_MS_MAX: u64 = 1_000;
 const PUBLISH_COST_RATIO: u64 = 400;
+/// The periods of the load that other shards see, and of the engine's. An idle shard has a round every second.
+const LOAD_PERIODS_MS: [u64; 2] = [100, 950];
 
 /// The parameters of a shard's thread.
 pub(crate) struct ShardSetup<D> {
@@ -86,6 +92,8 @@ pub(crate) struct ShardSetup<D> {
     /// Randomness for the engine, drawn once.
     pub(crate) seed: u64,
     pub(crate) driver: D,
+    /// Connections may follow their traffic to other shards.
+    pub(crate) moves_connections: bool,
     pub(crate) inbox: Receiver<Message>,
     /// All shards' inboxes by number, this one's included.
     pub(crate) inboxes: Arc<[InboxSender]>,
@@ -174,7 +182,8 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         mesh: Mesh::new(setup.id, setup.inboxes),
         peers,
         candidates: FxHashMap::default(),
-        affinity: CacheAffinity::default(),
+        moves_connections: setup.moves_connections,
+        load: LOAD_PERIODS_MS.map(|period| LoadMeter::new(period, now.mono)),
         translators: Translators::default(),
         local: LocalSessions::new(setup.id, setup.status.clone()),
         may_busy_poll: context.placement.allows_busy_poll(),
@@ -210,7 +219,8 @@ struct ShardLoop<D> {
     mesh: Mesh,
     peers: Peers,
     candidates: FxHashMap<ConnectionId, Candidate>,
-    affinity: CacheAffinity,
+    moves_connections: bool,
+    load: [LoadMeter; 2],
     translators: Translators,
     http: HttpRelays,
     local: LocalSessions,
@@ -268,11 +278,14 @@ impl<D: Driver> ShardLoop<D> {
         if !self.may_busy_poll {
             return Ok(());
         }
+        let began = Instant::now();
         let stayed = busy_poll(self.has_worked, || {
             self.driver.wait(Some(Duration::ZERO))?;
             Ok(self.driver.has_work() || !self.inbox.is_empty() || self.http.has_work())
         })?;
         self.metrics.busy_polls += u64::from(stayed);
+        let polled = began.elapsed();
+        self.load.iter_mut().for_each(|meter| meter.discount(polled));
         Ok(())
     }
 
@@ -281,6 +294,7 @@ impl<D: Driver> ShardLoop<D> {
         let began = now.mono;
         self.metrics.rounds += 1;
         self.has_worked = !self.inbox.is_empty();
+        self.measure_load(now);
         self.take_messages(now);
         // Start the next journal write before reading the sockets.
         self.dispatch_outputs(now.mono);
@@ -293,7 +307,6 @@ impl<D: Driver> ShardLoop<D> {
             status: &self.status,
             peers: &mut self.peers,
             candidates: &mut self.candidates,
-            affinity: &mut self.affinity,
             node: &self.node,
             translators: &mut self.translators,
             http: &mut self.http,
@@ -303,9 +316,6 @@ impl<D: Driver> ShardLoop<D> {
         self.driver.receive(now.mono, &mut handler);
         self.unpublished |= handler.events > 0;
         self.has_worked |= handler.events > 0;
-        for (shard, connection) in std::mem::take(&mut self.affinity.leaving) {
-            self.mesh.send(shard, connection);
-        }
         let now = if self.has_peers { self.clock.now() } else { now };
         if self.shard.next_deadline().is_some_and(|deadline| deadline <= now.mono) {
             self.handle(now, Input::Tick);
@@ -334,9 +344,32 @@ impl<D: Driver> ShardLoop<D> {
         self.shard.maintain(&mut self.out);
         self.dispatch_outputs(now.mono);
         self.driver.flush(now.mono);
+        self.release_connections(now.mono);
         self.retry();
         self.metrics.round_times.record_us(self.clock.mono().us_since(began));
         self.publish(now.mono);
+    }
+
+    fn measure_load(&mut self, now: Now) {
+        let [short, long] = self.load.each_mut().map(|meter| meter.take(now.mono));
+        if let Some(percent) = short {
+            self.status.shard(self.id).busy_percent.store(percent, Ordering::Relaxed);
+        }
+        if let Some(percent) = long.filter(|_| self.running_token.is_some()) {
+            self.shard.report_load(now, percent);
+        }
+    }
+
+    fn release_connections(&mut self, now: MonoTime) {
+        let sessions = MovingConnection::due(self);
+        self.translators.has_fed |= !self.out.is_empty();
+        // No translator may run between its session's departure and its own.
+        self.dispatch_outputs_once(now);
+        for session in sessions {
+            let (to, connection) = (session.to, MovingConnection::take(self, session));
+            self.mesh.send(to, Message::Moved(Box::new(connection)));
+        }
+        self.mesh.flush();
     }
 
     fn handle(&mut self, now: Now, input: Input) {
@@ -384,12 +417,8 @@ impl<D: Driver> ShardLoop<D> {
             taken += 1;
             let Ok(message) = self.inbox.try_recv() else { return };
             match message {
-                // A shard takes no connection once its shutdown has begun.
-                Message::Accepted { was_moved: true, .. } if self.shard.drained_by().is_some() => {
-                    self.status.shard(self.id).connections.fetch_sub(1, Ordering::Relaxed);
-                }
-                Message::Accepted { connection, stream, peer, listener, was_moved } => {
-                    let target = cache_shard(&self.node, &self.status, &listener).filter(|shard| *shard != self.id);
+                Message::Moved(connection) => connection.put(self, now),
+                Message::Accepted { connection, stream, peer, listener } => {
                     let (endpoints, name) = (listener.endpoints.clone(), listener.name.clone());
                     let is_proxied = listener.is_proxied;
                     let candidate = Candidate {
@@ -401,7 +430,6 @@ impl<D: Driver> ShardLoop<D> {
                     match self.driver.open(connection, stream, listener) {
                         Ok(()) => {
                             self.candidates.insert(connection, candidate);
-                            self.affinity.opened(connection, target, was_moved);
                             let opened = Input::ConnectionOpened { connection, peer, endpoints, listener: name };
                             self.handle(now, opened);
                             if is_proxied {
@@ -417,11 +445,16 @@ impl<D: Driver> ShardLoop<D> {
                 Message::Peer { connection, stream, listener, peer, dialled } => {
                     self.adopt_peer(now, connection, (stream, listener), peer, dialled)
                 }
-                Message::Local(connection, event) => {
+                Message::Local(route, event) => {
+                    if let Some(shard) = route.next_hop(self.id).filter(|_| !matches!(event, LocalEvent::Opened { .. }))
+                    {
+                        self.mesh.send(shard, Message::Local(route, event));
+                        continue;
+                    }
                     self.unpublished = true;
                     // A leader lease is checked against a time after the request's arrival.
                     let now = if self.has_peers { self.clock.now() } else { now };
-                    self.local.handle(now, connection, event, &mut self.shard, &mut self.out);
+                    self.local.handle(now, route, event, &mut self.shard, &mut self.out);
                 }
                 Message::Sample(time, resources) => {
                     self.shard.sample_redis_errors(|| self.status.redis_errors.recent());
@@ -484,7 +517,7 @@ impl<D: Driver> ShardLoop<D> {
         self.status.connection_memory.get_or_init(|| self.shard.connection_memory());
         self.status.node.get_or_init(|| self.node.clone());
         let published = Published {
-            engine: self.affinity.discount(self.shard.metrics()),
+            engine: self.shard.metrics(),
             io: LoopMetrics {
                 peer_connections: self.peers.len() as u64,
                 file_ops_waiting: self.helpers.file_backlog(),

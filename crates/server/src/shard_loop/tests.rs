@@ -174,7 +174,8 @@ impl Beside {
         let (others, untaken) = inbox(other.wake_handle(), 0);
         let status = Arc::new(NodeStatus::new(2, 1));
         let setup = ShardSetup {
-            id: ShardId(0),
+            id: ShardId(1),
+            moves_connections: true,
             placement: Placement::here(),
             node: Arc::new(config.for_node(&data.identity, data.resume_key.clone())),
             disk: data.disk.clone(),
@@ -183,7 +184,7 @@ impl Beside {
             seed: 1,
             driver,
             inbox: messages,
-            inboxes: Arc::new([own.clone(), others]),
+            inboxes: Arc::new([others, own.clone()]),
             status: status.clone(),
             dialler: None,
             database: None,
@@ -197,7 +198,7 @@ impl Beside {
 
     /// The number of waiting mesh frames, as last published.
     fn waiting(&self) -> u64 {
-        self.status.shard(ShardId(0)).published.load().io.mesh_frames_waiting
+        self.status.shard(ShardId(1)).published.load().io.mesh_frames_waiting
     }
 
     fn wait_until_frames_wait(&self) -> u64 {

@@ -47,11 +47,19 @@ fn run_lane(mut jobs: Jobs<FileJob>, disk: &RealDisk, done: impl Fn(FileToken, D
         let are_created = batch.len() > 1 && disk.create_directories(batch.iter().filter_map(directory_of)).is_ok();
         for FileJob { token, op } in batch {
             // If the batch failed, retry each creation separately.
-            let result = if are_created { Ok(Bytes::new()) } else { ballast::execute(&op, disk) };
+            let result = if are_created { Ok(Bytes::new()) } else { execute(&op, disk) };
             next = next.or_else(|| jobs.try_next());
             done(token, result, is_cached_write(&op) && next.as_ref().is_some_and(|job| is_cached_write(&job.op)));
         }
     }
+}
+
+fn execute(op: &FileOp, disk: &RealDisk) -> DiskResult<Bytes> {
+    if matches!(op, FileOp::ReplaceSector { path, .. } if path.rsplit('/').next() == Some(lockgate_engine::SHARD_FILE))
+    {
+        note_express_files(disk)?;
+    }
+    ballast::execute(op, disk)
 }
 
 fn is_cached_write(op: &FileOp) -> bool {

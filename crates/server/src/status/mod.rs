@@ -4,7 +4,7 @@
 pub(crate) mod events;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -92,6 +92,8 @@ pub(crate) struct ShardStatus {
     pub(crate) ready: AtomicBool,
     /// Its client connections, including those still in its inbox.
     pub(crate) connections: AtomicUsize,
+    /// The CPU time of its thread in the last tenth of a second.
+    pub(crate) busy_percent: AtomicU32,
     /// Its latest metrics.
     pub(crate) published: ArcSwap<Published>,
     /// The write latency of its synced journal.

@@ -295,6 +295,12 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         "Frames routed to a shard that does not host the partition; indicates a bug.",
         |p| p.engine.mesh_misrouted,
     ),
+    counter("lockgate_shard_replica_moves_total", "Replicas taken over from other shards.", |p| {
+        p.engine.shard_moves.replicas
+    }),
+    counter("lockgate_shard_connection_moves_total", "Connections taken over from other shards.", |p| {
+        p.engine.shard_moves.connections
+    }),
     gauge("lockgate_connections", "Client connections.", |p| p.engine.connections),
     gauge("lockgate_connections_paused", "Connections whose reads are currently paused.", |p| {
         p.engine.connections_paused

@@ -97,16 +97,6 @@ impl<S: Socket> Connection<S> {
             && self.incoming.first_bytes().is_empty()
     }
 
-    /// Whether the socket holds all of the connection's state.
-    pub(super) fn is_unread(&self) -> bool {
-        self.is_detecting
-            && self.state == State::Open
-            && !self.transport.is_tls()
-            && self.transport.web.is_none()
-            && !self.incoming.has_partial_frame()
-            && !self.has_output()
-    }
-
     /// Detects the transport and protocol, and then returns the first frame once it is complete.
     pub(super) fn detect(&mut self, limit: u32) -> Result<Option<Received>, Refused> {
         let preface = Preface::of(self.incoming.first_bytes());
