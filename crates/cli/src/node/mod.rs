@@ -5,6 +5,7 @@ mod describe;
 mod list;
 mod member;
 mod replace;
+mod shards;
 mod view;
 
 use clap::Subcommand;
@@ -21,6 +22,10 @@ pub(crate) enum NodeCommand {
     List,
     /// Show a node and its partitions
     Describe(describe::Describe),
+    /// Show the load of a node's shards, and the busiest partition of each
+    Shards(shards::Shards),
+    /// Spread a node's replicas evenly over its shards, while they serve
+    Rebalance(shards::Shards),
     /// Transfer a node's leaderships and give it no new replicas, until it is resumed; its replicas stay
     Drain(change::Change),
     /// End a node's drain, or its removal if that is incomplete
@@ -37,6 +42,8 @@ pub(crate) async fn run(command: NodeCommand, global: &Global) -> Result<(), Fai
     match command {
         NodeCommand::List => list::run(&admin, global).await,
         NodeCommand::Describe(args) => describe::run(&args, &client, global).await,
+        NodeCommand::Shards(args) => shards::show(&args, &client, global).await,
+        NodeCommand::Rebalance(args) => shards::rebalance(&args, &client, global).await,
         NodeCommand::Drain(args) => change::run(&args, NodeIntent::Drain, &client, global).await,
         NodeCommand::Resume(args) => change::resume(&args, &client, global).await,
         NodeCommand::Remove(args) => change::run(&args, NodeIntent::Remove, &client, global).await,

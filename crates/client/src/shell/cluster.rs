@@ -152,6 +152,18 @@ impl ClusterAdmin {
         self.client.call_with(&proto::ExportCatalog {}, None, Resend::Safe).await
     }
 
+    /// A node's report, with the load of its shards. Node 0 is the one that responds.
+    pub async fn inspect_node(&self, node_id: u32) -> Result<proto::InspectNodeOk, ClientError> {
+        Ok(self.client.call_with(&proto::InspectNode { node_id, ..Default::default() }, None, Resend::Safe).await?.0)
+    }
+
+    /// Starts to spread a node's replicas evenly over its shards, also on a standalone broker. The report counts the
+    /// moves that remain. A restart of the node ends them.
+    pub async fn rebalance_shards(&self, node_id: u32) -> Result<proto::InspectNodeOk, ClientError> {
+        let request = proto::InspectNode { node_id, rebalance_shards: true, ..Default::default() };
+        Ok(self.client.call_with(&request, None, Resend::Safe).await?.0)
+    }
+
     /// Returns what [`import_catalog`](Self::import_catalog) would do, or why it would be rejected.
     pub async fn check_catalog_import(&self, export: Bytes) -> Result<proto::ImportCatalogOk, ClientError> {
         Ok(self.client.call_with(&proto::ImportCatalog { dry_run: true }, Some(export), Resend::Safe).await?.0)

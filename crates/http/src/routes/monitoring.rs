@@ -74,6 +74,26 @@ response! {
         volume_free_bytes: u64,
         /// Empty for a broker before 0.5.0.
         memory_pools: Vec<MemoryPool> = crate::json::all(report.memory_pools),
+        /// Empty for a broker before 0.6.0.
+        shards: Vec<ShardLoad> = crate::json::all(report.shards),
+        /// The replicas that have yet to move to another shard.
+        planned_shard_moves: u32,
+    }
+}
+response! {
+    /// A shard during the last second.
+    ShardLoad from load: proto::ShardLoad {
+        shard: u32,
+        /// The CPU time of its thread.
+        busy_percent: u32,
+        replicas: u32,
+        leaders: u32,
+        connections: u32,
+        /// The full name; null if its partitions were idle.
+        busiest_topic: Option<String> = text(load.busiest_topic),
+        busiest_partition: u32,
+        /// That partition's part of the work of the shard's partitions.
+        busiest_percent: u32,
     }
 }
 response! {
