@@ -86,6 +86,16 @@ declare namespace Api {
     | "forwarded_bytes"
     | "rejected_requests";
   type MemoryPool = { name: string; used_bytes: number; limit_bytes: number };
+  type ShardLoad = {
+    shard: number;
+    busy_percent: number;
+    replicas: number;
+    leaders: number;
+    connections: number;
+    busiest_topic: string | null;
+    busiest_partition: number;
+    busiest_percent: number;
+  };
   type NodeTraffic = Record<Counter, number> & {
     node: number;
     incarnation: number;
@@ -98,6 +108,8 @@ declare namespace Api {
     volume_bytes: number;
     volume_free_bytes: number;
     memory_pools: MemoryPool[];
+    shards: ShardLoad[];
+    planned_shard_moves: number;
   };
   type Rates = Record<"published_records" | "published_bytes" | "delivered_records" | "delivered_bytes", number>;
   type TopicActivity = { name: string; size_bytes: number; replica_bytes: number; rates: Rates; ready: number };

@@ -11,6 +11,7 @@ import { badge, card, chips, facts, loaded, meter, nameLink, pageHeader, rowButt
 import { backupPoints } from "./backup-points.js";
 import { backupCard } from "./cluster-backup.js";
 import { clusterMap, nodeState } from "./cluster-map.js";
+import { shardTable } from "./cluster-shards.js";
 
 /** @param {Api.Node} node */
 function reachability({ is_reached, detour_node, unreached_why }) {
@@ -163,6 +164,7 @@ export function clusterPage(scope) {
   /** @type {Resource<Api.Cluster>} */
   const cluster = scope.poll(5000, (signal) => get("cluster", signal));
   const [nodeRows, resourceRows, moveRows] = [nodeTable(nodes.refresh), resourceTable(), moveTable()];
+  const shardRows = shardTable();
   /** @type {import("../lib/dom.js").View | undefined} */
   let points;
   return () => [
@@ -179,6 +181,10 @@ export function clusterPage(scope) {
     card(
       "Disk and memory",
       loaded(traffic, ({ counters }) => resourceRows.draw(counters)),
+    ),
+    card(
+      "Load by shard",
+      loaded(traffic, ({ counters }) => shardRows.draw(counters)),
     ),
     card(
       "Replica moves",
