@@ -1,6 +1,7 @@
 """Brokers that the tests share. A test that takes `endpoint`, `peer` or `either` must also pass on RabbitMQ."""
 
 import pytest
+from launcher import shard_count
 from reference.rabbitmq import ManagedRabbitMQ, RabbitMQ
 
 from harness.management import Api
@@ -34,7 +35,7 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.fixture(scope="session")
 def single(tmp_path_factory):
-    with brokers.single(tmp_path_factory.mktemp("single"), shards_count=2) as cluster:
+    with brokers.single(tmp_path_factory.mktemp("single"), shards_count=shard_count(2)) as cluster:
         yield cluster
 
 

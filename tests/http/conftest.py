@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from launcher import shard_count
 
 from support.broker import Broker, start_cluster
 from support.certificates import self_signed
@@ -33,8 +34,8 @@ def https_provider(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def broker(tmp_path_factory, provider, https_provider):
-    """A standalone broker with two shards that requires credentials."""
-    settings = {"shards_count": 2, "oidc_trusted_hosts": f"{provider.host},{https_provider.host}"}
+    """A standalone broker with several shards that requires credentials."""
+    settings = {"shards_count": shard_count(2), "oidc_trusted_hosts": f"{provider.host},{https_provider.host}"}
     with Broker(tmp_path_factory.mktemp("broker"), {"SSL_CERT_FILE": https_provider.certificate[0]}, **settings) as one:
         one.admin.create_key("first")
         yield one

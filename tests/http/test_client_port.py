@@ -166,7 +166,7 @@ def test_a_listener_serves_only_its_protocols(tmp_path):
 
 
 def test_connections_count_as_clients_and_not_against_the_admin_port(tmp_path):
-    with Broker(tmp_path, admin_max_connections=64, limits_connections_per_shard=100) as broker:
+    with Broker(tmp_path, admin_max_connections=64, limits_connections_per_shard=100, shards_count=1) as broker:
         client = client_of(broker)
         with contextlib.ExitStack() as stack:
             probe, served = stack.enter_context(broker.anonymous.connect()), 0

@@ -3,6 +3,7 @@
 import contextlib
 
 import pytest
+from launcher import shard_count
 
 from support import brokers
 from support.clients import Clients
@@ -22,7 +23,8 @@ def pytest_collection_modifyitems(config, items):
 @pytest.fixture(scope="session")
 def single(tmp_path_factory):
     # Old versions of Metadata would create the topics that tests expect to be missing.
-    with brokers.single(tmp_path_factory.mktemp("single"), shards_count=2, kafka_auto_create_topics="off") as cluster:
+    settings = {"shards_count": shard_count(2), "kafka_auto_create_topics": "off"}
+    with brokers.single(tmp_path_factory.mktemp("single"), **settings) as cluster:
         yield cluster
 
 

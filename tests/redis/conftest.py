@@ -3,6 +3,7 @@
 import contextlib
 
 import pytest
+from launcher import shard_count
 
 from harness.caches import create_cache, default_cache
 from harness.runaways import SCRIPT_TIMEOUT
@@ -30,7 +31,8 @@ def shared(layout, tmp_path_factory, **settings):
 
 @pytest.fixture(scope="session")
 def single(tmp_path_factory):
-    with shared("single", tmp_path_factory, shards_count=2, cache_script_timeout=SCRIPT_TIMEOUT) as cluster:
+    settings = {"shards_count": shard_count(2), "cache_script_timeout": SCRIPT_TIMEOUT}
+    with shared("single", tmp_path_factory, **settings) as cluster:
         yield cluster
 
 

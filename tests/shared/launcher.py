@@ -33,6 +33,11 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
+def shard_count(default: int) -> int:
+    """For brokers whose tests must pass with any number of shards."""
+    return int(os.environ.get("LOCKGATE_TEST_SHARDS") or default)
+
+
 def variables(settings: Mapping[str, object]) -> dict[str, str]:
     """Settings are named like their environment variables, in lower case and without the prefix."""
     return {f"LOCKGATE_{name.upper()}": str(value) for name, value in settings.items()}

@@ -21,6 +21,8 @@ def deploy(tmp_path: Path) -> Iterator[Deploy]:
     """Starts healthy brokers with a topic `t` of one partition. Returns its leader, its followers, then the others."""
 
     def start(nodes: int, replicas: int = 0, small_disks: bool = False, **settings: object) -> list[Broker]:
+        # The faults are aimed at the journal and the limits of shard 0.
+        settings["shards_count"] = 1
         for node in range(1, nodes + 1) if small_disks else ():
             stack.enter_context(small_disk(tmp_path / f"node-{node}/data"))
         if nodes == 1:

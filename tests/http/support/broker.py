@@ -7,13 +7,18 @@ import signal
 import subprocess
 
 from hooks import barrier
-from launcher import BINARY, BrokerProcess, create_secret, free_address, variables
+from launcher import BINARY, BrokerProcess, create_secret, free_address, shard_count, variables
 from slots import claim_slot
 
 from .api import Api, unique
 from .waiting import PATIENCE, until
 
-SETTINGS = {"shards_count": "1", "journal_file_bytes": "8MiB", "shutdown_pre_drain": "0ms", "test_hooks": "on"}
+SETTINGS = {
+    "shards_count": shard_count(1),
+    "journal_file_bytes": "8MiB",
+    "shutdown_pre_drain": "0ms",
+    "test_hooks": "on",
+}
 
 
 def environment(**values):

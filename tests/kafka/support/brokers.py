@@ -8,14 +8,14 @@ import socket
 import subprocess
 
 from hooks import barrier
-from launcher import BINARY, BrokerProcess, create_secret, free_address, variables
+from launcher import BINARY, BrokerProcess, create_secret, free_address, shard_count, variables
 from slots import claim_slot
 
 from .records import Record
 from .waiting import PATIENCE, unique, until
 
 ENVIRONMENT = {"PATH": os.environ["PATH"]}
-SETTINGS = {"shards_count": 1, "journal_file_bytes": "8MiB", "test_hooks": "on"}
+SETTINGS = {"shards_count": shard_count(1), "journal_file_bytes": "8MiB", "test_hooks": "on"}
 HAPROXY = """\
 defaults
     mode tcp
