@@ -1,18 +1,17 @@
 """Authentication, namespaces, permissions, revocation and TLS."""
 
 import contextlib
-import subprocess
 from dataclasses import replace
 
 import pytest
-from launcher import HOST
 
 from harness.caches import Cache, create_topic
+from harness.certificates import self_signed
 from harness.clients import CLIENTS, ClientError
 from harness.resp import Connection, code, encode
 from support import brokers
 from support.tokens import start_provider
-from support.waiting import PATIENCE, concurrently, unique, until
+from support.waiting import concurrently, unique, until
 
 full = pytest.mark.full
 PASSWORD = "correct horse: battery"
@@ -301,11 +300,7 @@ def test_an_anonymous_connection_loses_access_when_the_first_key_is_created(tmp_
 
 @pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])
 def test_clients_log_in_over_tls(tmp_path, layout):
-    certificate, key = tmp_path / "cert.pem", tmp_path / "key.pem"
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-    command += ["-subj", f"/CN={HOST}", "-addext", f"subjectAltName=IP:{HOST}"]
-    command += ["-addext", "basicConstraints=critical,CA:FALSE", "-keyout", key, "-out", certificate]
-    subprocess.run(command, check=True, capture_output=True, timeout=PATIENCE)
+    certificate, key = self_signed(tmp_path)
     with brokers.LAYOUTS[layout](tmp_path, tls_cert_file=certificate, tls_key_file=key) as cluster:
         cluster.cli("user", "create", "ann", "--grant", "manage:namespace:default/default", stdin=PASSWORD)
         create_topic(cluster, "cache", partitions=4)

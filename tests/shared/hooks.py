@@ -1,4 +1,4 @@
-"""A barrier and a flush, through the routes that LOCKGATE_TEST_HOOKS=on adds to the admin port."""
+"""A barrier, a flush and current metrics, through the routes that LOCKGATE_TEST_HOOKS=on adds to the admin port."""
 
 import contextlib
 import json
@@ -49,6 +49,12 @@ def flush(brokers: Iterable[BrokerProcess]) -> None:
         _request(broker, "POST", "/test/flush", lambda _: True)
     for broker in running:
         _wait(broker, lambda progress: not progress["flushing"])
+
+
+def metrics(broker: BrokerProcess) -> str:
+    """Returns up-to-date metrics in Prometheus's text format."""
+    barrier([broker])
+    return _request(broker, "GET", "/metrics", lambda _: True)
 
 
 def _wait(broker: BrokerProcess, condition: Callable[[Progress], bool]) -> Progress:
