@@ -392,7 +392,9 @@ impl Host {
             let entries = live.entries_floor(journal).is_some_and(|floor| floor <= up_to);
             let how = match live.uncommitted_tail_bytes() {
                 _ if !entries => Laggard::Carry,
-                _ if !live.can_carry() || live.moving_bytes_max > 0 => Laggard::Checkpoint,
+                _ if !live.can_carry() || (live.moving_bytes_max > 0 && !self.held.contains_key(&group)) => {
+                    Laggard::Checkpoint
+                }
                 Some(_) => Laggard::CarryUncommitted,
                 None => Laggard::Carry,
             };

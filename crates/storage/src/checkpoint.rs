@@ -243,21 +243,35 @@ pub fn load_newest(disk: &dyn Disk, directory: &str) -> DiskResult<Loaded> {
     fold_newest(disk, directory, |_| Vec::new(), Vec::push)
 }
 
-/// Like [`load_newest`], without keeping the content.
+/// Like [`load_newest`], without keeping the content or removing anything: another shard may be writing there.
 pub fn verify_newest(disk: &dyn Disk, directory: &str) -> DiskResult<Loaded<()>> {
-    fold_newest(disk, directory, |_| (), |(), _| ())
+    read_newest(disk, directory, |_| (), |(), _| ()).map(|(loaded, _)| loaded)
 }
 
 /// Like [`load_newest`], but adds each chunk to a state as it is read. The state of an invalid file is dropped.
 pub fn fold_newest<S>(
     disk: &dyn Disk,
     directory: &str,
+    start: impl FnMut(&CheckpointHeader) -> S,
+    add: impl FnMut(&mut S, Bytes),
+) -> DiskResult<Loaded<S>> {
+    let (loaded, paths) = read_newest(disk, directory, start, add)?;
+    if !paths.is_empty() {
+        FileOp::Remove { paths }.execute(disk)?;
+    }
+    Ok(loaded)
+}
+
+/// Also returns the files of unfinished writes.
+fn read_newest<S>(
+    disk: &dyn Disk,
+    directory: &str,
     mut start: impl FnMut(&CheckpointHeader) -> S,
     mut add: impl FnMut(&mut S, Bytes),
-) -> DiskResult<Loaded<S>> {
+) -> DiskResult<(Loaded<S>, Vec<Path>)> {
     let mut loaded = Loaded { checkpoint: None, rejected: Vec::new(), indices: Vec::new() };
     let entries = match disk.list(directory) {
-        Err(error) if error.is_missing() => return Ok(loaded),
+        Err(error) if error.is_missing() => return Ok((loaded, Vec::new())),
         entries => entries?,
     };
     let mut unfinished = Vec::new();
@@ -268,9 +282,6 @@ pub fn fold_newest<S>(
         } else if let Some(index) = index_of(&entry.name) {
             files.push((index, entry));
         }
-    }
-    if !unfinished.is_empty() {
-        FileOp::Remove { paths: unfinished }.execute(disk)?;
     }
     files.sort();
     while let Some((index, entry)) = files.last() {
@@ -290,7 +301,7 @@ pub fn fold_newest<S>(
         files.pop();
     }
     loaded.indices = files.into_iter().map(|(index, _)| index).collect();
-    Ok(loaded)
+    Ok((loaded, unfinished))
 }
 
 /// Whether a name in a partition's directory is that of a checkpoint.

@@ -53,9 +53,8 @@ impl Host {
         self.wake(group);
         self.ticking.remove(&group);
         let state = self.groups.remove(&group)?;
-        let mut live = state.live().clone();
-        live.moving_bytes_max = 0;
-        self.hold_live(group, state.replica(), live);
+        // A kept tail stays, so that it can be carried forward if the new host fails.
+        self.hold_live(group, state.replica(), state.live().clone());
         Some(state)
     }
 

@@ -3,6 +3,7 @@
 //! The number in flight is bounded without dropping any: a request holds one of its sender's slots until it completes
 //! or waits for data, a subscription has at most one delivery in flight, and a transport attaches one session.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -17,8 +18,14 @@ use super::admitted::{ControllerRequest, Fence, NodeRequest, PartitionRequest, R
 use super::origin::{Departure, Origin, Serial, SessionKey, SessionRef, Subscriptions};
 use super::output::ObjectToken;
 use super::response::Reply;
-use crate::partition::Completion;
-use crate::relocation::Step;
+
+/// The content of a message that carries a component's own state. The mesh depends on no component.
+pub(crate) trait Parcel: Any + fmt::Debug + Send {}
+
+/// Takes out the content, whose type follows from the message.
+pub(crate) fn unpack<T: Parcel>(parcel: Box<dyn Parcel>) -> T {
+    *(parcel as Box<dyn Any>).downcast().expect("each message has one type of parcel")
+}
 
 /// Sessions whose permissions changed, each with the subscriptions that it lost. Their fetches stop waiting.
 pub(crate) type AccessChanges = BTreeMap<SessionRef, Vec<(PartitionId, SubscriptionId)>>;
@@ -108,8 +115,8 @@ pub(crate) enum Message {
     },
     Reply(Reply),
     /// Work that a partition has started on its previous shard has ended.
-    Completed(PartitionId, Box<Completion>),
-    Relocation(Step),
+    Completed(PartitionId, Box<dyn Parcel>),
+    Relocation(Box<dyn Parcel>),
     /// The session took a delivery, so the subscription's slot is free.
     DeliveryTaken {
         partition: PartitionId,
@@ -280,7 +287,7 @@ impl fmt::Debug for MeshFrame {
                 write!(f, "{key} subscription {subscription} took its delivery of partition {partition}")
             }
             Message::Detached { session: SessionRef { key, .. }, .. } => write!(f, "{key} is detached"),
-            Message::Completed(partition, _) => write!(f, "work of partition {partition} has ended"),
+            Message::Completed(partition, work) => write!(f, "{work:?} of partition {partition} has ended"),
             Message::Relocation(step) => write!(f, "{step:?}"),
             Message::Resume(step) => write!(f, "{step:?}"),
             Message::Resubscribe {

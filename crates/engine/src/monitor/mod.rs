@@ -33,6 +33,8 @@ pub(crate) struct Monitor {
     pub(crate) redis_errors: Vec<RedisError>,
     pub(crate) redis_clients: Option<ListClients>,
     pub(crate) exchanges: Exchanges,
+    /// The topics of partitions that have left for another shard. Their counters stay part of the node's sums.
+    pub(crate) moved_topics: BTreeSet<TopicId>,
     sampled_at: Option<MonoTime>,
     /// The last period, without a limit on its series.
     current: Period,
@@ -49,6 +51,11 @@ impl Monitor {
         mut sample: Sample,
         traffic: BTreeMap<TopicId, Traffic>,
     ) {
+        for (key, before) in &self.sample.queues {
+            if before.dead_letters + before.failed > 0 && self.moved_topics.contains(&key.1) {
+                sample.queues.entry(key.clone()).or_default();
+            }
+        }
         for (key, depth) in &mut sample.queues {
             if let Some(before) = self.sample.queues.get(key) {
                 depth.dead_letters += before.dead_letters;

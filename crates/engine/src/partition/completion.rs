@@ -6,6 +6,7 @@ use lockgate_storage::disk::DiskResult;
 
 use super::Partition;
 use crate::api::jobs::JobResult;
+use crate::api::mesh::Parcel;
 use crate::api::output::{FileToken, ObjectToken};
 use crate::api::{Outcome, ReaderId};
 use crate::log::Fetched;
@@ -20,6 +21,14 @@ pub(crate) enum Completion {
     Job(JobResult),
     Object(ObjectToken, store::Outcome),
     Rpc(Ticket, Box<Outcome>),
+}
+
+impl Parcel for Completion {}
+
+impl std::fmt::Debug for Completion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("work")
+    }
 }
 
 impl Completion {

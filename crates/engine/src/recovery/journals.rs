@@ -197,8 +197,9 @@ impl Journals<'_> {
             self.marked.insert(group);
         }
         let mut partition = self.identify(&record);
+        let is_first_tag = kind == RecordKind::Bootstrap && self.groups.tag(group, replica).is_none();
         self.groups.fold(journal, record)?;
-        if kind == RecordKind::Bootstrap && !self.identified.contains(&(group, replica)) {
+        if is_first_tag && !self.identified.contains(&(group, replica)) {
             partition = self.groups.tag(group, replica).and_then(Tag::decode).map(|tag| tag.partition);
         }
         if let Some(id) = partition {

@@ -90,7 +90,7 @@ impl Balancer {
         }
         self.pending(env, &outbox.locations);
         let mut by_shard: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
-        for (id, (to, _)) in &self.planned {
+        for (id, (to, _)) in self.planned.iter().filter(|(_, (to, _))| self.is_fit(*to)) {
             let offered = by_shard.entry(outbox.locations.of(*id)).or_default();
             offered.extend((offered.len() < OFFERED_MAX).then_some((*id, *to)));
         }
@@ -116,11 +116,16 @@ impl Balancer {
         self.pending(env, locations);
     }
 
+    fn is_fit(&self, shard: ShardId) -> bool {
+        self.loads.get(&shard).is_none_or(|(load, _)| !load.is_unfit)
+    }
+
     /// The move that best divides a saturated shard's load with the idlest one.
     fn relief(&self) -> Option<(PartitionId, ShardId)> {
-        let (idlest_percent, to) = self.loads.iter().map(|(shard, (load, _))| (load.busy_percent, *shard)).min()?;
+        let fit = self.loads.iter().filter(|(shard, _)| self.is_fit(**shard));
+        let (idlest_percent, to) = fit.map(|(shard, (load, _))| (load.busy_percent, *shard)).min()?;
         let saturated = self.loads.values().filter(|(_, periods)| *periods >= SATURATED_PERIODS);
-        let moves = saturated.flat_map(|(Load { busy_percent, busiest }, _)| {
+        let moves = saturated.flat_map(|(Load { busy_percent, busiest, .. }, _)| {
             busiest.iter().filter_map(move |(id, percent)| {
                 let moved = busy_percent * percent / 100;
                 let peak = (busy_percent - moved).max(idlest_percent + moved);

@@ -20,8 +20,9 @@ const TAIL_BYTES_MAX: u64 = 64 << 20;
 /// How long the checkpoint may take, and then the journals' syncs.
 const CHECKPOINT_MS_MAX: u64 = 120_000;
 const SYNC_MS_MAX: u64 = 2_000;
-/// Each attempt costs a checkpoint.
+/// Each attempt costs a checkpoint, so the pause after it is this time and a multiple of its duration.
 const RETRY_MS: u64 = 15_000;
+const RETRY_FACTOR: u64 = 10;
 
 enum Phase {
     /// Its shard file is being written, and names this shard.
@@ -47,6 +48,7 @@ struct Departure {
     tag: Tag,
     to: ShardId,
     phase: Phase,
+    began: MonoTime,
 }
 
 /// See the module.
@@ -97,7 +99,7 @@ impl Departures {
         cx.raft.host.keep_tail(ids.0, TAIL_BYTES_MAX.min(env.memory().limit(Pool::Logs) / 4) as usize);
         cx.outbox.file(Lane::Background, FileOwner::ShardFile(id), shard_file::write(&env.node, id, env.shard));
         let tag = Tag { partition: id, generation: assignment.generation, is_moving: false };
-        self.moving.insert(id, Departure { ids, tag, to, phase: Phase::Naming });
+        self.moving.insert(id, Departure { ids, tag, to, phase: Phase::Naming, began: env.now.mono });
         cx.outbox.metrics.shard_moves.steps += 1;
     }
 
@@ -134,7 +136,8 @@ impl Departures {
             }
             Err(why) => {
                 departure.cancel(cx, why);
-                self.retry_at.insert(*id, cx.env.now.mono.plus_ms(RETRY_MS));
+                let now = cx.env.now.mono;
+                self.retry_at.insert(*id, now.plus_ms(RETRY_MS + RETRY_FACTOR * now.ms_since(departure.began)));
                 false
             }
         });

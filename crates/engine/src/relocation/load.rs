@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use lockgate_wire::{PartitionId, proto};
 
+use super::Context;
 use crate::partition::replicas::Replicas;
 use crate::runtime::Env;
 
@@ -17,11 +18,14 @@ pub(crate) struct Load {
     pub(super) busy_percent: u32,
     /// Each with its percentage of the work of all partitions, the highest first.
     pub(super) busiest: Vec<(PartitionId, u32)>,
+    /// It takes no replica.
+    pub(super) is_unfit: bool,
 }
 
 impl Load {
     /// Ends a period.
-    pub(crate) fn measure(replicas: &mut Replicas, busy_percent: u32) -> Self {
+    pub(crate) fn measure(cx: &mut Context<'_>, busy_percent: u32) -> Self {
+        let (is_unfit, replicas) = (!cx.is_fit(), &mut *cx.replicas);
         let mut active = Vec::new();
         replicas
             .partitions
@@ -29,7 +33,7 @@ impl Load {
         let total: u64 = active.iter().map(|(_, work)| work).sum();
         active.sort_by_key(|(_, work)| Reverse(*work));
         let busiest = active.iter().take(BUSIEST_MAX).map(|(id, work)| (*id, (100 * work / total) as u32)).collect();
-        Self { busy_percent: busy_percent.min(100), busiest }
+        Self { busy_percent: busy_percent.min(100), busiest, is_unfit }
     }
 
     pub(crate) fn describe(&self, env: &Env, replicas: &Replicas, connections: u32) -> proto::ShardLoad {

@@ -24,7 +24,7 @@ use self::departures::Departures;
 pub(crate) use self::load::Load;
 pub use self::sessions::MovingSession;
 use self::sessions::SessionMoves;
-use crate::api::mesh::Message;
+use crate::api::mesh::{Message, Parcel};
 use crate::api::{Departure, SessionRef};
 use crate::partition::replicas::Replicas;
 use crate::runtime::{Env, Movable, Outbox, Raft};
@@ -67,9 +67,11 @@ pub(crate) enum Step {
     Committed(PartitionId),
 }
 
+impl Parcel for Step {}
+
 impl From<Step> for Message {
     fn from(step: Step) -> Self {
-        Self::Relocation(step)
+        Self::Relocation(Box::new(step))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Moves a session, with its connection, to the shard that has most of its traffic. It admits no request meanwhile, and
 //! leaves once none is in flight.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ use crate::session::{Session, Sessions};
 
 /// How long a session waits for its requests in flight. A long poll takes longer, and the move is tried again later.
 const DRAIN_MS: u64 = 100;
+/// Far above the time that a session spends between two shards.
+const TRANSIT_MS: u64 = 1_000;
 
 /// A session between two shards. Its host takes the connection along.
 pub struct MovingSession {
@@ -46,6 +48,16 @@ enum Phase {
 pub(crate) struct SessionMoves {
     candidates: BTreeSet<SessionKey>,
     leaving: BTreeMap<SessionKey, (ShardId, Phase)>,
+    departed: Recent,
+    closed: Recent,
+}
+
+/// Connections that may be between two shards, each until that time.
+type Recent = VecDeque<(ConnectionId, MonoTime)>;
+
+fn remember(recent: &mut Recent, env: &Env, connection: ConnectionId) {
+    while recent.pop_front_if(|(_, until)| *until <= env.now.mono).is_some() {}
+    recent.push_back((connection, env.now.mono.plus_ms(TRANSIT_MS)));
 }
 
 impl SessionMoves {
@@ -68,9 +80,21 @@ impl SessionMoves {
             .min()
     }
 
-    pub(crate) fn detached(&mut self, key: SessionKey) {
+    /// Returns whether its barrier has begun.
+    pub(crate) fn detached(&mut self, key: SessionKey) -> bool {
         self.candidates.remove(&key);
-        self.leaving.remove(&key);
+        matches!(self.leaving.remove(&key), Some((_, Phase::Barrier { .. })))
+    }
+
+    /// An operator closes a connection that is not here, and may arrive. Returns whether it has just left.
+    pub(crate) fn close_in_transit(&mut self, env: &Env, connection: ConnectionId) -> bool {
+        let is_first = !self.is_closed(env, connection);
+        remember(&mut self.closed, env, connection);
+        is_first && self.departed.iter().any(|(id, until)| *id == connection && env.now.mono < *until)
+    }
+
+    pub(crate) fn is_closed(&self, env: &Env, connection: ConnectionId) -> bool {
+        self.closed.iter().any(|(id, until)| *id == connection && env.now.mono < *until)
     }
 
     pub(crate) fn holding(&mut self, key: SessionKey) {
@@ -90,7 +114,7 @@ impl SessionMoves {
         for key in std::mem::take(&mut self.candidates) {
             let affinity = &mut sessions.get_mut(key).expect("a detached session is no candidate").affinity;
             let to = affinity.shard;
-            if !affinity.is_leaving && to != env.shard && may_move(key, to) {
+            if affinity.may_begin(env.now.mono) && to != env.shard && may_move(key, to) {
                 affinity.begin_move();
                 self.leaving.insert(key, (to, Phase::Draining { until: env.now.mono.plus_ms(DRAIN_MS) }));
             }
@@ -114,11 +138,13 @@ impl SessionMoves {
                 Phase::Barrier { missing: 1.. } => return true,
                 _ if can_leave => ready.push((key, *to)),
                 Phase::Barrier { .. } => announce(env, outbox, || Step::Release(Movable::Session(reference))),
+                Phase::Draining { .. } if !is_quiet => session.affinity.back_off(env.now.mono),
                 Phase::Draining { .. } => {}
             }
             session.affinity.is_leaving = false;
             false
         });
+        ready.iter().for_each(|(key, _)| remember(&mut self.departed, env, key.connection()));
         ready
     }
 }

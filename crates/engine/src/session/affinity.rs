@@ -1,6 +1,6 @@
 //! Finds the shard that has most of a session's traffic.
 
-use lockgate_wire::ShardId;
+use lockgate_wire::{MonoTime, ShardId};
 
 /// A request for another shard outweighs this many, so a shard needs more than three quarters of them.
 const OTHER_WEIGHT: u32 = 3;
@@ -8,6 +8,8 @@ const OTHER_WEIGHT: u32 = 3;
 const FIRST_LEAD: u32 = 8;
 /// Each attempt quadruples the lead that the next one needs, up to this many times.
 const ATTEMPTS_MAX: u32 = 5;
+/// The pause after a first attempt that has stalled the session in vain. It grows eightfold with each attempt.
+const PAUSE_MS: u64 = 2_000;
 
 /// See the module.
 #[derive(Default)]
@@ -15,6 +17,7 @@ pub(crate) struct Affinity {
     pub(crate) shard: ShardId,
     lead: u32,
     attempts: u32,
+    retry_at: MonoTime,
     /// It admits no request until it has moved.
     pub(crate) is_leaving: bool,
 }
@@ -32,6 +35,15 @@ impl Affinity {
             self.lead /= 2;
         }
         is_due
+    }
+
+    pub(crate) fn may_begin(&self, now: MonoTime) -> bool {
+        !self.is_leaving && self.retry_at <= now
+    }
+
+    /// Its requests have not ended in time. A client may always have a long poll in flight.
+    pub(crate) fn back_off(&mut self, now: MonoTime) {
+        self.retry_at = now.plus_ms(PAUSE_MS << (3 * (self.attempts - 1)));
     }
 
     pub(crate) fn begin_move(&mut self) {
@@ -52,6 +64,21 @@ mod tests {
             moves.then(|| affinity.begin_move()).is_some()
         });
         moves.count()
+    }
+
+    #[test]
+    fn a_session_that_is_never_quiet_is_rarely_stalled() {
+        let mut affinity = Affinity::default();
+        let stalls = (0..3_600).map(|second| MonoTime(0).plus_ms(1_000 * second)).filter(|now| {
+            let begins = affinity.may_begin(*now);
+            if begins {
+                affinity.begin_move();
+                affinity.back_off(*now);
+                affinity.is_leaving = false;
+            }
+            begins
+        });
+        assert_eq!(stalls.count(), 5);
     }
 
     #[test]

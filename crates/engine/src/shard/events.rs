@@ -305,8 +305,10 @@ impl Shard {
             }
             NodeRequest::Activity(body) => self.monitor.report(body).into(),
             NodeRequest::Close(body) => {
+                let id = ConnectionId(body.connection_id);
                 let existed = body.incarnation == self.env.node.incarnation
-                    && self.sessions.disconnect(&self.env, &mut self.outbox, ConnectionId(body.connection_id));
+                    && (self.sessions.disconnect(&self.env, &mut self.outbox, id)
+                        || self.relocation.sessions.close_in_transit(&self.env, id));
                 proto::CloseConnectionOk { existed }.into()
             }
         }
@@ -320,6 +322,7 @@ impl Shard {
         }
         sample.leaderless = self.replicas.health().awaiting_leader(&self.router.leaders).map(|id| id.topic).collect();
         sample.nodes = env.view.nodes.len() as u32;
+        self.monitor.moved_topics.retain(|id| env.view.topic(*id).is_some());
         self.monitor.record(env.now.mono, time, sample, outbox.traffic.drain().collect());
     }
 

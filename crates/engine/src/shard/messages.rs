@@ -10,7 +10,7 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, NodeId, Op, Partit
 use super::Shard;
 use crate::api::input::Input;
 use crate::api::mesh::SubscriptionEvent;
-use crate::api::mesh::{Message, Reporter};
+use crate::api::mesh::{Message, Reporter, unpack};
 use crate::api::output::Output;
 use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, ReplyTo, Request};
 use crate::cluster::{Caller, PeerEvent};
@@ -36,8 +36,8 @@ impl Shard {
             }
             Message::Controller { origin, request } => self.controller_request(origin, request),
             Message::Reply(reply) => self.reply(reply),
-            Message::Completed(id, result) => replicas.complete(env, outbox, raft, id, *result),
-            Message::Relocation(step) => self.relocation_step(from, step),
+            Message::Completed(id, result) => replicas.complete(env, outbox, raft, id, unpack(result)),
+            Message::Relocation(step) => self.relocation_step(from, unpack(step)),
             Message::DeliveryTaken { partition, session, subscription } => {
                 replicas.with(partition, |partition| partition.delivery_taken(session, subscription));
             }

@@ -18,7 +18,7 @@ impl Shard {
     /// by itself.
     pub fn report_load(&mut self, now: Now, busy_percent: u32) {
         self.env.now = now;
-        self.relocation.load = Load::measure(&mut self.replicas, busy_percent);
+        self.relocation.load = self.with_relocation(|_, cx| Load::measure(cx, busy_percent));
         self.notify(METADATA_SHARD, Step::Load(Box::new(self.relocation.load.clone())).into());
         self.settle();
     }
@@ -89,6 +89,9 @@ impl Shard {
             self.sessions.close_dispossessed(&self.env, &mut self.outbox, &view);
             self.router.push_expansions(&self.view, &view, &mut self.sessions);
         }
+        if self.relocation.sessions.is_closed(&self.env, connection) {
+            self.sessions.disconnect(&self.env, &mut self.outbox, connection);
+        }
         if self.sessions.is_draining {
             let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down; connect to another one");
             self.sessions.abort(&mut self.outbox, key, &error);
@@ -153,6 +156,7 @@ impl Shard {
         let Some(replica) = self.relocation.arrivals.reported(&self.env, id, replica) else { return };
         self.catch_up_with(&replica.view);
         self.with_relocation(|relocation, cx| relocation.arrivals.install(cx, *replica));
+        self.store.journals.intervals_changed(&self.env, &self.replicas);
         // A peer may have reconnected while no shard had it.
         let term = self.replicas.partitions.get(&id).and_then(|one| one.leads_in()).filter(|_| self.peers.is_some());
         term.into_iter().for_each(|term| self.announce_leadership(id, term));
@@ -167,8 +171,17 @@ impl Shard {
         self.run_groups();
         self.settle();
         let left = self.with_relocation(|relocation, cx| relocation.departures.advance(cx));
+        self.monitor.moved_topics.extend(left.iter().map(|id| id.topic));
         left.into_iter().for_each(|id| self.store.scrubber.forget(id));
         self.settle();
+    }
+
+    /// The announcement of a session's end may wait for a replica's barrier, and that for the session's.
+    pub(super) fn cancel_session_move(&mut self, session: SessionRef) {
+        if self.relocation.sessions.detached(session.key) {
+            (0..self.env.node.shards)
+                .for_each(|shard| self.notify(ShardId(shard), Step::Release(Movable::Session(session)).into()));
+        }
     }
 
     pub(super) fn announce_detached(&mut self, session: SessionRef, departure: Departure) {

@@ -78,7 +78,7 @@ impl Shard {
             self.sessions.complete(&self.env, &mut self.outbox, origin, None);
         }
         self.router.updates.remove(key);
-        self.relocation.sessions.detached(key);
+        self.cancel_session_move(SessionRef { shard: session.first_shard, key });
         self.with_quotas(|quotas, cx| quotas.detached(cx, key));
         let departure = session.departure;
         self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, departure));

@@ -70,7 +70,7 @@ pub(super) fn deliver(
         }
         Found::Reading => Next::Keep,
         Found::Read(op) => {
-            reader.catches_up.get_or_insert_with(|| env.catching_up.clone());
+            reader.catches_up = Some(env.catching_up.clone());
             start_read(outbox, partition, id, &mut reader.scan, op);
             Next::Keep
         }

@@ -154,7 +154,7 @@ impl Records {
         if let Some(batch) = self.cached(cx.now(), reader, offset) {
             return Some(batch);
         }
-        self.share.get_or_insert_with(|| cx.env.caching.clone());
+        self.share = Some(cx.env.caching.clone());
         let capacity = Self::capacity(cx.env);
         let batch = Arc::new(Batch::decode(self.read(cx, reader, Offset(offset), capacity / 8)?));
         self.decoded_bytes = self.decoded_bytes.wrapping_add(batch.bytes);
@@ -174,7 +174,7 @@ impl Records {
     /// Like [`Self::batch`], but bypasses the cache.
     pub(super) fn undecoded(&mut self, cx: &mut Leader<'_>, reader: (u64, Stage), offset: u64) -> Option<StoredBatch> {
         self.last_used = cx.now();
-        self.share.get_or_insert_with(|| cx.env.caching.clone());
+        self.share = Some(cx.env.caching.clone());
         self.read(cx, reader, Offset(offset), Self::capacity(cx.env) / 8)
     }
 
