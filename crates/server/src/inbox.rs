@@ -15,8 +15,8 @@ use lockgate_wire::{ConnectionId, ShardId, WallMs};
 use tokio::sync::oneshot;
 
 use crate::driver::{EventFd, Signal, Wake};
+use crate::local_route::LocalRoute;
 use crate::net::Listener;
-use crate::shard_loop::{LocalRoute, MovingConnection};
 
 #[derive(Debug)]
 pub(crate) enum Message {
@@ -27,7 +27,8 @@ pub(crate) enum Message {
         peer: Arc<str>,
         listener: Arc<Listener>,
     },
-    Moved(Box<MovingConnection>),
+    /// A connection from another shard. Only shards know its type.
+    Moved(Box<dyn std::any::Any + Send>),
     Local(Arc<LocalRoute>, LocalEvent),
     /// A client's connection was rejected for this reason.
     Rejected(String),

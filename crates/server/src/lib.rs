@@ -15,7 +15,9 @@ mod driver;
 pub mod dry_run;
 mod error;
 pub mod feed;
+mod huge_pages;
 mod inbox;
+mod local_route;
 pub mod log;
 mod net;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use lockgate_wire::{ConnectionId, ShardId};
 /// Shared by the caller and the shards. Only the shard that has the session changes it.
 #[derive(Debug)]
 pub(crate) struct LocalRoute {
-    pub(super) id: ConnectionId,
+    pub(crate) id: ConnectionId,
     /// The last shard at which it has arrived in the upper half, and the one that it is bound for in the lower.
     shards: AtomicU32,
 }
@@ -18,7 +18,7 @@ impl LocalRoute {
         Self { id, shards: AtomicU32::new(0) }
     }
 
-    pub(super) fn left(&self, from: ShardId, to: ShardId) {
+    pub(crate) fn left(&self, from: ShardId, to: ShardId) {
         self.shards.store(u32::from(from.0) << 16 | u32::from(to.0), Release);
     }
 
@@ -32,7 +32,7 @@ impl LocalRoute {
     }
 
     /// Where a shard has to pass an event on, so that it does not arrive before the session.
-    pub(super) fn next_hop(&self, own: ShardId) -> Option<ShardId> {
+    pub(crate) fn next_hop(&self, own: ShardId) -> Option<ShardId> {
         let shards = self.shards.load(Acquire);
         [shards >> 16, shards].map(|half| ShardId(half as u16)).into_iter().find(|shard| *shard != own)
     }

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot::Sender;
 
 use crate::inbox::{InboxSender, LocalEvent, Message};
-use crate::shard_loop::LocalRoute;
+use crate::local_route::LocalRoute;
 
 /// Dropping it closes the session.
 pub(crate) struct LocalConnection {

@@ -21,9 +21,9 @@ use self::local_connection::LocalConnection;
 pub(crate) use self::paired_stream::PairedStream;
 use self::proxy::{Headers, Outcome, is_proxy};
 use crate::inbox::{InboxSender, LocalEvent, Message};
+use crate::local_route::LocalRoute;
 use crate::net::{ACCEPT_BACKOFF, Listener, LogThrottle};
 use crate::peers::peer_connections_max;
-use crate::shard_loop::LocalRoute;
 use crate::status::NodeStatus;
 
 /// The retry interval when all inboxes are full.

@@ -42,6 +42,7 @@ use self::api_node::ApiNode;
 use self::api_thread::{ApiHandle, ApiThread};
 use self::bounded::{Bounded, MIN_CONNECTIONS};
 use self::client_port::ClientPort;
+pub(crate) use self::process::resident_bytes;
 use self::sampler::Sampler;
 use self::test_hooks::TestHooks;
 use crate::accept::Admission;

@@ -54,6 +54,7 @@ pub(super) fn start(
                 inboxes
                     .iter()
                     .for_each(|inbox| drop(inbox.try_send(Message::DiskSpace { capacity_bytes, free_bytes })));
+                crate::huge_pages::review(inboxes.len());
                 if let Err(error) = ballast.replenish(&disk, free_bytes) {
                     tracing::debug!("cannot create the ballast: {error}");
                 }

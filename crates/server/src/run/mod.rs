@@ -108,6 +108,7 @@ fn events(config: &Config) -> Events {
 
 /// Runs a node until a signal stops it. `on_ready` is called once clients can connect.
 pub fn run(config: Config, on_ready: impl FnOnce(Addresses)) -> Result<(), ServerError> {
+    crate::huge_pages::defer();
     crate::log::start(&config).map_err(ServerError::Thread)?;
     for warning in &config.warnings {
         tracing::warn!("{warning}");

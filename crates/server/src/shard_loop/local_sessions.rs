@@ -10,8 +10,8 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, Now, ShardId, proto};
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot::Sender;
 
-use super::LocalRoute;
 use crate::inbox::LocalEvent;
+use crate::local_route::LocalRoute;
 use crate::status::NodeStatus;
 
 /// Requests that wait while the engine admits none of their session's. A handler sends at most one per partition.

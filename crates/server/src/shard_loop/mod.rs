@@ -15,7 +15,6 @@ mod http_relays;
 mod jobs;
 pub(crate) mod journal_thread;
 mod load_meter;
-mod local_route;
 mod local_sessions;
 mod mesh;
 #[cfg(test)]
@@ -61,10 +60,9 @@ use helpers::Helpers;
 use http_relays::HttpRelays;
 use journal_thread::WriteMode;
 use load_meter::LoadMeter;
-pub(crate) use local_route::LocalRoute;
 use local_sessions::LocalSessions;
 use mesh::Mesh;
-pub(crate) use moving_connection::MovingConnection;
+use moving_connection::MovingConnection;
 use peers::Peers;
 use workers::WorkerContext;
 
@@ -417,7 +415,9 @@ impl<D: Driver> ShardLoop<D> {
             taken += 1;
             let Ok(message) = self.inbox.try_recv() else { return };
             match message {
-                Message::Moved(connection) => connection.put(self, now),
+                Message::Moved(connection) => {
+                    connection.downcast::<MovingConnection>().expect("a shard has sent it").put(self, now)
+                }
                 Message::Accepted { connection, stream, peer, listener } => {
                     let (endpoints, name) = (listener.endpoints.clone(), listener.name.clone());
                     let is_proxied = listener.is_proxied;

@@ -1,6 +1,5 @@
 //! Takes a connection's parts out of one shard and puts them into another, when the engine moves its session.
 
-use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
 use lockgate_engine::MovingSession;
@@ -12,7 +11,7 @@ use super::{ShardLoop, frontends, local_sessions};
 use crate::driver::{Driver, MovingSocket};
 
 /// A connection between two shards.
-pub(crate) struct MovingConnection {
+pub(super) struct MovingConnection {
     session: MovingSession,
     endpoint: Endpoint,
 }
@@ -30,12 +29,6 @@ struct Detached(MovingTranslator);
 // server, and gives it nothing else that is bound to a thread.
 #[allow(unsafe_code, reason = "the compiler cannot see that all clones of an `Rc` move together")]
 unsafe impl Send for Detached {}
-
-impl fmt::Debug for MovingConnection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.session.fmt(f)
-    }
-}
 
 impl MovingConnection {
     /// The sessions that leave now. A saturated shard takes none, so that the others share its socket work, and a move
