@@ -13,6 +13,7 @@ mod queue;
 pub mod reduction;
 pub mod rng;
 pub mod rot;
+mod shard_moves;
 pub mod shrink;
 pub mod time;
 mod trace;

@@ -184,7 +184,7 @@ impl Cluster {
     }
 
     /// Decides whether to inject a targeted fault, with probability `per_mille` / 1000.
-    fn should_target(&mut self, per_mille: u64) -> bool {
+    pub(super) fn should_target(&mut self, per_mille: u64) -> bool {
         self.stage == Stage::Chaos && self.trigger_rng.per_mille(per_mille) && self.should_inject(Source::Targeted)
     }
 

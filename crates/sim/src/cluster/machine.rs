@@ -304,7 +304,11 @@ impl Cluster {
                 .with_interpreter(crate::oracle::interpreter());
             let mut frontends = Frontends::new(shared.clone());
             frontends.run(&mut Engine { shard: &mut shard, now, out: &mut outputs });
-            machine.shards.push(Slot::new(shard, frontends));
+            machine.shards.push(Slot::new(
+                shard,
+                frontends,
+                crate::shard_moves::ShardMoves::new(self.seed, self.now + u64::from(id.0)),
+            ));
             started.push(outputs);
         }
         self.record(Observation::ClockAdopted { wall_ms: now.wall.0 });

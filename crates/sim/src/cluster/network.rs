@@ -330,6 +330,9 @@ impl Cluster {
                 self.clients[client].links.remove(&handle);
                 self.notify_client(client, ClientInput::Lost { handle });
             }
+            // Its new shard finds it closed.
+            Some(Endpoint::Shard(shard_ref))
+                if self.slot(shard_ref).is_some_and(|slot| slot.moves.is_expected(connection_of(number, at))) => {}
             Some(Endpoint::Shard(shard_ref)) => {
                 let input = match failed_dial {
                     Some(link) => Input::DialFailed { link, why: "the connection broke at once".into() },

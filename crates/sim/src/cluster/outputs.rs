@@ -138,7 +138,7 @@ impl Cluster {
         known.contains(partition) && why.starts_with("it has segments, but the journal has no record of it")
     }
 
-    fn resume_reading(&mut self, shard_ref: ShardRef, connection: ConnectionId) {
+    pub(super) fn resume_reading(&mut self, shard_ref: ShardRef, connection: ConnectionId) {
         let (number, at) = side_of(connection);
         if let Some(link) = self.links.get_mut(&number).filter(|link| !link.sides[at].is_gone) {
             link.sides[at].paused = false;
@@ -148,7 +148,7 @@ impl Cluster {
     }
 
     /// Sends an input to another shard of the node, in FIFO order.
-    fn send_mesh(&mut self, from: ShardRef, to: usize, input: Input) {
+    pub(super) fn send_mesh(&mut self, from: ShardRef, to: usize, input: Input) {
         let usual = self.rng.below(self.plan.mesh + 1);
         let late = if self.rng.per_mille(2) { self.rng.below(SECOND / 5) } else { 0 };
         let (at, to): (Time, ShardRef) = (self.now + usual + late, ShardRef { shard: to, ..from });

@@ -18,7 +18,7 @@ use crate::time::{MS, SECOND, Time};
 use crate::world::link::LinkSpeed;
 use crate::world::{allocates_on_demand, draw_scheduling, draw_small_limits};
 
-/// The maximum number of shards per node.
+/// The maximum number of shards of most nodes.
 pub(super) const SHARDS_MAX: u64 = 2;
 /// The `max_batch_bytes` of every topic.
 const MAX_BATCH_BYTES: u32 = 64 << 10;
@@ -280,7 +280,7 @@ fn draw_node(seed: u64, id: u32, nodes: u32, rng: &mut Rng) -> NodeConfig {
     NodeConfig {
         node: NodeId(id),
         cluster: Uid(cluster),
-        shards: rng.within(1..=SHARDS_MAX) as u16,
+        shards: crate::shard_moves::shard_count(seed ^ u64::from(id) << 48, rng.within(1..=SHARDS_MAX) as u16),
         journals: 0,
         incarnation: 0,
         boot: 0,

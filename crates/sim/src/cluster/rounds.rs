@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use lockgate_engine::{Input, Lane, Output, Shard};
 use lockgate_storage::journal::JournalKind;
-use lockgate_translators::Engine;
-use lockgate_wire::{ConnectionId, Frame, MonoTime, NodeId, Op};
+use lockgate_translators::{Engine, MovingTranslator};
+use lockgate_wire::{ConnectionId, Frame, MonoTime, NodeId, Now, Op};
 
-use super::network::side_of;
+use super::network::{Endpoint, side_of};
+use super::stages::Stage;
 use super::work::Work;
 use super::{Cluster, ShardRef, SimEvent};
-use crate::frontends::Frontends;
+use crate::frontends::{Frontends, Protocol};
 use crate::invariants::{bounds_hold, check_shard, deletions_follow_confirmed_settings, scrubs_find_damage_only};
-use crate::time::{Time, US};
+use crate::shard_moves::ShardMoves;
+use crate::time::{MS, Time, US};
 use crate::trace::steps::trace_input;
 
 /// The maximum number of inputs per round.
@@ -22,10 +24,13 @@ const FRAMES_MAX: u64 = 16;
 /// This many ticks for one deadline indicate a livelock.
 const TICKS_PER_DEADLINE_MAX: u32 = 1000;
 
+type Moves = ShardMoves<Option<(Protocol, MovingTranslator)>>;
+
 /// A shard of the running process, with its simulated I/O state.
 pub(super) struct Slot {
     pub(super) shard: Shard,
     pub(super) frontends: Frontends,
+    pub(super) moves: Moves,
     inbox: VecDeque<Input>,
     /// Connections that may have bytes to read.
     readable: BTreeSet<ConnectionId>,
@@ -52,10 +57,11 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) fn new(shard: Shard, frontends: Frontends) -> Self {
+    pub(super) fn new(shard: Shard, frontends: Frontends, moves: Moves) -> Self {
         Self {
             shard,
             frontends,
+            moves,
             inbox: VecDeque::new(),
             readable: BTreeSet::new(),
             written: BTreeSet::new(),
@@ -136,11 +142,23 @@ impl Cluster {
         let slot = &mut self.machines[shard_ref.node].shards[shard_ref.shard];
         slot.round_is_scheduled = false;
         slot.busy_until = self.now + took;
-        let mut outputs = Vec::new();
+        let (mut outputs, mut adopted) = (Vec::new(), Vec::new());
         let mut engine = Engine { shard: &mut slot.shard, now, out: &mut outputs };
         for _ in 0..inputs_max {
             let Some(input) = slot.inbox.pop_front() else { break };
             trace_input(&mut self.trace, self.now, shard_ref.origin(), &input);
+            if let Some((session, translator)) = slot.moves.arrived(&input) {
+                let connection = session.connection;
+                translator.into_iter().for_each(|translator| slot.frontends.adopt(connection, translator));
+                engine.shard.adopt_session(now, session, engine.out);
+                slot.written.insert(connection);
+                adopted.push(connection);
+                let (number, side) = side_of(connection);
+                if self.links.get(&number).is_none_or(|link| link.sides[side].is_gone) {
+                    slot.inbox.push_back(Input::ConnectionClosed { connection });
+                }
+                continue;
+            }
             let opened = if let Input::ConnectionOpened { connection, .. } = input { Some(connection) } else { None };
             slot.frontends.handle(input, &mut engine);
             if let Some(connection) = opened
@@ -150,6 +168,9 @@ impl Cluster {
                 slot.frontends.attach(connection, protocol, connection.0, &mut engine);
             }
         }
+        [&mut slot.written, &mut slot.readable]
+            .into_iter()
+            .for_each(|ids| ids.retain(|id| !slot.moves.is_expected(*id)));
         for connection in std::mem::take(&mut slot.written) {
             let (number, side) = side_of(connection);
             let Some(link) = self.links.get_mut(&number).filter(|link| !link.sides[side].is_gone) else { continue };
@@ -162,7 +183,12 @@ impl Cluster {
         for connection in readable[turn..].iter().chain(&readable[..turn]) {
             self.read_frames(shard_ref, *connection, &mut outputs);
         }
-        let Slot { shard, frontends, .. } = &mut self.machines[shard_ref.node].shards[shard_ref.shard];
+        adopted.into_iter().for_each(|connection| self.resume_reading(shard_ref, connection));
+        let machine = &mut self.machines[shard_ref.node];
+        let Slot { shard, frontends, moves, is_stopped, .. } = &mut machine.shards[shard_ref.shard];
+        if self.stage == Stage::Chaos && !*is_stopped {
+            moves.before_round(shard, machine.config.shards, now);
+        }
         shard.finish_round(now, &mut outputs);
         frontends.run(&mut Engine { shard, now, out: &mut outputs });
         if let Some(view) = shard.deleting_view() {
@@ -170,10 +196,41 @@ impl Cluster {
             self.enforce(deletions_follow_confirmed_settings::NAME, verdict);
         }
         self.execute_outputs(shard_ref, outputs);
+        self.follow_moves(shard_ref, now);
         self.schedule_tick(shard_ref);
         self.check_bounds(shard_ref);
         if self.slot(shard_ref).is_some_and(|slot| slot.has_work()) {
             self.schedule_round(shard_ref);
+        }
+    }
+
+    fn follow_moves(&mut self, shard_ref: ShardRef, now: Now) {
+        if !self.slot(shard_ref).is_some_and(|slot| slot.moves.is_enabled()) {
+            return;
+        }
+        let ShardRef { node, process, shard: from } = shard_ref;
+        let (Slot { shard, frontends, moves, .. }, mut outputs) = (&mut self.machines[node].shards[from], Vec::new());
+        let is_open =
+            |(number, side): (_, usize)| self.links.get(&number).is_some_and(|link| !link.sides[side].is_gone);
+        let sessions = shard.release_sessions(&|id, _| is_open(side_of(id)), &mut outputs);
+        frontends.pass_on(&mut Engine { shard, now, out: &mut outputs });
+        // A cluster has several times the steps of one node.
+        if moves.wants_crash(shard) && self.should_target(250) {
+            self.queue
+                .push(self.now + self.trigger_rng.magnitude(US..=10 * MS), SimEvent::TransferCrash { node, process });
+        }
+        self.execute_outputs(shard_ref, outputs);
+        for session in sessions {
+            let (connection, to) = (session.connection, usize::from(session.to.0));
+            let ((number, side), slots) = (side_of(connection), &mut self.machines[node].shards);
+            let link = self.links.get_mut(&number).expect("it is open");
+            link.sides[side].endpoint = Some(Endpoint::Shard(ShardRef { shard: to, ..shard_ref }));
+            slots[from].readable.remove(&connection);
+            slots[from].written.remove(&connection);
+            let translator = slots[from].frontends.release(connection);
+            let input = slots[to].moves.expect(session, translator);
+            self.send_mesh(shard_ref, to, input);
+            self.faults.count("connection moves");
         }
     }
 

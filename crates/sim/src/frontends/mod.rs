@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use lockgate_engine::{ClusterView, Input, Output};
 use lockgate_kafka::{RequestMemory, framing};
 use lockgate_resp::Scripts;
-use lockgate_translators::{Engine, Sockets, Translator, Translators};
+use lockgate_translators::{Engine, MovingTranslator, Sockets, Translator, Translators};
 use lockgate_wire::{ConnectionId, HostPort, MonoTime, NodeId, OutFrame};
 
 use crate::rng::Rng;
@@ -104,6 +104,25 @@ impl Frontends {
         };
         self.protocols.insert(id, protocol);
         self.translators.attach(id, translator, engine);
+    }
+
+    /// Takes out the translator of a connection that changes its shard.
+    pub fn release(&mut self, id: ConnectionId) -> Option<(Protocol, MovingTranslator)> {
+        self.protocols.remove(&id).zip(self.translators.release(id))
+    }
+
+    /// Takes over another shard's translator.
+    pub fn adopt(&mut self, id: ConnectionId, (protocol, translator): (Protocol, MovingTranslator)) {
+        self.protocols.insert(id, protocol);
+        self.translators.adopt(id, translator, Rc::default());
+    }
+
+    /// Passes the engine's outputs on as [`Self::run`] does, but runs no translator.
+    pub fn pass_on(&mut self, engine: &mut Engine<'_>) {
+        let mut sockets = SocketOutputs(Vec::new());
+        self.translators.has_fed |= !engine.out.is_empty();
+        self.dispatch(engine, &mut sockets);
+        *engine.out = sockets.0;
     }
 
     /// Whether the connection has a translator.

@@ -61,9 +61,13 @@ pub fn check(
     };
     // Each connection's first publish is admitted before it counts as a publisher, and so is the one that reaches the
     // limit.
-    let publish_max = limits.publish_bytes_per_shard + (connections.len() as u64 + 1) * frame.min(batch_max(node));
+    // A shard may borrow half of each other shard's part.
+    let publish_max =
+        limits.publish_bytes_per_shard * (2 + others) / 2 + (connections.len() as u64 + 1) * frame.min(batch_max(node));
     // Resubscribing ends the earlier subscription with the same frame, so one of the two requests bypasses the limit.
-    let mesh_max = others * (u64::from(limits.mesh_requests) + connections.len() as u64);
+    // The requests for a replica that leaves this shard count too.
+    let mesh_max = (others + u64::from(metrics.shard_moves.steps > 0))
+        * (u64::from(limits.mesh_requests) + connections.len() as u64);
     let bounds = [
         ("connections", metrics.connections, u64::from(limits.connections_per_shard)),
         ("requests of closed connections", requests, closed.left.0),
@@ -233,7 +237,7 @@ mod tests {
         assert!(verdict(ShardMetrics { mesh_requests: 1_025, ..ShardMetrics::default() }).is_err());
         assert!(verdict(ShardMetrics { connections: 10_001, ..ShardMetrics::default() }).is_err());
         assert!(
-            verdict(ShardMetrics { publish_in_flight_bytes: (512 << 20) + 101, ..ShardMetrics::default() }).is_err()
+            verdict(ShardMetrics { publish_in_flight_bytes: (768 << 20) + 101, ..ShardMetrics::default() }).is_err()
         );
         assert!(verdict(ShardMetrics { mesh_parked: 1, ..ShardMetrics::default() }).is_err());
         assert!(verdict(ShardMetrics { sessions_dormant_bytes: (16 << 20) + 1, ..ShardMetrics::default() }).is_err());

@@ -68,6 +68,7 @@ mod redis_collections_are_linearizable;
 mod redis_increments_apply_once;
 mod rejected_batches_never_appear;
 mod replicas_are_identical;
+pub mod replicas_have_one_shard;
 mod responses_follow_the_protocol;
 mod restores_equal_their_point;
 pub mod restores_keep_their_names;

@@ -184,6 +184,16 @@ impl World {
         }
     }
 
+    /// A replica's move has taken a step.
+    pub(super) fn schedule_crash_during_move(&mut self) {
+        if self.stage == Stage::Chaos
+            && let Some(mut rng) = self.should_inject(Source::Steps)
+        {
+            self.faults.count("crashes during shard moves");
+            self.steps_to_fault = Some(rng.magnitude(1..=50) - 1);
+        }
+    }
+
     pub(super) fn count_down_to_fault(&mut self) {
         match &mut self.steps_to_fault {
             None => {}

@@ -14,6 +14,7 @@ use super::shards::Slot;
 use super::stages::Stage;
 use crate::disk::SimDisk;
 use crate::history::{Incarnation, Observation};
+use crate::invariants::replicas_have_one_shard;
 use crate::reduction::Source;
 use crate::rng::Rng;
 use crate::rot;
@@ -183,6 +184,9 @@ impl World {
             let at = self.now + self.rng.magnitude(300 * MS..=3 * SECOND);
             self.queue.push(at, SimEvent::NodeIsKilled { process });
         }
+        if let Err(text) = replicas_have_one_shard::check(&recovered) {
+            return self.report(replicas_have_one_shard::NAME, text);
+        }
         self.record(Observation::Recovered);
         self.node.state = State::Recovering(recovered);
         let at = self.now + self.rng.magnitude(MS..=300 * MS);
@@ -254,7 +258,9 @@ impl World {
             let config = self.node.config.clone();
             let shard = Shard::start(config, ShardId(number as u16), recovered, self.rng.draw(), now, &mut outputs)
                 .with_interpreter(crate::oracle::interpreter());
-            self.node.shards.push(Slot::new(shard));
+            self.node
+                .shards
+                .push(Slot::new(shard, crate::shard_moves::ShardMoves::new(self.seed, self.now + number as u64)));
             started.push(outputs);
         }
         for (number, outputs) in started.into_iter().enumerate() {

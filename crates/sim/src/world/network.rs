@@ -146,7 +146,7 @@ impl World {
         }
         let shard = link.shard;
         link.to_node.die();
-        if is_current {
+        if is_current && !self.node.shards[shard].moves.is_expected(ConnectionId(number)) {
             self.node.shards[shard].readable.remove(&number);
             self.deliver(shard, Input::ConnectionClosed { connection: ConnectionId(number) });
         }

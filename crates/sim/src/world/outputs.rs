@@ -1,6 +1,7 @@
 //! Executes shard outputs: frames to clients, journal writes and file operations, and frames and views to other shards.
 
-use lockgate_engine::{Lane, MeshFrame, Output};
+use lockgate_engine::{Input, Lane, Output};
+use lockgate_wire::ShardId;
 
 use super::World;
 use super::events::{SimEvent, Toward};
@@ -37,7 +38,9 @@ impl World {
                     unreachable!("the node is standalone")
                 }
                 Output::Object { .. } => unreachable!("the node has no object store"),
-                Output::Mesh { to, frame } => self.send_mesh(shard, usize::from(to.0), frame),
+                Output::Mesh { to, frame } => {
+                    self.send_mesh(shard, usize::from(to.0), Input::Mesh { from: ShardId(shard as u16), frame })
+                }
                 Output::Journal(write) => self.start_journal_write(shard, write),
                 Output::File { lane, token, op } => {
                     let task = FileTask { token, op };
@@ -48,7 +51,7 @@ impl World {
                 }
                 Output::Job(job) => {
                     let result = self.node.shards[shard].shard.run_job(job);
-                    result.into_iter().for_each(|result| self.deliver(shard, lockgate_engine::Input::JobDone(result)));
+                    result.into_iter().for_each(|result| self.deliver(shard, Input::JobDone(result)));
                 }
                 Output::Secret { token, job } => self.start_secret(shard, token, job),
                 Output::View(view) => {
@@ -68,7 +71,7 @@ impl World {
         }
     }
 
-    fn send_mesh(&mut self, from: usize, to: usize, frame: MeshFrame) {
+    pub(super) fn send_mesh(&mut self, from: usize, to: usize, frame: Input) {
         if from == to || to >= self.node.shards.len() {
             return self.report("mesh_targets_exist", format!("shard {from} sends to shard {to}: {frame:?}"));
         }

@@ -17,7 +17,7 @@ use crate::time::{MS, SECOND, Time};
 
 /// The duration of the chaos stage.
 pub(super) const CHAOS_DURATION: Time = 60 * SECOND;
-/// The maximum number of shards.
+/// The maximum number of shards in most seeds.
 pub(super) const SHARDS_MAX: u64 = 4;
 /// The frame limit's headroom above a delivery.
 const FRAME_HEADROOM_BYTES: u32 = 128 << 10;
@@ -91,7 +91,7 @@ impl Plan {
         let node = NodeConfig {
             node: NodeId(1),
             cluster: Uid(cluster),
-            shards: rng.within(1..=SHARDS_MAX) as u16,
+            shards: crate::shard_moves::shard_count(seed, rng.within(1..=SHARDS_MAX) as u16),
             journals: 0,
             incarnation: 0,
             boot: 0,

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use lockgate_engine::{Input, Lane, MeshFrame, Output, SecretJob, SecretToken, Shard};
+use lockgate_engine::{Input, Lane, MovingSession, Output, SecretJob, SecretToken, Shard};
 use lockgate_storage::journal::{JournalKind, JournalWrite};
-use lockgate_wire::{ConnectionId, Frame, ShardId};
+use lockgate_wire::{ConnectionId, Frame};
 
 use super::World;
 use super::events::{LinkNo, SimEvent};
+use super::stages::Stage;
 use super::storage::FileTask;
 use crate::invariants::{bounds_hold, check_shard};
+use crate::shard_moves::ShardMoves;
 use crate::time::{SECOND, Time, US};
 use crate::trace::Origin;
 use crate::trace::steps::trace_input;
@@ -25,6 +27,7 @@ const TICKS_PER_DEADLINE_MAX: u32 = 1000;
 /// A shard of the running process, with its simulated I/O state.
 pub(super) struct Slot {
     pub(super) shard: Shard,
+    pub(super) moves: ShardMoves,
     pub(super) inbox: VecDeque<Input>,
     /// Connections that may have bytes to read.
     pub(super) readable: BTreeSet<LinkNo>,
@@ -34,7 +37,7 @@ pub(super) struct Slot {
     pub(super) lanes: BTreeMap<Lane, VecDeque<FileTask>>,
     pub(super) reads: BTreeMap<u64, FileTask>,
     /// The frames in flight from each other shard, in order.
-    pub(super) mesh: BTreeMap<usize, (Time, VecDeque<MeshFrame>)>,
+    pub(super) mesh: BTreeMap<usize, (Time, VecDeque<Input>)>,
     pub(super) views: (Time, VecDeque<Arc<lockgate_engine::ClusterView>>),
     /// The completion time of the last secret job, and the queued jobs.
     pub(super) secrets: (Time, VecDeque<(SecretToken, SecretJob)>),
@@ -49,9 +52,10 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) fn new(shard: Shard) -> Self {
+    pub(super) fn new(shard: Shard, moves: ShardMoves) -> Self {
         Self {
             shard,
+            moves,
             inbox: VecDeque::new(),
             readable: BTreeSet::new(),
             written: BTreeSet::new(),
@@ -95,8 +99,13 @@ impl World {
             let slot = &mut self.node.shards[shard];
             let Some(input) = slot.inbox.pop_front() else { break };
             trace_input(&mut self.trace, self.now, Origin::Shard(shard), &input);
-            slot.shard.handle(now, input, &mut outputs);
+            match slot.moves.arrived(&input) {
+                Some((session, ())) => self.adopt(shard, session, &mut outputs),
+                None => slot.shard.handle(now, input, &mut outputs),
+            }
         }
+        let Slot { moves, written, readable, .. } = &mut self.node.shards[shard];
+        [written, readable].into_iter().for_each(|links| links.retain(|link| !moves.is_expected(ConnectionId(*link))));
         for number in std::mem::take(&mut self.node.shards[shard].written) {
             let Some(link) = self.links.get_mut(&number).filter(|link| !link.node_is_gone) else { continue };
             let input = Input::Written { connection: ConnectionId(number), bytes: std::mem::take(&mut link.written) };
@@ -109,17 +118,54 @@ impl World {
             self.read_frames(shard, *number, &mut outputs);
         }
         let slot = &mut self.node.shards[shard];
+        if self.stage == Stage::Chaos && !slot.is_stopped {
+            slot.moves.before_round(&mut slot.shard, self.node.config.shards, now);
+        }
         slot.shard.finish_round(now, &mut outputs);
         slot.busy_until = self.now + 1 + self.rng.below(2 * self.plan.round);
         self.execute_outputs(shard, outputs);
         if !self.node.is_running() {
             return;
         }
+        self.follow_moves(shard);
         self.schedule_tick(shard);
         self.check_bounds(shard);
         let slot = &self.node.shards[shard];
         if !slot.inbox.is_empty() || !slot.readable.is_empty() {
             self.schedule_round(shard);
+        }
+    }
+
+    fn follow_moves(&mut self, shard: usize) {
+        let (slot, mut outputs) = (&mut self.node.shards[shard], Vec::new());
+        let is_open = |id: ConnectionId| self.links.get(&id.0).is_some_and(|link| !link.node_is_gone && !link.closing);
+        let sessions = slot.shard.release_sessions(&|id, _| slot.moves.is_enabled() && is_open(id), &mut outputs);
+        if slot.moves.wants_crash(&mut slot.shard) {
+            self.schedule_crash_during_move();
+        }
+        if !outputs.is_empty() {
+            self.schedule_round(shard);
+            self.execute_outputs(shard, outputs);
+        }
+        for session in sessions {
+            let (number, to) = (session.connection.0, usize::from(session.to.0));
+            self.links.get_mut(&number).expect("it is open").shard = to;
+            self.node.shards[shard].readable.remove(&number);
+            self.node.shards[shard].written.remove(&number);
+            let input = self.node.shards[to].moves.expect(session, ());
+            self.send_mesh(shard, to, input);
+            self.faults.count("connection moves");
+        }
+    }
+
+    fn adopt(&mut self, shard: usize, session: MovingSession, outputs: &mut Vec<Output>) {
+        let (now, connection) = (self.node.clock(self.now), session.connection);
+        let slot = &mut self.node.shards[shard];
+        slot.shard.adopt_session(now, session, outputs);
+        slot.written.insert(connection.0);
+        outputs.push(Output::ResumeReading { connection });
+        if self.links.get(&connection.0).is_none_or(|link| link.node_is_gone) {
+            slot.inbox.push_back(Input::ConnectionClosed { connection });
         }
     }
 
@@ -197,7 +243,7 @@ impl World {
     pub(super) fn mesh_arrives(&mut self, from: usize, to: usize) {
         let frame = self.node.shards[to].mesh.get_mut(&from).and_then(|(_, frames)| frames.pop_front());
         if let Some(frame) = frame {
-            self.deliver(to, Input::Mesh { from: ShardId(from as u16), frame });
+            self.deliver(to, frame);
         }
     }
 

@@ -123,6 +123,9 @@ impl World {
         // The failure concerns one of its files, or its directory.
         let is_of_it = [&*error.path, parent(&error.path)].contains(&&*buffered);
         if is_of_it && !error.is_full() {
+            // With moves, any partition may be on this shard.
+            let moves = self.node.shards.iter().any(|slot| slot.moves.is_enabled());
+            let (shard, shards) = if moves { (lockgate_wire::ShardId(0), 1) } else { (shard, shards) };
             self.record(Observation::JournalStopped { shard, shards });
         }
     }
