@@ -3,7 +3,6 @@
 import argparse
 import contextlib
 import json
-import os
 import tempfile
 from pathlib import Path
 
@@ -15,7 +14,7 @@ from support import brokers
 from support.waiting import until
 
 # The defaults, which the harness changes for tests.
-SETTINGS = {"shards_count": len(os.sched_getaffinity(0)), "journal_file_bytes": "64MiB", "test_hooks": "off"}
+SETTINGS = {"shards_count": 2, "journal_file_bytes": "64MiB", "test_hooks": "off"}
 
 
 def main() -> None:

@@ -119,7 +119,7 @@ impl Cache {
     }
 
     async fn stalls(&self, global: &Global) -> Result<(), Failure> {
-        let nodes = Nodes::start(&[]).await?;
+        let nodes = Nodes::start(&[("LOCKGATE_SHARDS_COUNT", "2")]).await?;
         let (client, cache) = create(nodes.clients()).await?;
         let mut phases = Vec::new();
         let mut measure = |name: &'static str, began: Instant| {
