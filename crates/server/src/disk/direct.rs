@@ -13,7 +13,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::aligned::{ALIGNMENT, AlignedBuffer};
-use super::{time_slice, write_all_at};
+use super::write_all_at;
 
 /// Smaller writes go through the page cache, which merges them.
 pub(crate) const MIN_BYTES: usize = 64 * 1024;
@@ -44,8 +44,6 @@ pub(super) fn write(file: &File, location: &Path, offset: u64, pieces: &[Bytes])
             written => written?,
         }
         at += len as u64;
-        // A fast device never makes this thread wait.
-        time_slice::yield_if_over();
     }
     write_all_at(file, at, rest.make_contiguous())
 }
