@@ -161,7 +161,8 @@ impl Partition {
     }
 
     fn retain(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
-        let Some(topic) = self.replica.topic() else { return };
+        // Its last segment may continue behind a part that is missing, which an operator can put back.
+        let Some(topic) = self.replica.topic().filter(|_| !self.replica.has_lost_data()) else { return };
         let time = self.clock.for_ages(env.now);
         self.retention.check_hold(env, outbox, &self.replica, &self.log, time);
         if self.retention.is_held_at_startup() {
