@@ -391,7 +391,6 @@ impl Partition {
             && !self.log.segments.has_stage()
             && !self.staging.has_work(&self.replica, &self.log)
             && self.files.error().is_none()
-            && !self.files.checkpoints.is_behind_base()
             && (self.replica.has_peers() || self.stream.loss.is_recorded())
     }
 

@@ -160,7 +160,7 @@ impl Departure {
         let partition =
             cx.replicas.partitions.get_mut(&id).filter(|one| one.replica.id == replica && one.can_change_shard(cx.env));
         let partition = partition.ok_or("its replica has failed, is catching up or is being removed")?;
-        let bytes = cx.raft.host.departure_bytes(group);
+        let bytes = cx.raft.host.departure_bytes(group).filter(|_| !partition.files.checkpoints.is_behind_base());
         match &mut self.phase {
             Phase::Named { is_durable: true } if partition.files.flush_all(&partition.replica, &partition.log, now) => {
                 let tag = Tag { is_moving: true, ..self.tag }.encode();
