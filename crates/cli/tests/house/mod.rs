@@ -56,7 +56,10 @@ const PURE: &[(&str, &[&str])] = &[
     ("consensus", &["bytes", "raft", "rustc-hash", "slog"]),
     ("cache", &["allocator-api2", "bytes"]),
     ("catalog", &["bytes", "prost", "regex-automata", "sha2", "subtle"]),
-    ("engine", &["bytes", "hmac", "prost", "regex-automata", "ring", "roaring", "rustc-hash", "sha2", "subtle"]),
+    (
+        "engine",
+        &["bytes", "crc32c", "hmac", "prost", "regex-automata", "ring", "roaring", "rustc-hash", "sha2", "subtle"],
+    ),
 ];
 
 /// Pure sources beside the pure crates.
@@ -85,11 +88,13 @@ const FORBIDDEN: &[(&str, &str)] = &[
 
 /// The only sources with `unsafe` in them. To add one here is a decision: what is in it must be provable without a look at others.
 const UNSAFE: &[&str] = &[
+    "crates/server/src/cpus/memory.rs",
     "crates/server/src/cpus/policy.rs",
     "crates/server/src/disk/cold_read.rs",
     "crates/server/src/disk/write_back.rs",
     "crates/server/src/driver/uring/ring.rs",
     "crates/server/src/run/trimmer.rs",
+    "crates/server/src/shard_loop/moving_connection.rs",
 ];
 
 /// Longest source file.

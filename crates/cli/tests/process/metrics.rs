@@ -19,6 +19,8 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_metadata_database_inconsistent", "../../../tests/postgres/test_lost_rows.py"),
     ("lockgate_metadata_database_errors_total", "../../../tests/postgres/test_outages.py"),
     ("lockgate_metadata_database_activations_total", "../../../tests/postgres/test_outages.py"),
+    ("lockgate_shard_replica_moves_total", "process/shard_moves.rs"),
+    ("lockgate_shard_connection_moves_total", "process/shard_moves.rs"),
     ("lockgate_shared_file_bytes", "process/shared_files.rs"),
     ("lockgate_shared_file_dead_bytes", "process/shared_files.rs"),
     ("lockgate_amqp_bindings", "../../../tests/amqp/test_protocols.py"),

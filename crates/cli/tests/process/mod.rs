@@ -36,6 +36,7 @@ mod removed_files;
 mod retention;
 mod reused_files;
 mod settings;
+mod shard_moves;
 mod shared_files;
 mod signals;
 mod starting;

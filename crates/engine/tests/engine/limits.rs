@@ -113,7 +113,7 @@ fn told_of_waits(node: &Node) -> (Vec<String>, Vec<String>) {
 
 #[test]
 fn publishers_that_wait_at_the_publish_memory_are_told_of_with_the_bound_and_how_many_they_are() {
-    let mut config = config(2);
+    let mut config = config(1);
     config.limits.publish_bytes_per_shard = 10_000;
     let mut node = Node::start(FaultyDisk::default(), config);
     let (a, b, reader) = (node.connect(0), node.connect(0), node.connect(0));

@@ -59,6 +59,7 @@ mod scenarios;
 mod scrub;
 mod sessions;
 mod settings;
+mod shard_moves;
 mod shared_writes;
 mod staging;
 mod stop;

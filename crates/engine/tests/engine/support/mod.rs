@@ -9,6 +9,7 @@ mod disk;
 mod forward;
 mod image;
 mod rig;
+mod shard_moves;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -224,3 +224,20 @@ fn a_closed_worker_leaves_no_reservation() {
     let mut other = q.worker(10);
     assert_eq!(values(&q.receive(&mut other)), ["a", "b"]);
 }
+
+#[test]
+fn a_move_to_another_shard_keeps_the_leases() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[]);
+        let mut worker = q.worker(1);
+        q.publish(&["a", "b"]);
+        let (held, _) = q.await_delivery(&mut worker);
+        let (leader, topic) = (q.brokers.leader(("jobs", 0)), q.brokers.topology("jobs").topic_id);
+        let to = q.brokers.cluster.node(leader).begin_shard_move(topic);
+        q.advance(2_000);
+        assert_eq!(q.brokers.cluster.node(leader).shard_with(topic, 0), to);
+        q.ack(&worker, &held);
+        assert_eq!(values(&q.drain(&mut worker)), ["b"]);
+        q.assert_drained(2);
+    }
+}
