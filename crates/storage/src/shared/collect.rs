@@ -210,7 +210,7 @@ impl Overlay<'_> {
         for _ in 0..TABLES {
             let next = |index: &mut Index| index.unsurveyed.first().map(|stem| index.tables[stem].clone());
             let Some(shared) = self.index(next)? else { return Ok(true) };
-            let table = &mut *lock(&shared);
+            let table = &mut *shared.extend();
             if table.is_obsolete() {
                 table.settle(self.files)?;
             }
@@ -261,7 +261,7 @@ impl Overlay<'_> {
         let mut searched = 0;
         while let Some(stem) = pass.logs.front() {
             if let Some(table) = self.index(|index| index.tables.get(stem).cloned())? {
-                let table = &mut *lock(&table);
+                let table = &mut *table.extend();
                 if table.is_obsolete() {
                     table.settle(self.files)?;
                 }

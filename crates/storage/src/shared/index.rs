@@ -1,11 +1,12 @@
 //! Which logs have references, and how much of each shared file is live.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use super::reference::{BYTES, Reference};
 use super::spares::Spares;
 use super::table::{MARKER_SUFFIX, SUFFIX, SWAP_SUFFIX, Table};
+use super::versions::VersionedTable;
 use super::{DIRECTORY, PARTITIONS_DIRECTORY, SharedId};
 use crate::disk::{Disk, DiskResult, Entry, Path};
 
@@ -34,7 +35,7 @@ pub(super) struct Usage {
 #[derive(Default, Debug)]
 pub(super) struct Index {
     /// By the log's path without its suffix.
-    pub(super) tables: BTreeMap<String, Arc<Mutex<Table>>>,
+    pub(super) tables: BTreeMap<String, Arc<VersionedTable>>,
     /// The tables that may have uncounted records, or an obsolete file.
     pub(super) unsurveyed: BTreeSet<String>,
     /// The tables that were found without their log. A crash leaves such files, but so does an incomplete copy.
@@ -119,7 +120,7 @@ impl Index {
     }
 
     fn add_table(&mut self, stem: String, suffix: &'static str, is_orphan: bool) {
-        self.tables.insert(stem.clone(), Arc::new(Mutex::new(Table::found(&stem, suffix, is_orphan))));
+        self.tables.insert(stem.clone(), Arc::new(VersionedTable::new(Table::found(&stem, suffix, is_orphan))));
         if is_orphan {
             self.orphans.insert(stem);
         } else {

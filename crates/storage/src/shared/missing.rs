@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use lockgate_wire::Offset;
 
+use super::Overlay;
 use super::reference::Reference;
 use super::table::{MARKER_SUFFIX, SUFFIX, Table};
-use super::{Overlay, lock};
 use crate::disk::{DiskError, DiskResult};
 use crate::segment::{FRAME_HEADER_BYTES, frame_offsets};
 
@@ -64,7 +64,7 @@ impl Overlay<'_> {
         let mut missing = Vec::new();
         for stem in stems? {
             if let Some(table) = self.index(|index| index.tables.get(&stem).cloned())? {
-                missing.extend(self.missing_of(&mut lock(&table))?);
+                missing.extend(self.missing_of(&mut table.extend())?);
             }
         }
         Ok(missing)

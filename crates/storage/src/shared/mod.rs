@@ -18,6 +18,7 @@ mod read;
 mod reference;
 mod spares;
 mod table;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::fmt;

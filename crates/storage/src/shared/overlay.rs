@@ -1,13 +1,14 @@
 //! The operations of [`Disk`] on logs with references. Those on other files pass through.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 
 use super::index::{Index, Usage, list};
 use super::reference::Reference;
 use super::table::{MARKER_SUFFIX, SUFFIX, SWAP_SUFFIX, Table};
+use super::versions::VersionedTable;
 use super::{
     Collection, DIRECTORY, JournalFile, MissingFile, Overlaid, PARTITIONS_DIRECTORY, Report, SharedFiles, Source, lock,
 };
@@ -49,7 +50,7 @@ impl Overlay<'_> {
     }
 
     /// The table of a log. `None` for one without references, and for any other file.
-    pub(super) fn table(self, path: &str) -> DiskResult<Option<Arc<Mutex<Table>>>> {
+    pub(super) fn table(self, path: &str) -> DiskResult<Option<Arc<VersionedTable>>> {
         let Some(stem) = path.strip_suffix(".log") else { return Ok(None) };
         self.require_listed(parent(path))?;
         self.look_up(|index| index.tables.get(stem).cloned())
@@ -59,7 +60,7 @@ impl Overlay<'_> {
     fn settle(self, path: &str) -> DiskResult<()> {
         let log = path.strip_suffix(".new").unwrap_or(path);
         let Some(table) = self.table(log)? else { return Ok(()) };
-        let table = &mut *lock(&table);
+        let table = &mut *table.extend();
         if log == path { self.settle_for_change(table) } else { self.settle_table(table) }
     }
 
@@ -113,13 +114,13 @@ impl Overlay<'_> {
     /// Appends references for these frames. False: they have to be written instead.
     fn share(self, stem: &str, offset: u64, pieces: &[Bytes], sources: &[Source]) -> DiskResult<bool> {
         assert_eq!(pieces.len(), 2 * sources.len(), "each frame has a header, a batch and a source");
-        let new = || Arc::new(Mutex::new(Table::new(stem)));
+        let new = || Arc::new(VersionedTable::new(Table::new(stem)));
         // The collector finds the table from now on, and waits for its lock.
         let table = self.index(|index| {
             index.orphans.remove(stem);
             index.tables.entry(stem.to_owned()).or_insert_with(new).clone()
         })?;
-        let table = &mut *lock(&table);
+        let table = &mut *table.extend();
         self.settle_for_change(table)?;
         let (tail, mut position, mut references) = (table.tail(self.files)?, offset, Vec::new());
         // A failed attempt has left some of them.
@@ -153,7 +154,7 @@ impl Overlay<'_> {
     /// Durably copies all of a log's shared frames into it, and drops its references. Fails if a frame is missing.
     pub fn unshare(self, path: &str) -> DiskResult<()> {
         let Some(table) = self.table(path)? else { return Ok(()) };
-        let table = &mut *lock(&table);
+        let table = &mut *table.rewrite();
         self.settle_table(table)?;
         if !table.has_file() {
             return Ok(());
@@ -173,7 +174,7 @@ impl Overlay<'_> {
 
     fn size(self, path: &str, plain_bytes: u64) -> DiskResult<u64> {
         let Some(table) = self.table(path)? else { return Ok(plain_bytes) };
-        let last = lock(&table).tail(self.files)?.last;
+        let last = table.read(|table| table.tail(self.files))?.last;
         Ok(plain_bytes.max(last.map_or(0, |last| last.end())))
     }
 
@@ -194,7 +195,7 @@ impl Overlay<'_> {
 
     fn truncate(self, path: &str, bytes: u64) -> DiskResult<()> {
         let Some(table) = self.table(path)? else { return self.files.truncate(path, bytes) };
-        let table = &mut *lock(&table);
+        let table = &mut *table.rewrite();
         self.settle_for_change(table)?;
         let kept = table.search(self.files, |reference| reference.end() <= bytes)?;
         if kept < table.tail(self.files)?.count {
@@ -206,7 +207,7 @@ impl Overlay<'_> {
 
     fn forget_cached(self, path: &str) -> DiskResult<()> {
         let Some(table) = self.table(path)? else { return self.files.forget_cached(path) };
-        let table = &mut *lock(&table);
+        let table = &mut *table.rewrite();
         table.note_sync(self.files.forget_cached(path))?;
         if !table.has_file() || table.is_obsolete() {
             return Ok(());
@@ -217,7 +218,7 @@ impl Overlay<'_> {
 
     fn rename(self, from: &str, to: &str) -> DiskResult<()> {
         if let Some(table) = to.strip_suffix(".index").map_or(Ok(None), |stem| self.table(&format!("{stem}.log")))? {
-            lock(&table).note_seal(self.files)?;
+            table.extend().note_seal(self.files)?;
         }
         // A log that leaves its partition must be complete.
         self.unshare(from)?;
@@ -226,7 +227,7 @@ impl Overlay<'_> {
             self.unshare(to)?;
             return self.files.rename(from, to);
         }
-        let table = &mut *lock(&table);
+        let table = &mut *table.rewrite();
         self.settle_table(table)?;
         if table.has_file() {
             self.files.size(from)?;
@@ -244,7 +245,7 @@ impl Overlay<'_> {
             self.files.sync_directory(parent(path))?;
         }
         let Some(table) = self.table(path)? else { return self.files.remove(path) };
-        self.replace(&mut lock(&table), path, |files| files.remove(path))
+        self.replace(&mut table.rewrite(), path, |files| files.remove(path))
     }
 
     /// Drops a table's references by an operation after which `path` is gone.
@@ -347,7 +348,7 @@ impl<T: Overlaid> Disk for T {
 
     fn sync(&self, path: &str) -> DiskResult<()> {
         self.overlay(|overlay| match overlay.table(path)? {
-            Some(table) => lock(&table).sync_with_log(overlay.files),
+            Some(table) => table.extend().sync_with_log(overlay.files),
             None => overlay.files.sync(path),
         })
     }

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::Overlay;
 use super::reference::Reference;
-use super::{Overlay, lock};
 use crate::disk::{Disk, DiskResult};
 use crate::segment::FRAME_HEADER_BYTES;
 
@@ -49,17 +49,16 @@ fn restore_headers(bytes: &mut [u8], offset: u64, references: &[Reference]) {
 impl Overlay<'_> {
     pub(super) fn read(self, path: &str, offset: u64, len: usize, reader: Reader) -> DiskResult<Bytes> {
         let Some(table) = self.table(path)? else { return reader(self.files, path, offset, len) };
-        let (references, end) = {
-            let table = &mut *lock(&table);
+        let (references, end) = table.read(|table| {
             let shared_end = table.tail(self.files)?.last.map_or(0, |last| last.end());
             if shared_end <= offset {
-                (Vec::new(), None)
+                Ok((Vec::new(), None))
             } else {
                 let end = shared_end.max(self.files.size(path)?).min(offset.saturating_add(len as u64));
                 let first = table.search(self.files, |reference| reference.end() <= offset)?;
-                (table.take_while(self.files, first, |reference| reference.position < end)?, Some(end))
+                Ok((table.take_while(self.files, first, |reference| reference.position < end)?, Some(end)))
             }
-        };
+        })?;
         let Some(end) = end else { return reader(self.files, path, offset, len) };
         let references = Vec::from_iter(references.into_iter().map(|(_, reference)| reference));
         // The log is read afterwards: if the collector has just removed a file, it has the frames by then.

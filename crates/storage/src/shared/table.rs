@@ -26,7 +26,7 @@ pub(super) struct Tail {
 }
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Table {
     /// The log's path without its suffix.
     stem: String,
@@ -90,6 +90,10 @@ impl Table {
 
     pub(super) fn is_obsolete(&self) -> bool {
         self.is_obsolete
+    }
+
+    pub(super) fn knows_tail(&self) -> bool {
+        self.tail.is_some()
     }
 
     pub(super) fn tail(&mut self, files: &dyn Disk) -> DiskResult<Tail> {
