@@ -10,6 +10,7 @@ mod ready_queue;
 mod receiving;
 mod starved;
 
+use std::any::Any;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -71,8 +72,9 @@ pub(crate) struct Connections<S> {
 }
 
 /// A connection between two shards, with its buffers and its TLS session.
-pub(crate) struct MovingSocket<S = mio::net::TcpStream> {
-    connection: Connection<S>,
+pub(crate) struct MovingSocket {
+    /// A [`Connection`] of the driver that all shards use.
+    connection: Box<dyn Any + Send>,
     /// Bytes sent but not yet reported.
     written: usize,
 }
@@ -119,18 +121,24 @@ impl<S: Socket> Connections<S> {
     }
 
     /// Takes out an open connection, without an event for the handler.
-    pub(super) fn release(&mut self, id: ConnectionId) -> MovingSocket<S> {
+    pub(super) fn release(&mut self, id: ConnectionId) -> MovingSocket
+    where
+        S: Send + 'static,
+    {
         let mut connection = self.connections.remove(&id).expect("only an open connection moves");
         if let Some(at) = connection.stall_check_at.take() {
             self.stall_checks.remove(&(at, id));
         }
         (connection.in_read_queue, connection.in_write_queue) = (false, false);
         let written = self.written.extract_if(.., |(other, _)| *other == id).map(|(_, bytes)| bytes).sum();
-        MovingSocket { connection, written }
+        MovingSocket { connection: Box::new(connection), written }
     }
 
-    pub(super) fn adopt(&mut self, id: ConnectionId, MovingSocket { connection, written }: MovingSocket<S>) -> &mut S {
-        self.connections.insert(id, connection);
+    pub(super) fn adopt(&mut self, id: ConnectionId, MovingSocket { connection, written }: MovingSocket) -> &mut S
+    where
+        S: 'static,
+    {
+        self.connections.insert(id, *connection.downcast().expect("all shards have the same driver"));
         self.wrote(id, written);
         self.queue_read(id);
         self.queue_write(id);

@@ -44,7 +44,6 @@ impl Epoll {
 
 impl Kernel for Epoll {
     type Socket = mio::net::TcpStream;
-    const MOVES_SOCKETS: bool = true;
 
     fn wake_handle(&self) -> Arc<Wake> {
         self.wake.clone()

@@ -16,8 +16,6 @@ use crate::net::Listener;
 /// A kernel interface for socket I/O.
 pub(crate) trait Kernel {
     type Socket: Socket;
-    /// Its sockets have no operations in flight between rounds, and so can change their shard.
-    const MOVES_SOCKETS: bool = false;
 
     fn wake_handle(&self) -> Arc<Wake>;
 
@@ -25,14 +23,10 @@ pub(crate) trait Kernel {
     fn open(&mut self, id: ConnectionId, stream: TcpStream) -> io::Result<Self::Socket>;
 
     /// See [`Driver::release`].
-    fn release(&mut self, _id: ConnectionId, _connections: &mut Connections<Self::Socket>) -> MovingSocket {
-        unreachable!("its sockets do not move")
-    }
+    fn release(&mut self, id: ConnectionId, connections: &mut Connections<Self::Socket>) -> MovingSocket;
 
     /// See [`Driver::adopt`].
-    fn adopt(&mut self, _id: ConnectionId, _socket: MovingSocket, _connections: &mut Connections<Self::Socket>) {
-        unreachable!("its sockets do not move")
-    }
+    fn adopt(&mut self, id: ConnectionId, socket: MovingSocket, connections: &mut Connections<Self::Socket>);
 
     /// Waits for events, and passes them to the connections.
     fn wait(&mut self, timeout: Option<Duration>, connections: &mut Connections<Self::Socket>) -> io::Result<()>;
@@ -70,7 +64,7 @@ impl<K: Kernel> Driver for SocketDriver<K> {
     }
 
     fn can_release(&self, id: ConnectionId) -> bool {
-        K::MOVES_SOCKETS && self.connections.is_open(id)
+        self.connections.is_open(id)
     }
 
     fn release(&mut self, id: ConnectionId) -> MovingSocket {

@@ -1,6 +1,7 @@
 mod closes;
 mod fairness;
 mod feed;
+mod moves;
 mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use fairness::{
     expensive_frames_are_spread_over_rounds, large_frames_take_turns_for_memory,
     many_that_send_much_at_once_are_all_read, peers_are_read_before_clients, reported_writes_cause_no_extra_round,
 };
+use moves::a_moved_connection_loses_no_byte;
 use nodes::{
     both_peers_report_a_tls_mismatch, bytes_written_to_a_peer_are_reported_with_the_next_event,
     eof_closes_a_peer_connection, peers_exchange_frames_over_tls,
@@ -86,6 +88,7 @@ every_driver_keeps! {
     reported_writes_cause_no_extra_round
     a_connection_that_is_cut_ends_for_its_peer_too
     dropping_the_driver_aborts_in_flight_io
+    a_moved_connection_loses_no_byte
 }
 
 /// A handler that records its events.

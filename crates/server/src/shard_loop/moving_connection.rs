@@ -17,7 +17,7 @@ pub(super) struct MovingConnection {
 }
 
 enum Endpoint {
-    Socket(Box<MovingSocket>, Option<Detached>),
+    Socket(MovingSocket, Option<Detached>),
     Local(local_sessions::Session),
 }
 
@@ -51,7 +51,7 @@ impl MovingConnection {
         from.candidates.remove(&id);
         let endpoint = match from.local.release(id, session.to) {
             Some(local) => Endpoint::Local(local),
-            None => Endpoint::Socket(Box::new(from.driver.release(id)), from.translators.release(id).map(Detached)),
+            None => Endpoint::Socket(from.driver.release(id), from.translators.release(id).map(Detached)),
         };
         Self { session, endpoint }
     }
@@ -61,7 +61,7 @@ impl MovingConnection {
         match self.endpoint {
             Endpoint::Local(local) => to.local.adopt(local),
             Endpoint::Socket(socket, translator) => {
-                to.driver.adopt(id, *socket);
+                to.driver.adopt(id, socket);
                 if let Some(Detached(translator)) = translator {
                     to.translators.adopt(id, translator, frontends::directory());
                 }

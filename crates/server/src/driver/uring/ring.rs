@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use io_uring::squeue::{Entry, Flags};
-use io_uring::types::{BufRingEntry, Fd, SubmitArgs, Timespec};
+use io_uring::types::{BufRingEntry, CancelBuilder, Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, opcode};
 use lockgate_wire::ConnectionId;
 use rustix::event::PollFlags;
@@ -40,6 +40,8 @@ const BUFFER_BYTES: usize = 16 * 1024;
 const GROUP: u16 = 0;
 /// How long dropping the ring waits for in-flight operations. Memory still in use after that is leaked.
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one attempt to cancel waits. An operation that only waits for its socket ends at once.
+const CANCEL_WAIT: Duration = Duration::from_millis(1);
 /// The user data of the eventfd poll; operations use their index.
 const WAKE_TOKEN: u64 = u64::MAX;
 
@@ -88,7 +90,7 @@ struct Slice {
 pub(super) enum Completion<'a> {
     /// Received bytes; empty means EOF. Unless `has_more` is set, the receive must be resubmitted.
     Received { bytes: &'a [u8], has_more: bool },
-    /// Nothing was received, for lack of a buffer or of multishot support; the receive must be resubmitted.
+    /// Nothing was received, for lack of a buffer or of multishot support, or by a cancellation; the receive must be resubmitted.
     NotReceived,
     /// This many bytes of the queue were sent.
     Sent(Outgoing, usize),
@@ -155,6 +157,16 @@ impl Ring {
     pub(super) fn poll_writable(&mut self, connection: ConnectionId, socket: &Arc<TcpStream>) -> io::Result<()> {
         let entry = opcode::PollAdd::new(Fd(socket.as_raw_fd()), PollFlags::OUT.bits().into()).build();
         self.push(entry, Operation { connection, socket: socket.clone(), job: Job::PollWritable })
+    }
+
+    /// Cancels a socket's operations. Each still has its completion, which may be a success.
+    pub(super) fn cancel(&mut self, socket: &TcpStream) -> io::Result<()> {
+        self.enter(Some(Duration::ZERO))?;
+        let operations = CancelBuilder::fd(Fd(socket.as_raw_fd())).all();
+        match self.ring.submitter().register_sync_cancel(Some(CANCEL_WAIT.into()), operations) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound && !is_transient(&error) => Err(error),
+            _ => self.enter(Some(CANCEL_WAIT)),
+        }
     }
 
     fn push(&mut self, entry: Entry, operation: Operation) -> io::Result<()> {
@@ -254,7 +266,8 @@ impl Ring {
                 drop(slices);
                 Completion::Sent(queue, bytes)
             }
-            (Job::PollWritable, Ok(_)) => Completion::Writable,
+            (Job::Send(queue, _), Err(Errno::CANCELED | Errno::INTR)) => Completion::Sent(queue, 0),
+            (Job::PollWritable, Ok(_) | Err(Errno::CANCELED)) => Completion::Writable,
             (Job::Send(..), Ok(0)) | (_, Err(_)) => Completion::Failed,
         };
         (connection, done)
@@ -266,7 +279,7 @@ impl Ring {
                 Completion::Received { bytes: self.buffers.filled(buffer, count), has_more }
             }
             (Ok(_), _) => Completion::Received { bytes: &[], has_more },
-            (Err(Errno::NOBUFS), _) => Completion::NotReceived,
+            (Err(Errno::NOBUFS | Errno::CANCELED), _) => Completion::NotReceived,
             (Err(_), _) => Completion::Failed,
         }
     }

@@ -16,7 +16,9 @@ use crate::driver::outgoing::{Flushed, Outgoing};
 use crate::driver::socket::{Read, Socket};
 
 pub(crate) struct RingSocket {
-    stream: Arc<TcpStream>,
+    pub(super) stream: Arc<TcpStream>,
+    /// An operation has failed, so its connection has to be removed.
+    pub(super) is_broken: bool,
     /// Bytes received but not yet read.
     received: BytesMut,
     /// EOF follows the received bytes.
@@ -50,6 +52,7 @@ impl RingSocket {
         Self {
             stream: Arc::new(stream),
             received: BytesMut::new(),
+            is_broken: false,
             has_ended: false,
             is_receiving: false,
             sending: Sending::Idle,
@@ -59,6 +62,9 @@ impl RingSocket {
 
     /// Submits the pending operations. A new receive is submitted only after all received bytes have been read.
     pub(super) fn submit_io(&mut self, id: ConnectionId, ring: &mut Ring) -> io::Result<()> {
+        if self.is_broken {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
         if !self.is_receiving && !self.has_ended && self.received.is_empty() {
             ring.receive(id, &self.stream)?;
             self.is_receiving = true;
@@ -75,6 +81,10 @@ impl RingSocket {
             self.writability = Writability::PollInFlight;
         }
         Ok(())
+    }
+
+    pub(super) fn has_operations(&self) -> bool {
+        self.is_receiving || self.writability == Writability::PollInFlight || matches!(self.sending, Sending::InFlight)
     }
 
     /// Buffers received bytes; an empty slice means EOF.
@@ -188,10 +198,7 @@ impl io::Write for RingSocket {
 impl Drop for RingSocket {
     /// In-flight operations keep the descriptor, and thus the connection, open. Shutting it down completes them.
     fn drop(&mut self) {
-        if self.is_receiving
-            || self.writability == Writability::PollInFlight
-            || matches!(self.sending, Sending::InFlight)
-        {
+        if self.has_operations() {
             // Fails only if the socket is already disconnected.
             drop(self.stream.shutdown(Shutdown::Both));
         }
