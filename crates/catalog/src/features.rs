@@ -103,7 +103,7 @@ pub const EMPTY_GROUPS: u64 = 1 << 45;
 pub const CONSUMER_ROSTERS: u64 = 1 << 46;
 /// The journals' express files, which may have the only copy of confirmed records after a crash.
 pub const EXPRESS_WRITES: u64 = 1 << 47;
-/// Replicas on another shard than their default one, and the journal records of their moves.
+/// Replicas on another shard than their default one, the journal records of their moves, and over 8 group coordinators.
 pub const SHARD_MOVES: u64 = 1 << 48;
 
 /// Every feature that this build supports.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_wire::group::{GROUPS_PARTITIONS, GROUPS_TOPIC};
+use lockgate_wire::group::{GROUPS_PARTITIONS, GROUPS_TOPIC, MAX_GROUPS_PARTITIONS};
 use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
 
@@ -98,11 +98,16 @@ pub fn create_queue(
     Ok(command)
 }
 
-/// The command that creates the system topic of consumer groups.
-pub fn create_groups_topic(view: &ClusterView, time: WallMs) -> Result<Command, Error> {
-    let (kind, partitions, replication_factor) =
-        (TopicKind::Stream, GROUPS_PARTITIONS, default_replication_factor(view));
-    let placement = place(view, GROUPS_TOPIC, partitions, replication_factor)?;
+/// The command that creates the system topic of consumer groups, for a cluster with this many shards in total.
+pub fn create_groups_topic(view: &ClusterView, shards: u32, time: WallMs) -> Result<Command, Error> {
+    let most = if view.uses_features(crate::features::SHARD_MOVES) { MAX_GROUPS_PARTITIONS } else { GROUPS_PARTITIONS };
+    let partitions = 1 << shards.clamp(GROUPS_PARTITIONS, most).ilog2();
+    let (kind, replication_factor) = (TopicKind::Stream, default_replication_factor(view));
+    let placement = match place(view, GROUPS_TOPIC, partitions, replication_factor) {
+        // The nodes' replica limits may still allow fewer.
+        Err(_) if partitions > GROUPS_PARTITIONS => return create_groups_topic(view, GROUPS_PARTITIONS, time),
+        placed => placed?,
+    };
     let (name, settings) = (GROUPS_TOPIC.to_owned(), BTreeMap::new());
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
 }

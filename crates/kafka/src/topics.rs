@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use lockgate_tasks::RetryPolicy;
-use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_among};
 use lockgate_wire::{Error, ErrorKind, proto};
 
 use crate::context::Cx;
@@ -109,14 +109,19 @@ pub(crate) struct Group {
 
 pub(crate) async fn group(cx: &Cx, name: &str) -> NativeResult<Group> {
     let name = group_ids::to_native(&cx.view(), &namespace(cx).await?, name)?;
-    Ok(Group { partition: coordinator_of(&name), name: name.to_string(), topic_id: system_topic_id(cx).await? })
+    let Topic { id, partitions, .. } = system_topic(cx).await?;
+    Ok(Group { partition: coordinator_among(&name, partitions), name: name.to_string(), topic_id: id })
 }
 
 pub(crate) async fn system_topic_id(cx: &Cx) -> NativeResult<u64> {
-    let cached = cx.topics.borrow().get(GROUPS_TOPIC).map(|topic| topic.id);
+    Ok(system_topic(cx).await?.id)
+}
+
+async fn system_topic(cx: &Cx) -> NativeResult<Topic> {
+    let cached = cx.topics.borrow().get(GROUPS_TOPIC).copied();
     match cached {
-        Some(id) => Ok(id),
-        None => Ok(coordinators(cx).await?.topic_id),
+        Some(topic) => Ok(topic),
+        None => Ok(Topic::from(&coordinators(cx).await?)),
     }
 }
 

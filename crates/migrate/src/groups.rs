@@ -9,7 +9,7 @@ use std::time::Duration;
 use lockgate_client::{ClientError, ErrorKind};
 use lockgate_kafka::import::group_name;
 use lockgate_wire::TopicName;
-use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_among};
 use lockgate_wire::proto::{self, GroupOffset};
 
 use crate::fault::{Fault, Kind, Result};
@@ -219,7 +219,7 @@ impl GroupCopier<'_> {
             }
             found => found?,
         };
-        let (topic_id, partition) = (coordinators.id.0, coordinator_of(&name));
+        let (topic_id, partition) = (coordinators.id.0, coordinator_among(&name, coordinators.partitions));
         Ok(Some(proto::DescribeGroup { topic_id, partition, group: name.to_string(), offsets_from: None }))
     }
 

@@ -7,8 +7,10 @@ use crate::partitioner::partition_of_key;
 
 /// The system topic whose partition leaders are the coordinators.
 pub const GROUPS_TOPIC: &str = "default/default/__groups";
-/// Its partitions. The count never changes, since it locates every group.
+/// The fewest partitions that it has. These also coordinate the transactional ids.
 pub const GROUPS_PARTITIONS: u32 = 8;
+/// The most partitions that it has. A cluster's count never changes, since it locates every group.
+pub const MAX_GROUPS_PARTITIONS: u32 = 64;
 /// The most topics that one member reads.
 pub const MAX_TOPICS: usize = 64;
 /// The most topics that a Kafka client reads as a member. It may subscribe by a pattern.
@@ -32,7 +34,12 @@ pub const DEFAULT_RELEASE_TIMEOUT_MS: u32 = 60_000;
 /// The longest time that a heartbeat waits for a new assignment.
 pub const MAX_HEARTBEAT_WAIT_MS: u32 = 5_000;
 
-/// The partition of [`GROUPS_TOPIC`] that coordinates a group. Group names have the form of topic names.
+/// The partition that coordinates a group, if [`GROUPS_TOPIC`] has this many. Group names have the form of topic names.
+pub fn coordinator_among(group: &TopicName, partitions: u32) -> u32 {
+    partition_of_key(group.as_str().as_bytes(), partitions.max(GROUPS_PARTITIONS))
+}
+
+/// A partition that accepts a group's requests in any cluster. Its broker forwards them if another is the coordinator.
 pub fn coordinator_of(group: &TopicName) -> u32 {
-    partition_of_key(group.as_str().as_bytes(), GROUPS_PARTITIONS)
+    coordinator_among(group, GROUPS_PARTITIONS)
 }

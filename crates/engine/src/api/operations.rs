@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use lockgate_wire::group::MAX_HEARTBEAT_WAIT_MS;
-use lockgate_wire::{TopicId, cache, proto};
+use lockgate_wire::{PartitionId, TopicId, cache, proto};
 use prost::Message;
 
 use super::{Request, Response};
@@ -21,7 +21,7 @@ pub(crate) struct Properties {
     /// How long the client asked the partition to wait for data.
     pub(crate) long_poll_ms: u32,
     /// It is forwarded even where other requests are redirected. A Kafka client's broker sends it on its own account.
-    pub(crate) is_never_redirected: bool,
+    is_never_redirected: bool,
 }
 
 /// How long a coordinator holds a request that waits for partitions or for the previous transaction.
@@ -40,6 +40,23 @@ const PARTITION_WRITE: Properties = Properties { is_forwarded: true, ..LOCAL };
 const PARTITION_READ: Properties = Properties { is_retriable: true, ..PARTITION_WRITE };
 
 impl Properties {
+    /// Whether a request that was admitted for this partition is forwarded instead of redirected. A client that has named
+    /// another coordinator would take a redirect for that one's.
+    pub(crate) fn must_forward(request: &Request, admitted: PartitionId) -> bool {
+        let named = match request {
+            Request::GroupHeartbeat(body) => body.partition,
+            Request::ClassicGroup(body) => body.partition,
+            Request::ConsumerHeartbeat(body) => body.partition,
+            Request::DescribeGroup(body) => body.partition,
+            Request::LeaveGroup(body) => body.partition,
+            Request::CommitOffsets(body) => body.partition,
+            Request::DeleteGroup(body) => body.partition,
+            Request::DeleteOffsets(body) => body.partition,
+            _ => admitted.partition,
+        };
+        named != admitted.partition || Self::of(request).is_never_redirected
+    }
+
     pub(crate) fn of(request: &Request) -> Self {
         let poll = |long_poll_ms, base| Properties { long_poll_ms, ..base };
         let audited_if = |is_audited, base| Properties { is_audited, ..base };

@@ -435,7 +435,7 @@ fn next_step(
     if session.identity.unauthenticated_since().is_some() {
         return Step::Reject(session.identity.authentication_error());
     }
-    let requester = Requester::new(key, session, Properties::of(&first.request).is_never_redirected);
+    let requester = Requester::new(key, session, Properties::must_forward(&first.request, first.partition));
     let owner = match cx.router.route(cx.view, first.partition, requester) {
         Route::Reject(error) => return Step::Reject(error),
         Route::ForwardingDisabled(owner) => return Step::Reject(unavailable(owner, "does not support forwarding")),

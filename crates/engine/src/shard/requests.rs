@@ -236,7 +236,7 @@ impl Shard {
             // The response sets the position.
             self.sessions.track_position(origin.key(), id, 0, !body.filter.is_empty());
         }
-        match self.route(origin.key(), partition, Properties::of(request).is_never_redirected) {
+        match self.route(origin.key(), partition, Properties::must_forward(request, partition)) {
             Ok(Destination::Replica) => self.serve(origin, partition, admitted),
             Ok(Destination::Gateway) => self.gateway.submit(&self.env, origin, partition, request.clone()),
             Err(error) => self.outbox.reject(origin, &error),

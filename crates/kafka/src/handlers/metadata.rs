@@ -13,7 +13,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterResponse, FindCoordinato
 use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::access::Action;
 use lockgate_wire::error::Advice;
-use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_among};
 use lockgate_wire::transactional_id;
 use lockgate_wire::{ErrorKind, MonoTime, proto};
 use uuid::Uuid;
@@ -284,7 +284,8 @@ pub(crate) async fn find_coordinator(cx: &Cx, request: &mut Reader) -> Result<Bo
         let partition = match key_type {
             GROUP_KEY => {
                 login.as_ref().map_or(Ok(()), |login| login.check_group(cx, Action::View, key))?;
-                coordinator_of(&group_ids::to_native(&cx.view(), namespace, key).map_err(Failure::of_group)?)
+                let group = group_ids::to_native(&cx.view(), namespace, key).map_err(Failure::of_group)?;
+                coordinator_among(&group, coordinators.partitions.len() as u32)
             }
             _ => {
                 let id = transactions::full_id(namespace, key).map_err(transactions::failure)?;

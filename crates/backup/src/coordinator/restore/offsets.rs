@@ -1,8 +1,12 @@
 //! Sets the consumer groups' offsets in the topics that are being restored, before any consumer can use those.
 
+use std::collections::BTreeMap;
+
 use lockgate_catalog::features::SHARE_GROUPS;
 use lockgate_catalog::plan;
-use lockgate_wire::group::GROUPS_TOPIC;
+use lockgate_catalog::view::TopicView;
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_among};
+use lockgate_wire::name::TopicName;
 use lockgate_wire::proto::GroupOffset;
 use lockgate_wire::{Error, PartitionId, TopicId};
 use prost::Message;
@@ -34,13 +38,13 @@ pub(super) async fn restore(loader: &Loader<'_>) -> Result<(), Error> {
                         .groups
                         .extend(Some(group).filter(|group| !group.offsets.is_empty() || group.share.is_some()));
                     if offsets.encoded_len() >= GROUPS_PER_STEP_BYTES {
-                        send(loader.reader.port, part.partition, std::mem::take(&mut offsets)).await?;
+                        send(loader.reader.port, system, std::mem::take(&mut offsets)).await?;
                     }
                 }
             }
         }
         if !offsets.groups.is_empty() {
-            send(loader.reader.port, part.partition, offsets).await?;
+            send(loader.reader.port, system, offsets).await?;
         }
     }
     Ok(())
@@ -67,11 +71,20 @@ fn renumber(loader: &Loader<'_>, group: &str, offset: &mut GroupOffset) -> bool 
     own == others
 }
 
-async fn send(port: &Port, partition: u32, offsets: SavedOffsets) -> Result<(), Error> {
-    let system = || port.view().topic_by_name(GROUPS_TOPIC).map(|topic| topic.id);
+/// `saved` is the system topic in the backup, whose partition count may differ from this cluster's.
+async fn send(port: &Port, saved: &TopicView, offsets: SavedOffsets) -> Result<(), Error> {
+    let system = || port.view().topic_by_name(GROUPS_TOPIC).map(|topic| (topic.id, topic.partitions.len() as u32));
     if system().is_none() {
-        port.propose(plan::create_groups_topic(&port.view(), port.now().wall)?).await?;
+        port.propose(plan::create_groups_topic(&port.view(), saved.partitions.len() as u32, port.now().wall)?).await?;
     }
-    let topic = system().expect("the system topic is never deleted");
-    port.step(PartitionId { topic, partition }, Step::Offsets(offsets)).await.map(drop)
+    let (topic, partitions) = system().expect("the system topic is never deleted");
+    let mut by_coordinator: BTreeMap<u32, SavedOffsets> = BTreeMap::new();
+    for group in offsets.groups {
+        let coordinator = coordinator_among(&TopicName::parse(&group.name)?, partitions);
+        by_coordinator.entry(coordinator).or_default().groups.push(group);
+    }
+    for (partition, offsets) in by_coordinator {
+        port.step(PartitionId { topic, partition }, Step::Offsets(offsets)).await?;
+    }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! Locating a group's coordinator and its topics.
 
-use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_among};
 use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, PartitionId, proto};
 
@@ -18,7 +18,9 @@ pub(super) async fn groups_topic(client: &Client) -> Result<Option<Topic>, Clien
 
 /// Returns the partition whose leader coordinates the group, or `None` if no group has ever been used.
 pub(super) async fn find(client: &Client, group: &TopicName) -> Result<Option<PartitionId>, ClientError> {
-    Ok(groups_topic(client).await?.map(|topic| PartitionId { topic: topic.id, partition: coordinator_of(group) }))
+    Ok(groups_topic(client)
+        .await?
+        .map(|topic| PartitionId { topic: topic.id, partition: coordinator_among(group, topic.partitions) }))
 }
 
 /// Like [`find`], but creates the system topic if necessary.

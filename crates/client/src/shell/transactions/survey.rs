@@ -253,8 +253,9 @@ async fn visible_partitions(client: &Client, groups_id: u64) -> Result<Vec<Place
     let topics = client.admin().list_topics().await?;
     let streams = topics.iter().filter(|topic| topic.kind() == proto::TopicKind::Stream && topic.topic_id != groups_id);
     let streams = streams.map(|topic| (topic.name.as_str(), topic.topic_id, topic.partitions));
+    let coordinators = client.topology(GROUPS_TOPIC).await?.partitions;
     let mut places = Vec::new();
-    for (name, id, count) in streams.chain([(GROUPS_TOPIC, groups_id, GROUPS_PARTITIONS)]) {
+    for (name, id, count) in streams.chain([(GROUPS_TOPIC, groups_id, coordinators)]) {
         let topic: Arc<str> = name.into();
         places.extend((0..count).map(|partition| (TopicPartition { topic: Arc::clone(&topic), partition }, id)));
     }

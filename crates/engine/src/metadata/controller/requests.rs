@@ -117,7 +117,10 @@ impl Controller {
             ControllerRequest::OpenGroups if view.topic_by_name(GROUPS_TOPIC).is_some() => {
                 return self.wait(env, origin, Ok(proto::OpenGroupsOk {}.into()), false);
             }
-            ControllerRequest::OpenGroups => plan::create_groups_topic(&view, time),
+            ControllerRequest::OpenGroups => {
+                let brokers = view.lasting_brokers().count().max(1) as u32;
+                plan::create_groups_topic(&view, brokers * u32::from(env.node.shards), time)
+            }
             ControllerRequest::DeleteTopic { name } => plan::delete_topic(&name, time),
             ControllerRequest::ChangeSettings { set, if_version } => {
                 settings::check(set).map(|set| Command::ChangeSettings { set, if_version, time })

@@ -8,7 +8,7 @@ use lockgate_catalog::view::TopicView;
 use lockgate_wire::group::{
     DEFAULT_RELEASE_TIMEOUT_MS, DEFAULT_SESSION_TIMEOUT_MS, GROUPS_TOPIC, JOIN_EPOCH, MAX_CLASSIC_TOPICS,
     MAX_HEARTBEAT_WAIT_MS, MAX_METADATA_BYTES, MAX_PATTERN_BYTES, MAX_TOPICS, SUSPEND_EPOCH, TIMEOUT_MS,
-    coordinator_of,
+    coordinator_among, coordinator_of,
 };
 use lockgate_wire::name::{MAX_NAME_BYTES, TopicName, check_member_id, shown};
 use lockgate_wire::proto::classic_group::Step;
@@ -76,14 +76,13 @@ pub(super) fn permission(op: &GroupOp) -> Action {
 
 pub(super) fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: GroupOp) -> Result {
     authorize(admission, group, permission(&op))?;
-    if coordinator_of(group) != at.1 {
-        return Err(invalid(format!(
-            "group {group} is coordinated by partition {}, not {}",
-            coordinator_of(group),
-            at.1
-        )));
+    let partitions = admission.view.topic_by_name(GROUPS_TOPIC).map(|topic| topic.partitions.len() as u32);
+    let coordinator = partitions.map_or(at.1, |count| coordinator_among(group, count));
+    // Clients up to 0.5.0 assume the smallest count.
+    if at.1 != coordinator && at.1 != coordinator_of(group) {
+        return Err(invalid(format!("group {group} is coordinated by partition {coordinator}, not {}", at.1)));
     }
-    admit(admission, at, group.to_string(), op)
+    admit(admission, (at.0, coordinator), group.to_string(), op)
 }
 
 /// A stream or queue of the group's namespace that the session may read.

@@ -48,6 +48,10 @@ fn brokers_with(layout: Layout, settings: BackupSettings) -> Brokers {
     Brokers::with(layout, |config| config.limits.backup = settings)
 }
 
+pub(crate) fn with_shards(shards: u16) -> Brokers {
+    Brokers::with(Layout::Standalone, |config| (config.limits.backup, config.shards) = (settings(), shards))
+}
+
 pub(crate) fn with_store(layout: Layout) -> Brokers {
     brokers_with(layout, settings())
 }

@@ -4,6 +4,7 @@ mod assignment;
 mod backup;
 mod commits;
 mod consumer_protocol;
+mod coordinators;
 mod expiry;
 mod membership;
 

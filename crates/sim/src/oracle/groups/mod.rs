@@ -31,6 +31,7 @@ pub(super) struct Shared {
     queue: Option<Queue>,
     /// The id of the coordinators' topic, once it exists.
     coordinators: Option<u64>,
+    coordinator_count: u32,
     /// Messages sent so far.
     messages: MessageNo,
     publishes_in_flight: u32,
@@ -62,7 +63,7 @@ impl Shared {
     /// The partitions whose replicated state belongs to this workload.
     pub(super) fn partitions(&self) -> Vec<PartitionId> {
         let queue = self.queue.map(|queue| (queue.topic_id, queue.partitions));
-        let coordinators = self.coordinators.map(|id| (id, lockgate_wire::group::GROUPS_PARTITIONS));
+        let coordinators = self.coordinators.map(|id| (id, self.coordinator_count));
         let of = |(id, count)| (0..count).map(move |partition| PartitionId { topic: TopicId(id), partition });
         queue.into_iter().chain(coordinators).flat_map(of).collect()
     }

@@ -97,6 +97,7 @@ fn share(io: &mut Io<'_>, topology: &proto::TopologyOk) {
     let is_newer = shared.queue.is_none_or(|known| known.version < queue.partitioning_version);
     if is_newer && topology.topics.iter().all(|topic| topic.error.is_none()) {
         shared.coordinators = Some(coordinators.topic_id);
+        shared.coordinator_count = coordinators.partitions.len() as u32;
         shared.queue = Some(Queue {
             topic_id: queue.topic_id,
             partitions: queue.partitions.len() as u32,
