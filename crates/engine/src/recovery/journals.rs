@@ -6,6 +6,7 @@ use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
 use lockgate_consensus::{BUFFERED_MARK, Recovery, SuspectGroup};
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::Disk;
+use lockgate_storage::disk::dry_run::DryRun;
 use lockgate_storage::journal::{self, Damage, JournalKind, Lost, RecordKind, Recovered, RecoveredRecord};
 use lockgate_storage::segment::{self, Limit, Segments, Survey};
 use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, ShardId};
@@ -74,18 +75,46 @@ pub(crate) fn read_journals(
     Ok(read)
 }
 
+/// The replicas whose removal another shard's journal records. Those shards may already be running.
+fn removed_by_others(
+    disk: &dyn Disk,
+    node: &NodeConfig,
+    own: ShardId,
+) -> Result<BTreeSet<(GroupId, ReplicaId)>, RecoveryError> {
+    let disk = DryRun::new(disk)?;
+    let mut removed = BTreeSet::new();
+    for shard in (0..node.shards).map(ShardId).filter(|shard| *shard != own) {
+        let read = journal::recover(&disk, &node.journal(shard, JournalKind::Synced), &mut |record| {
+            removed.extend((record.kind == RecordKind::Removed).then_some((record.group, record.replica)));
+        });
+        // Damage is for that shard to report.
+        if let Err(journal::RecoveryError::Disk(error)) = read
+            && !error.is_missing()
+        {
+            return Err(error.into());
+        }
+    }
+    Ok(removed)
+}
+
 impl ReadJournals {
     /// Ends the moves between shards that a crash has interrupted, or whose records damage may have taken.
     fn decide_moves(&mut self, disk: &dyn Disk, node: &NodeConfig, shard: ShardId) {
+        let mut removed = None;
         for (ids @ (group, _), tag) in self.groups.tags() {
             let owner = match Tag::decode(tag) {
                 Some(tag) if tag.is_moving => shard_file::decide(disk, node, tag.partition),
                 Some(tag) if self.is_suspect(group) => Ok(shard_file::hint(disk, node, tag.partition).unwrap_or(shard)),
                 _ => continue,
             };
-            match owner {
-                Ok(owner) if owner == shard => {}
-                Ok(_) => {
+            let is_own = owner.map(|owner| owner == shard).or_else(|why| {
+                // Its new shard may have deleted it, with its shard file, before this one could record the move.
+                let removed = removed.get_or_insert_with(|| removed_by_others(disk, node, shard));
+                if removed.as_ref().map_err(RecoveryError::clone)?.contains(&ids) { Ok(false) } else { Err(why) }
+            });
+            match is_own {
+                Ok(true) => {}
+                Ok(false) => {
                     self.groups.forget(ids);
                     self.disowned.push(ids);
                 }

@@ -76,12 +76,6 @@ impl RecoveredShard {
         self.partitions.iter().filter(|found| found.files.is_ok()).map(|found| (found.group.group, found.group.replica))
     }
 
-    /// Whether it has only the records of a replica that had moved to one of these shards, and was removed there.
-    pub fn is_obsolete(&self, id: PartitionId, shards: &[Self]) -> bool {
-        let mut moved = self.partitions.iter().filter(|found| found.tag.partition == id && found.tag.is_moving);
-        moved.any(|found| shards.iter().any(|other| other.removed.contains(&(found.group.group, found.group.replica))))
-    }
-
     /// Partitions that will not serve, each with the reason.
     pub fn refused(&self) -> impl Iterator<Item = (PartitionId, &RecoveryError)> {
         let suspects = self.suspects.iter().filter_map(|suspect| Some((suspect.partition?, &suspect.why)));

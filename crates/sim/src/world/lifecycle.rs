@@ -157,10 +157,7 @@ impl World {
             self.trace.step(self.now, Origin::Shard(shard), "recovered", &[], format_args!("{:?}", recovered.report));
         }
         // One partition may fail to open while the others serve. That needs an operator.
-        let corrupt = recovered
-            .iter()
-            .flat_map(|shard| shard.refused().filter(|(id, _)| !shard.is_obsolete(*id, &recovered)))
-            .find(|(_, error)| error.disk().is_none());
+        let corrupt = recovered.iter().flat_map(RecoveredShard::refused).find(|(_, error)| error.disk().is_none());
         if let Some((partition, error)) = corrupt {
             return self.report("crash_recovery_succeeds", format!("partition {partition}: {error}"));
         }
