@@ -41,6 +41,9 @@ pub(super) async fn show(args: &Shards, client: &Client, global: &Global) -> Res
             global,
             format!("node {node_id} has yet to move {}", output::count(planned_shard_moves.into(), "replica")),
         );
+        for load in shards.iter().filter(|load| !load.move_obstacle.is_empty()) {
+            output::note(global, format!("shard {} postpones a move: {}", load.shard, load.move_obstacle));
+        }
     }
     Ok(())
 }
@@ -93,5 +96,6 @@ fn to_json(load: &ShardLoad) -> Value {
         "leaders": load.leaders,
         "connections": load.connections,
         "busiest": (!load.busiest_topic.is_empty()).then(busiest),
+        "move_obstacle": Some(&load.move_obstacle).filter(|why| !why.is_empty()),
     })
 }

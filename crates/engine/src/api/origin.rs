@@ -141,6 +141,8 @@ pub(crate) struct Origin {
     pub(crate) publish: bool,
     /// A waiting fetch of a translator or a gateway, which parks one per partition.
     pub(crate) is_long_poll: bool,
+    /// It waits at its partition. Its session may change its shard meanwhile.
+    pub(crate) is_waiting: bool,
     /// For a publish whose latency is measured: its level and arrival time.
     pub(crate) timed: Option<(Ack, MonoTime)>,
     /// The subscription that the request starts or ends.
@@ -165,6 +167,7 @@ impl Origin {
             charge: 0,
             publish: false,
             is_long_poll: false,
+            is_waiting: false,
             timed: None,
             subscription: None,
             slot: None,

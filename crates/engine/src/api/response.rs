@@ -1,7 +1,5 @@
 //! The replies that carry responses and pushes back to a session or a peer.
 
-use lockgate_wire::ShardId;
-
 use super::origin::{Origin, SessionRef};
 use super::{Closed, Delivery, Outcome};
 
@@ -9,8 +7,8 @@ use super::{Closed, Delivery, Outcome};
 pub(crate) enum Reply {
     /// Completes a request. `None`: nothing is sent, and only the request's charge is released.
     Response { origin: Origin, outcome: Option<Outcome> },
-    /// A request from this shard is waiting for data, and has released its mesh slot.
-    Waiting { shard: ShardId, slot: ShardId },
+    /// A request is waiting for data, and releases its mesh slot.
+    Waiting { origin: Origin },
     /// A delivery, which occupies its subscription's slot until the session takes it.
     Deliver { session: SessionRef, delivery: Delivery },
     /// A subscription has ended.

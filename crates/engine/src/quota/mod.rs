@@ -35,14 +35,16 @@ use crate::partition::replicas::Replicas;
 use crate::runtime::{Env, Outbox};
 use crate::session::{Sessions, admit};
 
+/// The reads in flight by request id, with their tenants and what they have paid in advance.
+pub(crate) type MeteredReads = BTreeMap<(SessionKey, u64), (Arc<str>, Cost)>;
+
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Quotas {
     pub(crate) ledger: Ledger,
     connections: Connections,
     lanes: Lanes,
-    /// The reads in flight by request id, with their tenants and what they have paid in advance.
-    reads: BTreeMap<(SessionKey, u64), (Arc<str>, Cost)>,
+    reads: MeteredReads,
     /// What Kafka sessions have paid for batches that are yet to come, and to which tenant.
     prepaid: BTreeMap<SessionKey, (Arc<str>, u64)>,
     /// The sessions whose last read was not small. The size of a read is unknown until it is done.
@@ -67,8 +69,13 @@ impl Quotas {
         self.lanes.has_session(key)
     }
 
+    pub(crate) fn take_reads(&mut self, key: SessionKey) -> MeteredReads {
+        self.reads.extract_if((key, 0)..=(key, u64::MAX), |_, _| true).collect()
+    }
+
     /// A session has come from another shard.
-    pub(crate) fn take_in(&mut self, key: SessionKey, session: &crate::session::Session) {
+    pub(crate) fn take_in(&mut self, key: SessionKey, session: &crate::session::Session, reads: MeteredReads) {
+        self.reads.extend(reads);
         self.connections.take_in(&mut self.ledger, key, session);
     }
 
@@ -326,7 +333,7 @@ impl Quotas {
             account.publish.refund(unused);
         }
         self.bulk_readers.remove(&key);
-        self.reads.extract_if((key, 0)..=(key, u64::MAX), |_, _| true).for_each(drop);
+        self.take_reads(key);
         for waiting in self.lanes.remove_session(key) {
             if let Deferred::Request(_, origin) = waiting.work {
                 cx.sessions.complete(cx.env, cx.outbox, origin, None);

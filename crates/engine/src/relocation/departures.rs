@@ -24,6 +24,10 @@ const SYNC_MS_MAX: u64 = 2_000;
 const RETRY_MS: u64 = 15_000;
 const RETRY_FACTOR: u64 = 10;
 
+pub(super) const UNFIT: &str =
+    "the shard is starting or stopping, its journal is full or damaged, or the disk is short of space";
+const UNSETTLED: &str = "the replica has failed, is catching up, or is moving between nodes";
+
 enum Phase {
     /// Its shard file is being written, and names this shard.
     Naming,
@@ -55,7 +59,10 @@ struct Departure {
 #[derive(Default)]
 pub(crate) struct Departures {
     moving: BTreeMap<PartitionId, Departure>,
-    retry_at: BTreeMap<PartitionId, MonoTime>,
+    /// Cancelled moves, each with the reason.
+    retry_at: BTreeMap<PartitionId, (MonoTime, &'static str)>,
+    /// Why a move could not start in this period.
+    pub(crate) obstacle: Option<&'static str>,
 }
 
 impl Departures {
@@ -75,23 +82,26 @@ impl Departures {
     /// Starts a move, if that is possible now.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>, id: PartitionId, to: ShardId) {
         let env = cx.env;
-        self.retry_at.retain(|_, at| env.now.mono < *at);
+        self.retry_at.retain(|_, (at, _)| env.now.mono < *at);
         if to == env.shard
             || self.moving.len() >= DEPARTURES_MAX
             || self.moving.contains_key(&id)
-            || self.retry_at.contains_key(&id)
             || !env.has_features(SHARD_MOVES)
-            || !cx.is_fit()
         {
+            return;
+        }
+        if let Some(why) = self.retry_at.get(&id).map(|(_, why)| *why).or((!cx.is_fit()).then_some(UNFIT)) {
+            self.obstacle = Some(why);
             return;
         }
         let Some((partition, assignment)) = cx.replicas.partitions.get_mut(&id).zip(env.view.assignment(id)) else {
             return;
         };
-        if !partition.can_change_shard(env)
-            || partition.replica.durability.is_moving
-            || !partition.files.checkpoints.is_idle()
-        {
+        if !partition.can_change_shard(env) || partition.replica.durability.is_moving {
+            self.obstacle = Some(UNSETTLED);
+            return;
+        }
+        if !partition.files.checkpoints.is_idle() {
             return;
         }
         partition.begin_shard_change(cx.raft);
@@ -137,7 +147,7 @@ impl Departures {
             Err(why) => {
                 departure.cancel(cx, why);
                 let now = cx.env.now.mono;
-                self.retry_at.insert(*id, now.plus_ms(RETRY_MS + RETRY_FACTOR * now.ms_since(departure.began)));
+                self.retry_at.insert(*id, (now.plus_ms(RETRY_MS + RETRY_FACTOR * now.ms_since(departure.began)), why));
                 false
             }
         });
@@ -155,11 +165,11 @@ impl Departure {
         let id = self.tag.partition;
         let now = cx.env.now.mono;
         if !cx.is_fit() {
-            return Err("the shard is stopping, or its disk is impaired");
+            return Err(UNFIT);
         }
         let partition =
             cx.replicas.partitions.get_mut(&id).filter(|one| one.replica.id == replica && one.can_change_shard(cx.env));
-        let partition = partition.ok_or("its replica has failed, is catching up or is being removed")?;
+        let partition = partition.ok_or(UNSETTLED)?;
         let bytes = cx.raft.host.departure_bytes(group).filter(|_| !partition.files.checkpoints.is_behind_base());
         match &mut self.phase {
             Phase::Named { is_durable: true } if partition.files.flush_all(&partition.replica, &partition.log, now) => {
@@ -168,8 +178,10 @@ impl Departure {
                 cx.replicas.with(id, |_| {});
                 Ok(Some(Phase::Checkpointing { tagged, deadline: now.plus_ms(CHECKPOINT_MS_MAX) }))
             }
-            Phase::Named { .. } => Err("its files cannot be written"),
-            Phase::Checkpointing { deadline, .. } if *deadline <= now => Err("it writes too much during a checkpoint"),
+            Phase::Named { .. } => Err("the replica's files cannot be written"),
+            Phase::Checkpointing { deadline, .. } if *deadline <= now => {
+                Err("the replica writes too much during a checkpoint")
+            }
             Phase::Checkpointing { .. } if partition.files.checkpoints.is_flushing_all() => Ok(None),
             Phase::Checkpointing { tagged, deadline } => {
                 *deadline = now.plus_ms(SYNC_MS_MAX).min(*deadline);
@@ -179,8 +191,8 @@ impl Departure {
                 announce(cx.env, cx.outbox, || Step::HoldReplica { id, group, bytes });
                 Ok(Some(Phase::Barrier { missing: cx.env.node.shards, has_capacity: false }))
             }
-            Phase::Barrier { has_capacity: false, .. } => Err("that shard's journal has no capacity"),
-            _ if bytes.is_none() => Err("it writes too much during a checkpoint"),
+            Phase::Barrier { has_capacity: false, .. } => Err("the new shard's journal has no capacity"),
+            _ if bytes.is_none() => Err("the replica writes too much during a checkpoint"),
             // The new shard's deliveries would overtake them. A session's barrier waits for no replica.
             _ if cx.outbox.locations.holds_deliveries() => Ok(None),
             _ => {

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use lockgate_wire::{PartitionId, proto};
 
 use super::Context;
+use super::departures::UNFIT;
 use crate::partition::replicas::Replicas;
 use crate::runtime::Env;
 
@@ -20,11 +21,13 @@ pub(crate) struct Load {
     pub(super) busiest: Vec<(PartitionId, u32)>,
     /// It takes no replica.
     pub(super) is_unfit: bool,
+    /// Why a replica cannot move to or from it.
+    obstacle: Option<&'static str>,
 }
 
 impl Load {
     /// Ends a period.
-    pub(crate) fn measure(cx: &mut Context<'_>, busy_percent: u32) -> Self {
+    pub(crate) fn measure(cx: &mut Context<'_>, busy_percent: u32, obstacle: Option<&'static str>) -> Self {
         let (is_unfit, replicas) = (!cx.is_fit(), &mut *cx.replicas);
         let mut active = Vec::new();
         replicas
@@ -33,7 +36,12 @@ impl Load {
         let total: u64 = active.iter().map(|(_, work)| work).sum();
         active.sort_by_key(|(_, work)| Reverse(*work));
         let busiest = active.iter().take(BUSIEST_MAX).map(|(id, work)| (*id, (100 * work / total) as u32)).collect();
-        Self { busy_percent: busy_percent.min(100), busiest, is_unfit }
+        Self {
+            busy_percent: busy_percent.min(100),
+            busiest,
+            is_unfit,
+            obstacle: is_unfit.then_some(UNFIT).or(obstacle),
+        }
     }
 
     pub(crate) fn describe(&self, env: &Env, replicas: &Replicas, connections: u32) -> proto::ShardLoad {
@@ -50,6 +58,7 @@ impl Load {
             busiest_topic,
             busiest_partition,
             busiest_percent,
+            move_obstacle: self.obstacle.unwrap_or_default().into(),
         }
     }
 }

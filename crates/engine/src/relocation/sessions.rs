@@ -1,5 +1,5 @@
 //! Moves a session, with its connection, to the shard that has most of its traffic. It admits no request meanwhile, and
-//! leaves once none is in flight.
+//! leaves once each one in flight has ended or waits at its partition, as a long poll does.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -11,10 +11,11 @@ use lockgate_wire::{ConnectionId, MonoTime, ShardId};
 use super::{Step, announce};
 use crate::api::{SessionKey, SessionRef};
 use crate::frontend::Connection;
+use crate::quota::MeteredReads;
 use crate::runtime::{Env, Movable, Outbox};
 use crate::session::{Session, Sessions};
 
-/// How long a session waits for its requests in flight. A long poll takes longer, and the move is tried again later.
+/// How long a session waits for its requests in flight. After that, the move is tried again later.
 const DRAIN_MS: u64 = 100;
 /// Far above the time that a session spends between two shards.
 const TRANSIT_MS: u64 = 1_000;
@@ -27,6 +28,7 @@ pub struct MovingSession {
     pub to: ShardId,
     pub(crate) session: Session,
     pub(crate) transport: Connection,
+    pub(crate) reads: MeteredReads,
     /// It must not meet an older one.
     pub(crate) view: Arc<ClusterView>,
 }
@@ -130,6 +132,7 @@ impl SessionMoves {
             match *phase {
                 Phase::Draining { until } if !is_quiet && env.now.mono < until => return true,
                 Phase::Draining { .. } if can_leave && session.needs_barrier() => {
+                    session.affinity.had_barrier = true;
                     outbox.locations.hold(Movable::Session(reference));
                     outbox.broadcast(|| Step::HoldSession(reference).into());
                     *phase = Phase::Barrier { missing: env.node.shards - 1 };

@@ -126,8 +126,9 @@ impl Outbox {
 
     /// Marks a request as waiting for data or its turn, which releases its mesh slot.
     pub(crate) fn waits(&mut self, origin: &mut Origin) {
-        if let Some(slot) = origin.slot.take() {
-            self.replies.push_back(Reply::Waiting { shard: origin.shard, slot });
+        if !origin.is_waiting {
+            self.replies.push_back(Reply::Waiting { origin: *origin });
+            *origin = Origin { is_waiting: true, slot: None, ..*origin };
         }
     }
 

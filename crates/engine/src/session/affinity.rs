@@ -8,7 +8,7 @@ const OTHER_WEIGHT: u32 = 3;
 const FIRST_LEAD: u32 = 8;
 /// Each attempt quadruples the lead that the next one needs, up to this many times.
 const ATTEMPTS_MAX: u32 = 5;
-/// The pause after a first attempt that has stalled the session in vain. It grows eightfold with each attempt.
+/// The pause after a first attempt that has timed out. It grows eightfold with each attempt.
 const PAUSE_MS: u64 = 2_000;
 
 /// See the module.
@@ -20,6 +20,8 @@ pub(crate) struct Affinity {
     retry_at: MonoTime,
     /// It admits no request until it has moved.
     pub(crate) is_leaving: bool,
+    /// Other shards have recorded its location.
+    pub(crate) had_barrier: bool,
 }
 
 impl Affinity {
@@ -41,7 +43,7 @@ impl Affinity {
         !self.is_leaving && self.retry_at <= now
     }
 
-    /// Its requests have not ended in time. A client may always have a long poll in flight.
+    /// Its requests have not ended in time.
     pub(crate) fn back_off(&mut self, now: MonoTime) {
         self.retry_at = now.plus_ms(PAUSE_MS << (3 * (self.attempts - 1)));
     }

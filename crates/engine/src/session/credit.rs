@@ -25,6 +25,8 @@ pub(crate) struct Credit {
     long_polls: u32,
     /// Bytes charged for all of them.
     pub(crate) charged_bytes: u64,
+    /// Those that wait at their partitions. They are counted here instead of by the shard, which the session may leave.
+    pub(super) waiting: Totals,
     /// The size of the requests that wait for a tenant's quota.
     pub(crate) throttled_bytes: u64,
     /// Bytes that the transport has not passed on: to the kernel, or from a gateway to its client.
@@ -71,6 +73,9 @@ impl Credit {
         self.requests -= 1;
         self.long_polls -= u32::from(origin.is_long_poll);
         self.charged_bytes -= u64::from(origin.charge);
+        if origin.is_waiting {
+            self.waiting.release(origin);
+        }
     }
 
     /// The requests that do not count towards `limits.unanswered_requests`.
@@ -89,7 +94,7 @@ impl Credit {
     }
 }
 
-/// What all sessions of a shard hold, including those that have since been detached.
+/// What some requests hold together.
 #[derive(Default)]
 pub(super) struct Totals {
     pub(super) requests: u64,
@@ -127,10 +132,13 @@ impl Totals {
         (self.publish_bytes >= max && !is_exempt).then_some(Bound::PublishBytes(max))
     }
 
-    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
-        metrics.unanswered_requests = self.requests;
-        metrics.charged_bytes = self.charged_bytes;
-        metrics.publish_in_flight_bytes = self.publish_bytes;
+    pub(super) fn gauge<'a>(parts: impl Iterator<Item = &'a Self>, metrics: &mut ShardMetrics) {
+        (metrics.unanswered_requests, metrics.charged_bytes, metrics.publish_in_flight_bytes) = (0, 0, 0);
+        for part in parts {
+            metrics.unanswered_requests += part.requests;
+            metrics.charged_bytes += part.charged_bytes;
+            metrics.publish_in_flight_bytes += part.publish_bytes;
+        }
     }
 }
 

@@ -71,6 +71,7 @@ pub(crate) struct Sessions {
     attached: BTreeMap<SessionKey, Session>,
     registry: Registry,
     outbox: VecDeque<(SessionKey, Outgoing)>,
+    /// Includes the requests of detached sessions, but none that wait at their partitions.
     totals: Totals,
     audit: Audit,
     pub(crate) rationed: Rationed,
@@ -139,8 +140,11 @@ impl Sessions {
 
     /// Whether a session is open, and waits for nothing on this shard.
     pub(crate) fn is_quiet(&self, key: SessionKey) -> bool {
-        let is_quiet =
-            |one: &Session| one.phase == Phase::Open && one.credit.requests == 0 && one.interests.is_current();
+        let is_quiet = |one: &Session| {
+            one.phase == Phase::Open
+                && u64::from(one.credit.requests) == one.credit.waiting.requests
+                && one.interests.is_current()
+        };
         self.get(key).is_some_and(is_quiet) && !self.rationed.sessions.contains(&key)
     }
 
@@ -213,6 +217,16 @@ impl Sessions {
         self.totals.charge(origin);
     }
 
+    /// A request has begun to wait at its partition.
+    pub(crate) fn waits(&mut self, origin: Origin) {
+        self.totals.release(origin);
+        self.get_mut(origin.key()).into_iter().for_each(|session| session.credit.waiting.charge(origin));
+    }
+
+    fn all_totals(&self) -> impl Iterator<Item = &Totals> {
+        self.attached.values().map(|session| &session.credit.waiting).chain([&self.totals])
+    }
+
     /// Completes a request successfully.
     pub(crate) fn respond(&mut self, env: &Env, outbox: &mut Outbox, origin: Origin, response: impl Into<Response>) {
         self.complete(env, outbox, origin, (origin.request_id != 0).then(|| Ok(response.into())));
@@ -220,7 +234,9 @@ impl Sessions {
 
     /// Releases a request's charge and sends its outcome, if there is one.
     pub(crate) fn complete(&mut self, env: &Env, outbox: &mut Outbox, origin: Origin, outcome: Option<Outcome>) {
-        self.totals.release(origin);
+        if !origin.is_waiting {
+            self.totals.release(origin);
+        }
         self.audit.completed(outbox, origin, outcome.as_ref());
         let key = origin.key();
         let Some(session) = self.attached.get_mut(&key) else { return };
@@ -400,7 +416,7 @@ impl Sessions {
 
     /// Requests in flight, including those of detached sessions.
     pub(crate) fn requests_in_flight(&self) -> u64 {
-        self.totals.requests
+        self.all_totals().map(|part| part.requests).sum()
     }
 
     /// Whether the session's next request may be accepted.
@@ -470,7 +486,7 @@ impl Sessions {
 
     pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
         self.registry.gauge(metrics);
-        self.totals.gauge(metrics);
+        Totals::gauge(self.all_totals(), metrics);
         metrics.subscriptions = self.attached.values().map(|session| session.subscriptions.len() as u64).sum();
         metrics.outgoing_bytes = self.attached.values().map(|session| session.credit.unsent_bytes as u64).sum();
     }

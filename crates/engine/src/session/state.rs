@@ -174,9 +174,9 @@ impl Session {
         if self.always_forwards || must_forward { crate::config::HTTP_LISTENER } else { &self.listener.name }
     }
 
-    /// Whether other shards send it more than responses. A Redis session has no subscription, and is never resumed.
+    /// Whether other shards have to learn of its move. A Redis session has no subscription, and is never resumed.
     pub(crate) fn needs_barrier(&self) -> bool {
-        self.protocol != "resp"
+        self.protocol != "resp" || self.credit.waiting.requests > 0 || self.affinity.had_barrier
     }
 
     pub(crate) fn authenticate(&mut self, identity: Identity) {

@@ -18,7 +18,8 @@ impl Shard {
     /// by itself.
     pub fn report_load(&mut self, now: Now, busy_percent: u32) {
         self.env.now = now;
-        self.relocation.load = self.with_relocation(|_, cx| Load::measure(cx, busy_percent));
+        self.relocation.load = self
+            .with_relocation(|relocation, cx| Load::measure(cx, busy_percent, relocation.departures.obstacle.take()));
         self.notify(METADATA_SHARD, Step::Load(Box::new(self.relocation.load.clone())).into());
         self.settle();
     }
@@ -51,6 +52,7 @@ impl Shard {
         };
         let mut moving = Vec::new();
         for (key, to) in self.relocation.sessions.advance(&self.env, &mut self.outbox, &mut self.sessions, may_move) {
+            let reads = self.quotas.take_reads(key);
             self.with_quotas(|quotas, cx| quotas.detached(cx, key));
             let connection = key.connection();
             let transport = self.frontend.connections.take_out(connection);
@@ -59,6 +61,7 @@ impl Shard {
                 to,
                 session: self.sessions.take_out(key),
                 transport,
+                reads,
                 view: self.view.clone(),
             });
         }
@@ -68,9 +71,14 @@ impl Shard {
         moving
     }
 
+    /// Whether a connection is paused only because it is about to move. It may still send Close.
+    pub fn is_releasing(&self, connection: ConnectionId) -> bool {
+        self.sessions.get(SessionKey::direct(connection)).is_some_and(|session| session.affinity.is_leaving)
+    }
+
     /// Takes over another shard's session, like an input.
     pub fn adopt_session(&mut self, now: Now, moving: MovingSession, out: &mut Vec<Output>) {
-        let MovingSession { connection, session, transport, view, .. } = moving;
+        let MovingSession { connection, session, transport, reads, view, .. } = moving;
         self.env.now = now;
         self.catch_up_with(&view);
         let key = SessionKey::direct(connection);
@@ -78,7 +86,7 @@ impl Shard {
             let moved = Movable::Session(SessionRef { shard: session.first_shard, key });
             announce(&self.env, &mut self.outbox, || Step::Release(moved));
         }
-        self.quotas.take_in(key, &session);
+        self.quotas.take_in(key, &session, reads);
         self.sessions.take_in(key, session);
         self.frontend.connections.take_in(connection, transport);
         self.outbox.metrics.shard_moves.connections += 1;

@@ -16,7 +16,13 @@ impl Shard {
                 self.mesh(self.env.shard, message);
             } else if let Some(reply) = self.outbox.replies.pop_front() {
                 match reply {
-                    Reply::Response { origin: Origin { shard, .. }, .. } | Reply::Waiting { shard, .. } => {
+                    Reply::Response { origin, .. }
+                        if origin.is_waiting && self.outbox.locations.has_moved(origin.session()) =>
+                    {
+                        self.notify_host_of(Movable::Session(origin.session()), Message::Reply(reply));
+                    }
+                    Reply::Response { origin: Origin { shard, .. }, .. }
+                    | Reply::Waiting { origin: Origin { shard, .. } } => {
                         if shard == self.env.shard {
                             self.reply(reply)
                         } else {
@@ -37,7 +43,9 @@ impl Shard {
 
     /// Handles a reply for a session or a peer of this shard.
     pub(super) fn reply(&mut self, reply: Reply) {
-        if let Reply::Response { origin: Origin { slot: Some(slot), .. }, .. } | Reply::Waiting { slot, .. } = reply {
+        if let Reply::Response { origin, .. } | Reply::Waiting { origin } = &reply
+            && let Some(slot) = origin.slot
+        {
             self.router.mesh.release(&self.env, &mut self.outbox, &mut self.sessions, slot);
         }
         match reply {
@@ -66,6 +74,9 @@ impl Shard {
                     .into_iter()
                     .for_each(|one| self.deliver(session.key, one));
                 self.sessions.end_subscription(session.key, closed);
+            }
+            Reply::Waiting { origin: origin @ Origin { reply_to: ReplyTo::Session(_), .. } } => {
+                self.sessions.waits(origin)
             }
             Reply::Waiting { .. } => {}
         }

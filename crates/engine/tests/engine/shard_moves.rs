@@ -208,3 +208,68 @@ fn retention_leaves_a_segment_alone_whose_end_is_unreadable() {
     let client = node.connect(0);
     assert_eq!(node.read_all(client, topic_id, 0, 1), [(1, "kept".into())]);
 }
+
+#[test]
+fn a_session_takes_its_long_poll_along() {
+    for closes in [false, true] {
+        let mut node = Node::new(5);
+        let admin = node.connect(0);
+        let [busy, idle] = ["busy", "idle"].map(|name| node.create_topic(admin, name, 1, &[]));
+        let client = node.connect((node.shard_with(busy, 0) + 3) % 5);
+        let poll = proto::Fetch { topic_id: idle, max_wait_ms: 30_000, ..Default::default() };
+        let poll = node.send(client, &poll, Default::default());
+        for _ in 0..2 {
+            let to = node.begin_shard_move(busy);
+            for _ in 0..300 {
+                node.publish(client, busy, 0, batch(&["a"])).unwrap();
+                (0..2).for_each(|_| _ = node.follow_traffic(client));
+            }
+            assert_eq!(node.follow_traffic(client), to);
+        }
+        assert!(node.answer(client, poll).is_none());
+        if closes {
+            node.disconnect(client);
+        }
+        node.publish(admin, idle, 0, batch(&["a"])).unwrap();
+        assert!(closes || node.answer(client, poll).unwrap().is_ok());
+        node.assert_idle();
+    }
+}
+
+#[test]
+fn a_replica_that_was_deleted_after_its_move_is_not_reported_as_failed() {
+    let mut node = Node::new(3);
+    let client = node.connect(0);
+    let topic = node.create_topic(client, "orders", 1, &[]);
+    // The deletion needs the journal of shard 0.
+    while node.shard_with(topic, 0) != 1 {
+        node.begin_shard_move(topic);
+        node.advance(1_000);
+    }
+    let moves = node.metrics(2).shard_moves.replicas;
+    node.begin_shard_move(topic);
+    while node.metrics(2).shard_moves.replicas == moves {
+        node.step();
+    }
+    node.hold_journal_of = Some(1);
+    let _: proto::DeleteTopicOk = node.ask(client, &proto::DeleteTopic { name: "orders".into() });
+    node.advance(1_000);
+    assert!(node.disk.files("/shard").is_empty());
+    let recovered = lockgate_engine::recover(&node.disk, &node.config, ShardId(1)).unwrap();
+    assert_eq!((recovered.refused().next(), recovered.replicas().count()), (None, 0));
+}
+
+#[test]
+fn a_shard_reports_why_it_postpones_moves() {
+    let mut node = Node::new(2);
+    let client = node.connect(0);
+    for (free_bytes, is_blocked) in [(1 << 30, false), (1 << 20, true)] {
+        (0..2).for_each(|shard| {
+            node.input(shard, lockgate_engine::Input::DiskSpace { capacity_bytes: 1 << 30, free_bytes })
+        });
+        node.advance(100);
+        node.report_loads(|_| 0);
+        let report: proto::InspectNodeOk = node.ask(client, &proto::InspectNode::default());
+        assert_eq!(report.shards[1].move_obstacle.contains("short of space"), is_blocked);
+    }
+}

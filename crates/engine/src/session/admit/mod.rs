@@ -81,10 +81,10 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             Admitted::Inspect(NodeRequest::Inspect(*body))
         }
         Request::InspectNode(body) => {
-            admission.identity.check_cluster(Action::View)?;
             if body.rebalance_shards {
                 admission.identity.check_cluster(Action::Manage)?;
             }
+            admission.identity.check_cluster(Action::View)?;
             at_most("connections", body.max_connections.into(), PAGE as u64)?;
             Admitted::Inspect(NodeRequest::Inspect(*body))
         }
