@@ -10,12 +10,11 @@ use lockgate_engine::{
 };
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
-use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{ConnectionId, ShardId, WallMs};
 use tokio::sync::oneshot;
 
 use crate::driver::{EventFd, Signal, Wake};
-use crate::local_route::LocalRoute;
+use crate::local_route::{LocalRoute, RequestTicket};
 use crate::net::Listener;
 
 #[derive(Debug)]
@@ -101,7 +100,7 @@ pub(crate) enum LocalEvent {
         listener: Option<Arc<str>>,
         liveness: Arc<()>,
     },
-    Request(Box<Request>, oneshot::Sender<Outcome>),
+    Request(RequestTicket),
     /// The caller has dropped the session.
     Dropped,
 }

@@ -1,21 +1,33 @@
 //! Where an in-process session's events go, also while it changes its shard.
 
+use std::collections::VecDeque;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{ConnectionId, ShardId};
+use tokio::sync::oneshot::Sender;
 
-/// Shared by the caller and the shards. Only the shard that has the session changes it.
+type Call = (Request, Sender<Outcome>);
+
+/// Shared by the caller and the shards. Only the shard that has the session changes its location.
 #[derive(Debug)]
 pub(crate) struct LocalRoute {
     pub(crate) id: ConnectionId,
     /// The last shard at which it has arrived in the upper half, and the one that it is bound for in the lower.
     shards: AtomicU32,
+    /// One for each [`RequestTicket`]. A ticket may overtake one that follows the session, but a request must not.
+    requests: Mutex<VecDeque<Call>>,
 }
 
 impl LocalRoute {
     pub(crate) fn new(id: ConnectionId) -> Self {
-        Self { id, shards: AtomicU32::new(0) }
+        Self { id, shards: AtomicU32::new(0), requests: Mutex::default() }
+    }
+
+    fn requests(&self) -> MutexGuard<'_, VecDeque<Call>> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn left(&self, from: ShardId, to: ShardId) {
@@ -38,9 +50,42 @@ impl LocalRoute {
     }
 }
 
+/// The right to take a session's next request. Dropping it withdraws the newest one.
+#[derive(Debug)]
+pub(crate) struct RequestTicket(Option<Arc<LocalRoute>>);
+
+impl RequestTicket {
+    pub(crate) fn issue(route: &Arc<LocalRoute>, call: Call) -> Self {
+        route.requests().push_back(call);
+        Self(Some(route.clone()))
+    }
+
+    pub(crate) fn redeem(mut self) -> Call {
+        self.0.take().and_then(|route| route.requests().pop_front()).expect("each ticket has a request")
+    }
+}
+
+impl Drop for RequestTicket {
+    fn drop(&mut self) {
+        drop(self.0.take().and_then(|route| route.requests().pop_back()));
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use lockgate_wire::{Op, proto};
+
     use super::*;
+
+    #[test]
+    fn requests_keep_their_order_when_their_events_do_not() {
+        let route = Arc::new(LocalRoute::new(ConnectionId(1)));
+        let issue = |request: Request| RequestTicket::issue(&route, (request, tokio::sync::oneshot::channel().0));
+        let first = issue(proto::Ping::default().into());
+        drop(issue(proto::Fetch::default().into()));
+        let second = issue(proto::Close {}.into());
+        assert_eq!([second, first].map(|ticket| ticket.redeem().0.op()), [Op::Ping, Op::Close]);
+    }
 
     #[test]
     fn an_event_follows_a_moving_session_through_its_old_shard() {

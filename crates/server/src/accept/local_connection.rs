@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot::Sender;
 
 use crate::inbox::{InboxSender, LocalEvent, Message};
-use crate::local_route::LocalRoute;
+use crate::local_route::{LocalRoute, RequestTicket};
 
 /// Dropping it closes the session.
 pub(crate) struct LocalConnection {
@@ -25,7 +25,8 @@ impl LocalConnection {
 
 impl lockgate_http::LocalConnection for LocalConnection {
     fn send(&self, request: Request, caller: Sender<Outcome>) -> Result<(), Error> {
-        match self.inbox().try_send(Message::Local(self.route.clone(), LocalEvent::Request(request.into(), caller))) {
+        let ticket = RequestTicket::issue(&self.route, (request, caller));
+        match self.inbox().try_send(Message::Local(self.route.clone(), LocalEvent::Request(ticket))) {
             None => Ok(()),
             Some(_) => Err(Error::new(ErrorKind::Overloaded, "the shard's inbox is full (mesh.inbox_capacity); retry")),
         }

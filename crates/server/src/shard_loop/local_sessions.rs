@@ -75,14 +75,14 @@ impl LocalSessions {
                     shard.handle(now, Input::ClientCertificate { connection, names }, out);
                 }
             }
-            (LocalEvent::Request(request, caller), Some(session)) if session.queued.len() < MAX_QUEUED => {
-                session.queued.push_back((*request, caller));
+            (LocalEvent::Request(ticket), Some(session)) if session.queued.len() < MAX_QUEUED => {
+                session.queued.push_back(ticket.redeem());
             }
-            (LocalEvent::Request(_, caller), _) => reject(caller),
+            (LocalEvent::Request(ticket), _) => reject(ticket.redeem().1),
             (LocalEvent::Dropped, Some(session)) => {
                 session.is_closing = true;
                 // Without Close, the session would stay resumable.
-                if shard.may_read(connection) {
+                if shard.may_read(connection) || shard.is_releasing(connection) {
                     shard.handle(
                         now,
                         Input::Request { connection, request_id: 0, request: proto::Close {}.into() },
