@@ -200,7 +200,39 @@ pub(super) fn survivors(
         high_watermark: last.next_offset,
     };
     // The group may have voters that the assignment does not show: during a move, or if a catalog recovery has lost one.
-    let has_lasted = has_lasted && !survivors.is_empty() && members > 1;
+    let has_lasted = has_lasted && !survivors.is_empty() && (members > 1 || view.epoch > 0);
     let is_stalled = (2 * survivors.len() + usize::from(may_be_fewer) <= members && !may_have_leader) || has_lasted;
     is_stalled.then(|| survivors.iter().map(describe).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::view::ReplicaPlacement;
+    use lockgate_wire::{Generation, GroupId, ReplicaId};
+
+    use super::*;
+
+    #[test]
+    fn a_sole_replica_can_be_stalled_by_a_voter_that_a_catalog_recovery_has_lost() {
+        let node = NodeId(2);
+        let assignment = Assignment {
+            partition: PartitionId { topic: TopicId(1), partition: 0 },
+            group: GroupId(1),
+            generation: Generation(1),
+            replicas: vec![ReplicaPlacement { node, replica: ReplicaId(70) }],
+            founders: Vec::new(),
+            joining: None,
+            preferred_leader: node,
+            movement: None,
+            recovery: None,
+            pinned_until: None,
+        };
+        let mut view = ClusterView::default();
+        view.epoch = 1;
+        for is_lasting in [false, true] {
+            let report = proto::LeaderlessReplica { replica: 70, ..Default::default() };
+            let reports = [(assignment.partition, [(node, (report, is_lasting))].into())].into();
+            assert_eq!(survivors(&view, &reports, &assignment).map(|all| all.len()), is_lasting.then_some(1));
+        }
+    }
 }
