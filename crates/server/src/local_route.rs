@@ -50,7 +50,7 @@ impl LocalRoute {
     }
 }
 
-/// The right to take a session's next request. Dropping it withdraws the newest one.
+/// The right to take a session's next request. Dropping it withdraws the newest one, since a session has one sender.
 #[derive(Debug)]
 pub(crate) struct RequestTicket(Option<Arc<LocalRoute>>);
 

@@ -81,7 +81,11 @@ fn removed_by_others(
     node: &NodeConfig,
     own: ShardId,
 ) -> Result<BTreeSet<(GroupId, ReplicaId)>, RecoveryError> {
-    let disk = DryRun::new(disk)?;
+    /// A running shard may remove a directory during a listing.
+    const ATTEMPTS: usize = 8;
+    let listed =
+        (1..ATTEMPTS).map(|_| DryRun::new(disk)).find(|listed| !listed.as_ref().is_err_and(|error| error.is_missing()));
+    let disk = listed.unwrap_or_else(|| DryRun::new(disk))?;
     let mut removed = BTreeSet::new();
     for shard in (0..node.shards).map(ShardId).filter(|shard| *shard != own) {
         let read = journal::recover(&disk, &node.journal(shard, JournalKind::Synced), &mut |record| {
