@@ -40,12 +40,12 @@ pub(super) enum Structure {
 const _: () = assert!(size_of::<ItemBytes>() == size_of::<Arc<[u8]>>());
 
 impl ItemBytes {
-    pub(super) fn concat(key: &[u8], value: &[u8]) -> Self {
-        let len = key.len() + value.len();
-        let fill = |bytes: &mut [u8]| {
-            let (head, tail) = bytes.split_at_mut(key.len());
-            head.copy_from_slice(key);
-            tail.copy_from_slice(value);
+    pub(super) fn concat<const N: usize>(parts: [&[u8]; N]) -> Self {
+        let len = parts.iter().map(|part| part.len()).sum();
+        let fill = |mut bytes: &mut [u8]| {
+            for part in parts {
+                bytes.split_off_mut(..part.len()).expect("the parts fit").copy_from_slice(part);
+            }
         };
         if EXACT_BYTES.contains(&len) {
             let mut bytes = Vec::with_capacity_in(len, System);

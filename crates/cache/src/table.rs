@@ -17,6 +17,7 @@ use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::{CacheDatabase, ValueType};
 
 use super::collection::Collection;
+use super::collection::compact::Compact;
 use super::item_bytes::{ItemBytes, Structure};
 use super::paged::Paged;
 
@@ -26,7 +27,9 @@ pub const NEVER: i64 = i64::MAX;
 const DEFAULT_TTL_MARK: u64 = 1 << 48;
 /// Leaves 48 bits for versions: nearly 9 years of a million changes per second in one partition.
 const LENGTH_BITS: u32 = 15;
-const _: () = assert!(lockgate_wire::cache::MAX_KEY_BYTES < 1 << LENGTH_BITS);
+/// Added to the key's length if a [`Compact`] collection follows the key.
+const COMPACT_MARK: u64 = 3 << (LENGTH_BITS - 2);
+const _: () = assert!((lockgate_wire::cache::MAX_KEY_BYTES as u64) < COMPACT_MARK);
 /// The most items in a page.
 const PAGE_ITEMS: usize = 256;
 /// Pages grow by this many items, since doubling would waste a third of their memory.
@@ -57,19 +60,29 @@ pub struct Item {
     /// A partition time in milliseconds, or [`NEVER`].
     pub expires: i64,
     used: Recency,
-    /// The key, then the value. That of a collection is empty.
+    /// The key, then the value. That of a large collection is empty.
     data: ItemBytes,
 }
 
 impl Item {
     /// An item with a string.
     pub fn new(key: &[u8], value: &[u8], version: u64, expires: i64) -> Self {
-        Self::with_data(key, ItemBytes::concat(key, value), version, expires)
+        Self::with_data(key, ItemBytes::concat([key, value]), version, expires)
     }
 
     /// An item with a collection.
     pub fn of_collection(key: &[u8], collection: Collection, version: u64, expires: i64) -> Self {
-        Self::with_data(key, ItemBytes::structured(key, Structure::Collection(collection)), version, expires)
+        let Some((header, entries)) = compact_parts(key, &collection) else {
+            return Self::with_data(
+                key,
+                ItemBytes::structured(key, Structure::Collection(collection)),
+                version,
+                expires,
+            );
+        };
+        let mut item = Self::with_data(key, ItemBytes::concat([key, &header, entries]), version, expires);
+        item.version_and_length += COMPACT_MARK;
+        item
     }
 
     fn with_data(key: &[u8], data: ItemBytes, version: u64, expires: i64) -> Self {
@@ -79,12 +92,12 @@ impl Item {
 
     /// The same value with another version and expiry.
     pub fn touched(&self, version: u64, expires: i64) -> Self {
-        Self { version_and_length: version << LENGTH_BITS | self.key_bytes() as u64, expires, ..self.clone() }
+        Self { version_and_length: version << LENGTH_BITS | self.marked_length(), expires, ..self.clone() }
     }
 
     /// Overwrites a part of the string, which is padded with zeros up to the offset.
     pub fn write_bytes(&mut self, offset: usize, bytes: &[u8]) {
-        assert!(self.collection().is_none());
+        assert!(!self.is_collection());
         let len = self.string_len().max(offset + bytes.len());
         if let Some(Structure::Paged(paged)) = self.data.structure_mut() {
             paged.write(offset, bytes);
@@ -97,7 +110,7 @@ impl Item {
             let mut value = self.flat().to_vec();
             value.resize(len, 0);
             value[offset..][..bytes.len()].copy_from_slice(bytes);
-            self.data = ItemBytes::concat(self.key(), &value);
+            self.data = ItemBytes::concat([self.key(), &value]);
         }
     }
 
@@ -118,27 +131,57 @@ impl Item {
     /// Keeps the mark of a default TTL.
     pub fn set_version(&mut self, version: u64) {
         let mark = self.marked_version() & DEFAULT_TTL_MARK;
-        self.version_and_length = (version | mark) << LENGTH_BITS | self.key_bytes() as u64;
+        self.version_and_length = (version | mark) << LENGTH_BITS | self.marked_length();
     }
 
-    /// `None` for a string.
-    pub fn collection(&self) -> Option<&Collection> {
-        if let Structure::Collection(collection) = self.data.structure()? { Some(collection) } else { None }
+    /// `None` for a string. A small collection is copied.
+    pub fn collection(&self) -> Option<Cow<'_, Collection>> {
+        self.large_collection().map(Cow::Borrowed).or_else(|| Some(Cow::Owned(self.compact()?.expand())))
+    }
+
+    /// Whether it is no string.
+    pub fn is_collection(&self) -> bool {
+        self.collection_len().is_some()
+    }
+
+    /// See [`Collection::len`].
+    pub fn collection_len(&self) -> Option<usize> {
+        self.large_collection().map(Collection::len).or(self.compact().map(Compact::len))
+    }
+
+    /// See [`Collection::bytes`].
+    pub fn collection_bytes(&self) -> Option<u64> {
+        self.large_collection().map(Collection::bytes).or(self.compact().map(Compact::bytes))
     }
 
     /// Copies the root of a shared collection first. `None` for a string.
-    pub fn collection_mut(&mut self) -> Option<&mut Collection> {
-        if let Structure::Collection(collection) = self.data.structure_mut()? { Some(collection) } else { None }
+    pub fn edit_collection<T>(&mut self, edit: impl FnOnce(&mut Collection) -> T) -> Option<T> {
+        let mut small = self.compact().map(Compact::expand);
+        let result = match (&mut small, self.data.structure_mut()) {
+            (Some(collection), _) | (_, Some(Structure::Collection(collection))) => edit(collection),
+            _ => return None,
+        };
+        let shrunk = || self.large_collection().filter(|one| compact_parts(self.key(), one).is_some()).cloned();
+        if let Some(collection) = small.or_else(shrunk) {
+            *self = Self {
+                used: self.used.clone(),
+                ..Self::of_collection(self.key(), collection, self.marked_version(), self.expires)
+            };
+        }
+        Some(result)
     }
 
     /// The type of the value.
     pub fn value_type(&self) -> ValueType {
-        self.collection().map_or(ValueType::String, Collection::value_type)
+        self.large_collection()
+            .map(Collection::value_type)
+            .or(self.compact().map(Compact::value_type))
+            .unwrap_or(ValueType::String)
     }
 
     /// The size of a string, or what a collection counts against `max_bytes`.
     pub fn value_bytes(&self) -> u32 {
-        self.collection().map_or(self.string_len() as u32, |one| one.bytes().try_into().unwrap_or(u32::MAX))
+        self.collection_bytes().map_or(self.string_len() as u32, |bytes| bytes.try_into().unwrap_or(u32::MAX))
     }
 
     /// Records whether a new item's expiry comes from the topic's `ttl_ms`.
@@ -163,7 +206,19 @@ impl Item {
     }
 
     fn key_bytes(&self) -> usize {
-        (self.version_and_length % (1 << LENGTH_BITS)) as usize
+        (self.marked_length() % COMPACT_MARK) as usize
+    }
+
+    fn marked_length(&self) -> u64 {
+        self.version_and_length % (1 << LENGTH_BITS)
+    }
+
+    fn compact(&self) -> Option<Compact<'_>> {
+        (self.marked_length() >= COMPACT_MARK).then(|| Compact(&self.data.as_ref()[self.key_bytes()..]))
+    }
+
+    fn large_collection(&self) -> Option<&Collection> {
+        if let Structure::Collection(collection) = self.data.structure()? { Some(collection) } else { None }
     }
 
     /// The key, with its database prefix.
@@ -172,7 +227,7 @@ impl Item {
     }
 
     fn flat(&self) -> &[u8] {
-        &self.data.as_ref()[self.key_bytes()..]
+        if self.compact().is_some() { &[] } else { &self.data.as_ref()[self.key_bytes()..] }
     }
 
     fn paged(&self) -> Option<&Paged> {
@@ -186,7 +241,7 @@ impl Item {
 
     /// The string, if it is stored in one piece.
     pub fn flat_value(&self) -> Option<&[u8]> {
-        self.data.structure().is_none().then(|| self.flat())
+        (self.data.structure().is_none() && self.compact().is_none()).then(|| self.flat())
     }
 
     /// The string. It is empty for a collection.
@@ -206,9 +261,7 @@ impl Item {
 
     /// What it counts against `max_bytes`.
     pub fn size(&self) -> u64 {
-        (self.key_bytes() + self.string_len()) as u64
-            + ITEM_OVERHEAD_BYTES
-            + self.collection().map_or(0, Collection::bytes)
+        (self.key_bytes() + self.string_len()) as u64 + ITEM_OVERHEAD_BYTES + self.collection_bytes().unwrap_or(0)
     }
 
     /// `None`: it does not expire.
@@ -219,6 +272,10 @@ impl Item {
     fn compare(&self, hash: u32, key: &[u8]) -> Ordering {
         self.hash.cmp(&hash).then_with(|| self.key().cmp(key))
     }
+}
+
+fn compact_parts<'a>(key: &[u8], collection: &'a Collection) -> Option<([u8; 4], &'a [u8])> {
+    Compact::parts(collection).filter(|_| COMPACT_MARK + (key.len() as u64) < 1 << LENGTH_BITS)
 }
 
 /// Never empty.

@@ -36,6 +36,7 @@ pub fn cost_ns<'a>(op: &ElementOp, arguments: Unpack<'_>, item: impl FnOnce() ->
     let Some(stored) = item().and_then(Item::collection).filter(|stored| stored.value_type == value_type) else {
         return SEEK_NS;
     };
+    let stored = &*stored;
     let len = stored.len();
     let copy_ns = stored.bytes / len.max(1) as u64 / COPIED_BYTES_PER_NS;
     if value_type == ValueType::Stream {

@@ -4,6 +4,7 @@
 //! that is valid on every replica. A sorted set has a second tree of `score, element`, which gives the ranks.
 //! A stream's elements are its records, see `stream`.
 
+pub(crate) mod compact;
 mod cost;
 mod element_range;
 mod read;

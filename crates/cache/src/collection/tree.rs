@@ -74,7 +74,12 @@ impl Default for Tree {
 }
 
 impl Tree {
-    fn leaf(parts: &[&[u8]], len: usize) -> Self {
+    /// The packed entries, if one leaf has them all.
+    pub(super) fn as_leaf(&self) -> Option<&[u8]> {
+        if let Body::Leaf(bytes) = &self.body { Some(bytes) } else { None }
+    }
+
+    pub(super) fn leaf(parts: &[&[u8]], len: usize) -> Self {
         let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, parts.iter().map(|part| part.len()).sum()).collect();
         let mut rest = Arc::get_mut(&mut bytes).expect("it is not shared yet");
         for part in parts {

@@ -56,9 +56,9 @@ pub(super) struct Waiters {
 fn contents(cx: &Leader<'_>, (key, cursor): &Awaited) -> Option<(ValueType, usize)> {
     let item = cx.state.cache.table.get(key).filter(|item| item.expires > cx.time);
     let Some(cursor) = cursor else {
-        return item.map(|item| (item.value_type(), item.collection().map_or(0, |collection| collection.len())));
+        return item.map(|item| (item.value_type(), item.collection_len().unwrap_or(0)));
     };
-    let count = match (item.and_then(|item| unread(item.collection()?, cursor)), &cursor.group) {
+    let count = match (item.and_then(|item| unread(&*item.collection()?, cursor)), &cursor.group) {
         (None, None) | (Some(0), _) => 0,
         (Some(count), Some(_)) => count,
         // All of them get the entries, or the error for a missing group.

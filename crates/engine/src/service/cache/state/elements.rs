@@ -46,7 +46,7 @@ pub(super) fn read(op: &CacheOp, element_op: &ElementOp, item: Option<&Item>, ma
         return completed(about, read(&Collection::new(element_op.value_type())));
     };
     match item.collection().filter(|collection| collection.value_type() == element_op.value_type()) {
-        Some(collection) => completed(about(Some(item)), read(collection)),
+        Some(collection) => completed(about(Some(item)), read(&collection)),
         None => wrong_type(item),
     }
 }
@@ -54,7 +54,7 @@ pub(super) fn read(op: &CacheOp, element_op: &ElementOp, item: Option<&Item>, ma
 fn read_bytes(op: &ElementOp, item: Option<&Item>) -> CacheResult {
     match item {
         None => completed(about(None), Err(Refusal::Status(CacheStatus::NotFound))),
-        Some(item) if item.collection().is_some() => wrong_type(item),
+        Some(item) if item.is_collection() => wrong_type(item),
         Some(item) => {
             let packed = item.read_bytes(op.offset as usize, op.limit.unwrap_or(u64::MAX) as usize);
             completed(about(Some(item)), Ok(Outcome { number: item.string_len() as i64, packed, is_changed: false }))
@@ -106,7 +106,7 @@ impl Edit<'_> {
         let is_changed = outcome.as_ref().is_ok_and(|outcome| outcome.is_changed);
         if is_changed {
             item.set_version(version);
-            about.version = if item.collection().is_some_and(|collection| collection.is_empty()) { 0 } else { version };
+            about.version = if item.collection_len() == Some(0) { 0 } else { version };
         }
         Edited { result: completed(about, outcome), is_changed, created: None }
     }
@@ -133,7 +133,7 @@ impl Edit<'_> {
     fn copy(&self, version: u64) -> Result<Item, Refusal> {
         let source = self.source.ok_or(Refusal::Status(CacheStatus::NotFound))?;
         let collection = source.collection().ok_or(Refusal::Fault(CacheFault::WrongType))?;
-        let item = Item::of_collection(&self.op.key, collection.clone(), version, source.expires);
+        let item = Item::of_collection(&self.op.key, collection.into_owned(), version, source.expires);
         let fits = moved_key(self.op).is_some() || self.rules.fits(self.used, item.size());
         if fits { Ok(item.marked(source.has_default_ttl())) } else { Err(FULL) }
     }
@@ -142,7 +142,7 @@ impl Edit<'_> {
     fn write(&self, item: &mut Item, counted: u64) -> Result<Outcome, Refusal> {
         let (size, mut arguments) = (item.size(), Unpack(&self.op.value));
         let fits = |new_size| self.rules.fits(self.used - counted, new_size);
-        if let Some(collection) = item.collection_mut() {
+        let edited = item.edit_collection(|collection| {
             if collection::growth_bytes(collection, self.element_op, arguments).is_some_and(|bytes| !fits(size + bytes))
             {
                 return Err(FULL);
@@ -153,7 +153,10 @@ impl Edit<'_> {
             {
                 return Err(FULL);
             }
-            return collection::write(collection, self.element_op, arguments);
+            collection::write(collection, self.element_op, arguments)
+        });
+        if let Some(outcome) = edited {
+            return outcome;
         }
         // Admission has bounded the offset.
         let (start, written) = (self.element_op.offset as usize, arguments.next().unwrap_or_default());

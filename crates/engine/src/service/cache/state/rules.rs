@@ -69,7 +69,7 @@ fn unchanged(op: &CacheOp, item: Option<&Item>) -> CacheResult {
 
 /// Whether an operation uses the value of a collection as a string.
 fn needs_string(op: &CacheOp, item: &Item) -> bool {
-    item.collection().is_some() && (op.return_value || is_increment(op))
+    item.is_collection() && (op.return_value || is_increment(op))
 }
 
 fn is_increment(op: &CacheOp) -> bool {

@@ -179,5 +179,5 @@ impl Step<'_> {
 }
 
 fn is_slow_to_free(item: &Item) -> bool {
-    item.collection().is_some_and(|collection| collection.bytes() > FREED_INLINE_BYTES)
+    item.collection_bytes() > Some(FREED_INLINE_BYTES)
 }

@@ -76,7 +76,7 @@ impl Cache {
             {
                 let item = &page.items[at];
                 if let Some(collection) = item.collection() {
-                    rank = encode_part(item, collection, rank, &mut stream) % collection.len();
+                    rank = encode_part(item, &collection, rank, &mut stream) % collection.len();
                     if rank > 0 {
                         continue;
                     }
@@ -121,14 +121,16 @@ impl Cache {
             let (value_type, version) = ((version >> TYPE_SHIFT) as i32, version % (1 << TYPE_SHIFT));
             match ValueType::try_from(value_type).ok()? {
                 ValueType::String => self.table.restore(Item::new(key, value, version, expires), self.version),
-                value_type => match self.table.modify(key, |item| extend(item.collection_mut()?, value_type, value)) {
-                    Some(extended) => extended?,
-                    None => {
-                        let mut collection = Collection::new(value_type);
-                        extend(&mut collection, value_type, value)?;
-                        self.table.restore(Item::of_collection(key, collection, version, expires), self.version);
+                value_type => {
+                    match self.table.modify(key, |item| item.edit_collection(|one| extend(one, value_type, value))?) {
+                        Some(extended) => extended?,
+                        None => {
+                            let mut collection = Collection::new(value_type);
+                            extend(&mut collection, value_type, value)?;
+                            self.table.restore(Item::of_collection(key, collection, version, expires), self.version);
+                        }
                     }
-                },
+                }
             }
             self.unrestored.advance(self.unrestored.len() - rest.len());
         }
