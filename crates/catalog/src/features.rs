@@ -105,6 +105,8 @@ pub const CONSUMER_ROSTERS: u64 = 1 << 46;
 pub const EXPRESS_WRITES: u64 = 1 << 47;
 /// Replicas on another shard than their default one, the journal records of their moves, and over 8 group coordinators.
 pub const SHARD_MOVES: u64 = 1 << 48;
+/// Cache transactions that name their scripts by digest, and have more than 64 blocks.
+pub const SCRIPT_DIGESTS: u64 = 1 << 49;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -146,6 +148,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | CONSUMER_ROSTERS
     | EXPRESS_WRITES
     | SHARD_MOVES
+    | SCRIPT_DIGESTS
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -209,6 +212,7 @@ pub fn names(features: u64) -> String {
         (CONSUMER_ROSTERS, "consumer rosters"),
         (EXPRESS_WRITES, "express writes"),
         (SHARD_MOVES, "shard moves"),
+        (SCRIPT_DIGESTS, "script digests"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -8,6 +8,8 @@ use crate::proto::{CacheOp, CacheResult, CacheTransaction, ChannelMessage, ScanC
 
 /// The most blocks in a request.
 pub const MAX_BLOCKS: usize = 64;
+/// The same with `by_digest`.
+pub const MAX_BLOCKS_BY_DIGEST: usize = 1024;
 /// The most watched keys in a request.
 pub const MAX_WATCHES: usize = 1024;
 /// The most commands in a block.

@@ -132,6 +132,7 @@ impl Runner<'_> {
             waited_ms: 0,
             tracker_id: 0,
             accepts_large_reply: true,
+            ..Default::default()
         };
         let response: CacheTransactionOk = if needs.writes {
             self.writer.sequence += 1;

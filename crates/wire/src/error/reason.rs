@@ -35,6 +35,8 @@ reasons! {
     Mirror = "mirror",
     /// A request about a consumer group names a Kafka share group.
     ShareGroup = "share_group",
+    /// A cache's leader needs the source of a script.
+    UnknownScript = "unknown_script",
 }
 
 /// Brokers before 0.5.0 send no reasons, and recognize these phrases instead. Messages keep them for as long as such a

@@ -2,7 +2,7 @@
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, REDIS_STREAMS};
+use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, REDIS_STREAMS, SCRIPT_DIGESTS};
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::cache::{DATABASES, MAX_ITEM_BYTES, MAX_KEY_BYTES, MAX_OPS, MAX_SCAN_KEYS, partition_of};
 use lockgate_wire::channel::{self, HUB_PARTITION, MAX_PER_REQUEST, MAX_TRACKED_PREFIXES};
@@ -10,7 +10,7 @@ use lockgate_wire::elements::Unpack;
 use lockgate_wire::key_events::may_be_notified;
 use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::{self, CacheAction, CacheOp, ChannelKind, ElementAction, ValueType};
-use lockgate_wire::transaction::{MAX_BLOCKS, MAX_WATCHES};
+use lockgate_wire::transaction::{MAX_BLOCKS, MAX_BLOCKS_BY_DIGEST, MAX_WATCHES};
 use lockgate_wire::{Error, ErrorKind, PartitionId};
 
 use crate::admission::{
@@ -105,7 +105,11 @@ pub(crate) fn transact(admission: &mut Admission<'_>, body: &proto::CacheTransac
         locate(admission, target, Action::Subscribe)?;
     }
     check_feature(admission, CACHE_TRANSACTIONS)?;
-    at_most("blocks in one request", body.blocks.len() as u64, MAX_BLOCKS as u64)?;
+    if body.by_digest {
+        check_feature(admission, SCRIPT_DIGESTS)?;
+    }
+    let max_blocks = if body.by_digest { MAX_BLOCKS_BY_DIGEST } else { MAX_BLOCKS };
+    at_most("blocks in one request", body.blocks.len() as u64, max_blocks as u64)?;
     at_most("watched keys", body.watches.len() as u64, MAX_WATCHES as u64)?;
     if body.database >= DATABASES {
         return Err(invalid(format!("there is no database {}; expected 0 to {}", body.database, DATABASES - 1)));
