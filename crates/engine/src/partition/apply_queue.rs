@@ -11,7 +11,7 @@ use lockgate_wire::{LogIndex, MonoTime, PartitionId, Term};
 use crate::api::jobs::{JobLane, JobResult, JobToken};
 use crate::runtime::executor::Venue;
 use crate::runtime::{Env, Outbox};
-use crate::service::{Change, Prepared, State};
+use crate::service::{Change, Drafted, Prepared, State};
 
 /// Beyond this, a follower takes no further entries.
 const MAX_BYTES: usize = 16 << 20;
@@ -27,6 +27,8 @@ pub(crate) struct ApplyQueue {
     /// The first entry's job, and the index of the state that it has copied.
     job: Option<(JobToken, LogIndex)>,
     pub(super) prepared: Option<Box<Prepared>>,
+    /// The outcome of the first entry, if this leader has drafted it.
+    pub(super) drafted: Option<Box<Drafted>>,
     /// The replica serves in this term once the queue is empty.
     pub(super) serving: Option<Term>,
 }
@@ -69,7 +71,7 @@ impl ApplyQueue {
     /// Whether the first entry's change can be applied now. If not, it waits for a turn or for a worker.
     pub(super) fn admits(&mut self, env: &Env, outbox: &mut Outbox, id: PartitionId, pending: Pending<'_>) -> bool {
         let Pending { state, change: Change::Cache(change), wants_events } = pending else { return true };
-        if self.prepared.is_some() {
+        if self.prepared.is_some() || self.drafted.is_some() {
             return true;
         }
         let venue = Venue::choose(env, Some(id), state.cost_ns(change));

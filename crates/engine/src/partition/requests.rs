@@ -176,7 +176,10 @@ impl Partition {
         let bytes = entry.data.len() as u64;
         self.work += 1 + bytes / REQUEST_COST_BYTES;
         if entry.kind == EntryKind::Normal {
-            match entry::decode(entry.context, entry.data)? {
+            let proposer = self.service.as_mut().filter(|_| self.replica.phase == Phase::Serving(entry.term));
+            let (proposed, drafted) = proposer.and_then(|service| service.take_proposed(entry.index)).unzip();
+            self.unapplied.drafted = drafted.flatten().filter(|_| is_new && !self.wants_events()).map(Box::new);
+            match proposed.map(Content::Command).map_or_else(|| entry::decode(entry.context, entry.data), Ok)? {
                 Content::Batches(batches) => {
                     for (stamp, batch) in batches {
                         if is_new {
@@ -255,7 +258,10 @@ impl Partition {
                 outbox.discard(replaced);
                 effects
             }
-            None => self.state.apply(term, change, wants_events),
+            None => match self.unapplied.drafted.take() {
+                Some(drafted) => self.state.apply_drafted(change, *drafted),
+                None => self.state.apply(term, change, wants_events),
+            },
         };
         if let Effects::Cache(effects) = &mut effects
             && !effects.garbage.is_empty()

@@ -39,6 +39,12 @@ pub(crate) trait Service: Send {
     /// Proposes what has been decided, at the start of a round.
     fn propose(&mut self, _cx: &mut Leader<'_>) {}
 
+    /// The change that it has proposed at this index, if it has kept it. That saves decoding the entry,
+    /// and perhaps executing it.
+    fn take_proposed(&mut self, _index: LogIndex) -> Option<(Change, Option<super::Drafted>)> {
+        None
+    }
+
     /// A command of its machine was applied. An earlier leader may have proposed it.
     fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, effects: Effects);
 
@@ -212,10 +218,15 @@ impl Leader<'_> {
     }
 
     pub(crate) fn propose(&mut self, change: Change) -> Result<LogIndex, Error> {
+        self.propose_copy(&change)
+    }
+
+    /// For a service that [keeps the change](Service::take_proposed).
+    pub(crate) fn propose_copy(&mut self, change: &Change) -> Result<LogIndex, Error> {
         // A purge frees space, and so does the upload of a tiered stream, so they may use the last reserve.
         let allows_eviction = matches!(change, Change::Archive(_)) && self.topic.config.is_tiered();
         // The end of a transaction releases readers on other nodes.
-        let is_decision = matches!(&change, Change::Transaction(change) if change.is_decision());
+        let is_decision = matches!(change, Change::Transaction(change) if change.is_decision());
         let purpose = if allows_eviction || is_decision || matches!(change, Change::Purge(_)) {
             Purpose::Deletion
         } else {

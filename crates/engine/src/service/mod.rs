@@ -27,6 +27,7 @@ use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 use prost::Message;
 
 use self::archive::{ArchiveChange, Archived, ArchivedItem};
+pub(crate) use self::cache::Drafted;
 use self::cache::{Cache, CacheChange, CacheItem, CacheLeader};
 pub(crate) use self::clock::AppendClock;
 use self::coordinators::Coordinators;
@@ -215,6 +216,15 @@ impl State {
             Change::Cache(change) => Effects::Cache(self.cache.apply(change, at)),
             change => Effects::Stream(self.stream.apply(change, at)),
         }
+    }
+
+    /// The same for a cache's leader that wants no events, and has the outcome of the entry's transactions.
+    pub(crate) fn apply_drafted(&mut self, change: &Change, drafted: Drafted) -> Effects {
+        let Change::Cache(entry) = change else { unreachable!("only a cache has drafts") };
+        self.stream.append_time = self.stream.append_time.max(WallMs(entry.time_ms));
+        self.check_manifest(change);
+        let at = Applying { time: self.stream.append_time, ..Applying::default() };
+        Effects::Cache(self.cache.get_mut().apply_drafted(entry, at, Some(drafted)))
     }
 
     /// The estimated time to apply a cache's entry.

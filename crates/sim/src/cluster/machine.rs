@@ -301,7 +301,7 @@ impl Cluster {
         for (shard, recovered) in recovered.into_iter().enumerate() {
             let (id, config, mut outputs) = (ShardId(shard as u16), machine.config.clone(), Vec::new());
             let mut shard = Shard::start(config, id, recovered, self.rng.draw(), now, &mut outputs)
-                .with_interpreter(crate::oracle::interpreter());
+                .with_interpreter(crate::oracle::metered_interpreter());
             let mut frontends = Frontends::new(shared.clone());
             frontends.run(&mut Engine { shard: &mut shard, now, out: &mut outputs });
             machine.shards.push(Slot::new(

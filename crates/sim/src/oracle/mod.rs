@@ -39,6 +39,7 @@ mod topic_creator;
 mod topics;
 mod transactions;
 
+pub(crate) use self::transactions::metered_interpreter;
 pub use accounting::{AccountingScope, accounting_oracles};
 pub use amqp::{AMQP_WORKLOAD, AmqpProgress, amqp_oracles, amqp_probe, exclusive_queue_holder, has_amqp};
 pub use board::{Board, TopicInfo};

@@ -17,6 +17,13 @@ use crate::time::{MS, SECOND, Time};
 const SCRIPT: &str = "local a, b = unpack(redis.call('mget', KEYS[1], KEYS[2])) a, b = (a or 0) + 1, (b or 0) - 1 \
                       redis.call('set', KEYS[1], a) redis.call('set', KEYS[2], b) return {a, b}";
 
+/// A block uses up some of its shard's time, so that a few together are suspended.
+pub(crate) fn metered_interpreter() -> Interpreter {
+    // Only differences matter, so runs stay deterministic.
+    thread_local!(static MICROSECONDS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
+    Interpreter::new(|| Duration::from_micros(MICROSECONDS.replace(MICROSECONDS.get() + 60)))
+}
+
 /// Scripts take no simulated time.
 pub fn interpreter() -> Interpreter {
     Interpreter::new(|| Duration::ZERO)

@@ -257,7 +257,7 @@ impl World {
             let mut outputs = Vec::new();
             let config = self.node.config.clone();
             let shard = Shard::start(config, ShardId(number as u16), recovered, self.rng.draw(), now, &mut outputs)
-                .with_interpreter(crate::oracle::interpreter());
+                .with_interpreter(crate::oracle::metered_interpreter());
             self.node
                 .shards
                 .push(Slot::new(shard, crate::shard_moves::ShardMoves::new(self.seed, self.now + number as u64)));

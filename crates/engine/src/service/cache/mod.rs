@@ -8,4 +8,5 @@ mod state;
 
 pub(crate) use self::direct_reads::DirectRead;
 pub(crate) use self::leader::CacheLeader;
+pub(crate) use self::state::Drafted;
 pub(crate) use self::state::{Cache, CacheChange, CacheItem, cost};

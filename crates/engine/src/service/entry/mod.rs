@@ -131,9 +131,12 @@ fn put_context(context: &mut BytesMut, kind: u8, stamps: impl Iterator<Item = St
 }
 
 /// Context and data for a command.
-pub(crate) fn command(change: Change) -> (Bytes, Bytes) {
-    let command = Command { change: Some(change) };
-    (Bytes::from_static(&[COMMAND]), prost::Message::encode_to_vec(&command).into())
+pub(crate) fn command(change: impl std::borrow::Borrow<Change>) -> (Bytes, Bytes) {
+    let change = change.borrow();
+    let mut data = Vec::with_capacity(change.encoded_len());
+    // It is the only field of a command.
+    change.encode(&mut data);
+    (Bytes::from_static(&[COMMAND]), data.into())
 }
 
 /// Whether an entry changes a cache's keys. It is not decoded.

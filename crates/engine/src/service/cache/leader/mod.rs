@@ -9,6 +9,7 @@ mod long_block;
 mod long_reads;
 mod overdraft;
 mod removals;
+mod run;
 mod scan;
 mod trackers;
 mod transactions;
@@ -38,7 +39,7 @@ use self::waiters::Waiters;
 use self::wall_time::to_partition_time;
 use self::watch::Watchers;
 use super::direct_reads::{self, DirectRead};
-use super::state::{Batch, CacheChange, cost};
+use super::state::{Batch, CacheChange, Drafted, cost};
 use crate::api::jobs::JobResult;
 use crate::api::metrics::{CacheMetrics, ShardMetrics, TopicMetrics};
 use crate::api::{CacheRequest, Departures, Origin, ServiceRequest};
@@ -69,6 +70,8 @@ const UNPACED_RESULT_BYTES: usize = 4 << 20;
 /// An entry in flight, with the requesters of its batches.
 struct Proposed {
     index: LogIndex,
+    /// Until it is applied.
+    change: Option<Change>,
     requesters: Vec<Requester>,
     is_large: bool,
 }
@@ -136,11 +139,13 @@ impl CacheLeader {
             || self.handoffs.is_frozen()
             || cx.is_transferring()
             || ((is_far_over(cx) || lacks_result_memory(cx)) && !self.is_stopping);
-        if !is_held && cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
+        if is_held {
+            self.transactions.restart();
+        } else if self.transactions.is_overdue(cx.now()) || cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
             let change = entry(cx);
             let ceiling_bytes = self.overdraft.ceiling_bytes(change.max_bytes, cx.state.cache.table.bytes());
             let scope = Scope::new(cx, self.channels.index().clone(), ceiling_bytes);
-            let counts = self.transactions.propose(cx, change, &scope);
+            let counts = self.transactions.propose(cx, change, scope);
             self.ran(cx, &counts);
         }
         self.next_turn = if self.transactions.are_waiting() { cx.now().plus_ms(TURN_AGAIN_MS) } else { cx.now() };
@@ -194,6 +199,7 @@ impl CacheLeader {
         (self.removing.is_some() && is_far_over(cx))
             || cx.holds_proposals()
             || (lacks_result_memory(cx) && !self.is_stopping)
+            || self.transactions.is_suspended()
             || self.is_gathering(cx)
             || self.awaits_handoff(cx)
             || self.awaits_large_entry()
@@ -372,7 +378,7 @@ impl Service for CacheLeader {
         } else if self.transactions.are_waiting() {
             self.propose_transactions(cx);
         }
-        if self.transactions.long.is_some() {
+        if self.transactions.long.is_some() || self.transactions.is_suspended() {
             return;
         }
         if self.awaits_handoff(cx) {
@@ -391,11 +397,17 @@ impl Service for CacheLeader {
                 requesters.push(requester);
                 change.batches.push(batch);
             }
-            match cx.propose(Change::Cache(change)) {
-                Ok(index) => self.proposed.push_back(Proposed { index, requesters, is_large }),
+            let change = Change::Cache(change);
+            match cx.propose_copy(&change) {
+                Ok(index) => self.proposed.push_back(Proposed { index, change: Some(change), requesters, is_large }),
                 Err(error) => requesters.into_iter().for_each(|one| cx.outbox.reject(one.origin, &error)),
             }
         }
+    }
+
+    fn take_proposed(&mut self, index: LogIndex) -> Option<(Change, Option<Drafted>)> {
+        let batches = self.proposed.front_mut().filter(|proposed| proposed.index == index);
+        batches.map_or_else(|| self.transactions.take_change(index), |proposed| Some((proposed.change.take()?, None)))
     }
 
     fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, effects: Effects) {
@@ -472,7 +484,7 @@ impl Service for CacheLeader {
             return polls;
         }
         let turn = self.transactions.are_waiting().then_some(self.next_turn);
-        let may_sweep = self.removing.is_none() && !self.is_stopping;
+        let may_sweep = self.removing.is_none() && !self.is_stopping && !self.transactions.is_suspended();
         let sweep = self.sweeper.next_expiry.map(|at| at.max(self.next_sweep)).filter(|_| may_sweep);
         [self.due, sweep, turn, polls].into_iter().flatten().min()
     }

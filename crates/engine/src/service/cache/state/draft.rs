@@ -1,6 +1,7 @@
 //! Tentative changes on top of a table, in blocks that are kept or discarded whole.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use lockgate_cache::{Item, NEVER, Table};
@@ -9,6 +10,7 @@ use lockgate_wire::elements::MAX_RESULT_BYTES;
 use lockgate_wire::key_events::KeyEvent;
 use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, ElementOp};
 
+use super::drafted::Drafted;
 use super::elements::{self, Edited};
 use super::key_events;
 use super::rules::{self, Rules, Verdict};
@@ -40,8 +42,8 @@ impl Write {
 }
 
 #[derive(Default)]
-struct Changed {
-    item: Option<Item>,
+pub(super) struct Changed {
+    pub(super) item: Option<Item>,
     has_new_value: bool,
 }
 
@@ -63,6 +65,9 @@ pub(crate) struct Draft<'a> {
     block: BTreeMap<Bytes, Changed>,
     /// The current block's operations that have changed a key.
     ops: Vec<CacheOp>,
+    /// See [`Drafted::history`]. Those from `kept_history` on are of the current block's operations.
+    history: Vec<(Bytes, bool)>,
+    kept_history: usize,
     /// The size of the partition without the current block, and with it.
     kept_bytes: u64,
     bytes: u64,
@@ -86,6 +91,8 @@ impl<'a> Draft<'a> {
             kept,
             block,
             ops: Vec::new(),
+            history: Vec::new(),
+            kept_history: 0,
             kept_bytes: bytes,
             bytes,
             max_bytes: rules.max_bytes,
@@ -94,6 +101,17 @@ impl<'a> Draft<'a> {
             has_seen_expiry: false,
             trail: Trail::default(),
         }
+    }
+
+    /// Releases its table, until it is [attached](Self::attach) again.
+    pub(crate) fn detach(self) -> Draft<'static> {
+        static NONE: LazyLock<Table> = LazyLock::new(Table::default);
+        self.attach(&NONE)
+    }
+
+    /// The table must be unchanged since the draft was created.
+    pub(crate) fn attach(self, table: &Table) -> Draft<'_> {
+        Draft { table, ..self }
     }
 
     /// Lets a partition without eviction grow up to this size, as long as no block [is overdrawn](Self::is_overdrawn).
@@ -168,6 +186,7 @@ impl<'a> Draft<'a> {
             Verdict::Remove => None,
         };
         self.bytes = others + item.as_ref().map_or(0, Item::size);
+        self.history.push((op.key.clone(), item.is_some()));
         let changed = self.block.entry(op.key.clone()).or_default();
         *changed = Changed { item, has_new_value: changed.has_new_value || op.action() != CacheAction::Touch };
         self.ops.push(op.clone());
@@ -191,12 +210,15 @@ impl<'a> Draft<'a> {
         if is_changed || taken.is_some() {
             let item = created.or(live.filter(|_| result.version > 0 || !is_changed));
             self.bytes = others + item.as_ref().map_or(0, Item::size);
+            self.history.extend(is_changed.then(|| (op.key.clone(), item.is_some())));
             self.block.insert(op.key.clone(), Changed { item, has_new_value: taken == Some(true) });
         }
         if is_changed {
             if let Some((key, source)) = elements::moved_key(op).zip(source) {
                 self.bytes -= source.size();
-                self.block.insert(Bytes::copy_from_slice(key), Changed::default());
+                let key = Bytes::copy_from_slice(key);
+                self.history.push((key.clone(), false));
+                self.block.insert(key, Changed::default());
             }
             self.ops.push(op.clone());
         }
@@ -245,6 +267,8 @@ impl<'a> Draft<'a> {
         if self.ops.iter().any(|op| op.element_op.is_some()) {
             return Box::new(self.ops.drain(..).map(|op| Write { op: Some(op), ..Write::default() }));
         }
+        self.history.truncate(self.kept_history);
+        self.history.extend(self.block.iter().map(|(key, changed)| (key.clone(), changed.item.is_some())));
         let write = |(key, Changed { item, has_new_value }): (&Bytes, &Changed)| Write {
             key: key.clone(),
             value: item.as_ref().filter(|_| *has_new_value).map(Item::shared_value),
@@ -256,7 +280,16 @@ impl<'a> Draft<'a> {
         Box::new(self.block.iter().map(write))
     }
 
+    /// The outcome of the kept blocks. `None`: only applying their writes shows which keys expire.
+    pub(crate) fn take_outcome(&mut self) -> Option<Drafted> {
+        assert_eq!(self.history.len(), self.kept_history, "no block is running");
+        (!self.has_seen_expiry)
+            .then(|| Drafted { items: std::mem::take(&mut self.kept), history: std::mem::take(&mut self.history) })
+    }
+
+    /// Its [writes](Self::take_writes) must have been taken.
     pub(crate) fn keep_block(&mut self) {
+        self.kept_history = self.history.len();
         self.kept.extend(std::mem::take(&mut self.block));
         self.ops.clear();
         self.freed_bytes = 0;
@@ -265,6 +298,7 @@ impl<'a> Draft<'a> {
     }
 
     pub(crate) fn discard_block(&mut self) {
+        self.history.truncate(self.kept_history);
         self.block.clear();
         self.ops.clear();
         self.freed_bytes = 0;

@@ -3,6 +3,7 @@
 
 pub(crate) mod cost;
 mod draft;
+mod drafted;
 mod elements;
 mod handoff;
 mod key_events;
@@ -28,13 +29,14 @@ use lockgate_wire::proto::{
 };
 
 pub(crate) use self::draft::{Draft, Trail, Write};
+pub(crate) use self::drafted::Drafted;
 pub(crate) use self::handoff::{HandedPublisher, HandedSubscriber, Handoff};
 use self::rules::Rules;
 pub(crate) use self::staged::Staged;
 use self::step::Step;
 pub(crate) use self::stored::CacheItem;
 use self::writers::Writers;
-pub(crate) use self::writers::remembered;
+pub(crate) use self::writers::{MAX_REMEMBERED_BYTES, remembered};
 use crate::api::metrics::CacheMetrics;
 use crate::service::machine::{Applying, Items, Machine};
 
@@ -214,6 +216,53 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
+    /// Applies an entry. Its leader may have the outcome of its transactions.
+    pub(crate) fn apply_drafted(&mut self, change: &CacheChange, at: Applying, drafted: Option<Drafted>) -> Effects {
+        let mut effects = Effects { events: at.wants_events.then(Vec::new), ..Effects::default() };
+        if let Some(handoff) = &change.handoff {
+            self.handoff = handoff.kept();
+            return effects;
+        }
+        self.writers.large.trim(at.time.0, change.trims_results);
+        let mut staged = Some(std::mem::take(&mut self.staged)).filter(|_| change.staged_bytes > 0).unwrap_or_default();
+        if staged.bytes() != change.staged_bytes || change.base_version.is_some_and(|version| version != self.version) {
+            return Effects { is_stale: true, ..effects };
+        }
+        if !change.part.is_empty() {
+            staged.push(change.part.clone());
+            self.staged = staged;
+            return effects;
+        }
+        // A transaction's operations are repeated at the time at which they ran, and they did fit.
+        let replay = Rules { max_bytes: u64::MAX, ..change.rules(change.time_ms) };
+        let writer = change.commits.first().map(|commit| commit.writer.id);
+        let mut step = Step { cache: self, rules: replay, effects: &mut effects, writer };
+        staged.into_writes().for_each(|write| step.write(&write));
+        step.commits(&change.commits, drafted, at.time.0.max(change.finished_ms));
+        step.rules = change.rules(at.time.0.max(0));
+        change.removals.iter().for_each(|removal| step.removal(removal));
+        for batch in &change.batches {
+            let outcome = step.batch(batch);
+            step.effects.outcomes.push(outcome);
+        }
+        let batches = change.batches.iter().filter(|batch| batch.ops.iter().any(CacheOp::is_write));
+        for writer in change.commits.iter().map(|commit| Some(commit.writer)).chain(batches.map(|batch| batch.writer)) {
+            self.writers.note(writer, self.version);
+        }
+        effects
+    }
+
+    /// Counts the removal of a key with this hash and last version.
+    fn note_removal(&mut self, hash: u32, version: u64) {
+        /// How many removals are remembered for WATCH.
+        const RECENT_REMOVALS: usize = 512;
+        if self.removed.len() == RECENT_REMOVALS {
+            self.removed.pop_front();
+        }
+        self.removed.push_back((hash, version));
+        self.version += 1;
+    }
+
     /// Executes reads without the log. `None`: a key has expired, and that has to be replicated before it is reported.
     pub(crate) fn read(&self, ops: &[CacheOp], time: i64) -> Option<CacheOk> {
         let mut has_expired = false;
@@ -309,38 +358,7 @@ impl Machine for Cache {
     type Item = CacheItem;
 
     fn apply(&mut self, change: &CacheChange, at: Applying) -> Effects {
-        let mut effects = Effects { events: at.wants_events.then(Vec::new), ..Effects::default() };
-        if let Some(handoff) = &change.handoff {
-            self.handoff = handoff.kept();
-            return effects;
-        }
-        self.writers.large.trim(at.time.0, change.trims_results);
-        let mut staged = Some(std::mem::take(&mut self.staged)).filter(|_| change.staged_bytes > 0).unwrap_or_default();
-        if staged.bytes() != change.staged_bytes || change.base_version.is_some_and(|version| version != self.version) {
-            return Effects { is_stale: true, ..effects };
-        }
-        if !change.part.is_empty() {
-            staged.push(change.part.clone());
-            self.staged = staged;
-            return effects;
-        }
-        // A transaction's operations are repeated at the time at which they ran, and they did fit.
-        let replay = Rules { max_bytes: u64::MAX, ..change.rules(change.time_ms) };
-        let writer = change.commits.first().map(|commit| commit.writer.id);
-        let mut step = Step { cache: self, rules: replay, effects: &mut effects, writer };
-        staged.into_writes().for_each(|write| step.write(&write));
-        change.commits.iter().for_each(|commit| step.commit(commit, at.time.0.max(change.finished_ms)));
-        step.rules = change.rules(at.time.0.max(0));
-        change.removals.iter().for_each(|removal| step.removal(removal));
-        for batch in &change.batches {
-            let outcome = step.batch(batch);
-            step.effects.outcomes.push(outcome);
-        }
-        let batches = change.batches.iter().filter(|batch| batch.ops.iter().any(CacheOp::is_write));
-        for writer in change.commits.iter().map(|commit| Some(commit.writer)).chain(batches.map(|batch| batch.writer)) {
-            self.writers.note(writer, self.version);
-        }
-        effects
+        self.apply_drafted(change, at, None)
     }
 
     fn snapshot(&self) -> Items<CacheItem> {

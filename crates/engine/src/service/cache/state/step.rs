@@ -8,10 +8,8 @@ use lockgate_wire::proto::{CacheAction, CacheEventKind, CacheOk, CacheOp, CacheR
 
 use super::elements::{self, Edited};
 use super::rules::{self, Rules, Verdict};
-use super::{Batch, Cache, Commit, Draft, Effects, Event, Removal, Write, execute, key_events, remembered};
+use super::{Batch, Cache, Commit, Draft, Drafted, Effects, Event, Removal, Write, execute, key_events, remembered};
 
-/// How many removals are remembered for WATCH.
-const RECENT_REMOVALS: usize = 512;
 /// A larger collection is freed on a worker thread.
 const FREED_INLINE_BYTES: u64 = 1 << 20;
 
@@ -144,10 +142,22 @@ impl Step<'_> {
         self.effects.counts.writes += 1;
     }
 
-    pub(super) fn commit(&mut self, Commit { writes, writer, response }: &Commit, time: i64) {
-        self.writer = Some(writer.id);
-        writes.iter().for_each(|write| self.write(write));
-        self.cache.writers.remember(writer, time, response.clone());
+    /// `drafted` has the outcome of their writes, and causes no events.
+    pub(super) fn commits(&mut self, commits: &[Commit], drafted: Option<Drafted>, time: i64) {
+        let is_drafted = drafted.is_some();
+        if let Some(drafted) = drafted {
+            assert!(self.effects.events.is_none());
+            drafted.store(self.cache, |old| self.effects.garbage.extend(Some(old).filter(is_slow_to_free)));
+        }
+        for Commit { writes, writer, response } in commits {
+            self.writer = Some(writer.id);
+            if is_drafted {
+                self.effects.counts.writes += writes.len() as u64;
+            } else {
+                writes.iter().for_each(|write| self.write(write));
+            }
+            self.cache.writers.remember(writer, time, response.clone());
+        }
     }
 
     fn store(&mut self, item: Item, kind: CacheEventKind) {
@@ -158,11 +168,7 @@ impl Step<'_> {
 
     fn remove(&mut self, key: &[u8], kind: CacheEventKind) {
         let Some(item) = self.cache.table.remove(key) else { return };
-        if self.cache.removed.len() == RECENT_REMOVALS {
-            self.cache.removed.pop_front();
-        }
-        self.cache.removed.push_back((item.hash, item.version()));
-        self.cache.version += 1;
+        self.cache.note_removal(item.hash, item.version());
         self.effects.counts.expired += u64::from(kind == CacheEventKind::Expire);
         self.effects.counts.evicted += u64::from(kind == CacheEventKind::Evict);
         if let Some(events) = &mut self.effects.events {

@@ -12,7 +12,7 @@ use crate::service::map::PagedMap;
 const MAX_WRITERS: usize = 16_384;
 const MAX_BYTES: usize = 16 << 20;
 /// Fits a snapshot chunk. A larger result is kept only if its write removed data, see [`LargeResults`].
-const MAX_RESULT_BYTES: usize = 32 << 10;
+pub(crate) const MAX_REMEMBERED_BYTES: usize = 32 << 10;
 /// How far the partition time may have advanced beyond the time that a writer has waited.
 const CLOCK_MARGIN_MS: i64 = 60_000;
 
@@ -31,7 +31,7 @@ pub(crate) struct LastWrite {
 
 /// The encoded response; empty if it exceeds the ordinary limit by more than `extra_bytes`.
 pub(crate) fn remembered(response: &impl Message, extra_bytes: usize) -> Vec<u8> {
-    let fits = response.encoded_len().saturating_sub(extra_bytes) <= MAX_RESULT_BYTES;
+    let fits = response.encoded_len().saturating_sub(extra_bytes) <= MAX_REMEMBERED_BYTES;
     if fits { response.encode_to_vec() } else { Vec::new() }
 }
 
@@ -85,7 +85,7 @@ impl Writers {
     }
 
     pub(super) fn remember(&mut self, writer: &CacheWriter, time_ms: i64, mut response: Vec<u8>) {
-        let large = (response.len() > MAX_RESULT_BYTES).then(|| std::mem::take(&mut response));
+        let large = (response.len() > MAX_REMEMBERED_BYTES).then(|| std::mem::take(&mut response));
         self.insert(LastWrite { writer: writer.id, sequence: writer.sequence, time_ms, response });
         if let Some(large) = large {
             self.large.append((time_ms, writer.id), &large);
@@ -125,7 +125,7 @@ impl Writers {
     }
 
     pub(super) fn frozen_large(&self) -> impl Iterator<Item = LastWrite> + use<> {
-        let parts = self.large.parts(MAX_RESULT_BYTES);
+        let parts = self.large.parts(MAX_REMEMBERED_BYTES);
         parts.map(|((time_ms, writer), response)| LastWrite { writer, sequence: 0, time_ms, response })
     }
 }
