@@ -52,13 +52,16 @@ fn serve(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<CacheOp>) {
     (replies, ops)
 }
 
-/// Every key has the value 1.
-struct Ones;
+/// Every key has the value 1. It records the operations.
+#[derive(Default)]
+struct Ones(Vec<CacheOp>);
 
 impl Keyspace for Ones {
     fn execute(&mut self, op: CacheOp) -> Result<CacheResult, Error> {
         assert!(op.element_op.as_ref().is_none_or(|element_op| element_op.is_valid(&op.value)), "{op:?}");
-        Ok(CacheResult { existed: true, value: "1".into(), number: Some(1), ..Default::default() })
+        // Only a wave chains them, since a block is atomic anyway.
+        self.0.push(CacheOp { with_next: false, ..op });
+        Ok(CacheResult { existed: true, ttl_ms: Some(1), value: "1".into(), number: Some(1), ..Default::default() })
     }
 
     fn keys(&mut self, _: &[u8]) -> Result<Vec<Bytes>, Error> {
@@ -92,22 +95,26 @@ fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Result<Response, Error> 
         }
         Request::Cache(body) => {
             // Only a prefix is executed, as when values fill a response.
-            let executed: Vec<CacheOp> = body.ops.into_iter().take(3).collect();
-            let result = |op: &CacheOp| Ok(CacheResult { ttl_ms: Some(1), ..Ones.execute(op.clone())? });
-            let results = executed.iter().map(result).collect::<Result<_, Error>>()?;
-            ops.extend(executed);
+            let mut keys = Ones::default();
+            let results = body.ops.into_iter().take(3).map(|op| keys.execute(op)).collect::<Result<_, Error>>()?;
+            ops.extend(keys.0);
             Response::from(proto::CacheOk { results })
         }
         Request::CacheTransaction(body) => {
-            let run = |block| {
+            let run = |block: &Bytes| {
+                let mut keys = Ones::default();
                 let outcome =
-                    transaction::Interpreter::run(&mut Interpreter::new(Duration::default), &body, block, &mut Ones);
+                    transaction::Interpreter::run(&mut Interpreter::new(Duration::default), &body, block, &mut keys);
                 assert!(outcome.iter().flatten().all(|reply| reply.ends_with(b"\r\n")));
-                // A script's reply can contain addresses, which differ between runs.
-                proto::BlockResult {
-                    replies: vec!["+OK\r\n".into(); outcome.map_or(0, |replies| replies.len())],
-                    ..Default::default()
+                let mut replies = outcome.unwrap_or_default();
+                let name = block.split(|byte| *byte == b'\n').nth(2).unwrap_or_default().to_ascii_lowercase();
+                // A single command must do the same as in a wave. A script can use addresses, which differ between runs.
+                if replies.len() == 1 && !name.starts_with(b"eval") {
+                    ops.extend(keys.0);
+                } else {
+                    replies.fill("+OK\r\n".into());
                 }
+                proto::BlockResult { replies, ..Default::default() }
             };
             Response::from(proto::CacheTransactionOk {
                 results: body.blocks.iter().map(run).collect(),

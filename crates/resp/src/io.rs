@@ -1,6 +1,7 @@
 //! What a session shares with the connection that polls it: input, replies, native calls and time.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use crate::throttle::Throttle;
 use crate::tracking::Tracker;
 
 /// The timeout covers an election and the detection of a dead node.
-const RETRY: RetryPolicy = RetryPolicy { min_pause_ms: 2, max_pause_ms: 100, timeout_ms: 10_000 };
+pub(crate) const RETRY: RetryPolicy = RetryPolicy { min_pause_ms: 2, max_pause_ms: 100, timeout_ms: 10_000 };
 /// Unread replies, as a multiple of the command limit, at which commands wait. Many clients send a
 /// whole pipeline before they read, so as many bytes of commands are then buffered.
 const UNSENT_FACTOR: usize = 8;
@@ -47,6 +48,10 @@ pub(crate) struct Io {
     pub(crate) clock: Rc<Clock>,
     pub(crate) microclock: Arc<Microclock>,
     pub(crate) parser: Parser,
+    /// Parsed input that could not join the previous commands.
+    pub(crate) unread: VecDeque<Input>,
+    /// Until then, scripts are sent as their sources.
+    pub(crate) without_digests_until: MonoTime,
     /// The largest command that the engine allows at the moment.
     pub(crate) limit: usize,
     /// The session waits for more bytes.
@@ -66,7 +71,7 @@ pub(crate) struct Io {
     pub(crate) shares: Shares,
     /// Random.
     pub(crate) subscriber_id: u64,
-    /// The commands since MULTI.
+    /// The commands since MULTI, or those of a running pipeline.
     pub(crate) queued_bytes: usize,
     /// The first and the last of a series of errors for a full disk.
     full_disk: Cell<Option<(MonoTime, MonoTime)>>,
@@ -97,6 +102,8 @@ impl Io {
             clock: Rc::new(Clock::new(now.mono)),
             microclock: Arc::default(),
             parser: Parser::default(),
+            unread: VecDeque::new(),
+            without_digests_until: MonoTime::default(),
             limit: 0,
             is_starved: false,
             has_input_ended: false,
@@ -175,6 +182,10 @@ impl Io {
         if self.is_going_away || self.failure.is_some() {
             return Some(Input::End);
         }
+        if let Some(input) = self.unread.pop_front() {
+            return Some(input);
+        }
+        self.unread = VecDeque::new();
         if self.is_starved || !self.may_reply() {
             return None;
         }

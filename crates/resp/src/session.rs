@@ -6,7 +6,6 @@ use lockgate_wire::name::{DEFAULT_PART, check_tenant_name};
 use lockgate_wire::op::{ALWAYS_FORWARD, SWITCHES_PRINCIPAL};
 use lockgate_wire::proto::auth::Credential;
 use lockgate_wire::proto::{self, CacheOp, CacheWriter};
-use lockgate_wire::transaction::MAX_BLOCKS;
 use lockgate_wire::{Error, ErrorKind};
 
 use crate::commands::{
@@ -19,13 +18,12 @@ use crate::info::{REDIS_VERSION, info};
 use crate::io::{Input, Io, Shared};
 use crate::keyspace::{self, Scan, Selection, Topic};
 use crate::reply::Failure;
+use crate::scripts::PinnedScripts;
 use crate::streams::reads;
+use crate::transaction::pipeline::{MAX_PLAIN_RUN, Pipeline, starts_transaction};
 use crate::transaction::{Executed, Queue, Runner, Step, Target, Watches};
 use crate::wave::{Progress, Wave, is_divided};
 use crate::{End, Environment, blocking, client, config, directory, pubsub, topology, tracking};
-
-/// Pipelined scripts are taken together until their arguments have this size.
-const PIPELINED_BYTES: usize = 256 << 10;
 
 type Outcome = Result<(), Failure>;
 
@@ -41,6 +39,7 @@ enum Login {
 pub(crate) struct Session {
     io: Shared,
     environment: Environment,
+    scripts: PinnedScripts,
     hello: proto::HelloOk,
     login: Login,
     /// The last random number.
@@ -63,6 +62,7 @@ impl Session {
             io,
             writer: CacheWriter { id: environment.writer_id, ..CacheWriter::default() },
             random: environment.writer_id,
+            scripts: PinnedScripts::new(environment.scripts.clone()),
             environment,
             hello: proto::HelloOk::default(),
             login: Login::Implicit,
@@ -146,6 +146,12 @@ impl Session {
             pubsub::check_allowed(command)?;
         }
         let is_complete = match command.handler {
+            Handler::Session(Multi) if self.queue.is_none() && !self.watches.are_set() => {
+                let has_more = self.io.with(|io| io.parser.has_begun() || !io.unread.is_empty());
+                let ran = if has_more { self.try_pipeline(words).await } else { None };
+                let Some(is_complete) = ran else { return self.session_command(Multi, command.name, words).await };
+                is_complete
+            }
             Handler::Session(kind) => return self.session_command(kind, command.name, words).await,
             Handler::Publish { is_sharded } => {
                 let mut messages = vec![pubsub::message(words, is_sharded)];
@@ -163,27 +169,53 @@ impl Session {
                 reads::run(&mut self.runner_on(topic), words).await?
             }
             Handler::Atomic(_) | Handler::Composite(_) => {
-                let (mut runner, mut commands) = (self.runner().await?, vec![words.to_vec()]);
-                *lookahead = runner.io.with(|io| take_atomic(&mut commands, io));
-                runner.run_each(commands).await
+                let topic = self.open_topic().await?;
+                self.run_pipeline(topic, words).await.expect("an atomic command starts a pipeline")
             }
-            Handler::Keys(_) => {
-                let (mut wave, wall_ms) = (Wave::default(), self.io.with(|io| io.now.wall.0));
-                command
-                    .translate(words, self.database, wall_ms, &mut wave.ops)
-                    .into_iter()
-                    .for_each(|reply| wave.push(command.name, reply));
-                if is_divided(&wave.ops) && self.runner().await?.run_large(words).await? {
-                    return Ok(());
-                }
-                *lookahead = self.io.with(|io| fill(&mut wave, io, self.database));
-                self.run_wave(wave).await
-            }
+            Handler::Keys(_) => self.run_on_keys(command, words).await?,
         };
         if !is_complete {
             *lookahead = Some(Input::End);
         }
         Ok(())
+    }
+
+    /// Runs a command on keys, and the commands that can join it. Returns whether each has its reply.
+    async fn run_on_keys(&mut self, command: &'static Command, words: &[Bytes]) -> Result<bool, Failure> {
+        let mut wave = Wave::default();
+        let reply = command.translate(words, self.database, self.io.with(|io| io.now.wall.0), &mut wave.ops);
+        wave.push(command.name, reply.expect("it is a command on keys"));
+        if is_divided(&wave.ops) && self.runner().await?.run_large(words).await? {
+            return Ok(true);
+        }
+        let taken = self.io.with(|io| fill(&mut wave, io, self.database));
+        let count = taken.len();
+        if count < MAX_PLAIN_RUN
+            && self.io.with(|io| io.unread.front().is_some_and(starts_transaction) && !io.throttle.divides())
+            && self.topic.is_some_and(|topic| wave.writes_one_partition(topic))
+        {
+            self.io.with(|io| taken.into_iter().rev().for_each(|input| io.unread.push_front(input)));
+            if let Some(is_complete) = self.try_pipeline(words).await {
+                return Ok(is_complete);
+            }
+            self.io.with(|io| drop(io.unread.drain(..count)));
+        }
+        Ok(self.run_wave(wave).await)
+    }
+
+    /// The same as a pipeline. `None`: the command has to run in another way.
+    async fn try_pipeline(&mut self, first: &[Bytes]) -> Option<bool> {
+        let topic = self.find_topic().await.ok().filter(Topic::exists)?;
+        self.run_pipeline(topic, first).await
+    }
+
+    async fn run_pipeline(&mut self, topic: Topic, first: &[Bytes]) -> Option<bool> {
+        let has_watches = self.watches.are_set();
+        let mut runner = self.runner_on(topic);
+        let pipeline = runner.io.with(|io| Pipeline::take(first, io, runner.target, has_watches))?;
+        let is_complete = Box::pin(pipeline.run(&mut runner)).await;
+        self.io.with(|io| io.queued_bytes = 0);
+        Some(is_complete)
     }
 
     /// Updates what CLIENT LIST shows.
@@ -208,7 +240,7 @@ impl Session {
     }
 
     fn runner_on(&mut self, topic: Topic) -> Runner<'_> {
-        let target = Target { topic, database: self.database, scripts: &self.environment.scripts };
+        let target = Target { topic, database: self.database, scripts: &self.scripts };
         Runner { io: &self.io, target, writer: &mut self.writer }
     }
 
@@ -258,7 +290,9 @@ impl Session {
         }
         let tenant = if identity.tenant.is_empty() { DEFAULT_PART } else { &identity.tenant };
         let name = format!("{tenant}/{}/{}", self.namespace, self.environment.topic);
-        self.io.with(|io| io.errors.cache.clone_from(&name));
+        if self.io.with(|io| std::mem::replace(&mut io.errors.cache, name.clone())) != name {
+            self.scripts.unpin_all();
+        }
         directory::register(&self.io, &name);
         self.topic_name = Some(name);
         Ok(())
@@ -405,7 +439,7 @@ impl Session {
         let Target { topic, scripts, .. } = runner.target;
         match (&words[1].to_ascii_lowercase()[..], &words[2..]) {
             // A leader compiles it, within its bounds.
-            (b"load", [_]) => _ = runner.run_each(vec![words.to_vec()]).await,
+            (b"load", [_]) => _ = Pipeline::of(words, runner.target)?.run(&mut runner).await,
             (b"exists", digests @ [_, ..]) => {
                 runner.fetch_scripts(digests).await;
                 runner.io.reply(|replies| {
@@ -414,7 +448,7 @@ impl Session {
                 });
             }
             (b"flush", modes @ ([] | [_])) if modes.iter().all(|mode| is(mode, "sync") || is(mode, "async")) => {
-                runner.run_each(vec![words[..2].to_vec()]).await;
+                Pipeline::of(&words[..2], runner.target)?.run(&mut runner).await;
             }
             (b"flush", _) => return Err("SCRIPT FLUSH only support SYNC|ASYNC option".into()),
             (b"kill", []) => return Err(Failure("NOTBUSY No scripts in execution right now.".into())),
@@ -484,41 +518,27 @@ impl Session {
     }
 }
 
-/// Adds the commands on keys that have already arrived. Returns the first input that is something else.
-fn fill(wave: &mut Wave, io: &mut Io, database: u32) -> Option<Input> {
+/// Adds the commands on keys that have already arrived. Returns them, as far as a pipeline could take them instead.
+fn fill(wave: &mut Wave, io: &mut Io, database: u32) -> Vec<Input> {
+    let mut taken = Vec::new();
     io.throttle.start_group();
-    while wave.has_room() && io.admits_more() {
-        let (input, first) = (io.next_input()?, wave.ops.len());
+    while wave.has_room()
+        && io.admits_more()
+        && let Some(input) = io.next_input()
+    {
+        let first = wave.ops.len();
         if let Input::Command(words) = &input
             && let Ok(command) = commands::find(words)
             && let Some(reply) = command.translate(words, database, io.now.wall.0, &mut wave.ops)
             && !is_divided(&wave.ops[first..])
         {
             wave.push(command.name, reply);
+            taken.extend((taken.len() < MAX_PLAIN_RUN).then_some(input));
         } else {
             wave.ops.truncate(first);
-            return Some(input);
+            io.unread.push_front(input);
+            break;
         }
     }
-    None
-}
-
-/// Like [`fill`], for commands that are each a transaction.
-fn take_atomic(taken: &mut Vec<Vec<Bytes>>, io: &mut Io) -> Option<Input> {
-    let is_atomic = |command: &Command| match command.handler {
-        Handler::Composite(Composite { wait, keys, .. }) => wait.is_none() && keys != KeySpec::Streams,
-        handler => matches!(handler, Handler::Atomic(_)),
-    };
-    let mut bytes = 0;
-    io.throttle.start_group();
-    while taken.len() < MAX_BLOCKS && bytes < PIPELINED_BYTES && io.admits_more() {
-        match io.next_input()? {
-            Input::Command(words) if commands::find(&words).is_ok_and(is_atomic) => {
-                bytes += words.iter().map(|word| size_of::<Bytes>() + word.len()).sum::<usize>();
-                taken.push(words);
-            }
-            other => return Some(other),
-        }
-    }
-    None
+    taken
 }

@@ -61,6 +61,11 @@ impl Throttle {
         };
     }
 
+    /// Whether a rate has ever limited its groups.
+    pub(crate) fn divides(&self) -> bool {
+        self.max_commands.is_some()
+    }
+
     /// Counts another command, if the group may have one.
     pub(crate) fn admit(&mut self) -> bool {
         let admits = self.max_commands.is_none_or(|max| self.commands < max);

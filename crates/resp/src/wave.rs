@@ -97,6 +97,12 @@ impl Wave {
         self.ops.len().max(self.commands.len()) < MAX_OPS && self.request_bytes < REQUEST_BYTES
     }
 
+    pub(crate) fn writes_one_partition(&self, topic: Topic) -> bool {
+        let mut partitions = self.ops.iter().map(|op| topic.partition_of(&op.key));
+        self.ops.iter().any(CacheOp::is_write)
+            && partitions.next().is_some_and(|first| partitions.all(|one| one == first))
+    }
+
     /// Adds the command whose operations were last appended to `ops`.
     pub(crate) fn push(&mut self, name: &'static str, reply: Result<Shape, Failure>) {
         let ops = self.owners.len()..self.ops.len();

@@ -1,6 +1,8 @@
 //! Redis's conversions between Lua values and RESP.
 
-use bytes::Bytes;
+use std::fmt::Write as _;
+
+use bytes::{Bytes, BytesMut};
 use lockgate_wire::cache::parse_integer;
 use mlua::{Lua, MultiValue, Table, Value};
 
@@ -10,6 +12,8 @@ use crate::reply::{Failure, Replies, format_double};
 
 /// The deepest nesting of a reply or a JSON document.
 pub(super) const MAX_DEPTH: usize = 100;
+/// Larger arguments and replies get their own buffers.
+const SHARED_BYTES: usize = 512;
 
 /// All numbers are doubles in Lua 5.1, but whole ones are passed as integers.
 pub(super) fn as_number(value: &Value) -> Option<f64> {
@@ -33,35 +37,82 @@ pub(super) fn format_number(number: f64, digits: usize) -> String {
     }
 }
 
-pub(super) fn list(lua: &Lua, meter: &Meter, strings: &[Bytes]) -> mlua::Result<Table> {
-    let table = lua.create_table_with_capacity(strings.len(), 0)?;
-    for string in strings {
-        meter.charge(1)?;
-        table.raw_push(lua.create_string(string)?)?;
+/// Creates values from this many bytes of input. Under a memory limit, `mlua` makes a protected call for each of them, so
+/// the limit is lifted while they are certain to fit. No script code may run meanwhile.
+pub(super) fn within_limit<T>(
+    lua: &Lua,
+    meter: &Meter,
+    bytes: usize,
+    create: impl FnOnce() -> mlua::Result<T>,
+) -> mlua::Result<T> {
+    /// Above the memory for a byte of input, which may be an empty table and its slot.
+    const GROWTH: usize = 256;
+    // The table of all strings may double.
+    if 2 * lua.used_memory() + bytes.saturating_mul(GROWTH) > meter.memory_bytes() {
+        return create();
     }
-    Ok(table)
+    let limit = lua.set_memory_limit(0)?;
+    let created = create();
+    lua.set_memory_limit(limit)?;
+    created
 }
 
-pub(super) fn to_words(meter: &Meter, arguments: MultiValue) -> Result<Vec<Bytes>, Stop> {
-    let (mut words, mut bytes) = (Vec::with_capacity(arguments.len()), 0);
-    meter.charge(arguments.len())?;
-    for argument in arguments {
-        let word: Bytes = match (&argument, as_number(&argument)) {
-            (Value::String(text), _) => text.as_bytes().to_vec().into(),
-            (Value::Integer(integer), Some(number)) if number.abs() < 1e17 => integer.to_string().into(),
-            (_, Some(number)) => format_double(number).into(),
-            _ => return Err(Stop::Fail("Lua redis lib command arguments must be strings or integers".into())),
-        };
-        bytes += word.len();
+pub(super) fn list(lua: &Lua, meter: &Meter, strings: &[Bytes]) -> mlua::Result<Table> {
+    within_limit(lua, meter, strings.iter().map(|string| 1 + string.len()).sum(), || {
+        let table = lua.create_table_with_capacity(strings.len(), 0)?;
+        for (at, string) in (1_usize..).zip(strings) {
+            meter.count()?;
+            table.raw_set(at, lua.create_string(string)?)?;
+        }
+        Ok(table)
+    })
+}
+
+/// The arguments of `redis.call`.
+#[derive(Default)]
+pub(super) struct Words(Vec<Bytes>);
+
+impl Words {
+    /// Replaces them. Those of a short call share an allocation.
+    pub(super) fn fill(&mut self, meter: &Meter, arguments: MultiValue) -> Result<&[Bytes], Stop> {
+        /// Above the length of a formatted number.
+        const NUMBER_BYTES: usize = 26;
+        meter.charge(arguments.len())?;
+        let length = |argument: &Value| argument.as_string().map_or(NUMBER_BYTES, |text| text.as_bytes().len());
+        let bytes = arguments.iter().map(length).sum();
         meter.check_size(bytes)?;
-        words.push(word);
+        self.0.clear();
+        // An operation keeps its words, and is charged only for them.
+        let mut buffer = BytesMut::with_capacity(if bytes <= SHARED_BYTES { bytes } else { 0 });
+        for argument in arguments {
+            match (&argument, as_number(&argument)) {
+                (Value::String(text), _) => buffer.extend_from_slice(&text.as_bytes()),
+                (Value::Integer(integer), Some(number)) if number.abs() < 1e17 => {
+                    write!(buffer, "{integer}").expect("the buffer grows")
+                }
+                (_, Some(number)) => buffer.extend_from_slice(format_double(number).as_bytes()),
+                _ => return Err(Stop::Fail("Lua redis lib command arguments must be strings or integers".into())),
+            }
+            self.0.push(if bytes <= SHARED_BYTES { buffer.split() } else { std::mem::take(&mut buffer) }.freeze());
+        }
+        Ok(&self.0)
     }
-    Ok(words)
+}
+
+/// Converts the reply of `redis.call`, and empties its buffer for the next one.
+pub(super) fn take_reply(lua: &Lua, meter: &Meter, reply: &mut Replies) -> mlua::Result<Value> {
+    let value = within_limit(lua, meter, reply.bytes.len(), || to_lua(lua, meter, &mut &reply.bytes[..]));
+    if reply.bytes.len() > SHARED_BYTES {
+        *reply = Replies::default()
+    } else {
+        reply.bytes.clear()
+    }
+    value
 }
 
 /// Takes one value from a reply that this crate has written in RESP 2.
-pub(super) fn to_lua(lua: &Lua, meter: &Meter, reply: &mut &[u8]) -> mlua::Result<Value> {
-    meter.charge(1)?;
+fn to_lua(lua: &Lua, meter: &Meter, reply: &mut &[u8]) -> mlua::Result<Value> {
+    meter.count()?;
     let end = reply.iter().position(|byte| *byte == b'\r').expect("a reply starts with a line");
     let (kind, line) = (reply[0], &reply[1..end]);
     *reply = &reply[end + 2..];
@@ -77,14 +128,14 @@ pub(super) fn to_lua(lua: &Lua, meter: &Meter, reply: &mut &[u8]) -> mlua::Resul
         }
         (_, length) => {
             let table = lua.create_table_with_capacity(length as usize, 0)?;
-            (0..length).try_for_each(|_| table.raw_push(to_lua(lua, meter, reply)?))?;
+            (1..=length).try_for_each(|at| table.raw_set(at, to_lua(lua, meter, reply)?))?;
             Value::Table(table)
         }
     })
 }
 
 pub(super) fn to_reply(meter: &Meter, value: &Value, replies: &mut Replies, depth: usize) -> Result<(), Stop> {
-    meter.charge(1)?;
+    meter.count()?;
     check_reply_size(replies.bytes.len(), meter.reply_bytes())?;
     match value {
         Value::String(text) => replies.bulk(text.as_bytes()),
@@ -124,5 +175,5 @@ fn table_to_reply(meter: &Meter, table: &Table, replies: &mut Replies, depth: us
 }
 
 fn count<T>(meter: &Meter, mut items: impl Iterator<Item = mlua::Result<T>>) -> mlua::Result<usize> {
-    items.try_fold(0, |count, item| item.and(meter.charge(1)).map(|()| count + 1))
+    items.try_fold(0, |count, item| item.and(meter.count()).map(|()| count + 1))
 }

@@ -113,6 +113,17 @@ impl Meter {
         self.check_time().map_err(|error| self.abort(error))
     }
 
+    /// Charges a step whose time the memory limit bounds, mostly without reading the clock.
+    pub(super) fn count(&self) -> mlua::Result<()> {
+        /// A power of two, so that the count of an aborted block is due.
+        const CHECKED_EVERY: usize = 64;
+        if self.steps.get() % CHECKED_EVERY == CHECKED_EVERY - 1 {
+            return self.charge(1);
+        }
+        self.steps.set(self.steps.get() + 1);
+        Ok(())
+    }
+
     /// Bounds a buffer that Lua's allocator does not see.
     pub(super) fn check_size(&self, bytes: usize) -> mlua::Result<()> {
         if bytes > self.memory_bytes() / 2 { Err(self.abort(out_of_memory())) } else { Ok(()) }

@@ -34,7 +34,7 @@ use crate::Microclock;
 use crate::commands::{self, AtomicCommand, Handler, SessionCommand, is, script_arguments};
 use crate::parser::commands_of;
 use crate::reply::{Failure, Replies};
-use crate::scripts::Scripts;
+use crate::scripts::{Scripts, parse_digest};
 
 /// The caches whose Lua states a shard keeps.
 const MAX_SANDBOXES: usize = 8;
@@ -113,14 +113,19 @@ impl Interpreter {
         match command.handler {
             Handler::Atomic(AtomicCommand::Eval { by_digest, is_read_only }) => {
                 let arguments = script_arguments(words)?;
-                // The client's broker has replaced every digest that it knows.
-                if by_digest {
+                // The client's broker empties a digest that it does not know. An older one replaces those that it knows.
+                let digest = parse_digest(&words[1]).filter(|_| by_digest && request.by_digest);
+                if by_digest && digest.is_none() {
                     return Err(Failure("NOSCRIPT No matching script. Please use EVAL.".into()).into());
                 }
                 // A script's SELECT ends with it.
                 let mut execution = Execution { keys: &mut *execution.keys, ..*execution };
                 self.with_sandbox(request.topic_id, |sandbox| {
-                    sandbox.eval(&words[1], arguments, is_read_only, &mut execution, replies)
+                    let script = match digest {
+                        Some(digest) => sandbox.find(digest, request)?,
+                        None => sandbox.compile(&words[1])?,
+                    };
+                    sandbox.eval(script, arguments, is_read_only, &mut execution, replies)
                 })
             }
             Handler::Session(SessionCommand::Script) => self.script(request, &words[1..], replies),

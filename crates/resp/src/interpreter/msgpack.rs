@@ -5,7 +5,7 @@ use std::rc::Rc;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 use rmp::{Marker, decode, encode};
 
-use super::convert::{MAX_DEPTH, as_number};
+use super::convert::{MAX_DEPTH, as_number, within_limit};
 use super::library::metered;
 use super::meter::Meter;
 
@@ -87,7 +87,7 @@ fn unpack(lua: &Lua, meter: &Meter, text: &[u8], offset: usize, limit: Option<us
         if values.len() == MAX_VALUES {
             return Err(Error::runtime("too many return values at once; use unpack_one or unpack_limit instead."));
         }
-        values.push_back(read(lua, meter, &mut rest, 0)?);
+        values.push_back(within_limit(lua, meter, rest.len(), || read(lua, meter, &mut rest, 0))?);
     }
     Ok((rest.len(), values))
 }
@@ -98,7 +98,7 @@ fn missing<T>(_: T) -> Error {
 
 fn read(lua: &Lua, meter: &Meter, rest: &mut &[u8], depth: usize) -> Result<Value> {
     use Marker::{Array16, Array32, FixArray, FixMap, FixNeg, FixPos, FixStr, Map16, Map32, Str8, Str16, Str32};
-    meter.charge(1)?;
+    meter.count()?;
     if depth > MAX_DEPTH {
         return Err(Error::runtime(format!("the input nests deeper than {MAX_DEPTH} levels")));
     }
@@ -131,7 +131,12 @@ fn read(lua: &Lua, meter: &Meter, rest: &mut &[u8], depth: usize) -> Result<Valu
         FixMap(_) | Map16 | Map32 => {
             let table = lua.create_table()?;
             for _ in 0..decode::read_map_len(rest).map_err(missing)? {
-                table.raw_set(read(lua, meter, rest, depth + 1)?, read(lua, meter, rest, depth + 1)?)?;
+                let key = read(lua, meter, rest, depth + 1)?;
+                // Lua would raise these errors outside a protected call.
+                if key.is_nil() || key.as_number().is_some_and(f64::is_nan) {
+                    return Err(Error::runtime(if key.is_nil() { "table index is nil" } else { "table index is NaN" }));
+                }
+                table.raw_set(key, read(lua, meter, rest, depth + 1)?)?;
             }
             Value::Table(table)
         }

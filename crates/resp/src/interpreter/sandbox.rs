@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::proto::CacheTransaction;
+use lockgate_wire::{Error, ErrorKind, Reason};
 use mlua::chunk::ChunkMode;
 use mlua::debug::HookTriggers;
 use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
 
+use super::convert::Words;
 use super::execution::{Execution, Stop};
 use super::header::Script;
 use super::meter::{Meter, cause, message, out_of_memory};
@@ -19,7 +21,7 @@ use super::{convert, json, library, msgpack, strings, structs};
 use crate::commands::{self, Handler, quoted};
 use crate::composite::{Composite, KeySpec};
 use crate::reply::{Failure, Replies};
-use crate::scripts::{MAX_SOURCE_BYTES, Scripts, digest};
+use crate::scripts::{Digest, MAX_SOURCE_BYTES, Scripts, digest};
 use crate::streams::reads;
 
 /// How the error for an invalid script starts.
@@ -33,12 +35,19 @@ const REUSED_BYTES: usize = 3 << 20;
 const INLINE_SOURCE_BYTES: usize = 32 << 10;
 const QUICK_COMPILE: Duration = Duration::from_millis(20);
 
+#[derive(Clone)]
+pub(super) struct Compiled {
+    source: Bytes,
+    function: Function,
+}
+
 pub(super) struct Sandbox {
     meter: Rc<Meter>,
     scripts: Arc<Scripts>,
     environment: Table,
     run: Function,
-    compiled: BTreeMap<Vec<u8>, Function>,
+    compiled: BTreeMap<Bytes, Compiled>,
+    by_digest: BTreeMap<Digest, Compiled>,
     source_bytes: usize,
     /// The script's line at its uncaught error.
     error_line: Rc<Cell<Option<usize>>>,
@@ -72,6 +81,7 @@ impl Sandbox {
             environment,
             run,
             compiled: BTreeMap::new(),
+            by_digest: BTreeMap::new(),
             source_bytes: 0,
             error_line,
             lua,
@@ -84,10 +94,30 @@ impl Sandbox {
         self.lua.used_memory() + self.source_bytes <= REUSED_BYTES && self.compiled.len() < MAX_COMPILED
     }
 
-    fn compile(&mut self, source: &[u8]) -> Result<Function, Stop> {
+    pub(super) fn find(&mut self, digest: Digest, request: &CacheTransaction) -> Result<Compiled, Stop> {
+        if let Some(script) = self.by_digest.get(&digest) {
+            return Ok(script.clone());
+        }
+        let mut source = self.scripts.get(request.topic_id, &digest);
+        for sent in if source.is_none() { &request.scripts[..] } else { &[] } {
+            self.meter.check_time()?;
+            if self.scripts.insert(request.topic_id, sent).is_some_and(|(own, _)| own == digest) {
+                source = Some(sent.clone());
+            }
+        }
+        let unknown = || {
+            Error::new(ErrorKind::InvalidRequest, "the leader lacks a script; send its source")
+                .with_reason(Reason::UnknownScript)
+        };
+        let script = self.compile(&source.ok_or_else(unknown)?)?;
+        self.by_digest.insert(digest, script.clone());
+        Ok(script)
+    }
+
+    pub(super) fn compile(&mut self, source: &[u8]) -> Result<Compiled, Stop> {
         self.lua.set_memory_limit(self.meter.memory_bytes())?;
-        if let Some(function) = self.compiled.get(source) {
-            return Ok(function.clone());
+        if let Some(script) = self.compiled.get(source) {
+            return Ok(script.clone());
         }
         if source.len() > MAX_SOURCE_BYTES {
             let bytes = source.len();
@@ -111,9 +141,10 @@ impl Sandbox {
             self.scripts.note_quick(source);
         }
         self.source_bytes += source.len();
-        self.compiled.insert(source.to_vec(), function.clone());
+        let script = Compiled { source: Bytes::copy_from_slice(source), function };
+        self.compiled.insert(script.source.clone(), script.clone());
         self.meter.charge(0)?;
-        Ok(function)
+        Ok(script)
     }
 
     pub(super) fn load(&mut self, source: &[u8], replies: &mut Replies) -> Result<(), Stop> {
@@ -122,31 +153,34 @@ impl Sandbox {
 
     pub(super) fn eval(
         &mut self,
-        source: &[u8],
+        Compiled { source, function }: Compiled,
         (keys, arguments): (&[Bytes], &[Bytes]),
         is_read_only: bool,
         execution: &mut Execution<'_>,
         replies: &mut Replies,
     ) -> Result<(), Stop> {
-        let writes = Script::parse(source)?.writes;
+        let writes = Script::parse(&source)?.writes;
         if is_read_only && writes == Some(true) {
             return Err(Stop::Fail("Can not execute a script with write flag using *_ro command.".into()));
         }
         let is_read_only = is_read_only || writes == Some(false);
-        let (script, lua, meter) = (self.compile(source)?, &self.lua, &*self.meter);
+        let (lua, meter) = (&self.lua, &*self.meter);
+        lua.set_memory_limit(meter.memory_bytes())?;
         let (keys, arguments) = (convert::list(lua, meter, keys)?, convert::list(lua, meter, arguments)?);
         library::stir(lua, execution.keys.wall_ms());
+        let mut words = Words::default();
+        let mut reply = Replies::default();
         let (has_succeeded, result): (bool, Value) = lua.scope(|scope| {
             let command = scope.create_function_mut(|lua, arguments: MultiValue| {
-                let mut reply = Replies::default();
-                match call(meter, execution, is_read_only, arguments, &mut reply) {
+                match words.fill(meter, arguments).and_then(|words| call(execution, is_read_only, words, &mut reply)) {
                     Ok(()) => {}
                     Err(Stop::Fail(failure)) => reply.error(&failure),
                     Err(Stop::Abort(error)) => return Err(meter.abort(error)),
                 }
-                Ok((convert::to_lua(lua, meter, &mut &reply.bytes[..])?, reply.bytes.starts_with(b"-")))
+                let has_failed = reply.bytes.starts_with(b"-");
+                Ok((convert::take_reply(lua, meter, &mut reply)?, has_failed))
             })?;
-            self.run.call((script, keys, arguments, command))
+            self.run.call((function, keys, arguments, command))
         })?;
         if has_succeeded {
             return convert::to_reply(meter, &result, replies, 0);
@@ -156,27 +190,19 @@ impl Sandbox {
             other => lua.coerce_string(other)?.map(|text| format!("ERR {}", text.display())),
         };
         let (text, line) = (text.unwrap_or_else(|| "ERR unknown error".into()), self.error_line.take().unwrap_or(1));
-        Err(Failure(format!("{text} script: {}, on {CHUNK_NAME}:{line}.", digest(source))).into())
+        Err(Failure(format!("{text} script: {}, on {CHUNK_NAME}:{line}.", digest(&source))).into())
     }
 }
 
 /// `redis.call`.
-fn call(
-    meter: &Meter,
-    execution: &mut Execution<'_>,
-    is_read_only: bool,
-    arguments: MultiValue,
-    reply: &mut Replies,
-) -> Result<(), Stop> {
-    let words = convert::to_words(meter, arguments)?;
+fn call(execution: &mut Execution<'_>, is_read_only: bool, words: &[Bytes], reply: &mut Replies) -> Result<(), Stop> {
     let name =
         words.first().ok_or_else(|| Failure::from("Please specify at least one argument for this redis lib call"))?;
-    let command = commands::find(&words).map_err(|_| match commands::named(name).is_some() {
+    let command = commands::find(words).map_err(|_| match commands::named(name).is_some() {
         true => Failure::from("Wrong number of args calling Redis command from script"),
         false => format!("Unknown Redis command called from script: '{}'; see COMMAND LIST", quoted(name)).into(),
     })?;
-    if matches!(command.handler, Handler::Composite(Composite { keys: KeySpec::Streams, .. })) && reads::blocks(&words)
-    {
+    if matches!(command.handler, Handler::Composite(Composite { keys: KeySpec::Streams, .. })) && reads::blocks(words) {
         return Err(Stop::Fail(
             format!("{} command is not allowed with BLOCK option from scripts", quoted(name)).into(),
         ));
@@ -184,7 +210,7 @@ fn call(
     if is_read_only && matches!(command.flag, "write" | "pubsub") {
         return Err(Stop::Fail("Write commands are not allowed from read-only scripts.".into()));
     }
-    execution.run(command, &words, reply)
+    execution.run(command, words, reply)
 }
 
 /// What a script sees of an error. Exceeding a bound is raised again.

@@ -78,6 +78,7 @@ fn values_are_converted_as_in_redis() {
             "{struct.unpack('>hBc0<ds', struct.pack('>hBc0<ds', -2, 2, 'ab', 1e9, 'z'))}",
             "*5 :-2 $2 ab :1000000000 $1 z :16",
         ),
+        ("{pcall(cmsgpack.unpack, '\\129\\192\\1')}", "*2 $-1 $18 table index is nil"),
         ("{(pcall(cjson.decode, '[1,]')), bit.band(-1, 6, 3), bit.tohex(255, -2)}", "*3 $-1 :2 $2 FF"),
     ] {
         assert_eq!(eval(&mut interpreter, &format!("return {expression}")).unwrap(), reply);
@@ -106,6 +107,7 @@ fn no_script_outlasts_its_bounds_or_catches_them() {
         ("local s = ('x'):rep(2^40)", "memory"),
         ("string.gsub('a', 'a', function(s) while true do s = s .. s end end)", "memory"),
         ("local t = {('x'):rep(9999)} for i = 1, 50 do t = {t, t} end cjson.encode(t)", "memory"),
+        ("local t = {} for i = 1, 1e5 do t[i] = redis.call('echo', i .. ('x'):rep(3000)) end", "memory"),
         ("redis.pcall('set', 'full', 1)", "full"),
     ] {
         let guarded = format!("pcall(function() {body} end)");

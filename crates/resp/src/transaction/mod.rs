@@ -1,34 +1,34 @@
 //! A connection's side of transactions: it queues MULTI blocks, keeps the watches, and sends blocks to their leaders.
 
+mod blocks;
+pub(crate) mod pipeline;
 mod plan;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use lockgate_wire::cache::stored_key;
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{BlockResult, CacheTransaction, CacheTransactionOk, CacheWriter, WatchedKey};
-use lockgate_wire::transaction::{MAX_BLOCK_OPS, MAX_WATCHES};
+use lockgate_wire::transaction::{MAX_BLOCK_OPS, MAX_BLOCKS_BY_DIGEST, MAX_WATCHES};
 use lockgate_wire::{Error, ErrorKind, proto};
 
+use self::blocks::{Block, send};
 pub(crate) use self::plan::Target;
-use self::plan::{MAX_BLOCK_BYTES, Needs, Plan, Statement, spans_partitions, too_large};
+use self::plan::{MAX_BLOCK_BYTES, Plan, Statement, too_large};
 use crate::commands::{self, is};
 use crate::interpreter::COMPILE_ERROR;
 use crate::io::Shared;
 use crate::parser::commands_of;
-use crate::pubsub::broadcast;
 use crate::reply::{Failure, Replies};
 use crate::scripts::DIGEST_BYTES;
 
 /// The total length of a connection's watched keys.
 const MAX_WATCHED_BYTES: usize = 1 << 20;
-/// The commands in a request with several blocks.
-const SHARED_REQUEST_BYTES: usize = 256 << 10;
 /// A split block runs in no further partition once its replies have this size.
 const MAX_SPLIT_REPLY_BYTES: usize = 64 << 20;
 
-/// The most scripts that are fetched for one command, and how long that may take.
+/// The most scripts that one request fetches, and how long all requests may take.
 const MAX_FETCHED_SCRIPTS: usize = 64;
 const FETCH_WAIT_MS: u64 = 5_000;
 
@@ -67,6 +67,12 @@ pub(crate) struct Watches {
     pub(crate) has_failed: bool,
 }
 
+impl Watches {
+    pub(crate) fn are_set(&self) -> bool {
+        self.has_failed || !self.keys.is_empty()
+    }
+}
+
 /// A transaction that has been applied.
 pub(crate) struct Executed {
     /// One per command.
@@ -93,8 +99,9 @@ fn encoded(write: impl FnOnce(&mut Replies)) -> Bytes {
     replies.bytes.freeze()
 }
 
-fn digests(commands: &[Vec<Bytes>]) -> impl Iterator<Item = &Bytes> {
-    commands.iter().filter(|words| is(&words[0], "evalsha") || is(&words[0], "evalsha_ro")).map(|words| &words[1])
+/// The digest of an EVALSHA.
+fn digest_in(words: &[Bytes]) -> Option<&Bytes> {
+    words.get(1).filter(|_| is(&words[0], "evalsha") || is(&words[0], "evalsha_ro"))
 }
 
 fn malformed() -> Error {
@@ -110,48 +117,6 @@ fn replies_of(BlockResult { replies, error, .. }: BlockResult, count: usize) -> 
 }
 
 impl Runner<'_> {
-    /// Returns at least one result.
-    async fn send(
-        &mut self,
-        partition: u32,
-        needs: Needs,
-        blocks: Vec<Bytes>,
-        watches: Vec<WatchedKey>,
-    ) -> Result<Vec<BlockResult>, Error> {
-        let count = blocks.len();
-        let request = CacheTransaction {
-            topic_id: self.target.topic.id,
-            partition,
-            blocks,
-            watches,
-            writer: None,
-            database: self.target.database,
-            resp3: self.io.with(|io| io.replies.is_resp3),
-            write_only: needs.writes && !needs.reads,
-            stores_nothing: !needs.stores,
-            waited_ms: 0,
-            tracker_id: 0,
-            accepts_large_reply: true,
-            ..Default::default()
-        };
-        let response: CacheTransactionOk = if needs.writes {
-            self.writer.sequence += 1;
-            let writer = |resent_after_ms| Some(CacheWriter { resent_after_ms, ..*self.writer });
-            self.io.write(|after_ms| CacheTransaction { writer: writer(after_ms), ..request.clone() }).await?
-        } else {
-            self.io.call(request).await?
-        };
-        let mut results =
-            Some(response.results).filter(|results| (1..=count).contains(&results.len())).ok_or_else(malformed)?;
-        for result in &mut results {
-            if let Err(error) = broadcast(self, &result.messages, drop).await {
-                let message = format!("the transaction was applied, but its messages may be lost: {}", error.message);
-                result.error = Some(Error::new(ErrorKind::OutcomeUnknown, message).to_proto());
-            }
-        }
-        Ok(results)
-    }
-
     /// Whether a shutdown kept a request from running. The connection then closes without a reply, and the client can
     /// send it elsewhere.
     pub(crate) fn is_abandoned(&self, error: &Error) -> bool {
@@ -160,7 +125,10 @@ impl Runner<'_> {
 
     fn forget_if_invalid(&self, statement: &Statement, reply: &[u8]) {
         if reply.strip_prefix(b"-ERR ").is_some_and(|message| message.starts_with(COMPILE_ERROR.as_bytes())) {
-            statement.source().into_iter().for_each(|source| self.target.scripts.remove(self.target.topic.id, source));
+            statement
+                .source()
+                .into_iter()
+                .for_each(|source| self.target.scripts.broker.remove(self.target.topic.id, source));
         }
     }
 
@@ -169,17 +137,16 @@ impl Runner<'_> {
         let Target { topic, scripts, .. } = self.target;
         let is_missing = |digest: &&Bytes| digest.len() == DIGEST_BYTES && scripts.get(topic.id, digest).is_none();
         let missing: BTreeSet<_> = digests.into_iter().filter(is_missing).collect();
-        if missing.is_empty() {
-            return;
-        }
-        let fetched = missing.into_iter().take(MAX_FETCHED_SCRIPTS);
-        let block = encoded(|block| fetched.for_each(|digest| block.strings(&[&b"script"[..], b"show", digest])));
-        let request = CacheTransaction { topic_id: topic.id, blocks: vec![block], ..Default::default() };
         let deadline = self.io.with(|io| io.now.mono.plus_ms(FETCH_WAIT_MS));
-        let responses: Vec<CacheTransactionOk> = self.io.gather(vec![request], deadline).await;
-        for reply in responses.into_iter().flat_map(|response| response.results).flat_map(|result| result.replies) {
-            let source = reply.splitn(2, |byte| *byte == b'\n').nth(1).and_then(|rest| rest.strip_suffix(b"\r\n"));
-            source.into_iter().for_each(|source| scripts.insert(topic.id, source));
+        for fetched in Vec::from_iter(missing.into_iter().take(MAX_BLOCKS_BY_DIGEST)).chunks(MAX_FETCHED_SCRIPTS) {
+            let block =
+                encoded(|block| fetched.iter().for_each(|digest| block.strings(&[&b"script"[..], b"show", digest])));
+            let request = CacheTransaction { topic_id: topic.id, blocks: vec![block], ..Default::default() };
+            let responses: Vec<CacheTransactionOk> = self.io.gather(vec![request], deadline).await;
+            for reply in responses.into_iter().flat_map(|response| response.results).flat_map(|result| result.replies) {
+                let source = reply.splitn(2, |byte| *byte == b'\n').nth(1).and_then(|rest| rest.strip_suffix(b"\r\n"));
+                source.into_iter().for_each(|source| scripts.insert(topic.id, source, true));
+            }
         }
     }
 
@@ -219,7 +186,7 @@ impl Runner<'_> {
             self.pause_after(commands.len()).await;
             commands.push(words?);
         }
-        self.fetch_scripts(digests(&commands)).await;
+        self.fetch_scripts(commands.iter().filter_map(|words| digest_in(words))).await;
         let (mut statements, mut executed) = (Vec::new(), Executed { steps: Vec::new(), database: target.database });
         for words in commands {
             self.pause_after(executed.steps.len()).await;
@@ -230,7 +197,7 @@ impl Runner<'_> {
             if is(&words[0], "select") {
                 executed.database = commands::database(&words[1]).unwrap_or(executed.database);
             }
-            statements.push(Statement::new(words, Target { database: executed.database, ..target })?);
+            statements.push(Statement::new(words, Target { database: executed.database, ..target })?.resolved(target));
             executed.steps.push(Step::Done(Bytes::new()));
         }
         let plan =
@@ -242,7 +209,7 @@ impl Runner<'_> {
         let (mut pieces, mut bytes) = (vec![Bytes::new(); plan.pieces], 0);
         for (number, (partition, part)) in plan.parts.into_iter().enumerate() {
             let results = if bytes < MAX_SPLIT_REPLY_BYTES {
-                self.send(partition, part.needs, vec![part.commands.bytes.freeze()], std::mem::take(&mut watches)).await
+                send(self, partition, &[&part.block.finish()], std::mem::take(&mut watches)).await
             } else {
                 let message =
                     format!("not executed: the replies exceed {MAX_SPLIT_REPLY_BYTES} bytes; split the block");
@@ -307,63 +274,12 @@ impl Runner<'_> {
 
     /// Runs a command as a transaction, and returns its reply. `None`: a shutdown kept it from running.
     pub(crate) async fn run_one(&mut self, words: Vec<Bytes>) -> Result<Option<Bytes>, Failure> {
-        let Single { partition, statement, block } = self.single(words)?;
-        match self.send(partition, statement.needs, vec![block], Vec::new()).await {
+        let (partition, block) = self.single(words)?;
+        match send(self, partition, &[&block], Vec::new()).await {
             Ok(mut results) => Ok(replies_of(results.swap_remove(0), 1)?.pop()),
             Err(error) if self.is_abandoned(&error) => Ok(None),
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// Runs commands that are each a transaction, in order. Neighbors in one partition share a request. Returns whether
-    /// every command has its reply.
-    pub(crate) async fn run_each(&mut self, commands: Vec<Vec<Bytes>>) -> bool {
-        self.fetch_scripts(digests(&commands)).await;
-        let single = |words: Vec<Bytes>| {
-            let name = words[0].clone();
-            self.single(words).map_err(|failure| (name, failure))
-        };
-        let mut queue: VecDeque<_> = commands.into_iter().map(single).collect();
-        while let Some(first) = queue.front() {
-            self.io.until(|io| io.may_reply().then_some(())).await;
-            let &Single { partition, statement: Statement { needs, .. }, .. } = match first {
-                Ok(first) => first,
-                Err((name, failure)) => {
-                    self.io.with(|io| io.fail(name, failure));
-                    queue.pop_front();
-                    continue;
-                }
-            };
-            let (mut blocks, mut bytes) = (Vec::new(), 0);
-            for one in queue.iter().map_while(|one| one.as_ref().ok()) {
-                bytes += one.block.len();
-                if (one.partition, one.statement.needs) != (partition, needs)
-                    || (bytes > SHARED_REQUEST_BYTES && !blocks.is_empty())
-                {
-                    break;
-                }
-                blocks.push(one.block.clone());
-            }
-            let count = blocks.len();
-            let outcomes = match self.send(partition, needs, blocks, Vec::new()).await {
-                Ok(results) => results.into_iter().map(|result| replies_of(result, 1)).collect(),
-                Err(error) if self.is_abandoned(&error) => return false,
-                Err(error) => vec![Err(error); count],
-            };
-            for (one, outcome) in queue.drain(..outcomes.len()).flatten().zip(outcomes) {
-                match outcome {
-                    Ok(reply) => {
-                        self.forget_if_invalid(&one.statement, &reply[0]);
-                        if plan::flushes_scripts(&one.statement.words) {
-                            self.target.scripts.flush(self.target.topic.id);
-                        }
-                        self.io.with(|io| io.relay(&one.statement.words[0], &reply[0]));
-                    }
-                    Err(error) => self.io.with(|io| io.fail(&one.statement.words[0], &error.into())),
-                }
-            }
-        }
-        true
     }
 
     /// Runs a command on keys that is too large for one request of a wave. Returns false if it has to run in parts after
@@ -373,11 +289,11 @@ impl Runner<'_> {
         let (1, Some(&partition)) = (statement.partitions.len(), statement.partitions.first()) else {
             return Ok(false);
         };
-        let block = encoded(|block| block.strings(words));
-        if block.len() > MAX_BLOCK_BYTES || (!is(&words[0], "mset") && words.len() - 1 > MAX_BLOCK_OPS) {
+        let block = Block::of(&[statement]);
+        if block.commands.len() > MAX_BLOCK_BYTES || (!is(&words[0], "mset") && words.len() - 1 > MAX_BLOCK_OPS) {
             return Ok(false);
         }
-        let results = self.send(partition, statement.needs, vec![block], Vec::new()).await;
+        let results = send(self, partition, &[&block], Vec::new()).await;
         match results.and_then(|mut results| replies_of(results.swap_remove(0), 1)) {
             Ok(reply) => self.io.with(|io| io.relay(&words[0], &reply[0])),
             Err(error) if matches!(error.kind, ErrorKind::NotSupported | ErrorKind::RequestTooLarge) => {
@@ -388,22 +304,7 @@ impl Runner<'_> {
         Ok(true)
     }
 
-    fn single(&self, words: Vec<Bytes>) -> Result<Single, Failure> {
-        let statement = Statement::new(words, self.target)?;
-        if statement.partitions.len() > 1 {
-            return Err(spans_partitions(self.target.topic, statement.partitions.len(), false));
-        }
-        let block = encoded(|block| block.strings(&statement.words));
-        if block.len() > MAX_BLOCK_BYTES {
-            return Err(too_large());
-        }
-        Ok(Single { partition: statement.partitions.first().copied().unwrap_or(0), statement, block })
+    fn single(&self, words: Vec<Bytes>) -> Result<(u32, Block), Failure> {
+        plan::place(&[Statement::new(words, self.target)?], self.target)
     }
-}
-
-/// A command that is a block by itself.
-struct Single {
-    partition: u32,
-    statement: Statement,
-    block: Bytes,
 }

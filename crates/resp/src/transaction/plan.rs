@@ -6,14 +6,15 @@ use bytes::Bytes;
 use lockgate_wire::cache::{MAX_ITEM_BYTES, parse_integer, stored_key};
 use lockgate_wire::proto::CacheOp;
 
+use super::blocks::{Block, BlockBuilder};
 use crate::commands::{self, AtomicCommand, Handler, SessionCommand, is, script_arguments};
 use crate::composite::KeySpec;
 use crate::keyspace::Topic;
 use crate::reply::{Failure, Replies};
-use crate::scripts::Scripts;
+use crate::scripts::PinnedScripts;
 use crate::sort;
 
-/// The most bytes of commands in a block, with the sources of its scripts.
+/// The most bytes of commands in a block.
 pub(super) const MAX_BLOCK_BYTES: usize = MAX_ITEM_BYTES;
 
 pub(super) fn too_large() -> Failure {
@@ -27,11 +28,21 @@ pub(super) struct Needs {
     pub(super) stores: bool,
 }
 
+impl Needs {
+    pub(super) fn union(self, other: Self) -> Self {
+        Self {
+            reads: self.reads || other.reads,
+            writes: self.writes || other.writes,
+            stores: self.stores || other.stores,
+        }
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) topic: Topic,
     pub(crate) database: u32,
-    pub(crate) scripts: &'a Scripts,
+    pub(crate) scripts: &'a PinnedScripts,
 }
 
 /// A command as its leader gets it.
@@ -39,11 +50,13 @@ pub(super) struct Statement {
     pub(super) words: Vec<Bytes>,
     pub(super) needs: Needs,
     pub(super) partitions: BTreeSet<u32>,
+    /// The source that its digest names.
+    pub(super) script: Option<Bytes>,
 }
 
 impl Statement {
-    /// Also adds its script to the script cache, or takes it from there. The leader reports invalid arguments.
-    pub(super) fn new(mut words: Vec<Bytes>, Target { topic, database, scripts }: Target<'_>) -> Result<Self, Failure> {
+    /// The leader reports invalid arguments.
+    pub(super) fn new(words: Vec<Bytes>, Target { topic, database, .. }: Target<'_>) -> Result<Self, Failure> {
         let (command, mut ops) = (commands::find(&words)?, Vec::new());
         let needs = |reads, writes, stores| Needs { reads, writes, stores };
         let partition = |key: &Bytes| topic.partition_of(&stored_key(database, key.clone()));
@@ -54,14 +67,8 @@ impl Statement {
                     [CacheOp::is_read, CacheOp::is_write, CacheOp::stores_data].map(|is| ops.iter().any(is));
                 (needs(reads, writes, stores), ops.iter().map(|op| topic.partition_of(&op.key)).collect())
             }
-            Handler::Atomic(AtomicCommand::Eval { by_digest, is_read_only }) => {
-                if by_digest && let Some(source) = scripts.get(topic.id, &words[1]) {
-                    (words[0], words[1]) = (if is_read_only { "eval_ro" } else { "eval" }.into(), source);
-                }
+            Handler::Atomic(AtomicCommand::Eval { is_read_only, .. }) => {
                 let keys = script_arguments(&words).map(|(keys, _)| keys);
-                if !by_digest && keys.is_ok() {
-                    scripts.insert(topic.id, &words[1]);
-                }
                 (needs(true, !is_read_only, !is_read_only), keys.unwrap_or_default().iter().map(partition).collect())
             }
             Handler::Atomic(AtomicCommand::MsetNx) => {
@@ -74,20 +81,36 @@ impl Statement {
             }
             Handler::Publish { .. } => (needs(false, true, false), BTreeSet::new()),
             Handler::Session(command) => {
-                use SessionCommand::{DbSize, Flush, Keys, RandomKey, Scan, Script};
-                if let (Script, [_, _, source]) = (command, &words[..]) {
-                    scripts.insert(topic.id, source);
-                }
+                use SessionCommand::{DbSize, Flush, Keys, RandomKey, Scan};
                 let writes = command == Flush || flushes_scripts(&words);
                 (needs(matches!(command, DbSize | Flush | Keys | RandomKey | Scan), writes, false), BTreeSet::new())
             }
         };
-        Ok(Self { words, needs, partitions })
+        Ok(Self { words, needs, partitions, script: None })
+    }
+
+    /// Adds its script to the script cache, or finds it there. Call it in the order of the commands.
+    pub(super) fn resolved(mut self, Target { topic, scripts, .. }: Target<'_>) -> Self {
+        match (commands::named(&self.words[0]).map(|command| command.handler), &self.words[..]) {
+            (Some(Handler::Atomic(AtomicCommand::Eval { by_digest: true, .. })), [_, digest, ..]) => {
+                self.script = scripts.get(topic.id, digest);
+                // The leader may still have a script that was flushed.
+                if self.script.is_none() {
+                    self.words[1].clear();
+                }
+            }
+            (Some(Handler::Atomic(AtomicCommand::Eval { .. })), words) if script_arguments(words).is_ok() => {
+                scripts.insert(topic.id, &words[1], false)
+            }
+            (Some(Handler::Session(SessionCommand::Script)), [_, _, source]) => scripts.insert(topic.id, source, true),
+            _ => {}
+        }
+        self
     }
 
     /// The script that it has added to the script cache, if it is a command that can fail to compile.
     pub(super) fn source(&self) -> Option<&Bytes> {
-        self.words.get(if is(&self.words[0], "script") { 2 } else { 1 })
+        self.script.as_ref().or(self.words.get(if is(&self.words[0], "script") { 2 } else { 1 }))
     }
 
     /// One command per key, if their replies can be merged.
@@ -108,7 +131,17 @@ pub(super) fn flushes_scripts(words: &[Bytes]) -> bool {
     matches!(words, [name, word] if is(name, "script") && is(word, "flush"))
 }
 
-pub(super) fn spans_partitions(topic: Topic, partitions: usize, may_split: bool) -> Failure {
+/// The partition and the block of commands that cannot be split.
+pub(super) fn place(statements: &[Statement], target: Target<'_>) -> Result<(u32, Block), Failure> {
+    let partitions = BTreeSet::from_iter(statements.iter().flat_map(|statement| &statement.partitions).copied());
+    if partitions.len() > 1 {
+        return Err(spans_partitions(target.topic, partitions.len(), false));
+    }
+    let block = Some(Block::of(statements)).filter(|block| block.commands.len() <= MAX_BLOCK_BYTES);
+    Ok((partitions.first().copied().unwrap_or(0), block.ok_or_else(too_large)?))
+}
+
+fn spans_partitions(topic: Topic, partitions: usize, may_split: bool) -> Failure {
     let tags = if topic.hash_tags { "" } else { " in a new cache with hash_tags=true" };
     let split = if may_split { "set multi_partition=split to run it partition by partition, " } else { "" };
     Failure(format!(
@@ -144,8 +177,7 @@ impl Merge {
 /// One partition's share of a block.
 #[derive(Default)]
 pub(super) struct Part {
-    pub(super) commands: Replies,
-    pub(super) needs: Needs,
+    pub(super) block: BlockBuilder,
     /// The positions of its commands among all pieces.
     pub(super) pieces: Vec<usize>,
 }
@@ -190,15 +222,11 @@ impl Plan {
         Ok(plan)
     }
 
-    fn add(&mut self, Statement { words, needs, partitions }: &Statement, default: u32) -> Result<(), Failure> {
-        let part = self.parts.entry(partitions.first().copied().unwrap_or(default)).or_default();
-        let before = part.commands.bytes.len();
-        part.commands.strings(words);
+    fn add(&mut self, statement: &Statement, default: u32) -> Result<(), Failure> {
+        let part = self.parts.entry(statement.partitions.first().copied().unwrap_or(default)).or_default();
+        self.bytes += part.block.push(statement);
         part.pieces.push(self.pieces);
-        part.needs.reads |= needs.reads;
-        part.needs.writes |= needs.writes;
-        part.needs.stores |= needs.stores;
-        (self.pieces, self.bytes) = (self.pieces + 1, self.bytes + part.commands.bytes.len() - before);
+        self.pieces += 1;
         if self.bytes > MAX_BLOCK_BYTES { Err(too_large()) } else { Ok(()) }
     }
 }

@@ -13,6 +13,7 @@ mod redis;
 mod redis_collections;
 mod redis_isolation;
 mod redis_observers;
+mod redis_pipelines;
 mod redis_pubsub;
 mod redis_streams;
 

@@ -149,6 +149,7 @@ fn a_write_in_flight_during_a_failover_is_applied_once() {
         ("INCR a", "2"),
         ("MULTI; INCR a; EXEC", "OK; QUEUED; [2]"),
         ("EVAL return(redis.call('incr',KEYS[1])) 1 a", "2"),
+        ("INCR a; MULTI; INCR a; EXEC; EVAL return(redis.call('decr',KEYS[1])) 1 a", "2; OK; QUEUED; [3]; 2"),
     ];
     for (commands, expected) in writes {
         let mut fixture = Fixture::new(Layout::Gateway);
