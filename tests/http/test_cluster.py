@@ -160,6 +160,7 @@ def test_reads_without_a_catalog_leader_say_that_they_may_be_stale(tmp_path):
             return {(response.status_code, response.headers.get("Lockgate-Stale")) for response in responses}
 
         def warnings():
+            (tmp_path / "catalog.json").unlink(missing_ok=True)
             results = [node.try_cli(*command) for command in commands]
             return {(result.returncode, "may be stale" in result.stderr) for result in results}
 
