@@ -150,8 +150,10 @@ impl Metadata {
         let Copy { catalog, term } = self.follower.copy().clone();
         let (own, index) = (cx.env.node.node, catalog.applied());
         let replica = catalog.view().catalog_replica(own);
-        if self.controller.replica() < replica {
-            self.start_replica(cx, replica);
+        if self.controller.replica() < replica && self.start_replica(cx, replica) {
+            // No leader's message makes the journal record it. A restart would take its checkpoint alone for a lost log.
+            cx.raft.advance_groups(cx.outbox);
+            cx.raft.host.retag(METADATA_GROUP, Bytes::new(), &mut cx.raft.journals);
         }
         let is_empty = cx.raft.host.status(METADATA_GROUP).is_some_and(|status| status.last < index);
         if self.controller.replica() == replica && is_empty && !self.controller.checkpoints.is_staging() {

@@ -188,3 +188,23 @@ fn a_topic_whose_deletion_the_catalog_has_lost_is_recovered_after_the_other_node
     cluster.append(0, topic, "new");
     assert_restored(&mut cluster, 0, topic);
 }
+
+#[test]
+fn a_recovered_catalog_survives_a_crash_just_after_its_first_checkpoint() {
+    let mut cluster = founders();
+    cluster.create(0, TOPIC, 3);
+    cluster.advance(2_000);
+    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    cluster.advance(8_000);
+    cluster.node(0).hold_journal = true;
+    let _: proto::RecoverCatalogOk = cluster.call(0, &RECOVER);
+    while cluster.node(0).disk.files("metadata/copying").is_empty() {
+        cluster.node(0).finish_journal_write(|_| 0);
+        cluster.advance(10);
+    }
+    cluster.kill(0);
+    cluster.restart(0);
+    cluster.advance(3_000);
+    assert!(!cluster.has_logged(0, "lost catalog data"));
+    cluster.until(|cluster| cluster.status(0).catalog_leader == 1 && cluster.topics(0) == [TOPIC]);
+}
