@@ -69,7 +69,7 @@ def test_an_expired_key_does_not_return_after_a_crash(tmp_path):
     "written", [192 * MIB, pytest.param(1024 * MIB, marks=pytest.mark.full)], ids=["short", "long"]
 )
 def test_disk_use_follows_live_data(tmp_path, written):
-    with brokers.single(tmp_path, journal_max_bytes="32MiB") as cluster:
+    with brokers.single(tmp_path, journal_max_bytes="32MiB", shards_count=2) as cluster:
         cache, broker, values = default_cache(cluster), cluster.nodes[1], random.Random(1)
         peak = 0
         with cache.connect() as connection:
