@@ -107,6 +107,8 @@ pub const EXPRESS_WRITES: u64 = 1 << 47;
 pub const SHARD_MOVES: u64 = 1 << 48;
 /// Cache transactions that name their scripts by digest, and have more than 64 blocks.
 pub const SCRIPT_DIGESTS: u64 = 1 << 49;
+/// Approximate trimming of Redis streams that counts field names.
+pub const STREAM_RUNS: u64 = 1 << 50;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -149,6 +151,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | EXPRESS_WRITES
     | SHARD_MOVES
     | SCRIPT_DIGESTS
+    | STREAM_RUNS
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -213,6 +216,7 @@ pub fn names(features: u64) -> String {
         (EXPRESS_WRITES, "express writes"),
         (SHARD_MOVES, "shard moves"),
         (SCRIPT_DIGESTS, "script digests"),
+        (STREAM_RUNS, "stream runs"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -116,18 +116,35 @@ pub(super) fn trim(stream: &mut Collection, request: &Request<'_>) -> usize {
     let mut count @ 1.. = excess(stream, request) else { return 0 };
     let all = Span::entries(stream);
     if request.options.is_approximate && count < all.count() {
-        let (mut whole, mut bytes) = (0, 0);
-        for (seen, record) in (1..).zip(all.first(count).records(stream)) {
-            bytes += record.0.len();
-            if seen - whole == RUN_ENTRIES || bytes >= RUN_BYTES {
-                (whole, bytes) = (seen, 0);
-            }
-        }
-        count = whole;
+        count = whole_runs(stream, &all.first(count), request.op.counts_names);
     }
     stream.remove_ranks(all.first(count).ranks);
     release_schemas(stream);
     count
+}
+
+/// How many of these entries are in complete runs. Redis stores the field names that differ from those of a node's first entry.
+fn whole_runs(stream: &Collection, entries: &Span, counts_names: bool) -> usize {
+    let mut names_bytes = [0; 1 << u8::BITS];
+    for record in stream.entries.range(1..1 + if counts_names { MAX_SCHEMAS } else { 0 }) {
+        let [SCHEMA, number, names @ ..] = record else { break };
+        names_bytes[usize::from(*number)] = names.len();
+    }
+    let mut whole = 0;
+    let mut bytes = 0;
+    let mut first_schema = None;
+    for (seen, mut record) in (1..).zip(entries.records(stream)) {
+        bytes += record.0.len();
+        record.id();
+        let schema = record.byte().unwrap_or(0);
+        if *first_schema.get_or_insert(schema) != schema {
+            bytes += names_bytes[usize::from(schema)];
+        }
+        if seen - whole == RUN_ENTRIES || bytes >= RUN_BYTES {
+            (whole, bytes, first_schema) = (seen, 0, None);
+        }
+    }
+    whole
 }
 
 fn release_schemas(stream: &mut Collection) {

@@ -101,7 +101,9 @@ impl Worker {
             }
             reply => self.session.unexpected("XADD", &reply),
         }
-        Some(())
+        // Replicas must agree on the runs that trimming removes, which long field names make short.
+        let name = "n".repeat(1_000 + element as usize % 3);
+        self.call(&format!("XADD events MAXLEN ~ 2 * {name} added")).await.map(drop)
     }
 
     /// Reads or claims entries, and acknowledges most. Returns how many it got.

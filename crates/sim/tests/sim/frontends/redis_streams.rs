@@ -1,10 +1,11 @@
 //! Redis streams.
 
+use lockgate_catalog::features::STREAM_RUNS;
 use lockgate_sim::frontends::Protocol;
 
 use super::redis::{FIRST, cache, replies, run, send};
 use super::{Fixture, layouts};
-use crate::support::Layout;
+use crate::support::{Brokers, Layout};
 
 #[test]
 fn an_entry_wakes_every_reader_and_one_consumer() {
@@ -47,4 +48,24 @@ fn a_missing_group_keeps_the_other_streams_unread() {
     run(&mut fixture, client, "XADD s 1 f v; XGROUP CREATE s g 0");
     assert_eq!(run(&mut fixture, client, "XREADGROUP GROUP g c NOACK STREAMS s other > >"), "-NOGROUP");
     assert_eq!(run(&mut fixture, client, "XREADGROUP GROUP g c STREAMS s >"), "[[s [[1-0 [f v]]]]]");
+}
+
+#[test]
+fn approximate_trimming_counts_field_names_once_the_upgrade_is_finalized() {
+    for (unknown, lengths) in [(0, "4; 4"), (STREAM_RUNS, "14; 14")] {
+        let brokers = Brokers::with(Layout::Gateway, |config| {
+            if config.node.0 == 3 {
+                config.peers.as_mut().unwrap().features.known &= !unknown;
+            }
+        });
+        let mut fixture = Fixture::of(brokers, Layout::Gateway);
+        let client = cache(&mut fixture, 1);
+        for name in ["a", "b"].repeat(7).into_iter().map(|letter| letter.repeat(900)) {
+            run(&mut fixture, client, &format!("XADD added MAXLEN ~ 1 * {name} 1; XADD trimmed * {name} 1"));
+        }
+        run(&mut fixture, client, "MULTI; XTRIM trimmed MAXLEN ~ 1; EXEC");
+        assert_eq!(run(&mut fixture, client, "XLEN added; XLEN trimmed"), lengths);
+        fixture.fail_over(FIRST);
+        assert_eq!(run(&mut fixture, client, "XLEN added; XLEN trimmed"), lengths);
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_catalog::TopicView;
-use lockgate_catalog::features::{COLLECTIONS, ELEMENT_RANGES, REDIS_STREAMS};
+use lockgate_catalog::features::{COLLECTIONS, REDIS_STREAMS};
 use lockgate_wire::cache::MAX_TRANSACTION_BYTES;
 use lockgate_wire::key_events::KeyEvent;
 use lockgate_wire::proto::{
@@ -17,7 +17,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime};
 use super::channels::Index;
 use super::scan::scan;
 use super::wall_time::{result_to_wall_time, to_partition_time};
-use super::{mark_element_ranges, seed};
+use super::{Marks, seed};
 use crate::admission::{invalid, missing_feature};
 use crate::api::metrics::CacheMetrics;
 use crate::service::cache::admission::{check, owner};
@@ -43,7 +43,7 @@ pub(super) struct Scope {
     has_large_values: bool,
     has_collections: bool,
     has_streams: bool,
-    has_element_ranges: bool,
+    marks: Marks,
     /// Whether keyspace notifications are on. Their first subscriber may arrive before the commit.
     notifies: bool,
     /// See [`Draft::with_overdraft`].
@@ -67,7 +67,7 @@ impl Scope {
             has_large_values: cx.env.has_large_values(),
             has_collections: cx.env.has_features(COLLECTIONS),
             has_streams: cx.env.has_features(REDIS_STREAMS),
-            has_element_ranges: cx.env.has_features(ELEMENT_RANGES),
+            marks: Marks::of(cx.env),
             ceiling_bytes,
             max_cost_us: cx.env.node.limits.work.inline_us,
             budget: Budget::inline(cx.env.node.limits.work.inline_us),
@@ -197,7 +197,7 @@ impl Keyspace for Block<'_, '_> {
         self.admit(&op)?;
         to_partition_time(std::slice::from_mut(&mut op), self.scope.time, self.scope.clock_offset_ms);
         seed(std::slice::from_mut(&mut op), self.scope.now, self.counts.read_bytes + self.cost_ns);
-        mark_element_ranges(std::slice::from_mut(&mut op), self.scope.has_element_ranges);
+        self.scope.marks.set(std::slice::from_mut(&mut op));
         if self.request.tracker_id != 0 && !op.is_write() {
             self.charge(0, op.key.len() + size_of::<(u64, Bytes)>())?;
             self.draft.trail.reads.push((self.request.tracker_id, op.key.clone()));

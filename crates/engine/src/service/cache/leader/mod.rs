@@ -20,7 +20,9 @@ mod watch;
 use std::collections::VecDeque;
 
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::features::{CACHE_TRANSACTIONS, COLLECTIONS, ELEMENT_RANGES, ISOLATION, REDIS_STREAMS};
+use lockgate_catalog::features::{
+    CACHE_TRANSACTIONS, COLLECTIONS, ELEMENT_RANGES, ISOLATION, REDIS_STREAMS, STREAM_RUNS,
+};
 use lockgate_catalog::settings::Eviction;
 use lockgate_consensus::LARGE_ENTRY_BYTES;
 use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ElementAction, RangeKind, ScanCacheOk, ValueType};
@@ -296,10 +298,24 @@ fn seed(ops: &mut [CacheOp], now: MonoTime, salt: u64) {
     }
 }
 
-/// Marks removals by element, if every replica applies the mark.
-fn mark_element_ranges(ops: &mut [CacheOp], has_feature: bool) {
-    for op in ops.iter_mut().filter_map(|op| op.element_op.as_mut()) {
-        op.ignores_scores = has_feature && op.range() == RangeKind::Element;
+/// The corrected rules that every replica applies to a marked operation.
+#[derive(Clone, Copy)]
+struct Marks {
+    element_ranges: bool,
+    stream_runs: bool,
+}
+
+impl Marks {
+    fn of(env: &Env) -> Self {
+        Self { element_ranges: env.has_features(ELEMENT_RANGES), stream_runs: env.has_features(STREAM_RUNS) }
+    }
+
+    fn set(self, ops: &mut [CacheOp]) {
+        for op in ops.iter_mut().filter_map(|op| op.element_op.as_mut()) {
+            op.ignores_scores = self.element_ranges && op.range() == RangeKind::Element;
+            op.counts_names =
+                self.stream_runs && matches!(op.action(), ElementAction::StreamAdd | ElementAction::StreamTrim);
+        }
     }
 }
 
@@ -320,7 +336,7 @@ impl Service for CacheLeader {
                 let requester = Requester { origin, accepts_faults, tracker_id };
                 to_partition_time(&mut ops, cx.time, cx.clock_offset_ms());
                 seed(&mut ops, cx.now(), self.counts.read_bytes + self.waiting.len() as u64);
-                mark_element_ranges(&mut ops, cx.env.has_features(ELEMENT_RANGES));
+                Marks::of(cx.env).set(&mut ops);
                 if !cx.env.has_features(CACHE_TRANSACTIONS) {
                     ops.iter_mut().for_each(|op| op.with_next = false);
                 }
@@ -389,7 +405,10 @@ impl Service for CacheLeader {
         }
         while !self.waiting.is_empty() && !self.is_held(cx) {
             let is_large = self.is_next_large();
-            let (mut change, mut requesters, mut bytes) = (entry(cx), Vec::new(), 0);
+            let expected = self.waiting.len().min(GATHERED_REQUESTS);
+            let mut change = CacheChange { batches: Vec::with_capacity(expected), ..entry(cx) };
+            let mut requesters = Vec::with_capacity(expected);
+            let mut bytes = 0;
             while let Some((requester, batch)) = self.waiting.pop_front_if(|(_, batch)| {
                 bytes += batch.encoded_len() + 8;
                 requesters.is_empty() || bytes <= shared_bytes
