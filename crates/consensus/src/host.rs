@@ -226,14 +226,18 @@ impl Host {
     /// The host poisons itself if a journal refuses a record: the journal has failed, or the caller accepts proposals
     /// that are too large for it.
     pub fn advance(&mut self, journals: &mut impl Append, events: &mut Vec<Event>) -> usize {
-        let round = std::mem::take(&mut self.scheduled);
+        let mut round = std::mem::take(&mut self.scheduled);
         // All records and events pass through here, so poisoning stops them regardless of later calls.
         if !self.poisoned && self.write(&round, journals, events).is_err() {
             self.poison();
         }
         self.space = Space::of(journals);
         events.append(&mut self.stepped_down);
-        round.len()
+        let advanced = round.len();
+        round.clear();
+        round.append(&mut self.scheduled);
+        self.scheduled = round;
+        advanced
     }
 
     /// Reports that a journal has confirmed its records up to `up_to`: synced, or for the buffered journal handed to

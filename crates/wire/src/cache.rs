@@ -124,8 +124,17 @@ pub fn has_too_many_fields(mut body: &[u8]) -> bool {
 
 /// Parses a 64-bit integer in its canonical form, without a plus sign, leading zeros or spaces.
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
-    let is_canonical = matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    std::str::from_utf8(text).ok().filter(|_| is_canonical)?.parse().ok()
+    // The lowest number has no positive counterpart.
+    let negated = |digits: &[u8]| {
+        digits
+            .iter()
+            .try_fold(0_i64, |sum, digit| sum.checked_mul(10)?.checked_sub(char::from(*digit).to_digit(10)?.into()))
+    };
+    match text {
+        [b'0'] | [b'1'..=b'9', ..] => negated(text)?.checked_neg(),
+        [b'-', b'1'..=b'9', ..] => negated(&text[1..]),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

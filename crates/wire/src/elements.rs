@@ -9,6 +9,7 @@ use crate::proto::{CacheAction, CacheOp, ElementAction, ElementOp, RangeKind, Va
 pub const MAX_RESULT_BYTES: usize = 32 << 20;
 
 /// Appends one element, which is the concatenation of these parts.
+#[inline]
 pub fn push(packed: &mut Vec<u8>, parts: &[&[u8]]) {
     let bytes = parts.iter().map(|part| part.len()).sum::<usize>();
     packed.reserve(bytes + 4);
@@ -18,8 +19,11 @@ pub fn push(packed: &mut Vec<u8>, parts: &[&[u8]]) {
 
 /// Packs a sequence of elements.
 pub fn pack<T: AsRef<[u8]>>(elements: impl IntoIterator<Item = T>) -> Bytes {
-    let mut packed = Vec::new();
-    elements.into_iter().for_each(|element| push(&mut packed, &[element.as_ref()]));
+    /// Most arguments are short, and need no second allocation with this much each.
+    const ELEMENT_BYTES: usize = 24;
+    let elements = elements.into_iter();
+    let mut packed = Vec::with_capacity(elements.size_hint().0.min(8) * ELEMENT_BYTES);
+    elements.for_each(|element| push(&mut packed, &[element.as_ref()]));
     packed.into()
 }
 
@@ -30,17 +34,22 @@ pub struct Unpack<'a>(pub &'a [u8]);
 impl<'a> Iterator for Unpack<'a> {
     type Item = &'a [u8];
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<&'a [u8]> {
         let (bytes, rest) = match self.0 {
             [] => return None,
             [short @ 0..0x80, rest @ ..] => (usize::from(*short), rest),
-            mut rest => (usize::try_from(decode_varint(&mut rest).ok()?).ok()?, rest),
+            long => split_long_length(long)?,
         };
         let (element, rest) = rest.split_at_checked(bytes)?;
         self.0 = rest;
         Some(element)
     }
+}
+
+#[inline(never)]
+fn split_long_length(mut packed: &[u8]) -> Option<(usize, &[u8])> {
+    Some((usize::try_from(decode_varint(&mut packed).ok()?).ok()?, packed))
 }
 
 /// A score as bytes that sort like it. Both zeros are the same score.

@@ -67,8 +67,11 @@ impl StreamOptions {
 
     /// The same with fields and values, or ids.
     pub fn pack_with<T: AsRef<[u8]>>(&self, rest: &[T]) -> Bytes {
-        let mut packed = self.encode_length_delimited_to_vec();
-        packed.reserve(rest.iter().map(|one| one.as_ref().len() + 4).sum());
+        /// Enough for those of most additions.
+        const OPTIONS_BYTES: usize = 16;
+        let mut packed =
+            Vec::with_capacity(OPTIONS_BYTES + rest.iter().map(|one| one.as_ref().len() + 4).sum::<usize>());
+        self.encode_length_delimited(&mut packed).expect("a vector grows");
         rest.iter().for_each(|one| push(&mut packed, &[one.as_ref()]));
         packed.into()
     }

@@ -221,7 +221,10 @@ impl Tree {
                 break;
             }
         }
-        (first.max(1)..=at).rev().for_each(|right| merge(children, right));
+        // An insertion that splits no child makes none smaller.
+        if !ranks.is_empty() || at > first + 1 {
+            (first.max(1)..=at).rev().for_each(|right| merge(children, right));
+        }
         if children.len() <= MAX_CHILDREN {
             (self.prefix, self.len) = (children[0].prefix, len);
             return Vec::new();

@@ -241,6 +241,7 @@ impl Cache {
         step.commits(&change.commits, drafted, at.time.0.max(change.finished_ms));
         step.rules = change.rules(at.time.0.max(0));
         change.removals.iter().for_each(|removal| step.removal(removal));
+        step.effects.outcomes.reserve_exact(change.batches.len());
         for batch in &change.batches {
             let outcome = step.batch(batch);
             step.effects.outcomes.push(outcome);

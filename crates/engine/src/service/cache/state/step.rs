@@ -8,7 +8,7 @@ use lockgate_wire::proto::{CacheAction, CacheEventKind, CacheOk, CacheOp, CacheR
 
 use super::elements::{self, Edited};
 use super::rules::{self, Rules, Verdict};
-use super::{Batch, Cache, Commit, Draft, Drafted, Effects, Event, Removal, Write, execute, key_events, remembered};
+use super::{Batch, Cache, Commit, Draft, Drafted, Effects, Event, Removal, Write, execute, key_events};
 
 /// A larger collection is freed on a worker thread.
 const FREED_INLINE_BYTES: u64 = 1 << 20;
@@ -54,7 +54,7 @@ impl Step<'_> {
         if let Some(writer) = writer {
             let returns_data = |(op, result): (&CacheOp, &CacheResult)| op.is_write() && !result.value.is_empty();
             let is_kept = self.rules.keeps_large_results && ops.iter().zip(&response.results).any(returns_data);
-            let result = remembered(&response, if is_kept { usize::MAX } else { 0 });
+            let result = self.cache.writers.encode(&response, if is_kept { usize::MAX } else { 0 });
             self.cache.writers.remember(writer, self.rules.time, result);
         }
         Ok(response)

@@ -13,6 +13,8 @@ const MAX_WRITERS: usize = 16_384;
 const MAX_BYTES: usize = 16 << 20;
 /// Fits a snapshot chunk. A larger result is kept only if its write removed data, see [`LargeResults`].
 pub(crate) const MAX_REMEMBERED_BYTES: usize = 32 << 10;
+/// Results count by their length, so a larger buffer is not reused.
+const REUSED_BYTES: usize = 48;
 /// How far the partition time may have advanced beyond the time that a writer has waited.
 const CLOCK_MARGIN_MS: i64 = 60_000;
 
@@ -31,14 +33,25 @@ pub(crate) struct LastWrite {
 
 /// The encoded response; empty if it exceeds the ordinary limit by more than `extra_bytes`.
 pub(crate) fn remembered(response: &impl Message, extra_bytes: usize) -> Vec<u8> {
-    let fits = response.encoded_len().saturating_sub(extra_bytes) <= MAX_REMEMBERED_BYTES;
-    if fits { response.encode_to_vec() } else { Vec::new() }
+    encode_into(Vec::new(), response, extra_bytes)
+}
+
+fn encode_into(mut buffer: Vec<u8>, response: &impl Message, extra_bytes: usize) -> Vec<u8> {
+    let bytes = response.encoded_len();
+    buffer.clear();
+    if bytes.saturating_sub(extra_bytes) <= MAX_REMEMBERED_BYTES {
+        buffer.reserve_exact(bytes);
+        response.encode_raw(&mut buffer);
+    }
+    buffer
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct Writers {
     by_id: PagedMap<u64, LastWrite>,
     bytes: usize,
+    /// The buffer of the last small result that was replaced.
+    spare: Vec<u8>,
     pub(crate) large: LargeResults,
     /// Writes up to this time may have been forgotten.
     pub(super) forgotten_ms: Option<i64>,
@@ -84,6 +97,11 @@ impl Writers {
         }
     }
 
+    /// Like [`remembered`], but mostly without an allocation.
+    pub(super) fn encode(&mut self, response: &impl Message, extra_bytes: usize) -> Vec<u8> {
+        encode_into(std::mem::take(&mut self.spare), response, extra_bytes)
+    }
+
     pub(super) fn remember(&mut self, writer: &CacheWriter, time_ms: i64, mut response: Vec<u8>) {
         let large = (response.len() > MAX_REMEMBERED_BYTES).then(|| std::mem::take(&mut response));
         self.insert(LastWrite { writer: writer.id, sequence: writer.sequence, time_ms, response });
@@ -102,6 +120,9 @@ impl Writers {
         let earlier = std::mem::replace(slot, write);
         self.bytes -= earlier.response.len();
         self.large.remove((earlier.time_ms, earlier.writer));
+        if earlier.response.capacity() <= REUSED_BYTES {
+            self.spare = earlier.response;
+        }
     }
 
     /// Adds an item of [`Self::frozen_large`].
