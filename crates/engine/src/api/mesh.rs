@@ -239,7 +239,7 @@ pub(crate) enum Message {
     },
     Described {
         gather: u64,
-        description: proto::PartitionDescription,
+        description: Box<proto::PartitionDescription>,
     },
 }
 

@@ -14,13 +14,13 @@ use crate::assertions::impossible;
 use crate::config::limits::{
     AWAY_MS, BACKPRESSURE_REPORTED_AFTER_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, REPEAT_WARNING_MS, SWEEP_EVERY_MS,
 };
-use crate::runtime::{Env, Outbox};
+use crate::runtime::{Env, Outbox, Table};
 use crate::session::{Bound, Client, Listener, Phase, Session, Sessions};
 
 /// The client connections of a shard. Each carries one session.
 #[derive(Default)]
 pub(crate) struct Connections {
-    open: BTreeMap<ConnectionId, Connection>,
+    open: Table<ConnectionId, Connection>,
     paused: BTreeSet<ConnectionId>,
     next_sweep: MonoTime,
     /// When the log may next report blocked publishers.
@@ -145,7 +145,7 @@ impl Connections {
     /// Hands a connection to another shard.
     pub(crate) fn take_out(&mut self, id: ConnectionId) -> Connection {
         self.paused.remove(&id);
-        self.open.remove(&id).expect("every direct session has a connection")
+        *self.open.remove(&id).expect("every direct session has a connection")
     }
 
     pub(crate) fn take_in(&mut self, id: ConnectionId, connection: Connection) {

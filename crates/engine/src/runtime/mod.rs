@@ -16,6 +16,7 @@ mod outbox;
 mod raft;
 mod reads;
 mod shares;
+mod table;
 
 pub(crate) use self::background::Background;
 pub(crate) use self::env::{Env, brokers, complete_replicas};
@@ -26,3 +27,4 @@ pub(crate) use self::objects::{ObjectOwner, UploadSlot};
 pub(crate) use self::outbox::{FileOwner, Outbox};
 pub(crate) use self::raft::{Raft, journal_slot};
 pub(crate) use self::reads::{Read, RemoteRead};
+pub(crate) use self::table::Table;

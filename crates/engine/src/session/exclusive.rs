@@ -61,7 +61,7 @@ impl ExclusiveQueues {
         None
     }
 
-    pub(super) fn deadline(&self) -> Option<MonoTime> {
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
         self.orphans.front().map(|(at, _)| *at)
     }
 }

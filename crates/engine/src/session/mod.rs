@@ -21,7 +21,7 @@ mod state;
 mod subscriptions;
 mod token;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use lockgate_catalog::view::ClusterView;
@@ -48,7 +48,7 @@ use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey
 use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::CLOSE_FLUSH_MS;
 use crate::runtime::brokers;
-use crate::runtime::{Env, Outbox};
+use crate::runtime::{Env, Outbox, Table};
 
 /// A message for a session's transport.
 pub(crate) enum Outgoing {
@@ -68,7 +68,7 @@ pub(crate) enum Outgoing {
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Sessions {
-    attached: BTreeMap<SessionKey, Session>,
+    attached: Table<SessionKey, Session>,
     registry: Registry,
     outbox: VecDeque<(SessionKey, Outgoing)>,
     /// Includes the requests of detached sessions, but none that wait at their partitions.
@@ -123,7 +123,7 @@ impl Sessions {
 
     /// Removes a session whose transport is gone. Unless it was closed, it stays resumable for the reconnect grace.
     pub(crate) fn detach(&mut self, env: &Env, outbox: &mut Outbox, key: SessionKey) -> Option<Session> {
-        let mut session = self.attached.remove(&key)?;
+        let mut session = *self.attached.remove(&key)?;
         let reference = SessionRef { shard: session.first_shard, key };
         if let Some((serial, subscriptions)) = session.release() {
             // Unauthenticated clients must not take dormant memory from others.
@@ -151,12 +151,17 @@ impl Sessions {
     /// Hands a quiet session to another shard.
     pub(crate) fn take_out(&mut self, key: SessionKey) -> Session {
         assert!(self.is_quiet(key), "session {key} leaves with work in progress");
-        self.attached.remove(&key).expect("it is quiet")
+        *self.attached.remove(&key).expect("it is quiet")
     }
 
     pub(crate) fn take_in(&mut self, key: SessionKey, session: Session) {
         self.expiry.note(&session.identity);
-        assert!(self.attached.insert(key, session).is_none(), "connection ids are unique on a node");
+        assert!(!self.attached.contains_key(&key), "connection ids are unique on a node");
+        self.attached.insert(key, session);
+    }
+
+    pub(crate) fn has_outgoing(&self) -> bool {
+        !self.outbox.is_empty()
     }
 
     /// The next message for a transport.

@@ -94,6 +94,14 @@ impl Shard {
             self.env.routed_version = routed;
             self.outbox.broadcast(|| Message::Routed { version: routed });
         }
+        let has_queues = !self.outbox.unused_queues.is_empty() || !self.outbox.sealed_queues.is_empty();
+        if has_queues || self.sessions.exclusive.deadline().is_some() {
+            self.request_queue_changes();
+        }
+    }
+
+    #[cold]
+    fn request_queue_changes(&mut self) {
         let unused = self.outbox.unused_queues.drain(..).filter_map(|id| self.view.topic(id));
         let mut changes: Vec<_> = unused.map(|topic| AmqpChange::deletion(topic)).collect();
         while let Some(owner) = self.sessions.exclusive.next_release(&self.env) {

@@ -43,12 +43,16 @@ impl Shard {
                 }
                 self.replicas.propose_publishes(&self.env, &mut self.outbox, &mut self.raft);
             }
-            let mut events = std::mem::take(&mut self.raft.events).into_iter().peekable();
+            let mut buffer = std::mem::take(&mut self.raft.events);
+            let mut events = buffer.drain(..).peekable();
             while let Some(event) = events.next() {
                 if events.peek().is_none_or(|next| !covers(next, &event)) {
                     self.event(event);
                 }
             }
+            drop(events);
+            buffer.append(&mut self.raft.events);
+            self.raft.events = buffer;
         }
         if let Some(peers) = &mut self.peers {
             peers.post(&mut self.outbox, &mut self.raft, &self.view, |group| self.replicas.partition_of(group));

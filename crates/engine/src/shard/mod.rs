@@ -354,9 +354,10 @@ impl Shard {
             self.next_inspection(),
             self.shutdown.deadline(),
         ]
-        .into_iter()
+        .iter()
         .flatten()
         .min()
+        .copied()
     }
 
     /// Whether the connection's next frame may be decoded. Ask before each frame. If not, leave the bytes unread until

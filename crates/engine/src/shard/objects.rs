@@ -56,6 +56,14 @@ impl Shard {
     }
 
     pub(super) fn tick_objects(&mut self) {
+        if self.objects.deadline(&self.env, &self.outbox).is_some_and(|at| at <= self.env.now.mono) {
+            self.run_objects();
+        }
+        self.with_metadata(|metadata, cx| metadata.tick_backups(cx));
+    }
+
+    #[cold]
+    fn run_objects(&mut self) {
         for member in std::mem::take(&mut self.outbox.objects.members) {
             self.notify(METADATA_SHARD, Message::Pack(member));
         }
@@ -65,7 +73,6 @@ impl Shard {
         for (token, owner, result) in self.objects.reads.run(&self.env, &mut self.outbox) {
             self.read_done(token, owner, Fetched::Remote(result));
         }
-        self.with_metadata(|metadata, cx| metadata.tick_backups(cx));
     }
 
     pub(super) fn read_done(&mut self, token: FileToken, owner: FileOwner, result: Fetched) {

@@ -11,7 +11,9 @@ impl Shard {
     /// Routes pending replies, sends what sessions have queued, and detaches sessions whose tunnels have ended.
     pub(super) fn settle(&mut self) {
         loop {
-            self.frontend.flush(&self.env, &mut self.outbox, &mut self.sessions);
+            if self.sessions.has_outgoing() {
+                self.frontend.flush(&self.env, &mut self.outbox, &mut self.sessions);
+            }
             if let Some(message) = self.outbox.local.pop_front() {
                 self.mesh(self.env.shard, message);
             } else if let Some(reply) = self.outbox.replies.pop_front() {
@@ -56,12 +58,17 @@ impl Shard {
                 (ReplyTo::Session(_), outcome) if origin.is_refresh => self.refreshed(origin, outcome.as_ref()),
                 (ReplyTo::Session(key), Some(Ok(Response::DescribeCluster(mut body)))) => {
                     self.sessions.get(key).into_iter().for_each(|session| redact(&mut body, &session.identity));
-                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(body.into())));
+                    self.sessions.complete(
+                        &self.env,
+                        &mut self.outbox,
+                        origin,
+                        Some(Ok(Response::DescribeCluster(body))),
+                    );
                 }
                 (ReplyTo::Session(key), Some(Ok(Response::Backup(mut body)))) => {
                     let status = body.status.as_mut().zip(self.sessions.get(key));
                     status.into_iter().for_each(|(status, session)| redact_backup(status, &session.identity));
-                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(body.into())));
+                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(Response::Backup(body))));
                 }
                 (ReplyTo::Session(_), outcome) => self.metered_response(origin, outcome),
             },

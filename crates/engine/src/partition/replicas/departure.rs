@@ -33,6 +33,9 @@ impl Replicas {
         view: &ClusterView,
     ) -> Vec<PartitionId> {
         let mut discarded = Vec::new();
+        if self.departing.is_empty() {
+            return discarded;
+        }
         for id in std::mem::take(&mut self.departing) {
             let Some(((topic, assignment), old)) =
                 view.topic(id.topic).zip(view.assignment(id)).zip(self.partitions.get(&id))

@@ -8,7 +8,6 @@ use rustc_hash::FxHashMap;
 
 use super::Replicas;
 use super::lag::LagWatch;
-use super::table::Partitions;
 use crate::api::mesh::ShardHealth;
 use crate::api::metrics::TopicMetrics;
 use crate::api::output::{About, EventKind, Level};
@@ -21,12 +20,12 @@ use crate::partition::Partition;
 use crate::partition::memory::budget_impairment;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::Leaders;
-use crate::runtime::{Env, Outbox, Raft};
+use crate::runtime::{Env, Outbox, Raft, Table};
 
 /// Read-only reports about a shard's replicas.
 #[derive(Clone, Copy)]
 pub(crate) struct Health<'a> {
-    pub(super) partitions: &'a Partitions,
+    pub(super) partitions: &'a Table<PartitionId, Partition>,
     pub(super) groups: &'a FxHashMap<GroupId, PartitionId>,
     pub(super) set_aside: &'a SetAside,
 }

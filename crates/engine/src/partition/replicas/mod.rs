@@ -8,7 +8,6 @@ mod lag;
 mod lease;
 mod replacement;
 mod schedule;
-mod table;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +25,6 @@ pub(crate) use self::health::{CatchUp, LeaderWatch};
 pub(crate) use self::lag::LagWatch;
 pub(crate) use self::lease::LeaseWatch;
 use self::schedule::Schedule;
-use self::table::Partitions;
 pub(crate) use self::usage::UsageMeter;
 use super::snapshot_transfer::TransferScheduler;
 use super::{Completion, Partition};
@@ -41,13 +39,13 @@ use crate::log::readers::Inspection;
 use crate::recovery::Leftover;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::undescribed;
-use crate::runtime::{Env, Movable, Outbox, Raft};
+use crate::runtime::{Env, Movable, Outbox, Raft, Table};
 use crate::service::stream::StreamService;
 
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Replicas {
-    pub(crate) partitions: Partitions,
+    pub(crate) partitions: Table<PartitionId, Partition>,
     groups: FxHashMap<GroupId, PartitionId>,
     schedule: Schedule,
     /// Sessions that were detached since the last round.
@@ -170,8 +168,8 @@ impl Replicas {
     }
 
     pub(crate) fn end_detached(&mut self, env: &Env, outbox: &mut Outbox) {
-        let detached = std::mem::take(&mut self.detached);
-        if !detached.is_empty() {
+        if !self.detached.is_empty() {
+            let detached = std::mem::take(&mut self.detached);
             outbox.metrics.partitions_maintained += self.partitions.len() as u64;
             self.partitions.for_each(|partition| partition.sessions_detached(env, outbox, &detached));
             self.wake(Partition::has_runnable_service);
@@ -197,6 +195,9 @@ impl Replicas {
     /// These partitions are visited again when the publishes are applied or flushed, and now only if they are blocked.
     /// Otherwise a lone record would cost several visits.
     pub(crate) fn propose_publishes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        if self.schedule.publishing.is_empty() {
+            return;
+        }
         let mut publishing = Vec::from_iter(std::mem::take(&mut self.schedule.publishing));
         if raft.device.is_pacing() {
             publishing.sort_by_cached_key(|id| self.partitions.get(id)?.stream.pipeline.waiting_since());
@@ -304,15 +305,17 @@ impl Replicas {
 
     /// Ends the round. A partition that still has work stays in the next one.
     pub(crate) fn reschedule(&mut self, env: &Env, raft: &Raft) {
-        for id in std::mem::take(&mut self.schedule.dirty) {
-            let Some(partition) = self.partitions.get(&id) else { continue };
+        let mut dirty = std::mem::take(&mut self.schedule.dirty);
+        dirty.retain(|&id| {
+            let Some(partition) = self.partitions.get(&id) else { return false };
             self.schedule.set_due(id, partition.deadline(env.now.mono));
-            if partition.has_work(raft) {
-                self.schedule.dirty.insert(id);
-            } else if partition.waits_for_journal(raft) {
+            let has_work = partition.has_work(raft);
+            if !has_work && partition.waits_for_journal(raft) {
                 self.schedule.until_written.insert(id);
             }
-        }
+            has_work
+        });
+        self.schedule.dirty = dirty;
         // What has used up a paced round's credit may not have started a write.
         if raft.device.is_pacing() && raft.writing == [None; 2] {
             self.journal_written();
