@@ -126,3 +126,18 @@ def test_collections_are_restored_from_a_backup(tmp_path):
         until(lambda: "cache" not in cluster.topics())
         cluster.cli("backup", "restore", "--topic", "cache")
         assert contents(wait_served(cluster, Cache(cluster.address))) == before
+
+
+@pytest.mark.parametrize(("add", "scan"), [("HSET", "HSCAN"), ("ZADD", "ZSCAN"), ("SADD", "SSCAN")])
+@pytest.mark.parametrize(("length", "pages"), [(64, 1), (65, 4)])
+def test_a_small_collection_with_long_elements_is_scanned_in_pages(resp, add, scan, length, pages):
+    members = [b"%0*d" % (length, number) for number in range(72)]
+    key = f"{scan}:{length}"
+    resp.pipeline((add, key, *{"HSET": (one, 1), "ZADD": (1, one), "SADD": (one,)}[add]) for one in members)
+    cursor = b"0"
+    found = []
+    for left in reversed(range(pages)):
+        cursor, page = resp.call(scan, key, cursor, "COUNT", 20)
+        found += page[:: 1 if add == "SADD" else 2]
+        assert (cursor == b"0") == (left == 0)
+    assert sorted(found) == members

@@ -3,6 +3,7 @@
 use lockgate_wire::elements::{Unpack, decode_score};
 use lockgate_wire::proto::{CacheResult, CacheStatus, ValueType};
 
+use super::page::Page;
 use crate::reply::{Failure, Replies};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +37,7 @@ pub(crate) enum Form {
     Position,
     Positions,
     /// A cursor and entries.
-    Page,
+    Page(Page),
     /// This and the next two are sums.
     Integer,
     Decimal,
@@ -112,18 +113,7 @@ impl Form {
                 replies.array(length());
                 parts.for_each(|rank| replies.line(b':', rank));
             }
-            Self::Page => {
-                replies.array(2);
-                replies.bulk(number.to_string());
-                replies.array(length());
-                for (at, part) in parts.enumerate() {
-                    if has_scores && at % 2 == 1 {
-                        replies.double_as_bulk(decode_score(part))
-                    } else {
-                        replies.bulk(part)
-                    }
-                }
-            }
+            Self::Page(page) => page.write(result, replies),
             Self::Integer => replies.line(b':', &result.value),
             Self::Decimal => replies.bulk(&result.value),
             Self::Score if result.status() == CacheStatus::ConditionFailed => replies.null(),

@@ -4,6 +4,7 @@ mod algebra;
 mod form;
 pub(crate) mod hash;
 pub(crate) mod list;
+mod page;
 pub(crate) mod set;
 pub(crate) mod sorted_set;
 
@@ -75,7 +76,7 @@ fn scan(call: &mut Call<'_>, value_type: ValueType) -> Translated {
     }
     let op =
         ElementOp { offset, limit: Some(limit), with_values: true, ..ElementOp::new(ElementAction::Scan, value_type) };
-    with(call, op, pack([pattern]), Form::Page)
+    with(call, op, pack([pattern]), Form::Page(page::Page { cursor: offset, count: limit as usize }))
 }
 
 /// The keys of LMPOP or ZMPOP, and how to pop from them. `ends` name the start and the end.
