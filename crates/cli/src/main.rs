@@ -4,6 +4,7 @@
 //! beside them. Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 outcome unknown.
 
 mod access;
+mod allocator;
 mod amqp;
 mod args;
 mod backup;
@@ -51,11 +52,6 @@ use crate::args::Global;
 use crate::command_line::{Cli, Command};
 use crate::failure::Failure;
 use crate::flags::Flags;
-
-/// With thousands of partitions a shard mostly waits for memory. This one keeps what is used together close, in huge pages
-/// (docs/internals/architecture.md).
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     lockgate_server::version::set(version::full());

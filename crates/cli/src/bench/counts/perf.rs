@@ -10,7 +10,8 @@ pub(super) const SYSTEM_CALLS: &str = "raw_syscalls:sys_enter";
 /// Every call of one of [`FUNCTIONS`].
 pub(super) const ALLOCATIONS: &str = "lockgate_bench:*";
 /// The allocator's functions by which memory is had.
-const FUNCTIONS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
+const FUNCTIONS: [&str; 6] =
+    ["mi_malloc", "mi_zalloc", "mi_realloc", "mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
 
 /// The kernel's probes at the functions that allocate; gone when dropped.
 pub(super) struct Probes(());
