@@ -35,6 +35,7 @@ mod status;
 #[path = "../../cli/tests/support/timeouts.rs"]
 mod timeouts;
 pub mod tls;
+mod trimmer;
 pub mod version;
 
 pub use admin::metrics;

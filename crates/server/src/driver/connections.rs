@@ -173,7 +173,7 @@ impl<S: Socket> Connections<S> {
     /// Takes the unreported byte counts. The caller must report them.
     pub(super) fn take_written(&mut self) -> Vec<(ConnectionId, usize)> {
         self.is_report_urgent = false;
-        std::mem::take(&mut self.written)
+        self.written.split_off(0)
     }
 
     /// True when there is work that no event will announce.

@@ -12,7 +12,6 @@ mod shards;
 mod supervise;
 #[cfg(test)]
 mod tests;
-mod trimmer;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

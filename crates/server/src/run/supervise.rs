@@ -13,7 +13,7 @@ use lockgate_storage::journal::BLOCK_BYTES;
 use lockgate_wire::ShardId;
 
 use super::pending::{PendingMessages, RETRY};
-use super::{Failure, ServerError, disk_space, panic_text, trimmer};
+use super::{Failure, ServerError, disk_space, panic_text};
 use crate::accept::Acceptor;
 use crate::admin::access::Access;
 use crate::admin::{Admin, AdminSettings, OnSignal, SIGTERM};
@@ -156,7 +156,7 @@ impl Node {
     }
 
     pub(super) fn start_trimmer(&mut self) -> Result<(), ServerError> {
-        self.trimmer = Some(trimmer::start(self.status.clone()).map_err(ServerError::Thread)?);
+        self.trimmer = Some(crate::trimmer::start(self.status.clone()).map_err(ServerError::Thread)?);
         Ok(())
     }
 

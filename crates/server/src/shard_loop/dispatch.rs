@@ -25,6 +25,13 @@ impl<D: Driver> ShardLoop<D> {
     }
 
     pub(super) fn dispatch_outputs_once(&mut self, now: MonoTime) {
+        if !self.out.is_empty() {
+            self.execute_outputs(now);
+        }
+        self.mesh.flush();
+    }
+
+    fn execute_outputs(&mut self, now: MonoTime) {
         let mut outputs = std::mem::take(&mut self.out);
         for output in outputs.drain(..) {
             match output {
@@ -106,7 +113,6 @@ impl<D: Driver> ShardLoop<D> {
         }
         // Reuse the allocation.
         self.out = outputs;
-        self.mesh.flush();
     }
 
     fn submit_object_request(&mut self, token: ObjectToken, request: Request) {

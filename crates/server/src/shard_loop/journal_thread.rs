@@ -186,8 +186,10 @@ impl JournalFiles {
         let written = if mode == WriteMode::Buffered {
             let used: usize = pieces.iter().map(Bytes::len).sum();
             let padding = Bytes::from_static(&[0; ALIGNMENT]).slice(..len - used);
-            let padded: Vec<Bytes> = pieces.iter().cloned().chain([padding]).collect();
-            write_all_at(file, offset, &padded)
+            match padding.is_empty() {
+                true => write_all_at(file, offset, pieces),
+                false => write_all_at(file, offset, &[pieces, &[padding]].concat()),
+            }
         } else {
             file.write_all_at(self.buffer.fill(pieces, len), offset)
         };

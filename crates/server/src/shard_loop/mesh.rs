@@ -72,6 +72,9 @@ impl Mesh {
 
     /// Delivers what the inboxes have space for, and wakes their shards.
     pub(super) fn flush(&mut self) {
+        if self.pending.is_empty() {
+            return;
+        }
         let mut pending = std::mem::take(&mut self.pending);
         pending.retain(|&at| {
             self.close_batch(at);

@@ -254,11 +254,12 @@ impl<D: Driver> ShardLoop<D> {
             self.poll_briefly().map_err(ShardError::Poll)?;
             // Arm before checking the inbox, so that any later message interrupts the wait.
             self.wake.arm();
-            let timeout = self.timeout();
+            let deadline = self.shard.next_deadline();
+            let timeout = self.timeout(deadline);
             self.driver.wait(timeout).map_err(ShardError::Poll)?;
             // Messages that arrive during the round are seen before the next wait, so senders can skip the system call.
             self.wake.disarm();
-            self.round();
+            self.round(deadline);
         }
         self.finish()
     }
@@ -287,7 +288,8 @@ impl<D: Driver> ShardLoop<D> {
         Ok(())
     }
 
-    fn round(&mut self) {
+    /// `deadline` is the engine's from before the wait.
+    fn round(&mut self, deadline: Option<MonoTime>) {
         let now = self.clock.now();
         let began = now.mono;
         self.metrics.rounds += 1;
@@ -315,7 +317,7 @@ impl<D: Driver> ShardLoop<D> {
         self.unpublished |= handler.events > 0;
         self.has_worked |= handler.events > 0;
         let now = if self.has_peers { self.clock.now() } else { now };
-        if self.shard.next_deadline().is_some_and(|deadline| deadline <= now.mono) {
+        if deadline.is_some_and(|deadline| deadline <= now.mono) {
             self.handle(now, Input::Tick);
         }
         // Each step is dispatched at once, to overlap with the next: other shards work while this one prepares its
@@ -355,6 +357,7 @@ impl<D: Driver> ShardLoop<D> {
         }
         if let Some(percent) = long.filter(|_| self.running_token.is_some()) {
             self.shard.report_load(now, percent);
+            crate::trimmer::follow();
         }
     }
 
@@ -383,7 +386,7 @@ impl<D: Driver> ShardLoop<D> {
     }
 
     /// The time until the next deadline of the engine, the driver, a translator, a retry or metrics publication.
-    fn timeout(&self) -> Option<Duration> {
+    fn timeout(&self, engine: Option<MonoTime>) -> Option<Duration> {
         if self.helpers.buffered.finished.is_some()
             || !self.inbox.is_empty()
             || self.translators.has_work()
@@ -394,13 +397,8 @@ impl<D: Driver> ShardLoop<D> {
         }
         let now = self.clock.mono();
         let publish_at = self.unpublished.then_some(self.publish_at);
-        let deadlines = [
-            self.shard.next_deadline(),
-            self.driver.next_deadline(),
-            self.translators.deadline(),
-            self.http.deadline(),
-            publish_at,
-        ];
+        let deadlines =
+            [engine, self.driver.next_deadline(), self.translators.deadline(), self.http.deadline(), publish_at];
         let next = deadlines.into_iter().flatten().min().map(|deadline| until(now, deadline));
         let waiting = self.mesh.waiting() > 0 || self.helpers.is_starved || self.running_token.is_none();
         next.into_iter().chain(waiting.then_some(RETRY)).min()

@@ -28,6 +28,15 @@ struct Shared<T> {
 }
 
 impl<T> Shared<T> {
+    /// Waits for a job, or for the end.
+    fn wait(&self, timeout: Duration) -> MutexGuard<'_, Queue<T>> {
+        let waited = self.changed.wait_timeout_while(self.lock(), timeout, |queue| {
+            queue.is_asleep = queue.jobs.is_empty() && !queue.is_closed;
+            queue.is_asleep
+        });
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -51,11 +60,12 @@ impl<T> Iterator for Jobs<T> {
 
     fn next(&mut self) -> Option<T> {
         let shared = self.shared.take()?;
-        let waited = shared.changed.wait_timeout_while(shared.lock(), self.idle_exit, |queue| {
-            queue.is_asleep = queue.jobs.is_empty() && !queue.is_closed;
-            queue.is_asleep
-        });
-        let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut queue = shared.wait(self.idle_exit.min(IDLE_EXIT));
+        if queue.is_asleep && self.idle_exit > IDLE_EXIT {
+            drop(queue);
+            crate::trimmer::follow();
+            queue = shared.wait(self.idle_exit - IDLE_EXIT);
+        }
         let job = queue.jobs.pop_front();
         queue.has_thread = job.is_some();
         drop(queue);
