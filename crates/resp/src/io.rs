@@ -36,6 +36,9 @@ const FULL_DISK_RETRY_MS: u64 = 2_000;
 /// A shorter Pub/Sub payload is copied for each subscriber.
 const SHARED_PAYLOAD_BYTES: usize = 16 << 10;
 
+/// A connection keeps its buffers for commands and replies of up to this size, and frees larger ones.
+pub(crate) const REUSED_BYTES: usize = 512;
+
 /// What the client has sent next.
 pub(crate) enum Input {
     Command(Vec<Bytes>),
@@ -162,6 +165,11 @@ impl Io {
         self.shares.add(payload, self.unsent_bytes);
         self.pieces.extend([std::mem::take(&mut self.replies.bytes).freeze(), payload.clone()]);
         self.replies.bytes.extend_from_slice(b"\r\n");
+    }
+
+    /// Whether it subscribes to channels or tracks keys.
+    pub(crate) fn gets_messages(&self) -> bool {
+        self.subscriber.is_some() || self.tracker.is_on()
     }
 
     pub(crate) fn may_reply(&self) -> bool {

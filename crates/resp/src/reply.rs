@@ -1,12 +1,14 @@
-//! Replies, in RESP 2 or 3.
+//! Replies, in RESP 2 or 3, or as typed values for a script.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+use lockgate_wire::cache::parse_integer;
 use lockgate_wire::elements::MAX_RESULT_BYTES;
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{CacheFault, CacheOp, CacheResult, CacheStatus, ValueType};
 use lockgate_wire::{Error, ErrorKind, Reason};
 
 use crate::collections::Form;
+use crate::io::REUSED_BYTES;
 use crate::streams;
 
 /// The text of an error reply, starting with its code.
@@ -83,15 +85,71 @@ pub(crate) enum Shape {
     },
 }
 
+/// A value of a script's reply. Texts are stored separately, and an array's elements follow it.
+#[derive(Clone, Copy)]
+pub(crate) enum Part {
+    Null,
+    /// Unaligned, which makes every part smaller.
+    Integer([u8; 8]),
+    /// This and the rest have a length.
+    String(u32),
+    Status(u32),
+    Error(u32),
+    Array(u32),
+}
+
 /// Replies that have not been handed to the socket yet.
 #[derive(Default)]
 pub(crate) struct Replies {
     pub(crate) bytes: BytesMut,
     pub(crate) is_resp3: bool,
+    /// Set for a script. `bytes` then has only the texts.
+    parts: Option<Vec<Part>>,
 }
 
 impl Replies {
+    pub(crate) fn new(is_resp3: bool) -> Self {
+        Self { is_resp3, ..Self::default() }
+    }
+
+    /// For the reply of one `redis.call`, which has the types of RESP 2.
+    pub(crate) fn typed() -> Self {
+        Self { parts: Some(Vec::new()), ..Self::default() }
+    }
+
+    /// The values of a typed reply, and their texts.
+    pub(crate) fn parts(&self) -> (&[Part], &[u8]) {
+        (self.parts.as_deref().unwrap_or_default(), &self.bytes)
+    }
+
+    /// Empties a typed reply.
+    pub(crate) fn clear(&mut self) {
+        match &mut self.parts {
+            Some(parts) if parts.len().max(self.bytes.len()) <= REUSED_BYTES => {
+                parts.clear();
+                self.bytes.clear();
+            }
+            _ => *self = Self::typed(),
+        }
+    }
+
+    /// Takes the bytes, if there are any. A small buffer is used again once they have been dropped.
+    pub(crate) fn take(&mut self) -> Option<Bytes> {
+        if self.bytes.is_empty() {
+            return None;
+        }
+        let is_small = self.bytes.capacity() <= REUSED_BYTES;
+        Some(if is_small { self.bytes.split() } else { std::mem::take(&mut self.bytes) }.freeze())
+    }
+
     fn header(&mut self, kind: char, number: i64) {
+        if let Some(parts) = &mut self.parts {
+            return parts.push(match (kind, u32::try_from(number)) {
+                (':', _) => Part::Integer(number.to_ne_bytes()),
+                (_, Ok(length)) => Part::Array(length),
+                (_, Err(_)) => Part::Null,
+            });
+        }
         // Formatting would take most of the time of a short reply.
         let (mut line, mut start, mut rest) = (*b"0000000000000000000000\r\n", 22, number.unsigned_abs());
         while rest > 0 || start == 22 {
@@ -107,6 +165,14 @@ impl Replies {
     }
 
     pub(crate) fn line(&mut self, kind: u8, text: &[u8]) {
+        if let Some(parts) = &mut self.parts {
+            match kind {
+                b':' => return self.integer(parse_integer(text).unwrap_or(0)),
+                b'-' => parts.push(Part::Error(text.len() as u32)),
+                _ => parts.push(Part::Status(text.len() as u32)),
+            }
+            return self.bytes.put_slice(text);
+        }
         self.bytes.put_u8(kind);
         self.bytes.put_slice(text);
         self.bytes.put_slice(b"\r\n");
@@ -127,6 +193,10 @@ impl Replies {
 
     pub(crate) fn bulk(&mut self, value: impl AsRef<[u8]>) {
         let value = value.as_ref();
+        if let Some(parts) = &mut self.parts {
+            parts.push(Part::String(value.len() as u32));
+            return self.bytes.put_slice(value);
+        }
         self.bytes.reserve(value.len() + 16);
         self.header('$', value.len() as i64);
         self.bytes.put_slice(value);
@@ -159,11 +229,11 @@ impl Replies {
     }
 
     pub(crate) fn null(&mut self) {
-        self.bytes.put_slice(if self.is_resp3 { b"_\r\n" } else { b"$-1\r\n" });
+        if self.is_resp3 { self.line(b'_', &[]) } else { self.header('$', -1) }
     }
 
     pub(crate) fn null_array(&mut self) {
-        self.bytes.put_slice(if self.is_resp3 { b"_\r\n" } else { b"*-1\r\n" });
+        if self.is_resp3 { self.null() } else { self.header('*', -1) }
     }
 
     /// An array of strings, which is also the form of a command.

@@ -88,13 +88,15 @@ const FORBIDDEN: &[(&str, &str)] = &[
 
 /// The only sources with `unsafe` in them. To add one here is a decision: what is in it must be provable without a look at others.
 const UNSAFE: &[&str] = &[
+    "crates/cli/src/allocator.rs",
+    "crates/resp/src/interpreter/stack.rs",
     "crates/server/src/cpus/memory.rs",
     "crates/server/src/cpus/policy.rs",
     "crates/server/src/disk/cold_read.rs",
     "crates/server/src/disk/write_back.rs",
     "crates/server/src/driver/uring/ring.rs",
-    "crates/server/src/run/trimmer.rs",
     "crates/server/src/shard_loop/moving_connection.rs",
+    "crates/server/src/trimmer.rs",
 ];
 
 /// Longest source file.

@@ -1,19 +1,13 @@
-//! Redis's conversions between Lua values and RESP.
+//! Redis's conversions of Lua values to text and to replies.
 
-use std::fmt::Write as _;
-
-use bytes::{Bytes, BytesMut};
-use lockgate_wire::cache::parse_integer;
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, Table, Value};
 
 use super::execution::{Stop, check_reply_size};
 use super::meter::Meter;
-use crate::reply::{Failure, Replies, format_double};
+use crate::reply::{Failure, Replies};
 
 /// The deepest nesting of a reply or a JSON document.
 pub(super) const MAX_DEPTH: usize = 100;
-/// Larger arguments and replies get their own buffers.
-const SHARED_BYTES: usize = 512;
 
 /// All numbers are doubles in Lua 5.1, but whole ones are passed as integers.
 pub(super) fn as_number(value: &Value) -> Option<f64> {
@@ -55,83 +49,6 @@ pub(super) fn within_limit<T>(
     let created = create();
     lua.set_memory_limit(limit)?;
     created
-}
-
-pub(super) fn list(lua: &Lua, meter: &Meter, strings: &[Bytes]) -> mlua::Result<Table> {
-    within_limit(lua, meter, strings.iter().map(|string| 1 + string.len()).sum(), || {
-        let table = lua.create_table_with_capacity(strings.len(), 0)?;
-        for (at, string) in (1_usize..).zip(strings) {
-            meter.count()?;
-            table.raw_set(at, lua.create_string(string)?)?;
-        }
-        Ok(table)
-    })
-}
-
-/// The arguments of `redis.call`.
-#[derive(Default)]
-pub(super) struct Words(Vec<Bytes>);
-
-impl Words {
-    /// Replaces them. Those of a short call share an allocation.
-    pub(super) fn fill(&mut self, meter: &Meter, arguments: MultiValue) -> Result<&[Bytes], Stop> {
-        /// Above the length of a formatted number.
-        const NUMBER_BYTES: usize = 26;
-        meter.charge(arguments.len())?;
-        let length = |argument: &Value| argument.as_string().map_or(NUMBER_BYTES, |text| text.as_bytes().len());
-        let bytes = arguments.iter().map(length).sum();
-        meter.check_size(bytes)?;
-        self.0.clear();
-        // An operation keeps its words, and is charged only for them.
-        let mut buffer = BytesMut::with_capacity(if bytes <= SHARED_BYTES { bytes } else { 0 });
-        for argument in arguments {
-            match (&argument, as_number(&argument)) {
-                (Value::String(text), _) => buffer.extend_from_slice(&text.as_bytes()),
-                (Value::Integer(integer), Some(number)) if number.abs() < 1e17 => {
-                    write!(buffer, "{integer}").expect("the buffer grows")
-                }
-                (_, Some(number)) => buffer.extend_from_slice(format_double(number).as_bytes()),
-                _ => return Err(Stop::Fail("Lua redis lib command arguments must be strings or integers".into())),
-            }
-            self.0.push(if bytes <= SHARED_BYTES { buffer.split() } else { std::mem::take(&mut buffer) }.freeze());
-        }
-        Ok(&self.0)
-    }
-}
-
-/// Converts the reply of `redis.call`, and empties its buffer for the next one.
-pub(super) fn take_reply(lua: &Lua, meter: &Meter, reply: &mut Replies) -> mlua::Result<Value> {
-    let value = within_limit(lua, meter, reply.bytes.len(), || to_lua(lua, meter, &mut &reply.bytes[..]));
-    if reply.bytes.len() > SHARED_BYTES {
-        *reply = Replies::default()
-    } else {
-        reply.bytes.clear()
-    }
-    value
-}
-
-/// Takes one value from a reply that this crate has written in RESP 2.
-fn to_lua(lua: &Lua, meter: &Meter, reply: &mut &[u8]) -> mlua::Result<Value> {
-    meter.count()?;
-    let end = reply.iter().position(|byte| *byte == b'\r').expect("a reply starts with a line");
-    let (kind, line) = (reply[0], &reply[1..end]);
-    *reply = &reply[end + 2..];
-    Ok(match (kind, parse_integer(line).unwrap_or(0)) {
-        (b'+', _) => Value::Table(lua.create_table_from([("ok", lua.create_string(line)?)])?),
-        (b'-', _) => Value::Table(lua.create_table_from([("err", lua.create_string(line)?)])?),
-        (b':', number) => Value::Number(number as f64),
-        (_, ..0) => Value::Boolean(false),
-        (b'$', length) => {
-            let (text, rest) = reply.split_at(length as usize);
-            *reply = &rest[2..];
-            Value::String(lua.create_string(text)?)
-        }
-        (_, length) => {
-            let table = lua.create_table_with_capacity(length as usize, 0)?;
-            (1..=length).try_for_each(|at| table.raw_set(at, to_lua(lua, meter, reply)?))?;
-            Value::Table(table)
-        }
-    })
 }
 
 pub(super) fn to_reply(meter: &Meter, value: &Value, replies: &mut Replies, depth: usize) -> Result<(), Stop> {

@@ -43,27 +43,39 @@ pub(super) fn check_reply_size(bytes: usize, max_bytes: usize) -> Result<(), Err
     Err(Error::new(ErrorKind::RequestTooLarge, message))
 }
 
+/// The operations and results of one command after another.
+#[derive(Default)]
+pub(super) struct Buffers {
+    ops: Vec<CacheOp>,
+    results: Vec<CacheResult>,
+}
+
 pub(crate) struct Execution<'a> {
     pub(super) keys: &'a mut dyn Keyspace,
     /// Refines the keyspace's milliseconds for `TIME`.
     pub(super) time_us: &'a dyn Fn(i64) -> i64,
     pub(crate) database: u32,
+    pub(super) buffers: Buffers,
 }
 
 impl Execution<'_> {
     pub(super) fn run(&mut self, command: &Command, words: &[Bytes], replies: &mut Replies) -> Result<(), Stop> {
-        let mut ops = Vec::new();
-        if let Some(shape) = command.translate(words, self.database, self.keys.wall_ms(), &mut ops) {
-            let (shape, mut results, mut bytes) = (shape?, Vec::new(), 0);
-            let kept = if matches!(shape, Shape::Stream(_)) { ops.clone() } else { Vec::new() };
-            for op in ops {
+        let Buffers { ops, results } = &mut self.buffers;
+        ops.clear();
+        results.clear();
+        if let Some(shape) = command.translate(words, self.database, self.keys.wall_ms(), ops) {
+            let shape = shape?;
+            let mut bytes = 0;
+            let kept = ops.first().filter(|_| matches!(shape, Shape::Stream(_))).cloned();
+            for op in ops.drain(..) {
                 let result = self.keys.execute(op)?;
                 bytes += result.value.len();
                 // A script may read more than it can return.
-                check_reply_size(bytes, self.memory_bytes().max(MAX_TRANSACTION_BYTES))?;
+                check_reply_size(bytes, self.keys.budget().memory_bytes.max(MAX_TRANSACTION_BYTES))?;
                 results.push(result);
             }
-            replies.results(shape, &kept, &results);
+            replies.results(shape, kept.as_slice(), results);
+            results.clear();
             return Ok(());
         }
         use Handler::{Atomic, Session};

@@ -1,5 +1,6 @@
 //! Runs the blocks of transactions on a partition's leader: Redis commands, and Lua scripts that call them.
 
+mod calls;
 mod convert;
 mod events;
 mod execution;
@@ -10,6 +11,7 @@ mod meter;
 mod msgpack;
 mod pattern;
 mod sandbox;
+mod stack;
 mod strings;
 mod structs;
 #[cfg(test)]
@@ -25,7 +27,7 @@ use lockgate_wire::proto::CacheTransaction;
 use lockgate_wire::transaction::{self, Keyspace};
 use lockgate_wire::{Error, ErrorKind};
 
-use self::execution::check_reply_size;
+use self::execution::{Buffers, check_reply_size};
 pub(crate) use self::execution::{Execution, Stop};
 use self::meter::Meter;
 pub(crate) use self::sandbox::COMPILE_ERROR;
@@ -80,8 +82,8 @@ impl Interpreter {
     ) -> Result<Vec<Bytes>, Error> {
         let microclock = self.microclock.clone();
         let time_us = &|wall_ms| microclock.read(Some((request.topic_id, request.partition)), wall_ms);
-        let mut execution = Execution { keys, time_us, database: request.database };
-        let (mut replies, mut lengths) = (Replies { is_resp3: request.resp3, ..Replies::default() }, Vec::new());
+        let mut execution = Execution { keys, time_us, database: request.database, buffers: Buffers::default() };
+        let (mut replies, mut lengths) = (Replies::new(request.resp3), Vec::new());
         for words in commands_of(block.clone()) {
             let words =
                 words.map_err(|why| Error::new(ErrorKind::InvalidRequest, format!("malformed block: {why}")))?;
@@ -119,7 +121,7 @@ impl Interpreter {
                     return Err(Failure("NOSCRIPT No matching script. Please use EVAL.".into()).into());
                 }
                 // A script's SELECT ends with it.
-                let mut execution = Execution { keys: &mut *execution.keys, ..*execution };
+                let mut execution = Execution { keys: &mut *execution.keys, buffers: Buffers::default(), ..*execution };
                 self.with_sandbox(request.topic_id, |sandbox| {
                     let script = match digest {
                         Some(digest) => sandbox.find(digest, request)?,

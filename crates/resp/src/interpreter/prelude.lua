@@ -75,7 +75,7 @@ end
 for name, bounded in pairs(host.string) do
   string[name] = bounded
 end
-string.dump, string.gfind = nil, nil
+string.dump = nil
 getmetatable("").__metatable = false
 
 function string.gmatch(text, pattern)
@@ -88,32 +88,18 @@ function string.gmatch(text, pattern)
     return advance(host.match_next(text, pattern, position))
   end
 end
+string.gfind = string.gmatch
 
 math.random, math.randomseed = host.random, host.randomseed
-
--- Runs a command for the current script.
-local command
 
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_REPLICA = 2, REPL_SLAVE = 2, REPL_ALL = 3,
   REDIS_VERSION = "7.2.0", REDIS_VERSION_NUM = 0x070200,
-  sha1hex = host.sha1hex,
+  call = host.call, pcall = host.pcall, sha1hex = host.sha1hex,
   log = function() end,
   replicate_commands = function() return true end,
 }
-
-function redis.call(...)
-  local reply, has_failed = command(...)
-  if has_failed then
-    error(reply)
-  end
-  return reply
-end
-
-function redis.pcall(...)
-  return (command(...))
-end
 
 local WRONG_ARGUMENTS = "ERR wrong number or type of arguments"
 
@@ -186,8 +172,8 @@ setmetatable(globals, {
 local environment = protect(globals)
 globals._G = environment
 
-return environment, function(script, keys, arguments, run_command)
-  globals.KEYS, globals.ARGV, command = keys, arguments, run_command
+return environment, function(script, keys, arguments)
+  globals.KEYS, globals.ARGV = keys, arguments
   local succeeded, result = xpcall(script, host.locate)
   if succeeded then
     return true, result

@@ -11,18 +11,15 @@ use lockgate_wire::proto::CacheTransaction;
 use lockgate_wire::{Error, ErrorKind, Reason};
 use mlua::chunk::ChunkMode;
 use mlua::debug::HookTriggers;
-use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
+use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
-use super::convert::Words;
+use super::calls::Calls;
 use super::execution::{Execution, Stop};
 use super::header::Script;
 use super::meter::{Meter, cause, message, out_of_memory};
-use super::{convert, json, library, msgpack, strings, structs};
-use crate::commands::{self, Handler, quoted};
-use crate::composite::{Composite, KeySpec};
+use super::{convert, json, library, msgpack, stack, strings, structs};
 use crate::reply::{Failure, Replies};
 use crate::scripts::{Digest, MAX_SOURCE_BYTES, Scripts, digest};
-use crate::streams::reads;
 
 /// How the error for an invalid script starts.
 pub(crate) const COMPILE_ERROR: &str = "Error compiling script";
@@ -59,6 +56,7 @@ impl Sandbox {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let (host, error_line) = (lua.create_table()?, Rc::new(Cell::new(None)));
         library::install(&lua, &host, meter)?;
+        stack::install(&lua, &host)?;
         strings::install(&lua, &host, meter)?;
         json::install(&lua, &host, meter)?;
         msgpack::install(&lua, &host, meter)?;
@@ -166,22 +164,9 @@ impl Sandbox {
         let is_read_only = is_read_only || writes == Some(false);
         let (lua, meter) = (&self.lua, &*self.meter);
         lua.set_memory_limit(meter.memory_bytes())?;
-        let (keys, arguments) = (convert::list(lua, meter, keys)?, convert::list(lua, meter, arguments)?);
         library::stir(lua, execution.keys.wall_ms());
-        let mut words = Words::default();
-        let mut reply = Replies::default();
-        let (has_succeeded, result): (bool, Value) = lua.scope(|scope| {
-            let command = scope.create_function_mut(|lua, arguments: MultiValue| {
-                match words.fill(meter, arguments).and_then(|words| call(execution, is_read_only, words, &mut reply)) {
-                    Ok(()) => {}
-                    Err(Stop::Fail(failure)) => reply.error(&failure),
-                    Err(Stop::Abort(error)) => return Err(meter.abort(error)),
-                }
-                let has_failed = reply.bytes.starts_with(b"-");
-                Ok((convert::take_reply(lua, meter, &mut reply)?, has_failed))
-            })?;
-            self.run.call((function, keys, arguments, command))
-        })?;
+        let calls = Calls::new(meter, execution, is_read_only);
+        let (has_succeeded, result): (bool, Value) = stack::run(lua, &self.run, &function, [keys, arguments], calls)?;
         if has_succeeded {
             return convert::to_reply(meter, &result, replies, 0);
         }
@@ -192,25 +177,6 @@ impl Sandbox {
         let (text, line) = (text.unwrap_or_else(|| "ERR unknown error".into()), self.error_line.take().unwrap_or(1));
         Err(Failure(format!("{text} script: {}, on {CHUNK_NAME}:{line}.", digest(&source))).into())
     }
-}
-
-/// `redis.call`.
-fn call(execution: &mut Execution<'_>, is_read_only: bool, words: &[Bytes], reply: &mut Replies) -> Result<(), Stop> {
-    let name =
-        words.first().ok_or_else(|| Failure::from("Please specify at least one argument for this redis lib call"))?;
-    let command = commands::find(words).map_err(|_| match commands::named(name).is_some() {
-        true => Failure::from("Wrong number of args calling Redis command from script"),
-        false => format!("Unknown Redis command called from script: '{}'; see COMMAND LIST", quoted(name)).into(),
-    })?;
-    if matches!(command.handler, Handler::Composite(Composite { keys: KeySpec::Streams, .. })) && reads::blocks(words) {
-        return Err(Stop::Fail(
-            format!("{} command is not allowed with BLOCK option from scripts", quoted(name)).into(),
-        ));
-    }
-    if is_read_only && matches!(command.flag, "write" | "pubsub") {
-        return Err(Stop::Fail("Write commands are not allowed from read-only scripts.".into()));
-    }
-    execution.run(command, words, reply)
 }
 
 /// What a script sees of an error. Exceeding a bound is raised again.

@@ -88,6 +88,45 @@ fn values_are_converted_as_in_redis() {
 }
 
 #[test]
+fn scripts_keep_the_dialect_of_redis() {
+    for (script, reply) in [
+        ("local function count(...) return arg.n end return count(1, 2)", ":2"),
+        (r"return '\.\x41'", "$4 .x41"),
+        ("local t = {} for i = 1, 7990 do t[i] = i end return #redis.call('mget', unpack(t))", ":7990"),
+        ("return #{1, nil, 3}", ":3"),
+        ("return ('ab'):gfind('b')()", "$1 b"),
+        ("return cjson.encode({id = 1, name = 2, queue = 3, args = 4})", r#"$36 {"id":1,"args":4,"name":2,"queue":3}"#),
+    ] {
+        assert_eq!(eval(&mut untimed(), script).unwrap(), reply);
+    }
+}
+
+#[test]
+fn every_byte_of_a_string_changes_its_hash() {
+    // With equal hashes, the order of a table's keys would be the same for every `first`.
+    let script = "
+        local function order(length, at, first)
+          local keys, all = {}, ''
+          for n = 1, 12 do keys[('x'):rep(at) .. string.char(first + n) .. ('x'):rep(length - at)] = n end
+          for _, n in pairs(keys) do all = all .. n .. ' ' end
+          return all
+        end
+        for _, length in ipairs({200, 20000}) do
+          for at = 100, 116 do
+            if order(length, at, 0) == order(length, at, 77) then return {length, at} end
+          end
+        end
+        return 0";
+    assert_eq!(eval(&mut untimed(), script).unwrap(), ":0");
+}
+
+#[test]
+fn a_failed_tail_call_names_its_line() {
+    let error = eval(&mut untimed(), "\n\nreturn redis.call('get', {})").unwrap();
+    assert!(error.starts_with("-ERR Lua redis lib command arguments") && error.ends_with(":3."), "{error}");
+}
+
+#[test]
 fn a_header_can_forbid_writes() {
     let run = |script: &str| eval(&mut untimed(), script).unwrap();
     assert_eq!(run("#!lua flags=allow-oom\nreturn redis.call('set', 'a', 1)"), "+OK");

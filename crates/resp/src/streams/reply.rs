@@ -119,7 +119,8 @@ fn count(out: &mut Replies, name: &str, count: u64) {
 }
 
 fn id(out: &mut Replies, id: Option<StreamId>) {
-    out.bulk(id.unwrap_or_default().to_string());
+    let StreamId { ms, sequence } = id.unwrap_or_default();
+    out.bulk([itoa::Buffer::new().format(ms), "-", itoa::Buffer::new().format(sequence)].concat());
 }
 
 pub(super) fn entry(out: &mut Replies, entry: &StreamEntry) {
