@@ -11,7 +11,7 @@ use lockgate_wire::cache::Strings;
 use lockgate_wire::typed::{Outcome, Push, Request};
 use lockgate_wire::{MonoTime, Now, OutFrame, PartitionId};
 
-use crate::io::{Io, Shared};
+use crate::io::{Io, REUSED_BYTES, Shared};
 use crate::pubsub::subscriber;
 use crate::session::Session;
 use crate::{Directory, Environment, ErrorStats, Fanout, Microclock, direct_reads, tracking};
@@ -179,7 +179,8 @@ impl Connection {
         if self.end.is_some() {
             return;
         }
-        if self.timeout().is_some_and(|at| at <= now.mono) {
+        let timeout = self.timeout();
+        if timeout.is_some_and(|at| at <= now.mono) {
             self.end = Some(End::Failed(self.io.with(|io| match io.is_jammed() {
                 true => {
                     format!("its pipeline exceeds {} bytes in both directions; send shorter ones", io.max_backlog())
@@ -188,7 +189,7 @@ impl Connection {
             })));
             return;
         }
-        if self.timeout().is_none() {
+        if timeout.is_none() {
             self.active_at = now.mono;
         }
         self.io.with(|io| {
@@ -204,7 +205,25 @@ impl Connection {
         }
         self.io.with(|io| io.tally.report(now.mono, io.is_blocked));
         self.io.with(|io| io.shares.others_bytes() > 0 && io.clock.has_reached(now.mono.plus_ms(RECOUNT_MS)));
-        self.end = self.io.with(|io| io.failure.take()).map(End::Failed).or(self.end.take());
+        if let Some(why) = self.io.with(|io| io.failure.take()) {
+            self.end = Some(End::Failed(why));
+        }
+    }
+
+    /// Whether its messages or its memory charge may have changed when its requests were taken.
+    pub fn needs_second_poll(&self) -> bool {
+        !self.large_requests.is_empty() || self.io.with(|io| io.gets_messages())
+    }
+
+    /// Whether it waits for a command, and its unsent replies are too small to be charged.
+    pub fn is_idle(&self) -> bool {
+        self.io.with(|io| {
+            io.is_starved
+                && !io.parser.has_begun()
+                && io.idle_source.is_some()
+                && !io.gets_messages()
+                && io.unsent_bytes <= REUSED_BYTES
+        })
     }
 
     /// Its unread replies, and its commands from their first byte to their responses.
@@ -241,9 +260,12 @@ impl Connection {
     /// The next bytes for the client.
     pub fn next_response(&mut self) -> Option<OutFrame> {
         self.io.with(|io| {
-            let last = Some(std::mem::take(&mut io.replies.bytes)).filter(|bytes| !bytes.is_empty())?.freeze();
+            let last = io.replies.take()?;
             io.unsent_bytes += last.len();
             io.throttle.progressed(io.now.mono);
+            if io.pieces.is_empty() {
+                return Some(OutFrame { head: last, payload: Vec::new() });
+            }
             let mut pieces = std::mem::take(&mut io.pieces).into_iter().chain([last]);
             Some(OutFrame { head: pieces.next()?, payload: pieces.collect() })
         })

@@ -3,6 +3,10 @@
 use bytes::{Buf, Bytes, BytesMut};
 use lockgate_wire::cache::parse_integer;
 
+use crate::io::REUSED_BYTES;
+
+/// Space for this many arguments is reserved before they arrive, and kept for the next command.
+const RESERVED_ARGUMENTS: usize = 32;
 const MAX_ARGUMENTS: i64 = 262_144;
 const MAX_INLINE_BYTES: usize = 64 << 10;
 /// A type byte, a 64-bit integer and the line end.
@@ -25,6 +29,8 @@ type Parsed<T> = Result<Option<T>, String>;
 #[derive(Default)]
 pub(crate) struct Parser {
     buffer: BytesMut,
+    /// The buffer is freed once it is empty.
+    is_large: bool,
     /// The command so far, how many arguments it lacks, and its size on the wire.
     arguments: Vec<Bytes>,
     missing: usize,
@@ -35,7 +41,20 @@ pub(crate) struct Parser {
 
 impl Parser {
     pub(crate) fn push(&mut self, bytes: Bytes) {
-        if self.buffer.is_empty() { self.buffer = bytes.into() } else { self.buffer.extend_from_slice(&bytes) }
+        self.is_large |= self.buffer.len() + bytes.len() > REUSED_BYTES;
+        if self.is_large && self.buffer.is_empty() {
+            self.buffer = bytes.into()
+        } else {
+            self.buffer.extend_from_slice(&bytes)
+        }
+    }
+
+    /// Takes back the list of a finished command.
+    pub(crate) fn recycle(&mut self, mut words: Vec<Bytes>) {
+        if self.missing == 0 && words.capacity() <= RESERVED_ARGUMENTS {
+            words.clear();
+            self.arguments = words;
+        }
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
@@ -51,7 +70,9 @@ impl Parser {
         while self.missing == 0 {
             match self.buffer.first() {
                 None => {
-                    self.buffer = BytesMut::new();
+                    if std::mem::take(&mut self.is_large) {
+                        self.buffer = BytesMut::new();
+                    }
                     return Ok(None);
                 }
                 Some(b'*') => {
@@ -63,7 +84,7 @@ impl Parser {
                     }
                     self.buffer.advance(bytes);
                     (self.missing, self.command_bytes) = (count.max(0) as usize, bytes);
-                    self.arguments.reserve(self.missing.min(16));
+                    self.arguments.reserve(self.missing.min(RESERVED_ARGUMENTS));
                 }
                 Some(_) => match self.inline()? {
                     Some(words) if words.is_empty() => {}
@@ -124,9 +145,9 @@ impl Parser {
             Some(b"\r\n") => self.command_bytes = total,
             Some(_) => return Err("a bulk string is longer than its declared length".into()),
         }
-        self.buffer.advance(header_bytes);
-        let argument = self.buffer.split_to(length).freeze();
-        self.buffer.advance(2);
+        let mut argument = self.buffer.split_to(bytes).freeze();
+        argument.advance(header_bytes);
+        argument.truncate(length);
         Ok(Some(argument))
     }
 

@@ -53,6 +53,8 @@ pub(crate) struct Session {
     /// Set between MULTI and EXEC or DISCARD.
     queue: Option<Queue>,
     watches: Watches,
+    /// An empty one with the buffers of the last.
+    spare_wave: Option<Box<Wave>>,
 }
 
 impl Session {
@@ -72,6 +74,7 @@ impl Session {
             database: 0,
             queue: None,
             watches: Watches::default(),
+            spare_wave: None,
         }
     }
 
@@ -110,6 +113,7 @@ impl Session {
                 Err(failure) => self.io.with(|io| io.fail(&words[0], &failure)),
             }
             self.io.with(|io| tracking::replied(io, self.queue.is_some() || is(&words[0], "client")));
+            self.io.with(|io| io.parser.recycle(words));
         }
         self.io.with(pubsub::subscriber::close);
         self.io.with(tracking::close);
@@ -182,7 +186,7 @@ impl Session {
 
     /// Runs a command on keys, and the commands that can join it. Returns whether each has its reply.
     async fn run_on_keys(&mut self, command: &'static Command, words: &[Bytes]) -> Result<bool, Failure> {
-        let mut wave = Wave::default();
+        let mut wave = self.spare_wave.take().unwrap_or_default();
         let reply = command.translate(words, self.database, self.io.with(|io| io.now.wall.0), &mut wave.ops);
         wave.push(command.name, reply.expect("it is a command on keys"));
         if is_divided(&wave.ops) && self.runner().await?.run_large(words).await? {
@@ -245,7 +249,7 @@ impl Session {
     }
 
     /// Returns whether every command has its reply.
-    async fn run_wave(&mut self, mut wave: Wave) -> bool {
+    async fn run_wave(&mut self, mut wave: Box<Wave>) -> bool {
         loop {
             let topic = match self.topic {
                 Some(topic) => Ok(topic),
@@ -259,6 +263,7 @@ impl Session {
                 Progress::Abandoned => return false,
                 Progress::Done => {
                     self.topic_name.take_if(|_| wave.is_unauthenticated);
+                    self.spare_wave = wave.emptied();
                     return true;
                 }
             }

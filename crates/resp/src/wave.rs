@@ -3,7 +3,7 @@
 //! Their operations are queued per partition, and each partition has at most one request in flight. That keeps the
 //! order per key through retries, and lets a partition recognize a resent write. Replies follow the commands' order.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use lockgate_tasks::{Backoff, body};
@@ -40,6 +40,7 @@ struct Command {
 /// One partition's operations, by their positions in the wave.
 #[derive(Default)]
 struct Lane {
+    partition: u32,
     queue: VecDeque<usize>,
     /// The request for the front of the queue.
     attempt: Option<Attempt>,
@@ -81,7 +82,10 @@ pub(crate) struct Wave {
     request_bytes: usize,
     replied: usize,
     held_bytes: usize,
-    lanes: BTreeMap<u32, Lane>,
+    /// Sorted by partition.
+    lanes: Vec<Lane>,
+    /// The empty queue of a finished lane.
+    spare_queue: VecDeque<usize>,
     /// Operations that wait for [`Self::route`].
     unrouted: Vec<usize>,
     routings: u8,
@@ -93,6 +97,21 @@ pub(crate) struct Wave {
 }
 
 impl Wave {
+    /// Prepares a finished wave for further commands. `None`: its buffers are too large for an idle connection.
+    pub(crate) fn emptied(mut self: Box<Self>) -> Option<Box<Self>> {
+        const REUSED_OPS: usize = 4;
+        assert!(self.lanes.is_empty() && self.unrouted.is_empty() && self.held_bytes == 0, "the wave is finished");
+        self.ops.clear();
+        self.results.clear();
+        self.owners.clear();
+        self.commands.clear();
+        self.request_bytes = 0;
+        self.replied = 0;
+        self.routings = 0;
+        self.is_unauthenticated = false;
+        (self.ops.capacity().max(self.commands.capacity()) <= REUSED_OPS).then_some(self)
+    }
+
     pub(crate) fn has_room(&self) -> bool {
         self.ops.len().max(self.commands.len()) < MAX_OPS && self.request_bytes < REQUEST_BYTES
     }
@@ -117,19 +136,29 @@ impl Wave {
     pub(crate) fn route(&mut self, topic: Result<Topic, Failure>) {
         self.routings += 1;
         let mut unrouted = std::mem::take(&mut self.unrouted);
-        unrouted.extend(std::mem::take(&mut self.lanes).into_values().flat_map(|lane| lane.queue));
+        unrouted.extend(self.lanes.drain(..).flat_map(|lane| lane.queue));
         unrouted.sort_unstable();
-        for at in unrouted {
+        for at in unrouted.drain(..) {
             match &topic {
                 Ok(topic) if !topic.exists() => self.complete(at, Ok(missing_result(&self.ops[at]))),
                 Ok(topic) => {
                     let partition = topic.partition_of(&self.ops[at].key);
-                    self.lanes.entry(partition).or_default().queue.push_back(at);
+                    self.lane(partition).queue.push_back(at);
                 }
                 Err(failure) => self.complete(at, Err(failure)),
             }
         }
+        self.unrouted = unrouted;
         self.may_abandon = (self.routings == 1 && self.lanes.len() == 1) || !self.ops.iter().any(CacheOp::is_write);
+    }
+
+    fn lane(&mut self, partition: u32) -> &mut Lane {
+        let at = self.lanes.binary_search_by_key(&partition, |lane| lane.partition).unwrap_or_else(|at| {
+            let queue = std::mem::take(&mut self.spare_queue);
+            self.lanes.insert(at, Lane { partition, queue, ..Lane::default() });
+            at
+        });
+        &mut self.lanes[at]
     }
 
     /// Takes the responses, writes the replies that are complete, and sends what can be sent.
@@ -138,7 +167,7 @@ impl Wave {
         while let Some((request_id, outcome)) = io.responses.pop() {
             let is_for =
                 |lane: &&mut Lane| lane.attempt.as_ref().is_some_and(|one| one.state == State::Sent(request_id));
-            if let Some(lane) = lanes.values_mut().find(is_for) {
+            if let Some(lane) = lanes.iter_mut().find(is_for) {
                 self.responded(io, lane, body(outcome));
             }
         }
@@ -146,8 +175,9 @@ impl Wave {
         if self.is_abandoned {
             return Some(Progress::Abandoned);
         }
-        lanes.retain(|_, lane| !lane.queue.is_empty());
-        for (&partition, lane) in &mut lanes {
+        lanes.extract_if(.., |lane| lane.queue.is_empty()).for_each(|lane| self.spare_queue = lane.queue);
+        for lane in &mut lanes {
+            let partition = lane.partition;
             let is_needed =
                 self.held_bytes < MAX_HELD_BYTES.min(io.allowance) || self.owners[lane.queue[0]] == self.replied;
             if lane.attempt.is_none() && is_needed && self.unrouted.is_empty() && io.may_reply() {
@@ -170,7 +200,7 @@ impl Wave {
             }
         }
         self.lanes = lanes;
-        if !self.unrouted.is_empty() && self.lanes.values().all(|lane| lane.attempt.is_none()) {
+        if !self.unrouted.is_empty() && self.lanes.iter().all(|lane| lane.attempt.is_none()) {
             return Some(Progress::NeedsTopic);
         }
         (self.replied == self.commands.len()).then_some(Progress::Done)

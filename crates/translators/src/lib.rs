@@ -7,7 +7,7 @@
 
 mod translator;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -47,10 +47,21 @@ impl Engine<'_> {
     }
 }
 
+/// What a connection needs in its next turn.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Due {
+    /// It has no turn.
+    Nothing,
+    /// It has been advanced since its last event.
+    Output,
+    Advance,
+}
+
 struct Translated {
     connection: Box<dyn Translator>,
     is_paused: bool,
     is_closing: bool,
+    due: Due,
     /// Its entry in the deadlines, which may be earlier than necessary.
     deadline: Option<MonoTime>,
 }
@@ -62,10 +73,8 @@ pub struct MovingTranslator(Translated);
 #[derive(Default)]
 pub struct Translators {
     connections: FxHashMap<ConnectionId, Translated>,
-    /// The connections with pending events.
-    due: BTreeSet<ConnectionId>,
-    /// The connection at which the last run was out of time.
-    interrupted_at: Option<ConnectionId>,
+    /// The connections with pending events, in turn. Some may have closed or moved since.
+    due: VecDeque<ConnectionId>,
     deadlines: BTreeSet<(MonoTime, ConnectionId)>,
     /// The engine has been given a request since it last wrote.
     pub has_fed: bool,
@@ -74,7 +83,10 @@ pub struct Translators {
 impl Translators {
     /// Takes over an open connection whose protocol has been detected.
     pub fn attach(&mut self, id: ConnectionId, connection: Box<dyn Translator>, engine: &mut Engine<'_>) {
-        self.connections.insert(id, Translated { connection, is_paused: false, is_closing: false, deadline: None });
+        self.connections.insert(
+            id,
+            Translated { connection, is_paused: false, is_closing: false, due: Due::Nothing, deadline: None },
+        );
         engine.handle(Input::TypedConnection { connection: id });
     }
 
@@ -101,8 +113,8 @@ impl Translators {
     /// Takes over another shard's translator.
     pub fn adopt(&mut self, id: ConnectionId, MovingTranslator(mut one): MovingTranslator, directory: Rc<Directory>) {
         one.connection.set_directory(directory);
-        self.connections.insert(id, one);
-        self.due.insert(id);
+        self.connections.insert(id, Translated { due: Due::Nothing, ..one });
+        self.resume(id);
     }
 
     /// `None`: it is not translated.
@@ -135,7 +147,8 @@ impl Translators {
             one.connection.read_directly(engine.shard, engine.now, id);
             // At once, so that the next request of a pipeline can be read in the same round.
             one.advance(id, engine);
-            self.due.insert(id);
+            let due = if one.connection.needs_second_poll() { Due::Advance } else { Due::Output };
+            one.schedule(id, due, &mut self.due);
         }
     }
 
@@ -148,21 +161,23 @@ impl Translators {
     pub fn notify(&mut self, id: ConnectionId, event: impl FnOnce(&mut dyn Translator)) {
         if let Some(one) = self.connections.get_mut(&id) {
             event(&mut *one.connection);
-            self.due.insert(id);
+            one.schedule(id, Due::Advance, &mut self.due);
         }
     }
 
     /// The engine admits a connection's requests again. Returns whether it is a translated connection.
     pub fn resume(&mut self, id: ConnectionId) -> bool {
-        let is_translated = self.connections.contains_key(&id);
-        self.due.extend(is_translated.then_some(id));
-        is_translated
+        self.connections.get_mut(&id).map(|one| one.schedule(id, Due::Advance, &mut self.due)).is_some()
     }
 
     /// Returns whether it is a translated connection, whose written bytes are not the engine's.
     pub fn written(&mut self, id: ConnectionId, bytes: usize, now: MonoTime) -> bool {
-        self.connections.get_mut(&id).into_iter().for_each(|one| one.connection.written(bytes, now));
-        self.resume(id)
+        let Some(one) = self.connections.get_mut(&id) else { return false };
+        if one.is_paused || !one.connection.is_idle() {
+            one.schedule(id, Due::Advance, &mut self.due);
+        }
+        one.connection.written(bytes, now);
+        true
     }
 
     /// Sends the responses that the engine has completed before it closes the connection.
@@ -179,11 +194,12 @@ impl Translators {
         while let Some(&(at, id)) = self.deadlines.first().filter(|(at, _)| *at <= engine.now.mono) {
             self.deadlines.remove(&(at, id));
             self.connections.entry(id).and_modify(|one| one.deadline = None);
-            self.due.insert(id);
+            self.resume(id);
         }
-        while let Some(id) = self.next_due() {
+        while let Some(id) = self.due.pop_front() {
             let Some(one) = self.connections.get_mut(&id).filter(|one| !one.is_closing) else { continue };
-            self.has_fed |= one.advance(id, engine);
+            let advances = std::mem::replace(&mut one.due, Due::Nothing) == Due::Advance;
+            self.has_fed |= advances && one.advance(id, engine);
             one.send(id, sockets);
             if let Some(end) = one.connection.end() {
                 let input = match end {
@@ -200,17 +216,10 @@ impl Translators {
                 one.deadline.replace(at).into_iter().for_each(|listed| _ = self.deadlines.remove(&(listed, id)));
                 self.deadlines.insert((at, id));
             }
-            if !sockets.has_time() {
-                self.interrupted_at = Some(id);
+            if advances && !self.due.is_empty() && !sockets.has_time() {
                 return;
             }
         }
-    }
-
-    fn next_due(&mut self) -> Option<ConnectionId> {
-        let later = self.interrupted_at.and_then(|last| self.due.range(last..).copied().find(|id| *id != last));
-        self.interrupted_at = later;
-        later.and_then(|id| self.due.take(&id)).or_else(|| self.due.pop_first())
     }
 
     /// Whether [`Self::run`] has something to do.
@@ -230,6 +239,13 @@ impl Translators {
 }
 
 impl Translated {
+    fn schedule(&mut self, id: ConnectionId, due: Due, turns: &mut VecDeque<ConnectionId>) {
+        if self.due == Due::Nothing {
+            turns.push_back(id);
+        }
+        self.due = self.due.max(due);
+    }
+
     /// Returns whether the engine was given anything.
     fn advance(&mut self, connection: ConnectionId, engine: &mut Engine<'_>) -> bool {
         // The engine does not see this socket's writes, which free a native session's delivery slots. This also resets

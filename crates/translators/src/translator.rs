@@ -50,6 +50,14 @@ pub trait Translator {
     fn read_directly(&mut self, _shard: &mut Shard, _now: Now, _connection: ConnectionId) {}
     /// `limit` is the connection's frame limit.
     fn poll(&mut self, now: Now, limit: u32);
+    /// Whether a poll can make further progress once the engine has taken the requests of the previous one.
+    fn needs_second_poll(&self) -> bool {
+        true
+    }
+    /// Whether it only waits for input, so that written bytes need no poll.
+    fn is_idle(&self) -> bool {
+        false
+    }
     /// The memory that it holds or has reserved for responses.
     fn held_bytes(&self) -> usize;
     /// Sets how much it may hold.
@@ -146,6 +154,14 @@ impl Translator for lockgate_resp::Connection {
 
     fn set_directory(&mut self, directory: Rc<Directory>) {
         Self::set_directory(self, directory);
+    }
+
+    fn needs_second_poll(&self) -> bool {
+        Self::needs_second_poll(self)
+    }
+
+    fn is_idle(&self) -> bool {
+        Self::is_idle(self)
     }
 
     fn read_directly(&mut self, shard: &mut Shard, now: Now, connection: ConnectionId) {

@@ -136,7 +136,7 @@ impl Frontends {
             let limit = self.translators.request_limit(id, engine.shard.frame_limit(id));
             let next = match self.protocols[&id] {
                 Protocol::Kafka => framing::next_request(unread, limit),
-                Protocol::Redis | Protocol::Amqp => Ok((!unread.is_empty()).then(|| unread.split().freeze())),
+                Protocol::Redis | Protocol::Amqp => Ok((!unread.is_empty()).then(|| std::mem::take(unread).freeze())),
             };
             match next {
                 Ok(Some(bytes)) => self.translators.received(id, bytes, engine),

@@ -150,3 +150,21 @@ fn requests_cost_what_is_pinned() {
         "the costs have changed; if that is intended, run with UPDATE_COSTS=1\npinned:\n{pinned}measured:\n{measured}"
     );
 }
+
+#[test]
+fn concurrent_sets_share_a_sync_and_allocate_six_times_at_most() {
+    const CLIENTS: usize = 50;
+    let mut rig = Rig::start();
+    let Load { request, mut check, .. } = set(&mut rig, |shard| shard);
+    let shard = rig.shard_of(REDIS_TOPIC);
+    let clients = Vec::from_iter((0..CLIENTS).map(|_| rig.connect(Protocol::Redis, shard)));
+    let mut allocations = 0;
+    for _ in 0..WARM_UP_REQUESTS {
+        rig.io = Io::default();
+        // Unlike the pinned counts, this includes the buffer that the server reads into.
+        allocations = allocation_counter::measure(|| rig.send_together(&clients, &request)).count_total;
+        (0..CLIENTS).for_each(|_| check(&mut rig.received));
+    }
+    assert_eq!(rig.io.syncs, 1);
+    assert!(allocations <= 6 * CLIENTS as u64, "{allocations}");
+}

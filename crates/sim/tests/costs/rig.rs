@@ -113,6 +113,15 @@ impl Rig {
         }
     }
 
+    /// Sends one request from each client within one round, and works until the node is idle.
+    pub(crate) fn send_together(&mut self, clients: &[Client], bytes: &[u8]) {
+        for client in clients {
+            let mut unread = BytesMut::from(bytes);
+            self.with(client.shard, |frontends, engine| _ = frontends.read(client.id, &mut unread, engine));
+        }
+        self.run();
+    }
+
     fn open(&mut self, shard: usize) -> Client {
         self.connections += 1;
         let connection = ConnectionId(self.connections);
