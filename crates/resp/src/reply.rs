@@ -45,7 +45,10 @@ impl From<Error> for Failure {
             (ErrorKind::CacheFull | ErrorKind::StorageFull, _) => format!("OOM {message}"),
             (ErrorKind::Forbidden, _) => format!("NOPERM {message}"),
             (_, Advice::Retry | Advice::Redirect) => format!("TRYAGAIN {message}"),
-            (_, Advice::Unknown) => format!("ERR outcome unknown: {message}"),
+            // The message is that of the last attempt, whose remedy may be to retry.
+            (_, Advice::Unknown) => format!(
+                "ERR outcome unknown: {message} (the write may be applied, so repeat it only if that is harmless)"
+            ),
             (_, Advice::Terminal) => format!("ERR {message}"),
         })
     }
@@ -205,10 +208,15 @@ impl Replies {
 
     /// Text for people, which RESP 3 marks as such.
     pub(crate) fn text(&mut self, text: &str) {
+        self.verbatim(b"txt", text.as_bytes());
+    }
+
+    /// The format is cut or padded to three bytes.
+    pub(crate) fn verbatim(&mut self, format: &[u8], text: &[u8]) {
         if self.is_resp3 {
             self.header('=', text.len() as i64 + 4);
-            self.bytes.put_slice(b"txt:");
-            self.bytes.put_slice(text.as_bytes());
+            self.bytes.extend(format.iter().chain(b"   ").take(3).chain(b":"));
+            self.bytes.put_slice(text);
             self.bytes.put_slice(b"\r\n");
         } else {
             self.bulk(text);

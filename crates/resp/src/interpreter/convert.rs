@@ -75,6 +75,13 @@ fn table_to_reply(meter: &Meter, table: &Table, replies: &mut Replies, depth: us
         replies.line(b'+', text.to_string_lossy().replace(['\r', '\n'], " ").as_bytes());
     } else if let Some(text) = as_number(&table.raw_get("double")?).map(|number| format_number(number, 17)) {
         if replies.is_resp3 { replies.line(b',', text.as_bytes()) } else { replies.bulk(text) }
+    } else if let Value::String(digits) = table.raw_get("big_number")? {
+        let digits = digits.to_string_lossy().replace(['\r', '\n'], " ");
+        if replies.is_resp3 { replies.line(b'(', digits.as_bytes()) } else { replies.bulk(digits) }
+    } else if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+        && let (Value::String(format), Value::String(text)) = (verbatim.raw_get("format")?, verbatim.raw_get("string")?)
+    {
+        replies.verbatim(&format.as_bytes(), &text.as_bytes());
     } else if let Value::Table(map) = table.raw_get("map")? {
         replies.map(count(meter, map.pairs::<Value, Value>())?);
         for pair in map.pairs::<Value, Value>() {

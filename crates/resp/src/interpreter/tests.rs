@@ -93,6 +93,7 @@ fn scripts_keep_the_dialect_of_redis() {
         ("local function count(...) return arg.n end return count(1, 2)", ":2"),
         (r"return '\.\x41'", "$4 .x41"),
         ("local t = {} for i = 1, 7990 do t[i] = i end return #redis.call('mget', unpack(t))", ":7990"),
+        ("return {{big_number = '12'}, {verbatim_string = {format = 'md', string = 'a'}}}", "*2 $2 12 $1 a"),
         ("return #{1, nil, 3}", ":3"),
         ("return ('ab'):gfind('b')()", "$1 b"),
         ("return cjson.encode({id = 1, name = 2, queue = 3, args = 4})", r#"$36 {"id":1,"args":4,"name":2,"queue":3}"#),
