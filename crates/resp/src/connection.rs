@@ -290,9 +290,24 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_wire::{WallMs, proto};
+    use lockgate_wire::typed::Response;
+    use lockgate_wire::{Error, ErrorKind, WallMs, proto};
 
     use super::*;
+
+    fn response_to(request: &Request) -> Response {
+        match request {
+            Request::Hello(_) => proto::HelloOk::default().into(),
+            Request::AwaitKeys(_) => proto::AwaitKeysOk { ready: Some(0) }.into(),
+            Request::Listen(_) => proto::ListenOk::default().into(),
+            Request::Topology(_) => {
+                let (kind, partitions) = (proto::TopicKind::Cache as i32, vec![proto::PartitionTopology::default()]);
+                let topics = vec![proto::TopicTopology { topic_id: 1, kind, partitions, ..Default::default() }];
+                proto::TopologyOk { topics, ..Default::default() }.into()
+            }
+            _ => proto::WhoAmIOk::default().into(),
+        }
+    }
 
     #[test]
     fn a_throttled_client_abandons_its_commands_by_closing_late() {
@@ -332,18 +347,7 @@ mod tests {
                 if waits(&request) {
                     break request;
                 }
-                let response = match request {
-                    Request::Hello(_) => proto::HelloOk::default().into(),
-                    Request::Listen(_) => proto::ListenOk::default().into(),
-                    Request::Topology(_) => {
-                        let (kind, partitions) =
-                            (proto::TopicKind::Cache as i32, vec![proto::PartitionTopology::default()]);
-                        let topics = vec![proto::TopicTopology { topic_id: 1, kind, partitions, ..Default::default() }];
-                        proto::TopologyOk { topics, ..Default::default() }.into()
-                    }
-                    _ => proto::WhoAmIOk::default().into(),
-                };
-                connection.responded(id, Ok(response));
+                connection.responded(id, Ok(response_to(&request)));
             };
             if matches!(poll, Request::AwaitKeys(_)) {
                 connection.received("PING\r\n".repeat(READ_AHEAD_BYTES / 4).into(), now.mono);
@@ -353,6 +357,34 @@ mod tests {
             let (_, replacement) = next_request(&mut connection);
             assert_eq!(std::mem::discriminant(&replacement), std::mem::discriminant(&poll), "{command}");
             assert!(!waits(&replacement), "{command}");
+        }
+    }
+
+    #[test]
+    fn a_blocking_pop_waits_for_an_unknown_outcome() {
+        for (kind, reply) in [(ErrorKind::OutcomeUnknown, "+popped"), (ErrorKind::LeaderUnknown, "-TRYAGAIN")] {
+            let mut now = Now { mono: MonoTime::default(), wall: WallMs(0) };
+            let healed_at = now.mono.plus_ms(60_000);
+            let environment = Environment { topic: "cache".into(), writer_id: 1, scripts: Default::default() };
+            let mut connection = Connection::new(environment, now);
+            connection.received("BLPOP jobs 2\r\n".into(), now.mono);
+            let response = (0..1_000).find_map(|_| {
+                now.mono = now.mono.plus_ms(100);
+                connection.poll(now, 1 << 20);
+                let Some((id, request)) = connection.next_request() else { return connection.next_response() };
+                let outcome = match request {
+                    Request::CacheTransaction(_) if now.mono < healed_at => Err(Error::new(kind, "cut off")),
+                    Request::CacheTransaction(request) => {
+                        assert_eq!(request.writer.unwrap().sequence, 1);
+                        let result = proto::BlockResult { replies: vec!["+popped\r\n".into()], ..Default::default() };
+                        Ok(proto::CacheTransactionOk { results: vec![result], ..Default::default() }.into())
+                    }
+                    request => Ok(response_to(&request)),
+                };
+                connection.responded(id, outcome);
+                None
+            });
+            assert!(response.unwrap().head.starts_with(reply.as_bytes()), "{kind:?}");
         }
     }
 

@@ -27,6 +27,8 @@ use crate::tracking::Tracker;
 
 /// The timeout covers an election and the detection of a dead node.
 pub(crate) const RETRY: RetryPolicy = RetryPolicy { min_pause_ms: 2, max_pause_ms: 100, timeout_ms: 10_000 };
+/// How long a blocking pop with an unknown outcome is resent while its client waits.
+const POP_RETRY_MS: u64 = 600_000;
 /// Unread replies, as a multiple of the command limit, at which commands wait. Many clients send a
 /// whole pipeline before they read, so as many bytes of commands are then buffered.
 const UNSENT_FACTOR: usize = 8;
@@ -64,6 +66,8 @@ pub(crate) struct Io {
     pub(crate) idle_source: Option<Source>,
     /// A blocking pop waits for an element.
     pub(crate) is_blocked: bool,
+    /// It takes that element, which is lost unless its outcome becomes known.
+    pub(crate) is_popping: bool,
     /// The broker is shutting down.
     pub(crate) is_going_away: bool,
     pub(crate) replies: Replies,
@@ -112,6 +116,7 @@ impl Io {
             has_input_ended: false,
             idle_source: None,
             is_blocked: false,
+            is_popping: false,
             is_going_away: false,
             replies: Replies::default(),
             unsent_bytes: 0,
@@ -312,9 +317,16 @@ impl Shared {
         let attempt = || self.attempt(request(may_be_applied.get().then(|| clock.now().ms_since(first_sent) as u32)));
         let is_transient = |error: &Error| {
             may_be_applied.set(may_be_applied.get() || error.advice() == Advice::Unknown);
-            self.with(|io| io.is_transient(error))
+            let may_continue = |io: &Io| {
+                !io.is_popping
+                    || clock.now().ms_since(first_sent) < RETRY.timeout_ms
+                    || (may_be_applied.get() && !io.has_input_ended)
+            };
+            self.with(|io| io.is_transient(error) && may_continue(io))
         };
-        match RETRY.run(&clock, attempt, is_transient).await {
+        let policy =
+            if self.with(|io| io.is_popping) { RetryPolicy { timeout_ms: POP_RETRY_MS, ..RETRY } } else { RETRY };
+        match policy.run(&clock, attempt, is_transient).await {
             Err(error) if may_be_applied.get() => Err(Error::new(ErrorKind::OutcomeUnknown, error.message)),
             result => result,
         }
