@@ -42,8 +42,8 @@ GROUPS = (
     ),
     group(
         "memory",
-        Row("Memory per key beyond its key and value", key_overhead, at_most(100, floor=135), "bytes"),
-        Row("Memory of collections with 10 elements, against Redis", pair("small", "MiB"), at_most(1.5, floor=3.2)),
+        Row("Memory per key beyond its key and value", key_overhead, at_most(100, floor=105), "bytes"),
+        Row("Memory of collections with 10 elements, against Redis", pair("small", "MiB"), at_most(1.5)),
         Row("… with 250,000 elements", pair("large", "MiB"), at_most(1.5, floor=0.9)),
     ),
     group("scaling", Row("A ZADD to a million members, against a thousand", pair("zadd", "µs"), at_most(2))),
