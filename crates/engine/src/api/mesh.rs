@@ -239,7 +239,7 @@ pub(crate) enum Message {
     },
     Described {
         gather: u64,
-        description: Box<proto::PartitionDescription>,
+        description: proto::PartitionDescription,
     },
 }
 

@@ -41,14 +41,14 @@ pub(crate) fn decode_response(frame: Frame) -> Result<Outcome, Error> {
 
 pub(crate) fn encode_push(push: Push) -> OutFrame {
     match push {
-        Push::Deliver(Delivery { body, payload }) => OutFrame::new(FrameKind::Push, 0, &*body, payload),
+        Push::Deliver(Delivery { body, payload }) => OutFrame::new(FrameKind::Push, 0, &body, payload),
         Push::Closed(Closed { subscription, reason, error }) => OutFrame::push(&proto::SubscriptionClosed {
             subscription_id: subscription.0,
             reason: reason as i32,
             error: Some(error.to_proto()),
         }),
         Push::TopologyUpdate(body) => OutFrame::push(&body),
-        Push::PartitionsAdded(body) => OutFrame::push(&*body),
+        Push::PartitionsAdded(body) => OutFrame::push(&body),
         Push::GoingAway(body) => OutFrame::push(&body),
         Push::AmqpReply(body, payload) => OutFrame::new(FrameKind::Push, 0, &body, pieces(payload)),
         Push::Throttled { .. } => {
@@ -60,9 +60,7 @@ pub(crate) fn encode_push(push: Push) -> OutFrame {
 /// Decodes the pushes that belong to a subscription; `None` for all others.
 pub(crate) fn decode_push(frame: Frame) -> Result<Option<Push>, Error> {
     Ok(match frame.op() {
-        Some(Op::Deliver) => {
-            Some(Push::Deliver(Delivery { body: Box::new(frame.message()?), payload: pieces(frame.payload) }))
-        }
+        Some(Op::Deliver) => Some(Push::Deliver(Delivery { body: frame.message()?, payload: pieces(frame.payload) })),
         Some(Op::SubscriptionClosed) => {
             let body: proto::SubscriptionClosed = frame.message()?;
             let (subscription, reason) = (SubscriptionId(body.subscription_id), body.reason());

@@ -250,9 +250,9 @@ impl Metered {
             }
             Request::Fetch(proto::Fetch { topic_id, .. })
             | Request::Lease(proto::Lease { topic_id, .. })
+            | Request::Search(proto::Search { topic_id, .. })
             | Request::Listen(proto::Listen { topic_id, .. })
             | Request::WatchCache(proto::WatchCache { topic_id, .. }) => (*topic_id, false, true, false),
-            Request::Search(search) => (search.topic_id, false, true, false),
             _ => return None,
         };
         let publish = stores.then(|| request.sizes()).map(|(body, payload)| (body + payload) as u64);

@@ -146,8 +146,7 @@ impl Quotas {
             return Some(incoming);
         };
         // A new subscription must not get the delivery of an earlier one with its id.
-        if let Request::Subscribe(body) = request
-            && let id = body.subscription_id
+        if let Request::Subscribe(proto::Subscribe { subscription_id: id, .. }) = *request
             && session.subscriptions.partition(SubscriptionId(id)).is_err()
         {
             self.lanes.remove((key, Lane::Subscription(SubscriptionId(id))));

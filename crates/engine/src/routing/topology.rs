@@ -155,7 +155,7 @@ impl Router {
         let Some((topic, session)) = view.topic(topic).zip(sessions.get_mut(key)) else { return };
         if !key.is_forwarded() && session.interests.learn_partitioning(topic.id, topic.partitioning_version) {
             let topic = Some(self.topic_topology(view, &session.listener, topic));
-            sessions.push(key, Push::PartitionsAdded(Box::new(proto::PartitionsAdded { topic })));
+            sessions.push(key, Push::PartitionsAdded(proto::PartitionsAdded { topic }));
         }
     }
 

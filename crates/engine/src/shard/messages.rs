@@ -107,14 +107,14 @@ impl Shard {
             }
             Message::Describe { gather, partition } => {
                 let description = replicas.describe(env, raft, view, partition);
-                outbox.send(from, Message::Described { gather, description: Box::new(description) });
+                outbox.send(from, Message::Described { gather, description });
             }
             Message::Inspect { gather, request } => {
                 let part = Box::new(self.inspect_shard(&request));
                 self.outbox.send_mesh(from, Message::Inspected { gather, part });
             }
             Message::Inspected { gather, part } => self.status.node_inspections.add(env, outbox, gather, *part),
-            Message::Described { gather, description } => self.router.descriptions.add(outbox, gather, *description),
+            Message::Described { gather, description } => self.router.descriptions.add(outbox, gather, description),
         }
     }
 

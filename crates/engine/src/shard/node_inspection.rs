@@ -113,8 +113,8 @@ impl NodeInspections {
             return impossible("a shard has reported for no inspection");
         };
         match (&mut part, gather.sum.take()) {
-            (Response::InspectNode(sum), Some(Response::InspectNode(other))) => merge(sum, *other),
-            (Response::ReadActivity(sum), Some(Response::ReadActivity(other))) => sum.add(*other),
+            (Response::InspectNode(sum), Some(Response::InspectNode(other))) => merge(sum, other),
+            (Response::ReadActivity(sum), Some(Response::ReadActivity(other))) => sum.add(other),
             (Response::CloseConnection(sum), Some(Response::CloseConnection(other))) => sum.existed |= other.existed,
             _ => {}
         }

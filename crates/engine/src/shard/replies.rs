@@ -58,17 +58,12 @@ impl Shard {
                 (ReplyTo::Session(_), outcome) if origin.is_refresh => self.refreshed(origin, outcome.as_ref()),
                 (ReplyTo::Session(key), Some(Ok(Response::DescribeCluster(mut body)))) => {
                     self.sessions.get(key).into_iter().for_each(|session| redact(&mut body, &session.identity));
-                    self.sessions.complete(
-                        &self.env,
-                        &mut self.outbox,
-                        origin,
-                        Some(Ok(Response::DescribeCluster(body))),
-                    );
+                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(body.into())));
                 }
                 (ReplyTo::Session(key), Some(Ok(Response::Backup(mut body)))) => {
                     let status = body.status.as_mut().zip(self.sessions.get(key));
                     status.into_iter().for_each(|(status, session)| redact_backup(status, &session.identity));
-                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(Response::Backup(body))));
+                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(body.into())));
                 }
                 (ReplyTo::Session(_), outcome) => self.metered_response(origin, outcome),
             },

@@ -370,7 +370,7 @@ impl Shard {
                 self.notify_shard_of(partition, Message::Resubscribe { session, resubscribe });
             }
             Ok(destination) => {
-                let request = Request::Subscribe(Box::new(proto::Subscribe {
+                let request = Request::Subscribe(proto::Subscribe {
                     subscription_id: subscription.0,
                     topic_id: entry.topic_id,
                     partition: entry.partition,
@@ -379,7 +379,7 @@ impl Shard {
                     partitioning_version: 0,
                     filter: entry.filter.clone(),
                     work: entry.work.clone(),
-                }));
+                });
                 let origin = Origin::internal(self.env.shard, session, Op::Subscribe, subscription);
                 self.sessions.charge(origin);
                 self.sessions.get_mut(key).into_iter().for_each(|session| session.subscriptions.unsettle(subscription));

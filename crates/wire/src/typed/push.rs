@@ -14,7 +14,7 @@ pub enum Push {
     /// Partition leadership has changed.
     TopologyUpdate(proto::TopologyUpdate),
     /// A topic has more partitions.
-    PartitionsAdded(Box<proto::PartitionsAdded>),
+    PartitionsAdded(proto::PartitionsAdded),
     /// The broker is shutting down.
     GoingAway(proto::GoingAway),
     /// A direct reply and its payload. Only frontends get it.
@@ -30,7 +30,7 @@ pub enum Push {
 #[derive(Debug)]
 pub struct Delivery {
     /// The subscription and its position.
-    pub body: Box<proto::Deliver>,
+    pub body: proto::Deliver,
     /// The batches.
     pub payload: Vec<Bytes>,
 }

@@ -153,7 +153,7 @@ fn send(
         leases: None,
         has_gaps: reader.scan.has_gaps,
     };
-    let delivery = Delivery { body: Box::new(body), payload: payload.pieces };
+    let delivery = Delivery { body, payload: payload.pieces };
     outbox.replies.push_back(Reply::Deliver { session, delivery });
 }
 

@@ -157,7 +157,7 @@ impl Sender {
             state,
         };
         let payload = batches.into_iter().map(|batch| batch.batch).chain(chunks.into_iter().flatten()).collect();
-        outbox.respond(origin, Response::CopyLog(Box::new(body), payload));
+        outbox.respond(origin, Response::CopyLog(body, payload));
     }
 
     /// The follower has all batches, but the state does not fit a frame. The lag notification is repeated after a

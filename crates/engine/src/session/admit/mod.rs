@@ -136,7 +136,9 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
             }
             Admitted::Controller(ControllerRequest::InitProducer)
         }
-        Request::Subscribe(body) if let Some(work) = &body.work => queue::subscribe(admission, body, work)?,
+        Request::Subscribe(body @ proto::Subscribe { work: Some(work), .. }) => {
+            queue::subscribe(admission, body, work)?
+        }
         Request::Subscribe(body) => stream::subscribe(admission, body)?,
         Request::Credit(body) => {
             Admitted::Credit { subscription: SubscriptionId(body.subscription_id), bytes: body.bytes }

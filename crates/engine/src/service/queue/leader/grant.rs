@@ -57,15 +57,13 @@ impl Grant {
                     leases: Some(leases),
                     has_gaps: false,
                 };
-                cx.outbox.replies.push_back(Reply::Deliver {
-                    session,
-                    delivery: Delivery { body: Box::new(body), payload: vec![batch] },
-                });
+                cx.outbox
+                    .replies
+                    .push_back(Reply::Deliver { session, delivery: Delivery { body, payload: vec![batch] } });
             }
-            Link::Waiting { origin, .. } => cx.outbox.respond(
-                origin,
-                Response::Lease(Box::new(proto::LeaseOk { leases: Some(leases), ready }), vec![batch]),
-            ),
+            Link::Waiting { origin, .. } => {
+                cx.outbox.respond(origin, Response::Lease(proto::LeaseOk { leases: Some(leases), ready }, vec![batch]))
+            }
             Link::None | Link::Dormant(_) => cx.outbox.bug("a member without a link was given a delivery"),
         }
     }

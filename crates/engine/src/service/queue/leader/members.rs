@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use lockgate_wire::proto::{CloseReason, ConsumerDetails};
+use lockgate_wire::proto::{CloseReason, ConsumerDetails, LeaseOk};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::active_puller::ActivePuller;
@@ -583,7 +583,7 @@ impl Members {
 }
 
 pub(super) fn respond_empty(outbox: &mut Outbox, origin: Origin) {
-    outbox.respond(origin, Response::Lease(Box::default(), Vec::new()));
+    outbox.respond(origin, Response::Lease(LeaseOk::default(), Vec::new()));
 }
 
 fn superseded() -> Error {
