@@ -220,9 +220,7 @@ impl Cluster {
             Stage::Settling | Stage::Auditing => had_spike || self.store.is_some(),
             _ => false,
         };
-        // A node that returns empty gets its replicas back one at a time, which takes seconds each on a slow disk.
-        let refilled = if self.stage == Stage::Idle { self.catalog.assignments().count() as Time } else { 0 };
-        let bound = self.stage.bound() + refilled * SECOND + if takes_longer { EXTENSION } else { 0 };
+        let bound = self.stage.bound() + self.refill_time() + if takes_longer { EXTENSION } else { 0 };
         let clients = self.clients.iter().filter(|_| self.stage == Stage::Settling);
         // Clients that had settled by the bound become busy again whenever a leader returns to its preferred replica.
         let allowance = if (self.now - self.stage_started_at).saturating_sub(bound) > SECOND {

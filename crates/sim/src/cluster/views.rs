@@ -11,6 +11,7 @@ use lockgate_wire::{GroupId, NodeId, ReplicaId};
 use super::Cluster;
 use super::elastic::Duty;
 use super::outputs::viewed;
+use super::stages::Stage;
 use super::stages::directory_of;
 use crate::history::Observation;
 use crate::invariants::follower_views_never_go_back::{self, LastViews, Published};
@@ -19,7 +20,7 @@ use crate::invariants::{
     partitions_stay_within_quotas, pins_stop_balancing, queues_follow_their_policies, restores_keep_their_names,
     the_cluster_converges,
 };
-use crate::time::Time;
+use crate::time::{SECOND, Time};
 
 /// The catalog's Raft group.
 pub(super) const CATALOG_GROUP: GroupId = GroupId(CATALOG.topic.0);
@@ -137,6 +138,12 @@ impl Cluster {
                 self.schedule_survivor_crash(assignment.preferred_leader);
             }
         }
+    }
+
+    /// Extends the idle stage. A node that returns empty gets its replicas back one at a time, which takes seconds each
+    /// on a slow disk.
+    pub(super) fn refill_time(&self) -> Time {
+        if self.stage == Stage::Idle { self.catalog.assignments().count() as Time * SECOND } else { 0 }
     }
 
     /// Whether the catalog has converged, every node has it, and no node keeps the data of a replica that moved away.
