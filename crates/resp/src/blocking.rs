@@ -79,10 +79,7 @@ pub(crate) async fn pop(
             }
             Woken::Gone => return Ok(false),
         };
-        io.with(|io| io.is_popping = true);
-        let outcome = runner.run_one(command).await;
-        io.with(|io| io.is_popping = false);
-        let Some(reply) = outcome? else { return Ok(false) };
+        let Some(reply) = runner.run_one(command).await? else { return Ok(false) };
         if !matches!(&reply[..], b"_\r\n" | b"*-1\r\n" | b"$-1\r\n") {
             io.with(|io| io.relay(&words[0], &reply));
             return Ok(true);

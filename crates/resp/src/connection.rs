@@ -99,10 +99,10 @@ impl Connection {
     }
 
     /// Whether it takes more bytes. While replies are unread or throttled it takes many, so that the client can finish
-    /// its pipeline. The same holds behind a blocking pop, which must see the end of a client's input.
+    /// its pipeline. The same holds behind a waiting pop, which must see the end of a client's input.
     pub fn may_read(&self) -> bool {
         let has_space = |io: &mut Io| {
-            let is_waiting = io.throttle.is_active() || io.is_blocked;
+            let is_waiting = io.throttle.is_active() || io.is_blocked || io.awaits_result.get();
             let waiting = if is_waiting { io.max_backlog().min(io.allowance / 2) } else { 0 };
             io.is_starved
                 || io.parser.buffered_bytes() < READ_AHEAD_BYTES.max(waiting)
@@ -361,30 +361,56 @@ mod tests {
     }
 
     #[test]
-    fn a_blocking_pop_waits_for_an_unknown_outcome() {
-        for (kind, reply) in [(ErrorKind::OutcomeUnknown, "+popped"), (ErrorKind::LeaderUnknown, "-TRYAGAIN")] {
+    fn a_write_that_returns_data_waits_for_an_unknown_outcome() {
+        let cases = [
+            ("BLPOP jobs 2", ErrorKind::OutcomeUnknown, "popped"),
+            ("LPOP jobs", ErrorKind::OutcomeUnknown, "popped"),
+            ("SPOP jobs", ErrorKind::OutcomeUnknown, "popped"),
+            ("GETDEL job", ErrorKind::OutcomeUnknown, "popped"),
+            ("EVAL return 1 jobs", ErrorKind::OutcomeUnknown, "popped"),
+            ("SET job 1", ErrorKind::OutcomeUnknown, "-ERR outcome unknown"),
+            ("BLPOP jobs 2", ErrorKind::LeaderUnknown, "-TRYAGAIN"),
+            ("GETDEL job", ErrorKind::LeaderUnknown, "-TRYAGAIN"),
+        ];
+        for (command, kind, reply) in cases {
             let mut now = Now { mono: MonoTime::default(), wall: WallMs(0) };
             let healed_at = now.mono.plus_ms(60_000);
             let environment = Environment { topic: "cache".into(), writer_id: 1, scripts: Default::default() };
             let mut connection = Connection::new(environment, now);
-            connection.received("BLPOP jobs 2\r\n".into(), now.mono);
+            connection.received(format!("{command}\r\n").into(), now.mono);
             let response = (0..1_000).find_map(|_| {
                 now.mono = now.mono.plus_ms(100);
                 connection.poll(now, 1 << 20);
                 let Some((id, request)) = connection.next_request() else { return connection.next_response() };
                 let outcome = match request {
-                    Request::CacheTransaction(_) if now.mono < healed_at => Err(Error::new(kind, "cut off")),
+                    Request::Cache(_) | Request::CacheTransaction(_) if now.mono < healed_at => {
+                        Err(Error::new(kind, "cut off"))
+                    }
+                    Request::Cache(request) => {
+                        assert_eq!(request.writer.unwrap().sequence, 1);
+                        let result =
+                            proto::CacheResult { existed: true, value: "\x06popped".into(), ..Default::default() };
+                        Ok(proto::CacheOk { results: vec![result] }.into())
+                    }
                     Request::CacheTransaction(request) => {
                         assert_eq!(request.writer.unwrap().sequence, 1);
-                        let result = proto::BlockResult { replies: vec!["+popped\r\n".into()], ..Default::default() };
+                        assert_eq!(request.writer.unwrap().resent_after_ms, Some(u32::MAX));
+                        // The end of the client's input must show behind a long pipeline.
+                        connection.received("PING\r\n".repeat(READ_AHEAD_BYTES / 4).into(), now.mono);
+                        assert!(connection.may_read());
+                        let messages = vec![proto::ChannelMessage::default()];
+                        let result =
+                            proto::BlockResult { replies: vec!["+popped\r\n".into()], messages, ..Default::default() };
                         Ok(proto::CacheTransactionOk { results: vec![result], ..Default::default() }.into())
                     }
+                    Request::Broadcast(_) => Err(Error::new(ErrorKind::LeaderUnknown, "no hub")),
                     request => Ok(response_to(&request)),
                 };
                 connection.responded(id, outcome);
                 None
             });
-            assert!(response.unwrap().head.starts_with(reply.as_bytes()), "{kind:?}");
+            let response = response.unwrap().head;
+            assert!(String::from_utf8_lossy(&response).contains(reply), "{command} after {kind:?}: {response:?}");
         }
     }
 

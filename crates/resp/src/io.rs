@@ -9,6 +9,7 @@ use bytes::Bytes;
 use lockgate_tasks::{Backoff, Call, Calls, Clock, RetryPolicy, body, poll_until};
 use lockgate_wire::error::Advice;
 use lockgate_wire::op::Body;
+use lockgate_wire::proto::CacheOp;
 use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 
@@ -27,8 +28,10 @@ use crate::tracking::Tracker;
 
 /// The timeout covers an election and the detection of a dead node.
 pub(crate) const RETRY: RetryPolicy = RetryPolicy { min_pause_ms: 2, max_pause_ms: 100, timeout_ms: 10_000 };
-/// How long a blocking pop with an unknown outcome is resent while its client waits.
-const POP_RETRY_MS: u64 = 600_000;
+/// For a write that may be applied and returns data, such as a pop. That data is lost unless the outcome becomes known.
+const RESULT_RETRY: RetryPolicy = RetryPolicy { timeout_ms: 600_000, ..RETRY };
+/// Covers an attempt that times out, and [`RETRY`].
+const EXACT_AGE_MS: u64 = 45_000;
 /// Unread replies, as a multiple of the command limit, at which commands wait. Many clients send a
 /// whole pipeline before they read, so as many bytes of commands are then buffered.
 const UNSENT_FACTOR: usize = 8;
@@ -66,8 +69,8 @@ pub(crate) struct Io {
     pub(crate) idle_source: Option<Source>,
     /// A blocking pop waits for an element.
     pub(crate) is_blocked: bool,
-    /// It takes that element, which is lost unless its outcome becomes known.
-    pub(crate) is_popping: bool,
+    /// The current command is resent under [`RESULT_RETRY`].
+    pub(crate) awaits_result: Cell<bool>,
     /// The broker is shutting down.
     pub(crate) is_going_away: bool,
     pub(crate) replies: Replies,
@@ -116,7 +119,7 @@ impl Io {
             has_input_ended: false,
             idle_source: None,
             is_blocked: false,
-            is_popping: false,
+            awaits_result: Cell::default(),
             is_going_away: false,
             replies: Replies::default(),
             unsent_bytes: 0,
@@ -192,6 +195,7 @@ impl Io {
 
     /// During a shutdown no further command starts, so a client can send it again elsewhere.
     pub(crate) fn next_input(&mut self) -> Option<Input> {
+        self.awaits_result.set(false);
         if self.is_going_away || self.failure.is_some() {
             return Some(Input::End);
         }
@@ -264,8 +268,29 @@ impl Io {
 
     /// When to try again. `None`: never. The caller must be able to repeat the request safely.
     pub(crate) fn retry_at(&self, backoff: &mut Backoff, error: &Error) -> Option<MonoTime> {
-        backoff.failed(RETRY, self.now.mono).filter(|_| self.is_transient(error))
+        self.resend_at(backoff, error, false)
     }
+
+    /// As [`Self::retry_at`], but for longer if the request may have removed data that its client still waits for.
+    pub(crate) fn resend_at(&self, backoff: &mut Backoff, error: &Error, may_hold_data: bool) -> Option<MonoTime> {
+        self.awaits_result.update(|already| already || may_hold_data);
+        let policy = if may_hold_data && !self.has_input_ended { RESULT_RETRY } else { RETRY };
+        backoff.failed(policy, self.now.mono).filter(|_| self.is_transient(error))
+    }
+}
+
+/// The age that a resent write declares. Over a long time the clocks can drift apart, so a late resend declares the
+/// greatest age: a partition that may have forgotten its writer then rejects it, and never applies it twice.
+pub(crate) fn resent_after_ms(first_sent: MonoTime, now: MonoTime) -> u32 {
+    match now.ms_since(first_sent) {
+        age_ms @ ..EXACT_AGE_MS => age_ms as u32,
+        _ => u32::MAX,
+    }
+}
+
+/// Whether a write's result can be the only copy of what it has removed.
+pub(crate) fn takes_data(op: &CacheOp) -> bool {
+    op.is_write() && op.returns_data()
 }
 
 #[derive(Clone)]
@@ -312,23 +337,27 @@ impl Shared {
         &self,
         request: impl Fn(Option<u32>) -> R,
     ) -> Result<A, Error> {
-        let (clock, may_be_applied) = (self.clock(), Cell::new(false));
+        let clock = self.clock();
         let first_sent = clock.now();
-        let attempt = || self.attempt(request(may_be_applied.get().then(|| clock.now().ms_since(first_sent) as u32)));
-        let is_transient = |error: &Error| {
-            may_be_applied.set(may_be_applied.get() || error.advice() == Advice::Unknown);
-            let may_continue = |io: &Io| {
-                !io.is_popping
-                    || clock.now().ms_since(first_sent) < RETRY.timeout_ms
-                    || (may_be_applied.get() && !io.has_input_ended)
+        let mut backoff = Backoff::default();
+        let mut may_be_applied = false;
+        loop {
+            let request = request(may_be_applied.then(|| resent_after_ms(first_sent, clock.now()))).into();
+            let returns_data = match &request {
+                Request::Cache(request) => request.ops.iter().any(takes_data),
+                Request::CacheTransaction(request) => !request.write_only,
+                _ => false,
             };
-            self.with(|io| io.is_transient(error) && may_continue(io))
-        };
-        let policy =
-            if self.with(|io| io.is_popping) { RetryPolicy { timeout_ms: POP_RETRY_MS, ..RETRY } } else { RETRY };
-        match policy.run(&clock, attempt, is_transient).await {
-            Err(error) if may_be_applied.get() => Err(Error::new(ErrorKind::OutcomeUnknown, error.message)),
-            result => result,
+            let error = match self.attempt(request).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            may_be_applied |= error.advice() == Advice::Unknown;
+            match self.with(|io| io.resend_at(&mut backoff, &error, may_be_applied && returns_data)) {
+                Some(at) => _ = clock.until(at, || false).await,
+                None if may_be_applied => return Err(Error::new(ErrorKind::OutcomeUnknown, error.message)),
+                None => return Err(error),
+            }
         }
     }
 

@@ -13,7 +13,7 @@ use lockgate_wire::proto::{self, CacheAction, CacheOk, CacheOp, CacheResult, Cac
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use crate::collections::missing_result;
-use crate::io::Io;
+use crate::io::{Io, resent_after_ms, takes_data};
 use crate::keyspace::Topic;
 use crate::reply::{Failure, Shape};
 
@@ -191,7 +191,7 @@ impl Wave {
                 && io.clock.has_reached(at)
             {
                 let ops: Vec<_> = (0..attempt.ops).map(|position| self.op_at(&lane.queue, position)).collect();
-                let resent_after_ms = attempt.may_be_applied.then(|| io.now.mono.ms_since(attempt.first_sent) as u32);
+                let resent_after_ms = attempt.may_be_applied.then(|| resent_after_ms(attempt.first_sent, io.now.mono));
                 let writer = CacheWriter { id: writer.id, sequence: attempt.sequence, resent_after_ms };
                 let writer = ops.iter().any(CacheOp::is_write).then_some(writer);
                 let request =
@@ -239,7 +239,8 @@ impl Wave {
         };
         let is_write = lane.queue.range(..attempt.ops).any(|at| self.ops[*at].is_write());
         attempt.may_be_applied |= is_write && error.advice() == Advice::Unknown;
-        if let Some(at) = io.retry_at(&mut attempt.backoff, &error) {
+        let returns_data = lane.queue.range(..attempt.ops).any(|at| takes_data(&self.ops[*at]));
+        if let Some(at) = io.resend_at(&mut attempt.backoff, &error, attempt.may_be_applied && returns_data) {
             lane.attempt = Some(Attempt { state: State::Due(at), ..attempt });
             return;
         }

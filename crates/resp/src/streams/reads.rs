@@ -183,9 +183,11 @@ impl Read {
                     Err(own) => failure = failure.or(Some(own)),
                 }
             }
-            // What one key has delivered must reach the client, even if another has failed.
+            // What one key has delivered must reach the client, even if another has failed. After an unknown outcome, the
+            // client finds it among its pending entries instead, unless it has none.
             let is_unknown = error.as_ref().is_some_and(|error| error.kind == ErrorKind::OutcomeUnknown);
-            if self.member.is_some() && self.found().next().is_some() && !is_unknown {
+            if self.member.as_ref().is_some_and(|member| member.no_ack || !is_unknown) && self.found().next().is_some()
+            {
                 break;
             }
             if error.as_ref().is_some_and(|error| runner.is_abandoned(error)) {

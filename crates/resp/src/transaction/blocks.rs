@@ -160,7 +160,12 @@ async fn call(runner: &mut Runner<'_>, request: &CacheTransaction, needs: Needs)
     for result in results.iter_mut().filter(|result| !result.messages.is_empty()) {
         if let Err(error) = broadcast(runner, &result.messages, drop).await {
             let message = format!("the transaction was applied, but its messages may be lost: {}", error.message);
-            result.error = Some(Error::new(ErrorKind::OutcomeUnknown, message).to_proto());
+            // Messages are delivered at most once anyway, but a reply can be the only copy of what the block has removed.
+            if needs.reads {
+                runner.io.with(|io| io.count_error(b"publish", format!("-ERR {message}").as_bytes()));
+            } else {
+                result.error = Some(Error::new(ErrorKind::OutcomeUnknown, message).to_proto());
+            }
         }
     }
     Ok(results)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 /// Covers the retries of a failover.
 const RETENTION_MS: i64 = 60_000;
-/// The same while memory is short. It still exceeds the time for which a broker resends.
+/// The same while memory is short. It still covers an election.
 const SHORT_RETENTION_MS: i64 = 15_000;
 /// Twice the largest reply from one collection. Beyond it, the oldest results are dropped.
 const MAX_BYTES: usize = 64 << 20;
