@@ -1,11 +1,7 @@
 //! Backslash escapes: parsed in options, and written where an error quotes input.
 
-use std::ascii;
-
 use clap::error::{ContextKind, ContextValue};
-
-/// The most input that an error quotes.
-const QUOTED_BYTES_MAX: usize = 80;
+pub(crate) use lockgate_wire::display::{line, quoted};
 
 /// Replaces `\t`, `\n`, `\r`, `\0`, `\\` and `\xHH` with their bytes. A lone backslash stands for itself.
 pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
@@ -39,18 +35,6 @@ fn escaped_byte(escape: &[u8]) -> Option<(u8, usize)> {
     })
 }
 
-/// Input for an error message: in backticks, truncated, with invisible characters and invalid UTF-8 escaped.
-pub(crate) fn quoted(input: impl AsRef<[u8]>) -> String {
-    let input = input.as_ref();
-    let shown = &input[..input.len().min(QUOTED_BYTES_MAX)];
-    let mut text = String::new();
-    for chunk in shown.utf8_chunks() {
-        text.push_str(&line(chunk.valid()));
-        text.extend(chunk.invalid().iter().flat_map(|byte| ascii::escape_default(*byte)).map(char::from));
-    }
-    format!("`{text}`{}", if shown.len() < input.len() { "..." } else { "" })
-}
-
 /// Escapes the invisible characters of a message, except its line breaks, so that it cannot control a terminal.
 pub(crate) fn message(text: &str) -> String {
     text.split('\n').map(line).collect::<Vec<_>>().join("\n")
@@ -64,18 +48,6 @@ pub(crate) fn usage_error(mut error: clap::Error) -> clap::Error {
         }
     }
     error
-}
-
-/// Like [`message`], but also escapes line breaks.
-pub(crate) fn line(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '\\' | '\'' | '"' => escaped.push(character),
-            _ => escaped.extend(character.escape_debug()),
-        }
-    }
-    escaped
 }
 
 #[cfg(test)]

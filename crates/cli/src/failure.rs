@@ -5,6 +5,7 @@ use std::io;
 use std::process::ExitCode;
 
 use lockgate_client::{ClientError, HostPort};
+use lockgate_migrate::{Cause, Fault};
 use lockgate_server::{ConfigError, ServerError};
 use lockgate_storage::disk::DiskError;
 use lockgate_wire::ErrorKind;
@@ -33,6 +34,8 @@ pub(crate) enum Failure {
     Client(ClientError),
     /// A file or the machine failed; the text says what was tried.
     Io { what: String, error: io::Error },
+    /// A connection to the other system of a migration failed.
+    Remote(String),
     /// A file of the data directory cannot be read.
     Disk(DiskError),
     /// The data directory is damaged. The report before it says how.
@@ -94,7 +97,7 @@ impl Failure {
             Self::Config(_) => "config",
             Self::Server(_) => "server",
             Self::Client(error) => error.kind(),
-            Self::Io { .. } | Self::Disk(_) => "io",
+            Self::Io { .. } | Self::Remote(_) | Self::Disk(_) => "io",
             Self::Damaged(_) => "damaged",
             Self::Incomplete { unknown: true, .. } => "outcome_unknown",
             Self::Incomplete { .. } => "incomplete",
@@ -126,10 +129,38 @@ impl From<ClientError> for Failure {
     }
 }
 
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        let what = fault.to_string();
+        match fault.cause {
+            Cause::Usage => Self::Usage(what),
+            Cause::Io => Self::Remote(what),
+            Cause::Client(error) => Self::Client(*error),
+            Cause::OutputClosed => Self::OutputClosed,
+            Cause::Other => Self::Incomplete { what, unknown: false },
+        }
+    }
+}
+
+impl From<Failure> for Fault {
+    fn from(failure: Failure) -> Self {
+        let cause = match failure {
+            Failure::Client(error) => return error.into(),
+            Failure::Usage(_) => Cause::Usage,
+            Failure::Io { .. } | Failure::Remote(_) => Cause::Io,
+            Failure::OutputClosed => Cause::OutputClosed,
+            _ => Cause::Other,
+        };
+        Self::new(cause, failure.to_string())
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Usage(what) | Self::Damaged(what) | Self::Incomplete { what, .. } => f.write_str(what),
+            Self::Usage(what) | Self::Remote(what) | Self::Damaged(what) | Self::Incomplete { what, .. } => {
+                f.write_str(what)
+            }
             Self::Config(errors) => {
                 let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
                 write!(f, "invalid configuration\n  {}", lines.join("\n  "))

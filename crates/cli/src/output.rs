@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::AsFd;
 
+pub(crate) use lockgate_wire::display::{bytes, count};
 use serde_json::Value;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
@@ -102,28 +103,4 @@ pub(crate) fn note(global: &Global, text: impl Display) {
         let text = text.to_string();
         complain(if global.json { text } else { relabel(&text) });
     }
-}
-
-/// So many of them: `1 record`, `2 records`.
-pub(crate) fn count(count: u64, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Bytes as people read them: powers of 1000, three digits.
-pub(crate) fn bytes(count: f64) -> String {
-    let units = ["B", "kB", "MB", "GB", "TB"];
-    let mut value = count;
-    let mut unit = 0;
-    while value >= 999.5 && unit + 1 < units.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    let digits = if unit == 0 || value >= 99.95 {
-        0
-    } else if value >= 9.995 {
-        1
-    } else {
-        2
-    };
-    format!("{value:.digits$} {}", units[unit])
 }

@@ -1,20 +1,14 @@
 //! Why a step has failed, and whether to repeat it.
 
-use std::fmt;
-use std::time::{Duration, Instant};
+use std::{fmt, io};
 
-use kafka_protocol::ResponseError;
 use lockgate_client::{ClientError, ErrorKind};
-use lockgate_wire::batch::BatchError;
 
 use crate::Finding;
 
-pub(crate) type Result<T> = std::result::Result<T, Fault>;
+pub(crate) type Result<T, E = Fault> = std::result::Result<T, E>;
 
-/// Between retries, and between polls of an idle source.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
-/// A shorter outage, such as a leader election, is not reported.
-const REPORT_AFTER: Duration = Duration::from_secs(2);
+const RESOLVE: &str = "resolve that, and run the command again";
 const FREE_SPACE: &str = "free space on the target or raise its quota, and run the command again";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,28 +21,74 @@ pub(crate) enum Kind {
     Diverged,
 }
 
+/// What decides a command's exit code and its JSON error kind.
+#[derive(Clone, Debug)]
+pub enum Cause {
+    /// The command line is invalid.
+    Usage,
+    /// A file or a connection to the other system has failed.
+    Io,
+    /// Lockgate has failed.
+    Client(Box<ClientError>),
+    /// The reader of the output has left.
+    OutputClosed,
+    /// Anything else.
+    Other,
+}
+
 /// A failure, with its remedy.
 #[derive(Clone, Debug)]
 pub struct Fault {
     pub(crate) kind: Kind,
-    problem: String,
+    /// See its type.
+    pub cause: Cause,
+    pub(crate) problem: String,
+    /// Empty if the problem includes it.
     remedy: &'static str,
 }
 
 impl Fault {
+    /// A lasting fault whose message includes its remedy.
+    pub fn new(cause: Cause, message: impl Into<String>) -> Self {
+        Self { cause, ..Self::lasting(message, "") }
+    }
+
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Self::new(Cause::Usage, message)
+    }
+
+    /// Rejected credentials and certificates need the operator. Other errors are transient.
+    pub(crate) fn io(what: impl fmt::Display) -> impl FnOnce(io::Error) -> Self {
+        use io::ErrorKind::{InvalidData, NotFound, PermissionDenied};
+        move |error| {
+            let is_lasting = matches!(error.kind(), PermissionDenied | InvalidData | NotFound);
+            let kind = if is_lasting { Kind::Lasting } else { Kind::Transient };
+            Self { kind, ..Self::new(Cause::Io, format!("{what}: {error}")) }
+        }
+    }
+
+    /// A transient fault that a longer timeout does not resolve, such as another copier's work.
+    pub(crate) fn interrupted(message: impl Into<String>) -> Self {
+        Self { remedy: "", ..Self::transient(message) }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.remedy == FREE_SPACE
+    }
+
     pub(crate) fn transient(problem: impl Into<String>) -> Self {
         let remedy = "resolve that or raise --timeout, and run the command again";
-        Self { kind: Kind::Transient, problem: problem.into(), remedy }
+        Self { kind: Kind::Transient, problem: problem.into(), remedy, cause: Cause::Other }
     }
 
     pub(crate) fn lasting(problem: impl Into<String>, remedy: &'static str) -> Self {
-        Self { kind: Kind::Lasting, problem: problem.into(), remedy }
+        Self { kind: Kind::Lasting, problem: problem.into(), remedy, cause: Cause::Other }
     }
 
     pub(crate) fn diverged(problem: impl Into<String>) -> Self {
         let remedy = "replace the mirror with `migrate copy --recopy --topic NAME`, or keep its records with \
                       `migrate finish --force --topic NAME`";
-        Self { kind: Kind::Diverged, problem: problem.into(), remedy }
+        Self { kind: Kind::Diverged, problem: problem.into(), remedy, cause: Cause::Other }
     }
 
     pub(crate) fn in_partition(self, partition: u32) -> Self {
@@ -56,30 +96,8 @@ impl Fault {
     }
 
     pub(crate) fn finding(&self, subject: impl Into<String>) -> Finding {
-        Finding::error(subject, &self.problem, self.remedy)
+        Finding::error(subject, &self.problem, if self.remedy.is_empty() { RESOLVE } else { self.remedy })
     }
-}
-
-/// Fails on an error code of the source.
-pub(crate) fn check_code(code: i16, action: &str) -> Result<()> {
-    use ResponseError as Code;
-    let Some(error) = Code::try_from_code(code) else { return Ok(()) };
-    let problem = format!("the source failed to {action}: {error:?}");
-    Err(match error {
-        Code::TopicAuthorizationFailed => {
-            Fault::lasting(problem, "allow the source's user Read and DescribeConfigs on the topic, or --exclude it")
-        }
-        Code::GroupAuthorizationFailed => {
-            Fault::lasting(problem, "allow the source's user Describe on every group, or use --no-groups")
-        }
-        Code::ClusterAuthorizationFailed => {
-            Fault::lasting(problem, "allow the source's user Describe on the cluster, or use --no-acls")
-        }
-        // The partition's next offsets show what has happened.
-        Code::OffsetOutOfRange | Code::UnknownServerError => Fault::transient(problem),
-        _ if error.is_retriable() => Fault::transient(problem),
-        _ => Fault::lasting(problem, "check the source's log"),
-    })
 }
 
 impl From<ClientError> for Fault {
@@ -92,77 +110,31 @@ impl From<ClientError> for Fault {
             }
             _ => format!("the target: {error}"),
         };
-        let is_transient = match &error {
+        let fault = match &error {
             ClientError::Refused(error) if matches!(error.kind, QuotaExceeded | StorageFull) => {
-                return Self { remedy: FREE_SPACE, ..Self::transient(problem) };
+                Self { remedy: FREE_SPACE, ..Self::transient(problem) }
             }
-            ClientError::Refused(error) => {
-                matches!(error.kind, OffsetOutOfRange | TopicExists | VersionMismatch)
+            ClientError::Refused(error) if matches!(error.kind, OffsetOutOfRange | TopicExists | VersionMismatch) => {
+                Self::transient(problem)
             }
-            ClientError::InvalidArgument(_) | ClientError::Protocol(_) | ClientError::Closed => false,
-            _ => true,
+            ClientError::Refused(_)
+            | ClientError::InvalidArgument(_)
+            | ClientError::RecordTooLarge { .. }
+            | ClientError::Protocol(_)
+            | ClientError::Closed => Self::lasting(problem, RESOLVE),
+            _ => Self::transient(problem),
         };
-        if is_transient {
-            Self::transient(problem)
-        } else {
-            Self::lasting(problem, "resolve that, and run the command again")
-        }
-    }
-}
-
-impl From<BatchError> for Fault {
-    fn from(error: BatchError) -> Self {
-        Self::lasting(
-            format!("a batch is unreadable: {error}"),
-            "repair or delete it in the source, or --exclude the topic",
-        )
+        Self { cause: Cause::Client(Box::new(error)), ..fault }
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; {}", self.problem, self.remedy)
+        match self.remedy {
+            "" => f.write_str(&self.problem),
+            remedy => write!(f, "{}; {remedy}", self.problem),
+        }
     }
 }
 
 impl std::error::Error for Fault {}
-
-/// The transient failures of one step since it last succeeded.
-#[derive(Clone, Default)]
-pub(crate) struct Outage(Option<(Instant, Fault)>);
-
-impl Outage {
-    /// Records an attempt. `None` asks for a retry; an outage that has reached `limit` is an error.
-    pub(crate) fn record<T>(&mut self, started: Instant, result: Result<T>, limit: Duration) -> Result<Option<T>> {
-        let (since, earlier) = self.0.take().map_or((started, None), |(since, fault)| (since, Some(fault)));
-        // Rejected appends count against a rate quota, so their retries may only time out.
-        let full = earlier.filter(|earlier| earlier.remedy == FREE_SPACE);
-        match result.map_err(|fault| full.filter(|_| fault.kind == Kind::Transient).unwrap_or(fault)) {
-            Err(fault) if fault.kind == Kind::Transient && since.elapsed() < limit => {
-                self.0 = Some((since, fault));
-                Ok(None)
-            }
-            result => result.map(Some),
-        }
-    }
-
-    pub(crate) fn is_ongoing(&self) -> bool {
-        self.0.is_some()
-    }
-
-    pub(crate) fn finding(&self, subject: &str) -> Option<Finding> {
-        let (_, fault) = self.0.as_ref().filter(|(since, _)| since.elapsed() >= REPORT_AFTER)?;
-        Some(Finding::outage(subject, &fault.problem))
-    }
-}
-
-/// Repeats a step while it fails transiently, for up to `limit`.
-pub(crate) async fn retry<T>(limit: Duration, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let mut outage = Outage::default();
-    loop {
-        if let Some(done) = outage.record(Instant::now(), step().await, limit)? {
-            return Ok(done);
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-}

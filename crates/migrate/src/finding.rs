@@ -45,6 +45,11 @@ impl Finding {
         Self { severity: Severity::Warning, ..Self::error(subject, problem, remedy) }
     }
 
+    /// Whether it makes the command fail.
+    pub fn is_error(&self) -> bool {
+        self.severity == Severity::Error
+    }
+
     /// A warning about a failure that is being retried.
     pub fn outage(subject: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::warning(subject, problem, RETRYING)

@@ -1,42 +1,24 @@
-//! Copies a Kafka cluster's topics, group offsets and ACLs to Lockgate. The source is only read.
+//! Moves a Kafka, RabbitMQ or Redis deployment to Lockgate.
 //!
-//! The copier is a client of both sides. Its progress is the target's state, so it resumes on any machine, and two
-//! copiers do no harm. A [`Migration`] works in rounds: it reconciles the topics, and gives each partition a turn. A slow
-//! turn continues beside the following rounds. Everything runs on one thread.
+//! A migration is a client of both sides, and keeps its state on Lockgate. It prints nothing: its [`Host`] does.
 
-mod acls;
-mod check;
-mod compare;
-mod expiry;
+mod command;
 mod fault;
 mod finding;
-mod finish;
-mod groups;
-mod lanes;
-mod migration;
-mod options;
-mod partition;
-mod periodic;
-mod report;
-mod round;
-mod settings;
-mod source;
-mod target;
-mod task;
-mod topic;
-mod topics;
-mod verify;
+pub mod kafka;
+mod ledger;
+mod link;
+pub mod rabbitmq;
+pub mod redis;
+mod retry;
 
-pub use crate::check::check;
-pub use crate::fault::Fault;
+pub use crate::command::{Deletions, Endpoint, Finish, Host, PASSWORD_VARIABLE, Step, Summary};
+pub use crate::fault::{Cause, Fault};
 pub use crate::finding::{Finding, Severity};
-pub use crate::finish::{finish, force_finish};
-pub use crate::migration::{CopyMode, Migration};
-pub use crate::options::{Mechanism, Selection, SourceConfig};
-pub use crate::report::{Report, TopicReport, TopicState};
-pub use crate::target::Target;
-pub use crate::verify::verify;
+pub use crate::retry::retry_until_interrupted;
 
+/// The `max_batch_bytes` of a new queue or cache, for findings about one that does not exist yet.
+const DEFAULT_ITEM_BYTES: usize = 17 << 20;
 /// Partitions, topics or groups that are handled at a time. This bounds the memory and the connections per broker.
 const CONCURRENCY: usize = 16;
 

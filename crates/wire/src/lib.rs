@@ -13,6 +13,7 @@ pub mod channel;
 pub mod classic_consumer;
 pub mod death;
 pub mod dedup;
+pub mod display;
 pub mod elements;
 pub mod error;
 pub mod filter;

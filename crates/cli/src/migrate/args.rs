@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use lockgate_client::TlsConfig;
+use lockgate_migrate::{Deletions, Endpoint, Finish, PASSWORD_VARIABLE, Step, rabbitmq, redis};
 
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::units;
-
-pub(super) const PASSWORD_VARIABLE: &str = "LOCKGATE_MIGRATE_PASSWORD";
 
 const KAFKA: &str = "Kafka options";
 const REDIS: &str = "Redis options";
@@ -82,6 +81,9 @@ pub(crate) struct Options {
     /// Fail if either side is silent for this long; `copy --follow` retries instead
     #[arg(long, value_name = "D", default_value = "30s", value_parser = units::duration(1..=3_600_000))]
     pub(super) timeout: Duration,
+    /// What to do with copied definitions, rights and offsets that Kafka or RabbitMQ no longer has
+    #[arg(long, value_name = "HOW", default_value = "report")]
+    deletions: DeletionsArg,
     /// SASL mechanism; by default the strongest that the source offers
     #[arg(long, value_name = "NAME", help_heading = KAFKA)]
     pub(super) sasl_mechanism: Option<SaslMechanism>,
@@ -126,6 +128,16 @@ pub(super) enum SaslMechanism {
     ScramSha512,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum DeletionsArg {
+    /// `verify` and `finish` fail
+    Report,
+    /// `copy` and `finish` delete them on Lockgate
+    Apply,
+    /// They stay on Lockgate, with a warning
+    Keep,
+}
+
 /// The kind of a source.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
@@ -151,6 +163,16 @@ impl Command {
             | Self::Verify(options)
             | Self::Copy(CopyArgs { options, .. })
             | Self::Finish(FinishArgs { options, .. }) => options,
+        }
+    }
+
+    pub(super) fn step(&self) -> Step {
+        match self {
+            Self::Check(_) => Step::Check,
+            Self::Copy(copy) if copy.follow => Step::Follow,
+            Self::Copy(_) => Step::Copy,
+            Self::Verify(_) => Step::Verify,
+            Self::Finish(finish) => Step::Finish(Finish { force: finish.force, quiet_for: finish.quiet_for }),
         }
     }
 
@@ -186,7 +208,38 @@ impl Options {
                 return Err(Failure::Usage(format!("--{flag} applies only to {other}, but the source is {kind}")));
             }
         }
+        if kind == Kind::Redis && global.flags.has("deletions") {
+            return Err(Failure::Usage(
+                "--deletions does not apply to Redis, whose deletions are always copied".into(),
+            ));
+        }
         Ok(kind)
+    }
+
+    pub(super) fn deletions(&self) -> Deletions {
+        match self.deletions {
+            DeletionsArg::Report => Deletions::Report,
+            DeletionsArg::Apply => Deletions::Apply,
+            DeletionsArg::Keep => Deletions::Keep,
+        }
+    }
+
+    fn source(&self) -> Endpoint {
+        Endpoint { url: self.from.clone(), password: password(), tls: self.tls(), timeout: self.timeout }
+    }
+
+    pub(super) fn redis(&self) -> redis::Options {
+        let pattern = self.pattern.clone().map(OsString::into_vec);
+        redis::Options { source: self.source(), cache: self.cache.clone(), pattern }
+    }
+
+    pub(super) fn rabbitmq(&self) -> rabbitmq::Options {
+        rabbitmq::Options {
+            source: self.source(),
+            tenant: self.tenant.clone(),
+            skip_users: self.skip_users,
+            deletions: self.deletions(),
+        }
     }
 
     /// For a source whose URL selects TLS.

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use lockgate_client::ClientError;
-use lockgate_migrate::{
-    self as copier, CopyMode, Fault, Finding, Mechanism, Migration, Selection, SourceConfig, Target, TopicReport,
-    TopicState,
+use lockgate_migrate::kafka::{
+    self as copier, CopyMode, Mechanism, Migration, Selection, SourceConfig, Target, TopicReport, TopicState,
 };
+use lockgate_migrate::{Fault, Finding, Step, Summary, retry_until_interrupted};
 use serde_json::json;
 
-use super::args::{self, Command, Kind, Options, SaslMechanism};
-use super::report::{self, Report};
+use super::args::{self, Command, Options, SaslMechanism};
+use super::{Terminal, report};
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
@@ -20,33 +20,37 @@ use crate::{escape, output};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 const IDLE_PROGRESS_EVERY: Duration = Duration::from_secs(60);
-const RECONNECT_EVERY: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(command: &Command, global: &Global) -> Result<Report, Failure> {
+pub(super) async fn run(step: Step, command: &Command, global: &Global) -> Result<Summary, Failure> {
     let options = command.options();
     let (source, selection, mut progress) = (source(options)?, selection(options), Progress::new(global));
     let observe = &mut |report: &copier::Report| progress.show(report);
-    let report = match command {
-        Command::Check(_) => match target(options, global).await {
+    let report = match step {
+        Step::Check => match target(options, global).await {
             Err(failure @ Failure::Client(ClientError::Connect { .. })) => {
-                let mut report = copier::check(source, None, &selection).await?;
+                let mut report = copier::check(source, None, &selection).await.map_err(incomplete)?;
                 let problem = format!("it was not checked: {}", failure.to_string().lines().next().unwrap_or_default());
                 report.findings.push(Finding::warning("target", problem, "name it with --server"));
                 report
             }
-            target => copier::check(source, Some(&target?), &selection).await?,
+            target => copier::check(source, Some(&target?), &selection).await.map_err(incomplete)?,
         },
-        Command::Copy(args) => {
+        Step::Copy | Step::Follow => {
+            let mode = CopyMode {
+                follows: matches!(step, Step::Follow),
+                recopies: matches!(command, Command::Copy(copy) if copy.recopy),
+            };
             let mut migration = None;
             let copy = async {
                 let target =
-                    if args.follow { await_target(options, global).await } else { target(options, global).await };
-                let mode = CopyMode { follows: args.follow, recopies: args.recopy };
-                Ok::<_, Failure>(
-                    migration.insert(Migration::new(source, target?, selection)).copy(mode, observe).await?,
-                )
+                    if mode.follows { await_target(options, global).await } else { target(options, global).await };
+                migration
+                    .insert(Migration::new(source, target?, selection))
+                    .copy(mode, observe)
+                    .await
+                    .map_err(incomplete)
             };
-            match args.follow.then(Interrupt::listen).transpose()? {
+            match mode.follows.then(Interrupt::listen).transpose()? {
                 None => copy.await?,
                 Some(mut interrupt) => tokio::select! {
                     _ = interrupt.next() => {}
@@ -55,22 +59,24 @@ pub(super) async fn run(command: &Command, global: &Global) -> Result<Report, Fa
             }
             migration.as_ref().map(Migration::report).unwrap_or_default()
         }
-        Command::Verify(_) => copier::verify(source, &target(options, global).await?, &selection).await?,
-        Command::Finish(args) if args.force => {
-            copier::force_finish(source, target(options, global).await?, selection).await?
+        Step::Verify => {
+            copier::verify(source, &target(options, global).await?, &selection).await.map_err(incomplete)?
         }
-        Command::Finish(args) => {
+        Step::Finish(args) if args.force => {
+            copier::force_finish(source, target(options, global).await?, selection).await.map_err(incomplete)?
+        }
+        Step::Finish(args) => {
             copier::finish(Migration::new(source, target(options, global).await?, selection), args.quiet_for, observe)
-                .await?
+                .await
+                .map_err(incomplete)?
         }
     };
     Ok(present(report))
 }
 
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Self {
-        Self::Incomplete { what: fault.to_string(), unknown: false }
-    }
+/// Every fault of the Kafka copier has the error kind `incomplete`.
+fn incomplete(fault: Fault) -> Failure {
+    Failure::Incomplete { what: fault.to_string(), unknown: false }
 }
 
 fn source(options: &Options) -> Result<SourceConfig, Failure> {
@@ -100,18 +106,10 @@ async fn target(options: &Options, global: &Global) -> Result<Target, Failure> {
 }
 
 async fn await_target(options: &Options, global: &Global) -> Result<Target, Failure> {
-    loop {
-        match target(options, global).await {
-            Err(Failure::Client(error @ (ClientError::Connect { .. } | ClientError::Unavailable { .. }))) => {
-                output::note(global, report::describe(&Finding::outage("target", error.to_string())));
-            }
-            result => return result,
-        }
-        tokio::time::sleep(RECONNECT_EVERY).await;
-    }
+    Ok(retry_until_interrupted(&Terminal::new(global), async || Ok(target(options, global).await?)).await?)
 }
 
-fn present(report: copier::Report) -> Report {
+fn present(report: copier::Report) -> Summary {
     let copier::Report { mut topics, groups, acls, mut findings } = report;
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     findings.sort();
@@ -122,7 +120,7 @@ fn present(report: copier::Report) -> Report {
         [name, partitions.to_string(), state.name().into(), records.to_string(), size, lag]
     });
     let table = output::table(["TOPIC", "PARTITIONS", "STATE", "RECORDS", "SIZE", "LAG"], rows);
-    let summary = format!("{table}\n{}, {}", output::count(groups as u64, "group"), output::count(acls as u64, "ACL"));
+    let text = format!("{table}\n{}, {}", output::count(groups as u64, "group"), output::count(acls as u64, "ACL"));
     let topics = topics.iter().map(|TopicReport { name, partitions, state, records, bytes, lag, is_lag_partial }| {
         json!({
             "name": name, "partitions": partitions, "state": state.name(), "records": records, "bytes": bytes,
@@ -130,7 +128,7 @@ fn present(report: copier::Report) -> Report {
         })
     });
     let details = json!({ "topics": Vec::from_iter(topics), "groups": groups, "acls": acls });
-    Report { source: Kind::Kafka, findings, summary, details }
+    Summary { findings, text, details }
 }
 
 /// Writes new findings and the totals to standard error.
@@ -150,7 +148,7 @@ impl<'a> Progress<'a> {
     fn show(&mut self, report: &copier::Report) {
         let findings = BTreeSet::from_iter(report.findings.iter().cloned());
         for finding in findings.difference(&self.findings) {
-            match report::is_error(finding) {
+            match finding.is_error() {
                 true => output::complain(report::describe(finding)),
                 false => output::note(self.global, report::describe(finding)),
             }

@@ -1,22 +1,29 @@
 //! `lockgate migrate`: moves a Kafka, Redis or RabbitMQ deployment to Lockgate. The source is only read.
 
 mod args;
-mod follow;
 mod kafka;
-mod rabbitmq;
-mod redis;
 mod report;
+mod terminal;
+
+use lockgate_migrate::{rabbitmq, redis};
 
 pub(crate) use self::args::Command;
 use self::args::Kind;
+pub(crate) use self::terminal::Terminal;
 use crate::args::Global;
 use crate::failure::Failure;
 
 pub(crate) async fn run(command: &Command, global: &Global) -> Result<(), Failure> {
-    let report = match command.options().validate(global)? {
-        Kind::Kafka => Box::pin(kafka::run(command, global)).await,
-        Kind::Redis => Box::pin(redis::run(command, global)).await,
-        Kind::RabbitMq => Box::pin(rabbitmq::run(command, global)).await,
+    let options = command.options();
+    let kind = options.validate(global)?;
+    let terminal = Terminal::new(global);
+    let summary = match kind {
+        Kind::Kafka => Box::pin(kafka::run(command.step(), command, global)).await?,
+        Kind::Redis => Box::pin(redis::run(command.step(), &options.redis(), &terminal)).await?,
+        Kind::RabbitMq => {
+            let terminal = terminal.with_call_timeout(options.timeout);
+            Box::pin(rabbitmq::run(command.step(), &options.rabbitmq(), &terminal)).await?
+        }
     };
-    report?.print(global)
+    report::print(summary, kind, global)
 }

@@ -26,7 +26,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("server", &["translators", "http"]),
     ("client", &["wire"]),
     ("binding", &["client"]),
-    ("migrate", &["client", "kafka"]),
+    ("migrate", &["http", "kafka", "resp"]),
     ("sim", &["translators", "client"]),
     ("fuzz", &["server"]),
     ("cli", &["server", "client", "storage", "migrate"]),

@@ -1,0 +1,74 @@
+//! Remembers what a migration has copied, which tells a deletion in the source from an addition on Lockgate.
+//!
+//! Each entry is a key in a cache on Lockgate, with a digest of the entry's identity.
+
+use std::collections::BTreeSet;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use lockgate_client::{Client, ClientError, KeyCursor};
+use lockgate_wire::cache::MAX_SCAN_KEYS;
+use ring::digest::{SHA256, digest};
+
+use crate::concurrently;
+use crate::fault::Result;
+use crate::link::create_cache;
+
+pub(crate) struct Ledger {
+    client: Client,
+    cache: String,
+    prefix: String,
+    keys: BTreeSet<Bytes>,
+}
+
+impl Ledger {
+    /// Reads the entries of one source, and changes nothing.
+    pub(crate) async fn read(client: &Client, cache: String, source: &str) -> Result<Self> {
+        let prefix = format!("copied from {source}: ");
+        let mut ledger = Self { client: client.clone(), cache, prefix, keys: BTreeSet::new() };
+        let cache = match client.cache(&ledger.cache).await {
+            Err(ClientError::NotFound(_)) => return Ok(ledger),
+            found => found?,
+        };
+        let mut next = Some(KeyCursor::default());
+        while let Some(cursor) = next {
+            let page = cache.keys(&ledger.prefix, cursor, MAX_SCAN_KEYS).await?;
+            ledger.keys.extend(page.keys.into_iter().map(|one| one.key));
+            next = page.next;
+        }
+        Ok(ledger)
+    }
+
+    fn key(&self, identity: &str) -> Bytes {
+        format!("{}{}", self.prefix, URL_SAFE_NO_PAD.encode(digest(&SHA256, identity.as_bytes()))).into()
+    }
+
+    pub(crate) fn contains(&self, identity: &str) -> bool {
+        self.keys.contains(&self.key(identity))
+    }
+
+    /// Call it before copying the entries, so that an interruption leaves none unrecorded.
+    pub(crate) async fn record(&mut self, identities: impl IntoIterator<Item = String>) -> Result<()> {
+        let new = BTreeSet::from_iter(
+            identities.into_iter().map(|one| self.key(&one)).filter(|key| !self.keys.contains(key)),
+        );
+        if new.is_empty() {
+            return Ok(());
+        }
+        let (cache, _) = create_cache(&self.client, &self.cache).await?;
+        for result in concurrently(new.iter().map(|key| cache.put(key, ""))).await {
+            result?;
+        }
+        self.keys.extend(new);
+        Ok(())
+    }
+
+    /// Call it after deleting an entry on Lockgate, so that a later one of the same identity counts as an addition.
+    pub(crate) async fn forget(&mut self, identity: &str) -> Result<()> {
+        let key = self.key(identity);
+        self.client.cache(&self.cache).await?.delete(&key).await?;
+        self.keys.remove(&key);
+        Ok(())
+    }
+}
