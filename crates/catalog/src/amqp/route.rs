@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lockgate_wire::amqp::Arguments;
+use lockgate_wire::proto::AmqpValue;
+use lockgate_wire::proto::amqp_value::Value;
 use lockgate_wire::{Error, ErrorKind, TopicId};
 
 use super::arguments::{ALTERNATE_EXCHANGE, MATCH, routing_kind};
@@ -170,6 +172,29 @@ fn match_headers(arguments: &Arguments, headers: &Arguments) -> bool {
     let mut results = arguments
         .iter()
         .filter(|(name, _)| name.as_str() != MATCH && (mode.ends_with("-with-x") || !name.starts_with("x-")))
-        .map(|(name, wanted)| headers.get(name).is_some_and(|value| wanted.value.is_none() || value == wanted));
+        .map(|(name, wanted)| headers.get(name).is_some_and(|value| wanted.value.is_none() || is_same(value, wanted)));
     if mode.starts_with("any") { results.any(|is_match| is_match) } else { results.all(|is_match| is_match) }
+}
+
+/// As in RabbitMQ, a string equals a byte array, and a float a double.
+fn is_same(one: &AmqpValue, other: &AmqpValue) -> bool {
+    one == other || Untyped::of(one).is_some_and(|one| Untyped::of(other) == Some(one))
+}
+
+#[derive(PartialEq)]
+enum Untyped<'a> {
+    Bytes(&'a [u8]),
+    Float(f64),
+}
+
+impl<'a> Untyped<'a> {
+    fn of(value: &'a AmqpValue) -> Option<Self> {
+        let Some(Value::Other(encoded)) = &value.value else { return Some(Self::Bytes(value.as_text()?.as_bytes())) };
+        match encoded.split_first()? {
+            (b'S' | b'x', rest) => rest.get(size_of::<u32>()..).map(Self::Bytes),
+            (b'f', rest) => Some(Self::Float(f32::from_be_bytes(rest.try_into().ok()?).into())),
+            (b'd', rest) => Some(Self::Float(f64::from_be_bytes(rest.try_into().ok()?))),
+            _ => None,
+        }
+    }
 }
