@@ -68,6 +68,13 @@ pub enum Credential {
 }
 
 impl Credential {
+    /// The [`PasswordHash::fingerprint`] of an imported password, and otherwise 0.
+    pub fn fingerprint(&self) -> u32 {
+        let Self::Password(verifiers) = self else { return 0 };
+        let imported = verifiers.password_hash().filter(|hash| hash.is_imported());
+        imported.map_or(0, |hash| PasswordHash::fingerprint(&[&hash.salt[..], &hash.hash].concat()))
+    }
+
     /// Whether no secret matches it, as for a user whose ACLs were created before its password.
     pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Self::Password(verifiers) if verifiers.password_hash().is_none() && !verifiers.has_verifier())
@@ -197,6 +204,13 @@ impl PasswordHash {
     /// Whether it is RabbitMQ's SHA-256 or SHA-512 of the salt and the password. Such a hash has no passes.
     pub fn is_imported(&self) -> bool {
         self.passes == 0 && Self::IMPORTED.iter().any(|(_, bytes)| *bytes == self.hash.len())
+    }
+
+    /// Tells whether an imported hash equals RabbitMQ's. It is no longer than the secret salt, so most guessed
+    /// passwords fit it with some salt.
+    pub fn fingerprint(salt_and_hash: &[u8]) -> u32 {
+        let digest = Sha256::digest(salt_and_hash);
+        u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
     }
 }
 

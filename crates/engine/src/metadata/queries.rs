@@ -85,6 +85,11 @@ impl Queries<'_> {
             name: principal.name.clone(),
             created_ms: principal.created.0,
             grants: principal.grants.iter().map(ToString::to_string).collect(),
+            password_fingerprint: self
+                .identity
+                .check_manager_of(tenant_of(&principal.name))
+                .ok()
+                .map(|()| principal.credential.fingerprint()),
         });
         let (principals, more) = self.page(described, limit);
         proto::ListPrincipalsOk { principals, more, may_be_stale: false }

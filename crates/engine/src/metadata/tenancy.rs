@@ -59,6 +59,7 @@ impl Queries<'_> {
             name: name.clone(),
             created_ms: role.created.0,
             grants: role.grants.iter().map(Grant::to_string).collect(),
+            password_fingerprint: None,
         });
         let (roles, more) = self.page(described, limit);
         proto::ListRolesOk { roles, more, may_be_stale: false }
