@@ -18,6 +18,7 @@ mod handshake;
 mod liveness;
 mod members;
 mod message;
+mod moved;
 mod native;
 mod output;
 mod publisher;
@@ -32,6 +33,7 @@ use lockgate_wire::proto::AmqpConnection;
 
 pub use crate::connection::{Connection, End};
 pub use crate::failure::refusal;
+pub use crate::moved::Moved;
 
 /// What a connection knows of its shard. The shard refreshes it before each poll.
 #[derive(Clone, Default)]

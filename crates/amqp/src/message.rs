@@ -38,6 +38,8 @@ pub(crate) struct Message {
 
 /// The channel that publishes a message.
 pub(crate) struct Sender<'a> {
+    /// Whether it may set a `user-id` other than `user`. Few messages have one, so this is decided on demand.
+    pub(crate) impersonates: &'a dyn Fn() -> bool,
     pub(crate) user: &'a str,
     /// Set if it consumes direct replies.
     pub(crate) reply_address: Option<&'a ShortStr>,
@@ -57,7 +59,9 @@ pub(crate) struct Publication {
 impl Publication {
     pub(crate) fn new(message: &Message, sender: &Sender<'_>) -> Result<Self, Failure> {
         let mut properties = Properties::decode(message.properties.clone())?;
-        if let Some(user) = properties.user_id.as_ref().filter(|user| user.text() != sender.user) {
+        if let Some(user) =
+            properties.user_id.as_ref().filter(|user| user.text() != sender.user && !(sender.impersonates)())
+        {
             let cause = format!("user_id property set to '{user}' but authenticated user was '{}'", sender.user);
             return Err(Code::PreconditionFailed.because(cause));
         }
@@ -285,7 +289,10 @@ mod tests {
     fn publish(properties: &Properties) -> Result<Publication, Failure> {
         let (exchange, routing_key) = (ShortStr::from("e"), ShortStr::from("k"));
         let message = Message { exchange, routing_key, properties: properties.encode(), body: Bytes::from("body") };
-        Publication::new(&message, &Sender { user: "ann", reply_address: None, wall_ms: 5_000 })
+        Publication::new(
+            &message,
+            &Sender { impersonates: &|| false, user: "ann", reply_address: None, wall_ms: 5_000 },
+        )
     }
 
     fn with_headers(table: &mut TableBuilder) -> Properties {

@@ -102,11 +102,11 @@ pub struct Prepared {
 }
 
 impl Draft<'_> {
-    /// Builds the record that a connection of `user` would publish at this Unix time.
+    /// Builds the record that a connection of `user` would publish at this Unix time. `None` allows any `user_id`.
     ///
     /// # Errors
     /// A property is unknown or invalid, or a name or the properties are too long.
-    pub fn prepare(self, user: &str, wall_ms: i64) -> Result<Prepared, Error> {
+    pub fn prepare(self, user: Option<&str>, wall_ms: i64) -> Result<Prepared, Error> {
         let message = Message {
             exchange: short("the exchange's name", self.exchange)?,
             routing_key: short("the routing key", self.routing_key)?,
@@ -114,7 +114,8 @@ impl Draft<'_> {
             body: self.body,
         };
         check_size("the encoding of the properties", message.properties.len(), MAX_PROPERTY_BYTES)?;
-        let sender = Sender { user, reply_address: None, wall_ms };
+        let sender =
+            Sender { impersonates: &|| user.is_none(), user: user.unwrap_or_default(), reply_address: None, wall_ms };
         let publication = Publication::new(&message, &sender).map_err(|failure| invalid(failure.to_string()))?;
         Ok(Prepared {
             headers: to_arguments(&publication.headers),
@@ -305,7 +306,7 @@ mod tests {
 
     fn prepare(properties: &Json) -> Result<Prepared, Error> {
         let properties = properties.as_object().unwrap();
-        Draft { exchange: "e", routing_key: "k", properties, body: Bytes::new() }.prepare("ann", 0)
+        Draft { exchange: "e", routing_key: "k", properties, body: Bytes::new() }.prepare(Some("ann"), 0)
     }
 
     #[test]

@@ -10,7 +10,9 @@ use sha2::{Digest, Sha256};
 use crate::amqp::{self, AmqpChange};
 use crate::archive::BackupAction;
 use crate::change::ClusterChange;
-use crate::features::{self, AMQP, AMQP_POLICIES, MIRRORS, POLICY_CHANGES, REDIS_STREAMS, SHARE_GROUPS};
+use crate::features::{
+    self, AMQP, AMQP_POLICIES, MIRRORS, POLICY_CHANGES, QUEUE_MIGRATION, REDIS_STREAMS, SHARE_GROUPS,
+};
 use crate::plan::{self, NewTopic};
 use crate::work_group::{self, WorkGroupChange};
 use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
@@ -68,7 +70,10 @@ pub fn check_features(into: &ClusterView, backup: &ClusterView) -> Result<(), Er
     let of_access = principals.chain(roles).fold(0_u64, |all, features| all | features);
     let has_new_keys = backup.amqp.policies.features() & POLICY_CHANGES != 0;
     let has_ttl_changes = backup.topics().any(|topic| topic.amqp.as_ref().is_some_and(|one| one.first_ttl.is_some()));
-    let needed = if has_new_keys || has_ttl_changes {
+    let suspends = backup.topics().any(|topic| topic.own_config().own_settings().contains_key("suspend"));
+    let needed = if suspends || of_access & QUEUE_MIGRATION != 0 {
+        QUEUE_MIGRATION
+    } else if has_new_keys || has_ttl_changes {
         POLICY_CHANGES
     } else if backup.topics().any(|topic| topic.config.mirror.is_some()) {
         MIRRORS

@@ -109,6 +109,8 @@ pub const SHARD_MOVES: u64 = 1 << 48;
 pub const SCRIPT_DIGESTS: u64 = 1 << 49;
 /// Approximate trimming of Redis streams that counts field names.
 pub const STREAM_RUNS: u64 = 1 << 50;
+/// The queue setting `suspend`, and the grant `assume:sender:*`.
+pub const QUEUE_MIGRATION: u64 = 1 << 51;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -152,6 +154,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | SHARD_MOVES
     | SCRIPT_DIGESTS
     | STREAM_RUNS
+    | QUEUE_MIGRATION
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -217,6 +220,7 @@ pub fn names(features: u64) -> String {
         (SHARD_MOVES, "shard moves"),
         (SCRIPT_DIGESTS, "script digests"),
         (STREAM_RUNS, "stream runs"),
+        (QUEUE_MIGRATION, "queue migration"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

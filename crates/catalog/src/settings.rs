@@ -22,7 +22,8 @@ mod tests;
 mod value;
 
 pub use config::{
-    Cleanup, Eviction, Fsync, MinAck, MultiPartition, Ordering, Overflow, ReadyOverflow, Timestamps, TopicConfig,
+    Cleanup, Eviction, Fsync, MinAck, MultiPartition, Ordering, Overflow, ReadyOverflow, Suspend, Timestamps,
+    TopicConfig,
 };
 pub use durability::durability_words;
 pub use field::text_value;

@@ -464,7 +464,7 @@ impl StoredTopic {
             work_group::with_overrides(&topic, &group.overrides)
                 .map_err(|error| CatalogError::invalid("work group setting", error))?;
         }
-        Ok(topic)
+        Ok(topic.with_suspension())
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use lockgate_amqp::text::{Draft, Prepared};
-use lockgate_catalog::access::Grant;
 use lockgate_catalog::access::quota::Quota;
+use lockgate_catalog::access::{Grant, IMPERSONATE};
 use lockgate_catalog::amqp::{Envelope, Route, authorize_publish, check_publish, route};
 use lockgate_catalog::settings::ReadyOverflow;
 use lockgate_catalog::{ClusterView, TopicView};
@@ -112,11 +112,14 @@ fn find_route<'v>(view: &'v ClusterView, namespace: &str, exchange: &str, messag
     Ok(route(view, envelope, || message.headers.clone())?)
 }
 
-/// What the `user_id` property has to be.
-fn user_name(identity: &proto::WhoAmIOk) -> &str {
+/// What the `user_id` property has to be. `None`: anything.
+fn user_name(identity: &proto::WhoAmIOk) -> Option<&str> {
+    if identity.grants.iter().any(|grant| grant == IMPERSONATE) {
+        return None;
+    }
     let description = identity.description.as_str();
     let name = ["user ", "API key "].into_iter().find_map(|kind| description.strip_prefix(kind));
-    if identity.is_anonymous { "guest" } else { name.unwrap_or(description) }
+    Some(if identity.is_anonymous { "guest" } else { name.unwrap_or(description) })
 }
 
 /// As in AMQP, a queue that rejects its copy does not keep the others from storing theirs.

@@ -135,7 +135,9 @@ impl Publishing {
         reply_address: Option<&ShortStr>,
         cx: &mut Context,
     ) -> Result<(), Failure> {
-        let sender = Sender { user: &cx.client.user, reply_address, wall_ms: cx.now.wall.0 };
+        let impersonates =
+            &|| cx.broker.principal.iter().flat_map(|own| own.effective_grants()).any(|grant| grant.impersonates());
+        let sender = Sender { impersonates, user: &cx.client.user, reply_address, wall_ms: cx.now.wall.0 };
         // RabbitMQ checks the exchange before the properties.
         let publication = Publication::new(&message, &sender).or_else(|invalid| {
             check_publish(&cx.broker.view, cx.client.namespace.as_str(), &message.exchange.text())?;

@@ -11,11 +11,13 @@ use lockgate_wire::{Error, ErrorKind, NodeId};
 use super::action::{Action, TopicRights};
 use super::tenant::tenant_of;
 use crate::amqp::Pattern;
-use crate::features::{AMQP_POLICIES, PROVISIONING, SHARE_GROUPS, TENANTS};
+use crate::features::{AMQP_POLICIES, PROVISIONING, QUEUE_MIGRATION, SHARE_GROUPS, TENANTS};
 use crate::group_id::escape;
 
 /// The start of a Deny rule.
 pub const DENY_PREFIX: &str = "deny-";
+/// The grant that [impersonates](Grant::impersonates).
+pub const IMPERSONATE: &str = "assume:sender:*";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Object {
@@ -40,6 +42,8 @@ enum Object {
     Permission(String, Pattern),
     /// One of RabbitMQ's user tags.
     Tag(String),
+    /// Any `user-id` in the AMQP messages that its holder may publish.
+    Sender,
     /// `TENANT/NAMESPACE/*`: Kafka's cluster resource, which for a Kafka client is its namespace.
     Kafka(String),
     /// The object of a Deny rule. It is wrapped so that no test for a permission can match it.
@@ -109,6 +113,7 @@ impl Grant {
             {
                 Ok(Self { action, object: Object::Kafka(name_pattern(all)?) })
             }
+            ("assume", Some("sender"), Some("*")) => Ok(Self { action: Action::Assume, object: Object::Sender }),
             ("view", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::View)),
             ("manage", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::Manage)),
             ("manage", Some("tenant"), Some(name)) => check_tenant_name(name)
@@ -220,6 +225,7 @@ impl Grant {
             | Object::Kafka(name)
             | Object::Producer(name) => tenant_of(name) == Some(tenant),
             Object::Tenant(name) => name == tenant,
+            Object::Sender => true,
             Object::Cluster | Object::Node(_) | Object::Tag(_) => false,
         }
     }
@@ -234,6 +240,7 @@ impl Grant {
             Object::Tenant(_) | Object::Namespace(_) | Object::Node(_) | Object::Role(_) => TENANTS,
             Object::Group(_) | Object::Transaction(_) | Object::Producer(_) => PROVISIONING,
             Object::Exchange(_) | Object::Permission(..) | Object::Tag(_) => AMQP_POLICIES,
+            Object::Sender => QUEUE_MIGRATION,
         }
     }
 
@@ -317,6 +324,11 @@ impl Grant {
     /// The user tag that it stands for, if it is such a grant.
     pub fn tag(&self) -> Option<&str> {
         if let Object::Tag(name) = &self.object { Some(name) } else { None }
+    }
+
+    /// Whether it allows any `user-id` in an AMQP message.
+    pub fn impersonates(&self) -> bool {
+        self.object == Object::Sender
     }
 
     /// Whether it is one of RabbitMQ's permissions.
@@ -411,6 +423,7 @@ impl fmt::Display for Grant {
             Object::Exchange(pattern) => write!(f, "{action}:exchange:{pattern}"),
             Object::Permission(namespace, pattern) => write!(f, "{action}:amqp:{namespace}/{}", pattern.as_str()),
             Object::Tag(name) => write!(f, "{action}:tag:{name}"),
+            Object::Sender => write!(f, "{action}:sender:*"),
             Object::Kafka(pattern) => write!(f, "{action}:kafka:{pattern}"),
             Object::Denied(_) => self.denied().map_or(Ok(()), |denied| write!(f, "{DENY_PREFIX}{denied}")),
         }

@@ -28,7 +28,7 @@ use crate::limits::{MAX_AMQP_GRANTS, MAX_ASSUMED_ROLES, MAX_GRANTS, MAX_PRINCIPA
 use crate::{TopicKind, TopicView};
 pub use action::{Action, TopicRights};
 pub use credential::{ApiKey, Credential, PasswordHash, ScramMechanism, ScramVerifier, Verifiers};
-pub use grant::{DENY_PREFIX, Grant};
+pub use grant::{DENY_PREFIX, Grant, IMPERSONATE};
 /// Whether a principal is a user or an API key; each has names of its own.
 pub use lockgate_wire::proto::PrincipalKind;
 pub use subject::{check_user_name, is_subject};

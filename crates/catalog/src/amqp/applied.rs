@@ -11,13 +11,13 @@ use lockgate_wire::proto::{AmqpPolicy, AmqpQueue, AmqpValue};
 use super::arguments::{QUORUM_DELIVERY_LIMIT, limits_attempts, policy_settings, queue_type};
 use super::keys::QueueType;
 use super::policy::{Policies, Policy};
-use crate::settings::{self, TopicLimits};
+use crate::settings::{self, Suspend, TopicLimits};
 use crate::{ClusterView, TopicConfig, TopicKind, TopicView};
 
 /// A queue's policy and its operator policy.
 type Pair = [Option<Arc<Policy>>; 2];
 
-/// See the module. At least one policy applies.
+/// See the module. At least one policy applies, or the queue suspends some of its rules.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AppliedPolicies {
     pair: Pair,
@@ -91,19 +91,23 @@ impl TopicView {
         Self { config, policies: None, ..self }.with_policies(pair)
     }
 
+    /// Applies the setting `suspend` to a topic that has no policies yet.
+    pub(crate) fn with_suspension(self) -> Self {
+        self.with_policies(Pair::default())
+    }
+
     fn policy_pair(&self) -> Pair {
         self.policies.as_ref().map(|applied| applied.pair.clone()).unwrap_or_default()
     }
 
     pub(super) fn with_policies(self, pair: Pair) -> Self {
         let applied = AppliedPolicies { pair, own: self.own_config().clone() };
-        match self.amqp.as_ref().filter(|_| applied.pair.iter().any(Option::is_some)) {
-            Some(declaration) => {
-                let config = applied.config(&declaration.queue);
-                Self { config, policies: Some(Arc::new(applied)), ..self }
-            }
-            None => Self { config: applied.own, policies: None, ..self },
-        }
+        let config = match self.amqp.as_ref().filter(|_| applied.pair.iter().any(Option::is_some)) {
+            Some(declaration) => applied.config(&declaration.queue),
+            None if applied.own.suspend != Suspend::None => applied.own.clone(),
+            None => return Self { config: applied.own, policies: None, ..self },
+        };
+        Self { config: config.without_suspended(), policies: Some(Arc::new(applied)), ..self }
     }
 }
 

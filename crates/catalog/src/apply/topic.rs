@@ -37,7 +37,7 @@ impl Catalog {
         });
         let partitions = assigned.collect::<Result<_, _>>()?;
         self.ids = ids;
-        self.view.put_topic(TopicView {
+        let topic = TopicView {
             id,
             name: name.to_string(),
             kind: *kind,
@@ -51,7 +51,8 @@ impl Catalog {
             work_groups: work_group::initial(),
             amqp: None,
             policies: None,
-        });
+        };
+        self.view.put_topic(topic.with_suspension());
         Ok(Outcome::TopicCreated { topic: id })
     }
 

@@ -93,6 +93,8 @@ pub struct TopicConfig {
     pub auto_delete: bool,
     /// How long the queue may be unused before it is deleted; `None`: for ever.
     pub idle_expiry_ms: Option<u64>,
+    /// Which of the rules that remove a queue or its messages do not apply.
+    pub suspend: Suspend,
     /// How long a cache keeps a key that says nothing itself; `None`: for ever.
     pub ttl_ms: Option<u64>,
     /// What a full cache does.
@@ -141,6 +143,22 @@ impl TopicConfig {
     /// Whether the queue's leader may delete it.
     pub fn is_temporary(&self) -> bool {
         self.auto_delete || self.idle_expiry_ms.is_some()
+    }
+
+    /// Removes the rules that it suspends.
+    pub(crate) fn without_suspended(self) -> Self {
+        if self.suspend == Suspend::None {
+            return self;
+        }
+        let message_ttl_ms = self.message_ttl_ms.filter(|_| self.suspend != Suspend::All);
+        Self {
+            message_ttl_ms,
+            max_ready_messages: None,
+            max_ready_bytes: None,
+            auto_delete: false,
+            idle_expiry_ms: None,
+            ..self
+        }
     }
 
     /// Whether older records are kept only in the object store.
@@ -198,6 +216,7 @@ impl TopicConfig {
         isolate_suspects: false,
         auto_delete: false,
         idle_expiry_ms: None,
+        suspend: Suspend::None,
         ttl_ms: None,
         eviction: Eviction::Reject,
         hash_tags: false,
@@ -279,6 +298,17 @@ choice! {
         Reject = "reject",
         /// It rejects publishes, and dead-letters those that the publisher then marks as rejected.
         RejectDeadLetter = "reject_dead_letter",
+    }
+}
+choice! {
+    /// The rules that a queue ignores while its consumers are elsewhere, as during a migration.
+    Suspend {
+        /// It applies all of them.
+        None = "none",
+        /// Its limits on ready messages, and its own deletion.
+        Limits = "limits",
+        /// Also its time to live for messages.
+        All = "all",
     }
 }
 choice! {

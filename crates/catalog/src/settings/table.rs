@@ -1,14 +1,14 @@
 //! The one table of topic settings. Reading, checking, defaults, `topic describe` and the documentation come from it.
 
 use super::config::{
-    Cleanup, Eviction, MinAck, MultiPartition, Ordering, Overflow, ReadyOverflow, Timestamps, TopicConfig,
+    Cleanup, Eviction, MinAck, MultiPartition, Ordering, Overflow, ReadyOverflow, Suspend, Timestamps, TopicConfig,
 };
 use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
 use crate::features::{
-    AMQP_POLICIES, BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, MIRRORS, PLACEMENT, QUEUE_POLICIES, QUOTAS,
-    REDIS_STREAMS,
+    AMQP_POLICIES, BACKUPS, CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES, MIRRORS, PLACEMENT, QUEUE_MIGRATION,
+    QUEUE_POLICIES, QUOTAS, REDIS_STREAMS,
 };
 use crate::limits::BATCH_HEADROOM_BYTES;
 
@@ -344,6 +344,7 @@ pub static SETTINGS: &[Setting] = &[
     setting("isolate_suspects", QUEUES, "true", Field::Flag(at!(isolate_suspects)), "deliver messages one at a time after they were lost twice with a worker, and for their last attempt").since(QUEUE_POLICIES),
     setting("auto_delete", QUEUES, "false", Field::Flag(at!(auto_delete)), "delete the queue and its messages when its last consumer leaves; only with one partition").since(QUEUE_POLICIES),
     setting("idle_expiry_ms", QUEUES, "none", optional!(Duration, 1, 36_500 * DAY, idle_expiry_ms), "time without consumers, lease requests or declarations after which the queue is deleted; only with one partition").since(QUEUE_POLICIES),
+    setting("suspend", QUEUES, "none", choice!(Suspend, suspend), "rules to ignore, also from policies: `limits` is max_ready_messages, max_ready_bytes, auto_delete and idle_expiry_ms, and `all` adds message_ttl_ms").since(QUEUE_MIGRATION),
     setting(
         "ttl_ms",
         CACHES,

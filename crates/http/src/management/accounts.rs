@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use lockgate_catalog::access::Grant;
+use lockgate_catalog::access::{self, Grant, IMPERSONATE};
 use lockgate_client::core::Resend;
 use lockgate_client::{Client, ClientError};
 use lockgate_wire::Error;
@@ -24,6 +24,8 @@ pub(super) const ANONYMOUS_REFUSAL: &str = "the first user ends anonymous access
 
 const ACTIONS: [&str; 3] = ["configure", "write", "read"];
 const TAG_PREFIX: &str = "assume:tag:";
+/// Earlier releases stored this tag like any other, without an effect. It has a grant of its own, so those gain no right.
+const IMPERSONATOR: &str = "impersonator";
 const SALT_BYTES: usize = 4;
 const SHA_256: &str = "RABBITMQ-SHA-256";
 const SHA_512: &str = "RABBITMQ-SHA-512";
@@ -73,6 +75,10 @@ impl PasswordHash {
         Self { mechanism: SHA_512, bytes: [salt, hash.as_ref()].concat().into() }
     }
 
+    pub(super) fn fingerprint(&self) -> u32 {
+        access::PasswordHash::fingerprint(&self.bytes)
+    }
+
     /// Matches no password. A user without any credential would disappear with its last grant.
     pub(super) fn locked() -> Self {
         Self { mechanism: SHA_256, bytes: Bytes::from_static(&[0; SALT_BYTES + 32]) }
@@ -85,7 +91,7 @@ pub(super) fn full_name(tenant: &str, name: &str) -> String {
 }
 
 pub(super) fn tag_of(grant: &str) -> Option<&str> {
-    grant.strip_prefix(TAG_PREFIX)
+    if grant == IMPERSONATE { Some(IMPERSONATOR) } else { grant.strip_prefix(TAG_PREFIX) }
 }
 
 /// The action, the namespace and the pattern.
@@ -129,7 +135,7 @@ pub(super) fn tag_grants(entry: &Value) -> Result<Vec<String>, Error> {
     tags.into_iter()
         .map(str::trim)
         .filter(|tag| !tag.is_empty())
-        .map(|tag| checked(&format!("{TAG_PREFIX}{tag}")))
+        .map(|tag| if tag == IMPERSONATOR { Ok(IMPERSONATE.into()) } else { checked(&format!("{TAG_PREFIX}{tag}")) })
         .collect()
 }
 

@@ -27,7 +27,7 @@ pub(super) fn check(identity: &WhoAmIOk, path: &[&str]) -> Result<()> {
         match grant.tag() {
             Some(tag) if accepted.contains(&tag) => return Ok(()),
             Some(_) => is_rabbitmq_user = true,
-            None if permission_of(text).is_some() => is_rabbitmq_user = true,
+            None if grant.impersonates() || permission_of(text).is_some() => is_rabbitmq_user = true,
             // A role's grants are listed too.
             None if grant.is_denial() || grant.role().is_some() => {}
             None => return Ok(()),

@@ -1,5 +1,7 @@
-//! In every view, a declared queue has the lowest of its own limits and those of its two highest policies.
+//! In every view, a declared queue has the lowest of its own limits and those of its two highest policies, unless it
+//! suspends them.
 
+use lockgate_catalog::settings::Suspend;
 use lockgate_engine::ClusterView;
 
 use super::Verdict;
@@ -21,8 +23,13 @@ pub fn check(view: &ClusterView) -> Verdict {
             ("max-length", topic.own_config().max_ready_messages, topic.config.max_ready_messages),
             ("message-ttl", topic.own_config().message_ttl_ms, topic.config.message_ttl_ms),
         ] {
+            let is_suspended = match topic.own_config().suspend {
+                Suspend::None => false,
+                Suspend::Limits => key == "max-length",
+                Suspend::All => true,
+            };
             let limits = highest.iter().flatten().filter_map(|policy| policy.definition.get(key)?.as_integer());
-            let expected = limits.map(i64::unsigned_abs).chain(own).min();
+            let expected = limits.map(i64::unsigned_abs).chain(own).min().filter(|_| !is_suspended);
             if actual != expected {
                 return Err(format!("the {key} of {} is {actual:?} instead of {expected:?}", topic.name));
             }

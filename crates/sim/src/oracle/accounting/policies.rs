@@ -1,5 +1,6 @@
 //! Keeps changing the policies of the queues in use. Their limits are never reached, so they must remove nothing. Nor
-//! may a time to live of a few milliseconds remove a message that was confirmed before it was set.
+//! may a time to live of a few milliseconds remove a message that was confirmed before it was set, nor may any
+//! rule that a queue suspends.
 
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::proto::change_amqp::Change;
@@ -15,10 +16,15 @@ use crate::time::SECOND;
 
 /// The queue with that message. No other policy matches its name.
 const BACKLOG: &str = "earlier-backlog";
+/// It has the same policies, and settings that would each remove its message at once.
+const SUSPENDED: &str = "earlier-backlog-suspended";
+const SUSPENDED_RULES: [(&str, &str); 4] =
+    [("suspend", "all"), ("message_ttl_ms", "1"), ("max_ready_messages", "0"), ("idle_expiry_ms", "1")];
 
 pub(super) async fn change(host: Host, mut rng: Rng) {
     let mut client = Remover::new(host.clone());
-    let backlog = publish_backlog(&mut client).await;
+    let (name, settings) = if rng.per_mille(500) { (BACKLOG, &[][..]) } else { (SUSPENDED, &SUSPENDED_RULES[..]) };
+    let backlog = publish_backlog(&mut client, name, settings).await;
     while !host.is_settling() {
         let (key, limit, pattern) = if rng.per_mille(300) {
             ("message-ttl", rng.below(3), BACKLOG)
@@ -44,20 +50,25 @@ pub(super) async fn change(host: Host, mut rng: Rng) {
     let Some((topic_id, offset)) = backlog else { return };
     let describe = proto::DescribeWork { topic_id, ..Default::default() };
     if let (Some(work), _) = client.repeat::<proto::DescribeWorkOk>(&describe).await {
-        let failure = format!("a later policy has expired message {offset}: {work:?}");
+        let failure = format!("a later policy or a suspended rule has removed message {offset}: {work:?}");
         client.check(work.first_unsettled <= offset, "backlogs before a policy", failure);
     }
 }
 
 /// Returns the queue's id and the offset of a confirmed message. `None`: the faults have ended first.
-async fn publish_backlog(client: &mut Remover) -> Option<(u64, u64)> {
+async fn publish_backlog(client: &mut Remover, name: &str, settings: &[(&str, &str)]) -> Option<(u64, u64)> {
     let arguments = [("x-lockgate-max-batch-bytes".to_owned(), "8KiB".into())].into();
-    let queue = AmqpQueue { name: BACKLOG.into(), durable: true, arguments, ..Default::default() };
+    let queue = AmqpQueue { name: name.into(), durable: true, arguments, ..Default::default() };
     let (declaration, mut batch) = (ChangeAmqp::from(Change::DeclareQueue(queue)), BatchBuilder::new(Codec::None));
     batch.push(&Record { value: Some("earlier".into()), ..Record::default() }).expect("the batch is small");
     let batch = batch.build(None);
     while !client.host.is_settling() {
         let Some(proto::ChangeAmqpOk { topic_id, .. }) = client.native.call(&declaration).await else { continue };
+        let set = settings.iter().map(|&(setting, value)| (setting.into(), value.into())).collect();
+        let alter = proto::AlterTopic { name: name.into(), set, if_version: None };
+        if !settings.is_empty() && client.native.call::<proto::AlterTopicOk>(&alter).await.is_none() {
+            continue;
+        }
         let request =
             proto::Publish { topic_id, partition: 0, ack: proto::Ack::Quorum as i32, partitioning_version: 1 };
         if let Some(confirmed) = client.native.call_with::<proto::PublishOk>(&request, vec![batch.clone()]).await {

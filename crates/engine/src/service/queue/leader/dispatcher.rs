@@ -144,7 +144,13 @@ impl Dispatcher {
     pub(super) fn configure(&mut self, topic: &TopicView, group: &WorkGroup) {
         let config = delayed_retry::config(topic, group);
         let indexed = |config: &TopicConfig| {
-            (config.ordering, config.message_ttl_ms, config.max_bytes.is_some(), config.max_ready_bytes.is_some())
+            (
+                config.ordering,
+                config.message_ttl_ms,
+                config.suspend,
+                config.max_bytes.is_some(),
+                config.max_ready_bytes.is_some(),
+            )
         };
         if indexed(&config) != indexed(&self.config) {
             self.backlog.reindex();

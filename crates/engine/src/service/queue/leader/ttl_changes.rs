@@ -1,6 +1,7 @@
 //! Logs where a policy's time to live has changed, and finds the one of each message. See [`PolicyTtls`].
 
 use lockgate_catalog::features::POLICY_CHANGES;
+use lockgate_catalog::settings::Suspend;
 use lockgate_wire::MonoTime;
 
 use super::dispatcher::Dispatcher;
@@ -49,7 +50,9 @@ pub(super) fn ttl_ms(cx: &Leader<'_>, group: &Dispatcher, offset: u64) -> Option
     let Some(ttls) = PolicyTtls::of(cx.topic, cx.state.work.policy_ttls.as_ref()) else {
         return group.config.message_ttl_ms;
     };
-    if cx.topic.work_groups.get(&group.name).is_some_and(|own| own.overrides.contains_key("message_ttl_ms")) {
+    if group.config.suspend == Suspend::All
+        || cx.topic.work_groups.get(&group.name).is_some_and(|own| own.overrides.contains_key("message_ttl_ms"))
+    {
         return group.config.message_ttl_ms;
     }
     ttls.at(offset, cx.topic.policy_ttl_ms()).into_iter().chain(cx.topic.own_config().message_ttl_ms).min()
