@@ -105,7 +105,12 @@ impl Cluster {
     /// Tears the operations in flight when a process dies: each completes up to a random call, and part of that call.
     pub(super) fn tear_in_flight_io(&mut self, node: usize) {
         let mut torn = Vec::new();
-        for slot in &mut self.machines[node].shards {
+        let machine = &mut self.machines[node];
+        for slot in &mut machine.shards {
+            machine.interrupted_removals.extend(slot.works.values().filter_map(|(_, work)| match work {
+                Work::File(_, FileOp::RemoveDirectory { path }) => Some(path.replace("partitions/", "partition ")),
+                _ => None,
+            }));
             let begun = std::mem::take(&mut slot.works).into_values().filter(|(begins, _)| *begins <= self.now);
             torn.extend(begun.map(|(_, work)| match work {
                 Work::Journal(write) => InFlight::Journal(write),
