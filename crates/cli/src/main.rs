@@ -77,7 +77,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         command,
         Command::Server(_) | Command::Demo(_) | Command::Bench(_) | Command::Produce(_) | Command::Consume(_)
     ) || matches!(&command, Command::Queue(command) if command.handles_signals())
-        || matches!(&command, Command::Migrate(command) if command.follows());
+        || matches!(&command, Command::Migrate(command) if command.handles_signals());
     if !handles_signals {
         watchdog::start_if_init()?;
     }

@@ -72,6 +72,10 @@ impl Fault {
         Self { remedy: "", ..Self::transient(message) }
     }
 
+    pub(crate) fn with_remedy(self, remedy: &'static str) -> Self {
+        Self { remedy, ..self }
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.remedy == FREE_SPACE
     }

@@ -40,7 +40,13 @@ pub(super) async fn run(args: Import, global: &Global) -> Result<(), Failure> {
         Some(tenant) => tenant,
         None => client.amqp().tenant().await?,
     };
-    let target = Target { tenant: &tenant, vhost: &args.vhost, skips_users: args.skip_users, is_strict: args.strict };
+    let target = Target {
+        tenant: &tenant,
+        vhost: &args.vhost,
+        skips_users: args.skip_users,
+        is_strict: args.strict,
+        suspends: false,
+    };
     let report = Box::pin(export.import(&client, target)).await?;
     output::print(global, || text(&report), || json!(report))?;
     if report.failed.is_empty() {

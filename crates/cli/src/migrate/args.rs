@@ -33,6 +33,8 @@ pub(crate) enum Command {
     Check(Options),
     /// Copy the source's data, or resume an interrupted copy
     Copy(CopyArgs),
+    /// Move the messages of RabbitMQ's queues, which removes them from RabbitMQ
+    Move(MoveArgs),
     /// Compare the copy with the source
     Verify(Options),
     /// Copy the remainder and end the migration; stop the source's clients first
@@ -49,6 +51,30 @@ pub(crate) struct CopyArgs {
     pub(super) recopy: bool,
     #[command(flatten)]
     pub(super) options: Options,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MoveArgs {
+    /// Only queues that match this pattern; repeatable
+    #[arg(long, value_name = "GLOB")]
+    queue: Vec<String>,
+    /// Only the queues of this virtual host
+    #[arg(long, value_name = "NAME")]
+    vhost: Option<String>,
+    /// RabbitMQ's AMQP listener, as amqp:// or amqps:// and its address; by default on the host of --from
+    #[arg(long, value_name = "URL")]
+    from_amqp: Option<String>,
+    /// Also move quorum queues with a low delivery limit, from which RabbitMQ can drop messages if the move fails
+    #[arg(long)]
+    ignore_delivery_limit: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// What a command does.
+pub(super) enum Action {
+    Step(Step),
+    Move(rabbitmq::Move),
 }
 
 #[derive(Debug, Args)]
@@ -162,23 +188,32 @@ impl Command {
             Self::Check(options)
             | Self::Verify(options)
             | Self::Copy(CopyArgs { options, .. })
+            | Self::Move(MoveArgs { options, .. })
             | Self::Finish(FinishArgs { options, .. }) => options,
         }
     }
 
-    pub(super) fn step(&self) -> Step {
-        match self {
+    pub(super) fn action(&self) -> Action {
+        Action::Step(match self {
+            Self::Move(args) => {
+                return Action::Move(rabbitmq::Move {
+                    queues: args.queue.clone(),
+                    vhost: args.vhost.clone(),
+                    amqp_url: args.from_amqp.clone(),
+                    ignores_delivery_limit: args.ignore_delivery_limit,
+                });
+            }
             Self::Check(_) => Step::Check,
             Self::Copy(copy) if copy.follow => Step::Follow,
             Self::Copy(_) => Step::Copy,
             Self::Verify(_) => Step::Verify,
             Self::Finish(finish) => Step::Finish(Finish { force: finish.force, quiet_for: finish.quiet_for }),
-        }
+        })
     }
 
-    /// Whether this is `copy --follow`, which handles SIGINT and SIGTERM itself.
-    pub(crate) fn follows(&self) -> bool {
-        matches!(self, Self::Copy(CopyArgs { follow: true, .. }))
+    /// Whether it stops gracefully on SIGINT and SIGTERM.
+    pub(crate) fn handles_signals(&self) -> bool {
+        matches!(self, Self::Copy(CopyArgs { follow: true, .. }) | Self::Move(_))
     }
 }
 

@@ -1,4 +1,4 @@
-//! `lockgate migrate`: moves a Kafka, Redis or RabbitMQ deployment to Lockgate. The source is only read.
+//! `lockgate migrate`: moves a Kafka, Redis or RabbitMQ deployment to Lockgate.
 
 mod args;
 mod kafka;
@@ -8,7 +8,7 @@ mod terminal;
 use lockgate_migrate::{rabbitmq, redis};
 
 pub(crate) use self::args::Command;
-use self::args::Kind;
+use self::args::{Action, Kind};
 pub(crate) use self::terminal::Terminal;
 use crate::args::Global;
 use crate::failure::Failure;
@@ -17,12 +17,19 @@ pub(crate) async fn run(command: &Command, global: &Global) -> Result<(), Failur
     let options = command.options();
     let kind = options.validate(global)?;
     let terminal = Terminal::new(global);
-    let summary = match kind {
-        Kind::Kafka => Box::pin(kafka::run(command.step(), command, global)).await?,
-        Kind::Redis => Box::pin(redis::run(command.step(), &options.redis(), &terminal)).await?,
-        Kind::RabbitMq => {
-            let terminal = terminal.with_call_timeout(options.timeout);
-            Box::pin(rabbitmq::run(command.step(), &options.rabbitmq(), &terminal)).await?
+    let terminal = if kind == Kind::RabbitMq { terminal.with_call_timeout(options.timeout) } else { terminal };
+    let summary = match (kind, command.action()) {
+        (Kind::Kafka, Action::Step(step)) => Box::pin(kafka::run(step, command, global)).await?,
+        (Kind::Redis, Action::Step(step)) => Box::pin(redis::run(step, &options.redis(), &terminal)).await?,
+        (Kind::RabbitMq, Action::Step(step)) => Box::pin(rabbitmq::run(step, &options.rabbitmq(), &terminal)).await?,
+        (Kind::RabbitMq, Action::Move(args)) => {
+            Box::pin(rabbitmq::move_backlog(&args, &options.rabbitmq(), &terminal)).await?
+        }
+        (_, Action::Move(_)) => {
+            return Err(Failure::Usage(format!(
+                "only RabbitMQ has a backlog to move; use `migrate copy` for {}",
+                kind.name()
+            )));
         }
     };
     report::print(summary, kind, global)

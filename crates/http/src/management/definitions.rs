@@ -92,7 +92,7 @@ async fn export(call: &Call, namespace: Option<&str>) -> Result<Value> {
 
 async fn import(call: &Call, root: Value, vhost: &str) -> Result<Response> {
     let export = Export::new(root).map_err(ApiError::invalid)?;
-    let target = Target { tenant: call.tenant(), vhost, skips_users: false, is_strict: true };
+    let target = Target { tenant: call.tenant(), vhost, skips_users: false, is_strict: true, suspends: false };
     let report = Box::pin(export.import(&call.session, target)).await?;
     if report.failed.is_empty() {
         return Ok(if report.is_complete() { no_content() } else { ok(json!(report)) });

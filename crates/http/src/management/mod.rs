@@ -34,7 +34,7 @@ use serde_json::json;
 
 use self::call::{Call, NOT_FOUND, unknown_route};
 pub use self::fields::parse_table;
-pub use self::import::{Export, Omission, Report, Target};
+pub use self::import::{Export, Extra, Omission, Report, Target};
 use crate::Api;
 use crate::error::{ApiError, Result, malformed};
 

@@ -20,7 +20,9 @@ pub(super) struct Api {
     client: Client,
     /// Up to `/api`, without credentials.
     base: String,
-    authorization: String,
+    pub(super) host: String,
+    /// The user and the password.
+    pub(super) login: [Vec<u8>; 2],
 }
 
 impl Api {
@@ -43,13 +45,18 @@ impl Api {
         Ok(Self {
             client: client.map_err(setup_failure)?,
             base: format!("{}{prefix}/api", url.origin().ascii_serialization()),
-            authorization: format!("Basic {}", STANDARD.encode([user, secret].join(&b':'))),
+            host: url.host_str().unwrap_or_default().into(),
+            login: [user, secret],
         })
     }
 
     /// The host, port and path prefix.
     pub(super) fn address(&self) -> &str {
         self.base.split_once("://").map_or(&*self.base, |(_, rest)| rest).strip_suffix("/api").unwrap_or_default()
+    }
+
+    pub(super) fn uses_tls(&self) -> bool {
+        self.base.starts_with("https:")
     }
 
     pub(super) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, Fault> {
@@ -69,7 +76,8 @@ impl Api {
     }
 
     async fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        let request = self.client.get(format!("{}/{path}", self.base)).header(AUTHORIZATION, &self.authorization);
+        let authorization = format!("Basic {}", STANDARD.encode(self.login.join(&b':')));
+        let request = self.client.get(format!("{}/{path}", self.base)).header(AUTHORIZATION, authorization);
         let mut response = request.send().await.map_err(explained)?;
         if !response.status().is_success() {
             let (kind, remedy) = match response.status().as_u16() {

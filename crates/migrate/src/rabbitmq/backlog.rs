@@ -1,4 +1,4 @@
-//! The messages that RabbitMQ still holds. Moving them would change the source, so that is left to its shovel.
+//! The messages that RabbitMQ still holds.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::api::Api;
+use super::source::queue_subject;
 use crate::DEFAULT_ITEM_BYTES;
 use crate::fault::Fault;
 use crate::{Finding, Severity};
@@ -28,7 +29,7 @@ struct Queue {
 
 impl Queue {
     fn subject(&self) -> String {
-        format!("queue `{}` in vhost `{}`", self.name, self.vhost)
+        queue_subject(&self.vhost, &self.name)
     }
 }
 
@@ -42,7 +43,7 @@ pub(super) async fn list(api: &Api, severity: Severity, findings: &mut Vec<Findi
             Some(count) if queue.exclusive == Some(true) => {
                 (held(count), "it is exclusive, so let its consumer finish them")
             }
-            Some(count) => (held(count), "let its consumers finish them, or move them with RabbitMQ's shovel"),
+            Some(count) => (held(count), "let its consumers finish them, or move them with `lockgate migrate move`"),
             None => ("RabbitMQ does not report its length".into(), "check that it is running, and try again"),
         };
         findings.push(Finding { severity, ..Finding::error(queue.subject(), problem, remedy) });
@@ -51,7 +52,7 @@ pub(super) async fn list(api: &Api, severity: Severity, findings: &mut Vec<Findi
         if exchange["type"] == "x-delayed-message" {
             let [name, vhost] = ["name", "vhost"].map(|field| exchange[field].as_str().unwrap_or_default());
             let problem = "no queue's count includes the messages that it delays";
-            let remedy = "keep RabbitMQ and the shovels running until the longest delay has passed";
+            let remedy = "keep RabbitMQ running until the longest delay has passed, and move them then";
             findings.push(Finding::warning(format!("exchange `{name}` in vhost `{vhost}`"), problem, remedy));
         }
     }
@@ -74,7 +75,7 @@ pub(super) async fn oversized(api: &Api) -> Result<Vec<Finding>, Fault> {
 pub(super) async fn watch_publishers(api: &Api, period: Duration) -> Result<Option<Finding>, Fault> {
     let overview: Value = api.json("overview").await?;
     // With statistics, `message_stats` is present but empty until the first message.
-    if overview["disable_stats"] == true || overview["message_stats"].is_null() {
+    if overview["disable_stats"] == true || overview["rates_mode"] == "none" || overview["message_stats"].is_null() {
         return watch_connections(api, period).await.map(Some);
     }
     let published = async |delay| {
@@ -82,9 +83,15 @@ pub(super) async fn watch_publishers(api: &Api, period: Duration) -> Result<Opti
         api.json::<Value>("overview").await.map(|overview| overview["message_stats"]["publish"].as_u64().unwrap_or(0))
     };
     let before = published(STATISTICS_DELAY).await?;
-    let count = published(STATISTICS_DELAY.max(period)).await?.saturating_sub(before);
-    let problem = format!("it is still in use: clients have published {}", display::count(count, "message"));
-    Ok((count > 0).then(|| Finding::error("RabbitMQ", problem, "point the publishers at Lockgate, and try again")))
+    // The total falls when a node or the statistics restart, which can hide publishes.
+    let count = published(STATISTICS_DELAY.max(period)).await?.abs_diff(before);
+    if count > 0 {
+        let problem = format!("it is still in use: its count of published messages has changed by {count}");
+        return Ok(Some(Finding::error("RabbitMQ", problem, "point the publishers at Lockgate, and try again")));
+    }
+    let open = api.json::<Vec<Value>>("connections?columns=name").await?.len() as u64;
+    let problem = format!("it has {}, and its statistics may be delayed", display::count(open, "open connection"));
+    Ok((open > 0).then(|| Finding::warning("RabbitMQ", problem, "check that those clients no longer publish")))
 }
 
 /// Without message statistics, any connection may be a publisher's.

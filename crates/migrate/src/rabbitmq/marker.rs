@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use lockgate_client::{Client, ClientError};
-use lockgate_wire::name::DEFAULT_PART;
 
 use crate::Finding;
 use crate::Host;
@@ -21,8 +20,7 @@ pub(super) struct Marker {
 }
 
 impl Marker {
-    pub(super) fn new(client: Client, tenant: &str, address: &str, timeout: Duration) -> Self {
-        let cache = format!("{tenant}/{DEFAULT_PART}/rabbitmq.migration");
+    pub(super) fn new(client: Client, cache: String, address: &str, timeout: Duration) -> Self {
         Self { link: Link::new(client, timeout), cache, key: address.into() }
     }
 

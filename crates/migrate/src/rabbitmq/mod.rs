@@ -1,37 +1,32 @@
-//! Migration from RabbitMQ. Definitions are copied by the code of `amqp import`, which is idempotent, so the only
-//! state is a marker that the migration is finished.
+//! Migration from RabbitMQ. Definitions are copied by the code of `amqp import`, which is idempotent. Only
+//! [`move_backlog`] changes the source.
 
 mod api;
 mod backlog;
 mod check;
 mod marker;
+mod mover;
+mod outcome;
+mod queues;
+mod source;
+mod target;
 
 use std::time::Duration;
 
-use lockgate_client::Client;
-use lockgate_http::management::{self, Export, Omission, Target};
-use lockgate_wire::display;
+use lockgate_http::management::Export;
 use lockgate_wire::name::DEFAULT_PART;
-use serde_json::json;
 
 use self::api::Api;
-use self::marker::Marker;
-use crate::fault::Fault;
+pub use self::mover::{Move, move_backlog};
+use self::outcome::Outcome;
+use self::queues::CopiedQueue;
+use self::source::Source;
+use self::target::Target;
+use crate::fault::{Fault, Result};
 use crate::retry::retry_until_interrupted;
-use crate::{Deletions, Endpoint, Finish, Host, Step, Summary};
-use crate::{Finding, Severity};
+use crate::{Deletions, Endpoint, Finding, Finish, Host, Severity, Step, Summary, concurrently};
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(5);
-
-#[derive(Default)]
-struct Outcome {
-    definitions: management::Report,
-    findings: Vec<Finding>,
-    /// The messages in RabbitMQ, if they were counted.
-    backlog: Option<u64>,
-    /// An earlier or concurrent `finish` has ended the copy.
-    is_finished: bool,
-}
 
 struct Job<'a> {
     host: &'a dyn Host,
@@ -65,53 +60,45 @@ pub async fn run(step: Step, options: &Options, host: &dyn Host) -> Result<Summa
             last.report("copying")
         }
         Step::Copy => job.copy_once().await?.report("copying"),
-        Step::Verify => job.verify(Severity::Warning).await?.report("verified"),
-        Step::Finish(args) => job.finish(&args).await?.report("finished"),
+        Step::Verify => job.verify().await?.report("verified"),
+        Step::Finish(Finish { force: true, .. }) => job.abandon().await?.report("finished"),
+        Step::Finish(Finish { quiet_for, .. }) => job.finish(quiet_for).await?.report("finished"),
     })
 }
 
+async fn release(queues: &[CopiedQueue]) -> Result<()> {
+    concurrently(queues.iter().map(CopiedQueue::release)).await.into_iter().collect()
+}
+
 impl Job<'_> {
-    async fn export(&self) -> Result<Export, Fault> {
-        self.api.get("definitions", Export::parse).await
+    async fn target(&self) -> Result<Target<'_>> {
+        Target::open(self.options, self.host, self.api.address()).await
     }
 
-    /// The client, and the tenant whose namespaces the virtual hosts become.
-    async fn connect(&self) -> Result<(Client, String), Fault> {
-        let client = self.host.connect().await?;
-        let tenant = match &self.options.tenant {
-            Some(tenant) => tenant.clone(),
-            None => client.amqp().tenant().await?,
-        };
-        Ok((client, tenant))
-    }
-
-    fn target<'t>(&self, tenant: &'t str) -> Target<'t> {
-        Target { tenant, vhost: "/", skips_users: self.options.skip_users, is_strict: true }
-    }
-
-    async fn check(&self) -> Result<Outcome, Fault> {
-        let target = self.target(self.options.tenant.as_deref().unwrap_or(DEFAULT_PART));
-        let mut outcome = Outcome::of(self.export().await?.check(target));
-        outcome.findings.extend(check::run(&self.api).await?);
+    async fn check(&self) -> Result<Outcome> {
+        let source = Source::read(&self.api).await?;
+        let scope = target::scope(self.options, self.options.tenant.as_deref().unwrap_or(DEFAULT_PART));
+        let mut outcome = Outcome::of(source.export.check(scope));
+        outcome.findings.extend(check::run(&self.api).await?.into_iter().chain(source.differences()));
         outcome.backlog = Some(backlog::list(&self.api, Severity::Warning, &mut outcome.findings).await?);
         Ok(outcome)
     }
 
-    async fn copy(&self, export: &Export) -> Result<Outcome, Fault> {
-        let (client, tenant) = self.connect().await?;
-        Ok(Outcome::of(Box::pin(export.import(&client, self.target(&tenant))).await?))
+    async fn copy(&self, source: &Source, target: &mut Target<'_>) -> Result<Outcome> {
+        let outcome = Box::pin(target.copy(source)).await?;
+        // A concurrent `finish` may have released a queue that this copy has suspended again.
+        if target.marker.find().await?.is_some() {
+            release(&target.releasable(Some(source)).await?.0).await?;
+        }
+        Ok(outcome)
     }
 
-    async fn marker(&self) -> Result<Marker, Fault> {
-        let (client, tenant) = self.connect().await?;
-        Ok(Marker::new(client, &tenant, self.api.address(), self.options.source.timeout))
-    }
-
-    async fn copy_once(&self) -> Result<Outcome, Fault> {
-        let export = self.export().await?;
-        match self.marker().await?.find().await? {
+    async fn copy_once(&self) -> Result<Outcome> {
+        let source = Source::read(&self.api).await?;
+        let mut target = self.target().await?;
+        match target.marker.find().await? {
             Some(finding) => Ok(Outcome { findings: vec![finding], is_finished: true, ..Outcome::default() }),
-            None => self.copy(&export).await,
+            None => self.copy(&source, &mut target).await,
         }
     }
 
@@ -128,109 +115,72 @@ impl Job<'_> {
 
     async fn copy_if_needed(&self, copied: &mut Option<Export>, last: &mut Outcome) -> Result<(), Fault> {
         // In this order, no change that RabbitMQ gets after the finish is copied. RabbitMQ may also be gone by then.
-        let export = self.export().await;
-        if let Some(finding) = self.marker().await?.find().await? {
+        let source = Source::read(&self.api).await;
+        let mut target = self.target().await?;
+        if let Some(finding) = target.marker.find().await? {
             (last.findings, last.is_finished) = (vec![finding], true);
             return Ok(());
         }
-        let export = export?;
-        let has_changed = copied.as_ref() != Some(&export);
+        let source = source?;
+        let has_changed = copied.as_ref() != Some(&source.export);
         // The operator may have resolved an error on Lockgate, which the export does not show.
-        if has_changed || last.findings.iter().any(Finding::is_error) {
-            let outcome = self.copy(&export).await?;
+        if has_changed || last.findings.iter().any(Finding::is_error) || !target.newly_consumed(&source).is_empty() {
+            let outcome = self.copy(&source, &mut target).await?;
             for new in outcome.findings.iter().filter(|finding| !last.findings.contains(finding)) {
                 self.host.found(new);
             }
             if has_changed || outcome.findings != last.findings {
                 self.host.note(&format!("copied {}", outcome.counts()));
             }
-            (*copied, *last) = (Some(export), outcome);
+            (*copied, *last) = (Some(source.export), outcome);
         }
         Ok(())
     }
 
-    async fn verify(&self, backlog_severity: Severity) -> Result<Outcome, Fault> {
-        let (export, (client, tenant)) = (self.export().await?, self.connect().await?);
-        let mut outcome = Outcome::of(export.compare(&client, self.target(&tenant)).await?);
-        outcome.backlog = Some(backlog::list(&self.api, backlog_severity, &mut outcome.findings).await?);
+    async fn verify(&self) -> Result<Outcome> {
+        let source = Source::read(&self.api).await?;
+        let target = self.target().await?;
+        let mut outcome = target.compare(&source, target.marker.find().await?.is_none()).await?;
+        outcome.backlog = Some(backlog::list(&self.api, Severity::Warning, &mut outcome.findings).await?);
         Ok(outcome)
     }
 
-    async fn finish(&self, args: &Finish) -> Result<Outcome, Fault> {
-        let outcome = self.check_drained(args).await?;
-        if !outcome.findings.iter().any(Finding::is_error) {
-            self.marker().await?.set(self.host).await?;
-        }
-        Ok(outcome)
-    }
-
-    async fn check_drained(&self, args: &Finish) -> Result<Outcome, Fault> {
-        if args.force {
-            let problem = "it was not contacted, so its backlog and its latest definitions are unknown";
-            let finding = Finding::warning("RabbitMQ", problem, "if it returns, move its messages with its shovel");
-            return Ok(Outcome { findings: vec![finding], ..Outcome::default() });
-        }
+    async fn finish(&self, quiet_for: Duration) -> Result<Outcome> {
         // A wrong address or credential should fail before the wait.
-        self.export().await?;
-        self.connect().await?;
+        Source::read(&self.api).await?;
+        self.target().await?;
         self.host.note("waiting for RabbitMQ's statistics");
-        let publishers = backlog::watch_publishers(&self.api, args.quiet_for).await?;
-        let mut outcome = self.verify(Severity::Error).await?;
-        outcome.findings.extend(publishers);
+        let publishers = backlog::watch_publishers(&self.api, quiet_for).await?;
+        let source = Source::read(&self.api).await?;
+        let mut target = self.target().await?;
+        // After the finish, RabbitMQ may be dismantled.
+        if target.marker.find().await?.is_none() {
+            target.apply_deletions(&source).await?;
+        }
+        let mut outcome = target.compare(&source, false).await?;
+        outcome.backlog = Some(backlog::list(&self.api, Severity::Error, &mut outcome.findings).await?);
+        outcome.findings.extend(check::run(&self.api).await?.into_iter().chain(publishers));
+        let (queues, obstacles) = target.releasable(Some(&source)).await?;
+        outcome.findings.extend(obstacles);
+        if !outcome.findings.iter().any(Finding::is_error) {
+            target.marker.set(self.host).await?;
+            release(&queues).await?;
+        }
         Ok(outcome)
     }
-}
 
-impl Outcome {
-    fn of(definitions: management::Report) -> Self {
-        let finding = |one: &Omission, is_error: bool| {
-            let fallback = if one.reason.contains("inequivalent arg") {
-                "delete it in Lockgate, and copy the definitions again"
-            } else if is_error {
-                "change or delete it in RabbitMQ"
-            } else {
-                "check that no client depends on it"
-            };
-            let (problem, remedy) = one.reason.split_once("; ").unwrap_or((&one.reason, fallback));
-            let severity = if is_error { Severity::Error } else { Severity::Warning };
-            Finding { severity, ..Finding::error(&one.what, problem, remedy) }
-        };
-        // The shovels that move the backlog are parameters too.
-        let failed = definitions.failed.iter().map(|one| finding(one, !one.is_parameter()));
-        let findings = failed.chain(definitions.unsupported.iter().map(|one| finding(one, false))).collect();
-        Self { definitions, findings, ..Self::default() }
-    }
-
-    fn counts(&self) -> String {
-        let management::Report { exchanges, queues, bindings, users, .. } = self.definitions;
-        let counts = [(exchanges, "exchange"), (queues, "queue"), (bindings, "binding"), (users, "user")];
-        let counts = counts.map(|(count, what)| display::count(count, what)).join(", ");
-        format!("{counts}, {} {}", self.policies(), if self.policies() == 1 { "policy" } else { "policies" })
-    }
-
-    fn policies(&self) -> u64 {
-        self.definitions.policies + self.definitions.operator_policies
-    }
-
-    fn report(self, state: &str) -> Summary {
-        let state = match state {
-            _ if self.findings.iter().any(Finding::is_error) => "failed",
-            _ if self.is_finished => "finished",
-            state => state,
-        };
-        let held = self.backlog.map(|count| format!("; RabbitMQ holds {}", display::count(count, "message")));
-        let text = format!("{state}: {}{}", self.counts(), held.unwrap_or_default());
-        let management::Report { exchanges, queues, bindings, users, permissions, .. } = self.definitions;
-        let details = json!({
-            "state": state,
-            "exchanges": exchanges,
-            "queues": queues,
-            "bindings": bindings,
-            "policies": self.policies(),
-            "users": users,
-            "permissions": permissions,
-            "backlog": self.backlog,
-        });
-        Summary { findings: self.findings, text, details }
+    /// `finish --force`. A queue that would lose messages stays suspended.
+    async fn abandon(&self) -> Result<Outcome> {
+        let target = self.target().await?;
+        target.marker.set(self.host).await?;
+        let (queues, mut findings) = target.releasable(None).await?;
+        release(&queues).await?;
+        for finding in findings.iter_mut().filter(|finding| finding.is_error()) {
+            finding.severity = Severity::Warning;
+            finding.problem += ", so its rules stay suspended until the next `migrate finish`";
+        }
+        let problem = "it was not contacted, so its backlog and its latest definitions are unknown";
+        findings.push(Finding::warning("RabbitMQ", problem, "if it returns, run `lockgate migrate move`"));
+        Ok(Outcome { findings, ..Outcome::default() })
     }
 }

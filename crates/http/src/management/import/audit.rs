@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_amqp::text::arguments_to_table;
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::access::check_user_name;
 use lockgate_catalog::amqp::{AmqpChange, DEFAULT_QUEUE_TYPE};
@@ -10,18 +11,18 @@ use lockgate_wire::Error;
 use lockgate_wire::amqp::vhost_of;
 use lockgate_wire::name::{DEFAULT_PART, shown};
 use lockgate_wire::proto::change_amqp::Change;
-use lockgate_wire::proto::{ChangeAmqp, PrincipalKind};
-use serde_json::Value;
+use lockgate_wire::proto::{ChangeAmqp, Principal, PrincipalKind};
+use serde_json::{Value, json};
 
 use super::report::{Report, label};
 use super::users::{self, TOPIC_PERMISSIONS_REFUSAL};
-use super::{Definition, Export, LIMITS_REFUSAL, Parser, Target, is_predeclared};
+use super::{Definition, Export, LIMITS_REFUSAL, Parser, Target, binding_types, is_predeclared};
 use crate::management::accounts::{self, GUEST, GUEST_REFUSAL};
 use crate::management::fields::{self, invalid, text};
 use crate::management::vhosts;
 
 /// Sections and the kinds of their entries, in the order of an import.
-const DEFINITIONS: [(&str, &str); 5] = [
+pub(super) const DEFINITIONS: [(&str, &str); 5] = [
     ("parameters", "parameter"),
     ("policies", "policy"),
     ("exchanges", "exchange"),
@@ -29,24 +30,32 @@ const DEFINITIONS: [(&str, &str); 5] = [
     ("bindings", "binding"),
 ];
 const QUEUE_TYPE: &str = "x-queue-type";
-const MISSING: &str = "it is missing on Lockgate; copy the definitions again";
+const MISSING: &str = "it is missing on Lockgate";
+const COPY_AGAIN: &str = "copy the definitions again";
 
 /// A definition's namespace, kind and name. No two definitions of a cluster have the same.
-type Identity = (String, &'static str, String);
+pub(super) type Identity = (String, &'static str, String);
 
 impl Definition {
-    fn identity(&self) -> Identity {
+    pub(super) fn identity(&self) -> Identity {
         let (namespace, kind, name) = match self {
             Self::Policy(one) if one.is_operator => (&one.namespace, "operator policy", one.name.clone()),
             Self::Policy(one) => (&one.namespace, "policy", one.name.clone()),
             Self::Exchange(one) => (&one.namespace, "exchange", one.name.clone()),
             Self::Queue(one) => (&one.namespace, "queue", one.name.clone()),
-            Self::Binding(one) => (&one.namespace, "binding", format!("{one:?}")),
+            Self::Binding(one) => {
+                let arguments = arguments_to_table(&one.arguments).as_bytes().escape_ascii().to_string();
+                (
+                    &one.namespace,
+                    "binding",
+                    json!([one.source, one.destination, one.to_exchange, one.routing_key, arguments]).to_string(),
+                )
+            }
         };
         (namespace.clone(), kind, name)
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let (namespace, kind, name) = self.identity();
         let what = match self {
             Self::Binding(one) => {
@@ -93,8 +102,8 @@ impl Export {
         self.audit(target).0
     }
 
-    /// Like [`Self::check`], but entries that the cluster lacks, or defines differently, also fail. Definitions that
-    /// only the cluster has in the file's virtual hosts are noted. Passwords cannot be compared.
+    /// Like [`Self::check`], but entries that the cluster lacks, or defines differently, also fail.
+    /// [`Self::extras`] lists what only the cluster has.
     ///
     /// # Errors
     /// The cluster is unavailable, or the client may not list its users.
@@ -102,18 +111,18 @@ impl Export {
         let ((mut report, wanted), parser) = (self.audit(target), self.parser(target));
         let mut existing = BTreeMap::new();
         for namespace in parser.spellings.keys() {
-            existing.extend(list(client, namespace).await?.into_iter().map(|one| (one.identity(), one)));
+            existing.extend(list(client, Some(namespace)).await?.into_iter().map(|one| (one.identity(), one)));
         }
         for definition in wanted {
-            let problem = match existing.remove(&definition.identity()) {
-                Some(found) if definition.is_equivalent(&found) => continue,
-                Some(_) => "Lockgate defines it differently; delete it there, and copy the definitions again",
-                None => MISSING,
-            };
-            report.fail(definition.describe(), problem);
-        }
-        for extra in existing.values() {
-            report.note(extra.describe(), "only Lockgate has it; delete it there if it is obsolete");
+            const DIFFERENT: &str = "Lockgate defines it differently";
+            match existing.get(&definition.identity()) {
+                Some(found) if definition.is_equivalent(found) => {}
+                Some(Definition::Policy(_)) => report.differs(definition.describe(), DIFFERENT, COPY_AGAIN),
+                Some(_) => {
+                    report.differs(definition.describe(), DIFFERENT, "delete it there, and copy the definitions again")
+                }
+                None => report.differs(definition.describe(), MISSING, COPY_AGAIN),
+            }
         }
         if report.users > 0 {
             self.compare_users(client, &parser, &mut report).await?;
@@ -122,7 +131,7 @@ impl Export {
     }
 
     /// Also returns the valid definitions.
-    fn audit(&self, target: Target<'_>) -> (Report, Vec<Definition>) {
+    pub(super) fn audit(&self, target: Target<'_>) -> (Report, Vec<Definition>) {
         let (parser, empty) = (self.parser(target), ClusterView::default());
         let (mut report, mut valid, mut refused) = (Report::default(), Vec::new(), BTreeSet::new());
         let mut parsed = Vec::new();
@@ -162,6 +171,7 @@ impl Export {
         }
         self.note_global_parameters(&mut report);
         self.note_unknown_arguments(&mut report);
+        binding_types::note(self, &mut report);
         (report, valid)
     }
 
@@ -196,33 +206,59 @@ impl Export {
         parser: &Parser<'_>,
         report: &mut Report,
     ) -> Result<(), ClientError> {
-        let own_tenant = client.access().who_am_i().await?.tenant;
-        let tenant = if parser.target.tenant == DEFAULT_PART { &own_tenant } else { parser.target.tenant };
-        let relevant = |grants: &[String]| -> BTreeSet<String> {
-            let permitted = parser.spellings.keys().flat_map(|namespace| accounts::held_permissions(grants, namespace));
-            permitted.chain(accounts::held_tags(grants)).collect()
-        };
+        let tenant = tenant_of_users(client, parser.target).await?;
         let listed = client.access().list(PrincipalKind::User).await?;
-        let mut existing: BTreeMap<_, _> = listed.iter().map(|one| (&one.name, relevant(&one.grants))).collect();
+        let existing = BTreeMap::from_iter(listed.iter().map(|one| (&one.name, one)));
         for (at, entry) in self.section("users").iter().enumerate().filter(|(_, entry)| entry["name"] != GUEST) {
             let Ok((name, tags)) = user(entry) else { continue };
-            let own = self.section("permissions").iter().filter(|entry| entry["user"] == name);
-            let wanted = own.flat_map(|entry| permissions(parser, entry)).flatten().chain(tags).collect();
-            let problem = match existing.remove(&accounts::full_name(tenant, name)) {
-                None => MISSING.to_owned(),
-                Some(held) => match (held.difference(&wanted).next(), wanted.difference(&held).next()) {
-                    (_, Some(grant)) => format!("it lacks the grant {grant}; copy the definitions again"),
-                    (Some(grant), _) => format!("only on Lockgate does it have the grant {grant}; revoke that"),
-                    _ => continue,
-                },
+            let what = label("user", entry, at);
+            let Some(found) = existing.get(&accounts::full_name(&tenant, name)) else {
+                report.differs(what, MISSING, COPY_AGAIN);
+                continue;
             };
-            report.fail(label("user", entry, at), problem);
-        }
-        for (name, _) in existing.iter().filter(|(_, held)| held.iter().any(|grant| accounts::tag_of(grant).is_none()))
-        {
-            report.note(format!("user `{}`", shown(name)), "only Lockgate has it; delete it there if it is obsolete");
+            compare_password(entry, found, format!("password of {what}"), report);
+            let mut wanted = BTreeSet::from_iter(tags);
+            let mut held = BTreeSet::from_iter(accounts::held_tags(&found.grants));
+            for entry in self.section("permissions").iter().filter(|entry| entry["user"] == name) {
+                wanted.extend(permissions(parser, entry).into_iter().flatten());
+                held.extend(
+                    parser.namespace(entry).iter().flat_map(|own| accounts::held_permissions(&found.grants, own)),
+                );
+            }
+            if let Some(grant) = wanted.difference(&held).next() {
+                report.differs(what, format!("it lacks the grant {grant}"), COPY_AGAIN);
+            } else if let Some(grant) = held.difference(&wanted).next() {
+                report.differs(what, format!("only on Lockgate does it have the grant {grant}"), COPY_AGAIN);
+            }
         }
         Ok(())
+    }
+}
+
+/// Empty for the cluster's users.
+pub(super) async fn tenant_of_users(client: &Client, target: Target<'_>) -> Result<String, ClientError> {
+    Ok(if target.tenant == DEFAULT_PART { client.access().who_am_i().await?.tenant } else { target.tenant.into() })
+}
+
+/// An import does not set the password of a user that also has Lockgate's own grants.
+fn compare_password(entry: &Value, found: &Principal, what: String, report: &mut Report) {
+    const DIFFERENT: &str = "it differs on Lockgate";
+    let Ok(Some(hash)) = users::password(entry, &found.name) else { return };
+    match found.password_fingerprint {
+        Some(own) if own == hash.fingerprint() => {}
+        None => {
+            let remedy = "upgrade the brokers, and log in with the administrator key";
+            report.differs(what, "Lockgate does not show whether it is the same", remedy);
+        }
+        Some(_) if found.grants.iter().all(|grant| users::is_imported(grant)) => {
+            report.differs(what, DIFFERENT, COPY_AGAIN)
+        }
+        Some(0) => report.note(what, "it was set on Lockgate, and cannot be compared"),
+        Some(_) => report.differs(
+            what,
+            DIFFERENT,
+            "set it with `lockgate user password`, because the user has other grants too",
+        ),
     }
 }
 
@@ -239,13 +275,14 @@ fn permissions(parser: &Parser<'_>, entry: &Value) -> Result<Vec<String>, Error>
 }
 
 /// Without predeclared exchanges, exclusive queues and the bindings of those queues.
-async fn list(client: &Client, namespace: &str) -> Result<Vec<Definition>, ClientError> {
-    let (amqp, namespace) = (client.amqp(), Some(namespace));
+pub(super) async fn list(client: &Client, namespace: Option<&str>) -> Result<Vec<Definition>, ClientError> {
+    let amqp = client.amqp();
     let (mut exchanges, mut bindings) = (amqp.exchanges(namespace).await?, amqp.bindings(namespace).await?);
     let queues = amqp.queues(namespace).await?.into_iter().filter_map(|listed| listed.queue);
-    let queues: BTreeMap<_, _> = queues.filter(|one| !one.exclusive).map(|one| (one.name.clone(), one)).collect();
+    let queues: BTreeMap<_, _> =
+        queues.filter(|one| !one.exclusive).map(|one| ((one.namespace.clone(), one.name.clone()), one)).collect();
     exchanges.retain(|one| !one.name.is_empty() && !one.name.starts_with("amq."));
-    bindings.retain(|one| one.to_exchange || queues.contains_key(&one.destination));
+    bindings.retain(|one| one.to_exchange || queues.contains_key(&(one.namespace.clone(), one.destination.clone())));
     let mut all = Vec::from_iter(amqp.policies(namespace).await?.into_iter().map(Definition::Policy));
     all.extend(exchanges.into_iter().map(Definition::Exchange));
     all.extend(queues.into_values().map(Definition::Queue));

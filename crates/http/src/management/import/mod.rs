@@ -2,6 +2,8 @@
 //! An entry that cannot be expressed exactly is reported and left out.
 
 mod audit;
+mod binding_types;
+mod extras;
 mod report;
 mod users;
 
@@ -9,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use lockgate_catalog::amqp::{Place, is_known_argument};
+use lockgate_catalog::amqp::{Place, is_known_argument, topic_name};
 use lockgate_client::{Client, ClientError};
 use lockgate_wire::amqp::namespace_of;
 use lockgate_wire::name::shown;
@@ -17,6 +19,7 @@ use lockgate_wire::proto::{AmqpBinding, AmqpExchange, AmqpPolicy, AmqpQueue, Who
 use lockgate_wire::{Error, ErrorKind};
 use serde_json::Value;
 
+pub use self::extras::Extra;
 use self::report::label;
 pub use self::report::{Omission, Report};
 use super::fields::{self, invalid, text, unexpected};
@@ -54,6 +57,8 @@ pub struct Target<'a> {
     pub skips_users: bool,
     /// Whether users, permissions, limits and parameters that are left out count as failed.
     pub is_strict: bool,
+    /// Gives each new queue `suspend=limits` at once, before it can expire.
+    pub suspends: bool,
 }
 
 /// A file of definitions.
@@ -72,7 +77,11 @@ impl Export {
         Self::new(serde_json::from_str(text).map_err(|error| format!("{error}; {EXPECTED}"))?)
     }
 
-    pub(super) fn new(root: Value) -> Result<Self, String> {
+    /// As [`Self::parse`], for parsed JSON.
+    ///
+    /// # Errors
+    /// Why it is not such a file.
+    pub fn new(root: Value) -> Result<Self, String> {
         let present: Vec<&str> = SECTIONS.into_iter().filter(|name| !root[*name].is_null()).collect();
         if present.is_empty() {
             return Err(format!("the file has no queues, exchanges or bindings; {EXPECTED}"));
@@ -89,7 +98,9 @@ impl Export {
     /// The cluster is unavailable. A refused entry is in the report instead.
     pub async fn import(&self, client: &Client, target: Target<'_>) -> Result<Report, ClientError> {
         let identity = client.access().who_am_i().await?;
-        let import = Import { export: self, client, target, identity, parser: self.parser(target) };
+        let listed = if target.suspends { Some(client.amqp().queues(None).await?) } else { None };
+        let earlier_topics = listed.map(|queues| queues.into_iter().map(|queue| queue.topic).collect());
+        let import = Import { export: self, client, target, identity, earlier_topics, parser: self.parser(target) };
         let mut report = Report::default();
         // Policies come first, so that no queue takes a message without them.
         import.set_default_types(&mut report).await?;
@@ -108,6 +119,7 @@ impl Export {
         }
         self.note_global_parameters(&mut report);
         self.note_unknown_arguments(&mut report);
+        binding_types::note(self, &mut report);
         if !target.is_strict {
             report.unsupported.extend(report.failed.drain(definitions..));
             report.unsupported.extend(report.failed.extract_if(.., |one| one.is_parameter()));
@@ -148,7 +160,7 @@ impl Export {
                 all.entry(namespace).or_default().insert(vhost.to_owned());
             }
         }
-        Parser { target, spellings: all }
+        Parser { target, spellings: all, has_lost_types: binding_types::are_lost(self) }
     }
 }
 
@@ -165,6 +177,7 @@ struct Parser<'a> {
     target: Target<'a>,
     /// The file's virtual hosts by namespace. `shop` and `/shop` differ only in RabbitMQ.
     spellings: BTreeMap<String, BTreeSet<String>>,
+    has_lost_types: bool,
 }
 
 impl Parser<'_> {
@@ -196,7 +209,7 @@ impl Parser<'_> {
             ("policies", _) => fields::policy(entry, namespace, name?, false).map(Definition::Policy),
             ("exchanges", _) => fields::exchange(entry, namespace, name?, true).map(Definition::Exchange),
             ("queues", _) => fields::queue(entry, namespace, name?, true).map(Definition::Queue),
-            _ => binding(entry, namespace).map(Definition::Binding),
+            _ => binding(entry, namespace, self.has_lost_types).map(Definition::Binding),
         }
     }
 }
@@ -206,6 +219,8 @@ struct Import<'a> {
     client: &'a Client,
     target: Target<'a>,
     identity: WhoAmIOk,
+    /// Set if new queues are suspended.
+    earlier_topics: Option<BTreeSet<String>>,
     parser: Parser<'a>,
 }
 
@@ -230,13 +245,30 @@ impl Import<'_> {
         let mut declared = 0;
         for chunk in entries.chunks(if is_ordered { 1 } else { CONCURRENCY }) {
             let pending: Vec<_> =
-                chunk.iter().map(|(_, entry)| declare(self.client, self.parser.parse(section, entry))).collect();
+                chunk.iter().map(|(_, entry)| self.declare(self.parser.parse(section, entry))).collect();
             let outcomes = join_all(pending).await;
             for ((at, entry), outcome) in chunk.iter().zip(outcomes) {
                 declared += u64::from(report.record(label(kind, entry, *at), outcome)?);
             }
         }
         Ok(declared)
+    }
+
+    async fn declare(&self, definition: Result<Definition, Error>) -> Result<(), ClientError> {
+        let amqp = self.client.amqp();
+        match definition.map_err(ClientError::Refused)? {
+            Definition::Policy(policy) => amqp.set_policy(policy).await,
+            Definition::Exchange(exchange) => amqp.declare_exchange(exchange).await,
+            Definition::Queue(queue) => {
+                let topic = topic_name(&queue.namespace, &queue.name);
+                amqp.declare_queue(queue).await?;
+                if self.earlier_topics.as_ref().is_some_and(|earlier| !earlier.contains(&topic)) {
+                    self.client.admin().alter_topic(&topic, [("suspend".into(), "limits".into())].into(), None).await?;
+                }
+                Ok(())
+            }
+            Definition::Binding(binding) => amqp.bind(binding).await,
+        }
     }
 
     async fn set_default_types(&self, report: &mut Report) -> Result<(), ClientError> {
@@ -280,7 +312,7 @@ fn is_predeclared(section: &str, entry: &Value) -> bool {
     }
 }
 
-fn binding(entry: &Value, namespace: String) -> Result<AmqpBinding, Error> {
+fn binding(entry: &Value, namespace: String, has_lost_types: bool) -> Result<AmqpBinding, Error> {
     let to_exchange = match text(entry, "destination_type", Some("queue"))? {
         "queue" => false,
         "exchange" => true,
@@ -292,16 +324,6 @@ fn binding(entry: &Value, namespace: String) -> Result<AmqpBinding, Error> {
         destination: text(entry, "destination", None)?.to_owned(),
         to_exchange,
         routing_key: text(entry, "routing_key", Some(""))?.to_owned(),
-        arguments: fields::arguments(entry)?,
+        arguments: if has_lost_types { binding_types::restore(entry)? } else { fields::arguments(entry)? },
     })
-}
-
-async fn declare(client: &Client, definition: Result<Definition, Error>) -> Result<(), ClientError> {
-    let amqp = client.amqp();
-    match definition.map_err(ClientError::Refused)? {
-        Definition::Policy(policy) => amqp.set_policy(policy).await,
-        Definition::Exchange(exchange) => amqp.declare_exchange(exchange).await,
-        Definition::Queue(queue) => amqp.declare_queue(queue).await.map(drop),
-        Definition::Binding(binding) => amqp.bind(binding).await,
-    }
 }

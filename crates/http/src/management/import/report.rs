@@ -5,6 +5,7 @@ use lockgate_wire::name::shown;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::binding_types::{LOST_TYPE, PRESENCE};
 use super::{LIMITS_REFUSAL, PARAMETERS_REFUSAL, UNKNOWN_ARGUMENT};
 
 /// The outcome of an import. The counts include the definitions that existed already.
@@ -35,8 +36,11 @@ pub struct Report {
 pub struct Omission {
     /// Its kind, name and virtual host, with control characters escaped.
     pub what: String,
-    /// The cause and the remedy.
+    /// The cause, and the remedy unless that is separate.
     pub reason: String,
+    /// Set by a comparison.
+    #[serde(skip)]
+    pub remedy: Option<&'static str>,
 }
 
 impl Omission {
@@ -49,15 +53,20 @@ impl Omission {
 impl Report {
     /// Whether every entry is stored as it was given.
     pub(crate) fn is_complete(&self) -> bool {
-        self.failed.is_empty() && self.unsupported.iter().all(|one| one.reason == UNKNOWN_ARGUMENT)
+        self.failed.is_empty()
+            && self.unsupported.iter().all(|one| [UNKNOWN_ARGUMENT, PRESENCE, LOST_TYPE].contains(&one.reason.as_str()))
     }
 
     pub(super) fn fail(&mut self, what: String, reason: impl Into<String>) {
-        self.failed.push(Omission { what, reason: reason.into() });
+        self.failed.push(Omission { what, reason: reason.into(), remedy: None });
+    }
+
+    pub(super) fn differs(&mut self, what: String, reason: impl Into<String>, remedy: &'static str) {
+        self.failed.push(Omission { what, reason: reason.into(), remedy: Some(remedy) });
     }
 
     pub(super) fn note(&mut self, what: String, reason: impl Into<String>) {
-        self.unsupported.push(Omission { what, reason: reason.into() });
+        self.unsupported.push(Omission { what, reason: reason.into(), remedy: None });
     }
 
     /// Returns whether the entry was applied. An error concerns all entries.

@@ -151,7 +151,7 @@ impl Users<'_> {
     }
 }
 
-fn is_imported(grant: &str) -> bool {
+pub(super) fn is_imported(grant: &str) -> bool {
     accounts::tag_of(grant).is_some() || accounts::permission_of(grant).is_some()
 }
 

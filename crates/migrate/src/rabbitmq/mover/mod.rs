@@ -1,0 +1,290 @@
+//! `migrate move`: moves the messages of RabbitMQ's queues to their copies.
+//!
+//! A message is acknowledged to RabbitMQ once Lockgate has confirmed it. RabbitMQ's queue is therefore the progress,
+//! and a failure can repeat the messages in flight but loses none. They are not routed again.
+
+mod connection;
+mod reader;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use lockgate_client::{HostPort, Producer, ProducerConfig, Record};
+use lockgate_wire::{display, glob};
+use reqwest::Url;
+use serde_json::json;
+
+use self::connection::Listener;
+use self::reader::{Delivery, Reader};
+use super::Options;
+use super::api::Api;
+use super::queues::{CopiedQueue, Original};
+use super::source::{Source, SourceQueue, queue_subject};
+use super::target::Target;
+use crate::fault::{Fault, Kind, Result};
+use crate::{Finding, Host, Summary};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a queue is emptied before it counts as still in use.
+const PASSES: usize = 3;
+/// A quorum queue counts a failed move as a delivery of the messages in flight, so its limit must leave this many.
+const SPARE_DELIVERIES: u64 = 10;
+
+/// The options of `migrate move`.
+pub struct Move {
+    /// Glob patterns of queue names. None selects all.
+    pub queues: Vec<String>,
+    /// Only this virtual host.
+    pub vhost: Option<String>,
+    /// RabbitMQ's AMQP listener. By default, the management API names its port.
+    pub amqp_url: Option<String>,
+    /// Also moves quorum queues that a failure could take to their delivery limit.
+    pub ignores_delivery_limit: bool,
+}
+
+impl Move {
+    fn includes(&self, queue: &SourceQueue) -> bool {
+        let matches = |pattern: &String| {
+            *pattern == queue.name
+                || glob::matches(pattern.as_bytes(), queue.name.as_bytes(), &mut { usize::MAX }) == Some(true)
+        };
+        self.vhost.as_ref().is_none_or(|only| *only == queue.vhost)
+            && (self.queues.is_empty() || self.queues.iter().any(matches))
+    }
+}
+
+#[derive(Default)]
+struct Tally {
+    messages: u64,
+    bytes: u64,
+    redelivered: u64,
+}
+
+struct Mover<'a> {
+    args: &'a Move,
+    host: &'a dyn Host,
+    listener: &'a Listener,
+    target: Target<'a>,
+    is_stopping: &'a Cell<bool>,
+    /// Of the current queue.
+    tally: Tally,
+}
+
+/// Moves the selected queues, one at a time. An interruption completes the messages in flight, and so repeats none.
+pub async fn move_backlog(args: &Move, options: &Options, host: &dyn Host) -> Result<Summary> {
+    let api = Api::new(&options.source)?;
+    let source = Source::read(&api).await?;
+    let listener = &listener(args, options, &api, &source)?;
+    let target = Target::open(options, host, api.address()).await?;
+    let is_stopping = &Cell::new(false);
+    let interrupted = host.interrupted()?;
+    let stop = async {
+        interrupted.await;
+        host.note("stopping after the messages in flight");
+        is_stopping.set(true);
+        std::future::pending().await
+    };
+    let mut mover = Mover { args, host, listener, target, is_stopping, tally: Tally::default() };
+    tokio::select! {
+        never = stop => never,
+        summary = mover.run(&source) => summary,
+    }
+}
+
+fn listener(args: &Move, options: &Options, api: &Api, source: &Source) -> Result<Listener> {
+    // A password that the API gets over TLS is not sent without it, unless the operator says so.
+    let (protocol, scheme) = if api.uses_tls() { ("amqp/ssl", "amqps") } else { ("amqp", "amqp") };
+    let mut listed = source.overview["listeners"].as_array().into_iter().flatten();
+    let own = listed.find(|one| one["protocol"] == protocol && one["node"] == source.overview["node"]);
+    let url = args.amqp_url.clone().or(own.map(|one| format!("{scheme}://{}:{}", api.host, one["port"])));
+    let url =
+        url.ok_or_else(|| Fault::usage(format!("RabbitMQ lists no {scheme} listener; name one with --from-amqp")))?;
+    let invalid =
+        || Fault::usage("invalid --from-amqp; expected amqp[s]://HOST[:PORT], since the login is that of --from");
+    let url =
+        Url::parse(&url).ok().filter(|url| url.username().is_empty() && url.path().len() <= 1).ok_or_else(invalid)?;
+    let (tls, port) = match url.scheme() {
+        "amqp" => (None, 5672),
+        "amqps" => (Some(options.source.tls.clone()), 5671),
+        _ => return Err(invalid()),
+    };
+    let address = format!("{}:{}", url.host_str().ok_or_else(invalid)?, url.port().unwrap_or(port));
+    Ok(Listener {
+        address: HostPort::parse(&address).map_err(|_| invalid())?,
+        tls,
+        login: api.login.clone(),
+        cluster_name: source.overview["cluster_name"].as_str().unwrap_or_default().into(),
+        timeout: options.source.timeout,
+    })
+}
+
+impl Mover<'_> {
+    async fn run(&mut self, source: &Source) -> Result<Summary> {
+        let copies = self.target.queues(source).await?;
+        let copies = BTreeMap::from_iter(
+            copies.iter().map(|(copy, one, original)| ((&one.vhost, &one.name), (copy, *original))),
+        );
+        let selected =
+            Vec::from_iter(source.queues.iter().filter(|one| self.args.includes(one) && one.exclusive != Some(true)));
+        let mut findings = Vec::new();
+        if selected.is_empty() && (self.args.vhost.is_some() || !self.args.queues.is_empty()) {
+            findings.push(Finding::error("RabbitMQ", "it has no such queue", "check --queue and --vhost"));
+        }
+        let mut rows = Vec::new();
+        let mut total = Tally::default();
+        for queue in selected {
+            let subject = queue_subject(&queue.vhost, &queue.name);
+            let result = self.queue(queue, copies.get(&(&queue.vhost, &queue.name)).copied()).await;
+            let Tally { messages, bytes, redelivered } = std::mem::take(&mut self.tally);
+            total.messages += messages;
+            total.bytes += bytes;
+            rows.push(json!({ "vhost": queue.vhost, "name": queue.name, "messages": messages, "bytes": bytes, "redelivered": redelivered }));
+            if redelivered > 0 {
+                let problem = format!(
+                    "RabbitMQ had delivered {redelivered} of its messages before, to a consumer or a failed move"
+                );
+                findings.push(Finding::warning(&subject, problem, "expect up to that many duplicates"));
+            }
+            if let Err(fault) = result {
+                findings.push(fault.finding(subject));
+                // Each further queue would wait for the same outage.
+                if fault.kind == Kind::Transient {
+                    break;
+                }
+            }
+        }
+        let state = if findings.iter().any(Finding::is_error) { "failed" } else { "moved" };
+        if total.messages > 0 && state == "moved" && self.target.marker.find().await?.is_some() {
+            let problem = "those that got messages have their expiry and limits suspended again";
+            findings.push(Finding::warning(
+                "queues",
+                problem,
+                "run `migrate finish` once their consumers have caught up",
+            ));
+        }
+        let text = format!(
+            "{state}: {} ({}) arrived from {}",
+            display::count(total.messages, "message"),
+            display::bytes(total.bytes as f64),
+            display::count(rows.len() as u64, "queue")
+        );
+        let details = json!({ "state": state, "messages": total.messages, "bytes": total.bytes, "queues": rows });
+        Ok(Summary { findings, text, details })
+    }
+
+    async fn queue(&mut self, queue: &SourceQueue, copy: Option<(&CopiedQueue, Original)>) -> Result<()> {
+        for pass in 0.. {
+            if self.is_stopping.get() {
+                return Err(Fault::interrupted("its move was interrupted").with_remedy("run the command again"));
+            }
+            let mut reader = Reader::open(self.listener, queue).await?;
+            let result = match copy {
+                // They may hold messages, which would return behind the moved ones.
+                _ if reader.counts.consumer_count > 0 => Err(Fault::lasting(
+                    "it has consumers in RabbitMQ",
+                    "stop them, or let them finish the queue; RabbitMQ drops that of a cut-off move within three --timeout periods",
+                )),
+                _ if reader.counts.message_count == 0 => return reader.close().await,
+                _ if pass == PASSES => {
+                    Err(Fault::lasting("it keeps getting messages", "point its publishers at Lockgate"))
+                }
+                None => Err(Fault::lasting("it is missing on Lockgate", "run `migrate copy` first")),
+                Some((copy, original)) => self.pass(&mut reader, queue, copy, original).await,
+            };
+            result.and(reader.close().await)?;
+        }
+        unreachable!("the last pass fails")
+    }
+
+    async fn pass(
+        &mut self,
+        reader: &mut Reader<'_>,
+        queue: &SourceQueue,
+        copy: &CopiedQueue,
+        original: Original,
+    ) -> Result<()> {
+        if copy.is_exempt() && copy.has_rules() {
+            return Err(Fault::lasting(
+                "it has suspend=none on Lockgate, and could drop the messages",
+                "set suspend=all",
+            ));
+        }
+        // A pass that fails leaves its entry in the ledger.
+        let attempt = |number| format!("move {number} of {}", copy.id);
+        let failures = (0_u64..).take_while(|number| self.target.ledger.contains(&attempt(*number))).count() as u64;
+        let limit = copy.delivery_limit(original).filter(|_| queue.is_quorum() && !self.args.ignores_delivery_limit);
+        if let Some(limit) = limit.filter(|limit| *limit < failures + SPARE_DELIVERIES) {
+            let problem = format!(
+                "its delivery limit is {limit} and {failures} moves have failed, so a failure could make RabbitMQ drop messages"
+            );
+            let remedy = "let its consumers finish it, raise the limit and copy again, or use --ignore-delivery-limit";
+            return Err(Fault::lasting(problem, remedy));
+        }
+        self.target.ledger.record([copy.id.clone(), attempt(failures)]).await?;
+        copy.prepare(original).await?;
+        let config = ProducerConfig { timeout: self.listener.timeout, ..ProducerConfig::default() };
+        let producer = self.target.client.producer(&copy.topic, config).await?;
+        let expected = self.tally.messages + u64::from(reader.counts.message_count);
+        let mut shown_at: Option<Instant> = None;
+        reader.start();
+        while !reader.is_done() {
+            if self.is_stopping.get() {
+                reader.stop();
+            }
+            let mut batch = Vec::new();
+            let read = reader.read(&mut batch, producer.topic().max_batch_bytes.into()).await;
+            // Without a connection, the batch could not be acknowledged.
+            if read.as_ref().is_err_and(|fault| fault.kind == Kind::Transient) {
+                return read;
+            }
+            self.store(batch, &producer, reader).await.and(read)?;
+            if reader.is_done() || shown_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+                self.host.note(&format!(
+                    "{}: moved {} of {expected}",
+                    display::line(&copy.subject()),
+                    self.tally.messages
+                ));
+                shown_at = Some(Instant::now());
+            }
+        }
+        self.target.ledger.forget(&attempt(failures)).await
+    }
+
+    /// Stores messages up to the first that is refused, and acknowledges those that Lockgate confirms.
+    async fn store(&mut self, batch: Vec<Delivery>, producer: &Producer, reader: &mut Reader<'_>) -> Result<()> {
+        let mut sent = Vec::new();
+        let mut result = Ok(());
+        for Delivery { tag, is_redelivered, message } in batch {
+            let bytes = message.body.len() as u64;
+            match send(producer, message).await {
+                Ok(confirmation) => sent.push((tag, is_redelivered, bytes, confirmation)),
+                Err(fault) => {
+                    result = Err(fault);
+                    break;
+                }
+            }
+        }
+        for (tag, is_redelivered, bytes, confirmation) in sent {
+            match confirmation.await {
+                Ok(_) => {
+                    reader.acknowledge(tag);
+                    self.tally.messages += 1;
+                    self.tally.bytes += bytes;
+                    self.tally.redelivered += u64::from(is_redelivered);
+                }
+                Err(error) => result = result.and(Err(error.into())),
+            }
+        }
+        result
+    }
+}
+
+async fn send(producer: &Producer, message: lockgate_amqp::Moved) -> Result<lockgate_client::Delivery> {
+    let stored = message.into_record().map_err(|why| {
+        Fault::lasting(format!("Lockgate refuses its next message: {why}"), "let a consumer take that message")
+    })?;
+    let record = Record { key: stored.key, value: stored.value, headers: stored.headers, timestamp_ms: None };
+    // As on an AMQP channel, the messages without a key keep their order in one partition.
+    Ok(if record.key.is_some() { producer.send(record).await? } else { producer.send_to(0, record).await? })
+}

@@ -1,0 +1,216 @@
+//! The settings of the copied queues: RabbitMQ's defaults, and the suspension of the rules that remove data.
+//!
+//! Publishers move first, so a copy has messages and no consumers for a time. Its expiry, length limit and time to live
+//! would then remove what the consumers in RabbitMQ would have got.
+
+use std::collections::BTreeMap;
+
+use lockgate_client::{Client, ClientError};
+use lockgate_http::management::Export;
+use lockgate_wire::amqp::vhost_of;
+use lockgate_wire::display;
+use lockgate_wire::proto::{AmqpQueue, AmqpValue, DescribeWorkOk, Setting, SettingOrigin};
+use lockgate_wire::queue::DEFAULT_GROUP;
+
+use super::source::queue_subject;
+use crate::fault::Result;
+use crate::{Finding, concurrently};
+
+const SUSPEND: &str = "suspend";
+/// The keys of the rules that a suspension covers, apart from `auto_delete`.
+const RULES: [&str; 4] = ["expires", "message-ttl", "max-length", "max-length-bytes"];
+/// Covers the precision of a message's age, and the time until the release.
+const AGE_MARGIN_MS: u64 = 2_000;
+
+/// How a queue behaves in RabbitMQ.
+#[derive(Clone, Copy)]
+pub(super) struct Original {
+    /// It has had consumers during the migration.
+    pub(super) was_consumed: bool,
+    /// It has no default delivery limit.
+    pub(super) is_unlimited: bool,
+}
+
+/// A queue on Lockgate.
+pub(super) struct CopiedQueue {
+    client: Client,
+    pub(super) id: String,
+    pub(super) topic: String,
+    queue: AmqpQueue,
+    policy: BTreeMap<String, AmqpValue>,
+    settings: Vec<Setting>,
+}
+
+/// The queues whose [ids](Export::queue_id) pass the filter.
+pub(super) async fn list(client: &Client, includes: impl Fn(&str) -> bool) -> Result<Vec<CopiedQueue>> {
+    let described = client.amqp().queues(None).await?.into_iter().map(async |listed| {
+        let queue = listed.queue.unwrap_or_default();
+        let id = Export::queue_id(&queue.namespace, &queue.name);
+        if queue.exclusive || !includes(&id) {
+            return Ok(None);
+        }
+        let mut settings = match client.admin().describe_topic(&listed.topic).await {
+            Err(ClientError::NotFound(_)) => return Ok(None),
+            described => described?.settings,
+        };
+        settings.retain(|one| [SUSPEND, "max_attempts", "ready_overflow"].contains(&&*one.name));
+        settings.shrink_to_fit();
+        Ok(Some(CopiedQueue {
+            client: client.clone(),
+            id,
+            topic: listed.topic,
+            queue,
+            policy: listed.policy_definition,
+            settings,
+        }))
+    });
+    concurrently(described).await.into_iter().filter_map(Result::transpose).collect()
+}
+
+impl CopiedQueue {
+    pub(super) fn subject(&self) -> String {
+        queue_subject(vhost_of(&self.queue.namespace), &self.queue.name)
+    }
+
+    fn setting(&self, name: &str) -> &str {
+        self.settings.iter().find(|one| one.name == name).map_or("", |one| &one.value)
+    }
+
+    /// The values of a key as an argument and in the policies.
+    fn values(&self, key: &str) -> impl Iterator<Item = &AmqpValue> {
+        self.queue.arguments.get(&format!("x-{key}")).into_iter().chain(self.policy.get(key))
+    }
+
+    fn has(&self, key: &str) -> bool {
+        self.values(key).next().is_some()
+    }
+
+    fn limit(&self, key: &str) -> Option<u64> {
+        self.values(key).filter_map(|value| value.as_integer()?.try_into().ok()).min()
+    }
+
+    /// The number of redeliveries after which the original, if it is a quorum queue, drops a message.
+    pub(super) fn delivery_limit(&self, original: Original) -> Option<u64> {
+        self.setting("max_attempts").parse::<u64>().ok()?.checked_sub(1).filter(|_| !self.has_excess_limit(original))
+    }
+
+    fn has_excess_limit(&self, original: Original) -> bool {
+        original.is_unlimited && !self.has("delivery-limit") && self.setting("max_attempts") != "0"
+    }
+
+    fn is_suspended(&self) -> bool {
+        matches!(self.setting(SUSPEND), "limits" | "all")
+    }
+
+    /// Whether the operator has set `suspend=none`, which a migration leaves as it is.
+    pub(super) fn is_exempt(&self) -> bool {
+        self.settings
+            .iter()
+            .any(|one| one.name == SUSPEND && one.value == "none" && one.origin() == SettingOrigin::Topic)
+    }
+
+    pub(super) fn has_rules(&self) -> bool {
+        self.queue.auto_delete || RULES.into_iter().any(|key| self.has(key))
+    }
+
+    /// Gives it the original's defaults, and suspends its rules.
+    pub(super) async fn prepare(&self, original: Original) -> Result<()> {
+        // A delay queue has to pass its messages on, and loses none by that.
+        let is_delay = !original.was_consumed && self.has("message-ttl") && self.has("dead-letter-exchange");
+        let level = if is_delay { "limits" } else { "all" };
+        let mut set = Vec::new();
+        if !self.is_exempt() && self.setting(SUSPEND) != level {
+            set.push((SUSPEND, level));
+        }
+        if self.has_excess_limit(original) {
+            set.push(("max_attempts", "0"));
+        }
+        self.alter(&set).await
+    }
+
+    /// What [`Self::prepare`] would have to correct.
+    pub(super) fn difference(&self, original: Original, needs_suspension: bool) -> Option<Finding> {
+        let problem = if self.has_excess_limit(original) {
+            "it has a delivery limit only on Lockgate"
+        } else if needs_suspension && self.has_rules() && !self.is_suspended() && !self.is_exempt() {
+            "its expiry or limits are in force on Lockgate, and can remove messages before its consumers move"
+        } else {
+            return None;
+        };
+        Some(Finding::error(self.subject(), problem, "copy the definitions again"))
+    }
+
+    /// Puts its rules in force.
+    pub(super) async fn release(&self) -> Result<()> {
+        self.alter(if self.is_suspended() { &[(SUSPEND, "")] } else { &[] }).await
+    }
+
+    async fn alter(&self, set: &[(&str, &str)]) -> Result<()> {
+        if !set.is_empty() {
+            let set = set.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+            self.client.admin().alter_topic(&self.topic, set, None).await?;
+        }
+        Ok(())
+    }
+
+    /// What [`Self::release`] would remove: an error if that is certain, and a warning if a consumer can still come.
+    pub(super) async fn obstacle(&self) -> Result<Option<Finding>> {
+        if !self.is_suspended() || !self.has_rules() {
+            return Ok(None);
+        }
+        let partitions = self.client.work_groups(&self.topic).await?.stats(DEFAULT_GROUP).await?;
+        let sum = |of: fn(&DescribeWorkOk) -> u64| partitions.iter().map(of).sum::<u64>();
+        let ready = sum(|work| work.ready + work.blocked);
+        let held = ready + sum(|work| work.delayed);
+        let is_consumed = sum(|work| work.consumers.into()) > 0;
+        let age_ms = partitions.iter().filter_map(|work| work.oldest_age_ms).max().unwrap_or(0);
+        let ttl_ms = self.limit("message-ttl").filter(|_| self.setting(SUSPEND) == "all");
+        let is_delay = ttl_ms.is_none() && self.limit("message-ttl").is_some_and(|ms| Some(ms) < self.limit("expires"));
+        let length = |key| self.limit(key).filter(|_| self.setting("ready_overflow") == "drop_head");
+        let messages = display::count(held, "message");
+        let remedy = format!(
+            "let its consumers on Lockgate catch up, or accept that with `lockgate topic alter {} --set suspend=none`",
+            self.topic
+        );
+        let problem = if let Some(ms) = self.limit("expires").filter(|_| !is_consumed && !is_delay) {
+            let problem = format!("it has no consumer on Lockgate, and would expire with {messages} after {ms} ms");
+            if held == 0 {
+                return Ok(Some(Finding::warning(self.subject(), problem, "start its consumers before then")));
+            }
+            problem
+        } else if held == 0 {
+            return Ok(None);
+        } else if let Some(limit) = length("max-length").filter(|limit| ready > *limit) {
+            format!("it has {messages} on Lockgate, and would drop all but {limit}")
+        } else if let Some(limit) = length("max-length-bytes")
+            && self.exceeds(limit).await?
+        {
+            format!("it has {messages} on Lockgate, and would drop all but {limit} bytes")
+        } else if let Some(ms) = ttl_ms.filter(|ms| age_ms + AGE_MARGIN_MS >= *ms) {
+            format!("it has {messages} on Lockgate, of which some would expire under its time to live of {ms} ms")
+        } else {
+            let problem = |ms| {
+                format!(
+                    "it has no consumer on Lockgate, and its {messages} start to expire in {} s",
+                    (ms - age_ms) / 1_000
+                )
+            };
+            return Ok(ttl_ms
+                .filter(|_| !is_consumed)
+                .map(|ms| Finding::warning(self.subject(), problem(ms), "start its consumers before then")));
+        };
+        Ok(Some(Finding::error(self.subject(), problem, remedy)))
+    }
+
+    /// Whether the bodies of its messages have more bytes than this.
+    async fn exceeds(&self, limit: u64) -> Result<bool> {
+        let mut messages = self.client.work_groups(&self.topic).await?.peek(DEFAULT_GROUP).await?;
+        let mut bytes = 0;
+        while bytes <= limit
+            && let Some(message) = messages.next().await?
+        {
+            bytes += message.record.value.map_or(0, |value| value.len() as u64);
+        }
+        Ok(bytes > limit)
+    }
+}

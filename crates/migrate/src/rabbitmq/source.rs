@@ -1,0 +1,112 @@
+//! What RabbitMQ defines, together with the defaults and settings that its export leaves out.
+
+use std::collections::BTreeMap;
+
+use lockgate_http::management::Export;
+use lockgate_wire::amqp::namespace_of;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::api::Api;
+use crate::Finding;
+use crate::fault::{Cause, Fault, Result};
+
+/// A queue as it runs. Without statistics, it lacks its consumers.
+#[derive(PartialEq, Deserialize)]
+pub(super) struct SourceQueue {
+    pub(super) vhost: String,
+    pub(super) name: String,
+    #[serde(rename = "type")]
+    pub(super) kind: Option<String>,
+    pub(super) exclusive: Option<bool>,
+    pub(super) auto_delete: Option<bool>,
+    pub(super) consumers: Option<u64>,
+    /// A number or `unlimited`, from RabbitMQ 4 on.
+    #[serde(default)]
+    delivery_limit: Value,
+}
+
+impl SourceQueue {
+    pub(super) fn is_quorum(&self) -> bool {
+        self.kind.as_deref() == Some("quorum")
+    }
+}
+
+pub(super) fn queue_subject(vhost: &str, name: &str) -> String {
+    format!("queue `{name}` in vhost `{vhost}`")
+}
+
+pub(super) struct Source {
+    pub(super) export: Export,
+    pub(super) overview: Value,
+    pub(super) queues: Vec<SourceQueue>,
+    /// Major and minor; empty if it is unknown.
+    version: Vec<u32>,
+}
+
+impl Source {
+    pub(super) async fn read(api: &Api) -> Result<Self> {
+        let mut definitions: Value = api.json("definitions").await?;
+        let overview: Value = api.json("overview").await?;
+        let queues: Vec<SourceQueue> =
+            api.json("queues?columns=vhost,name,type,exclusive,auto_delete,consumers,delivery_limit").await?;
+        add_types(&mut definitions, &overview, &queues);
+        let export = Export::new(definitions).map_err(|problem| {
+            Fault::new(Cause::Io, format!("{} is not RabbitMQ's management API: {problem}", api.address()))
+        })?;
+        let version = overview["rabbitmq_version"].as_str().unwrap_or_default().split('.').take(2);
+        let version = version.map_while(|part| part.parse().ok()).collect();
+        Ok(Self { export, overview, queues, version })
+    }
+
+    /// The queues by [id](Export::queue_id).
+    pub(super) fn queues_in(&self, tenant: &str) -> BTreeMap<String, &SourceQueue> {
+        let id = |queue: &SourceQueue| Some(Export::queue_id(&namespace_of(&queue.vhost, tenant).ok()?, &queue.name));
+        self.queues.iter().filter_map(|queue| Some((id(queue)?, queue))).collect()
+    }
+
+    /// Whether a quorum queue has no delivery limit unless an argument or a policy sets one. Lockgate's default is 20.
+    pub(super) fn is_unlimited(&self, queue: &SourceQueue) -> bool {
+        queue.is_quorum() && (self.version[..] < [4][..] || queue.delivery_limit == "unlimited")
+    }
+
+    /// The defaults of this version that no copy can express.
+    pub(super) fn differences(&self) -> Option<Finding> {
+        let (problem, remedy) = match self.version[..] {
+            _ if !self.queues.iter().any(SourceQueue::is_quorum) => return None,
+            [4, ..=2] => return None,
+            [(4..), _] => (
+                "Lockgate also counts basic.nack towards the delivery limit, and has two priorities, as RabbitMQ 4.2 does",
+                "raise the delivery-limit of queues whose consumers requeue often",
+            ),
+            _ => (
+                "the copied ones keep their delivery limit or have none, but new ones get a limit of 20 on Lockgate, and all \
+                 deliver priorities of 5 and above first",
+                "for new queues, add delivery-limit -1 to your policies after the migration",
+            ),
+        };
+        Some(Finding::warning("quorum queues", problem, remedy))
+    }
+}
+
+/// The export can lack a queue type that comes from `rabbitmq.conf`, or that predates its virtual host's default.
+fn add_types(definitions: &mut Value, overview: &Value, queues: &[SourceQueue]) {
+    let kinds = BTreeMap::from_iter(queues.iter().map(|one| ((Some(&*one.vhost), Some(&*one.name)), &one.kind)));
+    for queue in entries(definitions, "queues") {
+        let kind = kinds.get(&(queue["vhost"].as_str(), queue["name"].as_str())).and_then(|kind| (*kind).clone());
+        if let Some((arguments, kind)) = queue["arguments"].as_object_mut().zip(kind) {
+            arguments.entry("x-queue-type").or_insert(kind.into());
+        }
+    }
+    for vhost in entries(definitions, "vhosts").filter(|_| overview["default_queue_type"].is_string()) {
+        if let Some(metadata) = vhost["metadata"].as_object_mut()
+            && metadata.get("default_queue_type").is_none_or(|own| own == "undefined")
+        {
+            metadata.insert("default_queue_type".into(), overview["default_queue_type"].clone());
+        }
+    }
+}
+
+fn entries<'a>(definitions: &'a mut Value, section: &str) -> impl Iterator<Item = &'a mut Value> {
+    definitions.get_mut(section).and_then(Value::as_array_mut).into_iter().flatten().filter(|entry| entry.is_object())
+}
