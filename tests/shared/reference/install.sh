@@ -3,6 +3,8 @@
 
 KAFKA_VERSION=4.3.0
 RABBITMQ_VERSION=4.2.5
+# For migrations, with LOCKGATE_RABBITMQ_3=1.
+RABBITMQ_3_VERSION=3.13.7
 
 # Copies a POM's dependencies into a cached directory, and sets `jars` to it. Usage: require_jars NAME POM KAFKA_VERSION
 require_jars() {
@@ -36,7 +38,11 @@ require_kafka() {
 
 # Debian 12 has only RabbitMQ 3, and its package starts a service.
 require_rabbitmq() {
-    require_conda rabbitmq "rabbitmq-server=$RABBITMQ_VERSION" || return
+    if [[ -n ${LOCKGATE_RABBITMQ_3:-} ]]; then
+        require_conda rabbitmq-3 "rabbitmq-server=$RABBITMQ_3_VERSION" || return
+    else
+        require_conda rabbitmq "rabbitmq-server=$RABBITMQ_VERSION" || return
+    fi
     command -v rabbitmq-server >/dev/null && return
     echo "rabbitmq-server not found: install micromamba, or put RabbitMQ 4 on PATH" >&2
     return 1
