@@ -284,8 +284,8 @@ def test_every_generated_change_is_found_and_copied(migration, theirs, ours):
     rng = random.Random(seed)
     # The versions of each entry. None: it does not exist.
     entries = {
-        "users/bob": [None, *({"password": word, "tags": "management"} for word in ("first", "second"))],
-        "users/eve": [{"password": "first", "tags": "management"}, {"password_hash": "", "tags": "management"}],
+        "users/bob": [None, *({"password": word, "tags": "management"} for word in ("first-word", "second-word"))],
+        "users/eve": [{"password": "first-word", "tags": "management"}, {"password_hash": "", "tags": "management"}],
         "users/joe": [{"password_hash": "", "tags": tags} for tags in ("", "monitoring", "impersonator")],
         "permissions/VHOST/eve": [None, EVERYTHING, EVERYTHING | {"read": "^a"}],
         "policies/VHOST/p": [None, *({"pattern": "^q", "definition": {"max-length": n}} for n in (1, 2))],
@@ -304,7 +304,9 @@ def test_every_generated_change_is_found_and_copied(migration, theirs, ours):
         fields = ["name", "tags", "read", "definition", "routing_key"]
         responses = {path: api.request("GET", path) for path in entries}
         found = {path: [body.get(field) for field in fields] for path, (code, body) in responses.items() if code == 200}
-        logins = [api.using(user=user, password=word) for user in ("bob", "eve") for word in ("first", "second")]
+        logins = [
+            api.using(user=user, password=word) for user in ("bob", "eve") for word in ("first-word", "second-word")
+        ]
         return found, [login.status("GET", "whoami") for login in logins]
 
     current = {path: versions[-1] for path, versions in entries.items()}
@@ -324,7 +326,7 @@ def test_every_generated_change_is_found_and_copied(migration, theirs, ours):
             migration.run("copy", "--deletions", "apply").succeeded()
             migration.run("verify").succeeded()
             assert observe(ours) == observe(theirs), (path, body)
-        theirs.call("PUT", "users/eve", {"password": "third", "tags": "management"})
+        theirs.call("PUT", "users/eve", {"password": "third-word", "tags": "management"})
         theirs.call("DELETE", "users/joe")
         assert subjects(migration.run("finish").errors) == {"password of user `eve`", "user `joe`"}
         migration.run("copy").succeeded()

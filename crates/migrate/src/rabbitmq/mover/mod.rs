@@ -265,10 +265,11 @@ impl Mover<'_> {
                 }
             }
         }
+        let mut confirmed = Vec::new();
         for (tag, is_redelivered, bytes, confirmation) in sent {
             match confirmation.await {
                 Ok(_) => {
-                    reader.acknowledge(tag);
+                    confirmed.push(tag);
                     self.tally.messages += 1;
                     self.tally.bytes += bytes;
                     self.tally.redelivered += u64::from(is_redelivered);
@@ -276,6 +277,7 @@ impl Mover<'_> {
                 Err(error) => result = result.and(Err(error.into())),
             }
         }
+        reader.acknowledge(&confirmed);
         result
     }
 }

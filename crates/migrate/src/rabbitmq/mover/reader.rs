@@ -42,6 +42,8 @@ pub(super) struct Reader<'a> {
     pub(super) counts: QueueDeclareOk,
     /// The messages that are still to be taken.
     wanted: u32,
+    /// No earlier delivery is unacknowledged.
+    acknowledged: u64,
     state: State,
 }
 
@@ -56,7 +58,7 @@ impl<'a> Reader<'a> {
         let Method::QueueDeclareOk(counts) = connection.call(count(queue)).await? else {
             return Err(connection.unexpected());
         };
-        Ok(Self { connection, queue, wanted: counts.message_count, counts, state: State::Done })
+        Ok(Self { connection, queue, wanted: counts.message_count, counts, acknowledged: 0, state: State::Done })
     }
 
     pub(super) fn start(&mut self) {
@@ -140,9 +142,17 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Removes a message from RabbitMQ.
-    pub(super) fn acknowledge(&mut self, tag: u64) {
-        self.connection.send(BasicAck { delivery_tag: tag, multiple: false });
+    /// Removes messages from RabbitMQ, given in ascending order. A channel holds back acknowledgements for a quorum
+    /// queue once a few dozen are pending, and forgets those when it closes, so one covers all up to the first gap.
+    pub(super) fn acknowledge(&mut self, tags: &[u64]) {
+        let run = tags.iter().zip(self.acknowledged + 1..).take_while(|(tag, next)| *tag == next).count();
+        if run > 0 {
+            self.acknowledged += run as u64;
+            self.connection.send(BasicAck { delivery_tag: self.acknowledged, multiple: true });
+        }
+        for &delivery_tag in &tags[run..] {
+            self.connection.send(BasicAck { delivery_tag, multiple: false });
+        }
     }
 
     pub(super) async fn close(self) -> Result<()> {
