@@ -87,31 +87,42 @@ impl Link {
     pub(crate) async fn totals(&self, cache: &Cache) -> Result<Vec<proto::ScanCacheOk>, ClientError> {
         let mut all = Vec::new();
         for partition in 0..cache.topic().partitions {
-            let request = proto::ScanCache { topic_id: cache.topic().id.0, partition, ..Default::default() };
-            all.push(self.client.request(&request, self.timeout, Resend::Safe).await?.0);
+            all.push(self.totals_of(cache, partition).await?);
         }
         Ok(all)
     }
 
-    /// Whether the cache has ever had a key. A watch starts at its partition's version, which only grows.
+    pub(crate) async fn totals_of(&self, cache: &Cache, partition: u32) -> Result<proto::ScanCacheOk, ClientError> {
+        let request = proto::ScanCache { topic_id: cache.topic().id.0, partition, ..Default::default() };
+        Ok(self.client.request(&request, self.timeout, Resend::Safe).await?.0)
+    }
+
+    /// Whether the cache has ever had a key.
     pub(crate) async fn was_written(&self, cache: &Cache) -> Result<bool, ClientError> {
         for partition in 0..cache.topic().partitions {
-            let watches = vec![proto::WatchedKey { key: any_key(cache, partition), ..Default::default() }];
-            let request =
-                proto::CacheTransaction { topic_id: cache.topic().id.0, partition, watches, ..Default::default() };
-            let started: proto::CacheTransactionOk = self.client.request(&request, self.timeout, Resend::Safe).await?.0;
-            if started.watches.iter().any(|watch| watch.position > 0) {
+            if self.version(cache, partition).await? > 0 {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
+    /// A partition's version, at which a watch starts. It counts every change and removal of a key.
+    pub(crate) async fn version(&self, cache: &Cache, partition: u32) -> Result<u64, ClientError> {
+        let watches = vec![proto::WatchedKey { key: any_key(cache, partition), ..Default::default() }];
+        let request =
+            proto::CacheTransaction { topic_id: cache.topic().id.0, partition, watches, ..Default::default() };
+        let started: proto::CacheTransactionOk = self.client.request(&request, self.timeout, Resend::Safe).await?.0;
+        Ok(started.watches.first().map_or(0, |watch| watch.position))
+    }
+
     /// For each partition, the version since which only this link's writer has written to it, if that is known of all.
     pub(crate) async fn sole_since(&self, cache: &Cache) -> Result<Option<Vec<u64>>, ClientError> {
         let own = self.writer.as_ref().map(|(id, _)| *id);
         let since = |totals: proto::ScanCacheOk| {
-            totals.usage?.sole_writer.filter(|sole| Some(sole.id) == own).map(|sole| sole.since_version)
+            // An eviction has no writer.
+            let usage = totals.usage.filter(|usage| usage.evicted == 0)?;
+            usage.sole_writer.filter(|sole| Some(sole.id) == own).map(|sole| sole.since_version)
         };
         Ok(self.totals(cache).await?.into_iter().map(since).collect())
     }

@@ -115,7 +115,8 @@ impl Observer for Report<'_> {
     }
 
     fn skip(&mut self, database: u32, key: &[u8], skip: &Skip) -> Result<(), Fault> {
-        let (reason, message) = skip.describe();
+        let reason = skip.reason();
+        let message = format!("{}; {}", skip.problem(), skip.remedy());
         let count = self.skipped.entry(reason).or_default();
         *count += 1;
         if matches!(skip, Skip::Exists) && *count > MAX_LISTED_EXISTING && !self.global.json {

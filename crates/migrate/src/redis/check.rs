@@ -1,10 +1,9 @@
 //! `migrate check`: lists what a Redis deployment uses and Lockgate lacks. It changes neither side.
 
-use bytes::Bytes;
 use lockgate_wire::cache::MAX_ITEM_BYTES;
 use lockgate_wire::display;
 
-use super::info::{Info, SOURCE};
+use super::info::{Info, Release, SOURCE};
 use super::job::{Halt, Job, find_cache};
 use super::keys::SourceScan;
 use super::progress::Progress;
@@ -15,13 +14,14 @@ use super::tracker::Tracker;
 use crate::DEFAULT_ITEM_BYTES;
 use crate::Finding;
 use crate::fault::Fault;
-use crate::redis::import::source::{Reply, Source};
-use crate::redis::import::stream::field;
+use crate::redis::client::{Redis, Reply, command, field};
 
 /// The version of Redis whose commands Lockgate has.
 const COMPATIBLE_VERSION: [u32; 2] = [7, 2];
 /// Replication, and this check itself.
 const IGNORED_COMMANDS: [&str; 5] = ["acl|users", "module|list", "psync", "replconf", "sync"];
+/// Resharding, and the clients that follow it.
+const CLUSTER_COMMANDS: [&str; 3] = ["asking", "migrate", "restore-asking"];
 /// Tools call these, rather than applications.
 const ADMINISTRATIVE_COMMANDS: &str = "acl bgrewriteaof bgsave client cluster command config debug failover lastsave \
     latency lolwut memory module monitor object replicaof save shutdown slaveof slowlog";
@@ -64,24 +64,32 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Progress, Halt> {
 
 struct Check<'a> {
     job: &'a Job<'a>,
-    source: Source,
+    source: Redis,
     findings: Vec<Finding>,
 }
 
 impl Check<'_> {
     fn warn(&mut self, subject: impl Into<String>, problem: impl Into<String>, remedy: impl Into<String>) {
-        self.findings.push(Finding::warning(subject, problem, remedy));
+        let warning = Finding::warning(subject, problem, remedy);
+        // The primaries of a cluster are mostly alike.
+        if !self.findings.contains(&warning) {
+            self.findings.push(warning);
+        }
     }
 
     fn commands(&mut self, info: &Info) {
-        let version = info.text("redis_version");
-        if version.split('.').take(2).map(|part| part.parse::<u32>().unwrap_or(0)).gt(COMPATIBLE_VERSION) {
+        if let Some(Release { product, version }) = info.releases().find(|release| release.is_after(COMPATIBLE_VERSION))
+        {
             let [major, minor] = COMPATIBLE_VERSION;
-            let problem = format!("its version is {version}, and Lockgate has the commands of {major}.{minor}");
+            let problem = format!("it is {product} {version}, and Lockgate has the commands of Redis {major}.{minor}");
             self.warn(SOURCE, problem, "test the applications: statistics do not show which options they use");
         }
+        let is_cluster = info.texts("cluster_enabled").any(|flag| flag == "1");
         for (name, calls) in info.commands() {
-            if lockgate_resp::supports(name) || IGNORED_COMMANDS.contains(&name) {
+            if lockgate_resp::supports(name)
+                || IGNORED_COMMANDS.contains(&name)
+                || (is_cluster && CLUSTER_COMMANDS.contains(&name))
+            {
                 continue;
             }
             let subject = format!("command {}", name.replace('|', " ").to_uppercase());
@@ -94,22 +102,24 @@ impl Check<'_> {
         }
     }
 
-    /// The items of a reply. Managed services forbid many such commands.
-    async fn list(&mut self, command: &'static str, subject: &str) -> Result<Vec<Reply>, Fault> {
-        match self.source.call(command.split(' ').map(Bytes::from).collect()).await? {
-            Reply::Array(items) => return Ok(items),
-            Reply::Error(text) => {
-                self.warn(subject, format!("not checked: {text}"), format!("allow {command}, or check by hand"));
+    /// The items of all primaries' replies. Managed services forbid many such commands.
+    async fn list(&mut self, words: &'static str, subject: &str) -> Result<Vec<Reply>, Fault> {
+        let mut all = Vec::new();
+        for reply in self.source.broadcast(command(words)).await? {
+            match reply {
+                Reply::Array(items) => all.extend(items),
+                Reply::Error(_, text) => {
+                    self.warn(subject, format!("not checked: {text}"), format!("allow {words}, or check by hand"));
+                }
+                reply => return Err(self.source.unexpected(&reply)),
             }
-            reply => return Err(self.source.unexpected(&reply)),
         }
-        Ok(Vec::new())
+        Ok(all)
     }
 
     async fn settings(&mut self, info: &Info) -> Result<(), Fault> {
         let alter = format!("after the migration: lockgate topic alter {} --set", self.job.options.cache);
-        let policy = info.text("maxmemory_policy");
-        if !matches!(policy, "" | "noeviction") {
+        for policy in info.texts("maxmemory_policy").filter(|policy| !matches!(*policy, "" | "noeviction")) {
             let problem = match policy {
                 "allkeys-lru" => "it is allkeys-lru, and is not copied".into(),
                 _ => {
@@ -120,7 +130,7 @@ impl Check<'_> {
         }
         let subject = "setting notify-keyspace-events";
         let setting = self.list("CONFIG GET notify-keyspace-events", subject).await?;
-        if let Some(flags) = setting.get(1).and_then(Reply::text).filter(|flags| !flags.is_empty()) {
+        for flags in setting.iter().skip(1).step_by(2).filter_map(Reply::text).filter(|flags| !flags.is_empty()) {
             let flags = String::from_utf8_lossy(&flags);
             let misses = if flags.contains('m') { "; Lockgate has no key-miss events" } else { "" };
             let remedy = format!("{alter} 'notify_keyspace_events={}'", flags.replace('m', ""));
@@ -162,7 +172,7 @@ impl Check<'_> {
         sizes.max_item_bytes = MAX_ITEM_BYTES.min(cache.topic().max_batch_bytes as usize);
         let totals = link.totals(&cache).await?;
         let usable = match Store::find(job).await? {
-            Some((_, state)) => state.check_source(job, info.run_id()),
+            Some((_, state)) => state.check_source(job, &info.run_id()),
             None => check_unused(job, &totals, link.was_written(&cache).await?),
         };
         self.findings.extend(usable.err().into_iter().chain(check_eviction(job, &totals).err()));

@@ -1,6 +1,7 @@
 //! Compares keys of the source with their copies.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_wire::cache::stored_key;
@@ -8,8 +9,8 @@ use lockgate_wire::proto::{CacheAction, CacheOp, CacheResult, ValueType};
 
 use super::pages::{Part, Row, row_bytes};
 use crate::fault::Fault;
+use crate::redis::client::{Code, Command, Redis, Reply};
 use crate::redis::import::copy::PACKING_BYTES;
-use crate::redis::import::source::{Command, Reply, Source};
 use crate::redis::import::target::{REQUEST_BYTES, Target};
 
 /// A TTL is copied as a duration, so a write that waits for a failover extends it.
@@ -39,7 +40,7 @@ impl Difference {
             Self::Type => "its type differs",
             Self::Ttl => "its TTL differs",
             Self::Value => "its value differs",
-            Self::Groups => "its last id, groups, consumers or pending entries differ",
+            Self::Groups => "its last id, counters, groups, consumers or pending entries differ",
         }
     }
 }
@@ -53,8 +54,16 @@ pub(super) enum Scope {
 
 pub(super) type Differences = BTreeMap<Bytes, Difference>;
 
+struct Probe {
+    /// The source's `TYPE` and `PTTL` of each key.
+    replies: Vec<Reply>,
+    copies: Vec<CacheResult>,
+    /// The copies were read up to this much later.
+    delay: Duration,
+}
+
 pub(super) struct Comparison<'a> {
-    pub(super) source: &'a mut Source,
+    pub(super) source: &'a mut Redis,
     pub(super) target: &'a Target,
     pub(super) database: u32,
 }
@@ -63,14 +72,14 @@ impl Comparison<'_> {
     /// Names that a cache cannot store are left out.
     pub(super) async fn run(mut self, names: &[Bytes], scope: Scope) -> Result<Differences, Fault> {
         let names = Vec::from_iter(names.iter().filter(|name| self.target.refusal(self.database, name).is_none()));
-        let (replies, copies) = self.probe(&names).await?;
+        let Probe { replies, copies, delay } = self.probe(&names).await?;
 
         let (mut found, mut parts, mut bytes) = (Differences::new(), Vec::new(), 0);
         for ((name, replies), copy) in names.into_iter().zip(replies.chunks(2)).zip(copies) {
             if scope == Scope::Untracked && replies[0].text().is_some_and(|type_name| type_name != "stream") {
                 continue;
             }
-            match self.outline(replies, &copy)? {
+            match self.outline(replies, &copy, delay)? {
                 Some(difference) => drop(found.insert(name.clone(), difference)),
                 None if copy.existed && replies[1] != Reply::Integer(-2) => {
                     parts.extend(first_parts(copy.value_type(), scope).into_iter().map(|part| (name.clone(), part)));
@@ -87,15 +96,19 @@ impl Comparison<'_> {
         self.without_expired(found).await
     }
 
-    /// The source's `TYPE` and `PTTL` of each key, and its copy.
-    async fn probe(&mut self, names: &[&Bytes]) -> Result<(Vec<Reply>, Vec<CacheResult>), Fault> {
+    async fn probe(&mut self, names: &[&Bytes]) -> Result<Probe, Fault> {
         let commands: Vec<Command> =
             names.iter().flat_map(|name| ["TYPE", "PTTL"].map(|verb| vec![verb.into(), (*name).clone()])).collect();
-        self.source.select(self.database).await?;
-        let replies = self.source.pipeline(&commands).await?;
+        let started = Instant::now();
+        let replies = if self.source.try_select(self.database).await? {
+            self.source.pipeline(&commands).await?
+        } else {
+            // A cache has databases that a Redis Cluster lacks.
+            names.iter().flat_map(|_| [Reply::Text("none".into()), Reply::Integer(-2)]).collect()
+        };
         let probes = names.iter().map(|name| vec![CacheOp::new(CacheAction::Get, self.stored(name))]);
         let copies = self.target.apply(probes.collect()).await?;
-        Ok((replies, copies))
+        Ok(Probe { replies, copies, delay: started.elapsed() })
     }
 
     /// A key can expire on either side between the reads of its outline and of its contents.
@@ -103,11 +116,11 @@ impl Comparison<'_> {
         if found.is_empty() {
             return Ok(found);
         }
-        let (replies, copies) = self.probe(&Vec::from_iter(found.keys())).await?;
+        let Probe { replies, copies, delay } = self.probe(&Vec::from_iter(found.keys())).await?;
         let mut lasting = Differences::new();
         for (((name, difference), replies), copy) in found.into_iter().zip(replies.chunks(2)).zip(copies) {
             let is_gone = !copy.existed || replies[1] == Reply::Integer(-2);
-            if !is_gone || self.outline(replies, &copy)?.is_some() {
+            if !is_gone || self.outline(replies, &copy, delay)?.is_some() {
                 lasting.insert(name, difference);
             }
         }
@@ -119,13 +132,15 @@ impl Comparison<'_> {
     }
 
     /// Compares a key's existence, type and TTL.
-    fn outline(&self, replies: &[Reply], copy: &CacheResult) -> Result<Option<Difference>, Fault> {
+    fn outline(&self, replies: &[Reply], copy: &CacheResult, delay: Duration) -> Result<Option<Difference>, Fault> {
         let (type_name, ttl) = match (&replies[0], &replies[1]) {
             (Reply::Text(type_name), Reply::Integer(ttl)) => (type_name, *ttl),
-            (reply, _) if reply.denies_key() => return Ok(Some(Difference::Denied)),
+            (Reply::Error(Code::KeyDenied, _), _) => return Ok(Some(Difference::Denied)),
             (Reply::Text(_), reply) | (reply, _) => return Err(self.source.unexpected(reply)),
         };
-        let (ttl_ms, lasts) = (u64::try_from(ttl).ok(), |ttl_ms: Option<u64>| ttl_ms.is_none_or(|ms| ms > EXPIRING_MS));
+        let ttl_ms = u64::try_from(ttl).ok();
+        let margin_ms = EXPIRING_MS + delay.as_millis() as u64;
+        let lasts = |ttl_ms: Option<u64>| ttl_ms.is_none_or(|ms| ms > margin_ms);
         Ok(match (ttl != -2, copy.existed) {
             (false, false) => None,
             (true, false) => lasts(ttl_ms).then_some(Difference::Missing),
@@ -133,7 +148,9 @@ impl Comparison<'_> {
             _ if type_name != copy.value_type().name() => Some(Difference::Type),
             _ => {
                 let [theirs, ours] = [ttl_ms, copy.ttl_ms].map(|ms| ms.unwrap_or(u64::MAX));
-                (theirs.abs_diff(ours) > TTL_TOLERANCE_MS).then_some(Difference::Ttl)
+                // A copy that expires early loses data.
+                let tolerance_ms = if ours < theirs { margin_ms } else { TTL_TOLERANCE_MS };
+                (theirs.abs_diff(ours) > tolerance_ms).then_some(Difference::Ttl)
             }
         })
     }
@@ -142,6 +159,7 @@ impl Comparison<'_> {
     async fn contents(&mut self, mut parts: Vec<(Bytes, Part)>, found: &mut Differences) -> Result<(), Fault> {
         let max_bytes = self.target.max_item_bytes();
         while !parts.is_empty() {
+            let started = Instant::now();
             let commands: Vec<Command> = parts.iter().map(|(name, part)| part.command(name)).collect();
             let (mut next, mut ops, mut expected, mut differing) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
             for ((name, part), reply) in parts.iter().zip(self.source.pipeline(&commands).await?) {
@@ -165,7 +183,7 @@ impl Comparison<'_> {
                 }
             }
             for ((name, part, rows), result) in expected.into_iter().zip(self.target.apply(ops).await?) {
-                differing.extend((!part.matches(&rows, &result)).then_some((name, part)));
+                differing.extend((!part.matches(&rows, &result, started.elapsed())).then_some((name, part)));
             }
             for (name, part) in differing {
                 let difference = if part.is_untracked() { Difference::Groups } else { Difference::Value };

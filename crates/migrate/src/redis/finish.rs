@@ -29,7 +29,7 @@ pub(super) async fn run(job: &Job<'_>, args: &Finish, progress: &RefCell<Progres
         }
         None if args.force => abandoned(job, store.progress().await?),
         None => {
-            state.check_source(job, Info::read(&mut job.source().await?).await?.run_id())?;
+            state.check_source(job, &Info::read(&mut job.source().await?).await?.run_id())?;
             let drained = match store.ask(job, Request::Drain, args.quiet_for).await? {
                 Some(drained) => drained,
                 None => {
@@ -58,8 +58,8 @@ async fn find_late_writes(job: &Job<'_>, state: &State, finished: &Progress) -> 
         Ok(_) => return unknown("it has restarted or was replaced"),
         Err(failure) => return unknown(&failure.to_string()),
     };
-    let Some(earlier) = finished.source_writes else { return unknown("the copy was incomplete") };
-    match info.write_counter().since(earlier) {
+    let Some(earlier) = finished.write_counters() else { return unknown("the copy was incomplete") };
+    match info.writes_since(&earlier) {
         None => unknown("a snapshot has reset its write counter"),
         Some(0) => None,
         Some(_) if state.selection.pattern.is_some() || info.has_other_databases(&state.selection) => {

@@ -13,8 +13,8 @@ use crate::Finding;
 use crate::Host;
 use crate::fault::Fault;
 use crate::link::Link;
-use crate::redis::import::source::Source;
-use crate::redis::import::url::RedisUrl;
+use crate::redis::client::Redis;
+use crate::redis::client::RedisUrl;
 
 /// Why a command has ended early.
 pub(super) enum Halt {
@@ -84,10 +84,14 @@ impl<'a> Job<'a> {
         let mut url = RedisUrl::parse(&options.source.url).map_err(Fault::usage)?;
         // As for the other sources, `USER@HOST` names a user if the environment has the password.
         if options.source.password.is_some() && url.has_bare_login {
-            url.user = url.password.take();
+            url.login.user = url.login.password.take();
         }
-        url.password =
-            url.password.take().or_else(|| options.source.password.clone()).or_else(crate::redis::import::password);
+        url.login.password = url
+            .login
+            .password
+            .take()
+            .or_else(|| options.source.password.clone())
+            .or_else(crate::redis::import::password);
         if url.uses_tls {
             // An unreadable file must not look like an outage, which is retried.
             options.source.tls.to_rustls()?;
@@ -97,8 +101,8 @@ impl<'a> Job<'a> {
         Ok(Self { host, follows, options, selection, id: RandomState::new().hash_one(std::process::id()), url })
     }
 
-    pub(super) async fn source(&self) -> Result<Source, Fault> {
-        Source::connect(&self.url, &self.options.source.tls, self.options.source.timeout).await
+    pub(super) async fn source(&self) -> Result<Redis, Fault> {
+        Redis::connect(&self.url, &self.options.source).await
     }
 
     pub(super) async fn link(&self) -> Result<Link, Fault> {

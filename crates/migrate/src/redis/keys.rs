@@ -11,8 +11,8 @@ use super::job::Selection;
 use crate::Finding;
 use crate::fault::Fault;
 use crate::link::Link;
+use crate::redis::client::{Code, Command, Redis, Reply, ScanCursor};
 use crate::redis::import::report::Skip;
-use crate::redis::import::source::{Command, Reply, Source};
 use crate::redis::import::target::STAGING_PREFIX;
 
 /// The keys that are read in one pipeline.
@@ -71,14 +71,8 @@ impl KeyErrors {
     }
 
     pub(super) fn skip(&mut self, database: u32, name: &[u8], skip: &Skip) {
-        let (_, message) = skip.describe();
-        let (problem, remedy) = message.rsplit_once("; ").unwrap_or(match skip {
-            Skip::Denied(_) => {
-                (&message, "allow the Redis user to read it, or copy to a new cache with a --match that omits it")
-            }
-            _ => (&message, "replace or delete it in Redis, or copy to a new cache with a --match that omits it"),
-        });
-        self.add(database, name, &format!("it cannot be copied: {problem}"), remedy);
+        let remedy = format!("{}, or copy to a new cache with a --match that omits it", skip.remedy());
+        self.add(database, name, &format!("it cannot be copied: {}", skip.problem()), &remedy);
     }
 
     pub(super) fn findings(&self) -> Vec<Finding> {
@@ -100,18 +94,19 @@ pub(super) fn by_database<'a>(stored: impl IntoIterator<Item = &'a Bytes>) -> BT
 
 /// Splits names into those that the source has, or refuses to tell about, and those that it lacks.
 pub(super) async fn split_existing(
-    source: &mut Source,
+    source: &mut Redis,
     database: u32,
     names: &[Bytes],
 ) -> Result<(Vec<Bytes>, Vec<Bytes>), Fault> {
-    source.select(database).await?;
+    if !source.try_select(database).await? {
+        return Ok((Vec::new(), names.to_vec()));
+    }
     let commands: Vec<Command> = names.iter().map(|name| vec!["EXISTS".into(), name.clone()]).collect();
     let (mut present, mut absent) = (Vec::new(), Vec::new());
     for (name, reply) in names.iter().zip(source.pipeline(&commands).await?) {
         match reply {
             Reply::Integer(0) => absent.push(name.clone()),
-            Reply::Integer(_) => present.push(name.clone()),
-            _ if reply.denies_key() => present.push(name.clone()),
+            Reply::Integer(_) | Reply::Error(Code::KeyDenied, _) => present.push(name.clone()),
             _ => return Err(source.unexpected(&reply)),
         }
     }
@@ -122,7 +117,7 @@ pub(super) async fn split_existing(
 pub(super) struct SourceScan {
     databases: Vec<u32>,
     pattern: Bytes,
-    cursor: Option<Bytes>,
+    cursor: Option<ScanCursor>,
 }
 
 impl SourceScan {
@@ -131,10 +126,10 @@ impl SourceScan {
     }
 
     /// The next names with their database, which the source has then selected.
-    pub(super) async fn next(&mut self, source: &mut Source) -> Result<Option<(u32, Vec<Bytes>)>, Fault> {
-        let Some(&database) = self.databases.last() else { return Ok(None) };
+    pub(super) async fn next(&mut self, source: &mut Redis) -> Result<Option<(u32, Vec<Bytes>)>, Fault> {
+        let Some(&database) = self.databases.last() else { return source.confirm_topology().await.map(|()| None) };
         source.select(database).await?;
-        let (cursor, names) = source.scan(self.cursor.take().unwrap_or("0".into()), &self.pattern).await?;
+        let (cursor, names) = source.scan(self.cursor.take().unwrap_or_default(), &self.pattern).await?;
         self.databases.pop_if(|_| cursor.is_none());
         self.cursor = cursor;
         let names = names.iter().map(|name| name.text().ok_or_else(|| source.unexpected(name)));

@@ -19,9 +19,9 @@ use super::progress::Progress;
 use super::tracker::Tracker;
 use crate::Finding;
 use crate::fault::Fault;
+use crate::redis::client::Redis;
 use crate::redis::import::copy::Copier;
 use crate::redis::import::report::{Observer, Skip};
-use crate::redis::import::source::Source;
 use crate::redis::import::target::{Target, delete};
 
 /// Comparing the groups of all streams takes at most a tenth of a follower's time.
@@ -58,7 +58,7 @@ impl Observer for Ledger {
 
 pub(super) struct Mirror<'a> {
     job: &'a Job<'a>,
-    source: Source,
+    source: Redis,
     pub(super) target: Target,
     tracker: &'a Tracker,
     progress: &'a RefCell<Progress>,
@@ -77,7 +77,7 @@ pub(super) struct Mirror<'a> {
 impl<'a> Mirror<'a> {
     pub(super) async fn new(
         job: &'a Job<'a>,
-        mut source: Source,
+        mut source: Redis,
         target: Target,
         tracker: &'a Tracker,
         progress: &'a RefCell<Progress>,
@@ -126,7 +126,7 @@ impl<'a> Mirror<'a> {
             }
         }
         progress.findings = findings;
-        progress.source_writes = Some(self.info.write_counter());
+        progress.set_write_counters(self.info.write_counters());
         progress.lag = (!self.needs_scan).then_some(0);
         if !self.needs_group_check {
             progress.synced_at = Some(started.as_second());
@@ -169,7 +169,7 @@ impl<'a> Mirror<'a> {
             return Ok(Some(format!("the groups of stream {} have changed", display::quoted(name))));
         }
         // A job that is queued and taken at once leaves no difference. Redis counts it, but only server-wide.
-        let growth = |field| info.number(field).saturating_sub(self.info.number(field));
+        let growth = |field| info.growth(&self.info, field);
         let (writes, selection) = (growth("rdb_changes_since_last_save"), &self.job.selection);
         let were_selected = !info.has_other_databases(selection)
             && (selection.pattern.is_none() || names.len() as u64 > growth("expired_keys"));
@@ -200,7 +200,7 @@ impl<'a> Mirror<'a> {
 
     async fn repair_keys(&mut self, database: u32, names: &[Bytes], repaired: &mut KeyErrors) -> Result<(), Halt> {
         for name in self.compare(database, names, Scope::Everything).await?.into_keys() {
-            let problem = "a client changed it after it was copied, so it was reset to its state in Redis";
+            let problem = "it was changed or evicted after it was copied, so it was reset to its state in Redis";
             repaired.add(database, &name, problem, "stop the clients of both the cache and Redis, and try again");
             self.databases.insert(database);
             self.tracker.changed().insert(name);
@@ -214,7 +214,18 @@ impl<'a> Mirror<'a> {
         if info.run_id() != self.info.run_id() {
             return Err(self.source.failure("the connection now reaches another server").into());
         }
-        self.databases.extend(info.databases(&self.job.selection));
+        if info.has_moved_keys(&self.info) {
+            return Err(self
+                .source
+                .failure("keys have moved between its nodes; try again after the resharding")
+                .into());
+        }
+        for database in info.databases(&self.job.selection) {
+            // The keys of a database that cannot be selected would pass for absent.
+            if self.databases.insert(database) {
+                self.source.select(database).await?;
+            }
+        }
         Ok(info)
     }
 
@@ -244,6 +255,7 @@ impl<'a> Mirror<'a> {
         self.progress.borrow_mut().lag = None;
         self.ledger = Ledger::default();
         self.sole_since = self.target.sole_since().await?;
+        self.check_placement().await?;
         let (link, selection, mut next) = (self.job.link().await?, &self.job.selection, Some(KeyCursor::default()));
         while let Some(cursor) = next {
             let page = TargetPage::read(&link, &self.target.cache, cursor, selection).await?;
@@ -252,11 +264,7 @@ impl<'a> Mirror<'a> {
             for (database, names) in page.selected {
                 self.databases.insert(database);
                 let (_, absent) = split_existing(&mut self.source, database, &names).await?;
-                if !absent.is_empty() {
-                    // A server that has just become a replica has dropped its keys.
-                    self.read_info().await?;
-                    self.delete(database, absent).await?;
-                }
+                self.delete(database, absent).await?;
             }
             self.relieve_tracker().await?;
         }
@@ -268,6 +276,16 @@ impl<'a> Mirror<'a> {
         Ok(())
     }
 
+    /// An aborted slot migration can strand keys on a node without their slot, whose owner then reports them as absent.
+    /// Listing the keys fails in that case.
+    async fn check_placement(&mut self) -> Result<(), Fault> {
+        if self.source.primaries.len() > 1 {
+            let mut scan = SourceScan::new(self.info.databases(&self.job.selection), &self.job.selection);
+            while scan.next(&mut self.source).await?.is_some() {}
+        }
+        Ok(())
+    }
+
     /// An overflow during a long scan would cause another one.
     async fn relieve_tracker(&mut self) -> Result<(), Halt> {
         let is_filling = self.tracker.changed().is_filling();
@@ -275,7 +293,7 @@ impl<'a> Mirror<'a> {
     }
 
     /// Copies the streams whose groups differ, and returns the name of one.
-    async fn copy_groups(&mut self) -> Result<Option<Bytes>, Fault> {
+    async fn copy_groups(&mut self) -> Result<Option<Bytes>, Halt> {
         let (started, mut example) = (Instant::now(), None);
         if self.ledger.streams.is_incomplete {
             let mut scan = SourceScan::new(self.databases.iter().copied().collect(), &self.job.selection);
@@ -294,7 +312,7 @@ impl<'a> Mirror<'a> {
         Ok(example)
     }
 
-    async fn copy_groups_of(&mut self, database: u32, names: &[Bytes]) -> Result<Option<Bytes>, Fault> {
+    async fn copy_groups_of(&mut self, database: u32, names: &[Bytes]) -> Result<Option<Bytes>, Halt> {
         let differing = Vec::from_iter(self.compare(database, names, Scope::Untracked).await?.into_keys());
         let example = differing.first().cloned();
         self.copy(database, differing).await.map(|()| example)
@@ -304,7 +322,10 @@ impl<'a> Mirror<'a> {
         Comparison { source: &mut self.source, target: &self.target, database }.run(names, scope).await
     }
 
-    async fn copy(&mut self, database: u32, names: Vec<Bytes>) -> Result<(), Fault> {
+    async fn copy(&mut self, database: u32, names: Vec<Bytes>) -> Result<(), Halt> {
+        if names.is_empty() {
+            return Ok(());
+        }
         self.forget(database, &names);
         self.source.select(database).await?;
         let (source, target, report) = (&mut self.source, &mut self.target, &mut self.ledger);
@@ -323,9 +344,15 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    async fn delete(&self, database: u32, mut names: Vec<Bytes>) -> Result<(), Fault> {
+    async fn delete(&mut self, database: u32, mut names: Vec<Bytes>) -> Result<(), Halt> {
         names.retain(|name| self.target.refusal(database, name).is_none());
+        if names.is_empty() {
+            return Ok(());
+        }
+        // The keys' absence proves nothing if the server has just become a replica, or has given up their slots.
+        self.read_info().await?;
         let deletions = names.into_iter().map(|name| vec![delete(&stored_key(database, name))]);
-        self.target.apply(deletions.collect()).await.map(drop)
+        self.target.apply(deletions.collect()).await?;
+        Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Migration from Redis to a cache. Keys are copied by the code of `cache import`.
 
 mod check;
+mod client;
 mod compare;
 mod finish;
 pub mod import;
@@ -23,13 +24,13 @@ use serde_json::json;
 
 use self::job::{Halt, Job};
 use self::progress::Progress;
-use self::session::Goal;
-use self::store::Store;
+use self::session::{Goal, HEARTBEAT_INTERVAL};
+use self::store::{Presence, Store};
 use crate::fault::Fault;
 use crate::retry::retry_until_interrupted;
 use crate::{Endpoint, Host, Step, Summary};
 
-/// How long a command that ends tries to release its lease.
+/// How long a copier tries to announce its presence or to release its lease.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// What to copy, from where and to where.
@@ -56,9 +57,8 @@ pub async fn run(step: Step, options: &Options, host: &dyn Host) -> Result<Summa
         Step::Verify => ("verified", verify::run(&job).await),
         Step::Finish(args) => ("finished", finish::run(&job, &args, &last).await),
     };
-    if !matches!(step, Step::Check | Step::Verify) && host.is_connected() {
-        // If this fails, the lease lapses.
-        drop(tokio::time::timeout(GRACE, release_lease(&job)).await);
+    if !matches!(step, Step::Check | Step::Verify) {
+        announce(&job, Presence::Gone).await;
     }
     let was_refused = result.is_err();
     let progress = match result {
@@ -86,16 +86,30 @@ async fn follow(job: &Job<'_>, progress: &RefCell<Progress>) -> Result<Progress,
     let session = async || match session::run(job, Goal::Follow, progress).await {
         Err(Halt::Failed(fault)) => {
             progress.borrow_mut().lag = None;
-            // `finish` and `verify` must not wait for a copier that keeps failing.
-            drop(tokio::time::timeout(GRACE, release_lease(job)).await);
+            announce(job, Presence::Reconnecting).await;
             Err(fault)
         }
         result => Ok(result),
     };
-    retry_until_interrupted(job.host, session).await?
+    let heartbeats = async {
+        loop {
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+            announce(job, Presence::Following).await;
+        }
+    };
+    tokio::select! {
+        result = retry_until_interrupted(job.host, session) => result?,
+        never = heartbeats => never,
+    }
 }
 
-async fn release_lease(job: &Job<'_>) -> Result<(), Fault> {
-    let Some((store, _)) = Store::find(job).await? else { return Ok(()) };
-    store.release_lease(job.id).await
+/// If this fails, the lease and the earlier announcement lapse.
+async fn announce(job: &Job<'_>, presence: Presence) {
+    let attempt = async {
+        let Some((store, _)) = Store::find(job).await? else { return Ok(()) };
+        store.announce(job.id, presence).await
+    };
+    if job.host.is_connected() {
+        drop(tokio::time::timeout(GRACE, attempt).await);
+    }
 }

@@ -1,5 +1,7 @@
 //! Reads a key of the source in bounded parts, and describes the reads of the cache that must return the same.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use lockgate_wire::elements::{Unpack, encode_score, pack};
 use lockgate_wire::proto::{
@@ -7,11 +9,12 @@ use lockgate_wire::proto::{
     ValueType,
 };
 
+use crate::redis::client::{Command, Reply, field, scanned, word};
 use crate::redis::import::copy::commands_of;
-use crate::redis::import::source::{Command, Reply, scanned};
-use crate::redis::import::stream::{field, id};
+use crate::redis::import::stream::{MAX_CLAIM_DELAY, id};
 
 const PAGE_ROWS: usize = 500;
+const IDLE_TOLERANCE: Duration = MAX_CLAIM_DELAY.saturating_mul(2);
 
 /// A value, an element, an entry, a group, a consumer or a pending entry, in a form that is the same on both sides.
 pub(super) type Row = Vec<Bytes>;
@@ -39,10 +42,6 @@ pub(super) struct Page {
     pub(super) next: Vec<Part>,
 }
 
-fn word(value: impl ToString) -> Bytes {
-    value.to_string().into()
-}
-
 fn id_word(id: Option<StreamId>) -> Bytes {
     word(id.unwrap_or_default())
 }
@@ -50,6 +49,11 @@ fn id_word(id: Option<StreamId>) -> Bytes {
 /// A string or a number.
 fn scalar(reply: &Reply) -> Option<Bytes> {
     reply.text().or_else(|| reply.number().map(word))
+}
+
+/// The fields that only Redis 7 and later have. An unknown value is empty.
+fn newer_fields(map: &Reply, names: &[&str]) -> Row {
+    names.iter().map_while(|name| field(map.list(), name, |value| Some(scalar(value).unwrap_or_default()))).collect()
 }
 
 pub(super) fn row_bytes(row: &Row) -> usize {
@@ -97,20 +101,26 @@ impl Part {
                 let next = Vec::from_iter(cursor.map(|cursor| Self::Members(*of, cursor)));
                 return Some(Page { rows: rows.collect::<Option<_>>()?, next });
             }
-            Self::LastId => vec![vec![word(field(reply.list(), "last-generated-id", id)?)]],
+            Self::LastId => {
+                let last_id = word(field(reply.list(), "last-generated-id", id)?);
+                vec![[vec![last_id], newer_fields(&reply, &["max-deleted-entry-id", "entries-added"])].concat()]
+            }
             _ => reply.list().iter().map(|item| self.row(item)).collect::<Option<_>>()?,
         };
         Some(Page { next: self.successors(&rows), rows })
     }
 
     fn row(&self, item: &Reply) -> Option<Row> {
-        let fields = |names: &[&str]| names.iter().map(|name| field(item.list(), name, scalar)).collect();
+        let fields =
+            |names: &[&str]| names.iter().map(|name| field(item.list(), name, scalar)).collect::<Option<Row>>();
         match (self, item.list()) {
             (Self::Entries(_), [id, pairs]) => [id].into_iter().chain(pairs.list()).map(scalar).collect(),
-            (Self::Groups, _) => fields(&["name", "last-delivered-id", "pending"]),
+            (Self::Groups, _) => Some(
+                [fields(&["name", "last-delivered-id", "pending"])?, newer_fields(item, &["entries-read"])].concat(),
+            ),
             (Self::Consumers(_), _) => fields(&["name"]),
-            (Self::Pending(..), [id, consumer, _idle, deliveries]) => {
-                [id, consumer, deliveries].into_iter().map(scalar).collect()
+            (Self::Pending(..), [id, consumer, idle_ms, deliveries]) => {
+                [id, consumer, deliveries, idle_ms].into_iter().map(scalar).collect()
             }
             _ => Some(vec![item.text()?]),
         }
@@ -163,8 +173,8 @@ impl Part {
         op.on(key, arguments)
     }
 
-    /// Whether the result of [`Self::op`] has these rows.
-    pub(super) fn matches(&self, rows: &[Row], result: &CacheResult) -> bool {
+    /// Whether the result of [`Self::op`] has these rows, which were read up to `delay` earlier.
+    pub(super) fn matches(&self, rows: &[Row], result: &CacheResult, delay: Duration) -> bool {
         let mut packed = Unpack(&result.value);
         match self {
             _ if !result.existed || result.status() != CacheStatus::Ok => false,
@@ -174,21 +184,39 @@ impl Part {
                 packed.next().and_then(|found| found.strip_prefix(&[1])) == Some(row.get(1).map_or(&[], |value| value))
             }),
             Self::Elements(_) => packed.eq(rows.iter().map(|row| &row[0][..])),
-            _ => StreamResult::of(result).is_some_and(|stream| self.stream_rows(stream) == rows),
+            _ => StreamResult::of(result).is_some_and(|stream| {
+                let copies = self.stream_rows(stream);
+                copies.len() == rows.len() && rows.iter().zip(&copies).all(|(row, copy)| self.is_same(row, copy, delay))
+            }),
+        }
+    }
+
+    fn is_same(&self, row: &Row, copy: &Row, delay: Duration) -> bool {
+        let idle = |ms: &Bytes| Duration::from_millis(String::from_utf8_lossy(ms).parse().unwrap_or(0));
+        match (self, &row[..], &copy[..]) {
+            (Self::LastId | Self::Groups, ..) => copy.starts_with(row),
+            (Self::Pending(..), [row @ .., theirs], [copy @ .., ours]) => {
+                row == copy && idle(theirs).abs_diff(idle(ours)) <= IDLE_TOLERANCE + delay
+            }
+            _ => row == copy,
         }
     }
 
     fn stream_rows(&self, stream: StreamResult) -> Vec<Row> {
         let groups = stream.groups.into_iter();
         match self {
-            Self::LastId => Vec::from_iter(stream.summary.map(|summary| vec![id_word(summary.last_id)])),
-            Self::Groups => groups.map(|one| vec![one.name, id_word(one.last_id), word(one.pending_count)]).collect(),
+            Self::LastId => Vec::from_iter(
+                stream.summary.map(|head| vec![id_word(head.last_id), id_word(head.max_deleted_id), word(head.added)]),
+            ),
+            Self::Groups => Vec::from_iter(groups.map(|one| {
+                let entries_read = one.entries_read.map(word).unwrap_or_default();
+                vec![one.name, id_word(one.last_id), word(one.pending_count), entries_read]
+            })),
             Self::Consumers(_) => groups.flat_map(|group| group.consumers).map(|one| vec![one.name]).collect(),
-            Self::Pending(..) => stream
-                .pending
-                .into_iter()
-                .map(|one| vec![id_word(one.id), one.consumer, word(one.deliveries)])
-                .collect(),
+            Self::Pending(..) => Vec::from_iter(stream.pending.into_iter().map(|one| {
+                let idle_ms = one.delivered.map_or(0, |time| time.age_ms);
+                vec![id_word(one.id), one.consumer, word(one.deliveries), word(idle_ms)]
+            })),
             _ => Vec::from_iter(stream.entries.iter().map(|one| {
                 [id_word(one.id)]
                     .into_iter()

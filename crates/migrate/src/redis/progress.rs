@@ -16,8 +16,11 @@ pub(super) struct Progress {
     pub(super) lag: Option<u64>,
     /// The Unix time, in seconds, up to which every change has been copied.
     pub(super) synced_at: Option<i64>,
-    /// As of the start of the last complete round.
+    /// The first primary's, as of the start of the last complete round.
     pub(super) source_writes: Option<WriteCounter>,
+    /// Those of the other primaries, which the state of version 0.5.0 lacks.
+    #[serde(default)]
+    pub(super) further_writes: Vec<WriteCounter>,
     pub(super) is_finished: bool,
     #[serde(serialize_with = "serialize_findings", deserialize_with = "deserialize_findings")]
     pub(super) findings: Vec<Finding>,
@@ -27,6 +30,15 @@ impl Progress {
     pub(super) fn set_totals(&mut self, partitions: &[ScanCacheOk]) {
         self.keys = partitions.iter().map(|partition| partition.total_keys).sum();
         self.bytes = partitions.iter().map(|partition| partition.total_bytes).sum();
+    }
+
+    pub(super) fn set_write_counters(&mut self, mut counters: impl Iterator<Item = WriteCounter>) {
+        self.source_writes = counters.next();
+        self.further_writes = counters.collect();
+    }
+
+    pub(super) fn write_counters(&self) -> Option<Vec<WriteCounter>> {
+        Some([&[self.source_writes?], &self.further_writes[..]].concat())
     }
 
     pub(super) fn has_errors(&self) -> bool {

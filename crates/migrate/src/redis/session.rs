@@ -18,10 +18,10 @@ use super::tracker::Tracker;
 use crate::Finding;
 use crate::fault::Fault;
 use crate::link::open_or_create;
-use crate::redis::import::source::Source;
+use crate::redis::client::Redis;
 use crate::redis::import::target::Target;
 
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often unchanged progress is printed.
 const REMINDER: Duration = Duration::from_secs(30);
 /// A lag is shown as outdated once no round has completed for this long.
@@ -82,7 +82,7 @@ pub(super) async fn run(job: &Job<'_>, goal: Goal, progress: &RefCell<Progress>)
     let info = Info::read(&mut source).await?;
     info.check_role()?;
     let tracker = Tracker::start(job, &info).await?;
-    let (store, state) = take_over(job, found, info.run_id()).await?;
+    let (store, state) = take_over(job, found, &info.run_id()).await?;
     *progress.borrow_mut() = Progress { lag: None, findings: Vec::new(), ..store.progress().await? };
     let session = Session { job, store, state, tracker, progress };
     tokio::select! {
@@ -122,7 +122,7 @@ async fn take_over(job: &Job<'_>, found: Option<(Store, State)>, run_id: &str) -
 }
 
 impl Session<'_> {
-    async fn work(&self, source: Source, goal: Goal) -> Result<Progress, Halt> {
+    async fn work(&self, source: Redis, goal: Goal) -> Result<Progress, Halt> {
         let Store { link, cache, .. } = &self.store;
         let target = Target::over(cache.clone(), link.fence(cache, self.state.writer, self.state.epoch).await?);
         // The cache may have forgotten a later fence while this process was suspended.

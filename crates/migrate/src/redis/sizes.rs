@@ -7,9 +7,9 @@ use lockgate_wire::proto::ValueType;
 use super::keys::KeyErrors;
 use super::pages::{Part, row_bytes};
 use crate::fault::Fault;
+use crate::redis::client::{Code, Command, Redis, Reply};
 use crate::redis::import::copy::{PACKING_BYTES, type_named};
 use crate::redis::import::report::Skip;
-use crate::redis::import::source::{Command, Reply, Source};
 use crate::redis::import::target::{STAGING_KEY_BYTES, refusal};
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(super) struct Sizes {
 
 impl Sizes {
     /// Adds keys of the database that the source has selected.
-    pub(super) async fn add(&mut self, source: &mut Source, database: u32, names: &[Bytes]) -> Result<(), Fault> {
+    pub(super) async fn add(&mut self, source: &mut Redis, database: u32, names: &[Bytes]) -> Result<(), Fault> {
         let typed = self.types(source, database, names).await?;
         let commands = Vec::from_iter(typed.iter().map(|(name, value_type)| match value_type {
             ValueType::String => vec!["STRLEN".into(), name.clone()],
@@ -50,7 +50,7 @@ impl Sizes {
     /// The keys whose names and types a cache can store.
     async fn types(
         &mut self,
-        source: &mut Source,
+        source: &mut Redis,
         database: u32,
         names: &[Bytes],
     ) -> Result<Vec<(Bytes, ValueType)>, Fault> {
@@ -60,7 +60,7 @@ impl Sizes {
             let value_type = match &reply {
                 Reply::Text(text) if text == "none" => continue,
                 Reply::Text(text) => type_named(text),
-                Reply::Error(text) if reply.denies_key() => Err(Skip::Denied(text.clone())),
+                Reply::Error(Code::KeyDenied, text) => Err(Skip::Denied(text.clone())),
                 _ => return Err(source.unexpected(&reply)),
             };
             match refusal(database, name, self.max_item_bytes).map_or(value_type, Err) {
@@ -72,7 +72,7 @@ impl Sizes {
     }
 
     /// The size of a collection, unless one of its elements is too large.
-    async fn read(&self, source: &mut Source, name: &Bytes, value_type: ValueType) -> Result<Option<u64>, Fault> {
+    async fn read(&self, source: &mut Redis, name: &Bytes, value_type: ValueType) -> Result<Option<u64>, Fault> {
         let (mut parts, mut total) = (vec![Part::contents(value_type)], 0);
         while let Some(part) = parts.pop() {
             let reply = source.call(part.command(name)).await?;

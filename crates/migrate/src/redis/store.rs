@@ -3,7 +3,7 @@
 //! The lease only avoids contention, and tells whether a copier is running. Safety rests on the state's epoch, with
 //! which a copier fences its predecessors in the cache itself.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_client::Cache;
@@ -24,15 +24,20 @@ use crate::redis::import::target::{Target, delete};
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the lease and a request outlive their process.
 const LIFETIME: Expiry = Expiry::TtlMs(5_000);
+/// How long a request waits for a copier that has lost its connection.
+const RECONNECT_WAIT: Duration = Duration::from_secs(10);
 
 const STATE: &str = "state";
 const PROGRESS: &str = "progress";
 const LEASE: &str = "lease";
+/// Exists while `copy --follow` runs, also between its sessions, when it has no lease.
+const FOLLOWER: &str = "follower";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct State {
     /// The state of a deleted cache does not apply to a new one of the same name.
     pub(super) topic_id: u64,
+    /// Those of all primaries, separated by commas.
     pub(super) run_id: String,
     pub(super) selection: Selection,
     /// The writer id of all copiers.
@@ -57,10 +62,16 @@ impl State {
         if self.run_id == run_id {
             return self.check_selection(job);
         }
-        let problem = format!(
-            "its source has restarted or was replaced, and may have lost data: the run_id was {}, and is {run_id}",
-            self.run_id
-        );
+        let first_only_in =
+            |these: &str, those: &str| these.split(',').find(|id| !those.contains(id)).unwrap_or("absent").to_owned();
+        let what = if self.run_id.contains(',') || run_id.contains(',') {
+            "a primary of its source has restarted or was replaced, added or removed"
+        } else {
+            "its source has restarted or was replaced"
+        };
+        let old = first_only_in(&self.run_id, run_id);
+        let new = first_only_in(run_id, &self.run_id);
+        let problem = format!("{what}, and may have lost data: the run_id was {old}, and is {new}");
         let remedy = "keep the copy with `lockgate migrate finish --force`, or delete the cache and copy again";
         Err(Finding::error(job.cache_subject(), problem, remedy))
     }
@@ -83,6 +94,16 @@ impl Request {
             Self::Drain => ("drain", "drain-response"),
         }
     }
+}
+
+/// What a copier's process does.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Presence {
+    /// It runs, with or without the lease.
+    Following,
+    /// It gives up the lease, so that `finish` can take over if it keeps failing.
+    Reconnecting,
+    Gone,
 }
 
 pub(super) struct Versioned<T> {
@@ -188,14 +209,44 @@ impl Store {
         }
     }
 
-    pub(super) async fn release_lease(&self, id: u64) -> Result<(), Fault> {
-        if let Some(lease) = self.get::<u64>(LEASE).await?.filter(|lease| lease.value == id) {
-            self.write(if_unchanged(delete(&LEASE.into()), Some(lease.version))).await?;
+    async fn release(&self, key: &'static str, id: u64) -> Result<(), Fault> {
+        if let Some(held) = self.get::<u64>(key).await?.filter(|held| held.value == id) {
+            self.write(if_unchanged(delete(&key.into()), Some(held.version))).await?;
         }
         Ok(())
     }
 
-    /// Waits for the copier's response. `None`: no copier is running, or no longer.
+    /// Tells other commands what this process does.
+    pub(super) async fn announce(&self, id: u64, presence: Presence) -> Result<(), Fault> {
+        if presence == Presence::Gone {
+            self.release(FOLLOWER, id).await?;
+        } else {
+            self.write(CacheOp { expiry: Some(LIFETIME), ..put(FOLLOWER, &id) }).await?;
+        }
+        if presence == Presence::Following { Ok(()) } else { self.release(LEASE, id).await }
+    }
+
+    pub(super) async fn has_follower(&self) -> Result<bool, Fault> {
+        Ok(self.get::<u64>(FOLLOWER).await?.is_some())
+    }
+
+    /// Whether a copier has the lease. The wait for one that reconnects is subtracted from `budget`.
+    async fn await_copier(&self, job: &Job<'_>, budget: &mut Duration) -> Result<bool, Fault> {
+        while self.get::<u64>(LEASE).await?.is_none() {
+            let started = Instant::now();
+            if budget.is_zero() || !self.has_follower().await? {
+                return Ok(false);
+            }
+            if *budget == RECONNECT_WAIT {
+                job.host.note("waiting for the copier to reconnect");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            *budget = budget.saturating_sub(started.elapsed());
+        }
+        Ok(true)
+    }
+
+    /// Waits for the copier's response. `None`: no copier is running, or it cannot reconnect.
     pub(super) async fn ask(
         &self,
         job: &Job<'_>,
@@ -204,7 +255,8 @@ impl Store {
     ) -> Result<Option<Progress>, Fault> {
         let ((key, response_key), mut first_version, mut response) = (request.keys(), None, None);
         let mut is_scanning = false;
-        while response.is_none() && self.get::<u64>(LEASE).await?.is_some() {
+        let mut budget = RECONNECT_WAIT;
+        while response.is_none() && self.await_copier(job, &mut budget).await? {
             let version = self.write(CacheOp { expiry: Some(LIFETIME), ..put(key, &quiet_for) }).await?;
             first_version = first_version.or(version);
             tokio::time::sleep(POLL_INTERVAL).await;

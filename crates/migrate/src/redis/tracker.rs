@@ -1,13 +1,13 @@
 //! Collects the names of changed keys with `CLIENT TRACKING BCAST`, which needs no configuration of the source.
 //!
-//! A task reads the invalidations continuously, because Redis disconnects a subscriber that falls behind. An
+//! A task per primary reads the invalidations continuously, because Redis disconnects a subscriber that falls behind. An
 //! invalidation does not name its key's database.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
+use futures_util::future::try_join_all;
 use lockgate_wire::glob;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -17,18 +17,20 @@ use super::job::{Halt, Job, Selection};
 use super::keys::KeySet;
 use crate::Finding;
 use crate::fault::Fault;
-use crate::redis::import::source::{Command, Reply, Source};
+use crate::redis::client::{Code, Command, Connection, Reply, command};
 
 const PING_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The number of completed pings, or why the connection has failed.
-type Pings = Result<u64, String>;
+type Pings = Result<u64, Fault>;
 
+#[derive(Default)]
 pub(super) struct Tracker {
     changed: Arc<Mutex<KeySet>>,
-    pings: watch::Receiver<Pings>,
-    /// Aborts the reader when it is dropped.
-    _reader: JoinSet<()>,
+    /// Of each primary.
+    pings: Vec<watch::Receiver<Pings>>,
+    /// Aborts the readers when it is dropped.
+    readers: JoinSet<()>,
 }
 
 fn lock(changed: &Mutex<KeySet>) -> MutexGuard<'_, KeySet> {
@@ -36,39 +38,30 @@ fn lock(changed: &Mutex<KeySet>) -> MutexGuard<'_, KeySet> {
 }
 
 impl Tracker {
-    /// Starts tracking the server that `info` describes.
+    /// Starts tracking the primaries that `info` describes.
     pub(super) async fn start(job: &Job<'_>, info: &Info) -> Result<Self, Halt> {
         let mut source = job.source().await?;
         if Info::read(&mut source).await?.run_id() != info.run_id() {
             return Err(source.failure("two connections reached different servers; give the primary's address").into());
         }
-        let id = match set_up(&mut source, vec!["CLIENT".into(), "ID".into()]).await? {
-            Reply::Integer(id) => id.to_string(),
-            reply => return Err(source.unexpected(&reply).into()),
-        };
-        let mut track = Vec::from(["CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT"].map(Bytes::from));
-        let pattern = job.selection.glob();
-        track.extend([id.into(), "PREFIX".into(), pattern.slice(..glob::prefix_length(&pattern))]);
-        set_up(&mut source, track).await?;
-        set_up(&mut source, vec!["SUBSCRIBE".into(), "__redis__:invalidate".into()]).await?;
-
-        let (changed, (sender, pings), mut reader) = (Arc::default(), watch::channel(Ok(0)), JoinSet::new());
-        let (shared, selection) = (Arc::clone(&changed), job.selection.clone());
-        reader.spawn(async move {
-            let Err(failure) = read(source, &selection, &shared, &sender).await;
-            sender.send_modify(|pings| *pings = Err(failure.to_string()));
-        });
-        Ok(Self { changed, pings, _reader: reader })
+        let mut tracker = Self::default();
+        for mut primary in source.primaries {
+            subscribe(&mut primary, &job.selection).await?;
+            let (sender, pings) = watch::channel(Ok(0));
+            let changed = Arc::clone(&tracker.changed);
+            let selection = job.selection.clone();
+            tracker.pings.push(pings);
+            tracker.readers.spawn(async move {
+                let Err(failure) = read(primary, &selection, &changed, &sender).await;
+                sender.send_modify(|pings| *pings = Err(failure));
+            });
+        }
+        Ok(tracker)
     }
 
     /// Waits for the invalidations of all writes that Redis has acknowledged so far.
     pub(super) async fn barrier(&self) -> Result<(), Fault> {
-        let lost = |what: String| Fault::interrupted(what);
-        let mut pings = self.pings.clone();
-        // The ping in flight may have been sent before those writes.
-        let wanted = pings.borrow().clone().map_err(lost)? + 2;
-        let reached = pings.wait_for(|pings| !pings.as_ref().is_ok_and(|count| *count < wanted)).await;
-        reached.map_err(|error| lost(error.to_string()))?.clone().map(drop).map_err(lost)
+        try_join_all(self.pings.iter().cloned().map(await_next_ping)).await.map(drop)
     }
 
     pub(super) fn changed(&self) -> MutexGuard<'_, KeySet> {
@@ -80,20 +73,39 @@ impl Tracker {
     }
 }
 
-async fn set_up(source: &mut Source, command: Command) -> Result<Reply, Halt> {
+async fn await_next_ping(mut pings: watch::Receiver<Pings>) -> Pings {
+    // The ping in flight may have been sent before the caller's writes.
+    let wanted = pings.borrow().clone()? + 2;
+    let reached = pings.wait_for(|pings| !pings.as_ref().is_ok_and(|count| *count < wanted)).await;
+    reached.map_err(|error| Fault::interrupted(error.to_string()))?.clone()
+}
+
+async fn subscribe(primary: &mut Connection, selection: &Selection) -> Result<(), Halt> {
+    let id = match set_up(primary, command("CLIENT ID")).await? {
+        Reply::Integer(id) => id.to_string(),
+        reply => return Err(primary.unexpected(&reply).into()),
+    };
+    let mut track = command("CLIENT TRACKING ON BCAST REDIRECT");
+    let pattern = selection.glob();
+    track.extend([id.into(), "PREFIX".into(), pattern.slice(..glob::prefix_length(&pattern))]);
+    set_up(primary, track).await?;
+    set_up(primary, command("SUBSCRIBE __redis__:invalidate")).await.map(drop)
+}
+
+async fn set_up(source: &mut Connection, command: Command) -> Result<Reply, Halt> {
     match source.call(command).await? {
-        Reply::Error(text) if text.starts_with("ERR") || text.starts_with("NOPERM") => {
+        Reply::Error(Code::Generic | Code::CommandDenied, text) => {
             let rights = "+client|id +client|tracking +subscribe +ping &__redis__:invalidate";
             let remedy = format!("use Redis 6 or later and a user with {rights}, {IMPORT_INSTEAD}");
             Err(Finding::error(SOURCE, format!("its changes cannot be tracked: {text}"), remedy).into())
         }
-        reply @ Reply::Error(_) => Err(source.unexpected(&reply).into()),
+        reply @ Reply::Error(..) => Err(source.unexpected(&reply).into()),
         reply => Ok(reply),
     }
 }
 
 async fn read(
-    mut source: Source,
+    mut source: Connection,
     selection: &Selection,
     changed: &Mutex<KeySet>,
     pings: &watch::Sender<Pings>,

@@ -14,11 +14,11 @@ use super::progress::Progress;
 use super::store::{Request, Store};
 use super::tracker::Tracker;
 use crate::Finding;
-use crate::redis::import::source::Source;
+use crate::redis::client::Redis;
 use crate::redis::import::target::Target;
 
 struct Verifier {
-    source: Source,
+    source: Redis,
     target: Target,
     tracker: Tracker,
     /// As of the start.
@@ -40,11 +40,15 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Progress, Halt> {
             remedy = "the migration is finished, so check which applications have written to either side since";
         }
         Some((store, state)) => {
-            state.check_source(job, info.run_id())?;
+            state.check_source(job, &info.run_id())?;
             // The copier applies the earlier changes, and the tracker sees the later ones.
-            store.ask(job, Request::Sync, Duration::ZERO).await?;
+            if store.ask(job, Request::Sync, Duration::ZERO).await?.is_none() && store.has_follower().await? {
+                let problem = "its copier is still reconnecting, so nothing was compared";
+                let remedy = "resolve the error that `migrate copy --follow` shows, or stop it, and try again";
+                return Err(Finding::error(job.cache_subject(), problem, remedy).into());
+            }
         }
-        None => remedy = "the cache has no migration in progress; to start one, delete the cache and copy again",
+        None => remedy = "no migration is in progress; repeat the import or export, or copy to a new cache",
     }
 
     let mut scan = SourceScan::new(info.databases(selection), selection);
@@ -63,6 +67,7 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Progress, Halt> {
         }
     }
 
+    Info::read(&mut verifier.source).await?.check_role()?;
     let mut findings = [verifier.info.losses(selection), verifier.errors.findings()].concat();
     if verifier.lag > 0 {
         let problem = format!("{} changed meanwhile, and could not be compared", display::count(verifier.lag, "key"));

@@ -9,11 +9,11 @@ use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::proto::{CacheAction, CacheOp, CacheStatus, ValueType};
 
 use super::report::{Observer, Skip};
-use super::source::{Command, Reply, Source, scanned};
 use super::stream::{self, Stop, StreamCopy};
 use super::target::{Group, REQUEST_BYTES, STAGING_KEY_BYTES, Target, delete, max_key_bytes, stage};
 use super::watch::Watch;
 use crate::fault::Fault;
+use crate::redis::client::{Code, Command, Redis, Reply, ScanCursor, scanned, word};
 
 const PAGE_ELEMENTS: usize = 1000;
 /// How often a large collection is read before it is reported as changing.
@@ -72,16 +72,12 @@ enum State {
     Skipped(Skip),
 }
 
-fn number(number: usize) -> Bytes {
-    number.to_string().into()
-}
-
 impl Key {
     fn next_read(&self) -> Command {
         let arguments = match self.value_type {
             ValueType::String => Vec::new(),
-            ValueType::List => vec![number(self.offset), number(self.offset + PAGE_ELEMENTS - 1)],
-            _ => vec![self.cursor.clone(), "COUNT".into(), number(PAGE_ELEMENTS)],
+            ValueType::List => vec![word(self.offset), word(self.offset + PAGE_ELEMENTS - 1)],
+            _ => vec![self.cursor.clone(), "COUNT".into(), word(PAGE_ELEMENTS)],
         };
         [vec![self.read_command.into(), self.name.clone()], arguments].concat()
     }
@@ -91,7 +87,7 @@ impl Key {
         if self.value_type == ValueType::Stream {
             return stream::probes(&self.name);
         }
-        let head = vec!["LRANGE".into(), self.name.clone(), number(0), number(PAGE_ELEMENTS - 1)];
+        let head = vec!["LRANGE".into(), self.name.clone(), word(0), word(PAGE_ELEMENTS - 1)];
         let length = vec![self.length_command.into(), self.name.clone()];
         [length].into_iter().chain((self.value_type == ValueType::List).then_some(head)).collect()
     }
@@ -173,7 +169,7 @@ fn chunks(value_type: ValueType, items: &[Reply], max_bytes: usize) -> Result<Ve
 }
 
 pub(crate) struct Copier<'a> {
-    pub(crate) source: &'a mut Source,
+    pub(crate) source: &'a mut Redis,
     pub(crate) target: &'a mut Target,
     pub(crate) report: &'a mut dyn Observer,
     /// The one that the source has selected.
@@ -182,7 +178,7 @@ pub(crate) struct Copier<'a> {
 
 impl Copier<'_> {
     pub(super) async fn run(&mut self, pattern: &Bytes) -> Result<(), Fault> {
-        let mut next = Some(Bytes::from("0"));
+        let mut next = Some(ScanCursor::default());
         while let Some(cursor) = next {
             let (cursor, names) = self.source.scan(cursor, pattern).await?;
             next = cursor;
@@ -213,9 +209,8 @@ impl Copier<'_> {
     /// Why a reply makes the import skip its key. Any other problem ends the import.
     fn reason(&self, reply: &Reply) -> Result<Skip, Fault> {
         match reply {
-            Reply::Null => Ok(Skip::Changed),
-            Reply::Error(text) if text.starts_with("WRONGTYPE") => Ok(Skip::Changed),
-            Reply::Error(text) if reply.denies_key() => Ok(Skip::Denied(text.clone())),
+            Reply::Null | Reply::Error(Code::Gone, _) => Ok(Skip::Changed),
+            Reply::Error(Code::KeyDenied, text) => Ok(Skip::Denied(text.clone())),
             _ => Err(self.source.unexpected(reply)),
         }
     }
@@ -316,10 +311,11 @@ impl Copier<'_> {
         for _ in 0..ATTEMPTS {
             self.target.apply(key.staging.iter().map(|staging| vec![delete(staging)]).collect()).await?;
             self.report.count(0, -key.staged_bytes);
-            let watch = Watch::start(self.source, &key.name, key.probes()).await?;
-            let mut keys = self.describe(vec![key.name]).await?;
+            let watch = Watch::start(self.source.primary_of(&key.name), &key.name, key.probes()).await?;
+            let mut keys = self.describe(vec![key.name.clone()]).await?;
             self.stage_rest(&mut keys).await?;
-            let (is_watching, has_changed) = (watch.is_watching, watch.has_changed(self.source).await?);
+            let is_watching = watch.is_watching;
+            let has_changed = watch.has_changed(self.source.primary_of(&key.name)).await?;
             keys.iter().filter(|_| !is_watching && !has_changed).for_each(|key| self.report.warn_unwatched(&key.name));
             match keys.pop_if(|_| has_changed) {
                 Some(changed) => key = changed,

@@ -30,25 +30,48 @@ pub enum Skip {
 }
 
 impl Skip {
-    /// A stable name, and a message.
-    pub fn describe(&self) -> (&'static str, String) {
+    /// Its stable name in reports.
+    pub fn reason(&self) -> &'static str {
         match self {
-            Self::Exists => ("exists", "it exists in the cache; --replace overwrites it".into()),
-            Self::Changed => ("changed", "it expired, was deleted or changed its type during the import".into()),
-            Self::Busy => ("busy", "it changed whenever it was read; stop its writers and repeat the import".into()),
-            Self::Unsupported(name) => ("unsupported_type", format!("Lockgate has no type {}", display::quoted(name))),
-            Self::NameTooLong(limit) => (
-                "too_large",
-                format!("the name of one of its groups or consumers exceeds {limit} bytes; delete that one in Redis"),
-            ),
-            Self::TooLarge(limit) => (
-                "too_large",
-                format!("its value or an element exceeds {limit} bytes; raise the cache's max_batch_bytes"),
-            ),
-            Self::KeyTooLong(limit) => ("too_large", format!("the key exceeds {limit} bytes")),
-            Self::ReservedName => ("reserved_name", "its prefix denotes another database in a cache".into()),
-            Self::Denied(error) => ("denied", format!("Redis replied: {}", display::line(error))),
-            Self::Evicted => ("evicted", "the cache dropped it while it was copied; raise max_bytes".into()),
+            Self::Exists => "exists",
+            Self::Changed => "changed",
+            Self::Busy => "busy",
+            Self::Unsupported(_) => "unsupported_type",
+            Self::TooLarge(_) | Self::KeyTooLong(_) | Self::NameTooLong(_) => "too_large",
+            Self::ReservedName => "reserved_name",
+            Self::Denied(_) => "denied",
+            Self::Evicted => "evicted",
+        }
+    }
+
+    /// What is wrong with the key.
+    pub fn problem(&self) -> String {
+        match self {
+            Self::Exists => "it exists in the cache".into(),
+            Self::Changed => "it expired, was deleted or changed its type during the import".into(),
+            Self::Busy => "it changed whenever it was read".into(),
+            Self::Unsupported(name) => format!("Lockgate has no type {}", display::quoted(name)),
+            Self::NameTooLong(limit) => format!("the name of one of its groups or consumers exceeds {limit} bytes"),
+            Self::TooLarge(limit) => format!("its value or an element exceeds {limit} bytes"),
+            Self::KeyTooLong(limit) => format!("the key exceeds {limit} bytes"),
+            Self::ReservedName => "its prefix denotes another database in a cache".into(),
+            Self::Denied(error) => format!("Redis replied: {}", display::line(error)),
+            Self::Evicted => "the cache dropped it while it was copied".into(),
+        }
+    }
+
+    /// What the operator can do.
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::Exists => "--replace overwrites it",
+            Self::Changed => "if Redis still has it, repeat the import",
+            Self::Busy => "stop its writers and repeat the import",
+            Self::Unsupported(_) => "replace or delete it in Redis",
+            Self::NameTooLong(_) => "delete that group or consumer in Redis",
+            Self::TooLarge(_) => "raise the cache's max_batch_bytes",
+            Self::KeyTooLong(_) | Self::ReservedName => "rename or delete it in Redis",
+            Self::Denied(_) => "allow the Redis user to read it",
+            Self::Evicted => "raise the cache's max_bytes",
         }
     }
 }

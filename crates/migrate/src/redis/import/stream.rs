@@ -1,15 +1,20 @@
 //! Copies a stream, with its ids, groups, consumers and pending entries, to a temporary key.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use lockgate_wire::proto::{CacheOp, ElementAction, ElementOp, StreamId, StreamOptions, ValueType};
 use lockgate_wire::streams::MAX_NAME_BYTES;
 
 use super::report::Skip;
-use super::source::{Command, Reply, Source};
 use super::target::{STAGING_TTL, Target, touch};
 use crate::fault::Fault;
+use crate::redis::client::{Command, Redis, Reply, field};
 
 const PAGE_ENTRIES: &str = "500";
+/// Idle times are copied as durations, so a page of pending entries that took longer than this is copied again.
+pub(crate) const MAX_CLAIM_DELAY: Duration = Duration::from_millis(500);
+const CLAIM_ATTEMPTS: usize = 3;
 
 /// Why a copy has ended early.
 pub(super) enum Stop {
@@ -34,13 +39,8 @@ pub(crate) fn id(reply: &Reply) -> Option<StreamId> {
     StreamId::parse(&reply.text()?, 0)
 }
 
-/// Redis before 7.0 lacks some fields.
-pub(crate) fn field<T>(map: &[Reply], name: &str, convert: fn(&Reply) -> Option<T>) -> Option<T> {
-    map.chunks_exact(2).find(|pair| pair[0].text().is_some_and(|own| own == name)).and_then(|pair| convert(&pair[1]))
-}
-
 pub(super) struct StreamCopy<'a> {
-    pub(super) source: &'a mut Source,
+    pub(super) source: &'a mut Redis,
     pub(super) target: &'a Target,
     /// In Redis.
     pub(super) name: &'a Bytes,
@@ -76,9 +76,6 @@ impl StreamCopy<'_> {
             verbs.iter().map(|verb| Bytes::from(*verb)).chain([self.name.clone()]).chain(arguments.iter().cloned());
         match self.source.call(command.collect()).await? {
             Reply::Array(items) => Ok(items),
-            Reply::Error(text) if text.starts_with("NOGROUP") || text == "ERR no such key" => {
-                Err(Stop::Skipped(Skip::Changed))
-            }
             reply => Err(Stop::Refused(reply)),
         }
     }
@@ -138,27 +135,44 @@ impl StreamCopy<'_> {
         for consumer in self.call(&["XINFO", "CONSUMERS"], std::slice::from_ref(&name)).await? {
             ops.push(self.op(ElementAction::ConsumerCreate, member(Some(Self::member_name(consumer.list())?)).pack()));
         }
+        self.apply(ops).await?;
         let mut next = Some(StreamId::default());
-        while let Some(first) = next.take() {
-            for pending in self
-                .call(&["XPENDING"], &[name.clone(), first.to_string().into(), "+".into(), PAGE_ENTRIES.into()])
-                .await?
-            {
-                let [own, consumer, idle_ms, deliveries] = self.required(pending.list().first_chunk())?;
-                let (own, idle_ms, deliveries) = (self.required(id(own))?, idle_ms.number(), deliveries.number());
-                let claim = StreamOptions {
-                    idle_ms,
-                    deliveries,
-                    force: true,
-                    ids_only: true,
-                    keeps_deleted: true,
-                    ..member(consumer.text())
-                };
-                ops.push(self.op(ElementAction::GroupClaim, claim.pack_with(&[own.to_bytes()])));
-                next = own.successor();
+        while let Some(first) = next {
+            for _ in 0..CLAIM_ATTEMPTS {
+                let started = Instant::now();
+                next = self.pending(&name, first).await?;
+                if started.elapsed() <= MAX_CLAIM_DELAY {
+                    break;
+                }
             }
-            self.apply(std::mem::take(&mut ops)).await?;
         }
         Ok(())
+    }
+
+    /// Copies a page of pending entries, and returns the start of the next.
+    async fn pending(&mut self, group: &Bytes, first: StreamId) -> Result<Option<StreamId>, Stop> {
+        let range = [group.clone(), first.to_string().into(), "+".into(), PAGE_ENTRIES.into()];
+        let mut ops = Vec::new();
+        let mut next = None;
+        for pending in self.call(&["XPENDING"], &range).await? {
+            let [own, consumer, idle_ms, deliveries] = self.required(pending.list().first_chunk())?;
+            let own = self.required(id(own))?;
+            let claim = StreamOptions {
+                group: group.clone(),
+                consumer: consumer.text(),
+                idle_ms: idle_ms.number(),
+                deliveries: deliveries.number(),
+                force: true,
+                ids_only: true,
+                keeps_deleted: true,
+                ..StreamOptions::default()
+            };
+            ops.push(self.op(ElementAction::GroupClaim, claim.pack_with(&[own.to_bytes()])));
+            next = own.successor();
+        }
+        if !ops.is_empty() {
+            self.apply(ops).await?;
+        }
+        Ok(next)
     }
 }

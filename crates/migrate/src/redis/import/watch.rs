@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::source::{Command, Reply, Source};
 use crate::fault::Fault;
+use crate::redis::client::{Command, Connection, Reply};
 
 /// A `WATCH` of one key. A read-only Redis user may lack that command, so the replies to some probes are compared too.
 pub(super) struct Watch {
@@ -13,12 +13,12 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) async fn start(source: &mut Source, key: &Bytes, probes: Vec<Command>) -> Result<Self, Fault> {
+    pub(super) async fn start(source: &mut Connection, key: &Bytes, probes: Vec<Command>) -> Result<Self, Fault> {
         let is_watching = matches!(source.call(vec!["WATCH".into(), key.clone()]).await?, Reply::Text(_));
         Ok(Self { is_watching, replies: source.pipeline(&probes).await?, probes })
     }
 
-    pub(super) async fn has_changed(self, source: &mut Source) -> Result<bool, Fault> {
+    pub(super) async fn has_changed(self, source: &mut Connection) -> Result<bool, Fault> {
         let differs = source.pipeline(&self.probes).await? != self.replies;
         if !self.is_watching {
             return Ok(differs);
