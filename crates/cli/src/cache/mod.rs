@@ -1,5 +1,6 @@
 //! `lockgate cache`: the keys of a cache topic.
 
+mod export;
 pub(crate) mod import;
 mod view;
 
@@ -92,6 +93,8 @@ pub(crate) enum CacheCommand {
     },
     /// Copy keys from a Redis server, with their TTLs
     Import(import::Import),
+    /// Copy keys to a Redis server, with their TTLs; stop the clients of both first
+    Export(export::Export),
     /// Show the keys and bytes of each partition
     Stats {
         /// Cache topic
@@ -162,6 +165,7 @@ pub(crate) async fn run(command: CacheCommand, global: &Global) -> Result<(), Fa
             versioned("touched", &key, version.ok_or_else(|| not_found(&key))?)
         }
         CacheCommand::Import(arguments) => import::run(arguments, global).await,
+        CacheCommand::Export(arguments) => export::run(arguments, global).await,
         CacheCommand::Keys { selection: Selection { topic, prefix }, long } => {
             let (cache, prefix, mut next) =
                 (open(global, &topic).await?, prefix.unwrap_or_default(), Some(KeyCursor::default()));

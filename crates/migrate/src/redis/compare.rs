@@ -48,6 +48,8 @@ impl Difference {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     Everything,
+    /// Only the existence, the type and the TTL.
+    Outline,
     /// Only streams, and only what can change without an invalidation.
     Untracked,
 }
@@ -198,6 +200,7 @@ impl Comparison<'_> {
 
 fn first_parts(value_type: ValueType, scope: Scope) -> Vec<Part> {
     match value_type {
+        _ if scope == Scope::Outline => Vec::new(),
         ValueType::String => vec![Part::Value],
         ValueType::Stream if scope == Scope::Untracked => vec![Part::LastId, Part::Groups],
         ValueType::Stream => vec![Part::Length(value_type), Part::LastId, Part::Groups],

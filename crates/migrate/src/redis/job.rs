@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 use lockgate_client::{Cache, ClientError};
+use lockgate_wire::cache::split_database;
 use lockgate_wire::display;
 use lockgate_wire::glob;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,18 @@ impl Selection {
     pub(super) fn has_name(&self, name: &[u8]) -> bool {
         let mut budget = usize::MAX;
         self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name, &mut budget) == Some(true))
+    }
+
+    /// For a key with its database's prefix.
+    pub(super) fn has_stored(&self, key: &[u8]) -> bool {
+        let (database, name) = split_database(key);
+        self.has_database(database) && self.has_name(name)
+    }
+
+    /// Whether it certainly has every key of `other`.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        (self.database.is_none() || self.database == other.database)
+            && (self.pattern.is_none() || self.pattern == other.pattern)
     }
 
     pub(super) fn glob(&self) -> Bytes {

@@ -150,10 +150,7 @@ impl TargetPage {
         let page = link.bounded(cache.keys("", at, MAX_SCAN_KEYS)).await?;
         let (staging, mut others): (Vec<_>, Vec<_>) =
             page.keys.into_iter().map(|one| one.key).partition(|key| key.starts_with(STAGING_PREFIX.as_bytes()));
-        others.retain(|key| {
-            let (database, name) = split_database(key);
-            selection.has_database(database) && selection.has_name(name)
-        });
+        others.retain(|key| selection.has_stored(key));
         Ok(Self { staging, selected: by_database(&others), next: page.next })
     }
 }

@@ -3,6 +3,7 @@
 mod check;
 mod client;
 mod compare;
+pub mod export;
 mod finish;
 pub mod import;
 mod info;
@@ -35,7 +36,7 @@ const GRACE: Duration = Duration::from_secs(2);
 
 /// What to copy, from where and to where.
 pub struct Options {
-    /// The Redis server.
+    /// The Redis deployment. For an export, it is the destination.
     pub source: Endpoint,
     /// The cache on Lockgate.
     pub cache: String,

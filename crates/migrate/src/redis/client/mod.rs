@@ -14,7 +14,8 @@ use futures_util::future::try_join_all;
 use lockgate_client::HostPort;
 use lockgate_wire::display;
 
-use self::cluster::{SlotMap, slot_of};
+use self::cluster::SlotMap;
+pub(crate) use self::cluster::{SLOTS, slot_of};
 pub(crate) use self::connection::Connection;
 pub(crate) use self::reply::{Code, Reply, field, scanned};
 use self::sentinel::Sentinel;
