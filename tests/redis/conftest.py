@@ -4,8 +4,11 @@ import contextlib
 
 import pytest
 from launcher import shard_count
+from migrating import SECRET
+from reference.redis import Redis
 
-from harness.caches import create_cache, default_cache
+from harness.caches import Cache, create_cache, default_cache
+from harness.migrations import between
 from harness.runaways import SCRIPT_TIMEOUT
 from support import brokers
 
@@ -63,3 +66,26 @@ def cache(single):
 def resp(cache):
     with cache.connect() as connection:
         yield connection
+
+
+@pytest.fixture
+def server(tmp_path):
+    """The Redis server of a migration."""
+    with Redis(tmp_path / "redis", {"databases": 20, "requirepass": SECRET}) as server:
+        yield server
+
+
+@pytest.fixture
+def source(server):
+    return Cache(server.address, password=SECRET)
+
+
+@pytest.fixture
+def theirs(source):
+    with source.connect() as connection:
+        yield connection
+
+
+@pytest.fixture
+def migration(single, cache, source):
+    return between(source, single, cache)

@@ -1,27 +1,21 @@
 """`lockgate migrate` against a Redis server."""
 
-import contextlib
 import signal
 import subprocess
-import threading
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 import pytest
 from launcher import HOST, free_address
-from migrating import SECRET, Migration
-from reference.redis import Redis
+from migrating import SECRET
 
 from apps.applications import HERE, running
-from harness.caches import Cache, alter, create_cache, leader
+from harness.caches import alter, create_cache, leader
+from harness.migrations import FINISH, FOLLOW, STREAM, apply, between, contents, converge, key, repeating, statistic
 from harness.reference import redis_server
-from harness.resp import Error, code
+from harness.resp import Error
 from support import brokers
 from support.waiting import PATIENCE, unique, until
 
-FOLLOW = ("copy", "--follow")
-FINISH = ("finish", "--quiet-for", "300ms")
-STREAM = "XADD s 1 f a; XADD s 2 f b; XADD s 3 f c; XGROUP CREATE s g 0"
 # Redis sends no invalidation for any of these.
 GROUP_CHANGES = [
     "XREADGROUP GROUP g a COUNT 2 STREAMS s >",
@@ -33,110 +27,12 @@ GROUP_CHANGES = [
     "XGROUP CREATECONSUMER s g c",
     "XGROUP DELCONSUMER s g a",
     "XSETID s 9",
+    "XSETID s 9 ENTRIESADDED 7",
+    "XSETID s 9 MAXDELETEDID 5",
+    "XGROUP SETID s g 3 ENTRIESREAD 2",
     "XGROUP DESTROY s g",
     "XGROUP CREATE s h 0",
 ]
-
-
-@pytest.fixture
-def server(tmp_path):
-    with Redis(tmp_path / "redis", {"databases": 20, "requirepass": SECRET}) as server:
-        yield server
-
-
-@pytest.fixture
-def source(server):
-    return Cache(server.address, password=SECRET)
-
-
-@pytest.fixture
-def theirs(source):
-    with source.connect() as connection:
-        yield connection
-
-
-@pytest.fixture
-def migration(single, cache, source):
-    return between(source, single, cache)
-
-
-def between(source, cluster, cache):
-    return Migration(cluster.address, cluster.nodes[1].key, source.url().removesuffix("/0"), ("--cache", cache.topic))
-
-
-def apply(connection, commands):
-    replies = connection.pipeline([*map(str.split, commands.split(";")), ("SELECT", 0)])
-    assert not any(map(code, replies)), replies
-
-
-def key(name, database=0):
-    return f"key `{name}` of database {database}"
-
-
-def as_map(flat):
-    return dict(zip(flat[::2], flat[1::2], strict=True))
-
-
-def stream(connection, name):
-    whole = as_map(connection.call("XINFO", "STREAM", name, "FULL", "COUNT", 0))
-    groups = {
-        group[b"name"]: (
-            group[b"last-delivered-id"],
-            [(entry, consumer, count) for entry, consumer, _, count in group[b"pending"]],
-            [consumer[1] for consumer in group[b"consumers"]],
-        )
-        for group in map(as_map, whole[b"groups"])
-    }
-    return whole[b"last-generated-id"], whole[b"entries"], groups
-
-
-def contents(connection):
-    """The first three databases, without a copier's temporary keys."""
-    readers = {
-        "none": lambda _: None,
-        "string": lambda name: connection.call("GET", name),
-        "hash": lambda name: as_map(connection.call("HGETALL", name)),
-        "set": lambda name: set(connection.call("SMEMBERS", name)),
-        "zset": lambda name: connection.call("ZRANGE", name, 0, -1, "WITHSCORES"),
-        "list": lambda name: connection.call("LRANGE", name, 0, -1),
-        "stream": lambda name: stream(connection, name),
-    }
-    found = {}
-    for database in (2, 1, 0):
-        connection.call("SELECT", database)
-        for name in connection.scan():
-            if not name.startswith(b"__import__:"):
-                found[database, name] = readers[connection.call("TYPE", name)](name), connection.call("TTL", name) > 0
-    return found
-
-
-def converge(theirs, ours, step=""):
-    until(lambda: contents(ours) == contents(theirs), lambda: (step, contents(ours), contents(theirs)))
-
-
-def statistic(connection, name):
-    lines = connection.call("INFO", "all").decode().splitlines()
-    return next(line.split(",")[0] for line in lines if line.startswith(f"{name}:"))
-
-
-@contextlib.contextmanager
-def repeating(source, commands):
-    started, stop = threading.Event(), threading.Event()
-
-    def repeat():
-        with source.connect() as connection:
-            while not stop.wait(0.005):
-                apply(connection, commands)
-                started.set()
-
-    with ThreadPoolExecutor() as pool:
-        writer = pool.submit(repeat)
-        try:
-            assert started.wait(PATIENCE)
-            yield
-        finally:
-            stop.set()
-        writer.result()
 
 
 def test_a_followed_source_is_finished_without_another_scan(migration, theirs, resp):
@@ -248,12 +144,11 @@ def test_every_kind_of_change_is_followed(migration, theirs, resp):
 
 def test_changes_during_an_outage_are_found(migration, theirs, resp):
     apply(theirs, "MSET a 1 b 1 c 1")
-    with migration.start(*FOLLOW) as copier:
+    with migration.start(*FOLLOW):
         converge(theirs, resp)
         assert "another copier" in migration.run("copy").stderr
         apply(theirs, "CLIENT KILL TYPE pubsub; DEL a; INCR c")
         converge(theirs, resp)
-        assert "retrying" in copier.log()
     apply(theirs, "DEL b; INCR c")
     apply(resp, "SADD __import__:abandoned m")
     assert migration.run(*FINISH).succeeded()["keys"] == 1

@@ -2,4 +2,4 @@
 
 import pytest
 
-pytest.register_assert_rewrite("harness.caches", "harness.clients", "harness.resp")
+pytest.register_assert_rewrite("harness.caches", "harness.clients", "harness.migrations", "harness.resp")

@@ -1,4 +1,4 @@
-"""Redis, without snapshots."""
+"""Redis and Valkey, without snapshots, and Sentinel."""
 
 import shutil
 
@@ -7,6 +7,7 @@ from .server import ReferenceServer
 
 class Redis(ReferenceServer):
     ready_pattern = "Ready to accept connections"
+    program = "redis-server"
 
     @property
     def url(self) -> str:
@@ -16,5 +17,23 @@ class Redis(ReferenceServer):
         host, port = self.address.split(":")
         settings = {"bind": host, "port": port, "save": "", **self.settings}
         options = [part for name, value in settings.items() for part in (f"--{name}", str(value))]
+        self.run(*options)
+
+    def run(self, *arguments: str) -> None:
         # Debian's redis-server is a link to redis-check-rdb, which acts according to the name that it is called by.
-        self.spawn(["redis-server", *options], executable=shutil.which("redis-server") or "redis-check-rdb")
+        executable = shutil.which(self.program) or "redis-check-rdb"
+        self.spawn([self.program, *arguments], executable=executable)
+
+
+class Valkey(Redis):
+    program = "valkey-server"
+
+
+class Sentinel(Redis):
+    """Monitors nothing until it receives `SENTINEL MONITOR`."""
+
+    ready_pattern = "Sentinel ID is"
+
+    def run(self, *arguments: str) -> None:
+        (self.directory / "sentinel.conf").touch()
+        super().run("sentinel.conf", "--sentinel", *arguments)
