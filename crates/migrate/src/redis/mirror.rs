@@ -199,13 +199,13 @@ impl<'a> Mirror<'a> {
     }
 
     async fn repair_keys(&mut self, database: u32, names: &[Bytes], repaired: &mut KeyErrors) -> Result<(), Halt> {
-        for name in self.compare(database, names, Scope::Everything).await?.into_keys() {
+        let differing = Vec::from_iter(self.compare(database, names, Scope::Everything).await?.into_keys());
+        for name in &differing {
             let problem = "it was changed or evicted after it was copied, so it was reset to its state in Redis";
-            repaired.add(database, &name, problem, "stop the clients of both the cache and Redis, and try again");
-            self.databases.insert(database);
-            self.tracker.changed().insert(name);
+            repaired.add(database, name, problem, "stop the clients of both the cache and Redis, and try again");
         }
-        self.copy_changes().await
+        self.refresh(database, &differing).await?;
+        self.relieve_tracker().await
     }
 
     async fn read_info(&mut self) -> Result<Info, Halt> {
@@ -241,13 +241,18 @@ impl<'a> Mirror<'a> {
         for (at, batch) in names.chunks(BATCH_KEYS).enumerate() {
             self.progress.borrow_mut().lag.iter_mut().for_each(|lag| *lag = (names.len() - at * BATCH_KEYS) as u64);
             for database in self.databases.clone() {
-                let (present, absent) = split_existing(&mut self.source, database, batch).await?;
-                self.forget(database, &absent);
-                self.delete(database, absent).await?;
-                self.copy(database, present).await?;
+                self.refresh(database, batch).await?;
             }
         }
         Ok(())
+    }
+
+    /// Copies the keys that the source has, and deletes the others.
+    async fn refresh(&mut self, database: u32, names: &[Bytes]) -> Result<(), Halt> {
+        let (present, absent) = split_existing(&mut self.source, database, names).await?;
+        self.forget(database, &absent);
+        self.delete(database, absent).await?;
+        self.copy(database, present).await
     }
 
     /// Deletes the stale keys, which frees space, and then copies every key.
