@@ -44,6 +44,8 @@ pub(super) struct Reader<'a> {
     wanted: u32,
     /// No earlier delivery is unacknowledged.
     acknowledged: u64,
+    /// The tags to acknowledge at the close, once it is stopping.
+    withheld: Option<Vec<u64>>,
     state: State,
 }
 
@@ -58,7 +60,15 @@ impl<'a> Reader<'a> {
         let Method::QueueDeclareOk(counts) = connection.call(count(queue)).await? else {
             return Err(connection.unexpected());
         };
-        Ok(Self { connection, queue, wanted: counts.message_count, counts, acknowledged: 0, state: State::Done })
+        Ok(Self {
+            connection,
+            queue,
+            wanted: counts.message_count,
+            counts,
+            acknowledged: 0,
+            withheld: None,
+            state: State::Done,
+        })
     }
 
     pub(super) fn start(&mut self) {
@@ -71,9 +81,15 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Asks for no further messages. Those in flight still arrive.
+    /// Takes only the messages in flight. RabbitMQ 3 puts a delivery that crosses a cancellation at the end of its quorum
+    /// queue, so the window fills first, and nothing is acknowledged until the close.
     pub(super) fn stop(&mut self) {
-        self.wanted = 0;
+        let taken = u64::from(self.counts.message_count - self.wanted);
+        let window_end = if self.state == State::Consuming { self.acknowledged + u64::from(WINDOW) } else { 0 };
+        if self.withheld.is_none() {
+            self.wanted = self.wanted.min(window_end.saturating_sub(taken) as u32);
+            self.withheld = Some(Vec::new());
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -127,7 +143,7 @@ impl<'a> Reader<'a> {
                 }
                 // The other messages have expired, or a client has taken them.
                 Some(Method::BasicGetEmpty(_) | Method::QueueDeclareOk(QueueDeclareOk { message_count: 0, .. })) => {
-                    self.stop()
+                    self.wanted = 0
                 }
                 Some(Method::BasicCancelOk(_)) => self.state = State::Done,
                 Some(Method::BasicCancel(_)) => {
@@ -145,6 +161,9 @@ impl<'a> Reader<'a> {
     /// Removes messages from RabbitMQ, given in ascending order. A channel holds back acknowledgements for a quorum
     /// queue once a few dozen are pending, and forgets those when it closes, so one covers all up to the first gap.
     pub(super) fn acknowledge(&mut self, tags: &[u64]) {
+        if let Some(withheld) = &mut self.withheld {
+            return withheld.extend(tags);
+        }
         let run = tags.iter().zip(self.acknowledged + 1..).take_while(|(tag, next)| *tag == next).count();
         if run > 0 {
             self.acknowledged += run as u64;
@@ -155,7 +174,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) async fn close(self) -> Result<()> {
+    pub(super) async fn close(mut self) -> Result<()> {
+        let withheld = self.withheld.take().unwrap_or_default();
+        self.acknowledge(&withheld);
         self.connection.close().await
     }
 }
