@@ -1,6 +1,7 @@
 """Migrations, imports and exports with Redis Cluster and Sentinel."""
 
 import contextlib
+import subprocess
 from dataclasses import replace
 
 import pytest
@@ -11,7 +12,7 @@ from harness.caches import Cache
 from harness.migrations import FINISH, FOLLOW, STREAM, apply, between, contents, key, repeating, statistic, transferred
 from harness.reference import redis_server
 from harness.sharding import RedisCluster, slot
-from support.waiting import until
+from support.waiting import PATIENCE, until
 
 KEYS = f"SET a 1 EX 5000; HSET b f v; RPUSH c x; SADD {{a}}2 m; ZADD x}}{{}} 1 m; {STREAM}"
 
@@ -99,8 +100,14 @@ def test_a_stranded_key_is_not_deleted(shards, sharded, resp, new):
             apply(node, f"CLUSTER SETSLOT {slot('a')} STABLE")
         until(lambda: "but not its slot" in copier.log())
         copier.stop()
-    fails(sharded.run(*FINISH), "but not its slot")
+    remedy = f"CLUSTER SETSLOT {slot('a')} IMPORTING {shards.ids[2]}"
+    fails(sharded.run(*FINISH), remedy)
     assert resp.call("GET", "a") == b"1"
+    apply(shards.nodes[new], remedy)
+    fix = ["redis-cli", "-a", SECRET, "--cluster", "fix", shards.servers[0].address, "--cluster-yes"]
+    subprocess.run(fix, check=True, timeout=PATIENCE)
+    shards.settle()
+    assert sharded.run(*FINISH).succeeded()["keys"] == 6
 
 
 @pytest.mark.full

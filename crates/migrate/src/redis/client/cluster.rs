@@ -21,7 +21,7 @@ pub(crate) fn slot_of(key: &[u8]) -> usize {
 
 /// A line of `CLUSTER NODES`.
 pub(super) struct Member {
-    id: String,
+    pub(super) id: String,
     address: HostPort,
     hostname: Option<String>,
     /// It is the node that has responded.

@@ -217,10 +217,15 @@ impl Redis {
         let scan = vec!["SCAN".into(), position, "MATCH".into(), pattern.clone(), "COUNT".into(), SCAN_KEYS.into()];
         let node = &mut self.primaries[primary];
         let (position, names) = scanned(node.call(scan).await?).map_err(|reply| node.unexpected(&reply))?;
-        if let Some(stray) = names.iter().filter_map(Reply::text).find(|name| self.owner_of(name) != primary) {
+        if let Topology::Cluster(map) = &self.topology
+            && let Some(stray) = names.iter().filter_map(Reply::text).find(|name| map.owner_of(name) != primary)
+        {
+            let slot = slot_of(&stray);
+            let owner = &map.primaries[map.owner_of(&stray)].id;
+            let problem = format!("it has key {}, but not its slot", display::quoted(&stray));
+            let remedy =
+                format!("send it `CLUSTER SETSLOT {slot} IMPORTING {owner}`, and run `redis-cli --cluster fix`");
             self.confirm_topology().await?;
-            let problem = format!("it has key {}, but not its slot {}", display::quoted(&stray), slot_of(&stray));
-            let remedy = "run `redis-cli --cluster fix` with --cluster-search-multiple-owners";
             return Err(self.primaries[primary].failure(&format!("{problem}; {remedy}")));
         }
         let primary = primary + usize::from(position.is_none());
