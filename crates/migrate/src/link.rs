@@ -117,14 +117,14 @@ impl Link {
     }
 
     /// For each partition, the version since which only this link's writer has written to it, if that is known of all.
+    /// The version of the settings comes last, because an eviction has no writer but needs a change of those.
     pub(crate) async fn sole_since(&self, cache: &Cache) -> Result<Option<Vec<u64>>, ClientError> {
         let own = self.writer.as_ref().map(|(id, _)| *id);
         let since = |totals: proto::ScanCacheOk| {
-            // An eviction has no writer.
-            let usage = totals.usage.filter(|usage| usage.evicted == 0)?;
-            usage.sole_writer.filter(|sole| Some(sole.id) == own).map(|sole| sole.since_version)
+            totals.usage?.sole_writer.filter(|sole| Some(sole.id) == own).map(|sole| sole.since_version)
         };
-        Ok(self.totals(cache).await?.into_iter().map(since).collect())
+        let settings = self.bounded(self.client.admin().describe_topic(&cache.topic().name)).await?.version;
+        Ok(self.totals(cache).await?.into_iter().map(since).chain([Some(settings)]).collect())
     }
 
     /// Applies the link's timeout to a read of the client library.
