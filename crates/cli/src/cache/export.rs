@@ -9,13 +9,12 @@ use clap::Args;
 use lockgate_client::TlsConfig;
 use lockgate_migrate::redis::Options;
 use lockgate_migrate::redis::export::{self, Conflicts};
-use lockgate_migrate::{Endpoint, Finding, Summary};
-use serde_json::json;
+use lockgate_migrate::Endpoint;
 
 use crate::args::Global;
 use crate::failure::Failure;
-use crate::migrate::Terminal;
-use crate::{escape, output, units};
+use crate::migrate::{Terminal, report};
+use crate::units;
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
@@ -58,22 +57,5 @@ pub(super) async fn run(args: Export, global: &Global) -> Result<(), Failure> {
     let options = Options { source, cache: args.topic, pattern: args.pattern.map(OsString::into_vec) };
     let conflicts = Conflicts { replace: args.replace, delete_extra: args.delete_extra };
     let summary = Box::pin(export::run(&options, conflicts, &Terminal::new(global))).await?;
-    print(summary, global)
-}
-
-/// Every finding of an export is an error.
-fn print(Summary { findings, text, mut details }: Summary, global: &Global) -> Result<(), Failure> {
-    let mut lines = String::new();
-    let mut objects = Vec::new();
-    for Finding { severity, subject, problem, remedy, .. } in &findings {
-        lines += &format!("error: {}: {}\n  {remedy}\n", escape::line(subject), escape::line(problem));
-        objects.push(json!({ "severity": severity.name(), "subject": subject, "problem": problem, "remedy": remedy }));
-    }
-    details["findings"] = objects.into();
-    output::print(global, || format!("{lines}{text}"), || details)?;
-    if findings.is_empty() {
-        return Ok(());
-    }
-    let what = format!("the report lists {}", output::count(findings.len() as u64, "error"));
-    Err(Failure::Incomplete { what, unknown: false })
+    report::print(summary, global)
 }

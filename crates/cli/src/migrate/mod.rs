@@ -2,7 +2,7 @@
 
 mod args;
 mod kafka;
-mod report;
+pub(crate) mod report;
 mod terminal;
 
 use lockgate_migrate::{rabbitmq, redis};
@@ -18,7 +18,7 @@ pub(crate) async fn run(command: &Command, global: &Global) -> Result<(), Failur
     let kind = options.validate(global)?;
     let terminal = Terminal::new(global);
     let terminal = if kind == Kind::RabbitMq { terminal.with_call_timeout(options.timeout) } else { terminal };
-    let summary = match (kind, command.action()) {
+    let mut summary = match (kind, command.action()) {
         (Kind::Kafka, Action::Step(step)) => Box::pin(kafka::run(step, command, global)).await?,
         (Kind::Redis, Action::Step(step)) => Box::pin(redis::run(step, &options.redis(), &terminal)).await?,
         (Kind::RabbitMq, Action::Step(step)) => Box::pin(rabbitmq::run(step, &options.rabbitmq(), &terminal)).await?,
@@ -32,5 +32,6 @@ pub(crate) async fn run(command: &Command, global: &Global) -> Result<(), Failur
             )));
         }
     };
-    report::print(summary, kind, global)
+    summary.details["source"] = kind.name().to_lowercase().into();
+    report::print(summary, global)
 }

@@ -3,7 +3,6 @@
 use lockgate_migrate::{Finding, Summary};
 use serde_json::{Value, json};
 
-use super::args::Kind;
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::{escape, output};
@@ -16,10 +15,10 @@ pub(super) fn describe(finding: &Finding) -> String {
 }
 
 /// Prints the report, and fails if a finding is an error.
-pub(super) fn print(mut summary: Summary, source: Kind, global: &Global) -> Result<(), Failure> {
+pub(crate) fn print(mut summary: Summary, global: &Global) -> Result<(), Failure> {
     summary.findings.sort_by_key(|finding| !finding.is_error());
     let text = || summary.findings.iter().map(describe).chain([summary.text.clone()]).collect::<Vec<_>>().join("\n");
-    output::print(global, text, || json(&summary, source))?;
+    output::print(global, text, || json(&summary))?;
     match summary.findings.iter().filter(|finding| finding.is_error()).count() as u64 {
         0 => Ok(()),
         errors => {
@@ -29,12 +28,11 @@ pub(super) fn print(mut summary: Summary, source: Kind, global: &Global) -> Resu
     }
 }
 
-fn json(summary: &Summary, source: Kind) -> Value {
+fn json(summary: &Summary) -> Value {
     let findings = summary.findings.iter().map(|Finding { severity, subject, problem, remedy, .. }| {
         json!({ "severity": severity.name(), "subject": subject, "problem": problem, "remedy": remedy })
     });
     let mut fields = summary.details.as_object().cloned().unwrap_or_default();
-    fields.insert("source".into(), source.name().to_lowercase().into());
     fields.insert("findings".into(), findings.collect());
     fields.into()
 }
