@@ -160,6 +160,22 @@ def test_deleting_a_prefix_keeps_the_acls_within_it(root):
     assert listed(root, user) == {(TOPIC, "ab", READ)}
 
 
+@pytest.mark.parametrize("prefix", ["my_team", "my_team:"])
+def test_a_group_prefix_covers_escaped_ids(secured, root, prefix):
+    user, topic, other = create_user(secured, "read:topic:*"), secured.topic(), root.group()
+    allow = acl(user, GROUP, prefix, READ, resource_pattern_type=PREFIXED)
+    assert create(root, allow) == [0]
+    assert listed(root, user) == {(TOPIC, "*", READ), (GROUP, prefix, READ)}
+    assert create(root, allow | {"resource_name": "my_team:secret", "permission_type": DENY}) == [0]
+    with Wire(secured.address) as wire:
+        wire.login(user, PASSWORD)
+        assert wire.commit("my_team:app", topic, 0) == 0
+        for group in (other, "my_tea:m", "my_team:secrets"):
+            assert wire.commit(group, topic, 0) == GROUP_AUTHORIZATION_FAILED
+        assert delete(root, selection(user, GROUP)) == [0, 0]
+        assert wire.commit("my_team:app", topic, 0) == GROUP_AUTHORIZATION_FAILED
+
+
 def test_a_wider_grant_is_not_deleted(secured, root):
     role = unique("role")
     secured.cli("role", "create", role, "--grant=create:topic:a")

@@ -39,8 +39,8 @@ pub(crate) fn current_defaults() -> ClusterView {
     view
 }
 
-/// The principal and the grant that stand for an ACL.
-pub fn grant(namespace: &str, acl: Acl) -> Result<((PrincipalKind, String), String), String> {
+/// The principal and the grants that stand for an ACL.
+pub fn grants(namespace: &str, acl: Acl) -> Result<((PrincipalKind, String), Vec<String>), String> {
     acls::imported(namespace, acl).map_err(|failure| failure.message)
 }
 

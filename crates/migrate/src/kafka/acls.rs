@@ -64,7 +64,7 @@ impl Plan {
         };
         let mut plan = Self::default();
         plan.grants.extend(users.into_iter().map(|name| (qualify((PrincipalKind::User, name)), BTreeSet::new())));
-        let translated = Vec::from_iter(acls.iter().map(|acl| (acl, import::grant(namespace, acl.clone()))));
+        let translated = Vec::from_iter(acls.iter().map(|acl| (acl, import::grants(namespace, acl.clone()))));
         // Their other ACLs alone would allow what the Deny excludes.
         let lost_denials = translated.iter().filter(|(acl, grant)| acl.permission == DENY && grant.is_err());
         let withheld = BTreeSet::from_iter(lost_denials.map(|(acl, _)| acl.principal.as_str()));
@@ -73,7 +73,7 @@ impl Plan {
                 Ok(_)
                     if acl.permission != DENY
                         && (withheld.contains(EVERYONE) || withheld.contains(&*acl.principal)) => {}
-                Ok((holder, grant)) => drop(plan.grants.entry(qualify(holder)).or_default().insert(grant)),
+                Ok((holder, grants)) => plan.grants.entry(qualify(holder)).or_default().extend(grants),
                 Err(why) => {
                     let effect =
                         if acl.permission == DENY { ", nor is any Allow that this Deny could restrict" } else { "" };

@@ -1,4 +1,4 @@
-//! CreateAcls. Each ACL becomes one grant, and the grants of one principal are added atomically.
+//! CreateAcls. The grants of one principal are added atomically.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ impl NewAcl {
         })
     }
 
-    fn grant(&self, translator: &Translator) -> Outcome<(Holder, String)> {
+    fn grants(&self, translator: &Translator) -> Outcome<(Holder, Vec<String>)> {
         let prefix = match self.permission {
             ALLOW => "",
             DENY => DENY_PREFIX,
@@ -53,24 +53,27 @@ impl NewAcl {
                 shown(&self.host)
             )));
         }
-        Ok((
-            parse_principal(&self.principal)?,
-            format!("{prefix}{}", translator.grant(&self.resource, self.operation)?),
-        ))
+        let holder = parse_principal(&self.principal)?;
+        let mut grants = translator.grants(&self.resource, self.operation)?;
+        if self.permission == DENY {
+            // A denied prefix covers the escaped group ids by itself.
+            grants.truncate(1);
+        }
+        Ok((holder, grants.iter().map(|grant| format!("{prefix}{grant}")).collect()))
     }
 }
 
-/// The holder and the grant of another cluster's ACL.
-pub(crate) fn imported(namespace: &str, acl: Acl) -> Outcome<(Holder, String)> {
+/// The holder and the grants of another cluster's ACL.
+pub(crate) fn imported(namespace: &str, acl: Acl) -> Outcome<(Holder, Vec<String>)> {
     let Acl { resource_type: kind, name, pattern_type, principal, host, operation, permission } = acl;
     let acl = NewAcl { resource: Resource { kind, name, pattern_type }, principal, host, operation, permission };
-    acl.grant(&Translator::of_view(current_defaults(), Namespace(namespace.into())))
+    acl.grants(&Translator::of_view(current_defaults(), Namespace(namespace.into())))
 }
 
 async fn create_all(cx: &Cx, acls: &[NewAcl]) -> Outcome<Vec<Outcome<()>>> {
     let translator = Translator::of_login(cx).await?;
     principals::check_count("ACLs", acls.len(), MAX_CREATED)?;
-    let planned: Vec<_> = acls.iter().map(|acl| acl.grant(&translator)).collect();
+    let planned: Vec<_> = acls.iter().map(|acl| acl.grants(&translator)).collect();
     // The other ACLs alone would allow what the DENY is meant to exclude.
     let mut denials = acls.iter().zip(&planned).filter(|(acl, _)| acl.permission == DENY);
     if let Some(failure) = denials.find_map(|(_, outcome)| outcome.as_ref().err()) {
@@ -80,8 +83,8 @@ async fn create_all(cx: &Cx, acls: &[NewAcl]) -> Outcome<Vec<Outcome<()>>> {
         )));
     }
     let mut grants = BTreeMap::<&Holder, BTreeSet<&String>>::new();
-    for (holder, grant) in planned.iter().flatten() {
-        grants.entry(holder).or_default().insert(grant);
+    for (holder, own) in planned.iter().flatten() {
+        grants.entry(holder).or_default().extend(own);
     }
     let (deadline, mut outcomes) = (principals::retry_deadline(cx), BTreeMap::new());
     for (holder, own) in grants {

@@ -1,10 +1,11 @@
-//! Translates between ACLs and grants. An ACL becomes a grant that is listed as exactly that ACL, or is rejected.
+//! Translates between ACLs and grants. An ACL becomes grants that are listed as exactly that ACL, or is rejected.
 
 use std::sync::Arc;
 
 use bytes::BufMut;
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::access::{Grant, check_user_name};
+use lockgate_catalog::group_id::{escape, unescape};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::PrincipalKind;
 
@@ -172,7 +173,10 @@ impl Translator {
     fn resource(&self, kind: i8, pattern: &str) -> Resource {
         match pattern.split_once('*') {
             _ if kind == CLUSTER => Resource::literal(kind, CLUSTER_NAME),
-            Some((prefix, "")) if !prefix.is_empty() => Resource { kind, name: prefix.into(), pattern_type: PREFIXED },
+            Some((prefix, "")) if !prefix.is_empty() => {
+                let id = unescape(prefix).filter(|id| kind == GROUP && !id.is_empty() && escape(id) == prefix);
+                Resource { kind, name: id.unwrap_or_else(|| prefix.into()), pattern_type: PREFIXED }
+            }
             None if kind == GROUP => {
                 let id = group_ids::to_kafka(&self.view, &self.namespace, &self.namespace.full(pattern));
                 Resource::literal(kind, id.as_deref().unwrap_or(pattern))
@@ -181,7 +185,8 @@ impl Translator {
         }
     }
 
-    pub(super) fn grant(&self, resource: &Resource, operation: i8) -> Outcome<Grant> {
+    /// One grant, or two for a prefix of group ids, of which some are stored escaped.
+    pub(super) fn grants(&self, resource: &Resource, operation: i8) -> Outcome<Vec<Grant>> {
         let Some((_, _, start)) = GRANTS.into_iter().find(|row| (row.0, row.1) == (resource.kind, operation)) else {
             let remedy = match resource.kind {
                 TOPIC => "use Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs or All",
@@ -195,7 +200,14 @@ impl Translator {
             let kind = resource.kind;
             return Err(invalid(format!("no grant equals operation {operation} on resource type {kind}; {remedy}")));
         };
-        self.parse(start, &self.pattern(resource)?)
+        let plain = self.parse(start, &self.pattern(resource)?);
+        if (resource.kind, resource.pattern_type) == (GROUP, PREFIXED)
+            && let Ok(escaped) = self.parse(start, &format!("{}*", escape(&resource.name)))
+        {
+            // A prefix such as `team:` starts no plain name.
+            return Ok(plain.into_iter().chain([escaped]).collect());
+        }
+        Ok(vec![plain?])
     }
 
     fn parse(&self, start: &str, pattern: &str) -> Outcome<Grant> {
@@ -259,10 +271,15 @@ mod tests {
             if kind == GROUP || kind == TRANSACTIONAL_ID {
                 resources.push(Resource::literal(kind, "a/b: c"));
             }
+            if kind == GROUP {
+                resources.extend([prefixed(kind, "a_b"), prefixed(kind, "a:")]);
+            }
             for resource in resources {
-                let grant = translator().grant(&resource, operation).unwrap();
-                let listed = translator().acls(&grant).unwrap();
-                assert_eq!((listed.resource, listed.operations, listed.is_complete), (resource, vec![operation], true));
+                for grant in translator().grants(&resource, operation).unwrap() {
+                    let listed = translator().acls(&grant).unwrap();
+                    assert_eq!(listed.resource, resource);
+                    assert_eq!((listed.operations, listed.is_complete), (vec![operation], true));
+                }
             }
         }
     }
@@ -280,7 +297,7 @@ mod tests {
             (Resource::literal(CLUSTER, CLUSTER_NAME), READ),
         ];
         for (resource, operation) in acls {
-            assert!(translator().grant(&resource, operation).is_err(), "{resource:?}");
+            assert!(translator().grants(&resource, operation).is_err(), "{resource:?}");
         }
         for principal in ["User:*", "ann", "Group:ann", "User:t/CN=ann"] {
             assert!(parse_principal(principal).is_err(), "{principal}");
