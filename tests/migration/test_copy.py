@@ -107,7 +107,7 @@ def test_copies_into_a_namespace(move: Migration) -> None:
     move.run("copy")
     move.run("verify")
     move.finish()
-    assert move.target.cluster.topics() == [f"acme/shop/{topic}"]
+    assert set(move.target.cluster.topics()) - {"acme/shop/kafka.migration"} == {f"acme/shop/{topic}"}
     assert [one["offset"] for one in move.target.cluster.group(f"acme/shop/{group}")["partitions"]] == [5]
 
 

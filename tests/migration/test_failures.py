@@ -100,8 +100,11 @@ def test_reports_a_mirror_whose_source_was_deleted(move: Migration) -> None:
     deleted, _ = move.topic("deleted"), move.topic("healthy")
     move.run("copy")
     move.source.delete(deleted)
-    for command in (["copy"], ["copy", "--recopy"], ["verify"], ["finish"]):
-        move.run(*command).expect("warning", deleted)
+    for options in ([], ["--recopy"], ["--deletions", "apply"]):
+        move.run("copy", *options).expect("warning", deleted)
+    for command in ("verify", "finish"):
+        move.run(command, code=1).expect("error", deleted)
+        move.run(command, "--deletions", "keep").expect("warning", deleted)
     assert len(move.target.read(deleted)) == 10
 
 

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from harness.endpoint import binary, results, send
 from harness.migration import Migration
 from harness.source import DAY_MS
@@ -46,13 +48,49 @@ def test_rejects_unread_records_that_would_expire(move: Migration) -> None:
     move.assert_same(topic)
 
 
-def test_warns_of_a_group_that_the_source_deleted(move: Migration) -> None:
-    topic, group = move.topic(), move.prefix + "group"
+@pytest.mark.parametrize(("deletions", "offset"), [("apply", None), ("keep", 8)])
+def test_rejects_a_group_that_the_source_deleted(move: Migration, deletions: str, offset: int | None) -> None:
+    topic, group = move.topic(), move.prefix + "team:app"
     move.source.commit(group, topic, 8)
     move.run("copy")
     results(move.source.admin.delete_consumer_groups([group]))
-    move.run("verify").expect("warning", group)
-    move.finish().expect("warning", group)
+    move.run("copy").expect("warning", group)
+    move.run("verify", code=1).expect("error", group)
+    move.finish(code=1).expect("error", group)
+    move.finish("--deletions", deletions)
+    assert move.target.committed(group, topic) == offset
+
+
+def test_rejects_a_rehearsals_commit_on_an_unread_partition(move: Migration) -> None:
+    topic, group = move.topic(partitions=2), move.prefix + "group"
+    move.source.commit(group, topic, 4)
+    move.run("copy")
+    move.target.commit(group, topic, 5, partition=1)
+    move.apply(move.finish("--deletions", "apply", code=1).expect("error", group, "rehearsal"))
+    move.finish()
+    assert [move.target.committed(group, topic, partition) for partition in (0, 1)] == [4, None]
+
+
+def test_reports_changes_after_an_earlier_finish(move: Migration) -> None:
+    topic, deleted = move.topic(), move.topic("deleted")
+    groups = late, rehearsed, gone = [move.prefix + name for name in ("late", "rehearsed", "gone")]
+    for group in groups:
+        move.source.commit(group, topic, 4)
+    move.finish()
+    move.assert_open(topic)
+    move.target.commit(rehearsed, topic, 11)
+    move.source.commit(late, topic, 7)
+    move.source.alter(topic, {"retention.ms": str(90 * DAY_MS)})
+    move.source.delete(deleted)
+    results(move.source.admin.delete_consumer_groups([gone]))
+    for outcome in (move.run("verify", code=1), move.finish("--deletions", "apply", code=1)):
+        outcome.expect("warning", topic, "1 offsets", "rehearsal")
+        remedies = [outcome.expect("warning", one) for one in (rehearsed, gone, deleted, "settings differ")]
+        remedies.append(outcome.expect("error", late))
+    for remedy in remedies:
+        move.apply(remedy)
+    assert len([one for one in move.finish().report["findings"] if move.prefix in one["subject"]]) == 1
+    assert [move.target.committed(group, topic) for group in groups] == [7, 4, None]
 
 
 def test_force_copies_from_a_source_that_responds(move: Migration) -> None:

@@ -4,23 +4,17 @@ import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote
 
 import pytest
 from confluent_kafka.admin import (
-    AclBinding,
-    AclBindingFilter,
-    AclOperation,
-    AclPermissionType,
-    ResourcePatternType,
-    ResourceType,
     ScramCredentialInfo,
     ScramMechanism,
     UserScramCredentialUpsertion,
 )
 from reference.kafka import start_kafka
 
+from harness.access import acl, acls, add_acls, reset
 from harness.endpoint import Endpoint, Lockgate, binary, results, send
 from harness.migration import Migration
 from harness.source import DAY_MS, MECHANISMS, PASSWORD, Kafka
@@ -29,25 +23,6 @@ from support.records import Record
 from support.waiting import PATIENCE, until
 
 pytestmark = pytest.mark.full
-ANY: Any = None
-ALL_ACLS = AclBindingFilter(
-    ResourceType.ANY, ANY, ResourcePatternType.ANY, ANY, ANY, AclOperation.ANY, AclPermissionType.ANY
-)
-
-
-def acl(user: str, operation: str, kind: str, name: str, permission: str = "ALLOW", host: str = "*") -> AclBinding:
-    """A name that ends in a hyphen is a prefix."""
-    pattern = "PREFIXED" if name.endswith("-") else "LITERAL"
-    return AclBinding(kind, name, pattern, f"User:{user}", host, operation, permission)
-
-
-def acls(side: Endpoint) -> set[AclBinding]:
-    return {one for one in side.admin.describe_acls(ALL_ACLS).result(PATIENCE) if one.principal.startswith("User:")}
-
-
-def add_acls(side: Endpoint, *bindings: AclBinding) -> None:
-    results(side.admin.create_acls(list(bindings)))
-    until(lambda: acls(side) >= set(bindings))
 
 
 def log_in(move: Migration, kafka: Kafka, user: str, password: str = PASSWORD) -> None:
@@ -65,8 +40,7 @@ def scram_users(kafka: Kafka) -> None:
 @pytest.fixture
 def source(kafka: Kafka) -> Iterator[Kafka]:
     yield kafka
-    results(kafka.admin.delete_acls([ALL_ACLS]))
-    until(lambda: not acls(kafka))
+    reset(kafka)
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
@@ -116,6 +90,20 @@ def test_needs_only_the_documented_acls(move: Migration, kafka: Kafka) -> None:
         move.run(command)
     move.assert_same(topic)
     assert move.target.committed(group, topic) == 4
+
+
+def test_deletes_nothing_that_the_source_only_hides(move: Migration, kafka: Kafka) -> None:
+    topic, hidden, group = move.topic(), move.topic("hidden"), move.prefix + "group"
+    kafka.commit(group, topic, 4)
+    move.run("copy")
+    log_in(move, kafka, "mover")
+    move.selection += ["--sasl-mechanism", "plain", "--no-acls", "--deletions", "apply"]
+    add_acls(kafka, acl("mover", "ALL", "TOPIC", topic))
+    outcome = move.finish(code=1)
+    outcome.expect("error", group, "does not reveal")
+    outcome.expect("error", hidden, "hides")
+    outcome.expect("warning", "super.users", "unknown", "DescribeConfigs")
+    assert (move.target.committed(group, topic), move.target.ends(hidden)) == (4, [10])
 
 
 def test_copies_the_acls_of_existing_users(move: Migration) -> None:

@@ -186,8 +186,8 @@ class Endpoint:
         listing = self.admin.list_consumer_groups().result(PATIENCE)
         return {group.group_id: group.state != ConsumerGroupState.EMPTY for group in listing.valid}
 
-    def commit(self, group: str, topic: str, offset: int, metadata: str = "") -> None:
-        request = [ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, offset, metadata)])]
+    def commit(self, group: str, topic: str, offset: int, metadata: str = "", partition: int = 0) -> None:
+        request = [ConsumerGroupTopicPartitions(group, [TopicPartition(topic, partition, offset, metadata)])]
 
         def accepted() -> bool:
             future = self.admin.alter_consumer_group_offsets(request)[group]
@@ -195,9 +195,8 @@ class Endpoint:
 
         until(accepted)
 
-    def committed(self, group: str, topic: str) -> int | None:
-        """The offset for partition 0."""
-        request = [ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0)])]
+    def committed(self, group: str, topic: str, partition: int = 0) -> int | None:
+        request = [ConsumerGroupTopicPartitions(group, [TopicPartition(topic, partition)])]
 
         def answered() -> Any:
             future = self.admin.list_consumer_group_offsets(request)[group]

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import shlex
 import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -30,10 +31,12 @@ class Outcome:
         assert len(found) == 1, self.output
         return found[0]
 
-    def expect(self, severity: str, *patterns: str) -> None:
-        """One finding must match all patterns."""
-        texts = [" ".join(one.values()) for one in self.report.get("findings", []) if one["severity"] == severity]
-        assert any(all(re.search(pattern, text) for pattern in patterns) for text in texts), self.output
+    def expect(self, severity: str, *patterns: str) -> str:
+        """One finding must match all patterns. Returns its remedy."""
+        for one in self.report.get("findings", []):
+            if one["severity"] == severity and all(re.search(pattern, " ".join(one.values())) for pattern in patterns):
+                return str(one["remedy"])
+        raise AssertionError(f"no {severity} matches {patterns}\n{self.output}")
 
 
 class Command:
@@ -108,6 +111,10 @@ class Migration(contextlib.ExitStack):
 
     def finish(self, *arguments: object, code: int = 0) -> Outcome:
         return self.run("finish", "--quiet-for", "200ms", *arguments, code=code)
+
+    def apply(self, remedy: str, stdin: str = "") -> None:
+        """Runs a remedy's first command on the target."""
+        self.target.cluster.cli(*shlex.split(re.findall("`lockgate (.*?)`", remedy)[0]), stdin=stdin)
 
     def follow(self) -> Command:
         return self.start("copy", "--follow")

@@ -11,7 +11,7 @@ from reference.kafka import KafkaNode
 
 from support.waiting import PATIENCE
 
-from .endpoint import Endpoint
+from .endpoint import Config, Endpoint
 
 # It needs escaping in a URL.
 PASSWORD = "correct:horse@battery/1"
@@ -61,6 +61,21 @@ class Kafka(Endpoint):
         self.node.settings["listeners"] = f"{self.node.defaults['listeners']},{secured}"
         self.node.settings |= {"ssl.keystore.location": store, "ssl.truststore.location": self.certificate}
         super().__init__(self.node.address, self.node)
+
+    @contextlib.contextmanager
+    def reconfigured(self, settings: Config) -> Iterator[None]:
+        """Restarts with these settings, and afterwards with the usual ones. `None` removes one."""
+        usual = self.node.settings
+        try:
+            self._restart({name: value for name, value in {**usual, **settings}.items() if value is not None})
+            yield
+        finally:
+            self._restart(usual)
+
+    def _restart(self, settings: Config) -> None:
+        self.node.stop()
+        self.node.settings = dict(settings)
+        self.node.start()
 
 
 @contextlib.contextmanager

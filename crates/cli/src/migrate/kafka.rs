@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use lockgate_client::ClientError;
+use lockgate_client::{Client, ClientConfig, ClientError};
 use lockgate_migrate::kafka::{
     self as copier, CopyMode, Mechanism, Migration, Selection, SourceConfig, Target, TopicReport, TopicState,
 };
@@ -13,7 +13,7 @@ use serde_json::json;
 use super::args::{self, Command, Options, SaslMechanism};
 use super::{Terminal, report};
 use crate::args::Global;
-use crate::connect::connect;
+use crate::connect::{client_config, connect};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::{escape, output};
@@ -26,7 +26,7 @@ pub(super) async fn run(step: Step, command: &Command, global: &Global) -> Resul
     let (source, selection, mut progress) = (source(options)?, selection(options), Progress::new(global));
     let observe = &mut |report: &copier::Report| progress.show(report);
     let report = match step {
-        Step::Check => match target(options, global).await {
+        Step::Check => match inspected_target(options, global).await {
             Err(failure @ Failure::Client(ClientError::Connect { .. })) => {
                 let mut report = copier::check(source, None, &selection).await.map_err(incomplete)?;
                 let problem = format!("it was not checked: {}", failure.to_string().lines().next().unwrap_or_default());
@@ -60,16 +60,18 @@ pub(super) async fn run(step: Step, command: &Command, global: &Global) -> Resul
             migration.as_ref().map(Migration::report).unwrap_or_default()
         }
         Step::Verify => {
-            copier::verify(source, &target(options, global).await?, &selection).await.map_err(incomplete)?
+            copier::verify(source, &inspected_target(options, global).await?, &selection).await.map_err(incomplete)?
         }
         Step::Finish(args) if args.force => {
             copier::force_finish(source, target(options, global).await?, selection).await.map_err(incomplete)?
         }
-        Step::Finish(args) => {
-            copier::finish(Migration::new(source, target(options, global).await?, selection), args.quiet_for, observe)
-                .await
-                .map_err(incomplete)?
-        }
+        Step::Finish(args) => copier::finish(
+            Migration::new(source, inspected_target(options, global).await?, selection),
+            args.quiet_for,
+            observe,
+        )
+        .await
+        .map_err(incomplete)?,
     };
     Ok(present(report))
 }
@@ -98,11 +100,26 @@ fn selection(options: &Options) -> Selection {
         acls: !options.no_acls,
         groups: !options.no_groups,
         excluded_groups: options.exclude_group.clone(),
+        deletions: options.deletions(),
     }
 }
 
 async fn target(options: &Options, global: &Global) -> Result<Target, Failure> {
     Ok(Target::new(connect(global).await?, &options.namespace, options.timeout).await?)
+}
+
+/// Also finds out whether applications need a login, which only a connection without one shows.
+async fn inspected_target(options: &Options, global: &Global) -> Result<Target, Failure> {
+    let mut target = target(options, global).await?;
+    let anonymous = ClientConfig { tls: global.tls.config(), ..client_config(global.server.clone()) };
+    if target.requires_login
+        && !options.no_acls
+        && let Ok(client) = Client::connect(anonymous).await
+    {
+        target.requires_login = !client.access().who_am_i().await.is_ok_and(|own| own.is_anonymous);
+        client.end().await;
+    }
+    Ok(target)
 }
 
 async fn await_target(options: &Options, global: &Global) -> Result<Target, Failure> {

@@ -1,22 +1,24 @@
 //! `migrate check`: lists what would not work on Lockgate, and changes neither side.
 
+use std::collections::BTreeMap;
+
 use lockgate_client::core::MAX_PARTITIONS;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::proto::{self, check_topic::Change};
 
 use crate::fault::{Fault, Result};
-use crate::kafka::acls::Plan;
+use crate::kafka::access::Plan;
+use crate::kafka::audit::Audit;
+use crate::kafka::purpose::Purpose;
 use crate::kafka::settings::Settings;
 use crate::kafka::source::metadata::{Cluster, SourceTopic};
 use crate::kafka::source::{Source, admin, log};
-use crate::kafka::target::MIRROR;
+use crate::kafka::target::{DEFAULT_NAMESPACE, MIRROR};
 use crate::kafka::topic::{Counterpart, counterpart, subject};
 use crate::kafka::topics::select;
 use crate::kafka::{Report, Selection, SourceConfig, Target, TopicReport, TopicState, groups};
 use crate::retry::retry;
 use crate::{Finding, concurrently};
-
-const DEFAULT_NAMESPACE: &str = "default/default/";
 
 struct Checker<'a> {
     source: Source,
@@ -50,10 +52,12 @@ pub async fn check(source: SourceConfig, target: Option<&Target>, selection: &Se
         report.topics.push(topic);
         report.findings.extend(findings);
     }
+    let mut commits = BTreeMap::new();
     if selection.groups {
         let outcome =
             retry(timeout, async || checker.groups(&cluster, selection).await).await.unwrap_or_else(Into::into);
         report.groups = outcome.commits.len();
+        commits = outcome.commits;
         report.findings.extend(outcome.findings);
     }
     if selection.acls {
@@ -62,6 +66,8 @@ pub async fn check(source: SourceConfig, target: Option<&Target>, selection: &Se
         report.acls = outcome.count;
         report.findings.extend(outcome.findings);
     }
+    let audit = Audit { source: &checker.source, target, selection, commits: &commits, purpose: Purpose::Check };
+    report.findings.extend(audit.run(timeout).await);
     let problem = match admin::quotas(&checker.source).await? {
         Some(0) => return Ok(report),
         Some(count) => format!("the source's {count} client quotas are not copied"),

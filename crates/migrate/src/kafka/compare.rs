@@ -139,6 +139,26 @@ impl Pair<'_> {
         Ok(())
     }
 
+    /// The source's last tombstone from `start` on that the target lacks, and that no record on the target supersedes.
+    pub(crate) async fn last_missing_tombstone(self, start: u64) -> Result<Option<u64>> {
+        let offsets = self.mirror.offsets(None).await?;
+        let start = start.max(offsets.earliest_offset).max(self.log.bounds(self.source).await?.start);
+        let [mut source, mut target] =
+            [Side::Source, Side::Target].map(|side| Reader::new(self, side, start..offsets.high_watermark));
+        let mut missing = HashMap::new();
+        while missing.len() < MAX_UNMATCHED
+            && let Some(offset) = [source.peek().await?, target.peek().await?].into_iter().flatten().min()
+        {
+            let tombstone = source.take(offset).filter(|record| record.value.is_none());
+            if let Some(hash) = target.take(offset).as_ref().and_then(key_hash) {
+                missing.remove(&hash);
+            } else if let Some(hash) = tombstone.as_ref().and_then(key_hash) {
+                missing.insert(hash, offset);
+            }
+        }
+        Ok(missing.into_values().max())
+    }
+
     /// The inner error describes a difference.
     async fn pass(self, offsets: Range<u64>, keys: Keys) -> Result<std::result::Result<Pass, String>> {
         let mut readers = [Side::Source, Side::Target].map(|side| Reader::new(self, side, offsets.clone()));

@@ -6,11 +6,12 @@ use std::time::Duration;
 use lockgate_wire::proto::{DescribeTopicOk, MirrorProgress};
 
 use crate::fault::Result;
-use crate::kafka::groups::{self, Purpose};
-use crate::kafka::partition::PartitionCopier;
+use crate::kafka::audit::Audit;
+use crate::kafka::purpose::Purpose;
+use crate::kafka::retention;
 use crate::kafka::target::{Mirror, mirrored};
-use crate::kafka::topic::{source_hash, subject};
-use crate::kafka::{CopyMode, Migration, Report, Selection, SourceConfig, Target, TopicReport, TopicState, expiry};
+use crate::kafka::topic::{TopicCopier, source_hash, subject};
+use crate::kafka::{CopyMode, Migration, Report, Selection, SourceConfig, Target, TopicReport, TopicState, groups};
 use crate::retry::retry;
 use crate::{Finding, concurrently, unix_ms};
 
@@ -22,30 +23,31 @@ const LAST_ATTEMPT: Duration = Duration::from_secs(5);
 pub async fn finish(mut migration: Migration, quiet_for: Duration, observe: &mut dyn FnMut(&Report)) -> Result<Report> {
     migration.copy(CopyMode::default(), observe).await?;
     let (ends, commits) = (source_ends(&migration), migration.groups.last.commits.clone());
-    let mut obstacles = Vec::new();
+    let settings = BTreeMap::from_iter(
+        migration.topics.by_name.iter().map(|(name, topic)| (name.clone(), topic.settings.values.clone())),
+    );
+    let mut findings = Vec::new();
     if !migration.report().has_errors() {
+        // These can take long, so they precede the proof that the source is unchanged.
+        findings = retry(migration.sides.target.timeout, async || retention::obstacles(&migration).await).await?;
+        findings.extend(audit(&migration).await);
         tokio::time::sleep(quiet_for).await;
         migration.catch_up(CopyMode::default(), observe).await?;
-        for (name, now) in source_ends(&migration) {
-            obstacles.extend(obstacle(
-                &name,
-                &migration.topics.by_name[&name].partitions,
-                ends.get(&name) == Some(&now),
-            ));
-        }
-        migration.copy_metadata(if obstacles.is_empty() { Purpose::Finish } else { Purpose::Copy }).await;
-        obstacles.extend(retry(migration.sides.target.timeout, async || expiry::obstacles(&migration).await).await?);
+        let writes = Vec::from_iter(source_ends(&migration).iter().filter_map(|(name, now)| {
+            obstacle(name, &migration.topics.by_name[name], ends.get(name) == Some(now), settings.get(name))
+        }));
+        migration.copy_metadata(if writes.is_empty() { Purpose::Finish } else { Purpose::Copy }).await;
+        findings.extend(writes);
         for (group, _) in migration.groups.last.commits.iter().filter(|(group, now)| commits.get(*group) != Some(now)) {
-            obstacles.push(Finding::error(
+            findings.push(Finding::error(
                 groups::subject(group),
                 "it is still committing in the source",
                 "stop its consumers",
             ));
         }
     }
-    if !obstacles.is_empty() || migration.report().has_errors() {
-        let mut report = migration.report();
-        report.findings.extend(obstacles);
+    let mut report = migration.report().with(&findings);
+    if report.has_errors() {
         report.findings.push(Finding::warning(
             "target",
             "no topic was opened",
@@ -56,11 +58,18 @@ pub async fn finish(mut migration: Migration, quiet_for: Duration, observe: &mut
     let target = &migration.sides.target;
     let opened = migration.topics.by_name.iter_mut().map(async |(name, topic)| {
         let Some(topic_id) = topic.active_id() else { return };
-        topic.failure = retry(target.timeout, async || target.open(name, topic_id).await).await.err();
+        topic.failure = retry(target.timeout, async || target.open(name, topic_id, BTreeMap::new()).await).await.err();
         topic.is_finished = topic.failure.is_none();
     });
     concurrently(opened).await;
-    Ok(migration.report())
+    Ok(migration.report().with(&findings))
+}
+
+async fn audit(Migration { sides, selection, groups, .. }: &Migration) -> Vec<Finding> {
+    let commits = &groups.last.commits;
+    let audit =
+        Audit { source: &sides.source, target: Some(&sides.target), selection, commits, purpose: Purpose::Finish };
+    audit.run(sides.target.timeout).await
 }
 
 fn source_ends(migration: &Migration) -> BTreeMap<String, Vec<u64>> {
@@ -68,7 +77,20 @@ fn source_ends(migration: &Migration) -> BTreeMap<String, Vec<u64>> {
     running.map(|(name, topic)| (name.clone(), topic.partitions.iter().map(|one| one.bounds.end).collect())).collect()
 }
 
-fn obstacle(name: &str, partitions: &[PartitionCopier], is_unchanged: bool) -> Option<Finding> {
+fn obstacle(
+    name: &str,
+    topic: &TopicCopier,
+    is_unchanged: bool,
+    earlier_settings: Option<&BTreeMap<String, String>>,
+) -> Option<Finding> {
+    if earlier_settings.is_some_and(|earlier| *earlier != topic.settings.values) {
+        return Some(Finding::error(
+            subject(name),
+            "its settings have just changed in the source",
+            "wait until they are final",
+        ));
+    }
+    let partitions = &topic.partitions;
     if is_unchanged && let Some(open) = partitions.iter().position(|one| one.bounds.stable < one.bounds.end) {
         let problem =
             format!("partition {open} has an open transaction from offset {}", partitions[open].bounds.stable);
@@ -108,18 +130,18 @@ pub async fn force_finish(source: SourceConfig, target: Target, selection: Selec
     let opened = mirrors.iter().map(async |(name, mirror)| {
         let topic = TopicReport { name: name.clone(), partitions: mirror.partitions.len(), ..TopicReport::default() };
         match force_open(target, name, mirror).await {
-            Ok((lag, finding)) => (TopicReport { state: TopicState::Finished, lag, ..topic }, finding),
-            Err(fault) => (TopicReport { state: TopicState::Failed, ..topic }, fault.finding(subject(name))),
+            Ok((lag, findings)) => (TopicReport { state: TopicState::Finished, lag, ..topic }, findings),
+            Err(fault) => (TopicReport { state: TopicState::Failed, ..topic }, vec![fault.finding(subject(name))]),
         }
     });
-    for (topic, finding) in concurrently(opened).await {
+    for (topic, findings) in concurrently(opened).await {
         report.topics.push(topic);
-        report.findings.push(finding);
+        report.findings.extend(findings);
     }
     Ok(report)
 }
 
-async fn force_open(target: &Target, name: &str, mirror: &DescribeTopicOk) -> Result<(u64, Finding)> {
+async fn force_open(target: &Target, name: &str, mirror: &DescribeTopicOk) -> Result<(u64, Vec<Finding>)> {
     let (topic_id, source) = (mirror.topic_id, source_hash(mirrored(mirror).unwrap_or_default()));
     let (mut lag, mut seen_ms) = (0, i64::MAX);
     for partition in 0..mirror.partitions.len() as u32 {
@@ -129,7 +151,7 @@ async fn force_open(target: &Target, name: &str, mirror: &DescribeTopicOk) -> Re
         mirror.checkpoint(Some(MirrorProgress { source, copied_end, ..stored })).await?;
         (lag, seen_ms) = (lag + stored.source_end.saturating_sub(copied_end), seen_ms.min(stored.seen_ms));
     }
-    retry(target.timeout, async || target.open(name, topic_id).await).await?;
+    let mut findings = retention::open_without_loss(target, name, topic_id).await?;
     let problem = match seen_ms {
         0 => "it was opened before the copy of every partition had started, so its lag is unknown".into(),
         _ => format!(
@@ -137,12 +159,7 @@ async fn force_open(target: &Target, name: &str, mirror: &DescribeTopicOk) -> Re
             unix_ms().abs_diff(seen_ms) / 1_000
         ),
     };
-    Ok((
-        lag,
-        Finding::warning(
-            subject(name),
-            problem,
-            "later records and commits of the source are missing; keep its producers stopped",
-        ),
-    ))
+    let remedy = "later records, commits and ACL changes of the source are missing; keep its producers stopped";
+    findings.push(Finding::warning(subject(name), problem, remedy));
+    Ok((lag, findings))
 }

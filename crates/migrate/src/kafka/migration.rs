@@ -7,18 +7,17 @@ use std::time::Duration;
 use tokio::task::LocalSet;
 
 use crate::fault::{Kind, Result};
-use crate::kafka::acls::{self, Plan};
-use crate::kafka::expiry::Retained;
-use crate::kafka::groups::{self, GroupCopier, Purpose};
+use crate::kafka::groups::{self, GroupCopier};
 use crate::kafka::lanes::Lanes;
 use crate::kafka::periodic::Periodic;
+use crate::kafka::purpose::Purpose;
 use crate::kafka::round::Sides;
 use crate::kafka::source::Source;
 use crate::kafka::source::metadata::{Cluster, survey};
 use crate::kafka::task::Task;
 use crate::kafka::topic::{self, LONG_TURN, TopicCopier};
 use crate::kafka::topics::{Topics, orphans, select};
-use crate::kafka::{Report, Selection, SourceConfig, Target};
+use crate::kafka::{Report, Selection, SourceConfig, Target, access, retention};
 use crate::retry::{PAUSE, retry};
 use crate::{Finding, concurrently};
 
@@ -44,17 +43,13 @@ pub struct CopyMode {
 /// A copy from one source to one target.
 pub struct Migration {
     pub(crate) sides: Rc<Sides>,
-    selection: Selection,
+    pub(crate) selection: Selection,
     pub(crate) topics: Topics,
     survey: Periodic<Vec<Finding>>,
     pub(crate) groups: Periodic<groups::Outcome>,
-    acls: Periodic<acls::Outcome>,
+    acls: Periodic<access::Outcome>,
     /// What was found once the copy had caught up.
     review: Option<Vec<Finding>>,
-}
-
-async fn copy_acls(Sides { source, target, .. }: &Sides) -> Result<acls::Outcome> {
-    Plan::read(source, &target.namespace).await?.apply(target, true).await
 }
 
 /// No round starts while the topics are reconciled, so a silent target would leave the last lag standing.
@@ -132,7 +127,7 @@ impl Migration {
                 self.topics.collect(&self.sides.target, |_| Duration::MAX).await;
                 return Ok(());
             }
-            if mode.follows && !self.survey.outage.is_ongoing() {
+            if mode.follows && !self.survey.outage.is_ongoing() && !self.topics.cluster.brokers.is_empty() {
                 self.follow_metadata().await;
             }
             observe(&self.report());
@@ -170,11 +165,12 @@ impl Migration {
     /// Looks for mirrors without a source, and for records that would expire.
     fn start_review(&self, limit: Duration) -> Task<Result<Vec<Finding>>> {
         let (sides, selection, cluster) = (self.sides.clone(), self.selection.clone(), self.topics.cluster.clone());
-        let topics = Vec::from_iter(self.topics.by_name.iter().map(|(name, one)| (name.clone(), Retained::of(one))));
+        let topics = Vec::from_iter(self.topics.by_name.iter().map(|(name, one)| (name.clone(), one.active_id())));
         let review = async move || {
-            let mut findings = orphans(&sides.target, &selection, &cluster).await?;
+            let mut findings = orphans(&sides.target, &selection, &cluster, Purpose::Copy).await?;
             findings.retain(|finding| topics.iter().all(|(name, _)| topic::subject(name) != finding.subject));
-            let warnings = topics.iter().filter_map(|(name, one)| Some(one.as_ref()?.warning(&sides.target, name)));
+            let warnings =
+                topics.iter().filter(|(_, id)| id.is_some()).map(|(name, _)| retention::warnings(&sides, name));
             for warning in concurrently(warnings).await {
                 findings.extend(warning?);
             }
@@ -199,7 +195,11 @@ impl Migration {
         }
         if self.selection.acls && self.acls.is_due(ACLS_EVERY) {
             let sides = self.sides.clone();
-            self.acls.start(async move { copy_acls(&sides).await });
+            let cluster = self.topics.cluster.clone();
+            let deletions = self.selection.deletions;
+            self.acls.start(async move {
+                access::reconcile(&sides.source, &sides.target, &cluster, Purpose::Copy, deletions).await
+            });
         }
     }
 
@@ -218,8 +218,10 @@ impl Migration {
             self.groups.last = copied.await.unwrap_or_else(Into::into);
         }
         if self.selection.acls {
-            self.acls.last =
-                retry(target.timeout, async || copy_acls(&self.sides).await).await.unwrap_or_else(Into::into);
+            let copy = async || {
+                access::reconcile(source, target, &self.topics.cluster, purpose, self.selection.deletions).await
+            };
+            self.acls.last = retry(target.timeout, copy).await.unwrap_or_else(Into::into);
         }
     }
 

@@ -4,19 +4,23 @@
 //! copiers do no harm. A [`Migration`] works in rounds: it reconciles the topics, and gives each partition a turn. A slow
 //! turn continues beside the following rounds. Everything runs on one thread.
 
-mod acls;
+mod access;
+mod audit;
 mod check;
 mod codes;
 mod compare;
-mod expiry;
+mod defaults;
 mod finish;
 mod groups;
 mod lanes;
 mod migration;
+mod opened;
 mod options;
 mod partition;
 mod periodic;
+mod purpose;
 mod report;
+mod retention;
 mod round;
 mod settings;
 mod source;

@@ -6,6 +6,8 @@ use lockgate_client::{HostPort, TlsConfig};
 use lockgate_wire::glob;
 use percent_encoding::percent_decode_str;
 
+use crate::Deletions;
+
 const DEFAULT_PORT: u16 = 9092;
 /// Far more than a topic's name needs.
 const MATCH_STEPS: usize = 1 << 24;
@@ -78,6 +80,8 @@ pub struct Selection {
     pub groups: bool,
     /// Glob patterns of groups to leave out.
     pub excluded_groups: Vec<String>,
+    /// What happens to copied grants, users and offsets that the source no longer has.
+    pub deletions: Deletions,
 }
 
 impl Selection {

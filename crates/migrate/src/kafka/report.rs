@@ -16,6 +16,14 @@ pub struct Report {
 }
 
 impl Report {
+    /// Adds findings, which replace earlier ones about the same problems.
+    pub(crate) fn with(mut self, findings: &[Finding]) -> Self {
+        self.findings
+            .retain(|old| !findings.iter().any(|new| new.subject == old.subject && new.problem == old.problem));
+        self.findings.extend_from_slice(findings);
+        self
+    }
+
     pub(crate) fn has_errors(&self) -> bool {
         self.findings.iter().any(|finding| finding.severity == Severity::Error)
     }

@@ -15,7 +15,7 @@ const OWN: i8 = 1;
 /// The largest message that brokers accept with their default limits.
 const MAX_MESSAGE_BYTES: u64 = 17 << 20;
 /// They return to their defaults when the source no longer sets them.
-const OPTIONAL: [&str; 2] = ["segment_ms", "kafka_configs"];
+const OPTIONAL: [&str; 3] = ["segment_bytes", "segment_ms", "kafka_configs"];
 
 #[derive(Default)]
 pub(crate) struct Settings {
@@ -90,10 +90,6 @@ impl Settings {
     /// How long the source keeps tombstones, if it compacts the topic.
     pub(crate) fn tombstone_ms(&self) -> Option<u64> {
         self.has_policy("compact").then(|| self.duration_ms("delete_retention_ms").unwrap_or(0))
-    }
-
-    pub(crate) fn retention_ms(&self) -> Option<u64> {
-        self.duration_ms("retention_ms").filter(|_| self.has_policy("delete"))
     }
 
     fn has_policy(&self, policy: &str) -> bool {

@@ -1,20 +1,23 @@
 //! The Lockgate cluster that receives the copy.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use lockgate_client::core::Resend;
-use lockgate_client::{Client, ClientError};
+use lockgate_client::{Client, ClientError, ErrorKind};
 use lockgate_wire::name::{DEFAULT_PART, TopicName};
 use lockgate_wire::op::Body;
 use lockgate_wire::proto::{self, MirrorProgress};
 
 use crate::concurrently;
-use crate::fault::{Fault, Result};
+use crate::fault::{Cause, Fault, Result};
 use crate::kafka::Selection;
 
+/// For a check without a target.
+pub(crate) const DEFAULT_NAMESPACE: &str = "default/default/";
 /// The setting that makes a stream a mirror.
 pub(crate) const MIRROR: &str = "mirror";
 /// A request's timeout also allows for sending all appends in flight at this rate.
@@ -26,6 +29,10 @@ pub struct Target {
     /// `TENANT/NAMESPACE/`.
     pub(crate) namespace: String,
     pub(crate) is_anonymous: bool,
+    /// The copier's, such as `user ann`.
+    pub(crate) login: String,
+    /// Whether applications need credentials. It starts as whether the copier has used some.
+    pub requires_login: bool,
     pub(crate) timeout: Duration,
     /// The bytes of the appends in flight.
     appending: Cell<u64>,
@@ -49,6 +56,16 @@ pub(crate) fn mirrored(topic: &proto::DescribeTopicOk) -> Option<&str> {
         .map(|setting| &*setting.value)
 }
 
+/// `None` if the copier's login on the target lacks the permission.
+pub(crate) fn if_allowed<T>(result: Result<T>) -> Result<Option<T>> {
+    if let Err(Fault { cause: Cause::Client(error), .. }) = &result
+        && matches!(&**error, ClientError::Refused(error) if error.kind == ErrorKind::Forbidden)
+    {
+        return Ok(None);
+    }
+    result.map(Some)
+}
+
 impl Target {
     /// `namespace` is `NAMESPACE` in the login's tenant, or `TENANT/NAMESPACE`.
     pub async fn new(client: Client, namespace: &str, timeout: Duration) -> std::result::Result<Self, ClientError> {
@@ -58,7 +75,15 @@ impl Target {
             if namespace.contains('/') { format!("{namespace}/") } else { format!("{tenant}/{namespace}/") };
         TopicName::parse(&format!("{namespace}topic"))
             .map_err(|error| ClientError::InvalidArgument(format!("invalid namespace: {}", error.message)))?;
-        Ok(Self { client, namespace, is_anonymous: own.is_anonymous, timeout, appending: Cell::new(0) })
+        Ok(Self {
+            client,
+            namespace,
+            is_anonymous: own.is_anonymous,
+            login: own.description,
+            requires_login: !own.is_anonymous,
+            timeout,
+            appending: Cell::new(0),
+        })
     }
 
     pub(crate) fn full_name(&self, topic: &str) -> String {
@@ -88,24 +113,27 @@ impl Target {
         selection: &Selection,
         filter: impl Fn(&str) -> bool,
     ) -> Result<Vec<(String, proto::DescribeTopicOk)>> {
+        let mut streams = self.streams(|name| selection.includes(name) && filter(name)).await?;
+        streams.retain(|(_, topic)| mirrored(topic).is_some());
+        Ok(streams)
+    }
+
+    /// The streams whose names pass the filter, with those names.
+    pub(crate) async fn streams(&self, filter: impl Fn(&str) -> bool) -> Result<Vec<(String, proto::DescribeTopicOk)>> {
         let topics = self.client.admin().list_topics().await?;
         let streams = topics.iter().filter(|topic| topic.kind() == proto::TopicKind::Stream);
         let names = streams.filter_map(|topic| topic.name.strip_prefix(&self.namespace));
-        let found = names.filter(|name| selection.includes(name) && filter(name)).map(async |name| {
-            Ok(self
-                .describe(name)
-                .await?
-                .filter(|topic| mirrored(topic).is_some())
-                .map(|topic| (name.to_owned(), topic)))
-        });
+        let found = names
+            .filter(|name| filter(name))
+            .map(async |name| Ok(self.describe(name).await?.map(|topic| (name.to_owned(), topic))));
         concurrently(found).await.into_iter().filter_map(Result::transpose).collect()
     }
 
-    /// Opens a mirror to producers.
-    pub(crate) async fn open(&self, topic: &str, topic_id: u64) -> Result<()> {
+    /// Opens a mirror to producers, and changes these settings in the same step.
+    pub(crate) async fn open(&self, topic: &str, topic_id: u64, mut set: BTreeMap<String, String>) -> Result<()> {
         let current = self.describe(topic).await?.filter(|current| current.topic_id == topic_id);
         let current = current.ok_or_else(|| Fault::lasting("the mirror was deleted", "run `migrate copy` again"))?;
-        let set = [(MIRROR.into(), String::new())].into();
+        set.insert(MIRROR.into(), String::new());
         self.client.admin().alter_topic(&current.name, set, Some(current.version)).await?;
         Ok(())
     }

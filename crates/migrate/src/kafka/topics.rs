@@ -9,6 +9,7 @@ use crate::kafka::Selection;
 use crate::kafka::groups::Ends;
 use crate::kafka::lanes::ROUND;
 use crate::kafka::options::matches;
+use crate::kafka::purpose::Purpose;
 use crate::kafka::round::{self, Sides, Work};
 use crate::kafka::settings::is_stream;
 use crate::kafka::source::Source;
@@ -42,13 +43,24 @@ pub(crate) async fn select(source: &Source, selection: &Selection) -> Result<(Cl
     Ok((cluster, findings))
 }
 
-/// Reports the selected mirrors whose topics the source does not have.
-pub(crate) async fn orphans(target: &Target, selection: &Selection, cluster: &Cluster) -> Result<Vec<Finding>> {
+/// Reports the selected mirrors whose topics the source does not have. The copier never deletes one, because a hidden
+/// topic and another source's look the same.
+pub(crate) async fn orphans(
+    target: &Target,
+    selection: &Selection,
+    cluster: &Cluster,
+    purpose: Purpose,
+) -> Result<Vec<Finding>> {
     let mirrors = target.mirrors(selection, |name| !cluster.topics.contains_key(name)).await?;
-    let warning = |name: &str| {
-        Finding::warning(subject(name), "it is a mirror on the target, but is not in this source", ORPHAN_REMEDY)
-    };
-    Ok(mirrors.iter().map(|(name, _)| warning(name)).collect())
+    let findings = mirrors.iter().map(|(name, mirror)| {
+        let problem = "it is a mirror on the target, but this source does not have it, or hides it from its user";
+        let removal = format!(
+            "run `lockgate topic delete {}`, or open it with `migrate finish --force --topic {name}`",
+            mirror.name
+        );
+        purpose.leftover(selection.deletions, subject(name), problem, &removal)
+    });
+    Ok(findings.collect())
 }
 
 const ORPHAN_REMEDY: &str = "delete the mirror, or keep its records with `migrate finish --force --topic NAME`";

@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use lockgate_wire::proto::DescribeTopicOk;
 
 use crate::fault::{Fault, Kind, Result};
-use crate::kafka::acls::Plan;
+use crate::kafka::audit::Audit;
 use crate::kafka::compare::Pair;
-use crate::kafka::groups::{Ends, GroupCopier, Purpose};
+use crate::kafka::groups::{Ends, GroupCopier};
 use crate::kafka::partition::{check_end, check_start};
+use crate::kafka::purpose::Purpose;
 use crate::kafka::report::Volume;
 use crate::kafka::settings::Settings;
 use crate::kafka::source::Source;
 use crate::kafka::source::metadata::{SourceTopic, survey};
 use crate::kafka::target::Mirror;
 use crate::kafka::topic::{Counterpart, counterpart, subject};
-use crate::kafka::topics::{orphans, select};
-use crate::kafka::{Report, Selection, SourceConfig, Target, TopicReport, TopicState};
+use crate::kafka::topics::select;
+use crate::kafka::{Report, Selection, SourceConfig, Target, TopicReport, TopicState, access};
 use crate::retry::retry;
 use crate::{Finding, concurrently};
 
@@ -38,7 +39,6 @@ pub async fn verify(source: SourceConfig, target: &Target, selection: &Selection
     let source = &Source::new(source);
     let (cluster, findings) = select(source, selection).await?;
     let mut report = Report { findings, ..Report::default() };
-    report.findings.extend(orphans(target, selection, &cluster).await?);
     let mut ends = Ends::new();
     for (name, original) in &cluster.topics {
         let mut topic = TopicReport { name: name.clone(), partitions: original.logs.len(), ..TopicReport::default() };
@@ -65,20 +65,25 @@ pub async fn verify(source: SourceConfig, target: &Target, selection: &Selection
         }
         report.topics.push(topic);
     }
+    let mut commits = BTreeMap::new();
     if selection.groups {
         let copier = GroupCopier { source, target, selection, ends: &ends, purpose: Purpose::Verify };
         let compared = retry(target.timeout, async || copier.run(&survey(source, selection).await?).await).await;
         let outcome = compared.unwrap_or_else(Into::into);
         report.groups = outcome.commits.len();
+        commits = outcome.commits;
         report.findings.extend(outcome.findings);
     }
     if selection.acls {
-        let compared =
-            retry(target.timeout, async || Plan::read(source, &target.namespace).await?.apply(target, false).await);
+        let compared = retry(target.timeout, async || {
+            access::reconcile(source, target, &cluster, Purpose::Verify, selection.deletions).await
+        });
         let outcome = compared.await.unwrap_or_else(Into::into);
         report.acls = outcome.count;
         report.findings.extend(outcome.findings);
     }
+    let audit = Audit { source, target: Some(target), selection, commits: &commits, purpose: Purpose::Verify };
+    report.findings.extend(audit.run(target.timeout).await);
     Ok(report)
 }
 

@@ -72,6 +72,15 @@ async fn coordinators(source: &Source, cluster: &Cluster) -> Result<Vec<HostPort
 }
 
 impl Group {
+    /// A group that the source has had, but does not list. Kafka would create its offsets topic for its first group.
+    pub(crate) async fn find(source: &Source, id: &str) -> Result<Self> {
+        let request = |_| FindCoordinatorRequest::default().with_key(id.to_owned().into());
+        let found = source.call(&source.contact(), 0..=3, request).await?;
+        check_code(found.error_code, "find the group's coordinator")?;
+        let coordinator = HostPort { host: found.host.to_string(), port: found.port as u16 };
+        Ok(Self { id: id.into(), kind: String::new(), state: String::new(), coordinator })
+    }
+
     /// The offsets in these topics. With `is_final`, an open transaction's offsets are an error.
     pub(crate) async fn commits(
         &self,
@@ -107,8 +116,8 @@ impl Group {
     }
 }
 
-/// Empty if the source has no authorizer.
-pub(crate) async fn acls(source: &Source) -> Result<Vec<Acl>> {
+/// `None` if the source has no authorizer.
+pub(crate) async fn acls(source: &Source) -> Result<Option<Vec<Acl>>> {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_resource_name_filter(None)
@@ -117,10 +126,11 @@ pub(crate) async fn acls(source: &Source) -> Result<Vec<Acl>> {
         .with_host_filter(None)
         .with_operation(ANY)
         .with_permission_type(ANY);
-    let response = source.call_if_supported(&source.contact(), 1..=3, |_| request).await?.unwrap_or_default();
-    if response.error_code != ResponseError::SecurityDisabled.code() {
-        check_code(response.error_code, "list its ACLs")?;
-    }
+    let response = source.call_if_supported(&source.contact(), 1..=3, |_| request).await?;
+    let Some(response) = response.filter(|one| one.error_code != ResponseError::SecurityDisabled.code()) else {
+        return Ok(None);
+    };
+    check_code(response.error_code, "list its ACLs")?;
     let acls = response.resources.iter().flat_map(|resource| {
         resource.acls.iter().map(|acl| Acl {
             resource_type: resource.resource_type,
@@ -132,14 +142,15 @@ pub(crate) async fn acls(source: &Source) -> Result<Vec<Acl>> {
             permission: acl.permission_type,
         })
     });
-    Ok(acls.collect())
+    Ok(Some(acls.collect()))
 }
 
-/// The users with SCRAM credentials, as far as the source lists them.
-pub(crate) async fn scram_users(source: &Source) -> Result<Vec<String>> {
+/// The users with SCRAM credentials, unless the source does not reveal them.
+pub(crate) async fn scram_users(source: &Source) -> Result<Option<Vec<String>>> {
     let request = |_| DescribeUserScramCredentialsRequest::default().with_users(None);
-    let response = source.call_if_supported(&source.contact(), 0..=0, request).await?.unwrap_or_default();
-    Ok(response.results.iter().map(|result| result.user.to_string()).collect())
+    let response = source.call_if_supported(&source.contact(), 0..=0, request).await?;
+    let listed = response.filter(|response| response.error_code == 0);
+    Ok(listed.map(|listed| listed.results.iter().map(|result| result.user.to_string()).collect()))
 }
 
 /// The number of client quotas, unless the source does not reveal them.

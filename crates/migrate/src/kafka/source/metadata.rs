@@ -23,6 +23,7 @@ pub(crate) type Config = DescribeConfigsResourceResult;
 
 #[derive(Default)]
 pub(crate) struct Cluster {
+    pub(crate) id: String,
     pub(crate) brokers: Vec<HostPort>,
     /// Some groups have no coordinator, so no broker lists them.
     pub(crate) lacks_coordinators: bool,
@@ -46,7 +47,8 @@ pub(crate) async fn survey(source: &Source, selection: &Selection) -> Result<Clu
     if brokers.is_empty() {
         return Err(Fault::transient("the source lists no brokers"));
     }
-    let mut cluster = Cluster { brokers: brokers.values().cloned().collect(), ..Cluster::default() };
+    let id = response.cluster_id.as_deref().unwrap_or_default().to_owned();
+    let mut cluster = Cluster { id, brokers: brokers.values().cloned().collect(), ..Cluster::default() };
     let mut contacts = vec![source.contact()];
     for other in source.config.bootstrap.iter().chain(&cluster.brokers) {
         contacts.extend((!contacts.contains(other)).then(|| other.clone()));
@@ -69,7 +71,7 @@ pub(crate) async fn survey(source: &Source, selection: &Selection) -> Result<Clu
             continue;
         }
         let identity = match id.is_nil() {
-            true => format!("cluster:{}", response.cluster_id.as_deref().unwrap_or_default()),
+            true => format!("cluster:{}", cluster.id),
             false => URL_SAFE_NO_PAD.encode(id.as_bytes()),
         };
         let configs = check_code(topic.error_code, "describe the topic").map(|()| Vec::new());
@@ -79,7 +81,7 @@ pub(crate) async fn survey(source: &Source, selection: &Selection) -> Result<Clu
     Ok(cluster)
 }
 
-async fn request(source: &Source) -> Result<MetadataResponse> {
+pub(super) async fn request(source: &Source) -> Result<MetadataResponse> {
     let all = |_| MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
     let mut untried = source.contacts.borrow().len();
     loop {

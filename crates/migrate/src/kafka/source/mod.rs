@@ -1,6 +1,7 @@
 //! The Kafka cluster that is copied. No request in this module changes it, joins a group or creates a topic.
 
 pub(crate) mod admin;
+pub(crate) mod broker;
 pub(crate) mod chunk;
 mod connection;
 pub(crate) mod log;
@@ -43,6 +44,11 @@ impl Source {
     /// Counts the broker's failed connections. While it is unchanged, the broker has not restarted.
     pub(crate) fn failures(&self, broker: &HostPort) -> u64 {
         self.with_pool(broker, |pool| pool.failures)
+    }
+
+    /// The name of the copier's SASL login.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.config.login.as_ref().map(|(user, _)| user.as_str())
     }
 
     fn with_pool<T>(&self, broker: &HostPort, work: impl FnOnce(&mut Pool) -> T) -> T {

@@ -3,39 +3,31 @@
 //! A copied offset never lies beyond the mirror's end. The coordinator lets it replace only the copy that the copier has
 //! read, so it overwrites neither a commit on the target nor a faster copier's.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod leftovers;
+pub(crate) mod stored;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lockgate_client::{ClientError, ErrorKind};
 use lockgate_kafka::import::group_name;
 use lockgate_wire::TopicName;
-use lockgate_wire::group::{GROUPS_TOPIC, coordinator_among};
-use lockgate_wire::proto::{self, GroupOffset};
+use lockgate_wire::proto::GroupOffset;
 
+use self::stored::StoredGroup;
 use crate::fault::{Fault, Kind, Result};
 use crate::kafka::Selection;
+use crate::kafka::purpose::Purpose;
 use crate::kafka::source::Source;
 use crate::kafka::source::admin::{self, Commits, Group};
 use crate::kafka::source::metadata::Cluster;
 use crate::kafka::target::Target;
-use crate::{Finding, Severity, concurrently};
+use crate::{Finding, concurrently};
 
-/// So many fit into a request with the largest metadata.
-const OFFSETS_PER_COMMIT: usize = 200;
 /// How long a verification waits for a differing offset to change on either side.
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// By topic: the mirror's id, and the known ends of its partitions.
 pub(crate) type Ends = BTreeMap<String, (u64, Vec<Option<u64>>)>;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    Copy,
-    /// Requires stopped groups.
-    Finish,
-    /// Changes nothing.
-    Verify,
-}
 
 #[derive(Default)]
 pub(crate) struct Outcome {
@@ -75,13 +67,6 @@ pub(crate) struct GroupCopier<'a> {
     pub(crate) purpose: Purpose,
 }
 
-/// A group on the target.
-#[derive(Default, PartialEq)]
-struct Present {
-    has_members: bool,
-    offsets: BTreeMap<(u64, u32), GroupOffset>,
-}
-
 impl GroupCopier<'_> {
     /// Only transient faults are errors; the others become findings.
     pub(crate) async fn run(&self, cluster: &Cluster) -> Result<Outcome> {
@@ -89,6 +74,7 @@ impl GroupCopier<'_> {
         let mut outcome = Outcome { findings: groups.iter().filter_map(limitation).collect(), ..Outcome::default() };
         let tasks =
             groups.iter().filter(|group| group.kind != "share").map(async |group| (group, self.one(group).await));
+        let mut is_complete = true;
         for (group, result) in concurrently(tasks).await {
             match result {
                 Ok((commits, finding)) => {
@@ -96,36 +82,16 @@ impl GroupCopier<'_> {
                     outcome.findings.extend(finding);
                 }
                 Err(fault) if fault.kind == Kind::Transient => return Err(fault),
-                Err(fault) => outcome.findings.push(fault.finding(subject(&group.id))),
+                Err(fault) => {
+                    is_complete = false;
+                    outcome.findings.push(fault.finding(subject(&group.id)));
+                }
             }
         }
-        if outcome.findings.iter().all(|finding| finding.severity == Severity::Warning) {
-            outcome.findings.extend(self.leftovers(&outcome).await?);
+        if is_complete {
+            outcome.findings.extend(leftovers::review(self, &groups, &outcome.commits).await?);
         }
         Ok(outcome)
-    }
-
-    /// Reports copied offsets that the source no longer has. They stay, since a lost permission looks the same.
-    async fn leftovers(&self, outcome: &Outcome) -> Result<Vec<Finding>> {
-        let namespace = &self.target.namespace;
-        let mirrors = BTreeSet::from_iter(self.ends.values().map(|(topic_id, _)| *topic_id));
-        let (mut current, mut findings) = (BTreeSet::new(), Vec::new());
-        for (id, commits) in &outcome.commits {
-            let name = full_name(namespace, id)?;
-            current.extend(commits.keys().map(|(topic, _)| (name.to_string(), self.ends[topic].0)));
-        }
-        for group in self.target.client.groups().list().await? {
-            let is_left = |topic: &u64| mirrors.contains(topic) && !current.contains(&(group.name.clone(), *topic));
-            if let Some(name) = group.name.strip_prefix(namespace).filter(|name| self.selection.includes_group(name))
-                && group.topics.iter().any(is_left)
-                && let present = self.describe(self.locate(name).await?).await?
-                && present.offsets.values().any(|offset| offset.copy_number > 0 && is_left(&offset.topic_id))
-            {
-                let problem = "it has copied offsets that the source no longer has";
-                findings.push(Finding::warning(subject(name), problem, "to drop them, run `lockgate group delete`"));
-            }
-        }
-        Ok(findings)
     }
 
     async fn one(&self, group: &Group) -> Result<(Commits, Option<Finding>)> {
@@ -138,8 +104,7 @@ impl GroupCopier<'_> {
             let remedy = "stop its consumers, and wait until their sessions have timed out";
             return Err(Fault::lasting("it has active members in the source", remedy));
         }
-        let address = self.locate(&group.id).await?;
-        let present = self.describe(address.clone()).await?;
+        let present = StoredGroup::read(self.target, &group.id).await?;
         // Read after the target, so that these are at least as new as the copies that they replace.
         let commits = read().await?;
         let (changes, has_moved) = self.changes(&commits, &present);
@@ -147,11 +112,7 @@ impl GroupCopier<'_> {
         // Its consumers would skip or repeat records, and no offset can be copied after the topic is open.
         let conflict = |problem: &str, remedy: &str| {
             let remedy = format!("{remedy}; if it has moved already, leave it out with --exclude-group");
-            if is_final {
-                Finding::error(&subject, problem, remedy)
-            } else {
-                Finding::warning(&subject, problem, remedy)
-            }
+            self.purpose.obstacle(subject.clone(), problem, &remedy)
         };
         if present.has_members && !changes.is_empty() {
             return Ok((
@@ -164,7 +125,7 @@ impl GroupCopier<'_> {
             // Flink and Spark commit without being members.
             let is_active = group.has_members(self.source).await? || {
                 tokio::time::sleep(SETTLE).await;
-                read().await? != commits || self.describe(address).await? != present
+                read().await? != commits || StoredGroup::read(self.target, &group.id).await? != present
             };
             let finding = match is_active {
                 true => {
@@ -174,9 +135,7 @@ impl GroupCopier<'_> {
             };
             return Ok((commits, Some(finding)));
         }
-        if let Some(address) = address {
-            self.commit(address, &changes).await?;
-        }
+        present.commit(self.target, &changes).await?;
         let remedy = "to use the source's, delete its offsets on the target before `migrate finish`";
         Ok((
             commits,
@@ -185,7 +144,7 @@ impl GroupCopier<'_> {
     }
 
     /// The offsets to commit, and whether different ones were committed on the target.
-    fn changes(&self, commits: &Commits, present: &Present) -> (Vec<GroupOffset>, bool) {
+    fn changes(&self, commits: &Commits, present: &StoredGroup) -> (Vec<GroupOffset>, bool) {
         let (mut changes, mut has_moved) = (Vec::new(), false);
         for ((topic, partition), (offset, metadata)) in commits {
             let (topic_id, ends) = &self.ends[topic];
@@ -207,51 +166,6 @@ impl GroupCopier<'_> {
             changes.push(GroupOffset { topic_id, partition, offset, metadata, copy_number, ..Default::default() });
         }
         (changes, has_moved)
-    }
-
-    /// `None` only in a verification, if the target has no groups.
-    async fn locate(&self, id: &str) -> Result<Option<proto::DescribeGroup>> {
-        let name = full_name(&self.target.namespace, id)?;
-        let coordinators = match self.target.client.topology(GROUPS_TOPIC).await {
-            Err(ClientError::NotFound(_)) if self.purpose == Purpose::Verify => return Ok(None),
-            Err(ClientError::NotFound(_)) => {
-                self.target.call::<proto::OpenGroupsOk>(&proto::OpenGroups {}).await?;
-                self.target.client.topology(GROUPS_TOPIC).await?
-            }
-            found => found?,
-        };
-        let (topic_id, partition) = (coordinators.id.0, coordinator_among(&name, coordinators.partitions));
-        Ok(Some(proto::DescribeGroup { topic_id, partition, group: name.to_string(), offsets_from: None }))
-    }
-
-    async fn describe(&self, mut next: Option<proto::DescribeGroup>) -> Result<Present> {
-        let mut present = Present::default();
-        while let Some(request) = next {
-            let page: proto::DescribeGroupOk = match self.target.call(&request).await {
-                Err(ClientError::Refused(error)) if error.kind == ErrorKind::GroupNotFound => break,
-                page => page?,
-            };
-            present.has_members |= !page.members.is_empty();
-            let offsets = page.offsets.into_iter().chain(page.negative_offsets);
-            present.offsets.extend(offsets.map(|offset| ((offset.topic_id, offset.partition), offset)));
-            next = page.metadata_end.map(|from| proto::DescribeGroup { offsets_from: Some(from), ..request });
-        }
-        Ok(present)
-    }
-
-    async fn commit(&self, address: proto::DescribeGroup, changes: &[GroupOffset]) -> Result<()> {
-        let proto::DescribeGroup { topic_id, partition, group, .. } = address;
-        for offsets in changes.chunks(OFFSETS_PER_COMMIT) {
-            let (group, offsets) = (group.clone(), offsets.to_vec());
-            let commit = proto::CommitOffsets { topic_id, partition, group, offsets, ..Default::default() };
-            self.target.call::<proto::CommitOffsetsOk>(&commit).await.map_err(|error| match error {
-                ClientError::Refused(error) if error.kind == ErrorKind::GroupNotEmpty => {
-                    Fault::transient(error.message)
-                }
-                error => error.into(),
-            })?;
-        }
-        Ok(())
     }
 }
 
