@@ -18,6 +18,7 @@ from support.records import Record
 from support.waiting import PATIENCE, until
 from support.wire import CODECS, Wire
 
+pytestmark = pytest.mark.full
 PARTITIONS = 2
 KEYS = [b"key-%d" % number for number in range(8)]
 
