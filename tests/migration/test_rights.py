@@ -81,6 +81,8 @@ def test_reports_the_brokers_settings(move: Migration, kafka: Kafka) -> None:
     settings = {"allow.everyone.if.no.acl.found": "true", "num.partitions": 6, "auto.create.topics.enable": "false"}
     with kafka.reconfigured(settings):
         for outcome in (move.run("check"), move.finish(code=1)):
+            # Kafka lists no groups for a moment after its restart.
+            assert outcome.report["groups"] == 1
             outcome.expect("warning", "sets super.users, and hides")
             outcome.expect("warning", "sets allow.everyone.if.no.acl.found, and hides")
             outcome.expect("warning", "kafka.default_partitions = 6")

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use clap::Args;
 use lockgate_client::TlsConfig;
+use lockgate_migrate::Endpoint;
 use lockgate_migrate::redis::Options;
 use lockgate_migrate::redis::export::{self, Conflicts};
-use lockgate_migrate::Endpoint;
 
 use crate::args::Global;
 use crate::failure::Failure;

@@ -12,7 +12,7 @@ use crate::kafka::audit::Audit;
 use crate::kafka::purpose::Purpose;
 use crate::kafka::settings::Settings;
 use crate::kafka::source::metadata::{Cluster, SourceTopic};
-use crate::kafka::source::{Source, admin, log};
+use crate::kafka::source::{Source, admin, coordinators, log};
 use crate::kafka::target::{DEFAULT_NAMESPACE, MIRROR};
 use crate::kafka::topic::{Counterpart, counterpart, subject};
 use crate::kafka::topics::select;
@@ -110,6 +110,7 @@ impl Checker<'_> {
     }
 
     async fn groups(&self, cluster: &Cluster, selection: &Selection) -> Result<groups::Outcome> {
+        coordinators::check_loaded(&self.source, cluster).await?;
         let mut outcome = groups::Outcome::default();
         for group in admin::groups(&self.source, cluster, selection).await? {
             outcome.findings.extend(groups::limitation(&group));

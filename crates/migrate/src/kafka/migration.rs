@@ -209,7 +209,7 @@ impl Migration {
         if self.selection.groups {
             let (copier, mut fresh) = (GroupCopier { source, target, selection: &self.selection, ends, purpose }, None);
             let copied = retry(target.timeout, async || {
-                let result = copier.run(fresh.as_ref().unwrap_or(&self.topics.cluster)).await;
+                let result = copier.run_once(fresh.as_ref().unwrap_or(&self.topics.cluster)).await;
                 if result.as_ref().is_err_and(|fault| fault.kind == Kind::Transient) {
                     fresh = Some(survey(source, &self.selection).await?);
                 }

@@ -68,7 +68,7 @@ pub async fn verify(source: SourceConfig, target: &Target, selection: &Selection
     let mut commits = BTreeMap::new();
     if selection.groups {
         let copier = GroupCopier { source, target, selection, ends: &ends, purpose: Purpose::Verify };
-        let compared = retry(target.timeout, async || copier.run(&survey(source, selection).await?).await).await;
+        let compared = retry(target.timeout, async || copier.run_once(&survey(source, selection).await?).await).await;
         let outcome = compared.unwrap_or_else(Into::into);
         report.groups = outcome.commits.len();
         commits = outcome.commits;

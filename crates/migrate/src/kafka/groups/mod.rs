@@ -17,9 +17,9 @@ use self::stored::StoredGroup;
 use crate::fault::{Fault, Kind, Result};
 use crate::kafka::Selection;
 use crate::kafka::purpose::Purpose;
-use crate::kafka::source::Source;
 use crate::kafka::source::admin::{self, Commits, Group};
 use crate::kafka::source::metadata::Cluster;
+use crate::kafka::source::{Source, coordinators};
 use crate::kafka::target::Target;
 use crate::{Finding, concurrently};
 
@@ -68,6 +68,12 @@ pub(crate) struct GroupCopier<'a> {
 }
 
 impl GroupCopier<'_> {
+    /// Like [`Self::run`], for a pass that no later one corrects.
+    pub(crate) async fn run_once(&self, cluster: &Cluster) -> Result<Outcome> {
+        coordinators::check_loaded(self.source, cluster).await?;
+        self.run(cluster).await
+    }
+
     /// Only transient faults are errors; the others become findings.
     pub(crate) async fn run(&self, cluster: &Cluster) -> Result<Outcome> {
         let groups = admin::groups(self.source, cluster, self.selection).await?;

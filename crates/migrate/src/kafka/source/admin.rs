@@ -72,7 +72,7 @@ async fn coordinators(source: &Source, cluster: &Cluster) -> Result<Vec<HostPort
 }
 
 impl Group {
-    /// A group that the source has had, but does not list. Kafka would create its offsets topic for its first group.
+    /// A group that the source does not list. Kafka must have its offsets topic already, or it would create it.
     pub(crate) async fn find(source: &Source, id: &str) -> Result<Self> {
         let request = |_| FindCoordinatorRequest::default().with_key(id.to_owned().into());
         let found = source.call(&source.contact(), 0..=3, request).await?;

@@ -27,6 +27,8 @@ pub(crate) struct Cluster {
     pub(crate) brokers: Vec<HostPort>,
     /// Some groups have no coordinator, so no broker lists them.
     pub(crate) lacks_coordinators: bool,
+    /// Of `__consumer_offsets`, or 0 if the source does not list it.
+    pub(crate) offset_partitions: usize,
     /// The selected ones.
     pub(crate) topics: BTreeMap<String, SourceTopic>,
 }
@@ -65,8 +67,10 @@ pub(crate) async fn survey(source: &Source, selection: &Selection) -> Result<Clu
             leader: brokers.get(&partition.leader_id).cloned(),
             leader_epoch: partition.leader_epoch,
         }));
-        cluster.lacks_coordinators |=
-            name.as_str() == "__consumer_offsets" && logs.iter().any(|log| log.leader.is_none());
+        if name.as_str() == "__consumer_offsets" {
+            cluster.lacks_coordinators = logs.iter().any(|log| log.leader.is_none());
+            cluster.offset_partitions = logs.len();
+        }
         if topic.is_internal || !selection.includes(&name) {
             continue;
         }

@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod broker;
 pub(crate) mod chunk;
 mod connection;
+pub(crate) mod coordinators;
 pub(crate) mod log;
 pub(crate) mod metadata;
 mod sasl;
