@@ -228,6 +228,9 @@ def test_no_rule_removes_messages_until_the_consumers_have_moved(migration, thei
             fill(ours, name, [b"one", b"two"])
         # The delay queue keeps working, and outlasts the other times.
         until(lambda: channel.inspect("jobs")[0] == 2)
+        # Its messages keep their time to live.
+        theirs.call("DELETE", "policies/VHOST/message-ttl")
+        assert "queue `delay`" in subjects(migration.run("copy", "--deletions", "apply").warnings)
         assert subjects(migration.run("finish").errors) == {f"queue `{name}`" for name in queues}
         assert [channel.drain(name) for name in queues] == [[b"one", b"two"]] * len(queues)
         migration.run("finish").succeeded()
@@ -353,6 +356,27 @@ def test_a_deletion_spares_messages_and_what_applications_have_added(migration, 
 
 
 @on_rabbitmq
+def test_only_deliberate_deletions_of_copied_entries_are_applied(migration, theirs, ours):
+    with Peer(theirs.endpoint) as peer:
+        channel = peer.channel()
+        channel.bind(channel.declare("expiring", {"x-expires": 600_000}), "events", "k")
+        theirs.call("PUT", "exchanges/VHOST/hop", {"type": "fanout", "durable": True, "auto_delete": True})
+        theirs.call("POST", "bindings/VHOST/e/events/e/hop", {"routing_key": "k"})
+        channel.bind(channel.declare("temporary", durable=True, auto_delete=True), "hop")
+        channel.consume("temporary")
+        migration.run("copy").succeeded()
+    until(lambda: theirs.status("GET", "exchanges/VHOST/hop") == 404)
+    theirs.call("DELETE", "bindings/VHOST/e/events/q/expiring/k")
+    # An earlier import has left it.
+    ours.call("PUT", "users/revoked", {"password_hash": theirs.get("users/ann")["password_hash"], "tags": ""})
+    ours.call("PUT", "permissions/VHOST/revoked", EVERYTHING)
+    migration.run("copy", "--deletions", "apply").succeeded()
+    assert subjects(migration.run("verify").errors) == {"user `revoked`"}
+    assert ours.publish("k", exchange="events")
+    assert (take_all(ours, "temporary"), take_all(ours, "expiring")) == ([b"x"], [])
+
+
+@on_rabbitmq
 def test_a_moved_message_keeps_its_route_and_properties(migration, theirs, ours):
     with Peer(theirs.endpoint) as old, Peer(ours.endpoint) as new:
         source = old.channel(confirm=True)
@@ -396,11 +420,13 @@ def test_an_interrupted_move_loses_no_message(target, migration, theirs, ours, k
 def test_a_move_stops_where_it_could_lose_messages(target, migration, theirs, ours):
     with Peer(theirs.endpoint) as peer:
         channel = peer.channel()
-        channel.declare("fragile", {"x-queue-type": "quorum", "x-delivery-limit": 1})
+        channel.declare("fragile", {"x-queue-type": "quorum"})
         channel.declare("small", {"x-lockgate-max-batch-bytes": "1KiB"})
     fill(theirs, "fragile", [b"one"])
     fill(theirs, "small", [b"one", b"x" * 2_000, b"three"])
     migration.run("copy").succeeded()
+    theirs.call("PUT", "policies/VHOST/low", {"pattern": "fragile", "definition": {"delivery-limit": 1}})
+    until(lambda: theirs.get("queues/VHOST/fragile").get("effective_policy_definition"))
     assert "not the cluster" in str(migration.run("move", "--from-amqp", f"amqp://{target.address}").errors)
     assert subjects(migration.run("move").errors) == {"queue `fragile`", "queue `small`"}
     assert (take_all(ours, "small"), take_all(theirs, "small")) == ([b"one"], [b"x" * 2_000, b"three"])

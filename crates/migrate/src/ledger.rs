@@ -64,6 +64,23 @@ impl Ledger {
         Ok(())
     }
 
+    /// The lowest number that [`Self::lower`] has got for this entry.
+    pub(crate) async fn lowest(&self, identity: &str) -> Result<Option<u64>> {
+        if !self.contains(identity) {
+            return Ok(None);
+        }
+        let entry = self.client.cache(&self.cache).await?.get(self.key(identity)).await?;
+        Ok(entry.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()))
+    }
+
+    pub(crate) async fn lower(&mut self, identity: &str, number: u64) -> Result<()> {
+        if self.lowest(identity).await?.is_none_or(|lowest| number < lowest) {
+            create_cache(&self.client, &self.cache).await?.0.put(self.key(identity), number.to_string()).await?;
+            self.keys.insert(self.key(identity));
+        }
+        Ok(())
+    }
+
     /// Call it after deleting an entry on Lockgate, so that a later one of the same identity counts as an addition.
     pub(crate) async fn forget(&mut self, identity: &str) -> Result<()> {
         let key = self.key(identity);

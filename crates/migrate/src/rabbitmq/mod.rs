@@ -153,16 +153,22 @@ impl Job<'_> {
         let publishers = backlog::watch_publishers(&self.api, quiet_for).await?;
         let source = Source::read(&self.api).await?;
         let mut target = self.target().await?;
+        let is_first = target.marker.find().await?.is_none();
         // After the finish, RabbitMQ may be dismantled.
-        if target.marker.find().await?.is_none() {
+        if is_first {
             target.apply_deletions(&source).await?;
         }
-        let mut outcome = target.compare(&source, false).await?;
+        let mut outcome = target.compare(&source, is_first).await?;
         outcome.backlog = Some(backlog::list(&self.api, Severity::Error, &mut outcome.findings).await?);
         outcome.findings.extend(check::run(&self.api).await?.into_iter().chain(publishers));
         let (queues, obstacles) = target.releasable(Some(&source)).await?;
         outcome.findings.extend(obstacles);
-        if !outcome.findings.iter().any(Finding::is_error) {
+        if !is_first {
+            // A later move or a forced finish has left them suspended, and no copy can resolve a difference any more.
+            release(&queues).await?;
+            let problem = "it was finished earlier, so differences are no longer copied";
+            outcome.findings.push(Finding::warning("migration", problem, "apply any that matter on Lockgate yourself"));
+        } else if !outcome.findings.iter().any(Finding::is_error) {
             target.marker.set(self.host).await?;
             release(&queues).await?;
         }

@@ -4,16 +4,22 @@
 //! would then remove what the consumers in RabbitMQ would have got.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use lockgate_client::{Client, ClientError};
+use lockgate_client::core::Resend;
+use lockgate_client::{Client, ClientError, ErrorKind};
 use lockgate_http::management::Export;
 use lockgate_wire::amqp::vhost_of;
 use lockgate_wire::display;
-use lockgate_wire::proto::{AmqpQueue, AmqpValue, DescribeWorkOk, Setting, SettingOrigin};
+use lockgate_wire::name::DEFAULT_PART;
+use lockgate_wire::proto::check_topic::Change;
+use lockgate_wire::proto::{
+    AmqpQueue, AmqpValue, CheckTopic, CheckTopicOk, CreateTopic, DescribeWorkOk, Setting, SettingOrigin, TopicKind,
+};
 use lockgate_wire::queue::DEFAULT_GROUP;
 
 use super::source::queue_subject;
-use crate::fault::Result;
+use crate::fault::{Fault, Result};
 use crate::{Finding, concurrently};
 
 const SUSPEND: &str = "suspend";
@@ -113,15 +119,34 @@ impl CopiedQueue {
         self.queue.auto_delete || RULES.into_iter().any(|key| self.has(key))
     }
 
+    pub(super) fn policy_ttl_ms(&self) -> Option<u64> {
+        self.policy.get("message-ttl")?.as_integer()?.try_into().ok()
+    }
+
+    /// A delay queue has to pass its messages on, so it keeps its time to live.
+    fn is_delay(&self, original: Original) -> bool {
+        !original.was_consumed
+            && self.has("message-ttl")
+            && self.has("dead-letter-exchange")
+            && self.setting(SUSPEND) != "all"
+    }
+
+    fn missing_level(&self, original: Original) -> Option<&'static str> {
+        let level = if self.is_delay(original) { "limits" } else { "all" };
+        (!self.is_exempt() && self.setting(SUSPEND) != level).then_some(level)
+    }
+
+    /// RabbitMQ shows no consumers that poll or have stopped, and without statistics none at all.
+    pub(super) fn presumption(&self, original: Original) -> Option<Finding> {
+        let problem =
+            "no consumer was seen, so it counts as a delay queue, and dead-letters messages after its time to live";
+        let remedy = format!("if it has consumers, run `lockgate topic alter {} --set suspend=all`", self.topic);
+        (self.is_delay(original) && !self.is_exempt()).then(|| Finding::warning(self.subject(), problem, remedy))
+    }
+
     /// Gives it the original's defaults, and suspends its rules.
     pub(super) async fn prepare(&self, original: Original) -> Result<()> {
-        // A delay queue has to pass its messages on, and loses none by that.
-        let is_delay = !original.was_consumed && self.has("message-ttl") && self.has("dead-letter-exchange");
-        let level = if is_delay { "limits" } else { "all" };
-        let mut set = Vec::new();
-        if !self.is_exempt() && self.setting(SUSPEND) != level {
-            set.push((SUSPEND, level));
-        }
+        let mut set = Vec::from_iter(self.missing_level(original).map(|level| (SUSPEND, level)));
         if self.has_excess_limit(original) {
             set.push(("max_attempts", "0"));
         }
@@ -132,10 +157,10 @@ impl CopiedQueue {
     pub(super) fn difference(&self, original: Original, needs_suspension: bool) -> Option<Finding> {
         let problem = if self.has_excess_limit(original) {
             "it has a delivery limit only on Lockgate"
-        } else if needs_suspension && self.has_rules() && !self.is_suspended() && !self.is_exempt() {
+        } else if needs_suspension && self.has_rules() && self.missing_level(original).is_some() {
             "its expiry or limits are in force on Lockgate, and can remove messages before its consumers move"
         } else {
-            return None;
+            return self.presumption(original).filter(|_| needs_suspension);
         };
         Some(Finding::error(self.subject(), problem, "copy the definitions again"))
     }
@@ -154,8 +179,9 @@ impl CopiedQueue {
     }
 
     /// What [`Self::release`] would remove: an error if that is certain, and a warning if a consumer can still come.
-    pub(super) async fn obstacle(&self) -> Result<Option<Finding>> {
-        if !self.is_suspended() || !self.has_rules() {
+    /// A message keeps the time to live of the policy under which it was published, which may be an earlier one.
+    pub(super) async fn obstacle(&self, earlier_ttl_ms: Option<u64>) -> Result<Option<Finding>> {
+        if !self.is_suspended() || !(self.has_rules() || earlier_ttl_ms.is_some()) {
             return Ok(None);
         }
         let partitions = self.client.work_groups(&self.topic).await?.stats(DEFAULT_GROUP).await?;
@@ -164,7 +190,12 @@ impl CopiedQueue {
         let held = ready + sum(|work| work.delayed);
         let is_consumed = sum(|work| work.consumers.into()) > 0;
         let age_ms = partitions.iter().filter_map(|work| work.oldest_age_ms).max().unwrap_or(0);
-        let ttl_ms = self.limit("message-ttl").filter(|_| self.setting(SUSPEND) == "all");
+        let ttl_ms = self
+            .limit("message-ttl")
+            .into_iter()
+            .chain(earlier_ttl_ms)
+            .min()
+            .filter(|_| self.setting(SUSPEND) == "all");
         let is_delay = ttl_ms.is_none() && self.limit("message-ttl").is_some_and(|ms| Some(ms) < self.limit("expires"));
         let length = |key| self.limit(key).filter(|_| self.setting("ready_overflow") == "drop_head");
         let messages = display::count(held, "message");
@@ -212,5 +243,23 @@ impl CopiedQueue {
             bytes += message.record.value.map_or(0, |value| value.len() as u64);
         }
         Ok(bytes > limit)
+    }
+}
+
+/// Fails if the cluster cannot suspend a queue's rules yet.
+pub(super) async fn check_support(client: &Client, tenant: &str, timeout: Duration) -> Result<()> {
+    let name = format!("{tenant}/{DEFAULT_PART}/rabbitmq.migration.probe");
+    let settings = [(SUSPEND.into(), "all".into())].into();
+    let create = CreateTopic { name, kind: TopicKind::Queue as i32, partitions: 1, settings, ..Default::default() };
+    let check = CheckTopic { change: Some(Change::Create(create)) };
+    match client.request::<_, CheckTopicOk>(&check, timeout, Resend::Safe).await {
+        Err(ClientError::Refused(error))
+            if matches!(error.kind, ErrorKind::NotSupported | ErrorKind::InvalidSetting) =>
+        {
+            let problem = "Lockgate cannot suspend the expiry and limits of queues yet, so copies could lose messages";
+            Err(Fault::lasting(problem, "upgrade every node, and finalize the upgrade"))
+        }
+        // The import reports any other obstacle.
+        _ => Ok(()),
     }
 }

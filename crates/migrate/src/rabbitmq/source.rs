@@ -24,9 +24,25 @@ pub(super) struct SourceQueue {
     /// A number or `unlimited`, from RabbitMQ 4 on.
     #[serde(default)]
     delivery_limit: Value,
+    #[serde(default)]
+    arguments: Value,
+    #[serde(default)]
+    effective_policy_definition: Value,
 }
 
 impl SourceQueue {
+    /// The lower of a key's values as an argument and in the policies.
+    pub(super) fn limit(&self, key: &str) -> Option<u64> {
+        [&self.arguments[format!("x-{key}")], &self.effective_policy_definition[key]]
+            .into_iter()
+            .filter_map(Value::as_u64)
+            .min()
+    }
+
+    pub(super) fn delivery_limit(&self) -> Option<u64> {
+        self.limit("delivery-limit").or(self.delivery_limit.as_u64())
+    }
+
     pub(super) fn is_quorum(&self) -> bool {
         self.kind.as_deref() == Some("quorum")
     }
@@ -48,8 +64,12 @@ impl Source {
     pub(super) async fn read(api: &Api) -> Result<Self> {
         let mut definitions: Value = api.json("definitions").await?;
         let overview: Value = api.json("overview").await?;
-        let queues: Vec<SourceQueue> =
-            api.json("queues?columns=vhost,name,type,exclusive,auto_delete,consumers,delivery_limit").await?;
+        let queues: Vec<SourceQueue> = api
+            .json(
+                "queues?columns=vhost,name,type,exclusive,auto_delete,consumers,delivery_limit,arguments,\
+                   effective_policy_definition",
+            )
+            .await?;
         add_types(&mut definitions, &overview, &queues);
         let export = Export::new(definitions).map_err(|problem| {
             Fault::new(Cause::Io, format!("{} is not RabbitMQ's management API: {problem}", api.address()))

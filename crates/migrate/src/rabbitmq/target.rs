@@ -33,6 +33,11 @@ fn consumed(id: &str) -> String {
     format!("consumed {id}")
 }
 
+/// The ledger's entry for the lowest time to live that policies have given a queue.
+fn policy_ttl(id: &str) -> String {
+    format!("time to live of {id}")
+}
+
 impl<'a> Target<'a> {
     pub(super) async fn open(options: &'a Options, host: &dyn Host, address: &str) -> Result<Self> {
         let client = host.connect().await?;
@@ -69,6 +74,7 @@ impl<'a> Target<'a> {
     }
 
     pub(super) async fn copy(&mut self, source: &Source) -> Result<Outcome> {
+        queues::check_support(&self.client, &self.tenant, self.options.source.timeout).await?;
         let ids = source.export.ids(&self.client, self.scope()).await?;
         let entries = ids.into_iter().chain(self.newly_consumed(source));
         self.ledger.record(entries).await?;
@@ -89,33 +95,36 @@ impl<'a> Target<'a> {
                 result => result?,
             }
         }
+        for (copy, _, original) in &queues {
+            outcome.findings.extend(copy.presumption(*original));
+            if let Some(ttl_ms) = copy.policy_ttl_ms() {
+                self.ledger.lower(&policy_ttl(&copy.id), ttl_ms).await?;
+            }
+        }
         let extras = source.export.extras(&self.client, self.scope()).await?;
         let deleted = extras.iter().filter_map(|extra| self.finding(extra)).filter(Finding::is_error);
         outcome.findings.extend(deleted.map(|finding| Finding { severity: Severity::Warning, ..finding }));
         Ok(outcome)
     }
 
-    /// Whether someone has deleted it in RabbitMQ, or it allows what RabbitMQ does not.
+    /// Whether it was copied, and someone has since deleted it in RabbitMQ.
     fn is_stale(&self, extra: &Extra) -> bool {
-        extra.is_access || (self.ledger.contains(&extra.id) && !extra.is_temporary)
+        self.ledger.contains(&extra.id) && !extra.is_temporary
     }
 
     pub(super) async fn apply_deletions(&mut self, source: &Source) -> Result<()> {
         if self.options.deletions != Deletions::Apply {
             return Ok(());
         }
-        let mut has_kept_queue = false;
+        let mut has_kept = false;
         for extra in source.export.extras(&self.client, self.scope()).await? {
             // A queue that is in use must keep getting its messages.
-            if !self.is_stale(&extra) || (has_kept_queue && extra.is_routing()) {
+            if !self.is_stale(&extra) || (has_kept && extra.is_routing()) {
                 continue;
             }
             match extra.delete(&self.client).await {
-                Ok(false) => has_kept_queue = true,
-                Ok(true) | Err(ClientError::NotFound(_)) if self.ledger.contains(&extra.id) => {
-                    self.ledger.forget(&extra.id).await?
-                }
-                Ok(true) | Err(ClientError::NotFound(_)) => {}
+                Ok(false) => has_kept = true,
+                Ok(true) | Err(ClientError::NotFound(_)) => self.ledger.forget(&extra.id).await?,
                 Err(error) => return Err(error.into()),
             }
         }
@@ -128,7 +137,15 @@ impl<'a> Target<'a> {
                 "delete it with `migrate copy --deletions apply`, or accept it with --deletions keep"
             }
             Deletions::Apply if self.is_stale(extra) => {
-                "a queue with messages or consumers stays, and so do routes and policies; delete that queue on Lockgate, or use --deletions keep"
+                "a queue or exchange that is in use stays, and so do routes and policies; delete it on Lockgate, or use --deletions keep"
+            }
+            Deletions::Report | Deletions::Apply if extra.is_access => {
+                "this migration has not copied it, so delete it yourself, or accept it with --deletions keep"
+            }
+            _ if extra.is_temporary && self.ledger.contains(&extra.id) => {
+                let problem =
+                    "RabbitMQ has deleted it, as it does with an unused temporary queue and any messages in it";
+                return Some(Finding::warning(&extra.what, problem, "check that its consumers had finished"));
             }
             _ => {
                 let warning =
@@ -155,7 +172,8 @@ impl<'a> Target<'a> {
         let copies = queues::list(&self.client, |id| current.contains_key(id) || self.ledger.contains(id)).await?;
         let mut ready = Vec::new();
         let mut findings = Vec::new();
-        for (obstacle, copy) in concurrently(copies.into_iter().map(async |copy| (copy.obstacle().await, copy))).await {
+        let obstacle = async |copy: &CopiedQueue| copy.obstacle(self.ledger.lowest(&policy_ttl(&copy.id)).await?).await;
+        for (obstacle, copy) in concurrently(copies.into_iter().map(async |copy| (obstacle(&copy).await, copy))).await {
             let obstacle = obstacle?;
             ready.extend((!obstacle.as_ref().is_some_and(Finding::is_error)).then_some(copy));
             findings.extend(obstacle);

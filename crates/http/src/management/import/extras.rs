@@ -20,9 +20,9 @@ pub struct Extra {
     pub id: String,
     /// Its kind, name and virtual host.
     pub what: String,
-    /// It concerns one of the file's virtual hosts.
+    /// It concerns one of the file's virtual hosts, or may have.
     pub is_related: bool,
-    /// It gives one of the file's users more access than the file does.
+    /// It gives a user from RabbitMQ more access than the file does.
     pub is_access: bool,
     /// RabbitMQ deletes such a definition by itself once its consumers have left.
     pub is_temporary: bool,
@@ -96,18 +96,20 @@ impl Export {
         let spellings = self.parser(target).spellings;
         let related = BTreeSet::from_iter(spellings.keys().map(String::as_str));
         let queues = client.amqp().queues(None).await?;
-        let temporary = BTreeSet::from_iter(queues.into_iter().filter(is_temporary).map(|listed| listed.topic));
+        let queues = queues.into_iter().filter(is_temporary).filter_map(|listed| listed.queue);
+        let exchanges = client.amqp().exchanges(None).await?.into_iter().filter(|one| one.auto_delete);
+        let mut vanished = BTreeSet::from_iter(queues.map(|one| id("queue", &one.namespace, &one.name)));
+        vanished.extend(exchanges.map(|one| id("exchange", &one.namespace, &one.name)));
+        vanished.retain(|id| !ids.contains(id));
         let mut extras = Vec::new();
         for definition in list(client, None).await?.into_iter().rev() {
             let (namespace, ..) = definition.identity();
-            let is_temporary = match &definition {
-                Definition::Policy(_) => false,
-                Definition::Exchange(one) => one.auto_delete,
-                Definition::Queue(one) => temporary.contains(&topic_name(&namespace, &one.name)),
+            let is_temporary = vanished.contains(&match &definition {
                 Definition::Binding(one) => {
-                    !one.to_exchange && temporary.contains(&topic_name(&namespace, &one.destination))
+                    id(if one.to_exchange { "exchange" } else { "queue" }, &namespace, &one.destination)
                 }
-            };
+                other => id_of(other),
+            });
             // The entries of virtual hosts that would share a namespace have no ids, which does not make them absent.
             if spellings.get(&namespace).is_none_or(|names| names.len() == 1) {
                 let extra = Extra::new(id_of(&definition), definition.describe(), Item::Definition(definition));
@@ -135,15 +137,22 @@ fn of_user(user: &Principal, ids: &BTreeSet<String>, related: &BTreeSet<&str>) -
     let Principal { name, grants, .. } = user;
     let namespaces = accounts::patterns(grants);
     let whole = Extra::new(id("user", "", name), format!("user `{}`", shown(name)), Item::User(name.clone()));
+    let has_imported_password =
+        user.password_fingerprint.is_some_and(|own| own != 0 && own != PasswordHash::locked().fingerprint());
     if !ids.contains(&whole.id) {
-        return vec![Extra { is_related: namespaces.keys().any(|one| related.contains(one)), ..whole }];
+        let is_related = namespaces.keys().any(|one| related.contains(one));
+        return vec![Extra {
+            is_related: is_related || has_imported_password,
+            is_access: is_related && has_imported_password,
+            ..whole
+        }];
     }
     let mut rights = Vec::from_iter(namespaces.into_keys().map(|namespace| {
         let what = format!("permissions of `{}` in vhost `{}`", shown(name), vhost_of(namespace));
         let item = Item::Permissions(name.clone(), accounts::held_permissions(grants, namespace));
         Extra { is_access: related.contains(namespace), ..Extra::new(id("permissions", namespace, name), what, item) }
     }));
-    if user.password_fingerprint.is_some_and(|own| own != 0 && own != PasswordHash::locked().fingerprint()) {
+    if has_imported_password {
         let what = format!("password of {}", whole.what);
         rights.push(Extra {
             is_access: true,
@@ -163,7 +172,7 @@ impl Extra {
         matches!(&self.item, Item::Definition(definition) if !matches!(definition, Definition::Queue(_)))
     }
 
-    /// Returns false for a queue that has messages or consumers, which stays.
+    /// Returns false for a queue with messages or consumers and for an exchange with bindings, which stay.
     ///
     /// # Errors
     /// The cluster is unavailable, or refuses.
@@ -178,7 +187,12 @@ impl Extra {
             Item::Definition(Definition::Policy(one)) => {
                 amqp.delete_policy(&one.namespace, &one.name, one.is_operator).await?
             }
-            Item::Definition(Definition::Exchange(one)) => amqp.delete_exchange(&one.namespace, &one.name).await?,
+            Item::Definition(Definition::Exchange(one)) => {
+                if amqp.bindings(Some(&one.namespace)).await?.iter().any(|binding| binding.source == one.name) {
+                    return Ok(false);
+                }
+                amqp.delete_exchange(&one.namespace, &one.name).await?
+            }
             Item::Definition(Definition::Binding(one)) => amqp.unbind(one.clone()).await?,
             Item::User(name) => client.access().delete(PrincipalKind::User, name).await?,
             Item::Password(name) => {

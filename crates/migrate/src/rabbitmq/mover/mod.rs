@@ -8,6 +8,7 @@ mod reader;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use lockgate_client::{HostPort, Producer, ProducerConfig, Record};
@@ -23,7 +24,8 @@ use super::queues::{CopiedQueue, Original};
 use super::source::{Source, SourceQueue, queue_subject};
 use super::target::Target;
 use crate::fault::{Fault, Kind, Result};
-use crate::{Finding, Host, Summary};
+use crate::retry::PAUSE;
+use crate::{Finding, Host, Summary, concurrently};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a queue is emptied before it counts as still in use.
@@ -49,7 +51,8 @@ impl Move {
             *pattern == queue.name
                 || glob::matches(pattern.as_bytes(), queue.name.as_bytes(), &mut { usize::MAX }) == Some(true)
         };
-        self.vhost.as_ref().is_none_or(|only| *only == queue.vhost)
+        queue.exclusive != Some(true)
+            && self.vhost.as_ref().is_none_or(|only| *only == queue.vhost)
             && (self.queues.is_empty() || self.queues.iter().any(matches))
     }
 }
@@ -88,7 +91,20 @@ pub async fn move_backlog(args: &Move, options: &Options, host: &dyn Host) -> Re
     let mut mover = Mover { args, host, listener, target, is_stopping, tally: Tally::default() };
     tokio::select! {
         never = stop => never,
+        never = keep_alive(args, listener, &source) => match never {},
         summary = mover.run(&source) => summary,
+    }
+}
+
+/// Keeps the selected queues from expiring in RabbitMQ while they wait for their turn. A declaration counts as a use.
+async fn keep_alive(args: &Move, listener: &Listener, source: &Source) -> Infallible {
+    let selected = source.queues.iter().filter(|queue| args.includes(queue));
+    let expiring = Vec::from_iter(selected.filter_map(|queue| Some((queue, queue.limit("expires")?))));
+    let Some(shortest_ms) = expiring.iter().map(|(_, ms)| *ms).min() else { return std::future::pending().await };
+    loop {
+        // The queue's own move reports a failure.
+        concurrently(expiring.iter().map(async |(queue, _)| Reader::open(listener, queue).await?.close().await)).await;
+        tokio::time::sleep(Duration::from_millis(shortest_ms / 3).max(PAUSE)).await;
     }
 }
 
@@ -125,8 +141,7 @@ impl Mover<'_> {
         let copies = BTreeMap::from_iter(
             copies.iter().map(|(copy, one, original)| ((&one.vhost, &one.name), (copy, *original))),
         );
-        let selected =
-            Vec::from_iter(source.queues.iter().filter(|one| self.args.includes(one) && one.exclusive != Some(true)));
+        let selected = Vec::from_iter(source.queues.iter().filter(|one| self.args.includes(one)));
         let mut findings = Vec::new();
         if selected.is_empty() && (self.args.vhost.is_some() || !self.args.queues.is_empty()) {
             findings.push(Finding::error("RabbitMQ", "it has no such queue", "check --queue and --vhost"));
@@ -180,6 +195,10 @@ impl Mover<'_> {
             }
             let mut reader = Reader::open(self.listener, queue).await?;
             let result = match copy {
+                _ if reader.counts.consumer_count > 0 && queue.auto_delete == Some(true) => Err(Fault::lasting(
+                    "it has consumers in RabbitMQ, which deletes it with its messages when they stop",
+                    "let them finish the queue",
+                )),
                 // They may hold messages, which would return behind the moved ones.
                 _ if reader.counts.consumer_count > 0 => Err(Fault::lasting(
                     "it has consumers in RabbitMQ",
@@ -213,7 +232,13 @@ impl Mover<'_> {
         // A pass that fails leaves its entry in the ledger.
         let attempt = |number| format!("move {number} of {}", copy.id);
         let failures = (0_u64..).take_while(|number| self.target.ledger.contains(&attempt(*number))).count() as u64;
-        let limit = copy.delivery_limit(original).filter(|_| queue.is_quorum() && !self.args.ignores_delivery_limit);
+        // RabbitMQ's statistics can lack a policy, and the copy a recent change.
+        let limit = queue
+            .delivery_limit()
+            .into_iter()
+            .chain(copy.delivery_limit(original))
+            .min()
+            .filter(|_| queue.is_quorum() && !self.args.ignores_delivery_limit);
         if let Some(limit) = limit.filter(|limit| *limit < failures + SPARE_DELIVERIES) {
             let problem = format!(
                 "its delivery limit is {limit} and {failures} moves have failed, so a failure could make RabbitMQ drop messages"
