@@ -13,6 +13,7 @@ from reference.rabbitmq import ManagedRabbitMQ
 
 from harness.peer import Endpoint, Peer, closes, exists
 from support import brokers
+from support.link import slow_link
 from support.waiting import until
 from test_management import EVERYTHING, ON_RABBITMQ, Api
 
@@ -431,6 +432,29 @@ def test_a_move_stops_where_it_could_lose_messages(target, migration, theirs, ou
     assert subjects(migration.run("move").errors) == {"queue `fragile`", "queue `small`"}
     assert (take_all(ours, "small"), take_all(theirs, "small")) == ([b"one"], [b"x" * 2_000, b"three"])
     assert migration.run("move", "--ignore-delivery-limit").succeeded()["messages"] == 1
+
+
+@on_rabbitmq
+def test_a_delay_queue_moves_only_into_current_routes(migration, theirs):
+    delay = {"x-message-ttl": 600_000, "x-dead-letter-exchange": "events"}
+    theirs.call("PUT", "queues/VHOST/delay", {"durable": True, "arguments": delay})
+    fill(theirs, "delay", [b"one"])
+    migration.run("copy").succeeded()
+    theirs.call("POST", "bindings/VHOST/e/events/q/jobs", {"routing_key": "delay"})
+    assert "outdated definitions" in str(migration.run("move").errors)
+    migration.run("copy").succeeded()
+    assert migration.run("move").succeeded()["messages"] == 1
+
+
+@on_rabbitmq
+def test_a_slow_link_does_not_fail_a_move(tmp_path, theirs):
+    bodies, slow = [b"%20000d" % number for number in range(200)], free_address()
+    fill(theirs, "jobs", bodies)
+    with brokers.single(tmp_path) as cluster, slow_link(slow, cluster.address, 300_000):
+        migration = Migration(slow, cluster.nodes[1].key, f"http://ann@{theirs.admin}", password=PASSWORD)
+        migration.run("copy").succeeded()
+        migration.run("move", "--timeout", "4s").succeeded()
+        assert take_all(Api.of(cluster.nodes[1]).using(vhost=theirs.endpoint.vhost), "jobs") == bodies
 
 
 def test_only_an_impersonator_may_name_another_user(target):

@@ -9,10 +9,10 @@ import pytest
 from launcher import BINARY, free_address
 
 from harness.endpoint import Lockgate, binary
-from harness.link import slow_link
 from harness.migration import Migration
 from harness.source import DAY_MS, PASSWORD
 from support import brokers
+from support.link import slow_link
 from support.records import Record
 from support.waiting import PATIENCE, until
 

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use lockgate_client::{Client, ClientError, KeyCursor};
+use lockgate_client::{Client, ClientError, ErrorKind, KeyCursor};
 use lockgate_wire::cache::MAX_SCAN_KEYS;
 use ring::digest::{SHA256, digest};
 
 use crate::concurrently;
-use crate::fault::Result;
+use crate::fault::{Fault, Result};
 use crate::link::create_cache;
 
 pub(crate) struct Ledger {
@@ -58,7 +58,16 @@ impl Ledger {
         }
         let (cache, _) = create_cache(&self.client, &self.cache).await?;
         for result in concurrently(new.iter().map(|key| cache.put(key, ""))).await {
-            result?;
+            match result {
+                Err(ClientError::Refused(error)) if error.kind == ErrorKind::CacheFull => {
+                    let problem = format!("the cache {} has no space for the migration's state", self.cache);
+                    return Err(Fault::lasting(
+                        problem,
+                        "raise the tenant's stored_bytes quota, or that cache's max_bytes",
+                    ));
+                }
+                result => _ = result?,
+            }
         }
         self.keys.extend(new);
         Ok(())

@@ -234,7 +234,7 @@ impl Options {
                 return Err(Failure::Usage(format!("--from must start with {expected}")));
             }
         };
-        if scheme != tls_scheme && self.tls() != TlsConfig::default() {
+        if scheme != tls_scheme && self.tls() != TlsConfig::default() && !global.flags.has("from_amqp") {
             return Err(Failure::Usage(format!("--from-ca, --from-cert and --from-key need a {tls_scheme}:// URL")));
         }
         for (other, ids) in SPECIFIC.into_iter().filter(|(other, _)| *other != kind) {

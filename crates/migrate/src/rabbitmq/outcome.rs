@@ -48,7 +48,11 @@ impl Outcome {
             state => state,
         };
         let held = self.backlog.map(|count| format!("; RabbitMQ holds {}", display::count(count, "message")));
-        let text = format!("{state}: {}{}", self.counts(), held.unwrap_or_default());
+        let text = match held {
+            // It has not read the definitions.
+            None if state == "finished" => state.into(),
+            held => format!("{state}: {}{}", self.counts(), held.unwrap_or_default()),
+        };
         let management::Report { exchanges, queues, bindings, users, permissions, .. } = self.definitions;
         let details = json!({
             "state": state,

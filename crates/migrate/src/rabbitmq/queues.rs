@@ -124,7 +124,7 @@ impl CopiedQueue {
     }
 
     /// A delay queue has to pass its messages on, so it keeps its time to live.
-    fn is_delay(&self, original: Original) -> bool {
+    pub(super) fn is_delay(&self, original: Original) -> bool {
         !original.was_consumed
             && self.has("message-ttl")
             && self.has("dead-letter-exchange")

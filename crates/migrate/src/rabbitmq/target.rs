@@ -166,6 +166,16 @@ impl<'a> Target<'a> {
         Ok(outcome)
     }
 
+    /// The definitions that a copy would change or report as deleted.
+    pub(super) async fn outdated(&self, source: &Source) -> Result<Vec<String>> {
+        let scope = management::Target { skips_users: true, ..self.scope() };
+        let differing =
+            source.export.compare(&self.client, scope).await?.failed.into_iter().filter(|one| one.remedy.is_some());
+        let mut deleted = source.export.extras(&self.client, scope).await?;
+        deleted.retain(|extra| self.finding(extra).is_some_and(|finding| finding.is_error()));
+        Ok(differing.map(|one| one.what).chain(deleted.into_iter().map(|extra| extra.what)).collect())
+    }
+
     /// The queues that can be released without a loss, and findings about the others.
     pub(super) async fn releasable(&self, source: Option<&Source>) -> Result<(Vec<CopiedQueue>, Vec<Finding>)> {
         let current = source.map(|source| source.queues_in(&self.tenant)).unwrap_or_default();

@@ -19,7 +19,7 @@ const CHANNEL: u16 = 1;
 const SUCCESS: u16 = 200;
 const ACCESS_REFUSED: u16 = 403;
 const NOT_ALLOWED: u16 = 530;
-const CHECK_ADDRESS: &str = "check RabbitMQ and its AMQP address, which --from-amqp sets, and run the command again";
+const CHECK_ADDRESS: &str = "check RabbitMQ, --from-amqp and any --from-ca or --from-cert, and run the command again";
 
 /// RabbitMQ's AMQP listener.
 pub(super) struct Listener {
@@ -105,6 +105,10 @@ impl<'a> Connection<'a> {
     /// Queues a method until the next read.
     pub(super) fn send(&mut self, method: impl Into<Method>) {
         put_method(&mut self.output, CHANNEL, method);
+    }
+
+    pub(super) fn send_heartbeat(&mut self) {
+        put_heartbeat(&mut self.output);
     }
 
     pub(super) async fn call(&mut self, method: impl Into<Method>) -> Result<Method> {
@@ -194,7 +198,7 @@ impl<'a> Connection<'a> {
             body.extend_from_slice(&part);
             // A large body can take longer than two intervals.
             if (body.len() as u64) < body_bytes {
-                put_heartbeat(&mut self.output);
+                self.send_heartbeat();
             }
         }
         Ok((Bytes::copy_from_slice(&properties), body.into()))

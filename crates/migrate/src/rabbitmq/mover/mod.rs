@@ -70,6 +70,8 @@ struct Mover<'a> {
     listener: &'a Listener,
     target: Target<'a>,
     is_stopping: &'a Cell<bool>,
+    /// See [`Target::outdated`].
+    outdated: Vec<String>,
     /// Of the current queue.
     tally: Tally,
 }
@@ -80,6 +82,7 @@ pub async fn move_backlog(args: &Move, options: &Options, host: &dyn Host) -> Re
     let source = Source::read(&api).await?;
     let listener = &listener(args, options, &api, &source)?;
     let target = Target::open(options, host, api.address()).await?;
+    let outdated = target.outdated(&source).await?;
     let is_stopping = &Cell::new(false);
     let interrupted = host.interrupted()?;
     let stop = async {
@@ -88,7 +91,7 @@ pub async fn move_backlog(args: &Move, options: &Options, host: &dyn Host) -> Re
         is_stopping.set(true);
         std::future::pending().await
     };
-    let mut mover = Mover { args, host, listener, target, is_stopping, tally: Tally::default() };
+    let mut mover = Mover { args, host, listener, target, is_stopping, outdated, tally: Tally::default() };
     tokio::select! {
         never = stop => never,
         never = keep_alive(args, listener, &source) => match never {},
@@ -121,6 +124,9 @@ fn listener(args: &Move, options: &Options, api: &Api, source: &Source) -> Resul
     let url =
         Url::parse(&url).ok().filter(|url| url.username().is_empty() && url.path().len() <= 1).ok_or_else(invalid)?;
     let (tls, port) = match url.scheme() {
+        "amqp" if !api.uses_tls() && options.source.tls != Default::default() => {
+            return Err(Fault::usage("--from-ca, --from-cert and --from-key need an https:// or amqps:// URL"));
+        }
         "amqp" => (None, 5672),
         "amqps" => (Some(options.source.tls.clone()), 5671),
         _ => return Err(invalid()),
@@ -229,6 +235,13 @@ impl Mover<'_> {
                 "set suspend=all",
             ));
         }
+        if self.outdated.contains(&copy.subject()) {
+            return Err(Fault::lasting("Lockgate defines it differently", "delete it there, and run `migrate copy`"));
+        }
+        if let Some(what) = self.outdated.first().filter(|_| copy.is_delay(original)) {
+            let problem = format!("its messages would expire into outdated definitions, such as the {what}");
+            return Err(Fault::lasting(problem, "resolve what `migrate verify` lists, or give the queue suspend=all"));
+        }
         // A pass that fails leaves its entry in the ledger.
         let attempt = |number| format!("move {number} of {}", copy.id);
         let failures = (0_u64..).take_while(|number| self.target.ledger.contains(&attempt(*number))).count() as u64;
@@ -263,11 +276,13 @@ impl Mover<'_> {
             if read.as_ref().is_err_and(|fault| fault.kind == Kind::Transient) {
                 return read;
             }
+            let started = Instant::now();
             self.store(batch, &producer, reader).await.and(read)?;
+            reader.adapt(started.elapsed());
             if reader.is_done() || shown_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
                 self.host.note(&format!(
                     "{}: moved {} of {expected}",
-                    display::line(&copy.subject()),
+                    display::line(&queue_subject(&queue.vhost, &queue.name)),
                     self.tally.messages
                 ));
                 shown_at = Some(Instant::now());

@@ -15,7 +15,10 @@ use crate::rabbitmq::source::SourceQueue;
 /// RabbitMQ sends the next batch while one is stored.
 const WINDOW: u16 = 2 * BATCH_MESSAGES as u16;
 const BATCH_MESSAGES: usize = 250;
-const BATCH_BYTES: usize = 4 << 20;
+const MIN_BATCH_BYTES: usize = 32 << 10;
+const MAX_BATCH_BYTES: usize = 4 << 20;
+/// Storing a batch should take about this part of the timeout, so that a slow link does not look like a silent one.
+const TIMEOUT_SHARE: u32 = 20;
 /// How long a batch waits for more messages, and how often an idle queue is counted.
 const LINGER: Duration = Duration::from_millis(50);
 const TAG: &str = "lockgate-migrate";
@@ -42,6 +45,8 @@ pub(super) struct Reader<'a> {
     pub(super) counts: QueueDeclareOk,
     /// The messages that are still to be taken.
     wanted: u32,
+    batch_bytes: usize,
+    last_bytes: usize,
     /// No earlier delivery is unacknowledged.
     acknowledged: u64,
     /// The tags to acknowledge at the close, once it is stopping.
@@ -65,6 +70,8 @@ impl<'a> Reader<'a> {
             queue,
             wanted: counts.message_count,
             counts,
+            batch_bytes: MIN_BATCH_BYTES,
+            last_bytes: 0,
             acknowledged: 0,
             withheld: None,
             state: State::Done,
@@ -92,6 +99,13 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Sizes the next batch by the time that the last one took to store.
+    pub(super) fn adapt(&mut self, took: Duration) {
+        let is_fast = took < self.connection.listener.timeout / TIMEOUT_SHARE;
+        let bytes = if is_fast { self.batch_bytes.max(self.last_bytes * 2) } else { self.last_bytes / 2 };
+        self.batch_bytes = bytes.clamp(MIN_BATCH_BYTES, MAX_BATCH_BYTES);
+    }
+
     pub(super) fn is_done(&self) -> bool {
         self.state == State::Done
     }
@@ -116,12 +130,14 @@ impl<'a> Reader<'a> {
     /// Adds the next messages to an empty batch, which keeps them if a later one fails.
     pub(super) async fn read(&mut self, batch: &mut Vec<Delivery>, max_body_bytes: u64) -> Result<()> {
         let started = Instant::now();
-        let mut bytes = 0;
+        self.last_bytes = 0;
+        // While it is stopping, nothing else shows RabbitMQ that it is alive.
+        self.connection.send_heartbeat();
         loop {
             self.request();
             if self.is_done()
                 || batch.len() >= BATCH_MESSAGES
-                || bytes >= BATCH_BYTES
+                || self.last_bytes >= self.batch_bytes
                 || (!batch.is_empty() && started.elapsed() >= LINGER)
             {
                 return Ok(());
@@ -136,7 +152,7 @@ impl<'a> Reader<'a> {
                     | Method::BasicGetOk(BasicGetOk { delivery_tag, redelivered, exchange, routing_key, .. }),
                 ) => {
                     let (properties, body) = self.connection.content(max_body_bytes).await?;
-                    bytes += properties.len() + body.len();
+                    self.last_bytes += properties.len() + body.len();
                     self.wanted = self.wanted.saturating_sub(1);
                     let message = Moved { exchange, routing_key, properties, body };
                     batch.push(Delivery { tag: delivery_tag, is_redelivered: redelivered, message });
