@@ -388,8 +388,12 @@ mod tests {
                     }
                     Request::Cache(request) => {
                         assert_eq!(request.writer.unwrap().sequence, 1);
-                        let result =
-                            proto::CacheResult { existed: true, value: "\x06popped".into(), ..Default::default() };
+                        let result = proto::CacheResult {
+                            existed: true,
+                            number: Some(1),
+                            value: "\x06popped".into(),
+                            ..Default::default()
+                        };
                         Ok(proto::CacheOk { results: vec![result] }.into())
                     }
                     Request::CacheTransaction(request) => {
