@@ -25,4 +25,5 @@ require_amqp_applications() (
     export CGO_ENABLED=0
     go vet .
     go build -buildvcs=false -o "$directory/go-tour" .
+    go build -C ../exporter -buildvcs=false -o "$directory/" tool
 )

@@ -25,4 +25,5 @@ require_redis_applications() (
     require_programs go:golang-go
     cd $sources/go || exit
     CGO_ENABLED=0 go build -buildvcs=false -o "$directory/rueidis" .
+    CGO_ENABLED=0 go build -C ../exporter -buildvcs=false -o "$directory/" tool
 )
