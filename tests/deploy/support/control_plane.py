@@ -1,4 +1,4 @@
-"""A Kubernetes control plane in a network namespace. It has no nodes, so its pods never start."""
+"""A Kubernetes control plane in a network namespace. Its pods start only if the caller adds a node."""
 
 import json
 import secrets
@@ -12,7 +12,7 @@ URL = "https://127.0.0.1:6443"
 
 
 class ControlPlane:
-    def __init__(self, network):
+    def __init__(self, network, controllers="statefulset,serviceaccount,disruption,garbagecollector"):
         directory, self.token = network.directory, secrets.token_hex()
         self.config, tokens, key = directory / "kubeconfig", directory / "tokens.csv", directory / "accounts.key"
         tokens.write_text(f"{self.token},system:kube-controller-manager,1,system:masters\n")
@@ -35,8 +35,8 @@ class ControlPlane:
         )
         until(lambda: http_get(f"{URL}/readyz", self.token)[0] == 200)
         self.version = json.loads(http_get(f"{URL}/version", self.token)[1])["gitVersion"]
-        controllers = "statefulset,serviceaccount,disruption,garbagecollector"
         options = ["--leader-elect=false", "--secure-port=0", f"--controllers={controllers}"]
+        options.append(f"--flex-volume-plugin-dir={directory / 'volume-plugins'}")
         network.spawn("kube-controller-manager", f"--kubeconfig={self.config}", *options)
         metadata = {"name": chart.NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
         self.request("POST", "api/v1/namespaces", {"metadata": metadata})

@@ -1,0 +1,20 @@
+"""Dedicated controllers, and public and private brokers behind one advertised address."""
+
+NAME = "lockgate-edge"
+FOUNDER = f"{NAME}-controller-1"
+SETTINGS = [
+    "controllers.replicas=3",
+    "brokers.replicas=2",
+    "privateBrokers.replicas=2",
+    f"service.advertise={NAME}:7400",
+    "podDisruptionBudget.rollingUpdates=true",
+]
+
+
+def test_a_rolling_upgrade_keeps_every_record(release, load):
+    with load.running():
+        release.apply("image.tag=current", "cluster.bootstrap=false")
+        for pod in (f"{NAME}-private-1001", f"{NAME}-private-1002"):
+            assert release.pods()[pod]["spec"]["containers"][0]["image"] == "localhost/lockgate:released"
+            release.recreate(pod)
+        release.assert_upgraded()
