@@ -22,8 +22,6 @@ x-broker: &broker
   restart: unless-stopped
   stop_grace_period: 30s
   mem_limit: 2g
-  ulimits:
-    nofile: 65536
 
 x-settings: &settings
   LOCKGATE_CLUSTER_NODES: broker-1:7401,broker-2:7401,broker-3:7401
