@@ -82,6 +82,7 @@ def test_missed_records_need_recopy(move: Migration) -> None:
     move.run("copy")
     move.source.write(topic, binary(10))
     move.source.delete_before(topic, 15)
+    move.run("verify", code=1).expect("error", topic, "deleted")
     assert_needs_recopy(move, "deleted", topic)
     move.assert_same(topic)
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lockgate_wire::proto::{DescribeTopicOk, MirrorProgress};
 
-use crate::fault::Result;
+use crate::fault::{Fault, Kind, Result};
 use crate::kafka::audit::Audit;
 use crate::kafka::purpose::Purpose;
 use crate::kafka::retention;
@@ -58,11 +58,22 @@ pub async fn finish(mut migration: Migration, quiet_for: Duration, observe: &mut
     let target = &migration.sides.target;
     let opened = migration.topics.by_name.iter_mut().map(async |(name, topic)| {
         let Some(topic_id) = topic.active_id() else { return };
-        topic.failure = retry(target.timeout, async || target.open(name, topic_id, BTreeMap::new()).await).await.err();
+        topic.failure = retry(target.timeout, async || target.open(name, topic_id, BTreeMap::new()).await)
+            .await
+            .map_err(maybe_open)
+            .err();
         topic.is_finished = topic.failure.is_none();
     });
     concurrently(opened).await;
     Ok(migration.report().with(&findings))
+}
+
+/// A request whose response was lost may have opened the topic.
+fn maybe_open(mut fault: Fault) -> Fault {
+    if fault.kind == Kind::Transient {
+        fault.problem.insert_str(0, "it is unknown whether it was opened: ");
+    }
+    fault
 }
 
 async fn audit(Migration { sides, selection, groups, .. }: &Migration) -> Vec<Finding> {

@@ -64,6 +64,19 @@ pub(crate) fn check_end(source: Bounds, copied_end: u64) -> Result<()> {
     )))
 }
 
+/// Fails if the source, which starts at `start`, has deleted records that were not copied.
+pub(crate) fn check_missed(log: &Log, start: u64, progress: MirrorProgress) -> Result<()> {
+    let end = progress.copied_end;
+    // Retention can overtake any first copy, and Kafka Streams deletes repartitioned records once it has read them.
+    if start > end && progress.has_caught_up && !log.topic.ends_with("-repartition") {
+        return Err(Fault::diverged(format!(
+            "the source deleted the offsets {end} to {} before they were copied",
+            start - 1
+        )));
+    }
+    Ok(())
+}
+
 /// Fails if the mirror has lost records that the source retains. A new leader there may start earlier than the last.
 pub(crate) fn check_start(source: Bounds, progress: MirrorProgress, start: u64) -> Result<()> {
     if start <= source.start.max(progress.source_start) {
@@ -168,13 +181,7 @@ impl PartitionCopier {
 
     async fn follow_start(&mut self, pair: Pair<'_>) -> Result<()> {
         let (start, end) = (self.bounds.start, self.progress.copied_end);
-        // Retention can overtake any first copy, and Kafka Streams deletes repartitioned records once it has read them.
-        if start > end && self.progress.has_caught_up && !pair.log.topic.ends_with("-repartition") {
-            return Err(Fault::diverged(format!(
-                "the source deleted the offsets {end} to {} before they were copied",
-                start - 1
-            )));
-        }
+        check_missed(pair.log, start, self.progress)?;
         self.has_skipped |= start > end && end > 0;
         while self.progress.copied_end < start {
             let gap = self.progress.copied_end..start.min(self.progress.copied_end + MAX_APPEND_OFFSETS);

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_wire::proto::DescribeTopicOk;
+use lockgate_wire::proto::{DescribeTopicOk, MirrorProgress};
 
 use crate::fault::{Fault, Kind, Result};
 use crate::kafka::audit::Audit;
 use crate::kafka::compare::Pair;
 use crate::kafka::groups::{Ends, GroupCopier};
-use crate::kafka::partition::{check_end, check_start};
+use crate::kafka::partition::{check_end, check_missed, check_start};
 use crate::kafka::purpose::Purpose;
 use crate::kafka::report::Volume;
 use crate::kafka::settings::Settings;
@@ -52,6 +52,7 @@ pub async fn verify(source: SourceConfig, target: &Target, selection: &Selection
             }
             Err(fault) => {
                 topic.state = TopicState::Failed;
+                topic.is_lag_partial = true;
                 report.findings.push(fault.finding(subject(name)));
             }
         }
@@ -149,6 +150,9 @@ async fn compare_partition(pair: Pair<'_>, is_open: bool) -> Result<Compared> {
     check_end(bounds, end)?;
     if !is_open {
         check_start(bounds, progress, offsets.earliest_offset)?;
+        // A running copier may have advanced meanwhile.
+        let copied_end = pair.mirror.offsets(None).await?.high_watermark;
+        check_missed(pair.log, bounds.start, MirrorProgress { copied_end, ..progress })?;
         // The remainder may be in a format that cannot be copied.
         if end.max(bounds.start) < bounds.stable {
             pair.log.fetch(pair.source, end.max(bounds.start)).await?;
