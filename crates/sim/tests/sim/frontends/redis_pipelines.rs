@@ -187,3 +187,38 @@ fn a_pipeline_waits_once_for_each_partition_without_a_leader() {
     assert_eq!(run(&mut fixture, client, &calls.join("; ")), ["-TRYAGAIN"; 26].join("; "));
     assert!(fixture.brokers.now_ms() - began_ms < 25_000);
 }
+
+#[test]
+fn blocked_pops_share_the_entry_of_a_transaction() {
+    for mut fixture in layouts() {
+        let pusher = cache(&mut fixture, 1);
+        let waiters = [(); 2].map(|()| {
+            let waiter = fixture.connect_for(Protocol::Redis, FIRST);
+            send(&mut fixture, waiter, "BLPOP jobs 0");
+            fixture.advance(500);
+            waiter
+        });
+        let before = entries(&mut fixture);
+        assert_eq!(run(&mut fixture, pusher, "MULTI; RPUSH jobs a b c; EXEC"), "OK; QUEUED; [3]");
+        assert_eq!(waiters.map(|waiter| replies(&mut fixture, waiter, 1)), ["[jobs a]", "[jobs b]"]);
+        fixture.advance(500);
+        assert_eq!(entries(&mut fixture) - before, 1);
+        assert_eq!(run(&mut fixture, pusher, "LRANGE jobs 0 -1"), "[c]");
+    }
+}
+
+#[test]
+fn a_transaction_does_not_depend_on_a_woken_client() {
+    for mut fixture in layouts() {
+        let pusher = cache(&mut fixture, 6);
+        let waiter = fixture.connect_for(Protocol::Redis, FIRST);
+        // Its polls in the other partitions remain after the pop.
+        send(&mut fixture, waiter, "BLPOP a b c d 0");
+        fixture.advance(500);
+        for key in ["a", "b", "c", "d"] {
+            assert_eq!(run(&mut fixture, pusher, &format!("MULTI; RPUSH {key} 1; EXEC")), "OK; QUEUED; [1]");
+        }
+        assert_eq!(replies(&mut fixture, waiter, 1), "[a 1]");
+        assert_eq!(run(&mut fixture, pusher, "LLEN a; LLEN b; LLEN c; LLEN d"), "0; 1; 1; 1");
+    }
+}

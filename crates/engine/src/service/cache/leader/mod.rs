@@ -143,11 +143,13 @@ impl CacheLeader {
             || ((is_far_over(cx) || lacks_result_memory(cx)) && !self.is_stopping);
         if is_held {
             self.transactions.restart();
-        } else if self.transactions.is_overdue(cx.now()) || cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
+        } else if !self.transactions.await_pops(cx.now())
+            && (self.transactions.is_overdue(cx.now()) || cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()))
+        {
             let change = entry(cx);
             let ceiling_bytes = self.overdraft.ceiling_bytes(change.max_bytes, cx.state.cache.table.bytes());
             let scope = Scope::new(cx, self.channels.index().clone(), ceiling_bytes);
-            let counts = self.transactions.propose(cx, change, scope);
+            let counts = self.transactions.propose(cx, change, scope, &mut self.waiters);
             self.ran(cx, &counts);
         }
         self.next_turn = if self.transactions.are_waiting() { cx.now().plus_ms(TURN_AGAIN_MS) } else { cx.now() };

@@ -13,6 +13,7 @@ use prost::Message;
 use super::block::{Block, Scope};
 use super::long_block::failed;
 use super::shared_entry_bytes;
+use super::waiters::Woken;
 use crate::api::Origin;
 use crate::api::metrics::CacheMetrics;
 use crate::service::cache::state::{CacheChange, Draft, MAX_REMEMBERED_BYTES, Write};
@@ -51,12 +52,16 @@ pub(super) struct Run {
     pub(super) counts: CacheMetrics,
     /// The next block needs a worker thread.
     pub(super) is_overrun: bool,
+    /// Set while it is suspended for their pops.
+    pub(super) woken: Option<Woken>,
+    /// Its requests have waited for pops, which they do only once.
+    pub(super) has_waited: bool,
     /// Set while it is suspended.
     draft: Option<Draft<'static>>,
     progress: Progress,
     writers: BTreeSet<u64>,
     /// The waiting requests that arrived before it began. A later one must not run at its earlier time.
-    eligible: usize,
+    pub(super) eligible: usize,
     /// The size of the writes and responses so far. Only the first block may exceed that of a shared entry.
     bytes: usize,
     began: MonoTime,
@@ -70,6 +75,8 @@ impl Run {
             finished: Vec::new(),
             counts: CacheMetrics::default(),
             is_overrun: false,
+            woken: None,
+            has_waited: false,
             draft: None,
             progress: Progress::default(),
             writers: BTreeSet::new(),
@@ -82,6 +89,11 @@ impl Run {
     /// Whether it runs no further block.
     pub(super) fn is_overdue(&self, now: MonoTime) -> bool {
         now.ms_since(self.began) >= RUN_MS
+    }
+
+    pub(super) fn await_pops(&mut self, draft: Draft<'_>, woken: Woken) {
+        self.draft = Some(draft.detach());
+        self.woken = Some(woken);
     }
 
     /// Takes the requests that it finishes. Returns its draft, unless it is suspended.

@@ -12,6 +12,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use super::block::Scope;
 use super::long_block::{LongBlock, Ran, failed};
 use super::run::{Finished, Run, Waiting, check_size, encoded_bytes, max_write_bytes};
+use super::waiters::Waiters;
 use crate::api::Origin;
 use crate::api::metrics::CacheMetrics;
 use crate::runtime::Outbox;
@@ -37,7 +38,7 @@ pub(super) struct Transactions {
 
 impl Transactions {
     pub(super) fn are_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || self.suspended.is_some()
     }
 
     /// Whether the log has an entry of theirs that is not applied yet.
@@ -67,6 +68,25 @@ impl Transactions {
         self.suspended.as_ref().is_some_and(|run| run.is_overdue(now))
     }
 
+    /// Whether that entry waits for the pops of the clients that it has woken.
+    pub(super) fn await_pops(&self, now: MonoTime) -> bool {
+        let woken = self.suspended.as_ref().and_then(|run| run.woken.as_ref());
+        woken.is_some_and(|woken| woken.is_pending(self.waiting.iter().map(|(origin, _)| origin), now))
+    }
+
+    /// Lets those pops run next. Returns whether any were awaited.
+    fn admit_pops(&mut self, time: i64) -> bool {
+        let Some(run) = &mut self.suspended else { return false };
+        let Some(woken) = run.woken.take() else { return false };
+        self.waiting.make_contiguous().sort_by_key(|(origin, _)| woken.rank(origin));
+        run.eligible = self.waiting.len();
+        // A request must not run at a time before its arrival.
+        if run.scope.time != time && !self.waiting.is_empty() {
+            self.restart();
+        }
+        true
+    }
+
     /// Discards the work of those blocks, which run again later.
     pub(super) fn restart(&mut self) {
         let finished = self.suspended.take().into_iter().flat_map(|run| run.finished);
@@ -75,17 +95,33 @@ impl Transactions {
 
     /// Runs as many as fit into the empty entry, over several rounds if the shard's time runs out. No other entry may be
     /// in flight.
-    pub(super) fn propose(&mut self, cx: &mut Leader<'_>, change: CacheChange, scope: Scope) -> CacheMetrics {
+    pub(super) fn propose(
+        &mut self,
+        cx: &mut Leader<'_>,
+        change: CacheChange,
+        scope: Scope,
+        waiters: &mut Waiters,
+    ) -> CacheMetrics {
         self.messages.clear();
+        let has_waited = self.admit_pops(cx.time);
         if self.suspended.as_ref().is_some_and(|run| run.change.base_version != Some(cx.state.cache.version)) {
             self.restart();
         }
         let mut run =
             self.suspended.take().unwrap_or_else(|| Box::new(Run::new(cx, change, scope, self.waiting.len())));
+        run.has_waited |= has_waited;
         let Some(mut draft) = run.advance(cx, &mut self.waiting) else {
             self.suspended = Some(run);
             return CacheMetrics::default();
         };
+        if !run.has_waited
+            && self.waiting.is_empty()
+            && let Some(woken) = waiters.drafted(cx, &draft)
+        {
+            run.await_pops(draft, woken);
+            self.suspended = Some(run);
+            return CacheMetrics::default();
+        }
         let Run { mut change, scope, finished, counts, is_overrun, .. } = *run;
         if let Some((origin, request)) = self.waiting.pop_front_if(|_| is_overrun && finished.is_empty()) {
             self.long = Some(Box::new(LongBlock::new(cx, scope, change, origin, request)));

@@ -2,6 +2,9 @@
 //!
 //! A waiter is only woken, and then pops like any client, so nothing is taken for a client that has gone and nothing
 //! here is replicated. Each element wakes one waiter, the one that has waited longest.
+//!
+//! A transaction wakes its waiters before it is proposed, so that their pops share its entry. As in Redis, they then
+//! have their elements as soon as the transaction's client has its reply.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +17,13 @@ use lockgate_wire::proto::{AwaitKeys, AwaitKeysOk, ElementAction, StreamCursor, 
 
 use crate::api::{Origin, SessionRef};
 use crate::runtime::Outbox;
-use crate::service::cache::state::CacheChange;
+use crate::service::cache::state::{CacheChange, Draft};
 use crate::service::leader::Leader;
 
 /// How long a woken waiter has to pop, before its element wakes the next one.
 const CLAIM_MS: u64 = 100;
+/// How long an entry waits for the pops that it has caused. It covers a round trip to a gateway in another zone.
+const JOIN_MS: u64 = 3;
 
 /// A key, with a cursor if it is a stream.
 type Awaited = (Bytes, Option<StreamCursor>);
@@ -50,6 +55,25 @@ pub(super) struct Waiters {
     deadlines: BTreeSet<(MonoTime, SessionRef)>,
     /// When the claims on a key lapse.
     lapses: BTreeSet<(MonoTime, Awaited)>,
+}
+
+/// The waiters whose pops may still join an entry.
+pub(super) struct Woken {
+    /// Their places in the order in which they were woken.
+    ranks: BTreeMap<SessionRef, usize>,
+    until: MonoTime,
+}
+
+impl Woken {
+    /// Other sessions come last.
+    pub(super) fn rank(&self, origin: &Origin) -> usize {
+        self.ranks.get(&origin.session()).copied().unwrap_or(usize::MAX)
+    }
+
+    pub(super) fn is_pending<'a>(&self, arrived: impl Iterator<Item = &'a Origin>, now: MonoTime) -> bool {
+        now < self.until
+            && arrived.filter(|origin| self.ranks.contains_key(&origin.session())).count() < self.ranks.len()
+    }
 }
 
 /// The type of a key, and how many waiters it can serve.
@@ -133,9 +157,30 @@ impl Waiters {
         changed.iter().for_each(|key| self.wake(cx, key));
     }
 
+    /// Wakes the waiters for a draft's elements. If the draft is discarded, they find nothing and wait again.
+    pub(super) fn drafted(&mut self, cx: &mut Leader<'_>, draft: &Draft<'_>) -> Option<Woken> {
+        self.lines.first_key_value()?;
+        let mut sessions = Vec::new();
+        for (key, item) in draft.kept_items() {
+            sessions.extend(self.offer(
+                cx,
+                &(key.clone(), None),
+                item.value_type(),
+                item.collection_len().unwrap_or(0),
+            ));
+        }
+        let until = cx.now().plus_ms(JOIN_MS);
+        (!sessions.is_empty()).then(|| Woken { ranks: sessions.into_iter().zip(0..).collect(), until })
+    }
+
     fn wake(&mut self, cx: &mut Leader<'_>, key: &Awaited) {
         let (value_type, len) = contents(cx, key).unwrap_or((ValueType::String, 0));
-        let Some(line) = self.lines.get_mut(key) else { return };
+        self.offer(cx, key, value_type, len);
+    }
+
+    /// Wakes a waiter for each element that none has claimed, and returns them.
+    fn offer(&mut self, cx: &mut Leader<'_>, key: &Awaited, value_type: ValueType, len: usize) -> Vec<SessionRef> {
+        let Some(line) = self.lines.get_mut(key) else { return Vec::new() };
         line.claims = if line.claimed_until <= cx.now() { 0 } else { line.claims.min(len) };
         let sessions = line.waiters.iter().map(|(_, session)| *session);
         let wanting = sessions.filter(|session| self.waiters[session].value_type == value_type);
@@ -147,7 +192,8 @@ impl Waiters {
                 self.lapses.insert((line.claimed_until, key.clone()));
             }
         }
-        woken.into_iter().for_each(|session| self.complete(cx.outbox, session, Some(key)));
+        woken.iter().for_each(|session| self.complete(cx.outbox, *session, Some(key)));
+        woken
     }
 
     pub(super) fn run(&mut self, cx: &mut Leader<'_>) {

@@ -153,6 +153,11 @@ impl<'a> Draft<'a> {
         self.changed(key).is_some()
     }
 
+    /// The keys that the kept blocks have changed, and not removed.
+    pub(crate) fn kept_items(&self) -> impl Iterator<Item = (&Bytes, &Item)> {
+        self.kept.iter().filter_map(|(key, changed)| Some((key, changed.item.as_ref()?)))
+    }
+
     /// Changed keys get their versions only when the writes are applied.
     pub(crate) fn execute(&mut self, op: &CacheOp) -> CacheResult {
         let (changes, result) = (self.ops.len(), self.perform(op));
