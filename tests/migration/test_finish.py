@@ -97,7 +97,7 @@ def test_force_copies_from_a_source_that_responds(move: Migration) -> None:
     topic = move.topic()
     move.run("copy")
     move.source.write(topic, binary(10))
-    move.finish("--force")
+    assert move.finish("--force").topic(topic)["records"] == 10
     move.assert_same(topic)
 
 

@@ -7,13 +7,13 @@ use lockgate_client::{Client, ClientConfig, ClientError};
 use lockgate_migrate::kafka::{
     self as copier, CopyMode, Mechanism, Migration, Selection, SourceConfig, Target, TopicReport, TopicState,
 };
-use lockgate_migrate::{Fault, Finding, Step, Summary, retry_until_interrupted};
+use lockgate_migrate::{Fault, Finding, Host, Step, Summary, retry_until_interrupted};
 use serde_json::json;
 
 use super::args::{self, Command, Options, SaslMechanism};
 use super::{Terminal, report};
 use crate::args::Global;
-use crate::connect::{client_config, connect};
+use crate::connect::client_config;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::{escape, output};
@@ -105,7 +105,8 @@ fn selection(options: &Options) -> Selection {
 }
 
 async fn target(options: &Options, global: &Global) -> Result<Target, Failure> {
-    Ok(Target::new(connect(global).await?, &options.namespace, options.timeout).await?)
+    let client = Terminal::new(global).with_call_timeout(options.timeout).connect().await?;
+    Ok(Target::new(client, &options.namespace, options.timeout).await?)
 }
 
 /// Also finds out whether applications need a login, which only a connection without one shows.

@@ -129,6 +129,8 @@ pub async fn force_finish(source: SourceConfig, target: Target, selection: Selec
     // A failure is expected, and the lag shows how far the copy has come.
     let _ = tokio::time::timeout(LAST_ATTEMPT, migration.copy(CopyMode::default(), &mut |_| {})).await;
     let target = &migration.sides.target;
+    let copied = migration.report();
+    report.groups = copied.groups;
     let stopped = migration.topics.by_name.iter().filter_map(|(name, topic)| Some((name, topic.failure.as_ref()?)));
     for (name, fault) in stopped {
         let problem = format!("its copy had stopped: {}", fault.finding("").problem);
@@ -139,7 +141,15 @@ pub async fn force_finish(source: SourceConfig, target: Target, selection: Selec
         ));
     }
     let opened = mirrors.iter().map(async |(name, mirror)| {
-        let topic = TopicReport { name: name.clone(), partitions: mirror.partitions.len(), ..TopicReport::default() };
+        let (records, bytes) =
+            copied.topics.iter().find(|one| one.name == *name).map_or((0, 0), |one| (one.records, one.bytes));
+        let topic = TopicReport {
+            name: name.clone(),
+            partitions: mirror.partitions.len(),
+            records,
+            bytes,
+            ..TopicReport::default()
+        };
         match force_open(target, name, mirror).await {
             Ok((lag, findings)) => (TopicReport { state: TopicState::Finished, lag, ..topic }, findings),
             Err(fault) => (TopicReport { state: TopicState::Failed, ..topic }, vec![fault.finding(subject(name))]),

@@ -33,6 +33,8 @@ impl Purpose {
     /// Something copied that the source no longer has. `removal` says how to remove it.
     pub(crate) fn leftover(self, deletions: Deletions, subject: String, problem: &str, removal: &str) -> Finding {
         if deletions == Deletions::Keep {
+            // No copy follows a finish.
+            let removal = if self == Self::Finish && removal == APPLY { "delete it on the target" } else { removal };
             return Finding::warning(subject, problem, format!("if that is not intended, {removal}"));
         }
         let remedy = format!("{removal}, or accept the difference with --deletions keep");
