@@ -332,6 +332,12 @@ groups:
         annotations:
           summary: The peer certificate on {{ $labels.instance }} expires within 14 days
           description: Renew it; no restart is needed.
+      - alert: LockgateAdminCertificateExpiring
+        expr: lockgate_admin_certificate_expires_at_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: The admin port's certificate on {{ $labels.instance }} expires within 14 days
+          description: Renew it; no restart is needed.
       - alert: LockgateMetadataDatabaseUnavailable
         expr: lockgate_metadata_database_unavailable > 0
         for: 1m

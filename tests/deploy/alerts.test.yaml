@@ -59,6 +59,8 @@ tests:
         values: 1300000x9 1200000x29 9000000x40
       - series: 'lockgate_peer_certificate_expires_at_seconds{job="PeerCertificateExpiring"}'
         values: 1300000x9 1200000x29 9000000x40
+      - series: 'lockgate_admin_certificate_expires_at_seconds{job="AdminCertificateExpiring"}'
+        values: 1300000x9 1200000x29 9000000x40
       - { series: 'lockgate_metadata_database_unavailable{job="MetadataDatabaseUnavailable"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_backup_overdue{job="BackupOverdue",instance="a"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_backup_overdue{job="BackupOverdue",instance="b"}', values: 0x9 1x29 0x40 }
@@ -102,6 +104,7 @@ tests:
           - { labels: '{alertname="LockgateAcceptsFailing",job="AcceptsFailing"}', value: 1 }
           - { labels: '{alertname="LockgateCertificateExpiring",job="CertificateExpiring"}', value: 1 }
           - { labels: '{alertname="LockgatePeerCertificateExpiring",job="PeerCertificateExpiring"}', value: 1 }
+          - { labels: '{alertname="LockgateAdminCertificateExpiring",job="AdminCertificateExpiring"}', value: 1 }
           - { labels: '{alertname="LockgateInternalErrors",job="InternalErrors"}', value: 1 }
       - expr: *new
         eval_time: 11m

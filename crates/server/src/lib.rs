@@ -49,3 +49,4 @@ pub use lockgate_engine::node::state_name;
 pub use lockgate_engine::set_aside;
 pub use objects::create_backup_key;
 pub use run::{Addresses, Server, run};
+pub use tls::certificate_warnings;

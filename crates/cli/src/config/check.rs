@@ -8,8 +8,10 @@ use crate::failure::Failure;
 use crate::output;
 
 pub(crate) fn run(file: &FileArgs, global: &Global) -> Result<(), Failure> {
-    for warning in file.load()?.warnings {
+    let config = file.load()?;
+    let warnings = [lockgate_server::certificate_warnings(&config), config.warnings].concat();
+    for warning in &warnings {
         output::note(global, format!("warning: {warning}"));
     }
-    output::confirm(global, || "the configuration is valid".into(), || json!({ "ok": true }))
+    output::confirm(global, || "the configuration is valid".into(), || json!({ "ok": true, "warnings": warnings }))
 }

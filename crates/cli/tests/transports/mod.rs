@@ -1,5 +1,6 @@
 //! Every way into a broker: what serves, and what is said on both sides where it does not.
 
+mod certificates;
 mod listeners;
 mod other_languages;
 mod quic;

@@ -2,6 +2,7 @@
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::GroupStatus;
+use lockgate_wire::proto::Severity;
 use lockgate_wire::{GroupId, MonoTime, ReplicaId, Term};
 
 use super::status::HealthReport;
@@ -102,6 +103,13 @@ impl Shard {
             self.raft.host.replica(group)?,
             configuration.voters.iter().chain(&configuration.voters_outgoing).copied(),
         ))
+    }
+
+    /// Updates the node's problems that only its host can see, such as an expired certificate. Shard 0 reports them.
+    pub fn sample_host_problems(&mut self, read: impl FnOnce() -> Vec<(Severity, String)>) {
+        if self.metadata.is_some() {
+            self.status.host_problems = read();
+        }
     }
 
     /// What the shard currently cannot do although it serves, for operators.

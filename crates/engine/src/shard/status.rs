@@ -36,6 +36,7 @@ pub(super) struct Status {
     pub(super) resources: super::resources::Resources,
     pub(super) usage_meter: UsageMeter,
     pub(super) node_inspections: NodeInspections,
+    pub(super) host_problems: Vec<(Severity, String)>,
 }
 
 impl Status {
@@ -105,6 +106,7 @@ impl HealthReport<'_> {
         all.extend(self.router.impairment(env).map(|message| (Severity::Critical, message)));
         all.extend(self.replicas.health().clock_skew(env).map(|message| (Severity::Notice, message)));
         all.extend(self.backup_impairments());
+        all.extend_from_slice(&self.status.host_problems);
         all
     }
 

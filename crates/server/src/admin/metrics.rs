@@ -4,6 +4,7 @@
 mod backup;
 mod breakdowns;
 mod caches;
+mod certificates;
 mod cluster;
 mod groups;
 mod quotas;
@@ -27,6 +28,7 @@ use prometheus_client::registry::Registry;
 use self::backup::BACKUP_METRICS;
 use self::breakdowns::{BREAKDOWN_METRICS, Backlogs, Series};
 use self::caches::CACHE_METRICS;
+use self::certificates::CERTIFICATE_METRICS;
 use self::cluster::CLUSTER_METRICS;
 use self::groups::GROUP_METRICS;
 use self::quotas::QUOTA_METRICS;
@@ -45,6 +47,7 @@ pub const METRICS: &[Metric] = &{
         TRANSACTION_METRICS,
         CACHE_METRICS,
         QUOTA_METRICS,
+        CERTIFICATE_METRICS,
         CLUSTER_METRICS,
         BACKUP_METRICS,
         BREAKDOWN_METRICS,

@@ -264,7 +264,7 @@ async fn ready(
     let reasons: Vec<String> = match status.phase() {
         Phase::Ready => {
             let catching_up = status.shards.iter().filter_map(|shard| shard.published.load().catching_up.clone());
-            catching_up.chain(status.unreadiness()).collect()
+            status.certificates.unreadiness().chain(catching_up).chain(status.unreadiness()).collect()
         }
         Phase::Draining => vec!["draining".to_owned()],
         Phase::Starting => startup_steps(&status),

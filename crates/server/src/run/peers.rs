@@ -45,7 +45,8 @@ impl PeerListener {
         };
         let key = ClusterKey::read(secret_file).and_then(|key| key.for_node(config.node));
         let key = key.map_err(|error| ServerError::ClusterKey { file: secret_file.clone(), error })?;
-        let tls = tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?.map(Arc::new);
+        let tls = tls.as_ref().map(|files| Certificate::load_for(files, Some(&cluster.peer_address.host)));
+        let tls = tls.transpose().map_err(ServerError::Tls)?.map(Arc::new);
         let socket = bind("other nodes", *peer_listen)?;
         let own = &cluster.peer_address;
         if cluster.may_be_unreachable() {

@@ -115,6 +115,7 @@ impl Node {
         tracing::info!("synced journal writes: {synced_mode}; socket driver: {sockets}; {}", config.placement);
         let mut status = NodeStatus::new(config.shards, identity.incarnation);
         status.io_driver = config.io_driver;
+        certificates.problems().iter().for_each(|(_, message)| tracing::warn!("{message}"));
         status.certificates = certificates;
         let status = Arc::new(status);
         let signals = sender.clone();

@@ -4,23 +4,28 @@
 //! All shards share them, and use the current one for each new connection. The admin thread polls the files.
 
 mod names;
+mod validity;
 
 use std::fmt;
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use lockgate_wire::proto::Severity;
 use ring::digest::{SHA256, digest};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-pub(crate) use names::client_names;
+pub(crate) use self::names::client_names;
+use self::validity::Validity;
+use crate::config::Config;
 
 /// The maximum file size; a certificate chain has a few KiB.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
@@ -76,10 +81,42 @@ pub(crate) struct Certificates {
     pub(crate) admin: Option<Arc<Certificate>>,
 }
 
+impl Certificates {
+    fn all(&self) -> impl Iterator<Item = &Arc<Certificate>> {
+        [&self.clients, &self.nodes, &self.admin].into_iter().flatten()
+    }
+
+    /// What needs an operator's attention.
+    pub(crate) fn problems(&self) -> Vec<(Severity, String)> {
+        self.all().flat_map(|one| one.problems()).collect()
+    }
+
+    /// The certificates that have been unusable since the start, at which a rollout has to stop. One that expires later
+    /// does so on all brokers together, whose open connections a load balancer should keep.
+    pub(crate) fn unreadiness(&self) -> impl Iterator<Item = String> {
+        let unusable = self.all().filter(|one| !one.was_usable.load(Ordering::Relaxed));
+        unusable.filter_map(|one| Some(one.describe(&one.current.load().rejection()?)))
+    }
+}
+
+/// Describes the problems of a configuration's certificates, including files that cannot be read on this machine.
+pub fn certificate_warnings(config: &Config) -> Vec<String> {
+    let peer =
+        config.cluster.iter().filter_map(|cluster| Some((cluster.tls.as_ref()?, Some(&*cluster.peer_address.host))));
+    let all = config.tls.iter().chain(&config.admin_tls).map(|files| (files, None)).chain(peer);
+    all.flat_map(|(files, host)| match Certificate::load_for(files, host) {
+        Ok(certificate) => certificate.problems().map(|(_, message)| message).collect(),
+        Err(error) => vec![error.to_string()],
+    })
+    .collect()
+}
+
 /// A certificate that can be reloaded from its files.
 #[derive(Debug)]
 pub(crate) struct Certificate {
     files: TlsFiles,
+    peer_host: Option<String>,
+    was_usable: AtomicBool,
     current: ArcSwap<Current>,
     seen: Mutex<Seen>,
 }
@@ -89,24 +126,64 @@ pub(crate) struct Certificate {
 struct Current {
     accepting: Arc<ServerConfig>,
     dialling: Arc<ClientConfig>,
-    /// The earliest expiry in the chain, as Unix time in seconds.
-    expires_at: u64,
+    validity: Validity,
+}
+
+impl Current {
+    /// Why the remote side rejects it now.
+    fn rejection(&self) -> Option<String> {
+        self.validity
+            .problem(unix_seconds())
+            .filter(|(severity, _)| *severity == Severity::Critical)
+            .map(|(_, why)| why)
+    }
 }
 
 /// The files' contents at the last poll, as a digest because they include the private key.
 #[derive(Debug)]
 struct Seen {
     digest: Vec<u8>,
-    /// These contents have been applied, or rejected and logged.
-    is_handled: bool,
+    is_applied: bool,
+    /// Why they were rejected.
+    failure: Option<TlsError>,
 }
 
 impl Certificate {
     pub(crate) fn load(files: &TlsFiles) -> Result<Self, TlsError> {
+        Self::load_for(files, None)
+    }
+
+    /// `peer_host` is the host at which other nodes dial this one, if the certificate is for them.
+    pub(crate) fn load_for(files: &TlsFiles, peer_host: Option<&str>) -> Result<Self, TlsError> {
         let contents = Contents::read(files);
-        let seen = Seen { digest: digest_of(&contents), is_handled: true };
-        let current = contents?.parse(files)?;
-        Ok(Self { files: files.clone(), current: ArcSwap::from_pointee(current), seen: Mutex::new(seen) })
+        let digest = digest_of(&contents);
+        let current = contents?.parse(files, peer_host)?;
+        let seen = Seen { digest, is_applied: true, failure: None };
+        Ok(Self {
+            files: files.clone(),
+            peer_host: peer_host.map(String::from),
+            was_usable: AtomicBool::new(current.rejection().is_none()),
+            current: ArcSwap::from_pointee(current),
+            seen: Mutex::new(seen),
+        })
+    }
+
+    fn describe(&self, problem: &str) -> String {
+        format!("the certificate in {} {problem}", self.files.cert.setting)
+    }
+
+    fn problems(&self) -> impl Iterator<Item = (Severity, String)> {
+        let own = self.current.load().validity.problem(unix_seconds());
+        let failure =
+            self.seen().failure.clone().map(|error| {
+                (Severity::Warning, format!("was not reloaded, and a restart would not recover: {error}"))
+            });
+        own.into_iter().chain(failure).map(|(severity, problem)| (severity, self.describe(&problem)))
+    }
+
+    /// Shards read it, so it is never held during I/O or parsing.
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The server configuration for a new connection.
@@ -122,7 +199,7 @@ impl Certificate {
 
     /// The earliest expiry in the chain, as Unix time in seconds.
     pub(crate) fn expires_at(&self) -> u64 {
-        self.current.load().expires_at
+        self.current.load().validity.expires_at()
     }
 
     /// Reloads the files if they have changed. Invalid contents are logged once, and the previous certificate stays in
@@ -130,23 +207,36 @@ impl Certificate {
     pub(crate) fn reload_if_changed(&self) {
         let contents = Contents::read(&self.files);
         let digest = digest_of(&contents);
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.digest != digest {
-            *seen = Seen { digest, is_handled: false };
+        let is_usable = self.current.load().rejection().is_none();
+        self.was_usable.fetch_or(is_usable, Ordering::Relaxed);
+        if self.seen().digest != digest {
+            *self.seen() = Seen { digest, is_applied: false, failure: None };
             return;
         }
-        if std::mem::replace(&mut seen.is_handled, true) {
+        if self.seen().is_applied {
             return;
         }
-        match contents.and_then(|contents| contents.parse(&self.files)) {
-            Ok(current) => {
-                self.current.store(Arc::new(current));
+        // Rejected contents are checked again, because their validity may be about to start.
+        let parsed = contents.and_then(|contents| contents.parse(&self.files, self.peer_host.as_deref()));
+        let checked = parsed.and_then(|next| match next.rejection().filter(|_| is_usable) {
+            Some(why) => Err(invalid(&self.files.cert, format!("the certificate {why}"))),
+            None => Ok(next),
+        });
+        match checked {
+            Ok(next) => {
+                self.current.store(Arc::new(next));
+                *self.seen() = Seen { digest, is_applied: true, failure: None };
                 tracing::info!(
                     "reloaded the certificate in {}; new connections use it",
                     self.files.cert.path.display()
                 );
             }
-            Err(error) => tracing::error!("{error}; the previous certificate stays in use"),
+            Err(error) => {
+                let is_new = self.seen().failure.replace(error.clone()).is_none();
+                if is_new {
+                    tracing::error!("{error}; the previous certificate stays in use");
+                }
+            }
         }
     }
 }
@@ -163,9 +253,9 @@ impl Contents {
         Ok(Self { cert: read(&files.cert)?, key: read(&files.key)?, ca: files.ca.as_ref().map(read).transpose()? })
     }
 
-    fn parse(&self, files: &TlsFiles) -> Result<Current, TlsError> {
+    fn parse(&self, files: &TlsFiles, peer_host: Option<&str>) -> Result<Current, TlsError> {
         let chain = certificates(&files.cert, &self.cert)?;
-        let expires_at = chain.iter().filter_map(expiry).min().unwrap_or(u64::MAX);
+        let validity = Validity::of(&chain, peer_host);
         let key = PrivateKeyDer::from_pem_slice(&self.key)
             .map_err(|error| invalid(&files.key, format!("it contains no PEM private key ({error})")))?;
         let authorities = Arc::new(self.authorities(files)?);
@@ -197,7 +287,7 @@ impl Contents {
             .map_err(unusable)?;
         // Verify the peer's certificate on every dial.
         dialling.resumption = Resumption::disabled();
-        Ok(Current { accepting: Arc::new(accepting), dialling: Arc::new(dialling), expires_at })
+        Ok(Current { accepting: Arc::new(accepting), dialling: Arc::new(dialling), validity })
     }
 
     fn authorities(&self, files: &TlsFiles) -> Result<RootCertStore, TlsError> {
@@ -211,18 +301,8 @@ impl Contents {
     }
 }
 
-/// A certificate's expiry, as Unix time in seconds. Verifying it at the maximum time yields an error that contains the
-/// expiry.
-fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
-    let certificate = ParsedCertificate::try_from(certificate).ok()?;
-    let end_of_time = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    let no_roots = RootCertStore::empty();
-    match verify_server_cert_signed_by_trust_anchor(&certificate, &no_roots, &[], end_of_time, &[]) {
-        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-            Some(not_after.as_secs())
-        }
-        _ => None,
-    }
+fn unix_seconds() -> i64 {
+    UnixTime::now().as_secs().cast_signed()
 }
 
 /// The *ring* provider, which builds in seconds with only a C compiler. It lacks post-quantum key exchange;

@@ -356,22 +356,6 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         "QUIC connections; each of their streams also counts as a client connection.",
         |s| s.status.quic_connections.load(Ordering::Relaxed) as u64,
     ),
-    Metric {
-        name: "lockgate_certificate_expires_at_seconds",
-        kind: MetricKind::Gauge,
-        label: None,
-        help: "Earliest expiry in the broker's certificate chain, as Unix time in seconds; absent without a certificate.",
-        source: Source::Optional(|s| {
-            s.status.certificates.clients.as_ref().map(|certificate| certificate.expires_at())
-        }),
-    },
-    Metric {
-        name: "lockgate_peer_certificate_expires_at_seconds",
-        kind: MetricKind::Gauge,
-        label: None,
-        help: "Earliest expiry in the peer certificate chain, as Unix time in seconds; absent without a certificate.",
-        source: Source::Optional(|s| s.status.certificates.nodes.as_ref().map(|certificate| certificate.expires_at())),
-    },
     minimum("lockgate_peers", "Other nodes in the cluster.", |p| p.engine.peers),
     gauge("lockgate_forward_sessions", "Upstream sessions that this broker has as a gateway.", |p| {
         p.engine.forward.sessions
