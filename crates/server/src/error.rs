@@ -11,6 +11,7 @@ use lockgate_wire::ShardId;
 
 use crate::cluster_key::ClusterKeyError;
 use crate::data_dir::DataDirError;
+use crate::os_error::{explain, limit};
 use crate::tls::TlsError;
 
 /// The failure of one component of a node.
@@ -129,7 +130,7 @@ impl fmt::Display for ServerError {
                 )
             }
             Self::Bind { what, address, error } => {
-                write!(f, "the address {address} for {what} cannot be used: {error}")
+                write!(f, "the address {address} for {what} cannot be used: {}", explain(error))
             }
             Self::Tls(error) => error.fmt(f),
             Self::ClusterKey { file, error } => {
@@ -141,14 +142,17 @@ impl fmt::Display for ServerError {
             Self::BackupKey { file, error } => {
                 write!(f, "cannot use the key file {} (object_store.key_file): {error}", file.display())
             }
+            Self::NoUring(error) if limit(error).is_some() => write!(f, "cannot create a ring: {}", explain(error)),
             Self::NoUring(error) => write!(
                 f,
                 "io.driver = uring is unavailable: {error}. It requires Linux 6.1 or later, and io_uring must not be \
                  blocked by a container's seccomp profile or the sysctl kernel.io_uring_disabled; io.driver = epoll \
                  works everywhere"
             ),
-            Self::Admin(error) => write!(f, "cannot start the admin thread and its signal handlers: {error}"),
-            Self::Thread(error) => write!(f, "cannot start a thread: {error}"),
+            Self::Admin(error) => {
+                write!(f, "cannot start the admin thread and its signal handlers: {}", explain(error))
+            }
+            Self::Thread(error) => write!(f, "cannot start a thread: {}", explain(error)),
             Self::Entropy { errno } => write!(f, "cannot get random bytes from the operating system (errno {errno})"),
             Self::Foreign(message) => write!(
                 f,

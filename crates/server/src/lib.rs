@@ -24,6 +24,7 @@ mod net;
 #[path = "../../cli/tests/support/not_run.rs"]
 mod not_run;
 mod objects;
+mod os_error;
 mod peers;
 pub mod postgres;
 mod quic;

@@ -57,6 +57,21 @@ impl DiskError {
     pub fn is_resource_exhausted(&self) -> bool {
         matches!(self.errno, Self::ENOMEM | Self::ENFILE | Self::EMFILE)
     }
+    /// The resource that has run out, with what limits it.
+    pub fn shortage(&self) -> Option<&'static str> {
+        match self.errno {
+            // Creating a file takes an inode, and usually no block.
+            Self::ENOSPC if self.stage.starts_with("create") || self.stage == "open" => {
+                Some("disk space or inodes (df -i)")
+            }
+            Self::ENOSPC => Some("disk space"),
+            Self::EDQUOT => Some("disk space within the file system's quota"),
+            Self::ENOMEM => Some("kernel memory"),
+            Self::ENFILE => Some("file descriptors within the machine's limit (fs.file-max)"),
+            Self::EMFILE => Some("file descriptors within the limit on open files (ulimit -n)"),
+            _ => None,
+        }
+    }
     /// Whether the error would affect any file, and so does not implicate this one.
     pub fn is_systemic(&self) -> bool {
         self.is_full() || self.is_resource_exhausted() || self.errno == Self::EROFS

@@ -89,8 +89,9 @@ impl Raft {
         if journal.capacity_for(purpose).is_some_and(|capacity| capacity > proposed) {
             return None;
         }
-        if journal.is_full() {
-            let message = "no disk space for the next journal file; publishes resume automatically once space is freed";
+        if let Some(resource) = journal.shortage() {
+            let message =
+                format!("no {resource} for the next journal file; publishes resume automatically once some is freed");
             return Some(Error::new(ErrorKind::StorageFull, message));
         }
         let (shard, max) = (env.shard, env.node.journal.max_bytes);

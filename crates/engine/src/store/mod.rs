@@ -92,7 +92,8 @@ impl Store {
                 writing_ms / 1_000
             )
         });
-        let full = is_journal_full(raft).then(|| format!("shard {shard}: no disk space for the next journal file"));
+        let shortage = JOURNALS.into_iter().find_map(|kind| raft.journals.get(kind).shortage());
+        let full = shortage.map(|resource| format!("shard {shard}: no {resource} for the next journal file"));
         let health = replicas.health();
         stalled
             .into_iter()

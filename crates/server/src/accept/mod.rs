@@ -299,6 +299,7 @@ impl Accepting {
                 Err(error) => {
                     self.admission.status.accept_failures.fetch_add(1, Ordering::Relaxed);
                     if let Some(more) = self.failed.permit() {
+                        let error = crate::os_error::explain(&error);
                         tracing::error!(more, "cannot accept connections: {error}; retrying every {ACCEPT_BACKOFF:?}");
                         self.admission.report(format!("cannot accept connections: {error}"));
                     }

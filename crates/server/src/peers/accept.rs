@@ -46,6 +46,7 @@ pub(super) async fn serve(socket: BoundSocket, recovered: &Notify, shared: &Arc<
             Err(error) => {
                 shared.status.accept_failures.fetch_add(1, Ordering::Relaxed);
                 if let Some(more) = failed.permit() {
+                    let error = crate::os_error::explain(&error);
                     tracing::error!(more, "cannot accept peer connections: {error}; retrying every {ACCEPT_BACKOFF:?}");
                 }
                 sleep(ACCEPT_BACKOFF).await;

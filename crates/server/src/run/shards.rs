@@ -50,7 +50,9 @@ impl Node {
         for (id, shard) in (0..).map(ShardId).zip(shards) {
             let component = format!("shard {id}");
             let thread = spawn_shard(id, shard, events.clone());
-            let failed = |error| Failure::of(component, format!("its thread could not be started: {error}"));
+            let failed = |error| {
+                Failure::of(component, format!("its thread could not be started: {}", crate::os_error::explain(&error)))
+            };
             self.add_shard(thread.map_err(failed)?);
         }
         Ok(())

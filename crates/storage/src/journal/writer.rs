@@ -93,6 +93,8 @@ pub struct JournalWriter {
     zero_fill: Option<ZeroFill>,
     /// When to retry after the next file could not be created.
     retry_prepare_at: Option<MonoTime>,
+    /// What the last failed attempt has lacked.
+    shortage: Option<&'static str>,
     /// Oldest first.
     pub(super) in_flight: VecDeque<InFlight>,
     dirty: VecDeque<Dirty>,
@@ -141,6 +143,7 @@ impl JournalWriter {
             preparing: None,
             zero_fill: None,
             retry_prepare_at: None,
+            shortage: None,
             in_flight: VecDeque::new(),
             dirty: VecDeque::new(),
             syncing: None,
@@ -380,6 +383,11 @@ impl JournalWriter {
     /// file remains available for records that free space.
     pub fn is_full(&self) -> bool {
         self.retry_prepare_at.is_some()
+    }
+
+    /// The resource that it lacks while it [is full](Self::is_full).
+    pub fn shortage(&self) -> Option<&'static str> {
+        self.shortage.filter(|_| self.is_full())
     }
 
     /// How many more bytes of records may be appended for this purpose; `None` at the limit. On a full disk the rest of

@@ -205,6 +205,8 @@ impl Health<'_> {
     pub(crate) fn heartbeat(&self, env: &Env, raft: &Raft, lag: &LagWatch) -> ShardHealth {
         let impairment = if raft.poison().is_some() {
             "a journal has failed"
+        } else if raft.journals.synced.shortage().is_some_and(|resource| !resource.starts_with("disk")) {
+            "it lacks file descriptors or memory"
         } else if raft.journals.synced.is_full() || self.out_of_space() > 0 {
             "its disk is full"
         } else if raft.writing_ms(env) >= JOURNAL_STALL_MS {

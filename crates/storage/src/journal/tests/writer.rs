@@ -186,12 +186,12 @@ fn a_write_that_ends_well_after_the_journal_was_poisoned_confirms_nothing() {
 
 #[test]
 fn want_of_room_or_descriptors_is_no_poison_and_is_tried_again_after_a_pause() {
-    for errno in [DiskError::ENOSPC, DiskError::ENFILE] {
+    for (errno, resource) in [(DiskError::ENOSPC, "disk space"), (DiskError::ENFILE, "file descriptors")] {
         let mut rig = Rig::new(Synced);
         rig.write_blocks(1, 1);
         rig.writer.prepare().unwrap();
         rig.writer.prepared(Err(failure(errno)));
-        assert!(rig.writer.is_full());
+        assert!(rig.writer.shortage().unwrap().starts_with(resource));
         assert_eq!(rig.writer.poison(), None);
         rig.write_blocks(1, 1);
         rig.mark();

@@ -161,6 +161,7 @@ impl JournalWriter {
             }
             Err(error) if error.is_full() || error.is_resource_exhausted() => {
                 self.retry_prepare_at = Some(self.clock.plus_ms(PREPARE_RETRY_MS));
+                self.shortage = error.shortage();
                 self.zero_fill = None;
                 self.file = self.file.take().or_else(|| self.last_file.take());
             }
