@@ -44,3 +44,12 @@ fn a_header_from_another_address_is_rejected_with_the_setting() {
         await_log(&broker, "add the load balancer's address to broker.proxies");
     }
 }
+
+#[test]
+fn a_header_may_take_as_long_as_the_first_bytes_of_a_client() {
+    let scratch = Scratch::new();
+    let broker =
+        scratch.broker_with(&[("LOCKGATE_BROKER_PROXIES", "127.0.0.0/8"), ("LOCKGATE_SESSIONS_HELLO_TIMEOUT", "1s")]);
+    let _silent = TcpStream::connect(&broker.client).unwrap();
+    await_log(&broker, "it did not arrive within 1s");
+}

@@ -269,6 +269,13 @@ impl NodeConfig {
         self.peers.as_ref().is_some_and(|peers| peers.member.uses_database)
     }
 
+    /// How long a connection may wait before its first byte. `own` is this configuration without the view's settings.
+    pub fn unused_timeout_ms(&self, own: &Self, view: &crate::ClusterView) -> u64 {
+        const NAME: &str = "sessions.hello_timeout";
+        let is_set = own.origins.contains_key(NAME) || view.settings.values.contains_key(NAME);
+        if is_set { self.limits.hello_timeout_ms } else { limits::UNUSED_MS }
+    }
+
     pub(crate) fn has_broker_role(&self) -> bool {
         self.peers.as_ref().is_none_or(|peers| !peers.member.profile.lacks_broker_role)
     }

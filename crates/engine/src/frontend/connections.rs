@@ -29,16 +29,11 @@ pub(crate) struct Connections {
     eviction: Eviction,
 }
 
-/// How long a connection may stay unused by default. Connection pools of every protocol open theirs in advance.
-const UNUSED_MS: u64 = 600_000;
-
 /// Kafka, AMQP and Redis clients log in again only on a new connection. This is time for their requests in flight.
 const REVOKED_MS: u64 = 1_000;
 
 fn unused_timeout_ms(env: &Env) -> u64 {
-    const NAME: &str = "sessions.hello_timeout";
-    let is_set = env.own.origins.contains_key(NAME) || env.view.settings.values.contains_key(NAME);
-    if is_set { env.node.limits.hello_timeout_ms } else { UNUSED_MS }
+    env.node.unused_timeout_ms(&env.own, &env.view)
 }
 
 pub(crate) struct Connection {

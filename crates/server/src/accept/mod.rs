@@ -111,18 +111,25 @@ impl Admission {
         usize::from(self.limits.skip_zero && self.inboxes.len() > 1)..self.inboxes.len()
     }
 
+    /// Checks that a descriptor remains beside the admitted connections and this many others.
+    fn check_descriptors(&self, others: usize) -> Result<(), String> {
+        let AcceptLimits { node, node_min, .. } = self.limits;
+        let node = node.saturating_sub(peer_connections_max(&self.status) * self.inboxes.len()).max(node_min);
+        let admitted: usize = (0..self.inboxes.len()).map(|shard| self.load(shard).load(Ordering::Relaxed)).sum();
+        if admitted + self.extra_descriptors.load(Ordering::Relaxed) + others < node {
+            return Ok(());
+        }
+        Err(format!("connections use {node} file descriptors, the most that the open file limit allows"))
+    }
+
     /// Counts a connection on the least loaded shard. The error names a limit.
     fn reserve(&self) -> Result<usize, String> {
         let _state = self.state();
         let load = |shard: usize| self.load(shard).load(Ordering::Relaxed);
-        let AcceptLimits { per_shard, node, node_min, .. } = self.limits;
-        let node = node.saturating_sub(peer_connections_max(&self.status) * self.inboxes.len()).max(node_min);
+        self.check_descriptors(0)?;
+        let per_shard = self.limits.per_shard;
         let shard = self.eligible().min_by_key(|shard| load(*shard)).expect("a node has at least one shard");
-        let descriptors =
-            (0..self.inboxes.len()).map(load).sum::<usize>() + self.extra_descriptors.load(Ordering::Relaxed);
-        Err(if descriptors >= node {
-            format!("connections use {node} file descriptors, the most that the open file limit allows")
-        } else if load(shard) >= per_shard + REJECTION_HEADROOM {
+        Err(if load(shard) >= per_shard + REJECTION_HEADROOM {
             let shards = if self.eligible().start == 0 { "every shard" } else { "every shard except 0" };
             format!("{shards} is at its limit of {per_shard} connections (limits.connections_per_shard)")
         } else {
@@ -275,12 +282,13 @@ impl Accepting {
                 let outcome = self.headers.ready(self.poll.registry(), event.token());
                 self.conclude(outcome);
             }
-            while let Some(expired) = self.headers.next_expired(Instant::now()) {
+            let unused = self.admission.status.unused_timeout();
+            while let Some(expired) = self.headers.next_expired(Instant::now(), unused) {
                 self.conclude(Some(expired));
             }
             // Polling an idle socket costs one system call, which is negligible at realistic connection rates.
             let backoff = (0..self.listening.len()).filter_map(|number| self.accept_all(number)).min();
-            let expiry = self.headers.deadline().map(|at| at.saturating_duration_since(Instant::now()));
+            let expiry = self.headers.deadline(unused).map(|at| at.saturating_duration_since(Instant::now()));
             timeout = backoff.into_iter().chain(expiry).min();
         }
         Ok(())
@@ -318,6 +326,11 @@ impl Accepting {
         // Redis clients send no heartbeats, and may be idle for any time.
         if let Err(error) = socket2::SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE) {
             tracing::debug!(%peer, "SO_KEEPALIVE could not be set: {error}");
+        }
+        // Connections without a header must not take the descriptors that files need.
+        if let Err(why) = self.admission.check_descriptors(self.headers.len()) {
+            let evicted = self.headers.evict(why);
+            self.conclude(evicted);
         }
         let Listening { listener, proxied, .. } = &self.listening[number];
         if is_proxy(listener, peer) {

@@ -1,6 +1,7 @@
 //! Reads the PROXY protocol headers of load balancers' connections, before a shard gets them.
 //!
 //! A configured proxy must send a header, and no other sender may. Guessing would let a client claim any address.
+//! AWS's load balancer sends it only with the client's first bytes, so it may take as long as those.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -13,11 +14,9 @@ use proxy_header::{Error, ParseConfig, ProxyHeader};
 
 use crate::net::Listener;
 
-/// A proxy sends its header at once.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// With its extensions, such as a client's certificate names.
 const MAX_HEADER_BYTES: usize = 4_096;
-const MAX_PENDING: usize = 4_096;
+const MAX_PENDING: usize = 65_536;
 /// Listening sockets have lower ones.
 const FIRST_TOKEN: usize = 1 << 16;
 
@@ -45,7 +44,7 @@ struct Pending {
     listener: Arc<Listener>,
     /// The part of the header that has been read.
     received: Vec<u8>,
-    deadline: Instant,
+    accepted_at: Instant,
 }
 
 enum Progress {
@@ -109,8 +108,8 @@ impl Headers {
         proxy: SocketAddr,
         listener: Arc<Listener>,
     ) -> Option<Outcome> {
-        let (stream, deadline) = (mio::net::TcpStream::from_std(stream), Instant::now() + TIMEOUT);
-        let mut one = Pending { stream, proxy, listener, received: Vec::new(), deadline };
+        let stream = mio::net::TcpStream::from_std(stream);
+        let mut one = Pending { stream, proxy, listener, received: Vec::new(), accepted_at: Instant::now() };
         self.accepted += 1;
         let token = Token(FIRST_TOKEN + self.accepted);
         if let Err(error) = registry.register(&mut one.stream, token, Interest::READABLE) {
@@ -138,13 +137,22 @@ impl Headers {
         }
     }
 
-    pub(super) fn next_expired(&mut self, now: Instant) -> Option<Outcome> {
-        let oldest = self.pending.first_entry().filter(|oldest| oldest.get().deadline <= now)?;
-        Some(oldest.remove().rejected(format!("it did not arrive within {TIMEOUT:?}")))
+    pub(super) fn next_expired(&mut self, now: Instant, timeout: Duration) -> Option<Outcome> {
+        let oldest = self.pending.first_entry().filter(|oldest| oldest.get().accepted_at + timeout <= now)?;
+        Some(oldest.remove().rejected(format!("it did not arrive within {timeout:?}")))
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.pending.values().next().map(|oldest| oldest.deadline)
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Closes the connection that has waited longest.
+    pub(super) fn evict(&mut self, why: String) -> Option<Outcome> {
+        self.pending.pop_first().map(|(_, oldest)| Outcome::Rejected { proxy: oldest.proxy, why })
+    }
+
+    pub(super) fn deadline(&self, timeout: Duration) -> Option<Instant> {
+        self.pending.values().next().map(|oldest| oldest.accepted_at + timeout)
     }
 }
 
@@ -176,7 +184,7 @@ mod tests {
             }
         }
         drop(sender);
-        match outcome.or_else(|| headers.next_expired(Instant::now() + TIMEOUT)).unwrap() {
+        match outcome.or_else(|| headers.next_expired(Instant::now(), Duration::ZERO)).unwrap() {
             Outcome::Accepted { mut stream, client, .. } => {
                 let mut rest = Vec::new();
                 stream.set_nonblocking(false).and_then(|()| stream.read_to_end(&mut rest)).unwrap();

@@ -207,6 +207,14 @@ impl NodeStatus {
         foreign.next().filter(|_| is_most).map(|(_, message)| message.clone())
     }
 
+    /// How long a client's connection may wait before its first byte.
+    pub(crate) fn unused_timeout(&self) -> Duration {
+        let configured = self.node.get().zip(self.history.latest());
+        let ms =
+            configured.map(|(own, view)| self.settings.load().as_ref().unwrap_or(own).unused_timeout_ms(own, &view));
+        Duration::from_millis(ms.unwrap_or(lockgate_engine::limits::UNUSED_MS))
+    }
+
     /// A connection id that is unique within this incarnation.
     pub(crate) fn next_connection(&self) -> ConnectionId {
         ConnectionId(1 + self.last_connection.fetch_add(1, Ordering::Relaxed))

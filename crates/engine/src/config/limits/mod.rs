@@ -444,6 +444,8 @@ pub const RETURN_LEAD_MS: u64 = 60_000;
 /// The longest that a restarted node reports not ready while its replicas catch up. After that, leadership returns to
 /// it and clients must reach it.
 pub const CATCH_UP_MS: u64 = RETURN_LEAD_MS;
+/// How long a connection may stay unused by default. Connection pools of every protocol open theirs in advance.
+pub const UNUSED_MS: u64 = 600_000;
 /// Staggers the return of leadership for consecutive partitions, modulo that delay. A prime, so that each gets a
 /// distinct time, since clients are notified of every new leader.
 pub(crate) const RETURN_APART_MS: u64 = 7_919;
