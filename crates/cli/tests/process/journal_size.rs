@@ -65,3 +65,20 @@ fn journals_that_have_filled_the_volume_give_their_files_back() {
         wait_until("the publish is accepted", || publisher.publish(100_000).is_ok());
     }
 }
+
+#[test]
+fn the_smallest_journal_needs_no_second_setting() {
+    let scratch = Scratch::new();
+    let output = scratch.command(&["config", "check"]).env("LOCKGATE_JOURNAL_MAX_BYTES", "32MiB").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_standalone_broker_reports_its_disk_use() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker();
+    wait_until("it has measured its disk", || {
+        let node: serde_json::Value = serde_json::from_str(&broker.get("/v1/nodes/1").1).unwrap();
+        node["disk_capacity_bytes"].as_u64() > Some(0) && node["replica_bytes"].is_u64()
+    });
+}

@@ -203,7 +203,10 @@ impl Metadata {
         let planner = self.planner.as_ref().filter(|_| is_leader);
         let planned = match request {
             ClusterRequest::DescribeCluster(_) => {
-                let description = report::describe(cx, &view, planner, is_leader);
+                let mut description = report::describe(cx, &view, planner, is_leader);
+                if let Some(own) = description.nodes.first_mut().filter(|_| cx.env.node.peers.is_none()) {
+                    self.heartbeats.usage.describe(cx.env, own);
+                }
                 let backup = self.backups.describe(cx.env, &view);
                 return cx.outbox.respond(origin, proto::DescribeClusterOk { backup, ..description });
             }

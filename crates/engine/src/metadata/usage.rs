@@ -26,6 +26,16 @@ pub(super) struct OwnUsage {
 }
 
 impl OwnUsage {
+    /// Adds them to the status of a standalone broker, which sends no heartbeats.
+    pub(super) fn describe(&self, env: &Env, status: &mut proto::NodeStatus) {
+        let Some(first) = self.shards.values().next().filter(|_| self.shards.len() == usize::from(env.node.shards))
+        else {
+            return;
+        };
+        let replicas = self.shards.values().flat_map(|shard| &shard.replicas).copied().collect();
+        describe(&proto::NodeUsage { replicas, ..*first }, status);
+    }
+
     /// The usage for a heartbeat. Without a `leader` that goes to every peer, and omits a long report.
     pub(super) fn report(&mut self, env: &Env, leader: Option<NodeId>) -> Option<proto::NodeUsage> {
         let &proto::NodeUsage { disk_capacity_bytes, disk_free_bytes, .. } = self.shards.values().next()?;
@@ -109,13 +119,20 @@ impl UsageReports {
 
     /// Adds a node's last measurements to its status.
     pub(super) fn describe(&self, node: NodeId, status: &mut proto::NodeStatus) {
-        let Some(report) = self.reports.get(&node).filter(|report| !report.is_omitted) else { return };
-        let Disk { capacity_bytes, free_bytes, replica_bytes } = disk(report);
-        (status.disk_capacity_bytes, status.disk_free_bytes) =
-            (capacity_bytes > 0).then_some((capacity_bytes, free_bytes)).unzip();
-        status.replica_bytes = Some(replica_bytes);
-        status.leader_bytes_per_second = Some(report.replicas.iter().map(|replica| replica.bytes_per_second).sum());
+        self.reports
+            .get(&node)
+            .filter(|report| !report.is_omitted)
+            .into_iter()
+            .for_each(|report| describe(report, status));
     }
+}
+
+fn describe(report: &proto::NodeUsage, status: &mut proto::NodeStatus) {
+    let Disk { capacity_bytes, free_bytes, replica_bytes } = disk(report);
+    (status.disk_capacity_bytes, status.disk_free_bytes) =
+        (capacity_bytes > 0).then_some((capacity_bytes, free_bytes)).unzip();
+    status.replica_bytes = Some(replica_bytes);
+    status.leader_bytes_per_second = Some(report.replicas.iter().map(|replica| replica.bytes_per_second).sum());
 }
 
 fn disk(report: &proto::NodeUsage) -> Disk {

@@ -87,16 +87,14 @@ impl Shard {
             return;
         }
         self.store.collector.measured(&self.env, capacity_bytes);
-        if self.peers.is_some() {
-            let replicas = self.status.usage_meter.measure(self.env.now.mono, &self.replicas);
-            let usage = proto::NodeUsage {
-                is_omitted: false,
-                disk_capacity_bytes: capacity_bytes,
-                disk_free_bytes: free_bytes,
-                replicas,
-            };
-            self.notify(METADATA_SHARD, Message::Usage(usage));
-        }
+        let replicas = self.status.usage_meter.measure(self.env.now.mono, &self.replicas);
+        let usage = proto::NodeUsage {
+            is_omitted: false,
+            disk_capacity_bytes: capacity_bytes,
+            disk_free_bytes: free_bytes,
+            replicas,
+        };
+        self.notify(METADATA_SHARD, Message::Usage(usage));
         let checkpoint_bytes = self.replicas.partitions.values().map(|one| one.state_bytes()).max().unwrap_or(0);
         let mut volume = VolumeUse { capacity_bytes, free_bytes, topics: Default::default(), checkpoint_bytes };
         for partition in self.replicas.partitions.values().filter(|partition| partition.size_bytes() > 0) {

@@ -268,6 +268,7 @@ impl Config {
         let mut errors = Vec::new();
         let mut values = Values::collect(sources, &mut errors);
         let placement = values.placement(&sources.machine.topology, &mut errors);
+        volume::derive(&mut values);
         relations::check(&values, &mut errors);
         cluster::derive(&mut values);
         let cluster = ClusterConfig::of(&values, &mut errors);

@@ -404,7 +404,8 @@ fn relations_between_settings_are_checked_at_their_boundaries() {
     assert!(with_write(write).is_ok());
     assert_eq!(with_write(write + 4096).unwrap_err().len(), 1);
     assert!(Config::load(&sources("", &[("LOCKGATE_JOURNAL_MAX_BYTES", "256MiB")], &[])).is_ok());
-    let three_files = refusals("", &[("LOCKGATE_JOURNAL_MAX_BYTES", "255MiB")], &[]);
+    let three_files =
+        refusals("", &[("LOCKGATE_JOURNAL_MAX_BYTES", "255MiB"), ("LOCKGATE_JOURNAL_FILE_BYTES", "64MiB")], &[]);
     assert!(three_files.len() == 1 && three_files[0].contains("cannot hold 4 files"), "{three_files:?}");
     assert_eq!(refusals("", &[("LOCKGATE_LIMITS_UNANSWERED_BYTES", "4MiB")], &[]).len(), 1);
     assert_eq!(refusals("", &[("LOCKGATE_ADMIN_LISTEN", "127.0.0.1:7400")], &[]).len(), 1);

@@ -2,7 +2,7 @@
 
 use lockgate_storage::journal::{BLOCK_BYTES, JournalConfig};
 
-use super::{Config, Origin};
+use super::{Config, Origin, Value, Values};
 
 const MIB: u64 = 1 << 20;
 /// The synced journals of all shards together take at most this part of the volume, and so do the buffered ones.
@@ -10,6 +10,20 @@ const VOLUME_DIVISOR: u64 = 4;
 /// Enough files that one can be reclaimed while others are filled.
 const FILES: u64 = 8;
 const FILE_BYTES_MIN: u64 = 8 * MIB;
+
+/// The default size of the files of a journal with this limit.
+fn file_bytes(max_bytes: u64, max_write_bytes: u64) -> u64 {
+    (max_bytes / FILES / MIB * MIB).max(FILE_BYTES_MIN).max(max_write_bytes + BLOCK_BYTES as u64)
+}
+
+/// Reduces the default size of journal files if `journal.max_bytes` cannot hold enough of them.
+pub(super) fn derive(values: &mut Values) {
+    let max_bytes = values.number("journal.max_bytes");
+    if max_bytes < JournalConfig::FILES_MIN * values.number("journal.file_bytes") {
+        let bytes = file_bytes(max_bytes, values.number("journal.max_write_bytes"));
+        values.change_default("journal.file_bytes", Value::Number(bytes));
+    }
+}
 
 impl Config {
     /// This configuration with journals that fit the volume. The data directory must exist.
@@ -39,8 +53,7 @@ impl Config {
             return false;
         }
         if is_default("journal.file_bytes") {
-            let min = FILE_BYTES_MIN.max(u64::from(before.max_write_bytes) + BLOCK_BYTES as u64);
-            self.journal.file_bytes = (share / FILES / MIB * MIB).max(min).min(before.file_bytes);
+            self.journal.file_bytes = file_bytes(share, before.max_write_bytes.into()).min(before.file_bytes);
         }
         self.journal.max_bytes = share.max(JournalConfig::FILES_MIN * self.journal.file_bytes);
         self.journal != before

@@ -2,7 +2,7 @@
 //! recovered, because they may need other nodes to become ready.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -49,7 +49,9 @@ impl PeerListener {
         let tls = tls.transpose().map_err(ServerError::Tls)?.map(Arc::new);
         let socket = bind("other nodes", *peer_listen)?;
         let own = &cluster.peer_address;
-        if cluster.may_be_unreachable() {
+        let resolves =
+            || (&*own.host, own.port).to_socket_addrs().is_ok_and(|mut all| all.any(|one| one == *peer_listen));
+        if cluster.may_be_unreachable() && !(own.port == peer_listen.port() && resolves()) {
             let hint = if *entry == BootstrapMode::Founder {
                 ". To join a running cluster instead, add --peer-advertise"
             } else {
