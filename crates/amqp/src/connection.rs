@@ -1,6 +1,7 @@
 //! One AMQP connection, as its shard drives it.
 
 use bytes::{Bytes, BytesMut};
+use lockgate_wire::proto::ClientDetails;
 use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::typed::{Outcome, Push, Request};
 use lockgate_wire::{MonoTime, Now, OutFrame};
@@ -28,6 +29,8 @@ const CLOSE_OK_TIMEOUT_MS: u64 = 1_000;
 const LINGER_MS: u64 = 3_000;
 /// How often an idle connection releases its view, and consumers look for new partitions and timeouts.
 const REFRESH_MS: u64 = 5_000;
+/// How old the details in a listing of connections may be.
+const DETAILS_MS: u64 = 1_000;
 
 /// Why a connection has to be closed, after its output.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -65,6 +68,7 @@ pub struct Connection {
     handshake: Handshake,
     handshake_deadline: MonoTime,
     refresh_at: MonoTime,
+    details_at: MonoTime,
     channels: Channels,
     liveness: Liveness,
     /// Updates the secret, or deletes the exclusive queues of a closing connection.
@@ -85,6 +89,7 @@ impl Connection {
             handshake: Handshake::default(),
             handshake_deadline: now.mono.plus_ms(HANDSHAKE_TIMEOUT_MS),
             refresh_at: now.mono,
+            details_at: now.mono,
             channels: Channels::default(),
             liveness: Liveness::new(now.mono),
             task: None,
@@ -132,6 +137,23 @@ impl Connection {
     /// Whether it has taken deliveries since the last call. Their subscriptions may be waiting for that.
     pub fn take_delivery_receipt(&mut self) -> bool {
         std::mem::take(&mut self.has_deliveries)
+    }
+
+    /// What listings show about it, if an update is due. Call it after a poll.
+    pub fn take_details(&mut self) -> Option<ClientDetails> {
+        if !self.handshake.is_complete() || !self.cx.native.clock.has_reached(self.details_at) {
+            return None;
+        }
+        self.details_at = self.cx.now.mono.plus_ms(DETAILS_MS);
+        let client = &self.cx.client;
+        Some(ClientDetails {
+            name: client.name.clone(),
+            library: client.product.clone(),
+            user: client.user.clone(),
+            namespace: client.namespace.clone(),
+            heartbeat_ms: client.heartbeat_ms as u32,
+            channels: self.channels.details(),
+        })
     }
 
     /// The publishes that it has dropped for lack of a queue since the last call.

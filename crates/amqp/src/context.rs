@@ -33,6 +33,9 @@ pub(crate) struct Client {
     pub(crate) user: String,
     /// The virtual host's full namespace.
     pub(crate) namespace: String,
+    /// Its properties `connection_name` and `product`, shortened.
+    pub(crate) name: String,
+    pub(crate) product: String,
     pub(crate) channel_max: u16,
     /// 0: no heartbeats.
     pub(crate) heartbeat_ms: u64,

@@ -172,13 +172,17 @@ fn text_of<'a>(table: &'a Table, name: &str) -> Option<&'a str> {
 }
 
 fn start_login(start: &ConnectionStartOk, cx: &mut Context) -> Result<Task<Identity>, Failure> {
+    const MAX_PROPERTY_CHARS: usize = 256;
     let capabilities = start.properties.get("capabilities").and_then(Value::to_table).unwrap_or_default();
     let has = |name: &str| capabilities.get(name).and_then(Value::as_flag) == Some(true);
     let product = text_of(&start.properties, "product");
     cx.client.accepts_cancel = has("consumer_cancel_notify");
     cx.client.accepts_blocked = has("connection.blocked");
     cx.client.updates_running_consumers = product == Some("py-amqp");
-    let mut names = text_of(&start.properties, "connection_name").into_iter().chain(product);
+    let name = text_of(&start.properties, "connection_name");
+    [cx.client.name, cx.client.product] =
+        [name, product].map(|text| text.unwrap_or_default().chars().take(MAX_PROPERTY_CHARS).collect());
+    let mut names = name.into_iter().chain(product);
     let hello = proto::Hello {
         client_id: names.find(|name| check_client_id(name).is_ok()).unwrap_or("amqp").into(),
         client_name: "amqp".into(),

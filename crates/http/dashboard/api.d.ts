@@ -138,6 +138,7 @@ declare namespace Api {
     address: string;
     via_node: number | null;
     client_id: string;
+    library: string | null;
     principal: string | null;
     listener: string | null;
     http_listener: string | null;

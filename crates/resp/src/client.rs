@@ -1,8 +1,8 @@
-//! The CLIENT command, and what a client says about itio.client.
+//! The CLIENT command, and what a client says about itself.
 
 use bytes::Bytes;
 use lockgate_wire::MonoTime;
-use lockgate_wire::proto::ChannelKind;
+use lockgate_wire::proto::{ChannelKind, ClientDetails};
 
 use crate::commands::{quoted, unknown_subcommand, wrong_arity};
 use crate::io::Io;
@@ -17,6 +17,8 @@ pub(crate) struct Client {
     pub(crate) connected_at: MonoTime,
     library: String,
     library_version: String,
+    /// Its name or its library has changed since the shard was told.
+    is_renamed: bool,
     /// It has sent the probes of StackExchange.Redis.
     pub(crate) has_probed: bool,
     /// This and the next are the session's, as of its last command.
@@ -25,6 +27,14 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    pub(crate) fn take_details(&mut self) -> Option<ClientDetails> {
+        std::mem::take(&mut self.is_renamed).then(|| ClientDetails {
+            name: self.name.clone(),
+            library: format!("{} {}", self.library, self.library_version).trim().into(),
+            ..ClientDetails::default()
+        })
+    }
+
     /// Whether it sends this command, `cluster` or `sentinel`, to any server, and would leave its standalone mode if
     /// that succeeded. It would then refuse databases and commands on several slots.
     pub(crate) fn detects(&self, command: &str) -> bool {
@@ -46,14 +56,19 @@ pub(crate) fn name(word: &[u8]) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(word).into())
 }
 
+pub(crate) fn rename(io: &mut Io, name: String) {
+    io.errors.client_name.clone_from(&name);
+    io.client.name = name;
+    io.client.is_renamed = true;
+}
+
 pub(crate) fn command(io: &mut Io, arguments: &[Bytes]) -> Result<(), Failure> {
     match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
         (b"id", []) => io.replies.integer(io.client.id.cast_signed()),
         (b"getname", []) if io.client.name.is_empty() => io.replies.null(),
         (b"getname", []) => io.replies.bulk(&io.client.name),
         (b"setname", [word]) => {
-            io.client.name = name(word)?;
-            io.errors.client_name.clone_from(&io.client.name);
+            rename(io, name(word)?);
             io.replies.status("OK");
         }
         (b"setinfo", [field, word]) => {
@@ -64,6 +79,7 @@ pub(crate) fn command(io: &mut Io, arguments: &[Bytes]) -> Result<(), Failure> {
             };
             // Libraries send it unasked, so an odd value must not fail their connection.
             *slot = name(word).unwrap_or_default();
+            io.client.is_renamed = true;
             io.replies.status("OK");
         }
         // redis-py probes for this on every connection, so the error is not counted.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lockgate_tasks::Task;
 use lockgate_wire::cache::Strings;
+use lockgate_wire::proto::ClientDetails;
 use lockgate_wire::typed::{Outcome, Push, Request};
 use lockgate_wire::{MonoTime, Now, OutFrame, PartitionId};
 
@@ -208,6 +209,11 @@ impl Connection {
         if let Some(why) = self.io.with(|io| io.failure.take()) {
             self.end = Some(End::Failed(why));
         }
+    }
+
+    /// What listings show about it, if that has changed.
+    pub fn take_details(&mut self) -> Option<ClientDetails> {
+        self.io.with(|io| io.client.take_details())
     }
 
     /// Whether its messages or its memory charge may have changed when its requests were taken.

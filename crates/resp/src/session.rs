@@ -419,7 +419,8 @@ impl Session {
         pubsub::reset(&self.io).await?;
         tracking::stop(&self.io).await?;
         self.io.with(|io| {
-            (io.client.name, io.errors.client_name, io.replies.is_resp3) = (String::new(), String::new(), false);
+            client::rename(io, String::new());
+            io.replies.is_resp3 = false;
             io.replies.status("RESET");
         });
         Ok(())
@@ -507,8 +508,7 @@ impl Session {
             Some((user, secret)) => self.authenticate(user, secret).await?,
             None => self.identify().await?,
         }
-        name.into_iter().for_each(|name| self.io.with(|io| io.client.name = name));
-        self.io.with(|io| io.errors.client_name.clone_from(&io.client.name));
+        name.into_iter().for_each(|name| self.io.with(|io| client::rename(io, name)));
         self.io.reply(|replies| {
             replies.is_resp3 = version.map_or(replies.is_resp3, |version| version == 3);
             replies.map(7);

@@ -258,7 +258,7 @@ impl Translated {
         let held = self.connection.held_bytes();
         self.connection.set_allowance(engine.shard.hold(connection, held));
         self.connection.poll(engine.now, engine.shard.frame_limit(connection));
-        self.connection.report_counts(engine.shard);
+        self.connection.report(engine.shard, connection);
         if self.connection.held_bytes() != held {
             engine.shard.hold(connection, self.connection.held_bytes());
         }

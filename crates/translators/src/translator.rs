@@ -42,8 +42,8 @@ pub trait Translator {
     fn take_delivery_receipt(&mut self) -> bool {
         false
     }
-    /// Adds what it has counted since the last call to the shard's metrics.
-    fn report_counts(&mut self, _shard: &mut Shard) {}
+    /// Gives the shard what it has counted, or learned about its client, since the last call.
+    fn report(&mut self, _shard: &mut Shard, _connection: ConnectionId) {}
     /// Lets it read the shard's state before a poll.
     fn observe(&mut self, _shard: &Shard, _connection: ConnectionId) {}
     /// Lets it answer the reads that have just arrived from the shard's state.
@@ -160,6 +160,10 @@ impl Translator for lockgate_resp::Connection {
         Self::needs_second_poll(self)
     }
 
+    fn report(&mut self, shard: &mut Shard, connection: ConnectionId) {
+        self.take_details().into_iter().for_each(|details| shard.describe_client(connection, details));
+    }
+
     fn is_idle(&self) -> bool {
         Self::is_idle(self)
     }
@@ -200,7 +204,8 @@ impl Translator for lockgate_amqp::Connection {
         Self::take_delivery_receipt(self)
     }
 
-    fn report_counts(&mut self, shard: &mut Shard) {
+    fn report(&mut self, shard: &mut Shard, connection: ConnectionId) {
+        self.take_details().into_iter().for_each(|details| shard.describe_client(connection, details));
         shard.count_unroutable(self.take_unroutable());
         self.take_routed(|namespace, exchange, published, routed| {
             shard.count_routed(namespace, exchange, published, routed)

@@ -11,6 +11,7 @@ pub mod batch;
 pub mod cache;
 pub mod channel;
 pub mod classic_consumer;
+mod connections;
 pub mod death;
 pub mod dedup;
 pub mod display;

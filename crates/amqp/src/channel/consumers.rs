@@ -139,6 +139,13 @@ pub(super) struct Consumers {
 }
 
 impl Consumers {
+    pub(super) fn describe(&self, details: &mut super::ChannelDetails) {
+        details.consumers = self.by_id.len() as u32;
+        details.prefetch = self.prefetch.into();
+        details.unacknowledged = self.unacknowledged.len() as u32;
+        details.delivered = self.last_delivery_tag;
+    }
+
     pub(super) fn new(channel: ChannelId) -> Self {
         Self {
             channel,

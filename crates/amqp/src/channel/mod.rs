@@ -9,6 +9,7 @@ mod session;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use lockgate_wire::proto::ChannelDetails;
 
 use self::assembly::{Assembly, Command};
 use self::consumers::channel_of_token;
@@ -134,6 +135,17 @@ pub(crate) struct Channels {
 impl Channels {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_number.is_empty()
+    }
+
+    pub(crate) fn details(&self) -> Vec<ChannelDetails> {
+        let describe = |channel: &Channel| {
+            let State::Open(session) = &channel.state else { return None };
+            let mut details = ChannelDetails { number: session.id.number.into(), ..ChannelDetails::default() };
+            session.publishing.describe(&mut details);
+            session.consumers.describe(&mut details);
+            Some(details)
+        };
+        self.by_number.values().filter_map(describe).collect()
     }
 
     /// `bytes` is the frame's size.

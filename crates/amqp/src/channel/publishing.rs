@@ -87,6 +87,13 @@ pub(super) fn may_route(message: &Message, cx: &Context) -> bool {
 }
 
 impl Publishing {
+    pub(super) fn describe(&self, details: &mut super::ChannelDetails) {
+        details.confirms = matches!(self.mode, Mode::Confirm(_));
+        details.is_transactional = self.mode == Mode::Transactional;
+        details.unconfirmed = if details.confirms { (self.incomplete.len() + self.stored.len()) as u32 } else { 0 };
+        details.published = self.last_number;
+    }
+
     pub(super) fn new(channel: ChannelId, affinity: u64) -> Self {
         Self {
             channel,

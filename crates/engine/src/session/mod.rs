@@ -463,10 +463,25 @@ impl Sessions {
         })
     }
 
-    /// The first sessions, and how many there are.
-    pub(crate) fn describe(&self, env: &Env, max: usize) -> (Vec<proto::ConnectionSummary>, u32) {
-        let summaries = self.attached.iter().take(max).map(|(key, session)| session.summary(*key, env.now.mono));
-        (summaries.collect(), self.attached.len() as u32)
+    /// The part of a node's report that is about connections.
+    pub(crate) fn describe(&self, env: &Env, request: &proto::InspectNode) -> proto::InspectNodeOk {
+        let first = request.first_connection_id;
+        let all = self.attached.range(SessionKey::direct(ConnectionId(first.unwrap_or(0)))..);
+        let mut listed = all.filter(|(key, session)| first.is_none() || session.may_be_closed(**key));
+        let amqp =
+            self.attached.values().filter(|one| one.protocol == "amqp").filter_map(|one| one.client.details.as_ref());
+        proto::InspectNodeOk {
+            connections: listed
+                .by_ref()
+                .take(request.max_connections as usize)
+                .map(|(key, one)| one.summary(*key, env))
+                .collect(),
+            has_more_connections: listed.next().is_some(),
+            connection_count: self.attached.len() as u32,
+            amqp_connections: Some(amqp.clone().count() as u32),
+            amqp_channels: amqp.map(|details| details.channels.len() as u32).sum(),
+            ..Default::default()
+        }
     }
 
     /// Applies changed access rules and expired tokens. Returns the sessions whose permissions may have changed.

@@ -57,6 +57,7 @@ pub(crate) struct Client {
     pub(crate) gateway: Option<lockgate_wire::NodeId>,
     /// Its workers stop their jobs when they lose contact, so their leases should last until then.
     pub(crate) signals_lease_loss: bool,
+    pub(crate) details: Option<Box<proto::ClientDetails>>,
 }
 
 impl Client {
@@ -139,6 +140,7 @@ impl Session {
                 http_listener: None,
                 gateway: None,
                 signals_lease_loss: false,
+                details: None,
             },
             listener,
             phase: Phase::Handshake,
@@ -183,24 +185,31 @@ impl Session {
         (self.identity, self.was_authenticated) = (identity, true);
     }
 
-    pub(super) fn summary(&self, key: SessionKey, now: MonoTime) -> proto::ConnectionSummary {
+    /// The HTTP API pools its sessions, so none stands for a client's connection.
+    pub(super) fn may_be_closed(&self, key: SessionKey) -> bool {
+        !key.is_forwarded() && self.protocol != "http"
+    }
+
+    pub(super) fn summary(&self, key: SessionKey, env: &crate::runtime::Env) -> proto::ConnectionSummary {
+        let name = self.client.details.as_ref().map(|details| &details.name).filter(|name| !name.is_empty());
         let (address, gateway) = self.client.address.rsplit_once(VIA_NODE).unwrap_or((&self.client.address, ""));
         proto::ConnectionSummary {
             address: address.to_owned(),
             via_node: gateway.parse().unwrap_or(0),
-            client_id: self.client.id.clone(),
+            client_id: name.map_or_else(|| self.client.id.clone(), |name| lockgate_wire::name::shown(name)),
+            details: self.client.details.as_deref().cloned(),
+            session_id: self.serial.map_or(0, |serial| serial.id(env.node.node).0),
             principal: self.identity.principal().map(ToString::to_string).unwrap_or_default(),
             listener: self.listener.name.to_string(),
             subscriptions: self.subscriptions.len() as u32,
             requests_in_flight: self.credit.requests,
             unsent_bytes: self.credit.unsent_bytes as u64,
-            // The HTTP API pools its sessions, so none stands for a client's connection.
-            connection_id: if key.is_forwarded() || self.protocol == "http" { 0 } else { key.connection().0 },
+            connection_id: if self.may_be_closed(key) { key.connection().0 } else { 0 },
             protocol: self.protocol.into(),
             requests: self.transferred.requests,
             received_bytes: self.transferred.received_bytes,
             sent_bytes: self.transferred.sent_bytes,
-            age_ms: now.ms_since(self.opened_at),
+            age_ms: env.now.mono.ms_since(self.opened_at),
             http_listener: self.client.http_listener.as_deref().unwrap_or_default().into(),
         }
     }

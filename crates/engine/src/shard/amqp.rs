@@ -44,6 +44,13 @@ impl Shard {
         self.env.connection_address(self.sessions.reference(&self.env, SessionKey::direct(connection)))
     }
 
+    /// Updates what listings show about a translated connection.
+    pub fn describe_client(&mut self, connection: ConnectionId, details: proto::ClientDetails) {
+        if let Some(session) = self.sessions.get_mut(SessionKey::direct(connection)) {
+            session.client.details = Some(Box::new(details));
+        }
+    }
+
     /// Describes a connection's session.
     pub fn session_facts(&self, connection: ConnectionId) -> Option<SessionFacts> {
         let session = self.sessions.get(SessionKey::direct(connection))?;

@@ -295,7 +295,7 @@ impl Shard {
             NodeRequest::Inspect(body) => {
                 let Resources { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes } =
                     self.monitor.sample.resources;
-                let mut part = self.health().inspection(body.max_connections as usize);
+                let mut part = self.health().inspection(body);
                 let balancer = &mut self.relocation.balancer;
                 if body.rebalance_shards && self.env.shard == METADATA_SHARD {
                     balancer.rebalance(&self.env, &self.outbox.locations, |_| true);

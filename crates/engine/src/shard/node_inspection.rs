@@ -128,11 +128,15 @@ impl NodeInspections {
                 });
             }
             merge_http_sessions(sum);
+            // A page must have no gap, so it is cut to size only with the last part. Sessions without an id come last.
+            sum.connections.sort_by_key(|connection| connection.connection_id.wrapping_sub(1));
+            let count = sum.connections.len();
             sum.connections.truncate(gather.max_connections);
             sum.connections.retain(|connection| {
                 bytes += connection.encoded_len();
-                bytes <= max_bytes
+                bytes <= max_bytes || gather.missing > 1
             });
+            sum.has_more_connections |= sum.connections.len() < count;
         }
         gather.missing -= 1;
         if gather.missing == 0 {
@@ -163,12 +167,11 @@ pub(crate) fn part(
     outbox: &Outbox,
     sessions: &Sessions,
     impairments: impl Iterator<Item = (Severity, Option<Reason>, String)>,
-    max_connections: usize,
+    request: &InspectNode,
 ) -> InspectNodeOk {
     let metrics = &outbox.metrics;
     let mut latencies = Latencies::default();
     [&metrics.publish_quorum, &metrics.publish_leader].into_iter().for_each(|part| latencies.add(part));
-    let (connections, connection_count) = sessions.describe(env, max_connections);
     let (severities, reasons, impairments) = impairments
         .map(|(severity, reason, message)| (severity as i32, reason.map_or("", Reason::name).to_owned(), message))
         .collect();
@@ -188,9 +191,7 @@ pub(crate) fn part(
         impairments,
         severities,
         reasons,
-        connection_count,
-        connections,
-        ..InspectNodeOk::default()
+        ..sessions.describe(env, request)
     }
 }
 
@@ -227,6 +228,9 @@ fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
     sum.forwarded_bytes += other.forwarded_bytes;
     sum.rejected_requests += other.rejected_requests;
     sum.connection_count += other.connection_count;
+    sum.amqp_connections = sum.amqp_connections.zip(other.amqp_connections).map(|(sum, other)| sum + other);
+    sum.has_more_connections |= other.has_more_connections;
+    sum.amqp_channels += other.amqp_channels;
     sum.publish_latencies.iter_mut().zip(other.publish_latencies).for_each(|(sum, other)| *sum += other);
     sum.impairments.extend(other.impairments);
     sum.severities.extend(other.severities);

@@ -141,7 +141,7 @@ impl HealthReport<'_> {
         all
     }
 
-    pub(super) fn inspection(&self, max_connections: usize) -> proto::InspectNodeOk {
+    pub(super) fn inspection(&self, request: &proto::InspectNode) -> proto::InspectNodeOk {
         let mut impairments = self.rated_impairments();
         impairments
             .extend(self.replicas.health().outage(self.env, self.raft).map(|message| (Severity::Critical, message)));
@@ -158,7 +158,7 @@ impl HealthReport<'_> {
         let reason = |message: &str| (alarm.as_deref() == Some(message)).then_some(Reason::DiskWatermark);
         let impairments =
             impairments.into_iter().map(|(severity, message)| (severity, reason(&message), message)).chain(awaited);
-        node_inspection::part(self.env, self.outbox, self.sessions, impairments, max_connections)
+        node_inspection::part(self.env, self.outbox, self.sessions, impairments, request)
     }
 
     pub(super) fn is_catalog_leaderless(&self) -> bool {

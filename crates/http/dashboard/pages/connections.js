@@ -14,7 +14,7 @@ import { facts, loaded, muted, notice, pageHeader, rowButton, select } from "../
 /** @typedef {Keyed & { rates: Record<"requests" | "in" | "out", number> }} Row */
 
 /** @type {Record<string, string>} */
-const PROTOCOLS = { native: "Native", kafka: "Kafka", resp: "Redis", http: "HTTP" };
+const PROTOCOLS = { native: "Native", kafka: "Kafka", resp: "Redis", amqp: "AMQP", http: "HTTP" };
 /** @type {[string, string][]} */
 const KINDS = [
   ["", "All"],
@@ -68,6 +68,7 @@ const protocolOf = (one) => PROTOCOLS[one.protocol ?? ""] ?? NONE;
 const details = (one) =>
   facts([
     ["Protocol", protocolOf(one)],
+    ["Library", one.library ?? NONE],
     ["Node", one.node],
     ["Listener", kindOf(one) === "http" ? (one.http_listener ?? "admin port") : (one.listener ?? NONE)],
     ["Open for", duration(one.age_ms)],

@@ -29,7 +29,7 @@ pub(super) fn routes() -> Routes {
 }
 
 /// Returns the reports of these nodes, and the ids of those that gave none.
-async fn inspect(
+pub(crate) async fn inspect(
     session: &Session,
     nodes: &[proto::NodeSummary],
     max_connections: u32,
@@ -174,6 +174,8 @@ response! {
         via_node: Option<u32>,
         /// Chosen by the client; control characters are escaped.
         client_id: String,
+        /// The library that a Redis or AMQP client has named.
+        library: Option<String>,
         /// Such as `user ann`; absent if it has not authenticated.
         principal: Option<String>,
         /// `(http)` for this API.
@@ -216,6 +218,7 @@ async fn list_connections(session: Session, Query(filter): Query<ConnectionFilte
             address: one.address,
             via_node: node_id(one.via_node),
             client_id: one.client_id,
+            library: one.details.and_then(|details| text(details.library)),
             principal: text(one.principal),
             listener: text(one.listener),
             http_listener: text(one.http_listener),
