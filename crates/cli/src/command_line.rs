@@ -16,6 +16,7 @@ use crate::cache::CacheCommand;
 use crate::cluster::ClusterCommand;
 use crate::completions::Completions;
 use crate::config::ConfigCommand;
+use crate::connection::ConnectionCommand;
 use crate::consume::Consume;
 use crate::cursor::CursorCommand;
 use crate::demo::Demo;
@@ -63,6 +64,9 @@ pub(crate) enum Command {
     /// List and abort Kafka transactions
     #[command(subcommand)]
     Transaction(TransactionCommand),
+    /// List and close clients' connections
+    #[command(subcommand)]
+    Connection(ConnectionCommand),
     /// Manage AMQP exchanges, bindings and queues, and import RabbitMQ's definitions
     #[command(subcommand)]
     Amqp(AmqpCommand),

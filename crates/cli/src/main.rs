@@ -15,6 +15,7 @@ mod command_line;
 mod completions;
 mod config;
 mod connect;
+mod connection;
 mod consume;
 mod credentials;
 mod cursor;
@@ -105,6 +106,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Produce(args) => connect::run(global, produce::run(&args, global)),
         Command::Consume(args) => connect::run(global, consume::run(&args, global)),
         Command::Group(command) => connect::run(global, group::run(command, global)),
+        Command::Connection(command) => connect::run(global, connection::run(command, global)),
         Command::Transaction(command) => connect::run(global, transaction::run(command, global)),
         Command::Amqp(command) => connect::run(global, amqp::run(command, global)),
         Command::Queue(command) => connect::run(global, queue::run(command, global)),

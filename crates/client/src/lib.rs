@@ -36,8 +36,8 @@ pub use crate::shell::{
     AbortReport, Transaction, TransactionList, TransactionStatus, Transactions, UncheckedPartition,
 };
 pub use crate::shell::{
-    Access, Admin, Bounds, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
-    TopicSpec,
+    Access, Admin, Bounds, Client, ClientConnectionId, ClusterAdmin, ConnectionAdmin, ConnectionList, Cursors,
+    Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants, TopicSpec,
 };
 pub use crate::shell::{
     Cache, CacheChange, CacheEntry, CacheStats, CacheWatcher, Condition, KeyCursor, KeyPage, PutOptions,

@@ -8,6 +8,7 @@ use lockgate_wire::proto::{self, NodeIntent};
 use tokio::task::JoinSet;
 
 use super::client::Client;
+use super::connections::ConnectionAdmin;
 use crate::core::Resend;
 use crate::error::ClientError;
 use crate::health::{Health, Reports, Severity};
@@ -34,6 +35,11 @@ pub struct ClusterAdmin {
 impl ClusterAdmin {
     pub(super) fn new(client: Client) -> Self {
         Self { client }
+    }
+
+    /// Lists and closes clients' connections, also on a standalone broker.
+    pub fn connections(&self) -> ConnectionAdmin {
+        ConnectionAdmin { client: self.client.clone() }
     }
 
     /// Returns the state of the nodes, the moves in flight, and the partitions that are stalled or unplaceable.

@@ -10,6 +10,7 @@ mod cache_watcher;
 mod client;
 mod cluster;
 mod connection;
+mod connections;
 mod connector;
 mod cursors;
 mod delivery;
@@ -43,6 +44,7 @@ pub use self::cache_collections::{CacheElement, CacheValue, ElementCursor, Eleme
 pub use self::cache_watcher::{CacheChange, CacheWatcher};
 pub use self::client::{Client, Fetched, Offsets};
 pub use self::cluster::ClusterAdmin;
+pub use self::connections::{ClientConnectionId, ConnectionAdmin, ConnectionList};
 pub use self::connector::{Connector, Transport};
 pub use self::cursors::Cursors;
 pub use self::delivery::Delivery;

@@ -239,17 +239,8 @@ parameters! { ConnectionPath in Path { connection: String, } }
 #[utoipa::path(delete, path = "/v1/connections/{connection}", params(ConnectionPath),
     responses((status = 204, description = "Closed.")))]
 async fn close_connection(session: Session, Path(path): Path<ConnectionPath>) -> Result<StatusCode> {
-    let parse = |id: &str| {
-        let (node, rest) = id.split_once('-')?;
-        let (incarnation, connection) = rest.split_once('-')?;
-        Some(proto::CloseConnection {
-            node_id: node.parse().ok()?,
-            incarnation: incarnation.parse().ok()?,
-            connection_id: connection.parse().ok()?,
-        })
-    };
     // A malformed id matches no connection, and is authorized like any other.
-    let proto::CloseConnectionOk { existed } = session.change(parse(&path.connection).unwrap_or_default()).await?;
+    let existed = session.admin().cluster().connections().close(path.connection.parse().unwrap_or_default()).await?;
     let missing = || ApiError::http(404, "no open connection has this id; /v1/connections lists them");
     existed.then_some(StatusCode::NO_CONTENT).ok_or_else(missing)
 }
