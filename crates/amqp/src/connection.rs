@@ -53,6 +53,14 @@ struct Closing {
     lingers_until: Option<MonoTime>,
 }
 
+/// What only listings of connections need.
+#[derive(Default)]
+struct Listing {
+    due: MonoTime,
+    received_bytes: u64,
+    sent_bytes: u64,
+}
+
 enum Event {
     Response(u64, Outcome),
     Push(Push),
@@ -68,7 +76,7 @@ pub struct Connection {
     handshake: Handshake,
     handshake_deadline: MonoTime,
     refresh_at: MonoTime,
-    details_at: MonoTime,
+    listing: Listing,
     channels: Channels,
     liveness: Liveness,
     /// Updates the secret, or deletes the exclusive queues of a closing connection.
@@ -89,7 +97,7 @@ impl Connection {
             handshake: Handshake::default(),
             handshake_deadline: now.mono.plus_ms(HANDSHAKE_TIMEOUT_MS),
             refresh_at: now.mono,
-            details_at: now.mono,
+            listing: Listing::default(),
             channels: Channels::default(),
             liveness: Liveness::new(now.mono),
             task: None,
@@ -111,6 +119,7 @@ impl Connection {
     /// Bytes have arrived.
     pub fn received(&mut self, bytes: Bytes, now: MonoTime) {
         self.liveness.heard_at = now;
+        self.listing.received_bytes += bytes.len() as u64;
         if self.input.is_empty() {
             self.input = bytes.into();
         } else {
@@ -141,10 +150,10 @@ impl Connection {
 
     /// What listings show about it, if an update is due. Call it after a poll.
     pub fn take_details(&mut self) -> Option<ClientDetails> {
-        if !self.handshake.is_complete() || !self.cx.native.clock.has_reached(self.details_at) {
+        if !self.handshake.is_complete() || !self.cx.native.clock.has_reached(self.listing.due) {
             return None;
         }
-        self.details_at = self.cx.now.mono.plus_ms(DETAILS_MS);
+        self.listing.due = self.cx.now.mono.plus_ms(DETAILS_MS);
         let client = &self.cx.client;
         Some(ClientDetails {
             name: client.name.clone(),
@@ -153,6 +162,10 @@ impl Connection {
             namespace: client.namespace.clone(),
             heartbeat_ms: client.heartbeat_ms as u32,
             channels: self.channels.details(),
+            received_bytes: self.listing.received_bytes,
+            sent_bytes: self.listing.sent_bytes,
+            unsent_bytes: self.cx.output.backlog_bytes() as u64,
+            is_blocked: self.is_stalled(),
         })
     }
 
@@ -171,6 +184,7 @@ impl Connection {
     /// The kernel has accepted this many bytes of output.
     pub fn written(&mut self, bytes: usize, now: MonoTime) {
         self.liveness.written_at = now;
+        self.listing.sent_bytes += bytes as u64;
         self.cx.output.written(bytes);
     }
 

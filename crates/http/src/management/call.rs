@@ -67,7 +67,7 @@ impl Call {
         let mut call =
             Self { session, peer, identity, body, memory, query: query.into_iter().collect(), spelling: None };
         if let [kind, vhost, ..] = path
-            && !matches!(*kind, "users" | "parameters")
+            && !matches!(*kind, "users" | "parameters" | "connections" | "channels")
         {
             call.spelling = call.namespace(vhost).ok().map(|namespace| (namespace, (*vhost).to_owned()));
         }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::call::{Call, node_name, not_found, unknown_route};
 use super::listing::{list, single};
 use super::statistics::{Counts, message_stats, rates};
-use super::{exchanges, health};
+use super::{connections, exchanges, health};
 use crate::error::Result;
 
 /// The release whose API this follows. Clients select their requests by it.
@@ -52,6 +52,10 @@ async fn overview(call: &Call) -> Result<Value> {
     row["default_queue_type"] = json!("classic");
     row["exchange_types"] = EXCHANGE_TYPES.iter().map(|name| json!({ "name": name, "enabled": true })).collect();
     row["object_totals"] = json!({ "queues": queues.len(), "exchanges": exchanges.len() });
+    if let Some([connections, channels]) = connections::totals(call).await {
+        row["object_totals"]["connections"] = json!(connections);
+        row["object_totals"]["channels"] = json!(channels);
+    }
     if let Some(total) = Counts::total(queues.iter().map(|queue| counts.get(&queue.topic_id))) {
         total.write_messages(&mut row["queue_totals"]);
         row["object_totals"]["consumers"] = json!(total.consumers);

@@ -7,6 +7,7 @@ mod accounts;
 mod bindings;
 mod call;
 mod cluster;
+mod connections;
 mod definitions;
 mod exchanges;
 mod fields;
@@ -66,6 +67,9 @@ async fn dispatch(api: Api, request: Request) -> Result<Response> {
         ["exchanges", rest @ ..] => Box::pin(exchanges::route(&call, method, rest)),
         ["policies", rest @ ..] => Box::pin(policies::route(&call, method, rest, false)),
         ["operator-policies", rest @ ..] => Box::pin(policies::route(&call, method, rest, true)),
+        ["connections" | "channels", ..] | ["vhosts", _, "connections" | "channels"] => {
+            Box::pin(connections::route(&call, method, path))
+        }
         ["whoami" | "users" | "permissions", ..] | ["vhosts", _, "permissions"] => {
             Box::pin(users::route(&call, method, path))
         }

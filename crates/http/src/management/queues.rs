@@ -180,7 +180,7 @@ fn consumers(call: &Call, listed: &ListedAmqpQueue, counts: &Counts) -> Vec<Valu
     let describe = |consumer: &proto::ListedConsumer| {
         let (queue, details) = (listed.queue.as_ref()?, consumer.details.as_ref()?);
         let (peer, node) = (details.address.parse::<SocketAddr>().ok(), node_name(details.node_id));
-        let connection = format!("{} -> {node}", details.address);
+        let connection = super::connections::connection_name(&details.address, details.node_id);
         let status = match queue.arguments.get("x-single-active-consumer").and_then(|value| value.as_flag()) {
             _ if consumer.is_standby => "waiting",
             Some(true) => "single_active",

@@ -17,6 +17,7 @@ const ADMINISTRATOR: &[&str] = &["administrator"];
 pub(super) fn check(identity: &WhoAmIOk, path: &[&str]) -> Result<()> {
     let accepted = match path {
         ["health", ..] => return Ok(()),
+        ["vhosts", _, "connections" | "channels"] => MANAGEMENT,
         ["definitions" | "topic-permissions", ..] | ["vhosts", _, ..] | ["operator-policies", _, _] => ADMINISTRATOR,
         ["parameters", ..] | ["policies", _, _] => POLICYMAKER,
         _ => MANAGEMENT,

@@ -41,7 +41,7 @@ mod cursors;
 mod dead_letters;
 mod leases;
 mod merge;
-mod monitoring;
+pub(crate) mod monitoring;
 mod nodes;
 mod publishing;
 pub(crate) mod quotas;
