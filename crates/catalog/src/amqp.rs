@@ -27,7 +27,9 @@ pub use self::keys::{Place, argument_problem, is_known_argument};
 pub use self::listing::{Listed, list};
 pub use self::pattern::Pattern;
 pub use self::permissions::{Permissions, authorize_publish, exchange_resource};
-pub use self::policy::{DECLARATIONS, DEFAULT_QUEUE_TYPE, Policies, Policy, check_policy, policy_features};
+pub use self::policy::{
+    DECLARATIONS, DEFAULT_QUEUE_TYPE, METADATA_KEYS, Policies, Policy, check_policy, policy_features,
+};
 pub use self::queue::{FirstTtl, QueueDeclaration, find_queue, topic_name};
 pub use self::route::{Envelope, Route, check_publish, route};
 pub use self::rules::DelayedRetry;

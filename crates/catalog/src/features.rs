@@ -111,6 +111,8 @@ pub const SCRIPT_DIGESTS: u64 = 1 << 49;
 pub const STREAM_RUNS: u64 = 1 << 50;
 /// The queue setting `suspend`, and the grant `assume:sender:*`.
 pub const QUEUE_MIGRATION: u64 = 1 << 51;
+/// The description and the tags of a virtual host.
+pub const VHOST_METADATA: u64 = 1 << 52;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -155,6 +157,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | SCRIPT_DIGESTS
     | STREAM_RUNS
     | QUEUE_MIGRATION
+    | VHOST_METADATA
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -221,6 +224,7 @@ pub fn names(features: u64) -> String {
         (SCRIPT_DIGESTS, "script digests"),
         (STREAM_RUNS, "stream runs"),
         (QUEUE_MIGRATION, "queue migration"),
+        (VHOST_METADATA, "vhost metadata"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -17,10 +17,13 @@ use crate::limits::{MAX_NAMESPACE_POLICIES, MAX_POLICIES};
 use crate::paged_map::PagedMap;
 use crate::settings::{self, TopicLimits};
 
-/// The target of the operator policies that have only the key [`DEFAULT_QUEUE_TYPE`].
+/// The target of the operator policies that store a virtual host's own properties: [`DEFAULT_QUEUE_TYPE`] and
+/// [`METADATA_KEYS`].
 pub const DECLARATIONS: &str = "declarations";
 /// The type of a new, lasting queue whose declaration names none.
 pub const DEFAULT_QUEUE_TYPE: &str = "default-queue-type";
+/// Texts that have no effect.
+pub const METADATA_KEYS: [&str; 2] = ["description", "tags"];
 const TARGETS: [&str; 7] = ["all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges", DECLARATIONS];
 
 /// A valid policy.
@@ -53,7 +56,10 @@ pub(super) fn check_supported(policy: &AmqpPolicy) -> Result<(), Error> {
 
 /// The cluster features without which some node would refuse one of its keys.
 pub fn policy_features(policy: &AmqpPolicy) -> u64 {
-    policy.definition.keys().filter_map(|name| keys::find(Place::Policy, name)).fold(0, |all, key| all | key.feature)
+    let has_metadata =
+        policy.apply_to == DECLARATIONS && METADATA_KEYS.iter().any(|key| policy.definition.contains_key(*key));
+    let own = if has_metadata { crate::features::VHOST_METADATA } else { 0 };
+    policy.definition.keys().filter_map(|name| keys::find(Place::Policy, name)).fold(own, |all, key| all | key.feature)
 }
 
 impl Policy {
@@ -94,7 +100,8 @@ impl Policy {
 }
 
 fn check_default(name: &str, value: &AmqpValue, is_operator: bool) -> Result<(), String> {
-    if is_operator && name == DEFAULT_QUEUE_TYPE && matches!(value.as_text(), Some("classic" | "quorum")) {
+    let is_type = name == DEFAULT_QUEUE_TYPE && matches!(value.as_text(), Some("classic" | "quorum"));
+    if is_operator && (is_type || (METADATA_KEYS.contains(&name) && value.as_text().is_some())) {
         return Ok(());
     }
     Err(format!("{DECLARATIONS} take only an operator policy with {DEFAULT_QUEUE_TYPE} classic or quorum"))
@@ -160,9 +167,14 @@ impl Policies {
 
     /// The [`DEFAULT_QUEUE_TYPE`] for a name.
     pub fn default_queue_type(&self, namespace: &str, name: &str) -> Option<&str> {
-        let mut ranked = self.ranked(namespace, true).into_iter();
-        let policy = ranked.find(|one| one.definition.apply_to == DECLARATIONS && one.pattern.is_match(name))?;
-        policy.definition.definition.get(DEFAULT_QUEUE_TYPE)?.as_text()
+        self.property(namespace, name, DEFAULT_QUEUE_TYPE)
+    }
+
+    /// The value of a key in the policies for [`DECLARATIONS`] that match a name.
+    pub fn property(&self, namespace: &str, name: &str, key: &str) -> Option<&str> {
+        let ranked = self.ranked(namespace, true).into_iter();
+        let mut matching = ranked.filter(|one| one.definition.apply_to == DECLARATIONS && one.pattern.is_match(name));
+        matching.find_map(|policy| policy.definition.definition.get(key))?.as_text()
     }
 
     /// A new queue's declaration with its default type. As in RabbitMQ, a temporary queue stays classic.

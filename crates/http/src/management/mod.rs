@@ -20,6 +20,7 @@ mod queues;
 mod statistics;
 mod tags;
 mod users;
+mod vhost_metadata;
 mod vhosts;
 
 use axum::extract::{Request, State};

@@ -38,6 +38,7 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
             call.session.access().delete(PrincipalKind::User, &named?.name).await?;
             Ok(no_content())
         }
+        ("GET", ["users", _, "topic-permissions"]) => named.and_then(|_| list(call, Vec::new())),
         ("GET", ["permissions"]) => list(call, permissions(call, &users, None)),
         ("GET", ["users", _, "permissions"]) => list(call, permissions(call, std::slice::from_ref(named?), None)),
         ("GET", ["vhosts", vhost, "permissions"]) => {

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::call::{Call, no_content, not_found, stored, unknown_route};
 use super::listing::{list, single};
 use super::statistics::Counts;
+use super::vhost_metadata::Metadata;
 use super::{accounts, fields};
 use crate::error::{ApiError, Result};
 
@@ -23,6 +24,7 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
     match (method, path, named.as_deref()) {
         ("GET", [], _) => list(call, describe(call, &found, None).await?),
         ("GET", [_], named) => single(call, describe(call, &found, named).await?.pop().ok_or_else(not_found)?),
+        ("GET", [_, "topic-permissions"], _) if !found.is_empty() => list(call, Vec::new()),
         ("PUT", [_], Some(namespace)) => {
             for field in ["tracing", "protected_from_deletion"] {
                 if fields::flag(&call.body, field, false)? {
@@ -34,6 +36,10 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
                 amqp.set_policy(policy).await?;
             } else if kind == "classic" && definition(call, namespace)?["default_queue_type"] != kind {
                 amqp.delete_policy(namespace, DEFAULT_QUEUE_TYPE, true).await?;
+            }
+            let metadata = Metadata::parse(&call.body);
+            if metadata != Metadata::stored(&call.session.api.view()?.amqp.policies, namespace) {
+                metadata.store(&call.session, namespace).await?;
             }
             register(&call.session, namespace).await?;
             Ok(stored(!found.is_empty()))
@@ -107,7 +113,8 @@ pub(super) fn default_policy(namespace: &str, kind: &str) -> Option<proto::AmqpP
 pub(super) fn definition(call: &Call, namespace: &str) -> Result<Value> {
     let view = call.session.api.view()?;
     let kind = view.amqp.policies.default_queue_type(namespace, "").unwrap_or("classic");
-    let metadata = json!({ "description": "", "tags": [], "default_queue_type": kind });
+    let mut metadata = Metadata::stored(&view.amqp.policies, namespace).to_json();
+    metadata["default_queue_type"] = json!(kind);
     let mut row = metadata.clone();
     row["name"] = json!(call.vhost(namespace));
     row["metadata"] = metadata;

@@ -103,7 +103,7 @@ impl Export {
         let import = Import { export: self, client, target, identity, earlier_topics, parser: self.parser(target) };
         let mut report = Report::default();
         // Policies come first, so that no queue takes a message without them.
-        import.set_default_types(&mut report).await?;
+        import.set_vhost_properties(&mut report).await?;
         report.operator_policies = import.declare_all("parameters", "parameter", &mut report).await?;
         report.policies = import.declare_all("policies", "policy", &mut report).await?;
         report.exchanges = import.declare_all("exchanges", "exchange", &mut report).await?;
@@ -271,7 +271,7 @@ impl Import<'_> {
         }
     }
 
-    async fn set_default_types(&self, report: &mut Report) -> Result<(), ClientError> {
+    async fn set_vhost_properties(&self, report: &mut Report) -> Result<(), ClientError> {
         for (at, entry) in self.export.section("vhosts").iter().enumerate() {
             // The registration reports an invalid name.
             let Ok(namespace) = text(entry, "name", None).and_then(|name| self.parser.namespace_of(name)) else {
@@ -280,6 +280,14 @@ impl Import<'_> {
             if let Some(policy) = vhosts::default_policy(&namespace, vhosts::default_queue_type(entry)) {
                 let outcome = self.client.amqp().set_policy(policy).await;
                 report.record(label("default queue type of vhost", entry, at), outcome)?;
+            }
+            let metadata = super::vhost_metadata::Metadata::parse(entry);
+            if !metadata.is_empty() {
+                // Every export describes its default virtual host, and an import must not need a right only for that.
+                let outcome = metadata.store(self.client, &namespace).await;
+                if !vhosts::fails_with(&outcome, lockgate_wire::ErrorKind::Forbidden) {
+                    report.record(label("description of vhost", entry, at), outcome)?;
+                }
             }
         }
         Ok(())
