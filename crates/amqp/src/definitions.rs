@@ -226,12 +226,24 @@ impl Definitions {
 
     /// Leases one message. `secret` makes the channel's member ids unpredictable, and `turn` selects the first partition
     /// to try.
-    pub(crate) async fn pull(&self, queue: &ShortStr, secret: u64, turn: u64) -> Result<Option<Pulled>, Failure> {
-        let topic = self.find_queue(queue).await?;
+    pub(crate) async fn pull(
+        &self,
+        get: &crate::codec::BasicGet,
+        secret: u64,
+        turn: u64,
+    ) -> Result<Option<Pulled>, Failure> {
+        let topic = self.find_queue(&get.queue).await?;
         let count = u64::from(self.native.partition_count(topic));
         for partition in (turn..turn + count).map(|turn| (turn % count) as u32) {
             let member = (secret ^ topic.0.rotate_left(16) ^ u64::from(partition)).max(1);
-            let request = proto::Lease { topic_id: topic.0, partition, member, max_messages: 1, ..Default::default() };
+            let request = proto::Lease {
+                topic_id: topic.0,
+                partition,
+                member,
+                max_messages: 1,
+                no_ack: get.no_ack,
+                ..Default::default()
+            };
             let (response, payload) = self.native.retry(request).await?.into_body::<proto::LeaseOk>()?;
             if let Some(leases) = response.leases.filter(|leases| !leases.offsets.is_empty()) {
                 let partition = PartitionId { topic, partition };

@@ -34,6 +34,8 @@ impl ReadActivityOk {
             if is_same {
                 sum.published += part.published;
                 sum.routed += part.routed;
+                sum.published_total += part.published_total;
+                sum.routed_total += part.routed_total;
             }
             is_same
         });

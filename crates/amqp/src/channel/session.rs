@@ -285,7 +285,7 @@ impl Session {
         self.gets += 1;
         let (definitions, secret, turn) = (Definitions::of(cx), self.secret, self.gets);
         self.start(async move {
-            let pulled = definitions.pull(&method.queue, secret, turn).await;
+            let pulled = definitions.pull(&method, secret, turn).await;
             pulled.map(|pulled| match pulled {
                 Some(pulled) => Done::Got(method, pulled),
                 None => Done::Reply(Some(BasicGetEmpty::default().into())),

@@ -131,6 +131,11 @@ impl Definitions {
         candidates.filter(move |(key, _)| before.owners.get(key).is_none()).map(|(_, owner)| *owner)
     }
 
+    /// Whether an exchange is declared or predeclared.
+    pub fn has_exchange(&self, namespace: &str, name: &str) -> bool {
+        self.exchange(namespace, name).is_some()
+    }
+
     pub(super) fn exchange(&self, namespace: &str, name: &str) -> Option<&Exchange> {
         match self.exchanges.get(&exchange_key(namespace, name)[..]) {
             Some(declared) => Some(&**declared),

@@ -114,6 +114,7 @@ pub(crate) struct Pull {
     pub(crate) is_named: bool,
     pub(crate) spans_partitions: bool,
     pub(crate) holds_others: bool,
+    pub(crate) no_ack: bool,
     pub(crate) is_shared: bool,
 }
 

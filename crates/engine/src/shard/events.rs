@@ -327,6 +327,7 @@ impl Shard {
         sample.leaderless = self.replicas.health().awaiting_leader(&self.router.leaders).map(|id| id.topic).collect();
         sample.nodes = env.view.nodes.len() as u32;
         self.monitor.moved_topics.retain(|id| env.view.topic(*id).is_some());
+        self.monitor.exchanges.forget_deleted(&env.view);
         self.monitor.record(env.now.mono, time, sample, outbox.traffic.drain().collect());
     }
 

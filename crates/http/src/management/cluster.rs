@@ -56,14 +56,15 @@ async fn overview(call: &Call) -> Result<Value> {
         row["object_totals"]["connections"] = json!(connections);
         row["object_totals"]["channels"] = json!(channels);
     }
-    if let Some(total) = Counts::total(queues.iter().map(|queue| counts.get(&queue.topic_id))) {
-        total.write_messages(&mut row["queue_totals"]);
-        row["object_totals"]["consumers"] = json!(total.consumers);
-    }
     let rates: Vec<proto::Activity> = rates.into_values().flatten().collect();
     if rates.len() == queues.len() {
         let sum = |rate: fn(&proto::Activity) -> f64| rates.iter().fold(0.0, |sum, one| sum + rate(one));
         row["message_stats"] = message_stats(sum(|one| one.published_records), sum(|one| one.delivered_records));
+    }
+    if let Some(total) = Counts::total(queues.iter().map(|queue| counts.get(&queue.topic_id))) {
+        total.write_messages(&mut row["queue_totals"]);
+        total.write_totals(&mut row["message_stats"]);
+        row["object_totals"]["consumers"] = json!(total.consumers);
     }
     Ok(row)
 }

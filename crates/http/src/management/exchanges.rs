@@ -92,21 +92,19 @@ pub(super) fn definition(call: &Call, exchange: &AmqpExchange) -> Value {
 
 async fn describe(call: &Call, exchanges: &[AmqpExchange]) -> Result<Vec<Value>> {
     let report = gather(&call.session, proto::ReadActivity::default()).await?.report;
-    let mut rates: BTreeMap<(&str, &str), (f64, f64)> = BTreeMap::new();
-    for one in &report.exchanges {
-        let (published, routed) = rates.entry((one.namespace.as_str(), one.name.as_str())).or_default();
-        *published += one.published;
-        *routed += one.routed;
-    }
+    let rates =
+        BTreeMap::from_iter(report.exchanges.iter().map(|one| ((one.namespace.as_str(), one.name.as_str()), one)));
     let (view, mut rows) = (call.session.api.view()?, Vec::new());
     for exchange in exchanges {
         let mut row = definition(call, exchange);
         if let Some(policy) = view.amqp.policies.of_exchange(&exchange.namespace, &exchange.name) {
             row["policy"] = json!(policy.name);
         }
-        if let Some((published, routed)) = rates.get(&(exchange.namespace.as_str(), exchange.name.as_str())) {
-            row["message_stats"] =
-                json!({ "publish_in_details": { "rate": published }, "publish_out_details": { "rate": routed } });
+        if let Some(one) = rates.get(&(exchange.namespace.as_str(), exchange.name.as_str())) {
+            row["message_stats"] = json!({
+                "publish_in": one.published_total, "publish_in_details": { "rate": one.published },
+                "publish_out": one.routed_total, "publish_out_details": { "rate": one.routed },
+            });
         }
         rows.push(row);
     }

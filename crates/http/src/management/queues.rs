@@ -144,6 +144,7 @@ async fn add_statistics(
         if let Some(Some(rate)) = rate {
             row["message_stats"] = message_stats(rate.published_records, rate.delivered_records);
         }
+        counts.write_totals(&mut row["message_stats"]);
         if is_single {
             row["consumer_details"] = consumers(call, queue, counts).into();
         }

@@ -32,6 +32,9 @@ pub(super) struct Counts {
     pub(super) listed_consumers: Vec<proto::ListedConsumer>,
     /// The lowest of the partitions' seals.
     pub(super) sealed_version: u64,
+    published: u64,
+    /// One per partition. An older leader has none.
+    totals: Vec<Option<proto::DeliveryTotals>>,
 }
 
 impl Counts {
@@ -45,6 +48,8 @@ impl Counts {
             counts.waiting += work.delayed + work.blocked;
             counts.scheduled += work.scheduled;
             counts.dead += work.dead;
+            counts.published += work.high_watermark;
+            counts.totals.push(work.totals);
             counts.sealed_version = counts.sealed_version.min(work.sealed_version);
             // A consumer is a member of every partition.
             if work.consumers > counts.consumers {
@@ -84,6 +89,8 @@ impl Counts {
             total.waiting += part.waiting;
             total.scheduled += part.scheduled;
             total.dead += part.dead;
+            total.published += part.published;
+            total.totals.extend(&part.totals);
             total.consumers += part.consumers;
         }
         Some(total)
@@ -93,6 +100,21 @@ impl Counts {
         row["messages"] = json!(self.ready + self.leased + self.waiting.saturating_sub(self.scheduled) + self.dead);
         row["messages_ready"] = json!(self.ready);
         row["messages_unacknowledged"] = json!(self.leased);
+    }
+
+    /// Writes the counters of `message_stats`.
+    pub(super) fn write_totals(&self, stats: &mut Value) {
+        stats["publish"] = json!(self.published);
+        let Some(totals) = self.totals.iter().copied().collect::<Option<Vec<_>>>() else { return };
+        let mut write =
+            |name: &str, of: fn(&proto::DeliveryTotals) -> u64| stats[name] = totals.iter().map(of).sum::<u64>().into();
+        write("deliver", |one| one.pushed);
+        write("deliver_no_ack", |one| one.pushed_without_ack);
+        write("get", |one| one.pulled);
+        write("get_no_ack", |one| one.pulled_without_ack);
+        write("deliver_get", |one| one.pushed + one.pushed_without_ack + one.pulled + one.pulled_without_ack);
+        write("redeliver", |one| one.redelivered);
+        write("ack", |one| one.acknowledged);
     }
 }
 

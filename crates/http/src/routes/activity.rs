@@ -162,7 +162,9 @@ async fn get_activity(session: Session) -> Result<Json<Activity>> {
 
 fn sum_by_exchange(reports: Vec<proto::ExchangeActivity>) -> Vec<ExchangeActivity> {
     let mut sums = BTreeMap::new();
-    for proto::ExchangeActivity { namespace, name, published, routed } in reports {
+    for proto::ExchangeActivity { namespace, name, published, routed, .. } in
+        reports.into_iter().filter(|one| one.published > 0.0)
+    {
         let entry = sums.entry((namespace.clone(), name.clone()));
         let sum = entry.or_insert(ExchangeActivity { namespace, name, published: 0.0, routed: 0.0 });
         sum.published += published;

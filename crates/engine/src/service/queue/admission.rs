@@ -156,6 +156,7 @@ pub(crate) fn lease(admission: &mut Admission<'_>, body: &proto::Lease) -> Resul
             is_named: body.is_named,
             spans_partitions: body.spans_partitions,
             holds_others: body.holds_others,
+            no_ack: body.no_ack,
             is_shared: body.is_shared,
         },
     };

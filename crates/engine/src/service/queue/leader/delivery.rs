@@ -496,6 +496,7 @@ impl<'a, 'b> Round<'a, 'b> {
         if is_idle {
             self.group.members.heard_from(self.cx.env, member, None);
         }
+        super::totals::count_delivery(&mut self.group.members, member, &leases);
         self.group.members.grant(member, first_tag, &granted, (self.cx.now().plus_ms(lease_ms), alone));
         if self.is_durable {
             leases.first_fencing = self.group.fencing.take(expansions, granted.len());

@@ -303,7 +303,7 @@ impl Dispatcher {
             cx.check_space()?;
         }
         log_ended(&mut self.members, &mut self.changes);
-        let (offsets, stale_tags) = self.members.take(member, tags);
+        let (offsets, stale_tags) = super::totals::take_counted(&mut self.members, member, tags, action);
         // The other decisions imply the end of the lease.
         if action != SettleAction::Requeue {
             self.members.ended.clear();

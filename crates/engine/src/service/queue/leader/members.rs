@@ -48,6 +48,7 @@ pub(super) struct Members {
     /// Whether a member has joined since the last delivery.
     has_joined: bool,
     pub(super) lacks_memory: bool,
+    pub(super) totals: lockgate_wire::proto::DeliveryTotals,
     /// The offsets of logged leases that have ended.
     pub(super) ended: Vec<u64>,
     /// The removed members that may have a reservation.

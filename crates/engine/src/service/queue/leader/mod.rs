@@ -43,6 +43,7 @@ mod seal;
 mod sharers;
 mod survey;
 mod timetable;
+mod totals;
 mod ttl_changes;
 
 use std::collections::{BTreeMap, BTreeSet};

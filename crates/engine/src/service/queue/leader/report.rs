@@ -158,6 +158,7 @@ fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::Des
         next_due_ms: backlog.next_due().filter(|_| delayed > 0).map(|due| between(cx.time, due)),
         waiting: reasons(group, cx),
         listed_consumers: Vec::new(),
+        totals: Some(group.members.totals),
         keys: unsettled_keys(backlog, keys, group.config.exclusive).filter(|_| group.is_ordered()),
     }
 }

@@ -127,6 +127,7 @@ pub(super) fn acknowledge(
             }
         };
         cx.outbox.metrics.work.settles[counted as usize] += 1;
+        group.members.totals.acknowledged += u64::from(counted == SettleAction::Ack);
     }
     Ok(())
 }
