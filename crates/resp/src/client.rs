@@ -19,6 +19,8 @@ pub(crate) struct Client {
     library_version: String,
     /// Its name or its library has changed since the shard was told.
     is_renamed: bool,
+    /// Its own CLIENT KILL has matched it.
+    pub(crate) is_killed: bool,
     /// It has sent the probes of StackExchange.Redis.
     pub(crate) has_probed: bool,
     /// This and the next are the session's, as of its last command.
@@ -95,7 +97,7 @@ pub(crate) fn command(io: &mut Io, arguments: &[Bytes]) -> Result<(), Failure> {
         _ => {
             return Err(unknown_subcommand(
                 arguments,
-                "CLIENT ID, INFO, LIST, GETNAME, SETNAME, SETINFO, TRACKING, TRACKINGINFO, CACHING and GETREDIR",
+                "CLIENT ID, INFO, LIST, KILL, GETNAME, SETNAME, SETINFO, TRACKING, TRACKINGINFO, CACHING and GETREDIR",
             ));
         }
     }

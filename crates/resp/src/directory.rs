@@ -88,14 +88,14 @@ pub(crate) fn change(shared: &Shared, directory: Rc<Directory>) {
     });
 }
 
-enum Filter {
+pub(crate) enum Filter {
     All,
     Subscribed(bool),
     Ids(BTreeSet<i64>),
 }
 
 impl Filter {
-    fn parse(arguments: &[Bytes]) -> Result<Self, Failure> {
+    pub(crate) fn parse(arguments: &[Bytes]) -> Result<Self, Failure> {
         Ok(match arguments {
             [] => Self::All,
             [name, kind] if is(name, "type") => match &kind.to_ascii_lowercase()[..] {
@@ -111,32 +111,43 @@ impl Filter {
         })
     }
 
-    fn matches(&self, line: &str) -> bool {
-        let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name)).unwrap_or_default();
+    pub(crate) fn matches(&self, line: &str) -> bool {
         match self {
             Self::All => true,
-            Self::Subscribed(wanted) => field("flags=").contains('P') == *wanted,
-            Self::Ids(ids) => field("id=").parse::<i64>().is_ok_and(|id| ids.contains(&id)),
+            Self::Subscribed(wanted) => field(line, "flags=").contains('P') == *wanted,
+            Self::Ids(ids) => field(line, "id=").parse::<i64>().is_ok_and(|id| ids.contains(&id)),
         }
     }
 }
 
+/// A value in a line of CLIENT LIST. The name includes its equals sign.
+pub(crate) fn field<'a>(line: &'a str, name: &str) -> &'a str {
+    line.split(' ').find_map(|field| field.strip_prefix(name)).unwrap_or_default()
+}
+
 pub(crate) async fn list(io: &Shared, cache: &str, arguments: &[Bytes]) -> Result<(), Failure> {
     let filter = Filter::parse(arguments)?;
+    let text: String = gather(io, cache).await?.into_values().flatten().filter(|line| filter.matches(line)).collect();
+    io.reply(|replies| replies.text(&text));
+    Ok(())
+}
+
+/// The lines of a cache's clients, by the nodes that have responded. This broker is node 0.
+pub(crate) async fn gather(io: &Shared, cache: &str) -> Result<BTreeMap<u32, Vec<String>>, Failure> {
     let cache_id = keyspace::find_or_create(io, cache).await?.id;
     let request =
         |node_id| InspectNode { node_id, max_connections: MAX_LISTED_CLIENTS, cache_id, ..Default::default() };
     let own = io.call::<InspectNodeOk>(request(0)).await?.cache.unwrap_or_default();
     let deadline = io.with(|io| io.now.mono.plus_ms(WAIT_MS));
-    let others: Vec<InspectNodeOk> = io.gather(own.other_nodes.into_iter().map(request).collect(), deadline).await;
-    let others = others.into_iter().filter_map(|response| response.cache).flat_map(|cache| cache.clients);
+    let others = io.try_all::<InspectNodeOk>(own.other_nodes.iter().copied().map(request).collect(), deadline).await;
     // Another broker's address may be private.
     let local = io.with(|io| format!("laddr={}", io.addresses[1]));
-    let others = others.map(|line| {
+    let localized = |line: &String| {
         let fields = line.split(' ').map(|field| if field.starts_with("laddr=") { local.as_str() } else { field });
         Vec::from_iter(fields).join(" ")
-    });
-    let text: String = own.clients.into_iter().chain(others).filter(|line| filter.matches(line)).collect();
-    io.reply(|replies| replies.text(&text));
-    Ok(())
+    };
+    let others = own.other_nodes.into_iter().zip(others);
+    let others =
+        others.filter_map(|(node, response)| Some((node, response?.cache?.clients.iter().map(localized).collect())));
+    Ok(others.chain([(0, own.clients)]).collect())
 }

@@ -196,7 +196,7 @@ impl Io {
     /// During a shutdown no further command starts, so a client can send it again elsewhere.
     pub(crate) fn next_input(&mut self) -> Option<Input> {
         self.awaits_result.set(false);
-        if self.is_going_away || self.failure.is_some() {
+        if self.is_going_away || self.client.is_killed || self.failure.is_some() {
             return Some(Input::End);
         }
         if let Some(input) = self.unread.pop_front() {
@@ -321,12 +321,21 @@ impl Shared {
 
     /// Sends requests together and once. Returns the successful responses that arrive by the deadline.
     pub(crate) async fn gather<A: Body>(&self, requests: Vec<impl Into<Request>>, deadline: MonoTime) -> Vec<A> {
+        self.try_all(requests, deadline).await.into_iter().flatten().collect()
+    }
+
+    /// The same with one item per request.
+    pub(crate) async fn try_all<A: Body>(
+        &self,
+        requests: Vec<impl Into<Request>>,
+        deadline: MonoTime,
+    ) -> Vec<Option<A>> {
         let (calls, clock) =
             (Vec::from_iter(requests.into_iter().map(|one| self.with(|io| io.call(one)))), self.clock());
         let mut bodies = Vec::new();
         for call in calls {
             clock.until(deadline, || call.is_done()).await;
-            bodies.extend(call.take().and_then(|outcome| body::<A>(outcome).ok()));
+            bodies.push(call.take().and_then(|outcome| body::<A>(outcome).ok()));
             self.with(|io| io.calls.withdraw(call));
         }
         bodies

@@ -23,6 +23,7 @@ mod info;
 mod interpreter;
 mod io;
 mod keyspace;
+mod kill;
 mod moves;
 mod parser;
 mod pubsub;

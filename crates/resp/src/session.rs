@@ -23,7 +23,7 @@ use crate::streams::reads;
 use crate::transaction::pipeline::{MAX_PLAIN_RUN, Pipeline, starts_transaction};
 use crate::transaction::{Executed, Queue, Runner, Step, Target, Watches};
 use crate::wave::{Progress, Wave, is_divided};
-use crate::{End, Environment, blocking, client, config, directory, pubsub, topology, tracking};
+use crate::{End, Environment, blocking, client, config, directory, kill, pubsub, topology, tracking};
 
 type Outcome = Result<(), Failure>;
 
@@ -331,6 +331,9 @@ impl Session {
             }
             (SessionCommand::Client, [word, rest @ ..]) if is(word, "list") => {
                 Box::pin(directory::list(&io, self.cache(), rest)).await?;
+            }
+            (SessionCommand::Client, [word, rest @ ..]) if is(word, "kill") => {
+                Box::pin(kill::kill(&io, self.cache(), rest)).await?;
             }
             (SessionCommand::Client, _) => io.with(|io| client::command(io, arguments))?,
             (SessionCommand::Config, _) => Box::pin(config::command(&io, self.cache(), arguments)).await?,

@@ -7,7 +7,19 @@ use crate::commands::named;
 const SUBCOMMANDS: [(&str, &[&str]); 8] = [
     (
         "client",
-        &["caching", "getname", "getredir", "id", "info", "list", "setinfo", "setname", "tracking", "trackinginfo"],
+        &[
+            "caching",
+            "getname",
+            "getredir",
+            "id",
+            "info",
+            "kill",
+            "list",
+            "setinfo",
+            "setname",
+            "tracking",
+            "trackinginfo",
+        ],
     ),
     ("cluster", &["info", "keyslot", "myid", "myshardid", "nodes", "replicas", "shards", "slaves", "slots"]),
     ("command", &["count", "docs", "getkeys", "info", "list"]),
