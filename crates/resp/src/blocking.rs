@@ -125,6 +125,9 @@ impl Waiter {
         runner.io.with(|io| io.is_blocked = waits);
         let woken = runner.io.until(|io| self.advance(io, waits).transpose()).await;
         runner.io.with(|io| io.is_blocked = false);
+        if waits {
+            runner.io.with(|io| io.tally.start());
+        }
         woken
     }
 

@@ -36,6 +36,7 @@ pub(crate) enum SessionCommand {
     Client,
     Command,
     Config,
+    SlowLog,
     DbSize,
     Discard,
     /// SENTINEL or CLUSTER.
@@ -188,6 +189,7 @@ static GENERAL: &[Command] = &[
     session("sunsubscribe", -1, SessionCommand::Unsubscribe(ChannelKind::Sharded)),
     session("pubsub", -2, SessionCommand::PubSub),
     session("config", -2, SessionCommand::Config),
+    session("slowlog", -2, SessionCommand::SlowLog),
     session("randomkey", 1, SessionCommand::RandomKey),
     session("reset", 1, SessionCommand::Reset),
     session("wait", 3, SessionCommand::Wait),

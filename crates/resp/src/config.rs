@@ -1,6 +1,7 @@
 //! CONFIG, as a view of the cache's topic settings.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use lockgate_wire::cache::DATABASES;
@@ -12,7 +13,7 @@ use crate::commands::{is, quoted, unknown_subcommand, wrong_arity};
 use crate::hyperloglog::sketch::MAX_SPARSE_BYTES;
 use crate::io::Shared;
 use crate::reply::Failure;
-use crate::{info, keyspace};
+use crate::{info, keyspace, slowlog};
 
 /// Redis's names of the values of `eviction`.
 const POLICIES: [(&str, &str); 2] = [("noeviction", "reject"), ("allkeys-lru", "evict_lru")];
@@ -46,7 +47,8 @@ async fn get(io: &Shared, cache: &str, patterns: &[Bytes]) -> Result<(), Failure
         None => info::max_bytes(io, cache).await,
     };
     let (policy, _) = POLICIES.into_iter().find(|(_, own)| *own == setting("eviction")).unwrap_or(POLICIES[0]);
-    let all: [(&str, &str); 10] = [
+    let counters = io.with(|io| io.tally.counters.clone()).unwrap_or_default();
+    let all: [(&str, &str); 12] = [
         ("appendfsync", if setting("fsync").starts_with("interval") { "everysec" } else { "always" }),
         ("appendonly", "yes"),
         ("cluster-enabled", "no"),
@@ -56,6 +58,8 @@ async fn get(io: &Shared, cache: &str, patterns: &[Bytes]) -> Result<(), Failure
         ("maxmemory-policy", policy),
         ("notify-keyspace-events", setting("notify_keyspace_events")),
         ("save", ""),
+        (slowlog::THRESHOLD, &counters.slow_log.threshold_us.load(Relaxed).to_string()),
+        (slowlog::MAX_LEN, &counters.slow_log.max_len.load(Relaxed).to_string()),
         ("timeout", "0"),
     ];
     let (mut found, mut budget) = (BTreeMap::new(), MATCH_STEPS);
@@ -78,8 +82,16 @@ async fn set(io: &Shared, cache: &str, pairs: &[[Bytes; 2]]) -> Result<(), Failu
     settings(pairs, 1)?;
     let topic = keyspace::find_or_create(io, cache).await?;
     let set = settings(pairs, topic.partitions)?;
-    let AlterTopicOk { version } = io.call(AlterTopic { name: cache.into(), set, if_version: None }).await?;
-    await_version(io, cache, topic.id, version).await?;
+    if set.is_empty() {
+        slowlog::check_configure(io, cache).await?;
+    } else {
+        let AlterTopicOk { version } = io.call(AlterTopic { name: cache.into(), set, if_version: None }).await?;
+        await_version(io, cache, topic.id, version).await?;
+    }
+    let counters = io.with(|io| io.tally.counters.clone()).unwrap_or_default();
+    for [name, value] in pairs {
+        slowlog::parse(name, value).into_iter().flatten().for_each(|value| counters.slow_log.set(name, value));
+    }
     io.reply(|replies| replies.status("OK"));
     Ok(())
 }
@@ -106,6 +118,9 @@ fn settings(pairs: &[[Bytes; 2]], partitions: u32) -> Result<BTreeMap<String, St
     let mut settings = BTreeMap::new();
     for [name, value] in pairs {
         let failed = |why: &str| format!("CONFIG SET failed (possibly related to argument '{}') - {why}", quoted(name));
+        if slowlog::parse(name, value).transpose().map_err(|why| failed(&why))?.is_some() {
+            continue;
+        }
         let (setting, value) = translate(name, value, partitions.into()).map_err(|why| failed(&why))?;
         if settings.insert(setting.to_owned(), value).is_some() {
             return Err(failed("duplicate parameter").into());
@@ -131,7 +146,7 @@ fn translate(name: &[u8], value: &[u8], partitions: u64) -> Result<(&'static str
             bytes if bytes / partitions < MIN_PARTITION_BYTES => Err(expected("0, or at least 1mb per partition")),
             bytes => Ok(("max_bytes", (bytes / partitions).to_string())),
         },
-        _ => Err("only maxmemory, maxmemory-policy and notify-keyspace-events can be set".into()),
+        _ => Err("only maxmemory, maxmemory-policy, notify-keyspace-events and slowlog-* can be set".into()),
     }
 }
 

@@ -30,13 +30,14 @@ pub(crate) fn partition(io: &Io) -> Option<PartitionId> {
     let source = io
         .idle_source
         .filter(|_| !io.client.is_killed && !io.gets_messages() && !io.is_going_away && io.failure.is_none())?;
-    let (key, _) = io.parser.peek_get()?;
+    let (key, _) = io.parser.peek_get().filter(|_| !crate::slowlog::logs_everything(io))?;
     Some(PartitionId { topic: TopicId(source.topic.id), partition: source.topic.partition_of(&source.stored(key)) })
 }
 
 /// Answers commands until one needs the session. Returns the bytes of those commands and of their replies.
 pub(crate) fn answer(io: &mut Io, strings: &mut dyn Strings) -> (usize, usize) {
     let (mut received, before) = (0, io.replies.bytes.len());
+    io.tally.start();
     while io.may_reply()
         && let Some((source, (key, bytes))) = io.idle_source.zip(io.parser.peek_get())
     {
@@ -49,5 +50,6 @@ pub(crate) fn answer(io: &mut Io, strings: &mut dyn Strings) -> (usize, usize) {
         io.tally.count(b"get");
         received += bytes;
     }
+    io.tally.finish(0);
     (received, io.replies.bytes.len() - before)
 }

@@ -45,7 +45,12 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     let by_command = commands.into_iter().map(|command| {
         let (rejected, failed) = errors.by_command.get(command).copied().unwrap_or_default();
         let calls = calls.get(command).map_or(0, |received| received.saturating_sub(rejected));
-        format!("cmdstat_{command}:calls={calls},rejected_calls={rejected},failed_calls={failed}\r\n")
+        let usec = counters.duration_us(command);
+        let mean = usec as f64 / calls.max(1) as f64;
+        format!(
+            "cmdstat_{command}:calls={calls},usec={usec},usec_per_call={mean:.2},rejected_calls={rejected},\
+             failed_calls={failed}\r\n"
+        )
     });
     let proto::HelloOk { server_version, node_id, .. } = hello;
     let uptime = io.with(|io| io.now.mono.ms_since(io.entry.directory.started_at)) / 1000;

@@ -30,6 +30,7 @@ mod pubsub;
 mod reply;
 mod scripts;
 mod session;
+mod slowlog;
 mod sort;
 mod stats;
 mod streams;

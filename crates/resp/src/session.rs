@@ -23,7 +23,7 @@ use crate::streams::reads;
 use crate::transaction::pipeline::{MAX_PLAIN_RUN, Pipeline, starts_transaction};
 use crate::transaction::{Executed, Queue, Runner, Step, Target, Watches};
 use crate::wave::{Progress, Wave, is_divided};
-use crate::{End, Environment, blocking, client, config, directory, kill, pubsub, topology, tracking};
+use crate::{End, Environment, blocking, client, config, directory, kill, pubsub, slowlog, topology, tracking};
 
 type Outcome = Result<(), Failure>;
 
@@ -107,12 +107,14 @@ impl Session {
                     return End::Failed(format!("RESP: {why}"));
                 }
             };
+            self.io.with(|io| io.tally.start());
             match self.execute(&words, &mut lookahead).await {
                 Ok(()) if is(&words[0], "quit") => break,
                 Ok(()) => {}
                 Err(failure) => self.io.with(|io| io.fail(&words[0], &failure)),
             }
             self.io.with(|io| tracking::replied(io, self.queue.is_some() || is(&words[0], "client")));
+            self.io.with(|io| slowlog::finished(io, &words, io.unread.len() + usize::from(lookahead.is_some())));
             self.io.with(|io| io.parser.recycle(words));
         }
         self.io.with(pubsub::subscriber::close);
@@ -340,6 +342,7 @@ impl Session {
             (SessionCommand::Discover, _) => {
                 Box::pin(topology::discover(&io, &self.hello, self.cache(), name, arguments)).await?;
             }
+            (SessionCommand::SlowLog, _) => Box::pin(slowlog::command(&io, self.cache(), arguments)).await?,
             (SessionCommand::Role, _) => io.reply(topology::role),
             (SessionCommand::Wait, _) => Box::pin(topology::wait(&io, self.cache(), arguments)).await?,
             (SessionCommand::Reset, _) => Box::pin(self.reset()).await?,

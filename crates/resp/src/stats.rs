@@ -1,28 +1,38 @@
 //! A broker's counts of clients and commands by cache, for INFO. Only a login takes a lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use lockgate_wire::MonoTime;
 
 use crate::commands;
+use crate::slowlog::SlowLog;
 
 /// Beyond it, a new cache replaces one without clients.
 const MAX_CACHES: usize = 256;
 
 /// Shared by a broker's shards.
 #[derive(Default)]
-pub struct ClientStats(Mutex<BTreeMap<String, Arc<Counters>>>);
+pub struct ClientStats {
+    caches: Mutex<BTreeMap<String, Arc<Counters>>>,
+    clock: Option<fn() -> Duration>,
+}
 
 impl ClientStats {
+    /// `clock` times commands. It must be monotonic and cheap. A shard's own time stands still during a round.
+    pub fn new(clock: fn() -> Duration) -> Self {
+        Self { clock: Some(clock), ..Self::default() }
+    }
+
     fn of(&self, cache: &str) -> Arc<Counters> {
-        let mut caches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
         if caches.len() >= MAX_CACHES && !caches.contains_key(cache) {
             caches.extract_if(.., |_, counters| Arc::strong_count(counters) == 1).next();
         }
-        let new = || Counters { calls: commands::all().map(|_| AtomicU64::new(0)).collect(), ..Counters::default() };
+        let new = || Counters { calls: commands::all().map(|_| Calls::default()).collect(), ..Counters::default() };
         caches.entry(cache.into()).or_insert_with(|| new().into()).clone()
     }
 }
@@ -33,12 +43,24 @@ pub(crate) struct Counters {
     pub(crate) connected: AtomicU64,
     pub(crate) blocked: AtomicU64,
     /// In the order of [`commands::all`].
-    calls: Vec<AtomicU64>,
+    calls: Vec<Calls>,
+    pub(crate) slow_log: SlowLog,
+}
+
+#[derive(Default)]
+struct Calls {
+    count: AtomicU64,
+    duration_ns: AtomicU64,
 }
 
 impl Counters {
+    pub(crate) fn duration_us(&self, command: &str) -> u64 {
+        let calls = commands::indexed(command.as_bytes()).and_then(|(index, _)| self.calls.get(index));
+        calls.map_or(0, |calls| calls.duration_ns.load(Relaxed) / 1_000)
+    }
+
     pub(crate) fn calls(&self) -> BTreeMap<&'static str, u64> {
-        let all = commands::all().zip(&self.calls).map(|(command, calls)| (command.name, calls.load(Relaxed)));
+        let all = commands::all().zip(&self.calls).map(|(command, calls)| (command.name, calls.count.load(Relaxed)));
         all.filter(|(_, calls)| *calls > 0).collect()
     }
 }
@@ -52,11 +74,18 @@ pub(crate) struct Tally {
     last_index: usize,
     unreported: u64,
     is_blocked: bool,
+    clock: Option<fn() -> Duration>,
+    started: Duration,
+    /// The commands that are parsed and not timed yet, as runs of an index and a count.
+    untimed: VecDeque<(usize, usize)>,
+    untimed_count: usize,
 }
 
 impl Tally {
     pub(crate) fn join(&mut self, stats: &ClientStats, cache: &str) {
         self.leave();
+        self.clock = stats.clock;
+        self.start();
         let counters = self.counters.insert(stats.of(cache));
         counters.accepted.fetch_add(1, Relaxed);
         counters.connected.fetch_add(1, Relaxed);
@@ -76,11 +105,53 @@ impl Tally {
             (self.last_index, self.last_command, self.unreported) = (index, command.name, 0);
         }
         self.unreported += 1;
+        self.untimed_count += 1;
+        match self.untimed.back_mut() {
+            Some((index, count)) if *index == self.last_index => *count += 1,
+            _ => self.untimed.push_back((self.last_index, 1)),
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.clock.map_or(Duration::ZERO, |read| read())
+    }
+
+    /// Commands start to run, or stop being blocked.
+    pub(crate) fn start(&mut self) {
+        self.started = self.now();
+    }
+
+    /// Divides the time since then among the commands that have run, which are all except the last `waiting` ones.
+    /// Returns their number and the microseconds.
+    pub(crate) fn finish(&mut self, waiting: usize) -> (usize, u64) {
+        /// The runs for which an idle connection keeps memory.
+        const KEPT_RUNS: usize = 8;
+        let duration_ns = self.now().saturating_sub(self.started).as_nanos() as u64;
+        let commands = self.untimed_count.saturating_sub(waiting);
+        self.untimed_count -= commands;
+        let mut left = commands;
+        while left > 0
+            && let Some((index, count)) = self.untimed.pop_front()
+        {
+            if count > left {
+                self.untimed.push_front((index, count - left));
+            }
+            if let Some(counters) = &self.counters {
+                counters.calls[index]
+                    .duration_ns
+                    .fetch_add(duration_ns / commands as u64 * count.min(left) as u64, Relaxed);
+            }
+            left = left.saturating_sub(count);
+        }
+        if self.untimed.is_empty() {
+            self.untimed.shrink_to(KEPT_RUNS);
+        }
+        (commands, duration_ns / 1_000)
     }
 
     fn report_calls(&mut self) {
         if let Some(counters) = self.counters.as_ref().filter(|_| self.unreported > 0) {
-            counters.calls[self.last_index].fetch_add(std::mem::take(&mut self.unreported), Relaxed);
+            counters.calls[self.last_index].count.fetch_add(std::mem::take(&mut self.unreported), Relaxed);
         }
     }
 

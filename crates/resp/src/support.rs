@@ -4,7 +4,7 @@ use crate::commands::named;
 
 /// The commands that lack some of Redis's subcommands, with those that they have. `tests/redis/test_migrate.py`
 /// compares this table with a broker's replies.
-const SUBCOMMANDS: [(&str, &[&str]); 8] = [
+const SUBCOMMANDS: [(&str, &[&str]); 9] = [
     (
         "client",
         &[
@@ -28,6 +28,7 @@ const SUBCOMMANDS: [(&str, &[&str]); 8] = [
     ("pubsub", &["channels", "numpat", "numsub", "shardchannels", "shardnumsub"]),
     ("script", &["exists", "flush", "kill", "load"]),
     ("sentinel", &["get-master-addr-by-name", "master", "masters", "myid", "replicas", "sentinels", "slaves"]),
+    ("slowlog", &["get", "len", "reset"]),
 ];
 
 /// Whether a command is supported. It is named as in `INFO commandstats`, such as `get` or `client|kill`.

@@ -19,7 +19,10 @@ use crate::status::NodeStatus;
 static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
 /// Shared by all shards, because a client may load a script on one connection and call it on another.
 static SCRIPTS: LazyLock<Arc<Scripts>> = LazyLock::new(Arc::default);
-static CLIENT_STATS: LazyLock<Arc<ClientStats>> = LazyLock::new(Arc::default);
+static CLIENT_STATS: LazyLock<Arc<ClientStats>> = LazyLock::new(|| {
+    static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+    Arc::new(ClientStats::new(|| EPOCH.elapsed()))
+});
 static FANOUT: LazyLock<Arc<Fanout>> = LazyLock::new(Arc::default);
 static MICROCLOCK: LazyLock<Arc<Microclock>> =
     LazyLock::new(|| Arc::new(Microclock::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros())));
