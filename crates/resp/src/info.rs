@@ -56,8 +56,9 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     let uptime = io.with(|io| io.now.mono.ms_since(io.entry.directory.started_at)) / 1000;
     let server = format!(
         "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nlockgate_version:{server_version}\r\n\
-         lockgate_node_id:{node_id}\r\nuptime_in_seconds:{uptime}\r\nuptime_in_days:{}\r\n",
-        uptime / 86_400
+         lockgate_node_id:{node_id}\r\nuptime_in_seconds:{uptime}\r\nuptime_in_days:{}\r\narch_bits:{}\r\n",
+        uptime / 86_400,
+        usize::BITS
     );
     let all = [
         ("Server", server),
@@ -135,12 +136,14 @@ impl Totals {
 
     fn memory(&self) -> String {
         let (used, max) = (self.bytes, self.sum(|usage| usage.max_bytes));
+        let peak = self.sum(|usage| usage.peak_bytes).max(used);
         let policy = if self.usages.iter().any(|usage| usage.evicts) { "allkeys-lru" } else { "noeviction" };
         format!(
             "used_memory:{used}\r\nused_memory_human:{}\r\nmaxmemory:{max}\r\nmaxmemory_human:{}\r\n\
-             maxmemory_policy:{policy}\r\n",
+             maxmemory_policy:{policy}\r\nused_memory_peak:{peak}\r\nused_memory_peak_human:{}\r\n",
             with_unit(used),
-            with_unit(max)
+            with_unit(max),
+            with_unit(peak)
         )
     }
 
@@ -162,7 +165,14 @@ impl Totals {
             let of = |usage: &CacheUsage| usage.databases.get(number).copied().unwrap_or_default();
             let (keys, expires) = (self.sum(|usage| of(usage).keys), self.sum(|usage| of(usage).expiring_keys));
             if keys > 0 {
-                write!(text, "db{number}:keys={keys},expires={expires},avg_ttl=0\r\n").expect("the string grows");
+                // As in Redis, it is 0 while no expiring key has been sampled.
+                let samples = self
+                    .usages
+                    .iter()
+                    .filter_map(|usage| Some((*usage.average_ttl_ms.get(&(number as u32))?, of(usage).expiring_keys)));
+                let weight = samples.clone().map(|(_, keys)| u128::from(keys)).sum::<u128>().max(1);
+                let ttl = samples.map(|(ms, keys)| u128::from(ms) * u128::from(keys)).sum::<u128>() / weight;
+                write!(text, "db{number}:keys={keys},expires={expires},avg_ttl={ttl}\r\n").expect("the string grows");
             }
         }
         text

@@ -103,6 +103,7 @@ pub(crate) struct CacheLeader {
     next_turn: MonoTime,
     /// The counters of this partition under this leader.
     counts: CacheMetrics,
+    peak_bytes: u64,
 }
 
 impl CacheLeader {
@@ -194,6 +195,8 @@ impl CacheLeader {
             misses,
             expired,
             evicted,
+            peak_bytes: self.peak_bytes.max(cx.state.cache.table.bytes()),
+            average_ttl_ms: scan::average_ttl_ms(cx.state.cache.table.items_from(0), cx.time),
             sole_writer: cx.state.cache.writers.sole,
         }
     }
@@ -385,6 +388,7 @@ impl Service for CacheLeader {
     fn propose(&mut self, cx: &mut Leader<'_>) {
         let shared_bytes = shared_entry_bytes(cx);
         self.due = None;
+        self.peak_bytes = self.peak_bytes.max(cx.state.cache.table.bytes());
         self.run_handoffs(cx);
         // The writes that have waited for a long block go before the next one.
         if !self.handoffs.is_frozen()
@@ -459,6 +463,7 @@ impl Service for CacheLeader {
         self.channels.notify(cx, &events);
         messages.into_iter().for_each(|message| _ = self.channels.send(cx.outbox, message));
         self.waiters.applied(cx, change);
+        self.peak_bytes = self.peak_bytes.max(cx.state.cache.table.bytes());
         self.count(cx, &effects.counts);
         self.watchers.record(cx, effects.events.unwrap_or_default());
         if lacks_values {

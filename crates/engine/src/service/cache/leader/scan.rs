@@ -1,5 +1,7 @@
 //! One page of a key listing.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use lockgate_wire::cache::RESPONSE_BYTES;
 use lockgate_wire::proto::{CacheKey, ScanCache, ScanCacheOk};
@@ -41,4 +43,17 @@ pub(super) fn scan<'a>(items: impl Iterator<Item = &'a Item>, request: &ScanCach
         }
     }
     response
+}
+
+/// Estimates the remaining time of each database's expiring keys. The table's order is random.
+pub(super) fn average_ttl_ms<'a>(items: impl Iterator<Item = &'a Item>, time: i64) -> BTreeMap<u32, u64> {
+    const SAMPLED_KEYS: usize = 256;
+    let mut sums = BTreeMap::<u32, (u128, u128)>::new();
+    for item in items.take(SAMPLED_KEYS).filter(|item| item.expires > time) {
+        let Some(ttl_ms) = item.ttl_ms(time) else { continue };
+        let (sum, count) = sums.entry(lockgate_wire::cache::split_database(item.key()).0).or_default();
+        *sum += u128::from(ttl_ms);
+        *count += 1;
+    }
+    sums.into_iter().map(|(database, (sum, count))| (database, (sum / count) as u64)).collect()
 }
