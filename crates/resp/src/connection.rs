@@ -1,7 +1,7 @@
 //! One Redis connection, as its shard drives it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use lockgate_wire::{MonoTime, Now, OutFrame, PartitionId};
 use crate::io::{Io, REUSED_BYTES, Shared};
 use crate::pubsub::subscriber;
 use crate::session::Session;
-use crate::{Directory, Environment, ErrorStats, Fanout, Microclock, direct_reads, tracking};
+use crate::{Directory, Environment, ErrorStats, Fanout, Microclock, brokers, direct_reads, tracking};
 
 /// How far reading runs ahead of the commands that are executing.
 const READ_AHEAD_BYTES: usize = 256 << 10;
@@ -203,12 +203,22 @@ impl Connection {
         } else {
             self.io.with(subscriber::advance);
             self.io.with(tracking::advance);
+            self.io.with(brokers::announce);
         }
         self.io.with(|io| io.tally.report(now.mono, io.is_blocked));
         self.io.with(|io| io.shares.others_bytes() > 0 && io.clock.has_reached(now.mono.plus_ms(RECOUNT_MS)));
         if let Some(why) = self.io.with(|io| io.failure.take()) {
             self.end = Some(End::Failed(why));
         }
+    }
+
+    /// Updates the ids of the running nodes, if it needs them. Call it before a poll.
+    pub fn observe(&mut self, running: impl FnOnce() -> BTreeSet<u32>) {
+        self.io.with(|io| {
+            if let Some(discovery) = io.discovery.as_mut().filter(|one| one.is_pending || one.service.is_some()) {
+                discovery.running = running();
+            }
+        });
     }
 
     /// What listings show about it, if that has changed.

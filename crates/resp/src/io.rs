@@ -14,6 +14,7 @@ use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 
 use crate::Microclock;
+use crate::brokers::Discovery;
 use crate::client::Client;
 use crate::direct_reads::Source;
 use crate::directory::Entry;
@@ -103,6 +104,7 @@ pub(crate) struct Io {
     pub(crate) client: Client,
     pub(crate) entry: Entry,
     pub(crate) tally: Tally,
+    pub(crate) discovery: Option<Box<Discovery>>,
 }
 
 impl Io {
@@ -141,6 +143,7 @@ impl Io {
             client: Client::default(),
             entry: Entry::default(),
             tally: Tally::default(),
+            discovery: None,
         }
     }
 

@@ -7,6 +7,7 @@
 //! Transactions and scripts are sent to their partition's leader, whose shard runs them with an [`Interpreter`].
 
 mod blocking;
+mod brokers;
 mod bytewise;
 mod client;
 mod collections;

@@ -1,11 +1,11 @@
 //! The commands of Sentinel, Cluster and replication. Every broker presents itself as the only primary, with all slots.
-
-use std::net::SocketAddr;
+//! The others are its replicas and fellow sentinels, because many clients forget their seeds after the first discovery.
 
 use bytes::Bytes;
 use lockgate_wire::cache::MAX_KEY_BYTES;
-use lockgate_wire::{HostPort, proto};
+use lockgate_wire::proto;
 
+use crate::brokers::{self, Broker};
 use crate::commands::{integer, unknown_subcommand};
 use crate::io::Shared;
 use crate::keyspace;
@@ -16,10 +16,8 @@ const SLOTS: u16 = 16_384;
 const DEFAULT_SERVICE: &str = "mymaster";
 
 struct Primary {
-    /// The same on every broker, so that a client with several seeds sees one node.
-    id: String,
-    host: String,
-    port: u16,
+    /// This one, and then the other running ones.
+    brokers: Vec<Broker>,
 }
 
 /// SENTINEL or CLUSTER. `cache` is the cache's full name.
@@ -41,7 +39,12 @@ pub(crate) async fn discover(
         return Err(Failure(format!("{code} this broker is not ready (see /v1/system/ready); ask another one")));
     }
     let topic = cache.rsplit('/').next().unwrap_or(cache);
-    let primary = Primary::find(io, hello).await?;
+    let primary = Primary { brokers: brokers::find(io, hello).await? };
+    if let [subcommand, service] = arguments
+        && crate::commands::is(subcommand, "get-master-addr-by-name")
+    {
+        io.with(|io| brokers::follow(io, service));
+    }
     io.with(|io| match command {
         "cluster" => primary.cluster(&mut io.replies, arguments),
         _ => primary.sentinel(&mut io.replies, topic, arguments),
@@ -56,30 +59,26 @@ async fn is_unready(io: &Shared, cache: &str) -> bool {
 }
 
 impl Primary {
-    /// Its address is the first that the listener advertises, or else the one that the client has reached.
-    async fn find(io: &Shared, hello: &proto::HelloOk) -> Result<Self, Failure> {
-        let topology: proto::TopologyOk = io.call(proto::Topology::default()).await?;
-        let own = topology.brokers.iter().find(|broker| broker.node_id == hello.node_id);
-        let advertised = own.and_then(|own| HostPort::parse(own.endpoints.first()?).ok());
-        let reached = io.with(|io| io.addresses[1].parse::<SocketAddr>().ok());
-        let reached = reached.map(|local| HostPort { host: local.ip().to_canonical().to_string(), port: local.port() });
-        let HostPort { host, port } =
-            advertised.or(reached).ok_or("this broker's address is unknown; set broker.advertise")?;
-        let id = hello.cluster_id.iter().fold(0_u128, |id, byte| id << 8 | u128::from(*byte));
-        Ok(Self { id: format!("{id:040x}"), host, port })
-    }
-
     fn sentinel(&self, replies: &mut Replies, topic: &str, arguments: &[Bytes]) -> Result<(), Failure> {
+        let (own, others) = self.brokers.split_first().expect("it includes this broker");
         match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
-            (b"get-master-addr-by-name", [_]) => replies.strings(&[&self.host, &self.port.to_string()]),
+            (b"get-master-addr-by-name", [_]) => replies.strings(&[&own.host, &own.port.to_string()]),
             (b"master", [name]) => self.service(replies, name),
             (b"masters", []) => {
                 let names = &[topic, DEFAULT_SERVICE][usize::from(topic == DEFAULT_SERVICE)..];
                 replies.array(names.len());
                 names.iter().for_each(|name| self.service(replies, name.as_bytes()));
             }
-            (b"replicas" | b"slaves" | b"sentinels", [_]) => replies.array(0),
-            (b"myid", []) => replies.bulk(&self.id),
+            (b"replicas" | b"slaves", [_]) => replies.array(0),
+            (b"sentinels", [_]) => {
+                replies.array(others.len());
+                for Broker { id, host, port, .. } in others {
+                    replies.map(5);
+                    let texts = ["name", id, "ip", host, "port", &port.to_string(), "runid", id, "flags", "sentinel"];
+                    texts.iter().for_each(|text| replies.bulk(text));
+                }
+            }
+            (b"myid", []) => replies.bulk(&own.id),
             _ => {
                 let supported = "SENTINEL MASTERS and MYID, and with a name GET-MASTER-ADDR-BY-NAME, MASTER, REPLICAS \
                                  and SENTINELS";
@@ -90,14 +89,15 @@ impl Primary {
     }
 
     fn service(&self, replies: &mut Replies, name: &[u8]) {
+        let own = &self.brokers[0];
         let fields: [[&str; 2]; 8] = [
-            ["ip", &self.host],
-            ["port", &self.port.to_string()],
-            ["runid", &self.id],
+            ["ip", &own.host],
+            ["port", &own.port.to_string()],
+            ["runid", &own.id],
             ["flags", "master"],
             ["role-reported", "master"],
             ["num-slaves", "0"],
-            ["num-other-sentinels", "0"],
+            ["num-other-sentinels", &(self.brokers.len() - 1).to_string()],
             ["quorum", "1"],
         ];
         replies.map(1 + fields.len());
@@ -107,28 +107,38 @@ impl Primary {
     }
 
     fn cluster(&self, replies: &mut Replies, arguments: &[Bytes]) -> Result<(), Failure> {
-        let (Self { id, host, port }, last) = (self, i64::from(SLOTS - 1));
+        let Broker { id, host, port, .. } = &self.brokers[0];
+        let last = i64::from(SLOTS - 1);
+        let count = self.brokers.len();
+        let replicas = self.brokers[1..]
+            .iter()
+            .map(|one| format!("{} {}:{}@0 slave {id} 0 0 1 connected", one.id, one.host, one.port));
         match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
             (b"slots", []) => {
                 replies.array(1);
-                replies.array(3);
+                replies.array(2 + count);
                 replies.integer(0);
                 replies.integer(last);
-                replies.array(3);
-                replies.bulk(host);
-                replies.integer((*port).into());
-                replies.bulk(id);
+                for one in &self.brokers {
+                    replies.array(3);
+                    replies.bulk(&one.host);
+                    replies.integer(one.port.into());
+                    replies.bulk(&one.id);
+                }
             }
             (b"shards", []) => self.shards(replies),
-            (b"nodes", []) => replies.text(&format!("{id} {host}:{port}@0 myself,master - 0 0 1 connected 0-{last}\n")),
+            (b"nodes", []) => {
+                let others = String::from_iter(replicas.map(|line| line + "\n"));
+                replies.text(&format!("{id} {host}:{port}@0 myself,master - 0 0 1 connected 0-{last}\n{others}"));
+            }
             (b"info", []) => replies.text(&format!(
                 "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
-                 cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:1\r\ncluster_size:1\r\n\
+                 cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{count}\r\ncluster_size:1\r\n\
                  cluster_current_epoch:1\r\ncluster_my_epoch:1\r\n"
             )),
             (b"myid" | b"myshardid", []) => replies.bulk(id),
             (b"keyslot", [key]) => replies.integer(slot(key)?.into()),
-            (b"replicas" | b"slaves", [_]) => replies.array(0),
+            (b"replicas" | b"slaves", [_]) => replies.strings(&Vec::from_iter(replicas)),
             _ => {
                 let supported = "CLUSTER SLOTS, SHARDS, NODES, INFO, MYID, MYSHARDID, KEYSLOT key and REPLICAS id";
                 return Err(unknown_subcommand(arguments, supported));
@@ -145,13 +155,16 @@ impl Primary {
         replies.integer(0);
         replies.integer((SLOTS - 1).into());
         replies.bulk("nodes");
-        replies.array(1);
-        replies.map(7);
-        let texts = ["id", &self.id, "ip", &self.host, "endpoint", &self.host, "role", "master", "health", "online"];
-        texts.iter().for_each(|text| replies.bulk(text));
-        for (name, number) in [("port", self.port), ("replication-offset", 0)] {
-            replies.bulk(name);
-            replies.integer(number.into());
+        replies.array(self.brokers.len());
+        for (at, Broker { id, host, port, .. }) in self.brokers.iter().enumerate() {
+            replies.map(7);
+            let role = if at == 0 { "master" } else { "replica" };
+            let texts = ["id", id, "ip", host, "endpoint", host, "role", role, "health", "online"];
+            texts.iter().for_each(|text| replies.bulk(text));
+            for (name, number) in [("port", *port), ("replication-offset", 0)] {
+                replies.bulk(name);
+                replies.integer(number.into());
+            }
         }
     }
 }

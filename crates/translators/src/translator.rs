@@ -164,6 +164,12 @@ impl Translator for lockgate_resp::Connection {
         self.take_details().into_iter().for_each(|details| shard.describe_client(connection, details));
     }
 
+    fn observe(&mut self, shard: &Shard, _: ConnectionId) {
+        Self::observe(self, || {
+            shard.view().nodes.iter().filter(|(_, node)| node.is_running()).map(|(id, _)| id.0).collect()
+        });
+    }
+
     fn is_idle(&self) -> bool {
         Self::is_idle(self)
     }
