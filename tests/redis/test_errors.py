@@ -34,7 +34,7 @@ def test_info_counts_every_error_of_its_own_cache(single):
         expected = dict.fromkeys(["json.get", "get", "_other"], rejected)
         expected |= dict.fromkeys(["hget", "blpop", "eval", "lpush"], failed)
         stats = client.info("commandstats")
-        assert {name: stats[f"cmdstat_{name}"] for name in expected} == expected
+        assert {name: {key: stats[f"cmdstat_{name}"][key] for key in failed} for name in expected} == expected
     with redis.from_url(other.url()) as client:
         assert client.info("errorstats") == {}
 

@@ -1,5 +1,6 @@
 """Databases, flushing, INFO and the topic's default TTL. The differential test covers KEYS and RENAME."""
 
+import pytest
 import redis
 
 from harness.caches import create_cache
@@ -24,7 +25,7 @@ def test_info_sums_memory_keys_and_reads_over_the_partitions(single):
         client.mset(dict.fromkeys("abcdefgh", "v"))
         client.expire("a", 3600)
         client.mget(*"abcxy")
-        assert client.info("keyspace") == {"db1": {"keys": 8, "expires": 1, "avg_ttl": 0}}
+        assert client.info("keyspace") == {"db1": {"keys": 8, "expires": 1, "avg_ttl": pytest.approx(3_600_000, 0.1)}}
         assert {"keyspace_hits": 3, "keyspace_misses": 2, "evicted_keys": 0}.items() <= client.info("stats").items()
         memory = client.info("memory")
     assert memory["used_memory"] == single.json("cache", "stats", cache.topic)["bytes"]

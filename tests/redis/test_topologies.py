@@ -1,14 +1,16 @@
 """Clients that are configured for Sentinel or Cluster see one primary at the public address."""
 
 import subprocess
+from contextlib import suppress
 
 import pytest
 import redis
 
-from harness.caches import create_cache
+from harness.caches import create_cache, leader
 from harness.clients import node_command, py_options
+from support import brokers
 from support.brokers import ENVIRONMENT
-from support.waiting import PATIENCE
+from support.waiting import PATIENCE, until
 
 
 @pytest.mark.parametrize("layout", ["single", "proxied"])
@@ -49,3 +51,25 @@ def test_libraries_that_probe_stay_standalone(cache):
         with cache.connect() as resp:
             resp.call(*handshake.split())
             assert f"{probe.split()[0]} support disabled" in resp.call(*probe.split()).text
+
+
+def test_discovering_clients_survive_their_broker(tmp_path):
+    with brokers.direct(tmp_path) as cluster:
+        cache = create_cache(cluster)
+        doomed, survivor = (node for node in cluster.nodes.values() if node is not leader(cluster, cache))
+        old, new = cache.through(doomed), cache.through(survivor)
+        with redis.RedisCluster(**py_options(old)) as client, new.connect() as sentinel:
+            assert (len(client.get_nodes()), len(client.cluster_nodes()), client.incr("n")) == (3, 3, 1)
+            assert len(sentinel.call("SENTINEL", "SENTINELS", "shop")) == 2
+            sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "shop")
+            sentinel.call("SUBSCRIBE", "+switch-master")
+            doomed.kill()
+
+            def reads():
+                with suppress(redis.RedisError, redis.exceptions.RedisClusterException):
+                    return client.get("n") == b"1"
+
+            until(reads)
+            assert sentinel.read()[2].decode() == f"shop {old.host} {old.port} {new.host} {new.port}"
+        with new.connect() as later:
+            assert old.address.encode() not in later.call("CLUSTER", "NODES")

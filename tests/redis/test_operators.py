@@ -1,0 +1,96 @@
+"""An operator finds slow commands and bad clients, and disconnects those."""
+
+import resource
+from contextlib import ExitStack
+from dataclasses import replace
+
+import pytest
+import redis
+
+from harness.caches import create_cache
+from harness.resp import code
+from support.waiting import unique, until
+
+SLOW = "for i = 1, 2000000 do end"
+
+
+@pytest.mark.parametrize("layout", ["single", "direct"])
+def test_client_kill_closes_only_the_matching_clients_of_its_cache(cluster):
+    cache = create_cache(cluster)
+    far = cache.through(cluster.nodes[len(cluster.nodes)])
+    with cache.connect() as admin, create_cache(cluster).connect() as stranger, ExitStack() as stack:
+        by_id, by_address, subscriber, blocked = (stack.enter_context(far.connect()) for _ in range(4))
+        address = by_address.call("CLIENT", "INFO").split()[1].removeprefix(b"addr=")
+        subscriber.call("SUBSCRIBE", "news")
+        blocked.block("BLPOP", "jobs", 0)
+        assert admin.call("CLIENT", "KILL", "ID", stranger.call("CLIENT", "ID")) == 0
+        assert admin.call("CLIENT", "KILL", "USER", "nobody") == admin.call("CLIENT", "KILL", "MAXAGE", 3600) == 0
+        assert admin.call("CLIENT", "KILL", "ID", by_id.call("CLIENT", "ID")) == 1
+        assert admin.call("CLIENT", "KILL", address) == "OK"
+        assert admin.call("CLIENT", "KILL", "TYPE", "pubsub") == 1
+        assert admin.call("CLIENT", "KILL", "TYPE", "normal") == 1
+        assert [one.replies_until_closed() for one in (by_id, by_address, subscriber, blocked)] == [[]] * 4
+        assert admin.call("CLIENT", "KILL", address).text == "ERR No such client"
+        assert (admin.call("RPUSH", "jobs", 1), admin.call("LLEN", "jobs")) == (1, 1)
+        assert admin.call("CLIENT", "KILL", "SKIPME", "no") == 1
+        assert (admin.replies_until_closed(), stranger.call("PING")) == ([], "PONG")
+
+
+def test_an_application_cannot_kill_clients_or_change_the_slow_log(single, cache, resp):
+    def login(*actions):
+        grants = [f"--grant={action}:topic:{cache.topic}" for action in actions]
+        return replace(cache, password=single.cli("key", "create", unique("key"), *grants).strip()).connect()
+
+    with login("publish", "subscribe") as application, login("publish") as writer:
+        for command in ("CLIENT KILL TYPE normal", "SLOWLOG RESET", "CONFIG SET slowlog-max-len 0"):
+            assert code(application.call(*command.split())) == "NOPERM"
+        assert [code(one.call("SLOWLOG", "GET")) for one in (application, writer)] == [None, "NOPERM"]
+    assert resp.call("PING") == "PONG"
+
+
+def test_the_slow_log_has_commands_without_values_or_secrets(cache):
+    with redis.from_url(cache.url(), client_name="worker") as client:
+        client.config_set("slowlog-log-slower-than", 0, "slowlog-max-len", 3)
+        client.set("k" * 130, "secret")
+        client.auth(cache.password, cache.user)
+        client.get("k")
+        client.eval(SLOW, 0)
+        entries = client.slowlog_get()
+        assert [entry["command"].decode() for entry in entries] == [
+            f"EVAL {SLOW} ... (1 more arguments)",
+            "GET k",
+            f"SET {'k' * 128}... (2 more bytes) ... (1 more arguments)",
+        ]
+        assert entries[0]["client_name"] == b"worker"
+        stats = client.info("commandstats")["cmdstat_eval"]
+        assert list(stats) == ["calls", "usec", "usec_per_call", "rejected_calls", "failed_calls"]
+        assert stats["usec"] == entries[0]["duration"] > 0
+        client.config_set("slowlog-log-slower-than", -1)
+        assert (client.slowlog_reset(), client.slowlog_len()) == (True, 0)
+
+
+def test_the_peak_memory_outlasts_the_keys(cache):
+    with redis.from_url(cache.url()) as client:
+        client.set("k", bytes(100_000))
+        client.delete("k")
+        info = client.info()
+        assert (info["used_memory"], info["used_memory_peak"] // 1000, info["arch_bits"]) == (0, 100, 64)
+
+
+def test_the_cli_finds_and_closes_a_client_beyond_the_first_page(single, cache):
+    resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
+    prefix = unique("app")
+    with ExitStack() as stack:
+        clients = [stack.enter_context(cache.connect()) for _ in range(1100)]
+        for number, client in enumerate(clients):
+            client.call("CLIENT", "SETNAME", f"{prefix}-{number}")
+        clients[-1].call("SET", "k", bytes(50_000))
+
+        def listed():
+            return single.json("connection", "list", prefix, "--protocol=redis", "--sort=received")["connections"]
+
+        until(lambda: len(listed()) == len(clients))
+        worst = listed()[0]
+        assert worst["client_id"] == f"{prefix}-1099"
+        assert single.json("connection", "close", worst["id"]) == {"closed": 1}
+        assert (clients[-1].replies_until_closed(), clients[0].call("PING")) == ([], "PONG")
