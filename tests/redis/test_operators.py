@@ -9,6 +9,7 @@ import redis
 
 from harness.caches import create_cache
 from harness.resp import code
+from support import brokers
 from support.waiting import unique, until
 
 SLOW = "for i = 1, 2000000 do end"
@@ -94,3 +95,13 @@ def test_the_cli_finds_and_closes_a_client_beyond_the_first_page(single, cache):
         assert worst["client_id"] == f"{prefix}-1099"
         assert single.json("connection", "close", worst["id"]) == {"closed": 1}
         assert (clients[-1].replies_until_closed(), clients[0].call("PING")) == ([], "PONG")
+
+
+def test_a_partial_sum_is_left_out(tmp_path):
+    with brokers.direct(tmp_path) as cluster, redis.from_url(create_cache(cluster, 3).url()) as client:
+        totals = {"used_memory", "maxmemory", "keyspace_hits"}
+        assert totals <= client.info().keys()
+        cluster.nodes[2].kill()
+        cluster.nodes[3].kill()
+        until(lambda: client.info()["lockgate_missing_partitions"])
+        assert not totals & client.info().keys()

@@ -37,6 +37,7 @@ pub(crate) enum SessionCommand {
     Command,
     Config,
     SlowLog,
+    Latency,
     DbSize,
     Discard,
     /// SENTINEL or CLUSTER.
@@ -190,6 +191,7 @@ static GENERAL: &[Command] = &[
     session("pubsub", -2, SessionCommand::PubSub),
     session("config", -2, SessionCommand::Config),
     session("slowlog", -2, SessionCommand::SlowLog),
+    session("latency", -2, SessionCommand::Latency),
     session("randomkey", 1, SessionCommand::RandomKey),
     session("reset", 1, SessionCommand::Reset),
     session("wait", 3, SessionCommand::Wait),

@@ -43,7 +43,7 @@ async fn get(io: &Shared, cache: &str, patterns: &[Bytes]) -> Result<(), Failure
         found.map_or("", |setting| setting.value.as_str())
     };
     let max_bytes = match value::size(setting("max_bytes")) {
-        Some(bytes) => bytes.saturating_mul(topic.partitions.len() as u64),
+        Some(bytes) => Some(bytes.saturating_mul(topic.partitions.len() as u64)),
         None => info::max_bytes(io, cache).await,
     };
     let (policy, _) = POLICIES.into_iter().find(|(_, own)| *own == setting("eviction")).unwrap_or(POLICIES[0]);
@@ -54,7 +54,7 @@ async fn get(io: &Shared, cache: &str, patterns: &[Bytes]) -> Result<(), Failure
         ("cluster-enabled", "no"),
         ("databases", &DATABASES.to_string()),
         ("hll-sparse-max-bytes", &MAX_SPARSE_BYTES.to_string()),
-        ("maxmemory", &max_bytes.to_string()),
+        ("maxmemory", &max_bytes.unwrap_or_default().to_string()),
         ("maxmemory-policy", policy),
         ("notify-keyspace-events", setting("notify_keyspace_events")),
         ("save", ""),
@@ -70,6 +70,7 @@ async fn get(io: &Shared, cache: &str, patterns: &[Bytes]) -> Result<(), Failure
             }
         }
     }
+    found.retain(|name, _| *name != "maxmemory" || max_bytes.is_some());
     io.reply(|replies| {
         replies.map(found.len());
         found.into_iter().flat_map(|(name, value)| [name, value]).for_each(|text| replies.bulk(text));

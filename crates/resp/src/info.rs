@@ -26,7 +26,7 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     let is_wanted = |name| sections.is_empty() || [name, "all", "default", "everything"].into_iter().any(is_named);
     let needs_totals = ["memory", "stats", "keyspace"].into_iter().any(is_wanted);
     let totals = if needs_totals { Totals::gather(io, topic_name).await } else { Totals::default() };
-    let needs_counts = ["clients", "stats", "commandstats", "errorstats"].into_iter().any(is_wanted);
+    let needs_counts = needs_totals || ["clients", "commandstats", "errorstats"].into_iter().any(is_wanted);
     let shows_counts = needs_counts && (!totals.usages.is_empty() || may_view(io, topic_name).await);
     let errors = if shows_counts { io.with(|io| io.errors.summary()) } else { Summary::default() };
     let by_code = errors.by_code.iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n"));
@@ -34,12 +34,16 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     let [accepted, connected, blocked] =
         [&counters.accepted, &counters.connected, &counters.blocked].map(|count| count.load(Relaxed));
     let calls = counters.calls();
-    let stats = format!(
-        "total_connections_received:{accepted}\r\ntotal_commands_processed:{}\r\n{}total_error_replies:{}\r\n",
+    let counts = format!(
+        "total_connections_received:{accepted}\r\ntotal_commands_processed:{}\r\ntotal_error_replies:{}\r\n",
         calls.values().sum::<u64>(),
-        totals.stats(),
         errors.by_code.values().sum::<u64>()
     );
+    // A figure that is unknown, or only a part of its total, is left out.
+    let known = |is_known: bool, fields: String| if is_known { fields } else { String::new() };
+    let is_whole = shows_counts && totals.missing == 0;
+    let missing = format!("lockgate_missing_partitions:{}\r\n", totals.missing);
+    let stats = known(shows_counts, counts + &known(is_whole, totals.stats()) + &missing);
     let mut commands = BTreeSet::from_iter(errors.by_command.keys().map(String::as_str));
     commands.extend(calls.keys());
     let by_command = commands.into_iter().map(|command| {
@@ -62,23 +66,24 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     );
     let all = [
         ("Server", server),
-        ("Clients", format!("connected_clients:{connected}\r\nblocked_clients:{blocked}\r\n")),
-        ("Memory", totals.memory()),
+        ("Clients", known(shows_counts, format!("connected_clients:{connected}\r\nblocked_clients:{blocked}\r\n"))),
+        ("Memory", known(is_whole, totals.memory())),
         ("Persistence", "loading:0\r\n".into()),
         ("Stats", stats),
         ("Replication", "role:master\r\nconnected_slaves:0\r\n".into()),
         ("Commandstats", by_command.collect()),
         ("Errorstats", by_code.collect()),
         ("Cluster", "cluster_enabled:0\r\n".into()),
-        ("Keyspace", totals.keyspace()),
+        ("Keyspace", known(is_whole, totals.keyspace())),
     ];
     let wanted = all.into_iter().filter(|(name, _)| is_wanted(name));
     wanted.map(|(name, fields)| format!("# {name}\r\n{fields}")).collect::<Vec<_>>().join("\r\n")
 }
 
-/// The limit that the leaders apply.
-pub(crate) async fn max_bytes(io: &Shared, topic_name: &str) -> u64 {
-    Totals::gather(io, topic_name).await.sum(|usage| usage.max_bytes)
+/// The limit that the leaders apply, if all of them respond.
+pub(crate) async fn max_bytes(io: &Shared, topic_name: &str) -> Option<u64> {
+    let totals = Totals::gather(io, topic_name).await;
+    (totals.missing == 0).then(|| totals.sum(|usage| usage.max_bytes))
 }
 
 /// What a key counts against `max_bytes`. That is exact, so `SAMPLES` has no effect.
@@ -149,13 +154,11 @@ impl Totals {
 
     fn stats(&self) -> String {
         format!(
-            "expired_keys:{}\r\nevicted_keys:{}\r\nkeyspace_hits:{}\r\nkeyspace_misses:{}\r\n\
-             lockgate_missing_partitions:{}\r\n",
+            "expired_keys:{}\r\nevicted_keys:{}\r\nkeyspace_hits:{}\r\nkeyspace_misses:{}\r\n",
             self.sum(|usage| usage.expired),
             self.sum(|usage| usage.evicted),
             self.sum(|usage| usage.hits),
             self.sum(|usage| usage.misses),
-            self.missing
         )
     }
 

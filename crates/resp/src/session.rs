@@ -343,6 +343,7 @@ impl Session {
                 Box::pin(topology::discover(&io, &self.hello, self.cache(), name, arguments)).await?;
             }
             (SessionCommand::SlowLog, _) => Box::pin(slowlog::command(&io, self.cache(), arguments)).await?,
+            (SessionCommand::Latency, _) => io.with(|io| slowlog::latency(io, arguments))?,
             (SessionCommand::Role, _) => io.reply(topology::role),
             (SessionCommand::Wait, _) => Box::pin(topology::wait(&io, self.cache(), arguments)).await?,
             (SessionCommand::Reset, _) => Box::pin(self.reset()).await?,

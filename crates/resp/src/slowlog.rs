@@ -136,6 +136,16 @@ pub(crate) async fn command(io: &Shared, cache: &str, arguments: &[Bytes]) -> Re
     Ok(())
 }
 
+/// LATENCY, as in a Redis whose latency monitor and tracking are off. Exporters send it on every scrape.
+pub(crate) fn latency(io: &mut Io, arguments: &[Bytes]) -> Result<(), Failure> {
+    match arguments {
+        [name] if is(name, "latest") => io.replies.array(0),
+        [name, ..] if is(name, "histogram") => io.replies.map(0),
+        _ => return Err(unknown_subcommand(arguments, "LATENCY LATEST and HISTOGRAM")),
+    }
+    Ok(())
+}
+
 fn write(Io { replies, .. }: &mut Io, entries: &VecDeque<Entry>, count: usize) {
     replies.array(entries.len().min(count));
     for entry in entries.iter().take(count) {

@@ -4,7 +4,7 @@ use crate::commands::named;
 
 /// The commands that lack some of Redis's subcommands, with those that they have. `tests/redis/test_migrate.py`
 /// compares this table with a broker's replies.
-const SUBCOMMANDS: [(&str, &[&str]); 9] = [
+const SUBCOMMANDS: [(&str, &[&str]); 10] = [
     (
         "client",
         &[
@@ -24,6 +24,7 @@ const SUBCOMMANDS: [(&str, &[&str]); 9] = [
     ("cluster", &["info", "keyslot", "myid", "myshardid", "nodes", "replicas", "shards", "slaves", "slots"]),
     ("command", &["count", "docs", "getkeys", "info", "list"]),
     ("config", &["get", "set"]),
+    ("latency", &["histogram", "latest"]),
     ("memory", &["usage"]),
     ("pubsub", &["channels", "numpat", "numsub", "shardchannels", "shardnumsub"]),
     ("script", &["exists", "flush", "kill", "load"]),
