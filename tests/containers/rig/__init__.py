@@ -1,0 +1,1 @@
+"""Docker engines, images and clients for the container tests."""
