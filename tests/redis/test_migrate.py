@@ -258,6 +258,15 @@ def test_an_unsuitable_cache_is_refused(single, cache, migration, theirs, resp):
     assert migration.run("copy").succeeded()["keys"] == 1
 
 
+def test_a_pattern_excuses_only_the_losses_of_other_keys(migration, theirs):
+    pattern = ("--match", "bull:*")
+    apply(theirs, "SET bull:1 1; SELECT 17; SET other 1")
+    migration.run("copy", *pattern).succeeded()
+    apply(theirs, "SELECT 17; SET bull:2 1")
+    for command in (["check"], ["verify"], FINISH):
+        assert "database 17" in migration.run(*command, *pattern).errors
+
+
 def test_a_skipped_key_prevents_the_finish(single, cache, migration, theirs, resp):
     alter(single, cache, max_batch_bytes="64KiB")
     apply(theirs, "SET large 1; SELECT 1; SET k 1")

@@ -6,6 +6,7 @@ use lockgate_wire::display;
 use super::info::{Info, Release, SOURCE};
 use super::job::{Halt, Job, find_cache};
 use super::keys::SourceScan;
+use super::losses::Losses;
 use super::progress::Progress;
 use super::session::{check_eviction, check_unused};
 use super::sizes::Sizes;
@@ -29,7 +30,8 @@ const ADMINISTRATIVE_COMMANDS: &str = "acl bgrewriteaof bgsave client cluster co
 pub(super) async fn run(job: &Job<'_>) -> Result<Progress, Halt> {
     let mut source = job.source().await?;
     let info = Info::read(&mut source).await?;
-    let mut check = Check { job, source, findings: info.losses(&job.selection) };
+    let findings = Losses::find(&mut source, &info, &job.selection).await?.findings(&info, &job.selection);
+    let mut check = Check { job, source, findings };
     check.commands(&info);
     if let Err(finding) = info.check_role() {
         return Ok(Progress { findings: [vec![finding], check.findings].concat(), ..Progress::default() });

@@ -189,9 +189,15 @@ impl Comparison<'_> {
             }
             for (name, part) in differing {
                 let difference = if part.is_untracked() { Difference::Groups } else { Difference::Value };
-                found.entry(name.clone()).or_insert(difference);
+                // A consumer can explain a difference of the groups, so it must not hide one of the entries.
+                let known = found.entry(name.clone()).or_insert(difference);
+                if *known == Difference::Groups {
+                    *known = difference;
+                }
             }
-            next.retain(|(name, _)| !found.contains_key(name));
+            next.retain(|(name, part)| {
+                found.get(name).is_none_or(|known| *known == Difference::Groups && !part.is_untracked())
+            });
             parts = next;
         }
         Ok(())

@@ -115,6 +115,13 @@ impl Info {
         if nodes.iter().any(|node| node.number("loading") == 1) {
             return Err(source.failure("it is still loading its data; try again later"));
         }
+        // A Lockgate source then leaves out its databases.
+        if nodes
+            .iter()
+            .any(|node| !node.text("lockgate_version").is_empty() && node.text("lockgate_missing_partitions") != "0")
+        {
+            return Err(source.failure("its cache does not respond, or the user may not view it"));
+        }
         nodes.sort_by(|one, other| one.text("run_id").cmp(other.text("run_id")));
         Ok(Self(nodes))
     }
@@ -212,8 +219,8 @@ impl Info {
         Err(Finding::error(SOURCE, problem, remedy))
     }
 
-    /// The data that a copy loses without skipping a key. With a pattern, it may lie outside the selection.
-    pub(super) fn losses(&self, selection: &Selection) -> Vec<Finding> {
+    /// The data that a copy loses without skipping a key, by database. With a pattern, it may lie outside the selection.
+    pub(super) fn losses(&self, selection: &Selection) -> Vec<(u32, Finding)> {
         let finding = if selection.pattern.is_some() { Finding::warning } else { Finding::error };
         let [in_redis, in_valkey] = ["subexpiry", "keys_with_volatile_items"].map(|count| self.keyspace(count));
         let selected = self.keyspace("keys").into_iter().filter(|(database, _)| selection.has_database(*database));
@@ -230,7 +237,7 @@ impl Info {
             } else {
                 return None;
             };
-            Some(finding(format!("database {database}"), problem, remedy))
+            Some((database, finding(format!("database {database}"), problem, remedy)))
         });
         losses.collect()
     }
@@ -246,7 +253,9 @@ mod tests {
         let lists = [("db0", "keys=5,expires=1,avg_ttl=0,subexpiry=0"), ("db1", "keys=5,expires=0,subexpiry=2")];
         let info = Info(vec![Node(lists.map(|(name, list)| (name.into(), list.into())).into())]);
         let losses = |database| info.losses(&Selection { database, pattern: None });
-        assert!(matches!(&losses(None)[..], [one] if one.subject == "database 1" && one.problem.contains("2 keys")));
+        assert!(
+            matches!(&losses(None)[..], [(_, one)] if one.subject == "database 1" && one.problem.contains("2 keys"))
+        );
         assert_eq!(losses(Some(0)), []);
     }
 }

@@ -15,6 +15,7 @@ use super::compare::{Comparison, Differences, Scope};
 use super::info::Info;
 use super::job::{Halt, Job};
 use super::keys::{BATCH_KEYS, KeyErrors, KeySet, SourceScan, TargetPage, by_database, split_existing};
+use super::losses::Losses;
 use super::progress::Progress;
 use super::tracker::Tracker;
 use crate::Finding;
@@ -69,6 +70,8 @@ pub(super) struct Mirror<'a> {
     info: Info,
     /// [`Target::sole_since`] before the last scan.
     sole_since: Option<Vec<u64>>,
+    /// As of the last [`Self::sync`].
+    losses: Option<Losses>,
     needs_scan: bool,
     needs_group_check: bool,
     next_group_check: Instant,
@@ -92,6 +95,7 @@ impl<'a> Mirror<'a> {
             ledger: Ledger::default(),
             databases: BTreeSet::new(),
             sole_since: None,
+            losses: None,
             needs_scan: true,
             needs_group_check: false,
             next_group_check: Instant::now(),
@@ -101,6 +105,7 @@ impl<'a> Mirror<'a> {
     /// Copies every change that Redis has acknowledged so far.
     pub(super) async fn sync(&mut self) -> Result<(), Halt> {
         self.next_group_check = Instant::now();
+        self.losses = None;
         self.round().await
     }
 
@@ -118,7 +123,13 @@ impl<'a> Mirror<'a> {
         if self.needs_group_check && self.next_group_check <= Instant::now() {
             self.copy_groups().await?;
         }
-        let findings = [self.info.losses(&self.job.selection), self.ledger.errors.findings()].concat();
+        let losses = match self.losses.take() {
+            Some(losses) => losses,
+            None => Losses::find(&mut self.source, &self.info, &self.job.selection).await?,
+        };
+        let findings =
+            [self.losses.insert(losses).findings(&self.info, &self.job.selection), self.ledger.errors.findings()]
+                .concat();
         let mut progress = self.progress.borrow_mut();
         for new in findings.iter().filter(|new| progress.findings.iter().all(|old| old.subject != new.subject)) {
             if self.job.follows {

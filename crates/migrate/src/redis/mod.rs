@@ -9,6 +9,7 @@ pub mod import;
 mod info;
 mod job;
 mod keys;
+mod losses;
 mod mirror;
 mod pages;
 mod progress;

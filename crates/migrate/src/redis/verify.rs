@@ -10,6 +10,7 @@ use super::compare::{Comparison, Difference, Scope};
 use super::info::{Info, SOURCE};
 use super::job::{Halt, Job, find_cache};
 use super::keys::{KeyErrors, SourceScan, TargetPage, split_existing};
+use super::losses::Losses;
 use super::progress::Progress;
 use super::store::{Request, Store};
 use super::tracker::Tracker;
@@ -68,7 +69,8 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Progress, Halt> {
     }
 
     Info::read(&mut verifier.source).await?.check_role()?;
-    let mut findings = [verifier.info.losses(selection), verifier.errors.findings()].concat();
+    let losses = Losses::find(&mut verifier.source, &verifier.info, selection).await?;
+    let mut findings = [losses.findings(&verifier.info, selection), verifier.errors.findings()].concat();
     if verifier.lag > 0 {
         let problem = format!("{} changed meanwhile, and could not be compared", display::count(verifier.lag, "key"));
         findings.push(Finding::warning(SOURCE, problem, "for a complete comparison, stop the writers"));
