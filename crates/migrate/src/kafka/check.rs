@@ -110,7 +110,7 @@ impl Checker<'_> {
     }
 
     async fn groups(&self, cluster: &Cluster, selection: &Selection) -> Result<groups::Outcome> {
-        coordinators::check_loaded(&self.source, cluster).await?;
+        coordinators::check_loaded(&self.source, cluster, selection).await?;
         let mut outcome = groups::Outcome::default();
         for group in admin::groups(&self.source, cluster, selection).await? {
             outcome.findings.extend(groups::limitation(&group));

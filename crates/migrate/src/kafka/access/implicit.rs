@@ -94,7 +94,9 @@ async fn lockouts(audit: &Audit<'_>, target: &Target, cluster: &Cluster, mut acl
         let problem = "the target does not reveal whether applications may use the topics";
         return Ok(vec![Finding::warning(SUBJECT, problem, "use the administrator key, or --no-acls")]);
     };
-    acls.retain(|acl| acl.permission != DENY);
+    // The copier's own rights say nothing about the applications.
+    let copier = audit.source.user().map(|user| format!("User:{user}"));
+    acls.retain(|acl| acl.permission != DENY && Some(&acl.principal) != copier.as_ref());
     let lacks_acl = |resource_type, name: &str| !acls.iter().any(|acl| applies(acl, resource_type, name));
     let lockout = |subject, grant: String, otherwise: &str| {
         let problem = format!("it has no ACL in the source, and no application has {grant} on the target");
@@ -121,13 +123,16 @@ async fn lockouts(audit: &Audit<'_>, target: &Target, cluster: &Cluster, mut acl
     Ok(findings)
 }
 
-/// What the target allows its users, keys and roles. The keys of cluster managers are not applications.
+/// What the target allows its users, keys and roles. The keys of cluster managers are not applications, and
+/// neither is the copier's login as a manager.
 struct Granted(Vec<Grant>);
 
 impl Granted {
     async fn read(target: &Target) -> Result<Self> {
         let mut holders = principals(target).await?;
         holders.retain(|holder, grants| holder.kind == PrincipalKind::User || !grants.contains("manage:cluster:*"));
+        let own = holders.iter_mut().filter(|(holder, _)| holder.subject() == target.login);
+        own.for_each(|(_, grants)| grants.retain(|grant| !grant.starts_with("manage:")));
         let roles = target.client.access().list_roles().await?;
         let texts = holders.into_values().flatten().chain(roles.into_iter().flat_map(|role| role.grants));
         Ok(Self(texts.filter_map(|text| Grant::parse(&text).ok()).filter(|grant| !grant.is_denial()).collect()))

@@ -66,6 +66,10 @@ impl Leftovers<'_> {
             findings.push(leftover("it has copied offsets, and the source does not reveal its own", &removal));
             return Ok(findings);
         };
+        if purpose != Purpose::Copy && copied.iter().any(|one| !self.lacks(&current, one)) {
+            let problem = format!("the source has offsets of {} that its first response lacked", subject(&group.id));
+            return Err(crate::Fault::transient(problem));
+        }
         copied.retain(|one| self.lacks(&current, one));
         if purpose.deletes(selection.deletions) && !stored.has_members {
             stored.delete(target, &copied).await?;

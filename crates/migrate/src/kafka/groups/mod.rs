@@ -70,7 +70,7 @@ pub(crate) struct GroupCopier<'a> {
 impl GroupCopier<'_> {
     /// Like [`Self::run`], for a pass that no later one corrects.
     pub(crate) async fn run_once(&self, cluster: &Cluster) -> Result<Outcome> {
-        coordinators::check_loaded(self.source, cluster).await?;
+        coordinators::check_loaded(self.source, cluster, self.selection).await?;
         self.run(cluster).await
     }
 

@@ -21,9 +21,18 @@ fn probes(partitions: usize) -> impl Iterator<Item = String> {
     BTreeMap::from_iter(ids.filter_map(|id| Some((hash(&id).checked_rem(partitions)?, id)))).into_values()
 }
 
-/// Fails transiently while a coordinator is not ready. It needs Describe on that topic and on every group.
-pub(crate) async fn check_loaded(source: &Source, cluster: &Cluster) -> Result<()> {
-    let tasks = probes(cluster.offset_partitions)
+/// Fails transiently while a coordinator is not ready. It needs Describe on every group.
+pub(crate) async fn check_loaded(
+    source: &Source,
+    cluster: &Cluster,
+    selection: &crate::kafka::Selection,
+) -> Result<()> {
+    /// Kafka's default, for a user that may not describe the topic.
+    const USUAL_PARTITIONS: usize = 50;
+    // Without any group, the topic may not exist, and a probe would create it.
+    let is_hidden =
+        cluster.offset_partitions == 0 && !super::admin::groups(source, cluster, selection).await?.is_empty();
+    let tasks = probes(if is_hidden { USUAL_PARTITIONS } else { cluster.offset_partitions })
         .map(async |id| Group::find(source, &id).await?.commits(source, |_| false, false).await);
     let mut faults = concurrently(tasks).await.into_iter().filter_map(|result| result.err());
     faults.find(|fault| fault.kind == Kind::Transient).map_or(Ok(()), Err)
