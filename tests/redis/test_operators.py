@@ -26,6 +26,7 @@ def test_client_kill_closes_only_the_matching_clients_of_its_cache(cluster):
         blocked.block("BLPOP", "jobs", 0)
         assert admin.call("CLIENT", "KILL", "ID", stranger.call("CLIENT", "ID")) == 0
         assert admin.call("CLIENT", "KILL", "USER", "nobody") == admin.call("CLIENT", "KILL", "MAXAGE", 3600) == 0
+        assert far == cache or admin.call("CLIENT", "KILL", "LADDR", cache.address) == 0
         assert admin.call("CLIENT", "KILL", "ID", by_id.call("CLIENT", "ID")) == 1
         assert admin.call("CLIENT", "KILL", address) == "OK"
         assert admin.call("CLIENT", "KILL", "TYPE", "pubsub") == 1

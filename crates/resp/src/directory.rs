@@ -127,13 +127,14 @@ pub(crate) fn field<'a>(line: &'a str, name: &str) -> &'a str {
 
 pub(crate) async fn list(io: &Shared, cache: &str, arguments: &[Bytes]) -> Result<(), Failure> {
     let filter = Filter::parse(arguments)?;
-    let text: String = gather(io, cache).await?.into_values().flatten().filter(|line| filter.matches(line)).collect();
+    let text: String =
+        gather(io, cache).await?.into_values().flatten().flatten().filter(|line| filter.matches(line)).collect();
     io.reply(|replies| replies.text(&text));
     Ok(())
 }
 
-/// The lines of a cache's clients, by the nodes that have responded. This broker is node 0.
-pub(crate) async fn gather(io: &Shared, cache: &str) -> Result<BTreeMap<u32, Vec<String>>, Failure> {
+/// The lines of a cache's clients, by node. This broker is node 0. `None`: the node has not responded.
+pub(crate) async fn gather(io: &Shared, cache: &str) -> Result<BTreeMap<u32, Option<Vec<String>>>, Failure> {
     let cache_id = keyspace::find_or_create(io, cache).await?.id;
     let request =
         |node_id| InspectNode { node_id, max_connections: MAX_LISTED_CLIENTS, cache_id, ..Default::default() };
@@ -147,7 +148,8 @@ pub(crate) async fn gather(io: &Shared, cache: &str) -> Result<BTreeMap<u32, Vec
         Vec::from_iter(fields).join(" ")
     };
     let others = own.other_nodes.into_iter().zip(others);
-    let others =
-        others.filter_map(|(node, response)| Some((node, response?.cache?.clients.iter().map(localized).collect())));
-    Ok(others.chain([(0, own.clients)]).collect())
+    let others = others.map(|(node, response)| {
+        (node, response.and_then(|one| Some(one.cache?.clients.iter().map(localized).collect())))
+    });
+    Ok(others.chain([(0, Some(own.clients))]).collect())
 }

@@ -1,7 +1,10 @@
 //! CLIENT KILL. It closes the cache's connections on all brokers, and needs the right to manage the cluster.
 
 use bytes::Bytes;
-use lockgate_wire::proto::{CloseConnection, CloseConnectionOk, ConnectionSummary, InspectNode, InspectNodeOk};
+use lockgate_wire::proto::{
+    CloseConnection, CloseConnectionOk, ConnectionSummary, InspectNode, InspectNodeOk, ListNodes, ListNodesOk,
+    NodeState,
+};
 
 use crate::commands::{SYNTAX_ERROR, integer, is, wrong_arity};
 use crate::directory::{self, Filter, field};
@@ -45,6 +48,11 @@ impl<'a> Selection<'a> {
         Ok(selection)
     }
 
+    fn names_one(&self) -> bool {
+        self.filters.iter().any(|filter| matches!(filter, Filter::Ids(_)))
+            || self.fields.iter().any(|(name, _)| *name == "addr=")
+    }
+
     fn matches_line(&self, line: &str) -> bool {
         self.filters.iter().all(|filter| filter.matches(line))
             && self.fields.iter().all(|(name, value)| field(line, name).as_bytes() == &value[..])
@@ -61,9 +69,25 @@ impl<'a> Selection<'a> {
 pub(crate) async fn kill(io: &Shared, cache: &str, arguments: &[Bytes]) -> Result<(), Failure> {
     let selection = Selection::parse(arguments)?;
     let mut closed = 0;
-    for (node_id, mut lines) in directory::gather(io, cache).await? {
+    let mut silent = Vec::new();
+    // The lines of other brokers show this one's local address.
+    let is_local = selection.fields.iter().any(|(name, _)| *name == "laddr=");
+    for (node_id, lines) in directory::gather(io, cache).await?.into_iter().filter(|(node, _)| *node == 0 || !is_local)
+    {
+        let Some(mut lines) = lines else {
+            silent.push(node_id);
+            continue;
+        };
         lines.retain(|line| selection.matches_line(line));
         closed += close(io, node_id, &lines, &selection).await?;
+    }
+    if !silent.is_empty() && (closed == 0 || !selection.names_one()) {
+        let ListNodesOk { nodes, .. } = io.call(ListNodes::default()).await?;
+        let mut running = nodes.iter().filter(|node| matches!(node.state(), NodeState::Live | NodeState::Draining));
+        if let Some(node) = running.find(|node| silent.contains(&node.node_id)) {
+            let id = node.node_id;
+            return Err(Failure(format!("TRYAGAIN closed {closed} connections, but node {id} did not respond; retry")));
+        }
     }
     match arguments {
         [_] if closed == 0 => return Err("No such client".into()),

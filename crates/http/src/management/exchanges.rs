@@ -91,7 +91,10 @@ pub(super) fn definition(call: &Call, exchange: &AmqpExchange) -> Value {
 }
 
 async fn describe(call: &Call, exchanges: &[AmqpExchange]) -> Result<Vec<Value>> {
-    let report = gather(&call.session, proto::ReadActivity::default()).await?.report;
+    let gathered = gather(&call.session, proto::ReadActivity::default()).await?;
+    let report = gathered.report;
+    // A monitor would take a partial sum for a reset of the counter.
+    let is_whole = gathered.unavailable_nodes.is_empty() && !report.is_truncated;
     let rates =
         BTreeMap::from_iter(report.exchanges.iter().map(|one| ((one.namespace.as_str(), one.name.as_str()), one)));
     let (view, mut rows) = (call.session.api.view()?, Vec::new());
@@ -102,9 +105,13 @@ async fn describe(call: &Call, exchanges: &[AmqpExchange]) -> Result<Vec<Value>>
         }
         if let Some(one) = rates.get(&(exchange.namespace.as_str(), exchange.name.as_str())) {
             row["message_stats"] = json!({
-                "publish_in": one.published_total, "publish_in_details": { "rate": one.published },
-                "publish_out": one.routed_total, "publish_out_details": { "rate": one.routed },
+                "publish_in_details": { "rate": one.published },
+                "publish_out_details": { "rate": one.routed },
             });
+            if is_whole {
+                row["message_stats"]["publish_in"] = json!(one.published_total);
+                row["message_stats"]["publish_out"] = json!(one.routed_total);
+            }
         }
         rows.push(row);
     }
