@@ -254,8 +254,8 @@ impl Link {
         let standing = match error.kind {
             ErrorKind::Unauthenticated => Standing::Foreign,
             ErrorKind::Forbidden => Standing::Refused,
-// The peer runs, but the two nodes cannot complete a handshake, as with mismatched TLS settings.
-ErrorKind::BadFrame if !matches!(self.state, State::Up(_)) => Standing::Refused,
+            // The peer runs, but the two nodes cannot complete a handshake, as with mismatched TLS settings.
+            ErrorKind::BadFrame if !matches!(self.state, State::Up(_)) => Standing::Refused,
             _ => Standing::Away,
         };
         self.end(env, outbox, standing, error.message);

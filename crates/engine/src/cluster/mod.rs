@@ -236,6 +236,12 @@ impl Peers {
         self.nodes().filter(|link| link.is_slow()).map(|link| link.node)
     }
 
+    /// A node that this shard reaches, and whose shard with the same number has no link to it.
+    pub(crate) fn without_inbound_link(&self, env: &Env) -> Option<NodeId> {
+        let expected = self.nodes().filter(|link| link.shards().is_some_and(|shards| env.shard.0 < shards));
+        expected.map(|link| link.node).find(|node| self.inbound.values().all(|inbound| inbound.node() != Some(*node)))
+    }
+
     /// One peer's reason, if a majority of the nodes rejects this one.
     pub(crate) fn rejection(&self) -> Option<(NodeId, &str)> {
         let unreachable = self.nodes().filter_map(|link| Some((link.node, link.status().unreachable?)));

@@ -409,7 +409,8 @@ impl Shard {
         }
         self.status.lag_watch.check(&self.env, &self.raft, &self.replicas);
         self.status.lease_watch.check(&self.env, &self.raft, &self.replicas);
-        self.status.catch_up.check(&self.env, &self.raft, &self.replicas);
+        let awaited = || self.peers.as_ref()?.without_inbound_link(&self.env);
+        self.status.catch_up.check(&self.env, &self.raft, &self.replicas, awaited);
         self.replicas.set_aside.check_removal(&mut self.outbox);
         contradiction::record_state_commits(&mut self.raft, &self.replicas);
         let mut reports =

@@ -336,6 +336,8 @@ pub(crate) struct CatchUp {
     since: Option<MonoTime>,
     /// Partitions that lagged at the last check.
     lagging: usize,
+    /// A running node that had not connected by then, and so cannot report or send what is missing.
+    awaited: Option<NodeId>,
 }
 
 impl CatchUp {
@@ -346,12 +348,19 @@ impl CatchUp {
 
     /// At the first check, leaders may not have reported what is missing yet. A node that leads must be ready, because
     /// clients need it.
-    pub(crate) fn check(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) {
+    pub(crate) fn check(
+        &mut self,
+        env: &Env,
+        raft: &Raft,
+        replicas: &Replicas,
+        awaited: impl FnOnce() -> Option<NodeId>,
+    ) {
         let Some(since) = self.since else { return };
+        let is_connected = std::mem::replace(&mut self.awaited, awaited()).or(self.awaited).is_none();
         let (waited_ms, mut partitions) = (env.now.mono.ms_since(since), replicas.partitions.values());
         self.lagging =
             partitions.clone().filter(|partition| partition.receiver.is_catching_up(raft, &partition.replica)).count();
-        let has_all = self.lagging == 0 && waited_ms >= REPLACE_EVERY_MS;
+        let has_all = is_connected && self.lagging == 0 && waited_ms >= REPLACE_EVERY_MS;
         if has_all
             || waited_ms >= CATCH_UP_MS
             || partitions.any(|one| one.replica.is_serving() && !raft.host.is_sole(one.replica.group))
@@ -367,6 +376,11 @@ impl CatchUp {
     pub(crate) fn describe(&self, env: &Env) -> Option<String> {
         self.since?;
         let (shard, lacking) = (env.shard, self.lagging);
+        if let Some(node) = self.awaited {
+            return Some(format!(
+                "shard {shard} is waiting for node {node} to connect to this node; check its DNS record"
+            ));
+        }
         Some(match lacking {
             0 => format!(
                 "shard {shard} is waiting briefly for leaders to report what it missed while this node was down"
