@@ -203,6 +203,24 @@ fn a_node_that_is_back_says_that_it_lacks_something_until_it_has_that() {
 }
 
 #[test]
+fn a_restarted_node_is_not_caught_up_until_its_peers_reach_it() {
+    // Unless the catalog's leader reaches it, it does not even finish its startup.
+    let reasons = [1, 2].map(|step| {
+        let (mut rig, leader, away) = with_one_away(reading_from_disks(), 1);
+        rig.cluster.misdials = Some(((away + step) % 3, away));
+        rig.cluster.restart(away);
+        rig.cluster.advance(10_000);
+        let reason = rig.cluster.node(away).shards[0].catching_up();
+        rig.cluster.misdials = None;
+        rig.wait_for_sync(leader);
+        rig.cluster.advance(10_000);
+        assert_eq!(rig.cluster.node(away).shards[0].catching_up(), None);
+        reason
+    });
+    assert!(reasons.iter().flatten().any(|reason| reason.contains("to connect to this node")), "{reasons:?}");
+}
+
+#[test]
 fn a_node_that_dies_while_it_copies_a_log_goes_on_from_what_it_has() {
     const VALUES: usize = 20;
     let (mut rig, leader, away) = with_one_away(reading_from_disks(), VALUES);

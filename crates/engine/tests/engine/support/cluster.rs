@@ -57,6 +57,8 @@ pub struct Cluster {
     pub wrong_clock: Option<(usize, i64)>,
     /// A node to which nobody can open a connection. It can to others, and is answered.
     pub closed: Option<usize>,
+    /// The first node cannot open a connection to the second.
+    pub misdials: Option<(usize, usize)>,
     pub forward: ForwardLinks,
     /// The operations of all frames that were delivered between nodes.
     pub peer_ops: BTreeSet<u16>,
@@ -127,6 +129,7 @@ impl Cluster {
             cut_behind: None,
             wrong_clock: None,
             closed: None,
+            misdials: None,
             forward: ForwardLinks::default(),
             peer_ops: BTreeSet::new(),
             store: Store::default(),
@@ -181,7 +184,11 @@ impl Cluster {
                 let other = address.host[1..].parse::<usize>().expect("hosts are named after nodes") - 1;
                 let is_forward = link.class == proto::LinkClass::Forward;
                 let is_cut = if is_forward { self.forward.refuses_dials } else { self.cut.contains(&(number, other)) };
-                if is_cut || self.closed == Some(other) || self.nodes.get(other).is_none_or(Option::is_none) {
+                if is_cut
+                    || self.misdials == Some((number, other))
+                    || self.closed == Some(other)
+                    || self.nodes.get(other).is_none_or(Option::is_none)
+                {
                     let input = Input::DialFailed { link, why: "nobody is there".into() };
                     return self.node(number).input(shard, input);
                 }
