@@ -192,6 +192,13 @@ def test_kubernetes_without_the_pod_index_label_is_rejected():
     assert ">=1.28" in chart.template({}, version="1.27.9").stderr
 
 
+@pytest.mark.parametrize(
+    ("values", "seconds"), [({}, 35), ({"minReadySeconds": None}, 35), ({"minReadySeconds": 0}, 0)]
+)
+def test_a_rollout_waits_for_dns_caches_by_default(values, seconds):
+    assert chart.render(values)["StatefulSet"]["lockgate-broker"]["spec"]["minReadySeconds"] == seconds
+
+
 MONITOR = {"podMonitor": {"enabled": True}}
 BAD_VALUES = [
     ({"replicas": 3}, "replicas"),

@@ -8,6 +8,15 @@ from load import Load
 from node import Node
 
 
+def pytest_addoption(parser):
+    parser.addoption("--full", action="store_true", help="also upgrade a release with private brokers")
+
+
+def pytest_collection_modifyitems(config, items):
+    if not config.getoption("--full"):
+        items[:] = [item for item in items if not item.get_closest_marker("full")]
+
+
 @pytest.fixture(scope="session")
 def node(tmp_path_factory):
     with Node(tmp_path_factory.mktemp("node")) as node:

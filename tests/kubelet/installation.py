@@ -70,7 +70,17 @@ class Installation:
 
     def recreate(self, pod):
         kubectl("delete", "pod", pod)
-        kubectl("wait", "--for=create", "--for=condition=Ready", f"--timeout={TIMEOUT}s", f"pod/{pod}")
+        kubectl("wait", "--for=create", f"pod/{pod}")
+        eventually(lambda: is_ready(self.pods()[pod]))
+
+    def wait_until_available(self):
+        """Waits until every pod has been ready for minReadySeconds."""
+
+        def is_available():
+            pools = self.node.api.list("apis/apps/v1", "statefulsets", self.name).values()
+            return all(pool["status"]["availableReplicas"] == pool["spec"]["replicas"] for pool in pools)
+
+        eventually(is_available)
 
     def wait_until_healthy(self):
         def is_healthy():

@@ -32,7 +32,10 @@ class Load:
         """One Kafka producer runs from before the block until the cluster is healthy again. No send may fail."""
         self.times = [[] for _ in range(PARTITIONS)]
         command = [sys.executable, ROOT / "tests/containers/producer.py", TOPIC, str(PARTITIONS), str(VALUE_BYTES)]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as producer:
+        with (
+            (self.release.node.directory / "producer.log").open("a") as log,
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True) as producer,
+        ):
             reader = threading.Thread(target=self.collect, args=[producer.stdout])
             reader.start()
             try:
@@ -41,7 +44,7 @@ class Load:
                 self.release.wait_until_healthy()
                 self.wait_for_progress()
                 producer.stdin.close()
-                assert producer.wait(TIMEOUT) == 0
+                assert producer.wait(TIMEOUT) == 0, f"see {log.name}"
             finally:
                 producer.kill()
                 reader.join()

@@ -3,6 +3,7 @@
 import json
 
 from support.tools import attempt, run
+from timeouts import bound
 
 from installation import BINARY, is_ready, lockgate
 from load import TOPIC
@@ -31,6 +32,8 @@ def test_a_rolling_upgrade_keeps_every_record(release, load):
     with load.running():
         release.apply("image.tag=current", "cluster.bootstrap=false")
         release.assert_upgraded()
+    # A rollout that outpaces the DNS cache stalls the producer for its connection timeout of 30 s, or longer.
+    assert load.longest_stall() < bound(20)
 
 
 def test_a_deleted_pod_rejoins_from_another_address(release, load):

@@ -183,6 +183,9 @@ networkPolicy:
   internalFrom: []
   adminFrom: []
 
+# How long a rollout waits after a pod is ready. A new pod has a new address, so this must exceed the time for which
+# the cluster's DNS and the clients cache the old one.
+minReadySeconds: 35
 # How long recovery may take before the kubelet restarts a pod.
 startupTimeoutSeconds: 1800
 # Must exceed shutdown.pre_drain + shutdown.drain_timeout + 10 s.

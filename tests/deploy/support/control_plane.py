@@ -67,7 +67,9 @@ class ControlPlane:
 
     def set_ready(self, *pods: str, is_ready: bool = True) -> None:
         """Reports the pods' readiness, as their kubelets would."""
-        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
+        # An old transition satisfies minReadySeconds at once.
+        condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": "2020-01-01T00:00:00Z"}
+        status = {"phase": "Running", "conditions": [condition]}
         for pod in pods:
             self.request("PATCH", f"api/v1/namespaces/{chart.NAMESPACE}/pods/{pod}/status", {"status": status})
 

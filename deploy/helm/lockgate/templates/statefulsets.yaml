@@ -19,6 +19,8 @@ spec:
     start: {{ int .firstId }}
   # No founder is ready until all have started, and a pod that is down must not keep others from being recreated.
   podManagementPolicy: Parallel
+  {{- /* An upgrade with --reuse-values from an older chart lacks the value. */}}
+  minReadySeconds: {{ hasKey $.Values "minReadySeconds" | ternary $.Values.minReadySeconds 35 | int }}
   updateStrategy:
     type: {{ .updateStrategy }}
   selector:
