@@ -17,7 +17,9 @@ def shared_engine():
 
 @pytest.fixture(scope="module")
 def engine(shared_engine):
+    environment = dict(shared_engine.environment)
     yield shared_engine
+    shared_engine.environment = environment
     shared_engine.clear()
 
 

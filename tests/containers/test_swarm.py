@@ -59,15 +59,20 @@ def select_image(engine, tag):
 
 
 def task(engine):
-    """The running broker of a machine, if there is one."""
-    name = engine.docker("ps", "--quiet", "--filter", "name=lockgate_broker")
-    return Container(engine, name) if name else None
+    """The running broker of a machine, if there is exactly one."""
+    names = engine.docker("ps", "--quiet", "--filter", "name=lockgate_broker").split()
+    return Container(engine, names[0]) if len(names) == 1 else None
 
 
 def wait_for_replacement(old):
-    until(lambda: task(old.engine) not in (None, old), "a new task")
-    probe = ["docker", "exec", task(old.engine).name, "curl", "--fail", "http://127.0.0.1:7480/v1/system/ready"]
-    until(lambda: old.engine.attempt(*probe).returncode == 0, "the new task to be ready")
+    probe = ["curl", "--fail", "http://127.0.0.1:7480/v1/system/ready"]
+
+    # New tasks exit for as long as the old one has the data directory locked.
+    def is_replaced():
+        new = task(old.engine)
+        return new not in (None, old) and old.engine.attempt("docker", "exec", new.name, *probe).returncode == 0
+
+    until(is_replaced, "a new task to be ready")
 
 
 def test_only_the_public_brokers_client_port_is_published(engine, workers, client):
