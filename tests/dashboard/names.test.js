@@ -1,4 +1,4 @@
-// AMQP queue names and Kafka group ids in messages and grants.
+// AMQP queue names and Kafka group ids in messages and grants, and long names in the rankings.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -46,3 +46,27 @@ test("a share group's work group is shown by its Kafka id", async (t) => {
   const page = await fixture.open(t, `queues/${stored}`);
   assert.deepEqual(await page.getByLabel("Work group").selectOption({ label: "a:b" }), ["__k.a_3ab"]);
 });
+
+for (const width of [1280, 390]) {
+  test(`long names leave the figures of the rankings visible at ${width} pixels`, async (t) => {
+    const name = `default/default/${"payments_".repeat(12)}`;
+    const rates = { published_records: 1200, published_bytes: 0, delivered_records: 0, delivered_bytes: 0 };
+    const activity = {
+      topics: [{ name, size_bytes: 4096, replica_bytes: 4096, ready: 0, rates }],
+      groups: [{ group: name, topic: name, lag: 1, lag_ms: 90_000 }],
+      is_truncated: false,
+      unavailable_nodes: [],
+    };
+    const page = await fixture.open(t, "settings", { width });
+    await page.route("**/v1/activity", (route) => route.fulfill({ json: activity }));
+    await page.visit("overview");
+    for (const title of ["Busiest topics", "Largest topics", "Groups furthest behind"]) {
+      const card = page.getByLabel(title);
+      const link = await card.getByRole("link").boundingBox();
+      const figure = await card.locator("li > :last-child").boundingBox();
+      const bounds = await card.boundingBox();
+      assert.ok(link.x + link.width <= figure.x, `${title}: the name covers the figure`);
+      assert.ok(figure.x + figure.width <= bounds.x + bounds.width, `${title}: the figure is outside the card`);
+    }
+  });
+}
