@@ -36,6 +36,8 @@ pub trait Translator {
     fn written(&mut self, bytes: usize, now: MonoTime);
     /// The engine has completed a request.
     fn responded(&mut self, request_id: u64, outcome: Outcome);
+    /// The engine is about to close the connection for this reason, which only AMQP can pass on.
+    fn closing(&mut self, _reason: Outcome) {}
     /// The engine has sent an unsolicited message.
     fn pushed(&mut self, push: Push);
     /// Whether it has taken deliveries since the last call.
@@ -204,6 +206,10 @@ impl Translator for lockgate_amqp::Connection {
     fn input_ended(&mut self) -> bool {
         Self::input_ended(self);
         true
+    }
+
+    fn closing(&mut self, reason: Outcome) {
+        Self::responded(self, 0, reason);
     }
 
     fn take_delivery_receipt(&mut self) -> bool {

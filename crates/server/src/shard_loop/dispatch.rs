@@ -36,8 +36,9 @@ impl<D: Driver> ShardLoop<D> {
         for output in outputs.drain(..) {
             match output {
                 Output::Send { connection, frame } => self.driver.send(connection, frame),
-                // The reason for a close, which no frontend passes on.
-                Output::Response { request_id: 0, .. } => {}
+                Output::Response { connection, request_id: 0, outcome } => {
+                    self.translators.notify(connection, |translator| translator.closing(outcome))
+                }
                 Output::Response { connection, request_id, outcome } => match self.local.contains(connection) {
                     true => self.local.responded(connection, request_id, outcome),
                     false => {

@@ -178,7 +178,9 @@ impl Frontends {
     fn dispatch(&mut self, engine: &mut Engine<'_>, sockets: &mut SocketOutputs) {
         for output in engine.out.drain(..) {
             match output {
-                Output::Response { request_id: 0, .. } => {}
+                Output::Response { connection, request_id: 0, outcome } => {
+                    self.translators.notify(connection, |translator| translator.closing(outcome))
+                }
                 Output::Response { connection, request_id, outcome } => {
                     self.translators.notify(connection, |translator| translator.responded(request_id, outcome));
                 }
