@@ -94,6 +94,10 @@ def test_the_cli_finds_and_closes_a_client_beyond_the_first_page(single, cache):
         until(lambda: len(listed()) == len(clients))
         worst = listed()[0]
         assert worst["client_id"] == f"{prefix}-1099"
+        clients[-1].send(b"GET k\r\n" * 400)
+        until(lambda: listed()[0]["unsent_bytes"] > 1_000_000)
+        assert all(clients[-1].read() for _ in range(400))
+        until(lambda: listed()[0]["unsent_bytes"] == 0)
         assert single.json("connection", "close", worst["id"]) == {"closed": 1}
         assert (clients[-1].replies_until_closed(), clients[0].call("PING")) == ([], "PONG")
 

@@ -77,6 +77,13 @@ pub(crate) async fn run(command: ConnectionCommand, global: &Global) -> Result<(
 async fn list(connections: &ConnectionAdmin, args: &List, global: &Global) -> Result<(), Failure> {
     let mut all = connections.list().await?;
     all.items.retain(|(_, one)| args.includes(one));
+    // An AMQP client's unroutable publishes never become native messages, so the socket's bytes say more.
+    for (_, one) in all.items.iter_mut().filter(|(_, one)| one.protocol == "amqp") {
+        if let Some(details) = &one.details {
+            one.received_bytes = details.received_bytes;
+            one.sent_bytes = details.sent_bytes;
+        }
+    }
     all.items.sort_by_key(|(_, one)| Reverse(args.sort.map(|order| order.value(one))));
     let header = ["ID", "PROTOCOL", "ADDRESS", "AGE", "REQUESTS", "RECEIVED", "SENT", "UNSENT", "PRINCIPAL", "CLIENT"];
     let items = || Vec::from_iter(all.items.iter().map(|(id, one)| to_json(*id, one)));

@@ -57,10 +57,27 @@ enum Due {
     Advance,
 }
 
+/// A connection's output that the kernel has not accepted.
+#[derive(Default)]
+struct Backlog {
+    bytes: usize,
+    reported: usize,
+}
+
+impl Backlog {
+    /// Its size, if that has changed. Ordinary responses count as none, so that they cause no report.
+    fn take_change(&mut self) -> Option<usize> {
+        const NOTABLE_BYTES: usize = 16 << 10;
+        let bytes = if self.bytes < NOTABLE_BYTES { 0 } else { self.bytes };
+        (std::mem::replace(&mut self.reported, bytes) != bytes).then_some(bytes)
+    }
+}
+
 struct Translated {
     connection: Box<dyn Translator>,
     is_paused: bool,
     is_closing: bool,
+    backlog: Backlog,
     due: Due,
     /// Its entry in the deadlines, which may be earlier than necessary.
     deadline: Option<MonoTime>,
@@ -85,7 +102,14 @@ impl Translators {
     pub fn attach(&mut self, id: ConnectionId, connection: Box<dyn Translator>, engine: &mut Engine<'_>) {
         self.connections.insert(
             id,
-            Translated { connection, is_paused: false, is_closing: false, due: Due::Nothing, deadline: None },
+            Translated {
+                connection,
+                is_paused: false,
+                is_closing: false,
+                backlog: Backlog::default(),
+                due: Due::Nothing,
+                deadline: None,
+            },
         );
         engine.handle(Input::TypedConnection { connection: id });
     }
@@ -176,6 +200,7 @@ impl Translators {
         if one.is_paused || !one.connection.is_idle() {
             one.schedule(id, Due::Advance, &mut self.due);
         }
+        one.backlog.bytes = one.backlog.bytes.saturating_sub(bytes);
         one.connection.written(bytes, now);
         true
     }
@@ -201,6 +226,7 @@ impl Translators {
             let advances = std::mem::replace(&mut one.due, Due::Nothing) == Due::Advance;
             self.has_fed |= advances && one.advance(id, engine);
             one.send(id, sockets);
+            one.backlog.take_change().into_iter().for_each(|bytes| engine.shard.describe_backlog(id, bytes));
             if let Some(end) = one.connection.end() {
                 let input = match end {
                     End::Graceful => Input::PeerEnded { connection: id },
@@ -271,6 +297,9 @@ impl Translated {
     }
 
     fn send(&mut self, id: ConnectionId, sockets: &mut impl Sockets) {
-        std::iter::from_fn(|| self.connection.next_response()).for_each(|response| sockets.send(id, response));
+        while let Some(response) = self.connection.next_response() {
+            self.backlog.bytes += response.size();
+            sockets.send(id, response);
+        }
     }
 }

@@ -17,7 +17,7 @@ use self::connections::Connections;
 use self::tunnels::Tunnels;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Output;
-use crate::api::{Response, SessionKey, body_parts, native};
+use crate::api::{Push, Response, SessionKey, body_parts, native};
 use crate::runtime::{Env, Outbox};
 use crate::session::{Outgoing, Phase, Sessions};
 
@@ -43,6 +43,10 @@ impl Frontend {
                     continue;
                 }
                 Outgoing::Push(push) if let Some(connection) = typed => {
+                    if let (Some(session), Push::Deliver(delivery)) = (session, &push) {
+                        session.transferred.sent_bytes +=
+                            delivery.payload.iter().map(|batch| batch.len() as u64).sum::<u64>();
+                    }
                     outbox.outputs.push(Output::Push { connection, push });
                     continue;
                 }

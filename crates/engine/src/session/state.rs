@@ -73,6 +73,8 @@ pub(crate) struct Transferred {
     pub(crate) requests: u64,
     pub(crate) received_bytes: u64,
     pub(crate) sent_bytes: u64,
+    /// What its translator has written, and the socket has not taken.
+    pub(crate) backlog_bytes: usize,
 }
 
 /// A session that is attached to a transport on this shard.
@@ -203,7 +205,7 @@ impl Session {
             listener: self.listener.name.to_string(),
             subscriptions: self.subscriptions.len() as u32,
             requests_in_flight: self.credit.requests,
-            unsent_bytes: self.credit.unsent_bytes as u64,
+            unsent_bytes: (self.credit.unsent_bytes + self.transferred.backlog_bytes) as u64,
             connection_id: if self.may_be_closed(key) { key.connection().0 } else { 0 },
             protocol: self.protocol.into(),
             requests: self.transferred.requests,

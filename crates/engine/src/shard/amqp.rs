@@ -51,6 +51,13 @@ impl Shard {
         }
     }
 
+    /// The same for the output that its client has not read.
+    pub fn describe_backlog(&mut self, connection: ConnectionId, bytes: usize) {
+        if let Some(session) = self.sessions.get_mut(SessionKey::direct(connection)) {
+            session.transferred.backlog_bytes = bytes;
+        }
+    }
+
     /// Describes a connection's session.
     pub fn session_facts(&self, connection: ConnectionId) -> Option<SessionFacts> {
         let session = self.sessions.get(SessionKey::direct(connection))?;
