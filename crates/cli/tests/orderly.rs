@@ -87,7 +87,7 @@ fn a_second_server_on_a_data_directory_ends_naming_the_first() {
     assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
     let error = error_of(&output);
     assert_says(&error, "the data directory D is in use by process N");
-    assert!(error.contains(&format!("data directory data is in use by process {};", broker.pid())), "{error}");
+    assert!(error.contains(&format!("data directory data is in use by process {},", broker.pid())), "{error}");
 }
 
 #[test]

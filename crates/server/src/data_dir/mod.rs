@@ -252,7 +252,8 @@ impl fmt::Display for DataDirError {
             Self::Locked { path, pid: Some(pid) } => {
                 write!(
                     f,
-                    "the data directory {} is in use by process {pid}; stop that process, or use another directory",
+                    "the data directory {} is in use by process {pid}, which may be in another container; stop that \
+                     process, or use another directory",
                     path.display()
                 )
             }
