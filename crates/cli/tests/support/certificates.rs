@@ -41,6 +41,17 @@ impl Authority {
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.not_before = date_time_ymd(2000, 1, 1);
         params.not_after = date_time_ymd(year, 1, 1);
+        self.issue(file, &params)
+    }
+
+    /// One without clientAuth, as public CAs issue them.
+    pub(crate) fn sign_for_servers(&self, file: &str, name: &str) -> Signed {
+        let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
+        params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+        self.issue(file, &params)
+    }
+
+    fn issue(&self, file: &str, params: &CertificateParams) -> Signed {
         let key = KeyPair::generate().unwrap();
         let path = |end: &str| self.directory.join(format!("{file}.{end}")).display().to_string();
         let signed = Signed { cert: path("cert.pem"), key: path("key.pem") };

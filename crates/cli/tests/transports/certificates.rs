@@ -57,12 +57,13 @@ fn a_node_whose_certificate_its_peers_reject_is_not_ready() {
     }));
     let mut brokers = Vec::from_iter(starting.into_iter().map(bootstrap::ready));
     let third = &mut brokers[2];
-    for (authority, name, reason) in [(&other, &*nodes[2].host, "most nodes reject"), (&trusted, "elsewhere", "is not valid for")] {
-        third.kill();
-        authority.sign("3", name);
-        *third = third.start_again(&nodes[2]);
-        await_unready(third, reason);
-        trusted.sign("3", &nodes[2].host);
-        await_ready(third);
-    }
+    other.sign("3", &nodes[2].host);
+    wait_until("it keeps its certificate", || third.get("/v1/system/ready").1.contains("is not signed by a CA"));
+    third.kill();
+    trusted.sign_for_servers("3", &nodes[2].host);
+    *third = bootstrap::ready(third.begin_again(&nodes[2]));
+    await_unready(third, "lacks the extended key usage clientAuth");
+    await_unready(third, "most nodes reject");
+    trusted.sign("3", &nodes[2].host);
+    await_ready(third);
 }

@@ -25,7 +25,7 @@ mod tests;
 mod value;
 mod values;
 mod volume;
-mod warnings;
+pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -16,22 +16,23 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use lockgate_wire::proto::Severity;
 use ring::digest::{SHA256, digest};
-use rustls::client::Resumption;
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
 pub(crate) use self::names::client_names;
 use self::validity::Validity;
-use crate::config::Config;
 
 /// The maximum file size; a certificate chain has a few KiB.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 /// How often the files are polled. A change is applied once two polls agree, because a renewal writes the files one
 /// after another.
 pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+const FOREIGN: &str = "is not signed by a CA in peer.tls.ca_file; add its CA to that file on every node";
 
 /// The PEM files of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -99,18 +100,6 @@ impl Certificates {
     }
 }
 
-/// Describes the problems of a configuration's certificates, including files that cannot be read on this machine.
-pub fn certificate_warnings(config: &Config) -> Vec<String> {
-    let peer =
-        config.cluster.iter().filter_map(|cluster| Some((cluster.tls.as_ref()?, Some(&*cluster.peer_address.host))));
-    let all = config.tls.iter().chain(&config.admin_tls).map(|files| (files, None)).chain(peer);
-    all.flat_map(|(files, host)| match Certificate::load_for(files, host) {
-        Ok(certificate) => certificate.problems().map(|(_, message)| message).collect(),
-        Err(error) => vec![error.to_string()],
-    })
-    .collect()
-}
-
 /// A certificate that can be reloaded from its files.
 #[derive(Debug)]
 pub(crate) struct Certificate {
@@ -127,6 +116,8 @@ struct Current {
     accepting: Arc<ServerConfig>,
     dialling: Arc<ClientConfig>,
     validity: Validity,
+    /// A peer certificate is not signed by a CA that this node trusts. The other nodes usually trust the same ones.
+    is_foreign: bool,
 }
 
 impl Current {
@@ -172,13 +163,14 @@ impl Certificate {
         format!("the certificate in {} {problem}", self.files.cert.setting)
     }
 
-    fn problems(&self) -> impl Iterator<Item = (Severity, String)> {
+    pub(crate) fn problems(&self) -> impl Iterator<Item = (Severity, String)> {
         let own = self.current.load().validity.problem(unix_seconds());
         let failure =
             self.seen().failure.clone().map(|error| {
                 (Severity::Warning, format!("was not reloaded, and a restart would not recover: {error}"))
             });
-        own.into_iter().chain(failure).map(|(severity, problem)| (severity, self.describe(&problem)))
+        let foreign = self.current.load().is_foreign.then(|| (Severity::Notice, FOREIGN.to_owned()));
+        own.into_iter().chain(foreign).chain(failure).map(|(severity, problem)| (severity, self.describe(&problem)))
     }
 
     /// Shards read it, so it is never held during I/O or parsing.
@@ -220,6 +212,9 @@ impl Certificate {
         let parsed = contents.and_then(|contents| contents.parse(&self.files, self.peer_host.as_deref()));
         let checked = parsed.and_then(|next| match next.rejection().filter(|_| is_usable) {
             Some(why) => Err(invalid(&self.files.cert, format!("the certificate {why}"))),
+            None if next.is_foreign && !self.current.load().is_foreign => {
+                Err(invalid(&self.files.cert, format!("the certificate {FOREIGN}")))
+            }
             None => Ok(next),
         });
         match checked {
@@ -259,6 +254,7 @@ impl Contents {
         let key = PrivateKeyDer::from_pem_slice(&self.key)
             .map_err(|error| invalid(&files.key, format!("it contains no PEM private key ({error})")))?;
         let authorities = Arc::new(self.authorities(files)?);
+        let is_foreign = peer_host.is_some() && has_unknown_issuer(&chain, &authorities);
         let verifier = match &files.ca {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(file) => WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider())
@@ -287,7 +283,7 @@ impl Contents {
             .map_err(unusable)?;
         // Verify the peer's certificate on every dial.
         dialling.resumption = Resumption::disabled();
-        Ok(Current { accepting: Arc::new(accepting), dialling: Arc::new(dialling), validity })
+        Ok(Current { accepting: Arc::new(accepting), dialling: Arc::new(dialling), validity, is_foreign })
     }
 
     fn authorities(&self, files: &TlsFiles) -> Result<RootCertStore, TlsError> {
@@ -299,6 +295,17 @@ impl Contents {
         }
         Ok(authorities)
     }
+}
+
+fn has_unknown_issuer(chain: &[CertificateDer<'_>], authorities: &RootCertStore) -> bool {
+    let algorithms = provider().signature_verification_algorithms.all;
+    let verified = ParsedCertificate::try_from(&chain[0]).and_then(|own| {
+        verify_server_cert_signed_by_trust_anchor(&own, authorities, &chain[1..], UnixTime::now(), algorithms)
+    });
+    matches!(
+        verified,
+        Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
+    )
 }
 
 fn unix_seconds() -> i64 {
