@@ -73,3 +73,14 @@ def test_discovering_clients_survive_their_broker(tmp_path):
             assert sentinel.read()[2].decode() == f"shop {old.host} {old.port} {new.host} {new.port}"
         with new.connect() as later:
             assert old.address.encode() not in later.call("CLUSTER", "NODES")
+
+
+def test_an_isolated_broker_disconnects_clients_that_can_fail_over(tmp_path):
+    with brokers.direct(tmp_path) as cluster:
+        cache = create_cache(cluster)
+        with cache.connect() as sentinel, cache.connect() as client:
+            sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "shop")
+            cluster.nodes[2].kill()
+            cluster.nodes[3].kill()
+            client.send(b"INCR n\r\n")
+            assert client.replies_until_closed() == []

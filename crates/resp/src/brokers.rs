@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
 
 use lockgate_wire::{HostPort, MonoTime, proto};
 
@@ -70,6 +71,7 @@ pub(crate) async fn find(io: &Shared, hello: &proto::HelloOk) -> Result<Vec<Brok
         broker.id = format!("{node:08x}{cluster:032x}");
     }
     Ok(io.with(|io| {
+        io.tally.counters.iter().for_each(|counters| _ = counters.has_failover.fetch_or(are_several, Relaxed));
         let discovery = io.discovery.get_or_insert_default();
         discovery.is_pending = false;
         discovery.announced.clone_from(&discovery.running);
@@ -77,6 +79,14 @@ pub(crate) async fn find(io: &Shared, hello: &proto::HelloOk) -> Result<Vec<Brok
         brokers.retain(|one| one.nodes[0] == hello.node_id || one.is_among(&discovery.running));
         brokers
     }))
+}
+
+/// Closes a connection whose command an isolated broker cannot run, if its cache has clients that can fail over. Some
+/// look for another broker only then. Their connections cannot be told from those of standalone clients.
+pub(crate) fn shed(io: &mut Io) {
+    if io.is_retrying.get() && io.tally.counters.as_ref().is_some_and(|counters| counters.has_failover.load(Relaxed)) {
+        io.failure = Some("this broker is isolated, and the client may know another one".into());
+    }
 }
 
 /// Remembers the service that later announcements name.

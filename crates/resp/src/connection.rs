@@ -212,9 +212,12 @@ impl Connection {
         }
     }
 
-    /// Updates the ids of the running nodes, if it needs them. Call it before a poll.
-    pub fn observe(&mut self, running: impl FnOnce() -> BTreeSet<u32>) {
+    /// Tells it whether its broker is isolated and, if it needs them, the running nodes. Call it before a poll.
+    pub fn observe(&mut self, is_isolated: bool, running: impl FnOnce() -> BTreeSet<u32>) {
         self.io.with(|io| {
+            if is_isolated {
+                brokers::shed(io);
+            }
             if let Some(discovery) = io.discovery.as_mut().filter(|one| one.is_pending || one.service.is_some()) {
                 discovery.running = running();
             }

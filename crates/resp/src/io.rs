@@ -72,6 +72,8 @@ pub(crate) struct Io {
     pub(crate) is_blocked: bool,
     /// The current command is resent under [`RESULT_RETRY`].
     pub(crate) awaits_result: Cell<bool>,
+    /// A request of the current command has failed.
+    pub(crate) is_retrying: Cell<bool>,
     /// The broker is shutting down.
     pub(crate) is_going_away: bool,
     pub(crate) replies: Replies,
@@ -122,6 +124,7 @@ impl Io {
             idle_source: None,
             is_blocked: false,
             awaits_result: Cell::default(),
+            is_retrying: Cell::default(),
             is_going_away: false,
             replies: Replies::default(),
             unsent_bytes: 0,
@@ -199,6 +202,7 @@ impl Io {
     /// During a shutdown no further command starts, so a client can send it again elsewhere.
     pub(crate) fn next_input(&mut self) -> Option<Input> {
         self.awaits_result.set(false);
+        self.is_retrying.set(false);
         if self.is_going_away || self.client.is_killed || self.failure.is_some() {
             return Some(Input::End);
         }
@@ -254,6 +258,7 @@ impl Io {
             || error.kind == ErrorKind::ResultForgotten
             || is_connection_limit(error)
             || self.is_disk_still_full(error);
+        self.is_retrying.set(!is_final);
         !is_final && !self.is_going_away
     }
 

@@ -45,6 +45,8 @@ pub(crate) struct Counters {
     /// In the order of [`commands::all`].
     calls: Vec<Calls>,
     pub(crate) slow_log: SlowLog,
+    /// A client has discovered the addresses of other brokers through this one.
+    pub(crate) has_failover: std::sync::atomic::AtomicBool,
 }
 
 #[derive(Default)]

@@ -167,7 +167,7 @@ impl Translator for lockgate_resp::Connection {
     }
 
     fn observe(&mut self, shard: &Shard, _: ConnectionId) {
-        Self::observe(self, || {
+        Self::observe(self, shard.is_isolated(), || {
             shard.view().nodes.iter().filter(|(_, node)| node.is_running()).map(|(id, _)| id.0).collect()
         });
     }

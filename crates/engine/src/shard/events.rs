@@ -377,7 +377,9 @@ impl Shard {
             return;
         }
         self.status.next_isolation_check = self.env.now.mono.plus_ms(readiness::ISOLATION_CHECK_MS);
-        if let Some(reason) = self.peers.as_ref().and_then(|peers| readiness::isolation(&self.health(), peers)) {
+        let isolation = self.peers.as_ref().and_then(|peers| readiness::isolation(&self.health(), peers));
+        self.status.is_isolated = isolation.is_some();
+        if let Some(reason) = isolation {
             readiness::shed_clients(&self.env, &mut self.outbox, &mut self.sessions, reason);
         }
     }

@@ -123,6 +123,11 @@ impl Shard {
         self.status.catch_up.describe(&self.env)
     }
 
+    /// Whether this node has lost most brokers and partitions, as of the last check.
+    pub fn is_isolated(&self) -> bool {
+        self.status.is_isolated
+    }
+
     /// Why this node cannot serve its clients.
     pub fn unreadiness(&self) -> Option<String> {
         let metadata = self.metadata.as_ref()?;

@@ -26,6 +26,7 @@ pub(super) struct Status {
     pub(super) unreported_view: Option<u64>,
     pub(super) next_inspection: MonoTime,
     pub(super) next_isolation_check: MonoTime,
+    pub(super) is_isolated: bool,
     pub(super) leader_watch: LeaderWatch,
     pub(super) lag_watch: LagWatch,
     pub(super) lease_watch: LeaseWatch,
