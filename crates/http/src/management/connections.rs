@@ -37,6 +37,11 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
         all.extend(summary.details.take().map(|details| Connection { id, summary, details }));
     }
     let is_named = select(call, &mut all, path).await?;
+    if let ("DELETE", ["connections", _] | ["connections", "username", _]) = (method, path) {
+        for one in &all {
+            admin.close(one.id).await?;
+        }
+    }
     // A caller would take a missing connection for a closed one.
     let needs_all = if is_named { all.is_empty() } else { method == "DELETE" };
     if let Some(node) = unknown.first().filter(|_| needs_all) {
@@ -54,12 +59,7 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
         ("GET", ["connections", _]) => single(call, all[0].row(call)),
         ("GET", ["channels"] | ["connections" | "vhosts", _, "channels"]) => list(call, channels().collect()),
         ("GET", ["channels", name]) => single(call, channels().find(|row| row["name"] == *name).ok_or_else(not_found)?),
-        ("DELETE", ["connections", _] | ["connections", "username", _]) => {
-            for one in &all {
-                admin.close(one.id).await?;
-            }
-            Ok(no_content())
-        }
+        ("DELETE", ["connections", _] | ["connections", "username", _]) => Ok(no_content()),
         _ => Err(unknown_route(method)),
     }
 }

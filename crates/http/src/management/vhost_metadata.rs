@@ -2,10 +2,8 @@
 
 use lockgate_catalog::amqp::{DECLARATIONS, METADATA_KEYS, Policies};
 use lockgate_client::{Client, ClientError};
-use lockgate_wire::{ErrorKind, proto};
+use lockgate_wire::proto;
 use serde_json::{Value, json};
-
-use super::vhosts::fails_with;
 
 const POLICY: &str = "vhost-metadata";
 
@@ -35,7 +33,6 @@ impl Metadata {
         json!({ "description": description, "tags": Vec::from_iter(tags.split_terminator(',')) })
     }
 
-    /// Until the upgrade is finalized, it is ignored as by the earlier release.
     pub(super) async fn store(&self, client: &Client, namespace: &str) -> Result<(), ClientError> {
         if self.is_empty() {
             return client.amqp().delete_policy(namespace, POLICY, true).await.map(drop);
@@ -52,7 +49,6 @@ impl Metadata {
                 .collect(),
             ..Default::default()
         };
-        let outcome = client.amqp().set_policy(policy).await.map(drop);
-        if fails_with(&outcome, ErrorKind::NotSupported) { Ok(()) } else { outcome }
+        client.amqp().set_policy(policy).await.map(drop)
     }
 }

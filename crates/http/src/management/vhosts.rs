@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
 use lockgate_catalog::amqp::{DECLARATIONS, DEFAULT_QUEUE_TYPE};
+use lockgate_catalog::features::VHOST_METADATA;
 use lockgate_client::{Client, ClientError};
 use lockgate_wire::ErrorKind;
 use lockgate_wire::name::{DEFAULT_PART, shown};
@@ -38,7 +39,8 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
                 amqp.delete_policy(namespace, DEFAULT_QUEUE_TYPE, true).await?;
             }
             let metadata = Metadata::parse(&call.body);
-            if metadata != Metadata::stored(&call.session.api.view()?.amqp.policies, namespace) {
+            let view = call.session.api.view()?;
+            if view.has_features(VHOST_METADATA) && metadata != Metadata::stored(&view.amqp.policies, namespace) {
                 metadata.store(&call.session, namespace).await?;
             }
             register(&call.session, namespace).await?;

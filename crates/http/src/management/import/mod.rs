@@ -283,9 +283,10 @@ impl Import<'_> {
             }
             let metadata = super::vhost_metadata::Metadata::parse(entry);
             if !metadata.is_empty() {
-                // Every export describes its default virtual host, and an import must not need a right only for that.
+                // Every export describes its default virtual host, and an import must not need a right or a finalized
+                // upgrade only for that.
                 let outcome = metadata.store(self.client, &namespace).await;
-                if !vhosts::fails_with(&outcome, lockgate_wire::ErrorKind::Forbidden) {
+                if !matches!(outcome, Err(ClientError::Refused(_))) {
                     report.record(label("description of vhost", entry, at), outcome)?;
                 }
             }
