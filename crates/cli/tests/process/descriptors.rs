@@ -97,3 +97,11 @@ fn a_client_that_comes_while_there_is_no_descriptor_is_served_once_there_is_one(
     let _: proto::HelloOk = client.ask(&proto::Hello::default()).unwrap();
     assert!(broker.metric("lockgate_accept_failures_total") > 0.0);
 }
+
+#[test]
+fn too_few_descriptors_for_a_start_are_named() {
+    let scratch = Scratch::new();
+    let starting = crate::support::begin_under(&scratch, &["prlimit", "--nofile=12"], &[]);
+    let (_, log) = starting.outcome().err().unwrap();
+    assert!(log.contains("ulimit -n") && !log.contains("panicked"), "{log}");
+}

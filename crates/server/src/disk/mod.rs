@@ -159,7 +159,10 @@ const INVALID: i32 = 22;
 /// Converts an I/O error to a [`DiskError`] with its stage and path.
 pub(crate) fn error(stage: &'static str, path: &str, error: &io::Error) -> DiskError {
     let text = error.to_string();
-    let message = text.split(" (os error").next().unwrap_or_default().to_owned();
+    let mut message = text.split(" (os error").next().unwrap_or_default().to_owned();
+    if error.raw_os_error() == Some(DiskError::ENOSPC) && (stage == "open" || stage.starts_with("create")) {
+        message += ", or no free inode (df -i)";
+    }
     DiskError { stage, path: path.into(), errno: error.raw_os_error().unwrap_or(0), message }
 }
 

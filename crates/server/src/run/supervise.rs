@@ -99,6 +99,7 @@ impl Node {
         sender: &Sender<Event>,
         events: Receiver<Event>,
     ) -> Result<Self, ServerError> {
+        crate::os_error::check_minimum().map_err(ServerError::Thread)?;
         let admin_access = Access::load(config)?;
         let admin_address = admin.address;
         let listener =

@@ -133,7 +133,7 @@ impl<T: Send + 'static> Worker<T> {
         match spawned {
             Ok(thread) => self.thread = Some(thread),
             Err(error) if self.refusals.permit().is_some() => {
-                tracing::error!("cannot start a thread: {error}; retrying; raise the limit on processes (pids.max)");
+                tracing::error!("cannot start a thread: {}; retrying", crate::os_error::explain(&error));
             }
             Err(_) => {}
         }
