@@ -75,7 +75,9 @@ fn the_metrics_page_has_every_metric() {
 fn every_metric_that_a_page_speaks_of_exists() {
     let mut named = 0;
     for page in manual() {
-        let text = fs::read_to_string(&page).unwrap();
+        // Docker prefixes networks and services with the name of their stack.
+        let text =
+            fs::read_to_string(&page).unwrap().replace("--network lockgate_", "").replace("lockgate_broker-", "");
         let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
         let is_crate = |name: &str| root().join("crates").join(name).exists();
         let names = words.filter(|word| word.strip_prefix("lockgate_").is_some_and(|rest| !is_crate(rest)));
