@@ -483,6 +483,8 @@ proptest! {
         let mut config = config(2);
         config.limits.tail_bytes_per_shard = tail;
         config.limits.delivery_bytes = 2_000;
+        // The steps can hold a socket for so long that the broker would close it.
+        config.limits.send_stall_ms = 3_600_000;
         let mut node = Node::start(FaultyDisk::default(), config);
         let writer = node.connect(0);
         let topic = node.create_topic(writer, "orders", 1, &[("segment_bytes", &format!("{segment_kib}KiB"))]);
