@@ -5,7 +5,7 @@ use lockgate_client::{Client, ClientError};
 use lockgate_wire::proto;
 use serde_json::{Value, json};
 
-const POLICY: &str = "vhost-metadata";
+pub(super) const POLICY: &str = "vhost-metadata";
 
 /// In the order of [`METADATA_KEYS`]. The tags are separated by commas.
 #[derive(PartialEq, Default)]

@@ -40,8 +40,14 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
             }
             let metadata = Metadata::parse(&call.body);
             let view = call.session.api.view()?;
-            if view.has_features(VHOST_METADATA) && metadata != Metadata::stored(&view.amqp.policies, namespace) {
-                metadata.store(&call.session, namespace).await?;
+            if metadata != Metadata::stored(&view.amqp.policies, namespace) {
+                match metadata.store(&call.session, namespace).await {
+                    // Until the upgrade is finalized, it is ignored as by the earlier release, whose controller calls it invalid.
+                    Err(ClientError::Refused(error))
+                        if error.kind == ErrorKind::NotSupported
+                            || (view.nodes.len() > 1 && !view.has_features(VHOST_METADATA)) => {}
+                    outcome => outcome?,
+                }
             }
             register(&call.session, namespace).await?;
             Ok(stored(!found.is_empty()))

@@ -283,7 +283,9 @@ pub(super) async fn list(client: &Client, namespace: Option<&str>) -> Result<Vec
         queues.filter(|one| !one.exclusive).map(|one| ((one.namespace.clone(), one.name.clone()), one)).collect();
     exchanges.retain(|one| !one.name.is_empty() && !one.name.starts_with("amq."));
     bindings.retain(|one| one.to_exchange || queues.contains_key(&(one.namespace.clone(), one.destination.clone())));
-    let mut all = Vec::from_iter(amqp.policies(namespace).await?.into_iter().map(Definition::Policy));
+    let mut policies = amqp.policies(namespace).await?;
+    policies.retain(|one| !one.is_operator || one.name != crate::management::vhost_metadata::POLICY);
+    let mut all = Vec::from_iter(policies.into_iter().map(Definition::Policy));
     all.extend(exchanges.into_iter().map(Definition::Exchange));
     all.extend(queues.into_values().map(Definition::Queue));
     all.extend(bindings.into_iter().map(Definition::Binding));
