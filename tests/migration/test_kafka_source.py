@@ -92,6 +92,15 @@ def test_needs_only_the_documented_acls(move: Migration, kafka: Kafka) -> None:
     assert move.target.committed(group, topic) == 4
 
 
+def test_the_copiers_own_acls_do_not_hide_a_lockout(move: Migration, kafka: Kafka) -> None:
+    topic = move.topic()
+    log_in(move, kafka, "mover")
+    move.selection += ["--sasl-mechanism", "plain"]
+    add_acls(kafka, acl("mover", "ALL", "TOPIC", topic), acl("mover", "DESCRIBE", "BROKER", "kafka-cluster"))
+    move.target.cluster.cli("user", "create", "ann", stdin=PASSWORD)
+    move.finish(code=1).expect("error", topic, "no ACL")
+
+
 def test_deletes_nothing_that_the_source_only_hides(move: Migration, kafka: Kafka) -> None:
     topic, hidden, group = move.topic(), move.topic("hidden"), move.prefix + "group"
     kafka.commit(group, topic, 4)

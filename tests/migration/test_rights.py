@@ -77,8 +77,6 @@ def test_reports_the_brokers_settings(move: Migration, kafka: Kafka) -> None:
     topic, group = move.topic(), move.prefix + "group"
     kafka.commit(group, topic, 4)
     create_login(move.target, "ann")
-    # The copier's own ACL does not show that applications have one.
-    add_acls(kafka, acl("root", "READ", "TOPIC", topic))
     assert "allow.everyone" not in move.run("check").output
     settings = {"allow.everyone.if.no.acl.found": "true", "num.partitions": 6, "auto.create.topics.enable": "false"}
     with kafka.reconfigured(settings):

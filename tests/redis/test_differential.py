@@ -32,6 +32,7 @@ CHANNELS = [b"news", b"news.1", b"n", b"\xff\r\n", b"*"]
 CHANNEL_PATTERNS = [b"*", b"news*", b"n?ws.[0-9]", b"\\*", b"news"]
 # Their replies depend on the server's credentials, settings or topology, or are random.
 NOT_COMPARED = set(b"ASKING AUTH CLUSTER CONFIG MEMORY RANDOMKEY READONLY READWRITE RESET ROLE SENTINEL WAIT".split())
+NOT_COMPARED |= {b"LATENCY", b"SLOWLOG"}
 
 
 def flat(value):

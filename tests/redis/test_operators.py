@@ -38,16 +38,24 @@ def test_client_kill_closes_only_the_matching_clients_of_its_cache(cluster):
         assert (admin.replies_until_closed(), stranger.call("PING")) == ([], "PONG")
 
 
-def test_an_application_cannot_kill_clients_or_change_the_slow_log(single, cache, resp):
+@pytest.fixture
+def secured(tmp_path):
+    """A key ends anonymous access, so the test needs its own broker."""
+    with brokers.single(tmp_path) as cluster:
+        yield cluster
+
+
+def test_an_application_cannot_kill_clients_or_change_the_slow_log(secured):
+    cache = create_cache(secured)
+
     def login(*actions):
         grants = [f"--grant={action}:topic:{cache.topic}" for action in actions]
-        return replace(cache, password=single.cli("key", "create", unique("key"), *grants).strip()).connect()
+        return replace(cache, password=secured.cli("key", "create", unique("key"), *grants).strip()).connect()
 
     with login("publish", "subscribe") as application, login("publish") as writer:
         for command in ("CLIENT KILL TYPE normal", "SLOWLOG RESET", "CONFIG SET slowlog-max-len 0"):
             assert code(application.call(*command.split())) == "NOPERM"
         assert [code(one.call("SLOWLOG", "GET")) for one in (application, writer)] == [None, "NOPERM"]
-    assert resp.call("PING") == "PONG"
 
 
 def test_the_slow_log_has_commands_without_values_or_secrets(cache):
