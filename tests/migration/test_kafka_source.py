@@ -97,6 +97,7 @@ def test_the_copiers_own_acls_do_not_hide_a_lockout(move: Migration, kafka: Kafk
     log_in(move, kafka, "mover")
     move.selection += ["--sasl-mechanism", "plain"]
     add_acls(kafka, acl("mover", "ALL", "TOPIC", topic), acl("mover", "DESCRIBE", "BROKER", "kafka-cluster"))
+    add_acls(kafka, acl("mover", "DESCRIBE", "GROUP", "*"))
     move.target.cluster.cli("user", "create", "ann", stdin=PASSWORD)
     move.finish(code=1).expect("error", topic, "no ACL")
 
