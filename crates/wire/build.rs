@@ -32,7 +32,14 @@ const OPEN_ENUMS: &[&str] = &[
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(
-        ["proto/lockgate.proto", "proto/amqp.proto", "proto/mirror.proto", "proto/share.proto", "proto/streams.proto"],
+        [
+            "proto/lockgate.proto",
+            "proto/amqp.proto",
+            "proto/mirror.proto",
+            "proto/offsets_topic.proto",
+            "proto/share.proto",
+            "proto/streams.proto",
+        ],
         ["proto"],
     )?;
     let mut config = prost_build::Config::new();

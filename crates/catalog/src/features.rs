@@ -113,6 +113,8 @@ pub const STREAM_RUNS: u64 = 1 << 50;
 pub const QUEUE_MIGRATION: u64 = 1 << 51;
 /// The description and the tags of a virtual host.
 pub const VHOST_METADATA: u64 = 1 << 52;
+/// Reads of Kafka's `__consumer_offsets`, and the members and offsets of groups that read it.
+pub const OFFSETS_TOPIC: u64 = 1 << 54;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -158,6 +160,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | STREAM_RUNS
     | QUEUE_MIGRATION
     | VHOST_METADATA
+    | OFFSETS_TOPIC
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -225,6 +228,7 @@ pub fn names(features: u64) -> String {
         (STREAM_RUNS, "stream runs"),
         (QUEUE_MIGRATION, "queue migration"),
         (VHOST_METADATA, "vhost metadata"),
+        (OFFSETS_TOPIC, "offsets topic"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

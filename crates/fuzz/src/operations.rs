@@ -41,7 +41,7 @@ bodies! {
     RotateSigningKey, RotateSigningKeyOk, InspectNode, InspectNodeOk,
     Search, SearchOk, MeasureLag, MeasureLagOk, ReadActivity, ReadActivityOk, CloseConnection, CloseConnectionOk,
     AdoptProducer, AdoptProducerOk, ClassicGroup, ClassicGroupOk, DeleteOffsets, DeleteOffsetsOk,
-    ConsumerHeartbeat, ConsumerHeartbeatOk, ShareGroup, ShareGroupOk, ShareWork, ShareWorkOk,
+    ConsumerHeartbeat, ConsumerHeartbeatOk, ShareGroup, ShareGroupOk, ShareWork, ShareWorkOk, FetchGroups, FetchGroupsOk,
     AppendMirror, AppendMirrorOk, CheckpointMirror, CheckpointMirrorOk,
     Cache, CacheOk, ScanCache, ScanCacheOk, WatchCache, WatchCacheOk, CacheTransaction, CacheTransactionOk,
     AwaitKeys, AwaitKeysOk, Broadcast, BroadcastOk, Listen, ListenOk, ListChannels, ListChannelsOk,

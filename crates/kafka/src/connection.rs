@@ -13,6 +13,7 @@ use lockgate_wire::{ErrorKind, MonoTime, OutFrame, WallMs};
 use crate::context::{Context, Cx};
 use crate::departure::Departure;
 use crate::errors::{Fatal, Result};
+use crate::handlers::offsets_topic::reads;
 use crate::memory::Reservation;
 use crate::{Environment, ToEngine, api};
 
@@ -154,7 +155,11 @@ impl Connection {
     }
 
     /// The engine has completed a request.
-    pub fn responded(&mut self, request_id: u64, mut response: Outcome) {
+    pub fn responded(&mut self, request_id: u64, response: Outcome) {
+        let mut response = match response {
+            Ok(Response::FetchGroups(page)) => reads::translate_response(&self.cx, page),
+            other => other,
+        };
         match &mut response {
             // Kafka clients authenticate again when they reconnect.
             Err(error) if error.kind == ErrorKind::Unauthenticated && self.cx.login.borrow().is_established() => {
@@ -264,7 +269,11 @@ impl Connection {
 
     /// The next message for the engine, and its id. Take it only while the engine would read from this connection.
     pub fn next_request(&mut self) -> Option<(u64, ToEngine)> {
-        self.cx.calls.next_request()
+        let mut next = self.cx.calls.next_request();
+        if let Some((_, ToEngine::Request(request))) = &mut next {
+            reads::translate_request(&self.cx, request);
+        }
+        next
     }
 
     /// The next bytes for the client.

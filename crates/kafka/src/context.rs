@@ -46,6 +46,8 @@ pub(crate) struct Context {
     pub(crate) fetcher: RefCell<Fetcher>,
     pub(crate) share_session: RefCell<Option<ShareSession>>,
     pub(crate) offset_watch: RefCell<OffsetWatch>,
+    /// The id of `__consumer_offsets`, once the connection has looked it up.
+    pub(crate) offsets_topic_id: Cell<Option<u64>>,
     /// The member id that was last given out and has not joined yet.
     pub(crate) new_member: RefCell<Option<String>>,
     /// From when a metadata request may wait for elections.
@@ -79,6 +81,7 @@ impl Context {
             fetcher: RefCell::default(),
             share_session: RefCell::default(),
             offset_watch: OffsetWatch::new(now).into(),
+            offsets_topic_id: Cell::default(),
             new_member: RefCell::default(),
             awaits_leaders_from: now.into(),
             requests_reports_from: now.into(),

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use lockgate_tasks::RetryPolicy;
-use lockgate_wire::group::{GROUPS_TOPIC, coordinator_among};
+use lockgate_wire::group::{GROUPS_TOPIC, OFFSETS_TOPIC, coordinator_among};
 use lockgate_wire::{Error, ErrorKind, proto};
 
 use crate::context::Cx;
 use crate::errors::NativeResult;
 use crate::group_ids;
+use crate::handlers::offsets_topic;
 
 /// Topics that a connection remembers.
 const MAX_CACHED: usize = 10_000;
@@ -63,6 +64,9 @@ pub(crate) async fn full_name(cx: &Cx, name: &str) -> NativeResult<String> {
 
 /// Looks a topic up in the catalog, and remembers it.
 pub(crate) async fn look_up(cx: &Cx, name: &str) -> NativeResult<proto::TopicTopology> {
+    if name == OFFSETS_TOPIC {
+        return remember(cx, name, offsets_topic::topology(cx).await?);
+    }
     let response: proto::TopologyOk = cx.call(proto::Topology { topics: vec![full_name(cx, name).await?] }).await?;
     remember(cx, name, response.topics.into_iter().next().unwrap_or_default())
 }

@@ -7,7 +7,9 @@ use crate::partitioner::partition_of_key;
 
 /// The system topic whose partition leaders are the coordinators.
 pub const GROUPS_TOPIC: &str = "default/default/__groups";
-/// The fewest partitions that it has. These also coordinate the transactional ids.
+/// The name under which Kafka clients read the groups of their namespace, with the partitions of [`GROUPS_TOPIC`].
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The fewest partitions that [`GROUPS_TOPIC`] has. These also coordinate the transactional ids.
 pub const GROUPS_PARTITIONS: u32 = 8;
 /// The most partitions that it has. A cluster's count never changes, since it locates every group.
 pub const MAX_GROUPS_PARTITIONS: u32 = 64;

@@ -142,6 +142,8 @@ ops! {
     ShareGroup = 90,
     /// Waits for, acknowledges or resets a share group's messages in one partition.
     ShareWork = 91,
+    /// Reads a coordinator's consumer groups as a compacted log.
+    FetchGroups = 92,
     /// Starts, extends or ends a Kafka transaction.
     ChangeTransaction = 93,
     /// Lists a coordinator's transactional ids.

@@ -172,6 +172,12 @@ impl Principal {
         self.effective_grants().find(|grant| grant.denies_group(action, name))
     }
 
+    /// Whether it may read the `__consumer_offsets` of this full name. That needs no grant, because each record does.
+    pub fn may_read_offsets_topic(&self, name: &str) -> bool {
+        !self.is_foreign_to(name)
+            && [Action::View, Action::Read].into_iter().all(|action| self.topic_denial(action, name).is_none())
+    }
+
     /// Whether a listing shows the group of this full name, whichever topics it has.
     pub fn always_lists_group(&self, name: &str) -> bool {
         !self.is_foreign_to(name)

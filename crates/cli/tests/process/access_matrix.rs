@@ -149,6 +149,7 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         See: ChangeAmqp -> ChangeAmqpOk { change: Some(p::change_amqp::Change::DeclareExchange(exchange())), passive: true, };
         ManageTopic: ChangeAmqp -> ChangeAmqpOk { change: Some(p::change_amqp::Change::DeclareExchange(exchange())), };
         Nothing: ListGroups -> ListGroupsOk { topic_id: groups_id, };
+        Nothing: FetchGroups -> FetchGroupsOk { topic_id: groups_id, namespace: "acme/shop".into(), };
         PublishSomewhere: InitProducer -> InitProducerOk {};
         See: DescribeTopic -> DescribeTopicOk { name: topic(), };
         See: DescribeTopic -> DescribeTopicOk { name: missing(), };

@@ -221,7 +221,11 @@ impl PartitionRequest {
                 | Work::List { .. }
                 | Work::Discard(_) => needs(ServingAndReadable),
             },
-            Self::Service(ServiceRequest::Group(_) | ServiceRequest::Transaction(_)) => needs(ServingAndReadable),
+            Self::Service(ServiceRequest::Group(request)) => match &request.op {
+                super::GroupOp::Fetch(fetch) => new_work(ServingAndReadable, fetch.max_bytes as usize),
+                _ => needs(ServingAndReadable),
+            },
+            Self::Service(ServiceRequest::Transaction(_)) => needs(ServingAndReadable),
             Self::Service(ServiceRequest::Cache(request)) => match request {
                 CacheRequest::Execute { ops, .. } => {
                     // Reads and deletes may use the journal's reserve.

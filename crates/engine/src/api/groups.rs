@@ -142,7 +142,7 @@ pub(crate) struct WorkSubscription {
 /// A request for a coordinator.
 #[derive(Debug)]
 pub(crate) struct GroupRequest {
-    /// The group's full name. For a listing, the name after which it starts.
+    /// The group's full name. For a listing, the name after which it starts. For a fetch, `TENANT/NAMESPACE/`.
     pub(crate) group: String,
     /// The coordinator checks its permissions on topics that only the group's state names. `None`: it has all.
     pub(crate) principal: Option<Arc<Principal>>,
@@ -176,6 +176,8 @@ pub(crate) enum GroupOp {
     /// Its topic names are sorted.
     Consumer(ConsumerHeartbeat),
     Share(ShareGroup),
+    /// Its `max_bytes` is within the limits.
+    Fetch(lockgate_wire::proto::FetchGroups),
 }
 
 #[derive(Debug)]

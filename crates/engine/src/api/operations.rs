@@ -165,6 +165,7 @@ impl Properties {
                 None => forwarded_if(true, audited_if(body.start_at.is_some(), PARTITION_WRITE)),
             },
             Request::DescribeGroup(_) | Request::ListGroups(_) => PARTITION_READ,
+            Request::FetchGroups(body) => forwarded_if(true, poll(body.max_wait_ms, PARTITION_READ)),
             Request::LeaveGroup(_) => PARTITION_WRITE,
             Request::CommitOffsets(body) => {
                 let is_copy = body.offsets.iter().all(|offset| offset.copy_number > 0);

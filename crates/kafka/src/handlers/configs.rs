@@ -14,12 +14,13 @@ use lockgate_catalog::access::Action;
 use lockgate_catalog::features::BACKUPS;
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::settings::{self, SETTINGS, TopicLimits};
-use lockgate_wire::group::TIMEOUT_MS;
+use lockgate_wire::group::{OFFSETS_TOPIC, TIMEOUT_MS};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::check_topic::Change;
 use lockgate_wire::{ErrorKind, proto};
 
 use super::config_table::{CLEANUP_POLICY, Config, Entry, RECORD, to_entries, to_settings, untier_rejected};
+use super::offsets_topic;
 use super::operations::check_not_denied;
 use super::share;
 use super::topic_admin::validate;
@@ -105,6 +106,7 @@ async fn describe_topic(cx: &Cx, resource_type: i8, name: &str) -> Outcome<proto
             "this is supported only for topics and share groups; see `lockgate settings`",
         ));
     }
+    offsets_topic::check_writable(name)?;
     let name = topics::full_name(cx, name).await.map_err(Failure::of_admin)?;
     cx.call(proto::DescribeTopic { name }).await.and_then(confirmed).map_err(Failure::of_admin)
 }
@@ -148,6 +150,7 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
         let outcome = match resource_type {
             BROKER => describe_broker(cx, &name).await,
             GROUP => share::configs::describe(cx, &name).await,
+            TOPIC if name == OFFSETS_TOPIC => offsets_topic::configuration(cx).await,
             _ => describe_topic(cx, resource_type, &name)
                 .await
                 .map(|topic| to_entries(&topic.settings, topic.replication_factor)),

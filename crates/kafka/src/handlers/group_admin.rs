@@ -12,6 +12,7 @@ use lockgate_wire::proto::{self, GroupState};
 
 use super::brokers::Brokers;
 use super::membership::CONSUMER;
+use super::offsets_topic;
 use super::operations::Authorized;
 use super::share;
 use crate::context::Cx;
@@ -118,11 +119,15 @@ pub(super) async fn description_from(
     name: &str,
     offsets_from: Option<proto::OffsetKey>,
 ) -> NativeResult<Option<proto::DescribeGroupOk>> {
-    let Group { name: group, topic_id, partition } = topics::group(cx, name).await?;
-    match cx.call(proto::DescribeGroup { topic_id, partition, group, offsets_from }).await {
-        Err(error) if error.kind == ErrorKind::GroupNotFound => Ok(None),
-        described => described.map(Some),
-    }
+    let group = topics::group(cx, name).await?;
+    let Group { topic_id, partition, .. } = group;
+    let request = proto::DescribeGroup { topic_id, partition, group: group.name.clone(), offsets_from };
+    let mut described = match cx.call(request).await {
+        Err(error) if error.kind == ErrorKind::GroupNotFound => return Ok(None),
+        described => described?,
+    };
+    offsets_topic::include_in(&mut described, &group);
+    Ok(Some(described))
 }
 
 pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {

@@ -19,6 +19,7 @@ use lockgate_wire::{ErrorKind, MonoTime, proto};
 use uuid::Uuid;
 
 use super::brokers::{Broker, Brokers};
+use super::offsets_topic;
 use super::operations::Authorized;
 use super::replicas::{self, Replicas};
 use super::topic_ids::{cluster_id, topic_uuid};
@@ -53,6 +54,9 @@ pub(crate) async fn metadata(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let requested = requested.filter(|topics| request.version > 0 || !topics.is_empty());
     let may_create = request.version < 4 || request.bool()?;
     let creates = may_create && requested.is_some() && cx.environment.settings.auto_create_topics.is_on(&cx.view());
+    if let Some(topics) = requested.as_ref().filter(|_| may_create) {
+        offsets_topic::create_if_named(cx, topics.iter().filter_map(|(_, name)| name.as_deref())).await;
+    }
     let on_cluster = Authorized::load_if(cx, (8..=10).contains(&request.version) && request.bool()?).await;
     let on_topics = Authorized::load_if(cx, request.since(8, Reader::bool)?).await;
     let context = async { Ok::<_, lockgate_wire::Error>((topics::namespace(cx).await?, Brokers::load(cx).await?)) };
@@ -93,7 +97,7 @@ pub(crate) async fn metadata(cx: &Cx, request: &mut Reader) -> Result<Body> {
     encode(&response, request.version)
 }
 
-fn failed(name: String, code: Code) -> MetadataResponseTopic {
+pub(super) fn failed(name: String, code: Code) -> MetadataResponseTopic {
     MetadataResponseTopic::default().with_name(Some(topic_name(name))).with_error_code(code.code())
 }
 
@@ -110,6 +114,7 @@ async fn describe_topics(
             (_, name) => _ = names.insert(name.clone().unwrap_or_default()),
         }
     }
+    described.extend(offsets_topic::describe(cx, brokers, requested.is_none(), &mut names, &mut ids).await);
     if requested.is_none() || !ids.is_empty() {
         let listed = topics::list(cx, namespace).await?.into_iter();
         names.extend(
@@ -197,7 +202,7 @@ async fn create(cx: &Cx, namespace: &Namespace, name: &str, deadline: MonoTime) 
     }
 }
 
-fn describe(
+pub(super) fn describe(
     cx: &Cx,
     brokers: &Brokers,
     name: &str,

@@ -12,6 +12,7 @@ pub mod import;
 pub(crate) mod membership;
 pub(crate) mod metadata;
 pub(crate) mod offsets;
+pub(crate) mod offsets_topic;
 mod operations;
 mod principals;
 pub(crate) mod produce;

@@ -10,6 +10,7 @@ use lockgate_wire::proto::Isolation;
 use lockgate_wire::typed::Request;
 use lockgate_wire::{TopicId, proto};
 
+use super::offsets_topic::check_writable;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result, code};
 use crate::reader::{ByTopic, Reader};
@@ -162,7 +163,12 @@ pub(crate) async fn delete_records(cx: &Cx, request: &mut Reader) -> Result<Body
     let mut outcomes = Vec::new();
     for (name, partitions) in request.topics(Reader::i64)? {
         let id = topics::look_up(cx, &name).await.map_or(0, |topic| topic.topic_id);
-        if let Some(topic) = cx.view().topic(TopicId(id)).filter(|topic| topic.config.cleanup == Cleanup::Compact) {
+        if let Err(failure) = check_writable(&name) {
+            let reject = |(index, offset)| (index, (offset, Err(failure.clone())));
+            outcomes.push((name, partitions.into_iter().map(reject).collect()));
+        } else if let Some(topic) =
+            cx.view().topic(TopicId(id)).filter(|topic| topic.config.cleanup == Cleanup::Compact)
+        {
             let reject = |(index, offset)| {
                 let exists = (index as usize) < topic.partitions.len();
                 let code = if exists { Code::PolicyViolation } else { Code::UnknownTopicOrPartition };

@@ -1,6 +1,7 @@
 //! Grants as Kafka's ACL operations. Admin tools request a login's own to decide which actions to offer.
 
 use lockgate_catalog::access::{Action, Principal, TopicRights};
+use lockgate_wire::group::OFFSETS_TOPIC;
 use lockgate_wire::{TopicName, proto};
 
 use crate::context::Cx;
@@ -99,6 +100,7 @@ impl Authorized {
     pub(super) fn may_read(&self, cx: &Cx, name: &str) -> bool {
         let (view, full) = (cx.view(), self.namespace.full(name));
         let rights = match (&self.principal, view.topic_by_name(&full)) {
+            (Some(own), _) if name == OFFSETS_TOPIC => return own.may_read_offsets_topic(&full),
             (Some(own), Some(topic)) => own.rights_on(topic),
             _ => self.rights(&full),
         };

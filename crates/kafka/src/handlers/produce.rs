@@ -22,6 +22,7 @@ use lockgate_wire::typed::Request;
 use lockgate_wire::{Error, ErrorKind, TopicId};
 
 use super::config_table::recorded;
+use super::offsets_topic::check_writable;
 use super::topic_ids::{Address, ByAddress, read_topics};
 use super::transactions::{Caller, authorize, enlist};
 use crate::context::{Cx, has_compaction};
@@ -137,6 +138,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let mut clearance = Clearance::new(cx, sizes, (acks != 0).then_some(timeout_ms));
     for (mut address, batches) in batches {
         let (mut topic, view) = (address.resolve(cx, start).await, cx.view());
+        topic = check_writable(&address.name).and(topic);
         if let Ok(topic) = &mut topic
             && has_compaction(&view)
         {
@@ -225,7 +227,9 @@ async fn join_transaction(cx: &Cx, id: String, version: i16, topics: &mut ByAddr
     let (mut partitions, start) = (BTreeSet::new(), cx.clock.now());
     for (address, batches) in topics {
         // An unknown topic fails by itself.
-        if let Ok(topic) = address.resolve(cx, start).await {
+        if let Ok(topic) = address.resolve(cx, start).await
+            && check_writable(&address.name).is_ok()
+        {
             let transactional = batches.iter().filter(|(_, batch)| producer_of(batch).is_some());
             partitions.extend(transactional.map(|(index, _)| (topic.id, *index as u32)));
         }

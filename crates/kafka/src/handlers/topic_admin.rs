@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::config_table::{Config, to_entries, untier_rejected};
 use super::configs;
 use super::metadata::{elected, election_deadline};
+use super::offsets_topic::check_writable;
 use super::topic_ids::topic_uuid;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
@@ -207,6 +208,7 @@ pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
             }
             let name =
                 name.as_ref().ok_or_else(|| Failure::new(Code::UnknownTopicId, format!("no topic has the id {id}")))?;
+            check_writable(name)?;
             let topic = topics::look_up(cx, name).await.map_err(Failure::of_existing)?;
             cx.topics.borrow_mut().remove(name);
             cx.call::<_, proto::DeleteTopicOk>(proto::DeleteTopic { name: topic.name })
@@ -238,6 +240,7 @@ pub(crate) async fn create_partitions(cx: &Cx, request: &mut Reader) -> Result<B
     for ((name, count, assignments), once) in distinct(requested, |(name, ..)| name.clone()) {
         let added = async {
             once?;
+            check_writable(&name)?;
             let topic = topics::look_up(cx, &name).await.map_err(Failure::of_existing)?;
             let partitions = check_partitions(count, topic.partitions.len() as u32)?;
             if !assignments.is_empty() {

@@ -1,5 +1,6 @@
 //! Topic ids, by which Produce and Fetch address topics from version 13 on.
 
+use lockgate_wire::group::OFFSETS_TOPIC;
 use lockgate_wire::{MonoTime, TopicId};
 use uuid::Uuid;
 
@@ -63,6 +64,7 @@ impl Address {
         let id = Some(uuid.as_u64_pair().1).filter(|id| topic_uuid(cx, *id) == uuid).ok_or_else(unknown)?;
         self.name = loop {
             match cx.view().topic(TopicId(id)) {
+                Some(topic) if topic.is_system() => break OFFSETS_TOPIC.to_owned(),
                 Some(topic) => break namespace.own(&topic.name).unwrap_or(&topic.name).to_owned(),
                 None if cx.clock.now() >= start.plus_ms(NEW_TOPIC_WAIT_MS) => return Err(unknown()),
                 None => {}

@@ -107,7 +107,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         AdoptProducer AdoptProducerOk, ClassicGroup ClassicGroupOk, DeleteOffsets DeleteOffsetsOk,
         ConsumerHeartbeat ConsumerHeartbeatOk,
         Cache CacheOk, ScanCache ScanCacheOk, WatchCache WatchCacheOk, CacheTransaction CacheTransactionOk,
-        ShareGroup ShareGroupOk, ShareWork ShareWorkOk,
+        ShareGroup ShareGroupOk, ShareWork ShareWorkOk, FetchGroups FetchGroupsOk,
         AppendMirror AppendMirrorOk, CheckpointMirror CheckpointMirrorOk,
         AwaitKeys AwaitKeysOk, Broadcast BroadcastOk, Listen ListenOk, ListChannels ListChannelsOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,

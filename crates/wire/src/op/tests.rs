@@ -228,6 +228,8 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         ShareGroupOk,
         ShareWork,
         ShareWorkOk,
+        FetchGroups,
+        FetchGroupsOk,
         AppendMirror,
         AppendMirrorOk,
         CheckpointMirror,

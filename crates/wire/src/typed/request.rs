@@ -98,7 +98,7 @@ requests! {
     Redrive @ leader, Search @ leader, MeasureLag @ leader,
     DescribeWork @ leader, ListMessages @ leader, Discard @ leader, GroupHeartbeat @ leader, LeaveGroup @ leader,
     CommitOffsets @ leader, DescribeGroup @ leader, ListGroups @ leader, DeleteGroup @ leader, AdoptProducer @ leader,
-    ShareGroup @ leader, ShareWork @ leader, CheckpointMirror @ leader,
+    ShareGroup @ leader, ShareWork @ leader, FetchGroups @ leader, CheckpointMirror @ leader,
     ConsumerHeartbeat @ leader, AwaitKeys @ leader, Broadcast @ leader, Listen @ leader, ListChannels @ leader,
     ClassicGroup @ leader, DeleteOffsets @ leader, Cache @ leader, ScanCache @ leader, WatchCache @ leader,
     CacheTransaction @ leader, ArchivePartition @ leader, ChangeTransaction @ leader, ListTransactions @ leader,

@@ -114,7 +114,7 @@ responses! {
     ListCertificateRules(ListCertificateRulesOk, may_be_stale), ChangeIdentityProvider(ChangeIdentityProviderOk),
     ListIdentityProviders(ListIdentityProvidersOk, may_be_stale), RotateSigningKey(RotateSigningKeyOk),
     InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk), ConsumerHeartbeat(ConsumerHeartbeatOk),
-    ShareGroup(ShareGroupOk), ShareWork(ShareWorkOk), AppendMirror(AppendMirrorOk),
+    ShareGroup(ShareGroupOk), ShareWork(ShareWorkOk), FetchGroups(FetchGroupsOk), AppendMirror(AppendMirrorOk),
     CheckpointMirror(CheckpointMirrorOk), ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk),
     ScanCache(ScanCacheOk), CacheTransaction(CacheTransactionOk), AwaitKeys(AwaitKeysOk), Broadcast(BroadcastOk),
     Listen(ListenOk), ListChannels(ListChannelsOk), ChangeTransaction(ChangeTransactionOk),

@@ -3,11 +3,13 @@
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::{CONSUMER_PROTOCOL, KAFKA, NEGATIVE_OFFSETS, TRANSACTIONS};
+use lockgate_catalog::features::{
+    CONSUMER_PROTOCOL, KAFKA, NEGATIVE_OFFSETS, OFFSETS_TOPIC as OFFSETS_FEATURE, TRANSACTIONS,
+};
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::group::{
     DEFAULT_RELEASE_TIMEOUT_MS, DEFAULT_SESSION_TIMEOUT_MS, GROUPS_TOPIC, JOIN_EPOCH, MAX_CLASSIC_TOPICS,
-    MAX_HEARTBEAT_WAIT_MS, MAX_METADATA_BYTES, MAX_PATTERN_BYTES, MAX_TOPICS, SUSPEND_EPOCH, TIMEOUT_MS,
+    MAX_HEARTBEAT_WAIT_MS, MAX_METADATA_BYTES, MAX_PATTERN_BYTES, MAX_TOPICS, OFFSETS_TOPIC, SUSPEND_EPOCH, TIMEOUT_MS,
     coordinator_among, coordinator_of,
 };
 use lockgate_wire::name::{MAX_NAME_BYTES, TopicName, check_member_id, shown};
@@ -20,6 +22,8 @@ use crate::service::stream::mirror;
 
 /// The protocols that a member of a classic group offers.
 const MAX_PROTOCOLS: u64 = 32;
+/// The records in one response to `FetchGroups`, which the shard has to generate.
+const MAX_FETCH_BYTES: usize = 1 << 20;
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
@@ -101,6 +105,35 @@ fn topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64) -> Resul
     Ok(topic)
 }
 
+/// The same for a Kafka consumer, which may also read `__consumer_offsets`.
+fn kafka_topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64) -> Result<&'a TopicView> {
+    match admission.view.topic(TopicId(id)).filter(|topic| topic.is_system()) {
+        Some(system) => {
+            check_offsets_topic(admission, &format!("{}/{}", group.tenant(), group.namespace()))?;
+            Ok(system)
+        }
+        None => topic(admission, group, id),
+    }
+}
+
+/// Returns its full name.
+fn check_offsets_topic(admission: &Admission<'_>, namespace: &str) -> Result<TopicName> {
+    let name = TopicName::parse(&format!("{namespace}/{OFFSETS_TOPIC}"))?;
+    if let Some(principal) = admission.identity.principal().filter(|own| !own.may_read_offsets_topic(name.as_str())) {
+        let message = format!("{principal} cannot read {name}: it is of another tenant, or a Deny rule covers it");
+        return Err(Error::new(ErrorKind::Forbidden, message));
+    }
+    check_feature(admission, OFFSETS_FEATURE).map(|()| name)
+}
+
+/// The coordinator authorizes each record.
+pub(crate) fn fetch(admission: &Admission<'_>, body: &proto::FetchGroups) -> Result {
+    let name = check_offsets_topic(admission, &body.namespace)?;
+    let max_bytes = admission.long_poll(body.max_bytes, body.max_wait_ms)?.min(MAX_FETCH_BYTES) as u32;
+    let op = GroupOp::Fetch(proto::FetchGroups { max_bytes: body.offset.map_or(0, |_| max_bytes), ..body.clone() });
+    admit(admission, (body.topic_id, body.partition), format!("{}/{}/", name.tenant(), name.namespace()), op)
+}
+
 fn timeout(name: &str, ms: u32, default: u32) -> Result<u32> {
     let (ms, (min, max)) = (if ms == 0 { default } else { ms }, TIMEOUT_MS.into_inner());
     if TIMEOUT_MS.contains(&ms) {
@@ -160,7 +193,7 @@ pub(crate) fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets)
         return Err(invalid("a commit needs at least one offset"));
     }
     for offset in &body.offsets {
-        find_partition(topic(admission, &group, offset.topic_id)?, offset.partition)?;
+        find_partition(kafka_topic(admission, &group, offset.topic_id)?, offset.partition)?;
         if offset.copy_number > 0 {
             mirror::check_mirror(admission.identity.topic(admission.view, offset.topic_id, Action::Configure)?)?;
             if !body.member.is_empty() || body.producer.is_some() {
@@ -199,7 +232,7 @@ pub(crate) fn list(admission: &Admission<'_>, body: &proto::ListGroups) -> Resul
 pub(crate) fn delete_offsets(admission: &mut Admission<'_>, body: &proto::DeleteOffsets) -> Result {
     let group = group_name(&body.group)?;
     authorize(admission, &group, Action::Delete)?;
-    body.offsets.iter().try_for_each(|offsets| topic(admission, &group, offsets.topic_id).map(drop))?;
+    body.offsets.iter().try_for_each(|offsets| kafka_topic(admission, &group, offsets.topic_id).map(drop))?;
     check_feature(admission, KAFKA)?;
     admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::DeleteOffsets(body.offsets.clone()))
 }
@@ -212,7 +245,7 @@ pub(crate) fn classic(admission: &mut Admission<'_>, body: &proto::ClassicGroup)
         Step::Join(join) => {
             check_member_id(&body.member)?;
             at_most("topics of one member", join.topics.len() as u64, MAX_CLASSIC_TOPICS as u64)?;
-            join.topics.iter().try_for_each(|id| topic(admission, &group, *id).map(drop))?;
+            join.topics.iter().try_for_each(|id| kafka_topic(admission, &group, *id).map(drop))?;
             join.topics.sort_unstable();
             join.topics.dedup();
             join.session_timeout_ms = timeout("session", join.session_timeout_ms, DEFAULT_SESSION_TIMEOUT_MS)?;

@@ -3,7 +3,9 @@
 pub(crate) mod admission;
 mod emptied;
 mod leader;
+mod offsets_topic;
 mod pending;
+mod removals;
 pub(crate) mod share;
 mod state;
 

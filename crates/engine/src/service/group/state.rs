@@ -13,6 +13,7 @@ use prost::Message;
 
 use super::emptied::{self, Emptied};
 use super::pending::{Pending, PendingOffsets};
+use super::removals::{Removal, Removals};
 use super::share::state::Shares;
 use crate::api::Response;
 use crate::service::machine::{Applying, Items, Machine, PER_ITEM, Verdict};
@@ -217,6 +218,11 @@ impl Group {
         std::iter::successors(first, move |topic| Some(next(topic)?.0.topic)).map(|topic| topic.0)
     }
 
+    /// The topics that its members read or that have a committed offset.
+    pub(super) fn topics(&self) -> BTreeSet<u64> {
+        self.members.values().flat_map(|member| member.topics.iter().copied()).chain(self.committed_topics()).collect()
+    }
+
     pub(super) fn check_empty(&self, name: &str) -> Result<(), Error> {
         if self.members.is_empty() {
             return Ok(());
@@ -277,9 +283,9 @@ impl Group {
         })
     }
 
-    /// Returns the charge of the offsets that it removes.
-    fn change_members(&mut self, change: &Membership) -> usize {
-        let mut released = 0;
+    /// Returns the offsets that it removes.
+    fn change_members(&mut self, change: &Membership) -> Vec<GroupOffset> {
+        let mut removed = Vec::new();
         self.generation = change.generation;
         if !change.changed.is_empty() || !change.removed.is_empty() {
             self.was_consumer = change.is_consumer;
@@ -288,10 +294,10 @@ impl Group {
         self.members.extend(change.changed.iter().map(|(id, member)| (id.clone(), Arc::new(member.clone()))));
         if !change.deleted_topics.is_empty() {
             for (id, _) in self.offsets.frozen().filter(|(id, _)| change.deleted_topics.contains(&id.topic.0)) {
-                released += self.offsets.remove(&id).as_ref().map_or(0, charge);
+                removed.extend(self.offsets.remove(&id));
             }
         }
-        released
+        removed
     }
 }
 
@@ -304,6 +310,7 @@ pub(crate) struct Groups {
     pub(crate) offset_bytes: usize,
     pub(super) pending: PendingOffsets,
     pub(crate) shares: Shares,
+    pub(super) removals: Removals,
 }
 
 impl Groups {
@@ -322,7 +329,7 @@ impl Groups {
     fn change_members(&mut self, name: &str, change: &Membership) {
         let group = self.entry(name);
         let leavers: Vec<_> = change.removed.iter().filter_map(|id| group.members.get(id).cloned()).collect();
-        let released = group.change_members(change);
+        let removed = group.change_members(change);
         if group.members.is_empty() && group.offsets.is_empty() {
             let was_consumer = group.was_consumer;
             self.by_name.remove(name);
@@ -333,7 +340,19 @@ impl Groups {
                 emptied::insert(&mut self.emptied, name, record);
             }
         }
-        self.offset_bytes -= released;
+        self.release(name, &leavers, &removed);
+    }
+
+    /// Accounts for the members and offsets that a command has just removed, perhaps with their group.
+    fn release(&mut self, name: &str, leavers: &[Arc<Member>], offsets: &[GroupOffset]) {
+        self.offset_bytes -= offsets.iter().map(charge).sum::<usize>();
+        let group = self.get(name);
+        if !offsets.is_empty() || (group.is_none() && !leavers.is_empty()) {
+            let mut topics = group.map(Group::topics).unwrap_or_default();
+            topics.extend(leavers.iter().flat_map(|member| &member.topics));
+            let removal = Removal::new(name, topics, offsets.iter().map(partition_of).collect(), group.is_none());
+            self.removals.push(removal);
+        }
     }
 
     fn put_offset(&mut self, name: &str, offset: GroupOffset) {
@@ -405,20 +424,16 @@ impl Groups {
             let message = format!("a member of group {name} reads topic {}; stop it first", topic.topic_id);
             return Err(Error::new(ErrorKind::GroupNotEmpty, message));
         }
-        let (group, mut released) = (self.entry(name), 0);
+        let (group, mut removed) = (self.entry(name), Vec::new());
         for proto::TopicPartitions { topic_id, partitions } in topics {
             for &partition in partitions {
-                released += group
-                    .offsets
-                    .remove(&PartitionId { topic: TopicId(*topic_id), partition })
-                    .as_ref()
-                    .map_or(0, charge);
+                removed.extend(group.offsets.remove(&PartitionId { topic: TopicId(*topic_id), partition }));
             }
         }
         if group.members.is_empty() && group.offsets.is_empty() {
             self.by_name.remove(name);
         }
-        self.offset_bytes -= released;
+        self.release(name, &[], &removed);
         Ok(proto::DeleteOffsetsOk {}.into())
     }
 }
@@ -448,7 +463,9 @@ impl Machine for Groups {
                 }
                 let group = self.get(name).ok_or_else(|| not_found(name))?;
                 group.check_empty(name)?;
+                let offsets = group.offsets.iter().map(|(id, _)| *id).collect();
                 self.offset_bytes -= group.offsets.iter().map(|(_, offset)| charge(offset)).sum::<usize>();
+                self.removals.push(Removal::new(name, BTreeSet::new(), offsets, true));
                 self.by_name.remove(name);
                 Ok(Some(proto::DeleteGroupOk {}.into()))
             }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     DescribeProducersResponse, DescribeTransactionsResponse, ListTransactionsResponse, ProducerId,
     WriteTxnMarkersResponse,
 };
-use lockgate_wire::group::GROUPS_TOPIC;
+use lockgate_wire::group::{GROUPS_TOPIC, OFFSETS_TOPIC};
 use lockgate_wire::proto::change_transaction::Step;
 use lockgate_wire::proto::{self, TransactionState, TransactionalProducer};
 use lockgate_wire::transactional_id::coordinator_of;
@@ -124,8 +124,7 @@ async fn look_up(cx: &Cx, id: &str) -> NativeResult<Option<Described>> {
     let (namespace, mut described) = (topics::namespace(cx).await?, Vec::new());
     for proto::TopicPartitions { topic_id, partitions } in &info.partitions {
         let Some(topic) = cx.view().topic(TopicId(*topic_id)).cloned() else { continue };
-        let name =
-            if topic.is_system() { "__consumer_offsets" } else { namespace.own(&topic.name).unwrap_or(&topic.name) };
+        let name = if topic.is_system() { OFFSETS_TOPIC } else { namespace.own(&topic.name).unwrap_or(&topic.name) };
         // As in Kafka, the topics that the principal may not see are left out.
         if topic.is_system() || topics::find(cx, name).await.is_ok() {
             let partitions = partitions.iter().map(|partition| *partition as i32).collect();
@@ -146,6 +145,9 @@ async fn look_up(cx: &Cx, id: &str) -> NativeResult<Option<Described>> {
 async fn producers(cx: &Cx, name: &str, index: i32, only_open: bool) -> Outcome<(u64, Vec<proto::ProducerInfo>)> {
     // The connection's cache may have an earlier topic of that name.
     let topic = topics::Topic::from(&topics::look_up(cx, name).await.map_err(Failure::of_read)?);
+    if name == OFFSETS_TOPIC {
+        return Ok((topic.id, Vec::new()));
+    }
     let mut all = Vec::<proto::ProducerInfo>::new();
     while all.len() <= MAX_LISTED {
         let after = all.last().map_or(0, |last| last.id);

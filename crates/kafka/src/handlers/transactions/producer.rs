@@ -11,6 +11,7 @@ use super::{Caller, authorize, enlist, failure, fenced_as_stale, is_enabled, loc
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result, code};
 use crate::handlers::group_offsets::{Committer, check_partition, commit_offsets, fail_all, topic_with};
+use crate::handlers::offsets_topic::check_writable;
 use crate::handlers::operations::Authorized;
 use crate::reader::{ByTopic, Reader};
 use crate::response::{Body, Writer, encode};
@@ -71,7 +72,7 @@ pub(crate) async fn add_partitions(cx: &Cx, request: &mut Reader) -> Result<Body
     let caller = read_caller(request)?;
     let (mut checked, mut added) = (ByTopic::new(), Vec::new());
     for (name, indexes) in request.structs(|topic| Ok((topic.string()?, topic.array(Reader::i32)?)))? {
-        let topic = topic_with(cx, &name, indexes.iter().copied().max()).await;
+        let topic = check_writable(&name).and(topic_with(cx, &name, indexes.iter().copied().max()).await);
         if let (Ok(topic), false) = (&topic, indexes.is_empty()) {
             let partitions = indexes.iter().map(|index| *index as u32).collect();
             added.push(proto::TopicPartitions { topic_id: topic.id, partitions });

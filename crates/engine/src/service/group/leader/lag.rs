@@ -12,7 +12,6 @@ use std::sync::Arc;
 use lockgate_catalog::features::MONITORING;
 use lockgate_wire::{MonoTime, PartitionId, TopicId, proto};
 
-use super::queries::topics_of;
 use crate::api::metrics::{GroupTopic, Lag, Sample};
 use crate::api::{Outcome, Response};
 use crate::runtime::Ticket;
@@ -77,7 +76,8 @@ impl LagMeter {
         groups.sort_by_cached_key(|(_, group)| idle_ms(group, cx.time));
         let mut count = 0;
         for (name, group) in groups {
-            let topics: Vec<_> = topics_of(group).into_iter().filter_map(|id| cx.env.view.topic(TopicId(id))).collect();
+            let topics = group.topics().into_iter().filter_map(|id| cx.env.view.topic(TopicId(id)));
+            let topics: Vec<_> = topics.filter(|topic| !topic.is_system()).collect();
             let added: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
             if count + added > MAX_POSITIONS {
                 self.unmeasured += topics.len() as u64;

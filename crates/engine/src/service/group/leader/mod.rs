@@ -8,6 +8,7 @@ mod assignor;
 mod classic;
 mod consumer;
 mod expiry;
+mod feed;
 mod lag;
 mod live;
 mod membership;
@@ -21,6 +22,7 @@ use lockgate_wire::proto::{self, CloseReason, GroupState};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
 use self::expiry::Expiry;
+use self::feed::Feed;
 use self::lag::LagMeter;
 use self::live::{Kind, LiveGroup, Protocol};
 use self::queries::Access;
@@ -57,6 +59,7 @@ pub(crate) struct Coordinator {
     /// Commits and deletions in flight, with their groups.
     proposed: VecDeque<(LogIndex, Origin, String)>,
     expiry: Expiry,
+    feed: Feed,
     lag: LagMeter,
     shares: ShareCoordinator,
     /// An entry was proposed late in the round, so another round has to write it.
@@ -78,10 +81,10 @@ impl Coordinator {
         };
         let permission = super::admission::permission(&request.op);
         if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
-            access.check(permission, &name, &queries::topics_of(group))?;
+            access.check(permission, &name, &group.topics())?;
         }
         let needs_consumer_group =
-            !matches!(request.op, GroupOp::Share(_) | GroupOp::List { .. } | GroupOp::Leave { .. });
+            !matches!(request.op, GroupOp::Share(_) | GroupOp::List { .. } | GroupOp::Leave { .. } | GroupOp::Fetch(_));
         if needs_consumer_group && groups.get(&name).is_none() {
             groups.shares.check_unused(&name, || wrong_kind_remedy(&view, access.principal, &name, &request.op))?;
         }
@@ -113,6 +116,7 @@ impl Coordinator {
                 cx.outbox.respond(origin, body);
                 return Ok(());
             }
+            GroupOp::Fetch(fetch) => return self.feed.handle(cx, &access, origin, name, &fetch),
             GroupOp::Heartbeat(heartbeat) => {
                 self.check_capacity(cx, &name)?;
                 return self.visit(cx, &name, Kind::Native).native(&name)?.heartbeat(cx, &access, origin, heartbeat);
@@ -238,6 +242,7 @@ impl Service for Coordinator {
         if !has_lease {
             return;
         }
+        self.feed.run(cx, is_stopping);
         self.has_unwritten = self.shares.run(cx);
         // Topics may have been expanded or deleted. A new leader also finds its groups here.
         if std::mem::replace(&mut self.view_version, cx.env.view.version) != self.view_version {
@@ -280,7 +285,12 @@ impl Service for Coordinator {
         if self.has_unwritten {
             Some(now)
         } else {
-            visit.into_iter().chain(self.expiry.next_step).chain(self.shares.next_sweep).min()
+            visit
+                .into_iter()
+                .chain(self.expiry.next_step)
+                .chain(self.shares.next_sweep)
+                .chain(self.feed.deadline())
+                .min()
         }
     }
 
@@ -290,6 +300,7 @@ impl Service for Coordinator {
 
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
         self.rosters.values_mut().for_each(|roster| roster.stop_waiting(outbox, matches));
+        self.feed.stop_waiting(outbox, matches);
     }
 
     fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
@@ -298,7 +309,8 @@ impl Service for Coordinator {
     }
 
     fn step_down(self: Box<Self>, outbox: &mut Outbox, _: CloseReason, error: &Error) {
-        let Self { rosters, proposed, .. } = *self;
+        let Self { rosters, proposed, feed, .. } = *self;
+        feed.step_down(outbox, error);
         let unknown = Error::new(ErrorKind::OutcomeUnknown, "the coordinator stopped before the change was committed");
         proposed.into_iter().for_each(|(_, origin, _)| outbox.reject(origin, &unknown));
         rosters.into_values().for_each(|roster| roster.end(outbox, error, &unknown));
@@ -306,6 +318,7 @@ impl Service for Coordinator {
 
     fn sample(&mut self, cx: &mut Leader<'_>, sample: &mut Sample) {
         self.measure_kafka_bytes(cx.env);
+        self.feed.measure_memory(cx);
         self.lag.sample(cx, sample);
     }
 

@@ -23,22 +23,27 @@ pub(super) struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// A topic that this node's view does not have yet is not allowed.
+    /// A topic that this node's view does not have yet is not allowed. `__consumer_offsets` needs no grant.
     fn allows(&self, action: Action, topics: &BTreeSet<u64>) -> bool {
         let Some(principal) = self.principal else { return true };
         topics.iter().all(|id| match self.view.topic(TopicId(*id)) {
-            Some(topic) => principal.topic_rights(&topic.name).allow(action),
+            Some(topic) => topic.is_system() || principal.topic_rights(&topic.name).allow(action),
             None => self.view.deleted_topics().contains(*id),
         })
+    }
+
+    pub(super) fn check_known(&self, topics: &BTreeSet<u64>) -> Result<(), Error> {
+        let is_known = |id: &u64| self.view.topic(TopicId(*id)).is_some() || self.view.deleted_topics().contains(*id);
+        if !topics.iter().all(is_known) {
+            return Err(Error::new(ErrorKind::Recovering, "the coordinator's metadata is stale; retry shortly"));
+        }
+        Ok(())
     }
 
     /// `action` is the one on the group.
     pub(super) fn check(&self, action: Action, group: &str, topics: &BTreeSet<u64>) -> Result<(), Error> {
         let Some(principal) = self.principal else { return Ok(()) };
-        let is_known = |id: &u64| self.view.topic(TopicId(*id)).is_some() || self.view.deleted_topics().contains(*id);
-        if !topics.iter().all(is_known) {
-            return Err(Error::new(ErrorKind::Recovering, "the coordinator's metadata is stale; retry shortly"));
-        }
+        self.check_known(topics)?;
         let needed = if action == Action::View { Action::View } else { Action::Subscribe };
         if principal.has_group_grant(action, group) || self.allows(needed, topics) {
             return Ok(());
@@ -71,10 +76,6 @@ fn as_group(record: &Emptied) -> Group {
     Group { generation: record.generation, was_consumer: record.was_consumer, ..Group::default() }
 }
 
-pub(super) fn topics_of(group: &Group) -> BTreeSet<u64> {
-    group.members.values().flat_map(|member| member.topics.iter().copied()).chain(group.committed_topics()).collect()
-}
-
 /// Whether a classic group's stored assignment is complete: its leader computed it, and no member has left since.
 pub(super) fn is_assigned(group: &Group) -> bool {
     group.members.values().all(|member| member.epoch == group.generation && member.consumer.is_none())
@@ -102,7 +103,7 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
     } else {
         (classic.map(|member| member.protocol_type.clone()).unwrap_or_default(), proto::Assignor::Unspecified)
     };
-    let topics = topics_of(group).into_iter().collect();
+    let topics = group.topics().into_iter().collect();
     proto::GroupSummary {
         name: name.to_owned(),
         generation,
@@ -124,7 +125,7 @@ pub(super) fn list(
     limit: usize,
     time: i64,
 ) -> proto::ListGroupsOk {
-    let is_visible = |name: &str, group: &Group| access.may_list(name, || topics_of(group));
+    let is_visible = |name: &str, group: &Group| access.may_list(name, || group.topics());
     let mut found = BTreeMap::new();
     let emptied = groups.emptied.after(after).filter(|(name, record)| {
         time < record.until_ms
@@ -157,10 +158,12 @@ pub(super) fn describe(
     let (unstable, unborn) = (Vec::from_iter(groups.pending.partitions_of(name)), Group::default());
     let group =
         preview.or(groups.get(name)).or((!unstable.is_empty()).then_some(&unborn)).ok_or_else(|| not_found(name))?;
-    let mut topics = topics_of(group);
+    let mut topics = group.topics();
     topics.extend(unstable.iter().map(|id| id.topic.0));
     access.check(Action::View, name, &topics)?;
-    topics.retain(|id| access.allows(Action::View, &BTreeSet::from([*id])));
+    // Native clients could not look `__consumer_offsets` up, so it gets no name.
+    let internal = topics.iter().copied().find(|id| access.view.topic(TopicId(*id)).is_some_and(|one| one.is_system()));
+    topics.retain(|id| Some(*id) != internal && access.allows(Action::View, &BTreeSet::from([*id])));
     let named = topics.into_iter().filter_map(|id| Some((id, access.view.topic(TopicId(id))?.name.clone())));
     let topic_names: BTreeMap<u64, String> = named.collect();
     let member = |(id, member): (&String, &Member)| proto::GroupMember {
@@ -177,7 +180,8 @@ pub(super) fn describe(
     let (mut metadata_bytes, mut metadata_end) = (0, None);
     let offsets =
         group.offsets.iter().skip_while(|(id, _)| (id.topic.0, id.partition) < (from.topic_id, from.partition));
-    let offsets = offsets.filter(|(id, _)| topic_names.contains_key(&id.topic.0)).map(|(_, offset)| {
+    let is_shown = |topic: u64| topic_names.contains_key(&topic) || Some(topic) == internal;
+    let offsets = offsets.filter(|(id, _)| is_shown(id.topic.0)).map(|(_, offset)| {
         metadata_bytes += offset.metadata.len();
         if metadata_bytes <= DESCRIBED_METADATA_BYTES {
             return offset.clone();
@@ -185,12 +189,14 @@ pub(super) fn describe(
         metadata_end.get_or_insert(proto::OffsetKey { topic_id: offset.topic_id, partition: offset.partition });
         proto::GroupOffset { metadata: String::new(), ..*offset }
     });
-    let (offsets, negative_offsets) = offsets.partition(|offset| offset.negative == 0);
+    let (internal_offsets, offsets): (_, Vec<_>) = offsets.partition(|offset| Some(offset.topic_id) == internal);
+    let (offsets, negative_offsets) = offsets.into_iter().partition(|offset| offset.negative == 0);
     Ok(proto::DescribeGroupOk {
         summary: Some(summary(name, group)),
         members: group.members.iter().map(|(id, one)| member((id, one))).collect(),
         offsets,
         negative_offsets,
+        internal_offsets,
         metadata_end,
         topic_names,
         unstable: topic_partitions(&unstable),
@@ -199,7 +205,7 @@ pub(super) fn describe(
 }
 
 /// Only the hosts of Kafka clients are stored.
-fn host_of(member: &Member) -> &str {
+pub(super) fn host_of(member: &Member) -> &str {
     match (&member.classic, &member.consumer) {
         (Some(classic), _) => &classic.client_host,
         (_, Some(consumer)) => &consumer.client_host,

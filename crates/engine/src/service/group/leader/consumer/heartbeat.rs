@@ -13,7 +13,7 @@ use super::{
 };
 use crate::api::Origin;
 use crate::service::group::leader::membership::MAX_MEMBERS;
-use crate::service::group::leader::queries::{Access, topics_of};
+use crate::service::group::leader::queries::Access;
 use crate::service::group::state::{Member, Membership, unknown_member};
 use crate::service::leader::Leader;
 
@@ -149,7 +149,7 @@ impl ConsumerRoster {
         if self.presences.get(id).is_none_or(|presence| presence.principal != principal)
             && let Some(group) = cx.state.groups.get(&self.name)
         {
-            access.check_subscribe(&self.name, topics_of(group))?;
+            access.check_subscribe(&self.name, group.topics())?;
         }
         Ok(principal)
     }

@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::{Action, Principal};
 use lockgate_catalog::view::{ClusterView, TopicView};
+use lockgate_catalog::{TopicKind, features};
 use lockgate_wire::TopicId;
-use lockgate_wire::group::MAX_CLASSIC_TOPICS;
+use lockgate_wire::group::{MAX_CLASSIC_TOPICS, OFFSETS_TOPIC};
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::ConsumerOutcome;
 
 use super::Rejection;
 use super::pattern::Pattern;
 use crate::admission::at_most;
+use crate::service::group::offsets_topic::{name_of, topic_named};
 use crate::service::group::state::Member;
 
 /// The matching that one heartbeat may do, as [`Pattern::cost`] counts it. Later heartbeats continue.
@@ -39,7 +40,7 @@ struct Matches {
 }
 
 fn has_records(topic: &TopicView) -> bool {
-    topic.kind != TopicKind::Cache && !topic.is_system()
+    topic.kind != TopicKind::Cache
 }
 
 fn compile(text: &str) -> Result<Pattern, Rejection> {
@@ -53,7 +54,7 @@ fn pattern_of(member: &Member) -> &str {
 impl Matches {
     fn update(&mut self, view: &Arc<ClusterView>, prefix: &str, text: &str) -> Result<(), Rejection> {
         if !Arc::ptr_eq(&self.view, view) {
-            let changed = view.changed_topics(&self.view).filter(|topic| topic.name.starts_with(prefix));
+            let changed = view.changed_topics(&self.view).filter(|topic| name_of(topic, prefix).is_some());
             let created = changed.filter(|topic| self.view.topic(topic.id).is_none() && has_records(topic));
             let created: Vec<u64> = created.map(|topic| topic.id.0).collect();
             self.untested.extend(created);
@@ -67,7 +68,7 @@ impl Matches {
         while steps < MAX_MATCH_STEPS
             && let Some(id) = self.untested.pop_first()
         {
-            let Some(name) = view.topic(TopicId(id)).and_then(|topic| topic.name.strip_prefix(prefix)) else {
+            let Some(name) = view.topic(TopicId(id)).and_then(|topic| name_of(topic, prefix)) else {
                 continue;
             };
             steps += pattern.cost(name);
@@ -98,7 +99,11 @@ impl Subscriptions {
         let mut ids: BTreeSet<u64> = member.topics.iter().copied().filter(is_ahead).collect();
         for name in member.consumer.iter().flat_map(|profile| &profile.topics) {
             let full = format!("{}{name}", self.prefix);
-            if let Some(principal) = principal.filter(|_| !may_read(&full)) {
+            let is_allowed = |own: &Principal| match name.as_str() {
+                OFFSETS_TOPIC => own.may_read_offsets_topic(&full),
+                _ => may_read(&full),
+            };
+            if let Some(principal) = principal.filter(|own| !is_allowed(own)) {
                 // A classic member learns that from its metadata.
                 if member.classic.is_some() {
                     continue;
@@ -106,7 +111,9 @@ impl Subscriptions {
                 let reason = format!("{principal} has no permission to subscribe to topic {}", shown(&full));
                 return Err(Rejection::Outcome(ConsumerOutcome::TopicForbidden, reason));
             }
-            ids.extend(view.topic_by_name(&full).filter(|topic| has_records(topic)).map(|topic| topic.id.0));
+            ids.extend(
+                topic_named(view, &self.prefix, name).filter(|topic| has_records(topic)).map(|topic| topic.id.0),
+            );
         }
         let text = pattern_of(member);
         if !text.is_empty() {
@@ -118,7 +125,14 @@ impl Subscriptions {
             // A new coordinator revokes no topic that it has yet to test.
             let kept = member.topics.iter().filter(|id| matches.untested.contains(*id));
             let selected = matches.matching.iter().chain(kept).filter_map(|id| view.topic(TopicId(*id)));
-            ids.extend(selected.filter(|topic| may_read(&topic.name)).map(|topic| topic.id.0));
+            // As in Kafka, a pattern selects `__consumer_offsets` only with a grant on that name.
+            let is_selected = |topic: &TopicView| match topic.is_system() {
+                true => {
+                    view.uses_features(features::OFFSETS_TOPIC) && may_read(&format!("{}{OFFSETS_TOPIC}", self.prefix))
+                }
+                false => may_read(&topic.name),
+            };
+            ids.extend(selected.filter(|topic| is_selected(topic)).map(|topic| topic.id.0));
         }
         at_most("topics in one member's subscription", ids.len() as u64, MAX_CLASSIC_TOPICS as u64)?;
         Ok(ids.into_iter().collect())

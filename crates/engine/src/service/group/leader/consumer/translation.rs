@@ -10,6 +10,7 @@ use lockgate_wire::proto::{ClassicMember, ConsumerMember};
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
 
 use super::assigned;
+use crate::service::group::offsets_topic::topic_named;
 use crate::service::group::state::{Member, Ownership};
 
 /// Kafka's own assignors. Their members need no user data in an assignment, although librdkafka sends some.
@@ -41,7 +42,7 @@ impl<'a> Translator<'a> {
     }
 
     fn id(&self, name: &str) -> Option<TopicId> {
-        self.view.topic_by_name(&format!("{}{}", self.prefix, self.short(name))).map(|topic| topic.id)
+        topic_named(self.view, &self.prefix, self.short(name)).map(|topic| topic.id)
     }
 
     /// A stale view would translate a member's partitions to none, and so release them.
