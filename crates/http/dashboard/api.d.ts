@@ -176,6 +176,15 @@ declare namespace Api {
   };
   type Header = { name: string; value: string | null; value_base64?: string };
   /** A record, or with `topic`, `state` and `failures` a work group's message. */
+  type Decoded = {
+    schema_id?: number;
+    schema_guid?: string;
+    format?: string;
+    type_name?: string;
+    text?: string;
+    is_truncated: boolean;
+    error?: string;
+  };
   type Message = {
     topic?: string;
     partition: number;
@@ -189,6 +198,8 @@ declare namespace Api {
     is_truncated: boolean;
     headers: Header[];
     amqp?: AmqpDelivery;
+    key_decoded?: Decoded;
+    value_decoded?: Decoded;
     state?: string;
     failures?: number;
   };

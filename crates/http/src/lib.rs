@@ -50,6 +50,7 @@ pub use lockgate_client::{LocalConnection, Transport};
 pub use crate::body_memory::Reserve;
 pub use crate::history::History;
 pub use crate::names::stored_grants;
+pub use crate::routes::decoding::SchemaRegistry;
 pub use crate::session::is_local_host;
 
 use crate::error::{ApiError, Unavailable};
@@ -100,6 +101,8 @@ pub struct Settings {
     pub is_local: bool,
     /// Identity providers that may be reached at private addresses or without TLS.
     pub trusted_providers: Vec<HostPort>,
+    /// The registry through which records are decoded on request.
+    pub schema_registry: Option<SchemaRegistry>,
 }
 
 /// The connection of a request. The server provides it as `ConnectInfo`.

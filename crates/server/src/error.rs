@@ -77,6 +77,8 @@ pub enum ServerError {
         /// The cause.
         error: io::Error,
     },
+    /// The schema registry's credentials or CA file cannot be used.
+    SchemaRegistry(lockgate_schemas::ConfigError),
     /// `io_uring` or a required feature is unavailable to this process.
     NoUring(io::Error),
     /// The admin thread or the signal handlers could not be set up.
@@ -142,6 +144,7 @@ impl fmt::Display for ServerError {
             Self::BackupKey { file, error } => {
                 write!(f, "cannot use the key file {} (object_store.key_file): {error}", file.display())
             }
+            Self::SchemaRegistry(error) => error.fmt(f),
             Self::NoUring(error) if limit(error).is_some() => write!(f, "cannot create a ring: {}", explain(error)),
             Self::NoUring(error) => write!(
                 f,

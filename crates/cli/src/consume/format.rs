@@ -8,6 +8,7 @@ use bytes::Bytes;
 use clap::Args;
 use lockgate_amqp::text::{Delivered, deaths};
 use lockgate_client::{ReceivedRecord, RecordHeader, Topic};
+use lockgate_schemas::Part;
 use lockgate_wire::Offset;
 use lockgate_wire::batch::Record;
 use lockgate_wire::partitioner::partition_of_key;
@@ -32,6 +33,10 @@ pub(crate) struct FormatArgs {
 }
 
 impl FormatArgs {
+    pub(super) fn is_raw(&self) -> bool {
+        self.format == Some(Format::Raw)
+    }
+
     pub(crate) fn select(&self, global: &Global) -> Result<Format, Failure> {
         let format = match (&self.format, global.json) {
             (None | Some(Format::Json), true) => Format::Json,
@@ -58,6 +63,17 @@ pub(crate) enum Format {
     Json,
     Raw,
     Template(Template),
+}
+
+impl Format {
+    pub(super) fn prints(&self, part: Part) -> bool {
+        match (self, part) {
+            (Self::Json, _) => true,
+            (Self::Text | Self::Raw, part) => part == Part::Value,
+            (Self::Template(template), Part::Key) => template.has_key(),
+            (Self::Template(template), Part::Value) => template.has_value(),
+        }
+    }
 }
 
 impl FromStr for Format {

@@ -8,8 +8,8 @@ use clap::Args;
 use lockgate_client::{Client, ClientError, GroupConfig, GroupItem, GroupReader, Topic, TopicPartition, proto};
 use lockgate_wire::group::TIMEOUT_MS;
 
-use super::format::{self, Format};
 use super::outages::Outages;
+use super::schemas::RecordWriter;
 use super::{Consume, OUT_BUFFER_BYTES};
 use crate::args::{Global, header_filter};
 use crate::connect::connect;
@@ -45,17 +45,18 @@ pub(super) struct GroupArgs {
 pub(super) async fn run(
     args: &Consume,
     group: &Name,
-    format: Format,
+    writer: RecordWriter<'_>,
     global: &Global,
     mut interrupt: Interrupt,
 ) -> Result<(), Failure> {
     let (mut reader, topic) = interrupt.or_abort("no records were read", join(args, group, global)).await?;
     let out = BufWriter::with_capacity(OUT_BUFFER_BYTES, io::stdout().lock());
     let mut printer =
-        Printer { global, outages: Outages::default(), out, format, topic, remaining: args.max.unwrap_or(u64::MAX) };
+        Printer { global, outages: Outages::default(), out, writer, topic, remaining: args.max.unwrap_or(u64::MAX) };
     let mut closed = std::pin::pin!(output::closed());
     let mut interrupted = None;
     let mut result = Ok(());
+    let mut is_mid_batch = false;
     while interrupted.is_none() && result.is_ok() && printer.remaining > 0 {
         let max_records = usize::try_from(printer.remaining).unwrap_or(usize::MAX);
         tokio::select! {
@@ -63,7 +64,15 @@ pub(super) async fn run(
             signal = interrupt.next() => interrupted = Some(signal),
             () = &mut closed, if args.follow => break,
             items = reader.next_batch(max_records) => match items {
-                Some(Ok(items)) => result = printer.print(&items),
+                Some(Ok(items)) => tokio::select! {
+                    biased;
+                    printed = printer.print(&items) => result = printed,
+                    // Only a wait for the schema registry can be interrupted.
+                    signal = interrupt.next() => {
+                        interrupted = Some(signal);
+                        is_mid_batch = true;
+                    }
+                },
                 Some(Err(error)) => result = Err(explain(error, args, group, global)),
                 None => break,
             },
@@ -71,6 +80,7 @@ pub(super) async fn run(
     }
     let leave = async {
         match result {
+            Ok(()) if is_mid_batch => Ok(reader.abort().await?),
             Ok(()) => Ok(reader.close().await?),
             // The last batch may not have been written, so it stays uncommitted.
             Err(Failure::OutputClosed) => reader.abort().await.map_err(Failure::from).and(Err(Failure::OutputClosed)),
@@ -140,7 +150,7 @@ fn explain(error: ClientError, args: &Consume, group: &Name, global: &Global) ->
 struct Printer<'a> {
     global: &'a Global,
     out: BufWriter<io::StdoutLock<'static>>,
-    format: Format,
+    writer: RecordWriter<'a>,
     topic: Topic,
     /// Records left until `--max`.
     remaining: u64,
@@ -149,7 +159,7 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     /// Writes and flushes the records; the reader commits them once it is asked for more.
-    fn print(&mut self, items: &[GroupItem]) -> Result<(), Failure> {
+    async fn print(&mut self, items: &[GroupItem]) -> Result<(), Failure> {
         for item in items {
             match item {
                 GroupItem::Unavailable { partition, error } => {
@@ -162,7 +172,7 @@ impl Printer<'_> {
                 _ => {}
             }
             if let GroupItem::Record { record, .. } = item {
-                format::write(&mut self.out, &self.format, &self.topic, record).map_err(output::write_failed)?;
+                self.writer.write(&mut self.out, &self.topic, record).await.map_err(output::write_failed)?;
                 self.remaining -= 1;
             } else if let Some(note) = note(item) {
                 output::note(self.global, note);

@@ -4,6 +4,7 @@ mod commits;
 pub(crate) mod format;
 mod group;
 mod outages;
+mod schemas;
 mod search;
 mod template;
 
@@ -14,8 +15,9 @@ use clap::Args;
 use lockgate_client::{ClientError, Item, Reader, ReaderConfig, Topic};
 
 use self::commits::Commits;
-use self::format::{Format, FormatArgs};
+use self::format::FormatArgs;
 use self::outages::Outages;
+use self::schemas::{RecordWriter, RegistryArgs};
 use crate::args::{Global, header_filter, parse_pair};
 use crate::connect::connect;
 use crate::failure::Failure;
@@ -65,21 +67,24 @@ pub(crate) struct Consume {
     group: group::GroupArgs,
     #[command(flatten)]
     search: search::SearchArgs,
+    #[command(flatten)]
+    registry: RegistryArgs,
 }
 
 pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> {
     let format = args.output.select(global)?;
+    let writer = RecordWriter::new(global, format, args.registry.open(args.output.is_raw(), global)?);
     args.from.warn_about_unit(global);
     let what = "interrupted while the output was blocked: the last record may be incomplete".into();
     let mut interrupt = Interrupt::with_deadline(global, &Failure::Incomplete { what, unknown: false })?;
     if let Some(name) = &args.group.group {
-        return group::run(args, name, format, global, interrupt).await;
+        return group::run(args, name, writer, global, interrupt).await;
     }
     if args.search.is_requested() {
-        return search::run(args, format, global, interrupt).await;
+        return search::run(args, writer, global, interrupt).await;
     }
     let mut reader = interrupt.or_abort("no records were read", args.open(global)).await?;
-    let mut printing = Printing::new(args, global, format, &reader);
+    let mut printing = Printing::new(args, global, writer, &reader);
     let mut closed = std::pin::pin!(output::closed());
     let mut interrupted = None;
     while interrupted.is_none() {
@@ -160,10 +165,12 @@ impl Consume {
 struct Printing<'a> {
     global: &'a Global,
     out: BufWriter<io::StdoutLock<'static>>,
-    format: Format,
+    writer: RecordWriter<'a>,
     topic: Topic,
     /// How many more may be printed.
     left: u64,
+    /// The reader has returned records that are not printed yet, because the schema registry has not responded.
+    is_mid_batch: bool,
     commits: Option<Commits>,
     outages: Outages,
     /// The first partition that could not be read to its end.
@@ -171,7 +178,7 @@ struct Printing<'a> {
 }
 
 impl<'a> Printing<'a> {
-    fn new(args: &Consume, global: &'a Global, format: Format, reader: &Reader) -> Self {
+    fn new(args: &Consume, global: &'a Global, writer: RecordWriter<'a>, reader: &Reader) -> Self {
         let commits = match &args.from {
             Position::Cursor(name) => Some(Commits::new(name.clone(), reader, !args.filter.is_empty())),
             _ => None,
@@ -179,10 +186,11 @@ impl<'a> Printing<'a> {
         Self {
             global,
             out: BufWriter::with_capacity(OUT_BUFFER_BYTES, io::stdout().lock()),
-            format,
+            writer,
             // `%t` prints the name as the user wrote it, not the fully qualified one.
             topic: Topic { name: args.topic.to_string(), ..reader.topic().clone() },
             left: args.max.unwrap_or(u64::MAX),
+            is_mid_batch: false,
             commits,
             outages: Outages::default(),
             failed: None,
@@ -201,7 +209,13 @@ impl<'a> Printing<'a> {
         match tokio::time::timeout(due_in.unwrap_or(Duration::MAX), reader.next_batch()).await {
             Err(_) => return self.keep_up(reader).await,
             Ok(None) => return Ok(true),
-            Ok(Some(Ok(items))) => items.iter().try_for_each(|item| self.item(item))?,
+            Ok(Some(Ok(items))) => {
+                self.is_mid_batch = true;
+                for item in &items {
+                    self.item(item).await?;
+                }
+                self.is_mid_batch = false;
+            }
             Ok(Some(Err(error))) => {
                 let partition =
                     reader.failed_partition().map_or_else(|| "a partition".into(), |p| format!("partition {p}"));
@@ -216,11 +230,11 @@ impl<'a> Printing<'a> {
         Ok(self.left == 0)
     }
 
-    fn item(&mut self, item: &Item) -> Result<(), Failure> {
+    async fn item(&mut self, item: &Item) -> Result<(), Failure> {
         match item {
             Item::Record(_) if self.left == 0 => {}
             Item::Record(record) => {
-                format::write(&mut self.out, &self.format, &self.topic, record).map_err(output::write_failed)?;
+                self.writer.write(&mut self.out, &self.topic, record).await.map_err(output::write_failed)?;
                 self.left -= 1;
                 if let Some(commits) = &mut self.commits {
                     commits.read(record.partition, record.offset);
@@ -236,8 +250,8 @@ impl<'a> Printing<'a> {
     /// The cursors, told how far the reader came.
     fn commits(&mut self, reader: &Reader) -> Option<&mut Commits> {
         let commits = self.commits.as_mut()?;
-        // At `--max` the reader may have given more than was printed.
-        if self.left > 0 {
+        // At `--max` or after a signal, the reader may have given more than was printed.
+        if self.left > 0 && !self.is_mid_batch {
             commits.passed(reader);
         }
         Some(commits)
@@ -253,6 +267,9 @@ impl<'a> Printing<'a> {
 
     async fn finish(mut self, reader: &Reader) -> Result<(), Failure> {
         self.out.flush().map_err(output::write_failed)?;
+        if let Some(commits) = &mut self.commits {
+            commits.printed();
+        }
         if let Some(commits) = self.commits(reader) {
             commits.commit().await?;
         }

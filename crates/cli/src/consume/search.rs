@@ -12,7 +12,7 @@ use lockgate_wire::Offset;
 use lockgate_wire::proto::SearchQuery;
 use lockgate_wire::search::{MAX_MATCHES, Matcher};
 
-use super::format::{self, Format};
+use super::schemas::RecordWriter;
 use super::{Consume, OUT_BUFFER_BYTES};
 use crate::args::{Global, header_filter};
 use crate::connect::connect;
@@ -48,7 +48,7 @@ impl SearchArgs {
 
 pub(super) async fn run(
     args: &Consume,
-    format: Format,
+    writer: RecordWriter<'_>,
     global: &Global,
     mut interrupt: Interrupt,
 ) -> Result<(), Failure> {
@@ -66,7 +66,7 @@ pub(super) async fn run(
     Matcher::new(&query).map_err(|error| Failure::Usage(error.message))?;
     let client = interrupt.or_abort("no records were read", connect(global)).await?;
     let (left, reported_at) = (args.max.unwrap_or(u64::MAX), Instant::now());
-    let mut search = Search { args, global, client, format, query, left, scanned_bytes: 0, reported_at };
+    let mut search = Search { args, global, client, writer, query, left, scanned_bytes: 0, reported_at };
     let signal = tokio::select! {
         biased;
         signal = interrupt.next() => signal,
@@ -81,7 +81,7 @@ struct Search<'a> {
     args: &'a Consume,
     global: &'a Global,
     client: Client,
-    format: Format,
+    writer: RecordWriter<'a>,
     query: SearchQuery,
     /// How many more records may be printed.
     left: u64,
@@ -139,9 +139,10 @@ impl Search<'_> {
             let max_records = self.left.min(MAX_MATCHES.into()) as u32;
             let page = self.client.search(topic, partition, offsets, &self.query, max_records).await?;
             let mut out = BufWriter::with_capacity(OUT_BUFFER_BYTES, io::stdout().lock());
-            let written =
-                page.records.iter().try_for_each(|record| format::write(&mut out, &self.format, topic, record));
-            written.and_then(|()| out.flush()).map_err(output::write_failed)?;
+            for record in &page.records {
+                self.writer.write(&mut out, topic, record).await.map_err(output::write_failed)?;
+            }
+            out.flush().map_err(output::write_failed)?;
             if page.unreadable_records > 0 {
                 let skipped = output::count(page.unreadable_records, "unreadable record");
                 output::note(self.global, format_args!("warning: skipped {skipped} in partition {partition}"));

@@ -76,6 +76,14 @@ impl Template {
         Self(vec![Part::Key, Part::Literal(separator.into()), Part::Value, Part::Literal(end.into())])
     }
 
+    pub(super) fn has_key(&self) -> bool {
+        self.0.iter().any(|part| matches!(part, Part::Key | Part::KeyLength))
+    }
+
+    pub(super) fn has_value(&self) -> bool {
+        self.0.iter().any(|part| matches!(part, Part::Value | Part::ValueLength))
+    }
+
     pub(super) fn write(&self, out: &mut impl Write, topic: &str, record: &ReceivedRecord) -> io::Result<()> {
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
         self.0.iter().try_for_each(|part| match part {

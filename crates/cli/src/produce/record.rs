@@ -14,8 +14,9 @@ use crate::escape::quoted;
 /// What a line may say. An offset, which `consume` prints, is the broker's to give: it is passed over.
 const RECORD_NAMES: &[&str] =
     &["key", "key_base64", "value", "value_base64", "headers", "timestamp", "partition", "key_partition", "offset"];
-/// The members that describe a delivery or decode its headers, which are ignored.
-const DELIVERY_NAMES: &[&str] = &["attempt", "redelivered", "fencing", "state", "failures", "amqp"];
+/// The members that describe a delivery or decode a record, which are ignored.
+const DELIVERY_NAMES: &[&str] =
+    &["attempt", "redelivered", "fencing", "state", "failures", "amqp", "key_decoded", "value_decoded"];
 /// What a header may say.
 const HEADER_NAMES: &[&str] = &["name", "name_base64", "value", "value_base64"];
 /// An upper bound on JSON bytes per record byte. An escaped byte takes 6; the worst case is an empty header, whose 2

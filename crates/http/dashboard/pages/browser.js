@@ -5,7 +5,7 @@ import { gapsBefore, isCompacted } from "../lib/compaction.js";
 import { h, withValue } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { Scope } from "../lib/scope.js";
-import { MAX_VALUE_BYTES, recordKey, recordTable } from "../ui/record.js";
+import { PRESENTATION, recordKey, recordTable } from "../ui/record.js";
 import { button, loaded, notice, select } from "../ui/widgets.js";
 
 /** @import { Resource } from "../lib/scope.js" */
@@ -57,7 +57,7 @@ export function messageBrowser(parent, name, topic, changes) {
    * @returns {Promise<Api.Records>}
    */
   const read = (parameters, signal) => {
-    const defaults = { partition: selection.partition, limit: LIMIT, max_value_bytes: MAX_VALUE_BYTES };
+    const defaults = { partition: selection.partition, limit: LIMIT, ...PRESENTATION };
     return get(`${pathOf("topics", name)}/records${query({ ...defaults, ...parameters })}`, signal);
   };
 

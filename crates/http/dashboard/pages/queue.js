@@ -7,7 +7,7 @@ import { may } from "../lib/identity.js";
 import { currentRoute, href, hrefWith } from "../lib/route.js";
 import { activityTab } from "../ui/activity.js";
 import { confirm, field, loadThenOpen, openDialog, perform } from "../ui/dialog.js";
-import { MAX_VALUE_BYTES, recordKey, recordTable } from "../ui/record.js";
+import { PRESENTATION, recordKey, recordTable } from "../ui/record.js";
 import { settingsTable } from "../ui/settings.js";
 import {
   backLink,
@@ -44,7 +44,7 @@ import { fullName, loadTopic } from "./topic.js";
  * @property {() => boolean} [showsOtherRows] Whether the open tab lists something other than what a purge removes.
  */
 
-const PEEK = query({ limit: 100, max_value_bytes: MAX_VALUE_BYTES });
+const PEEK = query({ limit: 100, ...PRESENTATION });
 /** @type {Record<string, import("../ui/widgets.js").Tone>} */
 const STATES = { ready: "good", leased: "info", blocked: "warn", dead: "bad" };
 

@@ -5,7 +5,7 @@ import { h, redraw } from "../lib/dom.js";
 import { bytes, count, plural, sentence } from "../lib/format.js";
 import { Scope, asError } from "../lib/scope.js";
 import { field, valuesOf } from "../ui/dialog.js";
-import { MAX_VALUE_BYTES, recordTable } from "../ui/record.js";
+import { PRESENTATION, recordTable } from "../ui/record.js";
 import { button, empty, meter, notice } from "../ui/widgets.js";
 
 /** A search pauses after this many further matches or bytes, so that a forgotten tab costs little. */
@@ -27,7 +27,7 @@ class Search {
   constructor(topic, { since, until, ...terms }) {
     const [since_ms, until_ms] = [since, until].map((time) => (time ? new Date(time).getTime() : undefined));
     this.path = `${pathOf("topics", topic)}/records/search`;
-    this.conditions = { ...terms, since_ms, until_ms, max_value_bytes: MAX_VALUE_BYTES };
+    this.conditions = { ...terms, since_ms, until_ms, ...PRESENTATION };
   }
 
   /** @param {Scope} parent */

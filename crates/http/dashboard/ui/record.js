@@ -6,12 +6,16 @@ import { h } from "../lib/dom.js";
 import { NONE, bytes, count, plural, time } from "../lib/format.js";
 import { copyButton } from "./dialog.js";
 import { Table } from "./table.js";
-import { badge, facts, muted, nameLink } from "./widgets.js";
+import { badge, facts, muted, nameLink, notice } from "./widgets.js";
 
 /** @import { Child } from "../lib/dom.js" */
 
 /** Values are requested only up to this size. */
-export const MAX_VALUE_BYTES = 32 << 10;
+const MAX_VALUE_BYTES = 32 << 10;
+/** The query parameters of every request for records to show. */
+export const PRESENTATION = { max_value_bytes: MAX_VALUE_BYTES, decode: "true" };
+/** @type {Record<string, string>} */
+const SCHEMA_FORMATS = { avro: "Avro", protobuf: "Protobuf", json: "JSON Schema" };
 const PREVIEW_CHARS = 200;
 export const HEX_BYTES = 4096;
 const MAX_HEADERS = 100;
@@ -70,8 +74,11 @@ function prettyJson(text) {
   });
 }
 
-/** @param {Pick<Api.Message, "value" | "value_base64" | "value_bytes"> & { is_truncated?: boolean }} content */
-export function valueView({ value, value_base64: base64, value_bytes: size, is_truncated }) {
+/**
+ * @param {Pick<Api.Message, "value" | "value_base64" | "value_bytes"> & { is_truncated?: boolean }} content
+ * @param {Child} [remark] Shown above the value.
+ */
+export function valueView({ value, value_base64: base64, value_bytes: size, is_truncated }, remark) {
   const shown = Math.min(base64 === undefined ? MAX_VALUE_BYTES : HEX_BYTES, size);
   // A cache's values arrive whole.
   const text = value && shown < size && !is_truncated ? firstBytes(value, shown) : value;
@@ -86,8 +93,73 @@ export function valueView({ value, value_base64: base64, value_bytes: size, is_t
       shown < size && badge(`first ${bytes(shown)} of ${bytes(size)}`, "warn"),
       whole && !is_truncated && copyButton(base64 === undefined ? "Copy" : "Copy as Base64", whole),
     ),
+    remark,
     base64 === undefined ? h("pre", json || text || inline(text, undefined)) : h("pre.hex", hexDump(base64)),
   );
+}
+
+/** @param {Api.Decoded} decoded */
+const schemaName = (decoded) => `schema ${decoded.schema_id ?? decoded.schema_guid}`;
+
+/** @param {Api.Decoded} decoded */
+const formatName = ({ format = "" }) => SCHEMA_FORMATS[format] ?? format;
+
+/**
+ * The bytes of a key or value that names a schema. They are binary even where they happen to be valid UTF-8.
+ * @param {string | null} text
+ * @param {string | undefined} base64
+ */
+const storedBytes = (text, base64) =>
+  base64 ?? btoa(String.fromCharCode(...new TextEncoder().encode(text ?? "").subarray(0, HEX_BYTES)));
+
+/**
+ * @param {string | null} text
+ * @param {string | undefined} base64
+ * @param {Api.Decoded | undefined} decoded
+ * @param {number} [max]
+ */
+function inlineDecoded(text, base64, decoded, max) {
+  if (decoded?.text !== undefined) return inline(decoded.text, undefined, max);
+  return inline(text, decoded ? storedBytes(text, base64) : base64, max);
+}
+
+/** @param {Api.Message} record @param {Api.Decoded} decoded */
+function decodedValueView({ value, value_base64, value_bytes: size, is_truncated }, decoded) {
+  const { text, type_name, error } = decoded;
+  const stored = storedBytes(value, value_base64);
+  if (text === undefined) {
+    const isCut = is_truncated || (value_base64 === undefined && size > HEX_BYTES);
+    return valueView(
+      { value: null, value_base64: stored, value_bytes: size, is_truncated: isCut },
+      notice("warn", `The value is not decoded with ${schemaName(decoded)}: ${error}`),
+    );
+  }
+  return h(
+    "div",
+    h(
+      "div.actions",
+      h("h3", "Value"),
+      badge(formatName(decoded), "info"),
+      muted([type_name, schemaName(decoded)].filter(Boolean).join(", ")),
+      decoded.is_truncated ? badge(`first ${bytes(MAX_VALUE_BYTES)}`, "warn") : copyButton("Copy", text),
+    ),
+    h("pre", prettyJson(text) || text),
+    h(
+      "details",
+      h("summary", size > HEX_BYTES ? `Stored bytes (first ${bytes(HEX_BYTES)})` : "Stored bytes"),
+      h("pre.hex", hexDump(stored)),
+    ),
+  );
+}
+
+/** @param {Api.Message} record */
+function keyView({ key, key_base64, key_decoded: decoded }) {
+  const content = h("span.mono", inlineDecoded(key, key_base64, decoded, HEX_BYTES));
+  if (!decoded) return content;
+  const note = decoded.error
+    ? `Not decoded with ${schemaName(decoded)}: ${decoded.error}`
+    : `${formatName(decoded)}, ${schemaName(decoded)}`;
+  return [content, h("div.muted", note)];
 }
 
 /** @param {unknown} value */
@@ -117,8 +189,9 @@ function amqpDetails({ exchange, routing_key, properties, deaths }) {
 }
 
 /** @param {Api.Message} record */
-function searchText({ key, value, headers, amqp }) {
-  return [key, value, ...headers.map((one) => `${one.name}=${one.value}`), JSON.stringify(amqp?.properties)].join("\n");
+function searchText({ key, value, key_decoded, value_decoded, headers, amqp }) {
+  const texts = [key_decoded?.text ?? key, value_decoded?.text ?? value];
+  return [...texts, ...headers.map((one) => `${one.name}=${one.value}`), JSON.stringify(amqp?.properties)].join("\n");
 }
 
 /** @param {Api.Message} record */
@@ -126,12 +199,12 @@ function details(record) {
   const headers = headersOf(record);
   return h(
     "div.record",
-    valueView(record),
+    record.value_decoded ? decodedValueView(record, record.value_decoded) : valueView(record),
     h(
       "div",
       h("h3", "Record"),
       facts([
-        ["Key", h("span.mono", inline(record.key, record.key_base64, HEX_BYTES))],
+        ["Key", keyView(record)],
         ...(record.topic ? /** @type {[string, Child][]} */ ([["Kept in", nameLink("queues", record.topic)]]) : []),
         ["Position", `partition ${record.partition}, offset ${record.offset}`],
         ["Timestamp", `${time(record.timestamp_ms)} (${record.timestamp_ms})`],
@@ -165,7 +238,13 @@ export function recordTable(noun, hint, columns = [], compaction) {
   const value = (/** @type {Api.Message} */ record) =>
     compaction?.isEnabled() && isTombstone(record)
       ? badge("tombstone", "warn")
-      : h("div.preview", inline(record.value, record.value_base64));
+      : h(
+          "div.preview",
+          record.value_decoded?.error && [badge("not decoded", "warn"), " "],
+          inlineDecoded(record.value, record.value_base64, record.value_decoded),
+        );
+  const key = (/** @type {Api.Message} */ record) =>
+    h("div.preview.key", inlineDecoded(record.key, record.key_base64, record.key_decoded));
   return new Table({
     noun,
     hint,
@@ -183,7 +262,7 @@ export function recordTable(noun, hint, columns = [], compaction) {
       { title: "Offset", class: "num", cell: offset },
       { title: "Timestamp", class: "wide nowrap", cell: (record) => time(record.timestamp_ms) },
       ...columns.filter(({ title }) => title),
-      { title: "Key", class: "wide", cell: (record) => h("div.preview.key", inline(record.key, record.key_base64)) },
+      { title: "Key", class: "wide", cell: key },
       { title: "Value", class: "fill", cell: value },
       { title: "Size", class: "num wide", cell: (record) => bytes(record.value_bytes) },
       ...columns.filter(({ title }) => !title),

@@ -63,7 +63,7 @@ async fn list_dead_letters(
             all.more = found.more;
         }
     }
-    Ok(Json(all))
+    Ok(Json(all.decoded(&session, query.presentation(&session)).await))
 }
 
 /// A dead-letter topic need not exist yet.

@@ -26,7 +26,7 @@ use utoipa_axum::routes;
 
 use super::quotas::check_rate;
 use super::reading::{CONCURRENCY, if_available};
-use super::record::{MAX_RESPONSE_BYTES, Record};
+use super::record::{MAX_RESPONSE_BYTES, Presentation, Record};
 use super::{GroupPath, MAX_WAIT_MS, PAGE, Routes};
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::{Body, Path};
@@ -319,7 +319,7 @@ async fn lease_from(session: &Session, request: proto::Lease) -> Result<Vec<Leas
             lease_ms: leases.lease_ms,
             fencing: (leases.first_fencing > 0).then(|| leases.first_fencing + (tag - leases.first_tag)),
             is_isolated: leases.is_isolated,
-            record: Record::new(partition, Offset(*offset), record, None),
+            record: Record::new(partition, Offset(*offset), record, Presentation::default()),
         });
     Ok(messages.collect())
 }

@@ -6,7 +6,7 @@ use lockgate_client::{ClientError, Fetched};
 use lockgate_wire::Offset;
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode, split};
 
-use super::record::{MAX_RESPONSE_BYTES, Record};
+use super::record::{MAX_RESPONSE_BYTES, Presentation, Record};
 use crate::error::Result;
 
 /// The greatest timestamp so far in a record's partition, which keeps that in offset order; the partition; the offset.
@@ -16,7 +16,7 @@ type Rank = (i64, u32, Offset);
 #[derive(Default)]
 pub(super) struct Merge {
     limit: usize,
-    max_value_bytes: Option<u32>,
+    presentation: Presentation,
     records: BTreeMap<Rank, Record>,
     bytes: usize,
     times: BTreeMap<u32, i64>,
@@ -27,8 +27,8 @@ pub(super) struct Merge {
 }
 
 impl Merge {
-    pub(super) fn new(limit: usize, max_value_bytes: Option<u32>) -> Self {
-        Self { limit, max_value_bytes, ..Self::default() }
+    pub(super) fn new(limit: usize, presentation: Presentation) -> Self {
+        Self { limit, presentation, ..Self::default() }
     }
 
     /// Adds a partition's next records.
@@ -44,7 +44,7 @@ impl Merge {
                     self.stops.entry(partition).or_insert(offset);
                     return Ok(());
                 }
-                self.insert(rank, Record::new(partition, offset, record, self.max_value_bytes));
+                self.insert(rank, Record::new(partition, offset, record, self.presentation));
             }
             // A small compressed batch can take long to decode, and other requests share this thread.
             tokio::task::yield_now().await;

@@ -39,6 +39,7 @@ mod cluster;
 mod consumer_groups;
 mod cursors;
 mod dead_letters;
+pub(crate) mod decoding;
 mod leases;
 mod merge;
 pub(crate) mod monitoring;

@@ -16,7 +16,7 @@ use utoipa_axum::routes;
 
 use super::merge::Merge;
 use super::quotas::check_rate;
-use super::record::{MAX_RESPONSE_BYTES, Record};
+use super::record::{MAX_RESPONSE_BYTES, Presentation, Record};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded, too_many};
 use crate::extract::{Path, Query};
@@ -66,6 +66,8 @@ parameters! {
         wait_ms: Option<u32>,
         /// Cuts longer values.
         max_value_bytes: Option<u32>,
+        /// Adds `key_decoded` and `value_decoded` through the node's schema registry. Default: false.
+        decode: Option<bool>,
     }
 }
 
@@ -145,10 +147,11 @@ async fn fetch(mut session: Session, Path(path): Path<TopicPath>, Query(read): Q
         text => parse_start(text)?,
     };
     let keeps_newest = is_newest && given.is_empty();
+    let presentation = Presentation::new(&session.api, read.max_value_bytes, read.decode);
     let mut scan = Scan {
         topic,
         limit,
-        max_value_bytes: read.max_value_bytes,
+        presentation,
         keeps_newest,
         max_bytes: MAX_RESPONSE_BYTES.min(session.api.0.node.response_allowance()),
         partitions,
@@ -172,6 +175,8 @@ async fn fetch(mut session: Session, Path(path): Path<TopicPath>, Query(read): Q
     if scan.records.is_empty() && scan.unavailable.len() == scan.partitions.len() {
         return Err(ApiError::http(503, "no partition of the topic is available"));
     }
+    let records = scan.records.iter_mut().map(|(_, record)| (scan.topic.name.as_str(), record));
+    presentation.decode(&session.api, records.collect()).await;
     Ok(Json(scan.finish()))
 }
 
@@ -179,7 +184,7 @@ async fn fetch(mut session: Session, Path(path): Path<TopicPath>, Query(read): Q
 struct Scan {
     topic: Topic,
     limit: usize,
-    max_value_bytes: Option<u32>,
+    presentation: Presentation,
     /// At the limit, older records are dropped instead of ending the scan.
     keeps_newest: bool,
     max_bytes: usize,
@@ -244,8 +249,7 @@ impl Scan {
 
     /// Reads each partition until its records are too late for this response.
     async fn merge(&mut self, session: &Session) -> Result<()> {
-        let (mut merge, deadline) =
-            (Merge::new(self.limit, self.max_value_bytes), tokio::time::Instant::now() + TIMEOUT);
+        let (mut merge, deadline) = (Merge::new(self.limit, self.presentation), tokio::time::Instant::now() + TIMEOUT);
         let (topic, count) = (&self.topic, self.partitions.len());
         let mut open: Vec<u32> = self.ranges.keys().copied().collect();
         loop {
@@ -330,7 +334,7 @@ impl Scan {
             time = time.max(fetched.append_time_ms.get(at).copied().unwrap_or(time));
             for (offset, record) in batch.records {
                 if offset >= position && !self.is_full() {
-                    let record = Record::new(partition, offset, record, self.max_value_bytes);
+                    let record = Record::new(partition, offset, record, self.presentation);
                     (position, self.bytes) = (Offset(offset.0 + 1), self.bytes + record.size());
                     self.records.push((time, record));
                 }

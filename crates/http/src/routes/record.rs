@@ -7,11 +7,14 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use lockgate_amqp::text::{self, Delivered};
 use lockgate_client::{ReceivedRecord, RecordHeader};
+use lockgate_schemas::Part;
 use lockgate_wire::{Offset, batch};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
+use super::decoding::{Decoded, Item, decode_all};
+use crate::Api;
 use crate::error::{ApiError, Result};
 
 /// A response takes no further record once it has this many bytes of them.
@@ -53,6 +56,12 @@ response! {
         /// Present if it was published over AMQP, or has passed a dead-letter exchange.
         #[serde(skip_serializing_if = "Option::is_none")]
         amqp: Option<AmqpDelivery>,
+        /// With `decode`, if the key names a schema and the node has a schema registry.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_decoded: Option<Box<Decoded>>,
+        /// The same for the value.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value_decoded: Option<Box<Decoded>>,
     }
 }
 response! {
@@ -75,11 +84,42 @@ impl AmqpDelivery {
     }
 }
 
+/// How a request wants its records. The default is whole and undecoded.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Presentation {
+    max_value_bytes: Option<u32>,
+    is_decoded: bool,
+}
+
+impl Presentation {
+    pub(super) fn new(api: &Api, max_value_bytes: Option<u32>, decode: Option<bool>) -> Self {
+        Self { max_value_bytes, is_decoded: decode == Some(true) && api.0.settings.schema_registry.is_some() }
+    }
+
+    fn max_bytes(self) -> usize {
+        self.max_value_bytes.map_or(usize::MAX, |max| max as usize)
+    }
+
+    /// Completes the records of a response, each of which comes with the full name of its topic.
+    pub(super) async fn decode(self, api: &Api, records: Vec<(&str, &mut Record)>) {
+        let mut items = Vec::new();
+        for (topic, record) in records {
+            let parts = [(&mut record.key_decoded, usize::MAX), (&mut record.value_decoded, self.max_bytes())];
+            for (decoded, max_bytes) in parts {
+                items.extend(decoded.as_deref_mut().map(|decoded| Item { topic, decoded, max_bytes }));
+            }
+        }
+        decode_all(api, items).await;
+    }
+}
+
 impl Record {
-    pub(super) fn new(partition: u32, offset: Offset, record: batch::Record, max_value_bytes: Option<u32>) -> Self {
+    pub(super) fn new(partition: u32, offset: Offset, record: batch::Record, presentation: Presentation) -> Self {
+        let find = |part| presentation.is_decoded.then(|| Decoded::find(part, &record)).flatten();
+        let [key_decoded, value_decoded] = [Part::Key, Part::Value].map(find);
         let amqp = text::is_amqp(&record).then(|| AmqpDelivery::of(&record));
         let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
-        let max = max_value_bytes.map_or(usize::MAX, |max| max as usize);
+        let max = presentation.max_bytes();
         let (key, key_base64) = encode(record.key.as_deref());
         let (value, value_base64) = encode(record.value.as_deref().map(|value| prefix(value, max)));
         let header = |header: RecordHeader| {
@@ -100,20 +140,24 @@ impl Record {
             is_truncated,
             headers,
             amqp,
+            key_decoded,
+            value_decoded,
         }
     }
 
-    pub(super) fn received(record: ReceivedRecord, max_value_bytes: Option<u32>) -> Self {
+    pub(super) fn received(record: ReceivedRecord, presentation: Presentation) -> Self {
         let ReceivedRecord { partition, offset, timestamp_ms, key, value, headers, .. } = record;
-        Self::new(partition, offset, batch::Record { key, value, headers, timestamp_ms }, max_value_bytes)
+        Self::new(partition, offset, batch::Record { key, value, headers, timestamp_ms }, presentation)
     }
 
-    /// Roughly its size as JSON.
+    /// Roughly its size as JSON, plus the bytes that have yet to be decoded.
     pub(super) fn size(&self) -> usize {
         let size = |texts: [&Option<String>; 2]| texts.into_iter().flatten().map(String::len).sum::<usize>() + 32;
         let headers = self.headers.iter().map(|header| header.name.len() + size([&header.value, &header.value_base64]));
         let amqp = self.amqp.as_ref().and_then(|amqp| serde_json::to_vec(amqp).ok()).map_or(0, |json| json.len());
-        size([&self.key, &self.key_base64]) + size([&self.value, &self.value_base64]) + headers.sum::<usize>() + amqp
+        let pending: usize = self.key_decoded.iter().chain(&self.value_decoded).map(|decoded| decoded.size()).sum();
+        let content = size([&self.key, &self.key_base64]) + size([&self.value, &self.value_base64]);
+        content + headers.sum::<usize>() + amqp + pending
     }
 }
 

@@ -15,7 +15,7 @@ use utoipa_axum::routes;
 
 use super::quotas::{check_rate, probe_rate};
 use super::reading::{CONCURRENCY, if_available_within};
-use super::record::{MAX_RESPONSE_BYTES, Record, decode};
+use super::record::{MAX_RESPONSE_BYTES, Presentation, Record, decode};
 use super::{PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::{Path, Query};
@@ -58,6 +58,8 @@ parameters! {
         limit: Option<u32>,
         /// Cuts longer values.
         max_value_bytes: Option<u32>,
+        /// Adds `key_decoded` and `value_decoded` through the node's schema registry. Default: false.
+        decode: Option<bool>,
     }
 }
 
@@ -118,6 +120,7 @@ async fn search_records(
         Some(after) => parse_remaining(after, &topic)?,
         None => locate(&session, &topic, search.partition, &mut results.unavailable_partitions).await?,
     };
+    let presentation = Presentation::new(&session.api, search.max_value_bytes, search.decode);
     let (started, mut bytes) = (Instant::now(), 0);
     while results.items.len() < limit as usize
         && bytes < MAX_RESPONSE_BYTES
@@ -139,7 +142,7 @@ async fn search_records(
                 rest.start = record.offset;
                 break;
             }
-            let record = Record::received(record, search.max_value_bytes);
+            let record = Record::received(record, presentation);
             bytes += record.size();
             results.items.push(record);
         }
@@ -151,6 +154,8 @@ async fn search_records(
     results.remaining_records = remaining.values().map(length).fold(0, u64::saturating_add);
     let next = remaining.iter().map(|(partition, Range { start, end })| format!("{partition}.{start}.{end}"));
     results.next = text(next.collect::<Vec<_>>().join("-"));
+    let records = results.items.iter_mut().map(|record| (topic.name.as_str(), record));
+    presentation.decode(&session.api, records.collect()).await;
     Ok(Json(results))
 }
 

@@ -13,7 +13,7 @@ use utoipa_axum::routes;
 
 use super::quotas::check_rate;
 use super::reading::{CONCURRENCY, if_available};
-use super::record::{MAX_RESPONSE_BYTES, Record};
+use super::record::{MAX_RESPONSE_BYTES, Presentation, Record};
 use super::{GroupPath, PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::{Body, Path, Query};
@@ -249,6 +249,8 @@ parameters! {
         limit: Option<u32>,
         /// Cuts longer values.
         max_value_bytes: Option<u32>,
+        /// Adds `key_decoded` and `value_decoded` through the node's schema registry. Default: false.
+        decode: Option<bool>,
     }
 }
 response! {
@@ -272,6 +274,20 @@ response! {
     }
 }
 
+impl Peek {
+    pub(super) fn presentation(&self, session: &Session) -> Presentation {
+        Presentation::new(&session.api, self.max_value_bytes, self.decode)
+    }
+}
+
+impl Messages {
+    pub(super) async fn decoded(mut self, session: &Session, presentation: Presentation) -> Self {
+        let records = self.items.iter_mut().map(|message| (message.topic.as_str(), &mut message.record));
+        presentation.decode(&session.api, records.collect()).await;
+        self
+    }
+}
+
 pub(super) async fn peek(
     session: &Session,
     (topic, group): (&str, &str),
@@ -288,7 +304,7 @@ pub(super) async fn peek(
             return Ok(Messages { items, more: true });
         }
         if is_wanted(&message) {
-            let record = Record::received(message.record, query.max_value_bytes);
+            let record = Record::received(message.record, query.presentation(session));
             bytes += record.size();
             items.push(Message {
                 topic: topic.to_owned(),
@@ -311,7 +327,9 @@ async fn list_messages(
     Query(query): Query<Peek>,
 ) -> Result<Json<Messages>> {
     check_rate(&session, &path.name(), Quota::ReadRate).await?;
-    peek(&session, (&path.name(), &path.group), query, |_| true).await.map(Json)
+    let presentation = query.presentation(&session);
+    let messages = peek(&session, (&path.name(), &path.group), query, |_| true).await?;
+    Ok(Json(messages.decoded(&session, presentation).await))
 }
 
 response! { Discarded { discarded: u64, } }

@@ -47,6 +47,7 @@ use self::sampler::Sampler;
 use self::test_hooks::TestHooks;
 use crate::accept::Admission;
 use crate::config::{Config, Telemetry};
+use crate::error::ServerError;
 use crate::inbox::InboxSender;
 use crate::net::http::HttpServer;
 use crate::status::{NodeStatus, Phase};
@@ -82,21 +83,28 @@ pub(crate) struct AdminSettings {
     node: NodeId,
     telemetry: Option<Telemetry>,
     trusted_providers: Vec<HostPort>,
-    pub(crate) max_connections: usize,
+    schema_registry: Option<lockgate_http::SchemaRegistry>,
+    max_connections: usize,
     /// The threads that serve connections.
     threads: usize,
 }
 
 impl AdminSettings {
-    pub(crate) fn of(config: &Config) -> Self {
-        let share = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |all| (all / 8) as usize);
-        Self {
+    pub(crate) fn load(config: &Config) -> Result<Self, ServerError> {
+        let schema_registry = config.schema_registry.as_ref().map(|registry| registry.open()).transpose();
+        Ok(Self {
             node: config.node,
             telemetry: config.telemetry.clone(),
             trusted_providers: config.oidc_trusted_hosts.clone(),
-            max_connections: config.admin_max_connections.min(share).max(MIN_CONNECTIONS),
+            schema_registry: schema_registry.map_err(ServerError::SchemaRegistry)?,
+            max_connections: Self::max_connections(config),
             threads: usize::from(config.shards).min(MAX_THREADS),
-        }
+        })
+    }
+
+    pub(crate) fn max_connections(config: &Config) -> usize {
+        let share = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |all| (all / 8) as usize);
+        config.admin_max_connections.min(share).max(MIN_CONNECTIONS)
     }
 }
 
@@ -117,7 +125,7 @@ impl Admin {
         listener: TcpListener,
         status: Arc<NodeStatus>,
         access: Access,
-        AdminSettings { node: id, telemetry, trusted_providers, max_connections, threads }: AdminSettings,
+        AdminSettings { node: id, telemetry, trusted_providers, schema_registry, max_connections, threads }: AdminSettings,
         on_signal: Option<OnSignal>,
         on_failure: impl FnOnce(io::Error) + Send + 'static,
     ) -> io::Result<Self> {
@@ -141,7 +149,8 @@ impl Admin {
         let (stop, stopped) = oneshot::channel();
         let (node, is_local) = (Arc::new(ApiNode::new(status.clone())), matches!(access, Access::Local));
         let version = crate::version::get();
-        let api = Api::new(node.clone(), lockgate_http::Settings { node: id, version, is_local, trusted_providers });
+        let settings = lockgate_http::Settings { node: id, version, is_local, trusted_providers, schema_registry };
+        let api = Api::new(node.clone(), settings);
         let api_thread = ApiThread::start(api, threads.div_ceil(THREADS_PER_API_THREAD))?;
         let (api, handle) = (api_thread.handle.clone(), runtime.handle().clone());
         let hooks = TestHooks::default();

@@ -20,6 +20,7 @@ fn settings(telemetry: Option<Telemetry>) -> AdminSettings {
         node: NodeId(1),
         telemetry,
         trusted_providers: Vec::new(),
+        schema_registry: None,
         max_connections: MIN_CONNECTIONS,
         threads: 1,
     }

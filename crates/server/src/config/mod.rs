@@ -16,6 +16,7 @@ mod metadata;
 pub(crate) mod postgres_url;
 mod profile;
 mod relations;
+mod schema_registry;
 mod setting;
 pub(crate) mod store_url;
 pub mod table;
@@ -51,6 +52,7 @@ pub use listener_table::LISTENER_SETTINGS;
 pub use listeners::{DEFAULT_LISTENER, ListenerConfig, MAX_LISTENERS, Protocol};
 pub use metadata::Backend;
 pub use postgres_url::UrlSource;
+pub use schema_registry::SchemaRegistryConfig;
 pub use table::{Applies, Preset, SETTINGS, Setting};
 pub use telemetry::Telemetry;
 pub use value::{Kind, Secret, Value};
@@ -150,6 +152,8 @@ pub struct Config {
     pub metadata: Backend,
     /// The object store for backups and tiered streams.
     pub object_store: ObjectStoreConfig,
+    /// The schema registry of the HTTP API, if there is one.
+    pub schema_registry: Option<SchemaRegistryConfig>,
     /// The certificate for client connections, if TLS is enabled.
     pub tls: Option<TlsFiles>,
     /// Origins whose web pages may open WebSockets.
@@ -274,6 +278,7 @@ impl Config {
         let cluster = ClusterConfig::of(&values, &mut errors);
         let metadata = Backend::of(&values, cluster.as_ref(), &mut errors);
         let object_store = ObjectStoreConfig::of(&values, &mut errors);
+        let schema_registry = SchemaRegistryConfig::of(&values, &mut errors);
         let has_certificate = values.file("tls.cert_file").is_some();
         let mut listeners = vec![ListenerConfig {
             is_internal: false,
@@ -298,6 +303,7 @@ impl Config {
             cluster,
             metadata,
             object_store,
+            schema_registry,
             warnings,
             ..Config::from_values(values, &sources.machine, placement, listeners)
         })
@@ -374,6 +380,7 @@ impl Config {
             cluster: None,
             metadata: Backend::Raft,
             object_store: ObjectStoreConfig::default(),
+            schema_registry: None,
             warnings: Vec::new(),
             tls: values.tls(["tls.cert_file", "tls.key_file", "tls.client_ca_file"]),
             websocket_origins: values.list("websocket.origins"),

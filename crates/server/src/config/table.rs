@@ -8,7 +8,7 @@ use lockgate_engine::settings::Plain;
 pub use super::setting::{Applies, Preset, Setting};
 use super::setting::{blocks, bytes, count, duration, runtime, setting, with_flag, with_preset};
 use super::value::Kind;
-use super::{backup, metadata};
+use super::{backup, metadata, schema_registry};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -483,6 +483,12 @@ pub const SETTINGS: &[Setting] = &[
     backup::INTERVAL,
     backup::CACHE_INTERVAL,
     backup::RETENTION,
+    schema_registry::URL,
+    schema_registry::CREDENTIALS,
+    schema_registry::CREDENTIALS_FILE,
+    schema_registry::CA_FILE,
+    schema_registry::TIMEOUT,
+    schema_registry::TENANTS,
     runtime("sessions.hello_timeout"),
     setting(
         "sessions.heartbeat",

@@ -151,7 +151,7 @@ fn descriptors_for_connections(max_open_files: usize, config: &Config) -> (usize
     let all = all.map_or(usize::MAX, |all| usize::try_from(all).unwrap_or(usize::MAX));
     let files = max_open_files
         + OTHER_DESCRIPTORS
-        + AdminSettings::of(config).max_connections
+        + AdminSettings::max_connections(config)
         + DESCRIPTORS_PER_SHARD * usize::from(config.shards);
     (all.saturating_sub(files), all - all / 2)
 }

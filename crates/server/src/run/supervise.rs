@@ -101,6 +101,7 @@ impl Node {
     ) -> Result<Self, ServerError> {
         crate::os_error::check_minimum().map_err(ServerError::Thread)?;
         let admin_access = Access::load(config)?;
+        let admin_settings = AdminSettings::load(config)?;
         let admin_address = admin.address;
         let listener =
             admin.listen().map_err(|error| ServerError::Bind { what: "admin", address: admin_address, error })?;
@@ -124,9 +125,8 @@ impl Node {
             with_signals.then(|| -> OnSignal { Box::new(move |name| drop(signals.try_send(Event::Signal(name)))) });
         let failures = sender.clone();
         let on_failure = move |error: std::io::Error| drop(failures.send(Event::Failed(Failure::of("admin", error))));
-        let admin =
-            Admin::start(listener, status.clone(), admin_access, AdminSettings::of(config), on_signal, on_failure)
-                .map_err(ServerError::Admin)?;
+        let admin = Admin::start(listener, status.clone(), admin_access, admin_settings, on_signal, on_failure)
+            .map_err(ServerError::Admin)?;
         Ok(Self {
             data,
             synced_mode,
