@@ -43,6 +43,7 @@ AVRO_JSON = AVRO_ORDER | {
     "at": "2026-03-01T12:30:00.25Z",
     "due": "2026-04-01",
 }
+NOTE = {"$schema": "http://json-schema.org/draft-07/schema#", "title": "Note", "type": "object"}
 PROTO_FILES = [
     """name: "shop/carrier.proto" package: "shop" syntax: "proto3"
     message_type { name: "Carrier" field { name: "name" number: 1 type: TYPE_STRING } }""",
@@ -118,4 +119,4 @@ def sample(kind, client, conf):
         sent = protobuf_class(files, "shop.Parcel.Sent")
         data = json_format.ParseDict(PROTO_JSON, sent())
         return (ProtobufSerializer(sent, client, conf), data), PROTO_JSON, "shop.Parcel.Sent"
-    return (JSONSerializer('{"title":"Note","type":"object"}', client, conf=conf), {"a": [1]}), {"a": [1]}, None
+    return (JSONSerializer(json.dumps(NOTE), client, conf=conf), {"a": [1]}), {"a": [1]}, None
