@@ -19,5 +19,5 @@ require_apicurio() {
         rm ./*.tar.gz
         touch complete
     ) 9>"$LOCKGATE_APICURIO.lock"
-    [[ $(java --version) =~ ^[a-z]+\ ([0-9]+) ]] && ((BASH_REMATCH[1] >= 21)) || require_conda java-21 openjdk=21
+    [[ $(java --version) =~ ^[a-z]+\ ([0-9]+) && ${BASH_REMATCH[1]} -ge 21 ]] || require_conda java-21 openjdk=21
 }
