@@ -115,6 +115,8 @@ pub const QUEUE_MIGRATION: u64 = 1 << 51;
 pub const VHOST_METADATA: u64 = 1 << 52;
 /// Reads of Kafka's `__consumer_offsets`, and the members and offsets of groups that read it.
 pub const OFFSETS_TOPIC: u64 = 1 << 54;
+/// The request with which a follower confirms the reads that it serves.
+pub const FOLLOWER_READS: u64 = 1 << 55;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -161,6 +163,7 @@ pub const SUPPORTED: u64 = FORWARDING
     | QUEUE_MIGRATION
     | VHOST_METADATA
     | OFFSETS_TOPIC
+    | FOLLOWER_READS
     | PROVISIONING
     | AMQP
     | QUEUE_POLICIES
@@ -226,6 +229,7 @@ pub fn names(features: u64) -> String {
         (SHARD_MOVES, "shard moves"),
         (SCRIPT_DIGESTS, "script digests"),
         (STREAM_RUNS, "stream runs"),
+        (FOLLOWER_READS, "follower reads"),
         (QUEUE_MIGRATION, "queue migration"),
         (VHOST_METADATA, "vhost metadata"),
         (OFFSETS_TOPIC, "offsets topic"),

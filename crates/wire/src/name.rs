@@ -146,6 +146,19 @@ pub fn check_client_id(id: &str) -> Result<(), Error> {
     Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_CLIENT_ID_BYTES as u64))
 }
 
+/// Checks the zone that a client names. It need not be any broker's.
+pub fn check_zone(zone: &str) -> Result<(), Error> {
+    if zone.len() <= MAX_CLIENT_ID_BYTES {
+        return Ok(());
+    }
+    let message = format!(
+        "zone `{}` has {} bytes, at most {MAX_CLIENT_ID_BYTES} are allowed; use a broker's node.zone",
+        shown(zone),
+        zone.len()
+    );
+    Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_CLIENT_ID_BYTES as u64))
+}
+
 /// One part of `whole`, which the error repeats.
 fn check_part(what: &str, whole: &str, part: &str) -> Result<(), Error> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');

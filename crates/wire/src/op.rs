@@ -100,6 +100,8 @@ ops! {
     Search = 60,
     /// Returns how far an offset is behind, in records and time.
     MeasureLag = 61,
+    /// Returns a leader's applied index and bounds to a follower that serves readers.
+    ReadIndex = 62,
     /// Leases messages of a work group once.
     Lease = 64,
     /// Acknowledges, requeues, retries or fails leased messages.

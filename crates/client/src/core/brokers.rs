@@ -97,6 +97,10 @@ impl Brokers {
         self.links.values_mut().for_each(|entry| entry.link.manners.credentials = Some(credentials.clone()));
     }
 
+    pub(super) fn set_zone(&mut self, zone: &str) {
+        self.links.values_mut().for_each(|entry| zone.clone_into(&mut entry.link.manners.hello.zone));
+    }
+
     pub(super) fn ways(&self) -> Vec<Way> {
         self.links.keys().copied().collect()
     }

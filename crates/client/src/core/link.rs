@@ -93,7 +93,7 @@ pub(super) struct Link {
 #[derive(Clone, Debug)]
 pub(super) struct Manners {
     /// Without a session.
-    hello: proto::Hello,
+    pub(super) hello: proto::Hello,
     pub(super) credentials: Option<Credentials>,
     attempt_timeout: Duration,
     /// Attempts go by QUIC, where nobody says that nobody is there.
@@ -110,6 +110,7 @@ impl Manners {
             heartbeat_ms: 0,
             resume: None,
             source_port: None,
+            zone: String::new(),
         };
         let share = config.connect_timeout / config.seeds.len().max(1) as u32;
         Self {

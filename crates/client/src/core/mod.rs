@@ -115,6 +115,18 @@ impl Core {
         self.context.brokers.set_credentials(credentials);
     }
 
+    /// Returns the zone that new connections name; empty if there is none.
+    pub fn zone(&self) -> &str {
+        &self.context.brokers.home_link().manners.hello.zone
+    }
+
+    /// Makes readers prefer the brokers of a zone. Call it before the first [`Input::Tick`].
+    pub fn set_zone(&mut self, zone: &str) -> Result<(), ClientError> {
+        lockgate_wire::name::check_zone(zone).map_err(|error| ClientError::InvalidArgument(error.message))?;
+        self.context.brokers.set_zone(zone);
+        Ok(())
+    }
+
     /// Creates a client that dials at its first [`Input::Tick`]. `seed` determines its jitter and random choices.
     pub fn new(config: &ClientConfig, now: Now, seed: u64) -> Result<Self, ClientError> {
         config.check()?;

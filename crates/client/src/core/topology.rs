@@ -60,6 +60,8 @@ struct Known {
 #[derive(Clone, Debug, Default)]
 struct Leader {
     place: Option<Arc<Place>>,
+    /// The broker in the client's zone that serves the partition's readers instead.
+    zone_reader: Option<Arc<Place>>,
     /// By the word of another broker, which is newer than the version of the topic.
     is_sent_on: bool,
 }
@@ -67,6 +69,10 @@ struct Leader {
 impl Topology {
     pub(super) fn leader(&self, partition: PartitionId) -> Option<&Arc<Place>> {
         self.topics.get(&partition.topic)?.leaders.get(partition.partition as usize)?.place.as_ref()
+    }
+
+    pub(super) fn zone_reader(&self, partition: PartitionId) -> Option<&Arc<Place>> {
+        self.topics.get(&partition.topic)?.leaders.get(partition.partition as usize)?.zone_reader.as_ref()
     }
 
     /// Lowers a producer's records per batch to what a bounded queue accepts.
@@ -179,9 +185,14 @@ impl Topology {
                     last.clone()
                 }
             };
+            let zone_reader = match (told.read_node, &told.read_endpoints[..]) {
+                (0, _) => None,
+                (_, []) => here.cloned(),
+                (node, endpoints) => Some(Arc::new(Place { node, endpoints: super::brokers::addresses(endpoints) })),
+            };
             // Only who was sent there has heard of it. Others may still wait for a leader.
-            is_news |= leader.place != place || leader.is_sent_on;
-            *leader = Leader { place, is_sent_on: false };
+            is_news |= leader.place != place || leader.zone_reader != zone_reader || leader.is_sent_on;
+            *leader = Leader { place, zone_reader, is_sent_on: false };
         }
         known.version = version;
         is_news
@@ -200,7 +211,7 @@ impl Topology {
             let leaders = &mut self.known(partition.topic).leaders;
             let at = partition.partition as usize;
             leaders.resize(leaders.len().max(at + 1), Leader::default());
-            leaders[at] = Leader { place: Some(Arc::new(place)), is_sent_on: true };
+            (leaders[at].place, leaders[at].is_sent_on) = (Some(Arc::new(place)), true);
         }
     }
 

@@ -1,6 +1,7 @@
-//! Follower progress as the leader reports it for monitoring. No Raft decision depends on it.
+//! Follower progress as the leader reports it for monitoring and for follower reads. No Raft decision depends on it.
 
 use lockgate_wire::{LogIndex, ReplicaId};
+use raft::ProgressState;
 use raft::eraftpb::ConfState;
 
 use super::Group;
@@ -45,6 +46,19 @@ impl Group {
     pub(crate) fn lacks_committed(&self) -> bool {
         let committed = self.peers.as_deref().map_or(LogIndex(0), |peers| peers.leaders_commit);
         self.leads.is_none() && committed.0 > self.node.raft.raft_log.last_index()
+    }
+
+    /// Sends the commit index to a follower that lacks it. Returns whether there may be a message.
+    pub(crate) fn announce_commit(&mut self, to: ReplicaId) -> bool {
+        let raft = &mut self.node.raft;
+        let lacks_commit = raft.prs().get(to.0).is_some_and(|progress| {
+            progress.state == ProgressState::Replicate && progress.committed_index < raft.raft_log.committed
+        });
+        let is_due = lacks_commit && self.leads.is_some() && !self.is_quiesced;
+        if is_due {
+            raft.send_append(to.0);
+        }
+        is_due
     }
 
     /// The leader's followers, in no particular order. Empty on a follower.

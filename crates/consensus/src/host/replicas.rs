@@ -266,6 +266,20 @@ impl Host {
         self.groups.get(&group).filter(|_| !self.poisoned).into_iter().flat_map(Group::followers)
     }
 
+    /// Tells one follower the commit index now, instead of with the next append or heartbeat.
+    pub fn announce_commit(&mut self, group: GroupId, to: ReplicaId) {
+        if let Some(state) = self.groups.get_mut(&group).filter(|_| !self.poisoned)
+            && state.announce_commit(to)
+        {
+            schedule(&mut self.scheduled, state, group);
+        }
+    }
+
+    /// Whether a group is quiesced. A follower then has all of its leader's log, and still hears that leader.
+    pub fn is_quiesced(&self, group: GroupId) -> bool {
+        !self.poisoned && self.groups.get(&group).is_some_and(|state| state.is_quiesced)
+    }
+
     /// Whether a follower's log ends before the commit index that its leader last sent. A follower that needs compacted
     /// entries learns that from the leader's engine instead ([`Event::SnapshotNeeded`](crate::Event::SnapshotNeeded)).
     pub fn lacks_committed(&self, group: GroupId) -> bool {

@@ -35,10 +35,14 @@ pub(crate) enum Start {
     Cursor(String),
 }
 
-/// A request for a partition's leader.
+/// A request for a partition's replica, which is normally its leader.
 #[derive(Debug)]
 pub(crate) enum PartitionRequest {
     Stream(StreamRequest),
+    /// A Subscribe or a Fetch that this node's replica serves although it does not lead.
+    FollowerRead(StreamRequest),
+    /// A follower that serves readers asks how current it must be.
+    ReadIndex(ReplicaId),
     Service(ServiceRequest),
     /// A replica on another node requests a chunk of a snapshot transfer.
     Copy(CopyRequest),
@@ -193,7 +197,8 @@ impl PartitionRequest {
             |precondition, response_bytes| Needs { is_new_work: true, response_bytes, ..needs(precondition) };
         match self {
             Self::Copy(_) => needs(Elected),
-            Self::Archive(_) => needs(ServingAndReadable),
+            Self::Archive(_) | Self::ReadIndex(_) => needs(ServingAndReadable),
+            Self::FollowerRead(_) => needs(Precondition::None),
             Self::Stream(request) => match request {
                 Stream::Publish { .. } | Stream::AppendMirror { .. } => new_work(Serving, 0),
                 Stream::Subscribe { .. } => new_work(Readable, 0),
@@ -245,6 +250,17 @@ impl PartitionRequest {
                 CacheRequest::ListChannels(_) => new_work(ServingAndReadable, KEYS_RESPONSE_BYTES),
             },
         }
+    }
+
+    /// Whether a follower can serve it, if its partition is a stream's.
+    pub(crate) fn is_stream_read(&self) -> bool {
+        matches!(self, Self::Stream(StreamRequest::Subscribe { .. } | StreamRequest::Fetch { .. }))
+    }
+
+    /// The same [read](Self::is_stream_read) for a follower.
+    pub(crate) fn for_follower(self) -> Self {
+        let Self::Stream(read) = self else { unreachable!("a follower serves only reads of streams") };
+        Self::FollowerRead(read)
     }
 
     /// The subscription that it starts, and its work group if it leases messages.

@@ -50,6 +50,13 @@ pub enum Input {
         /// The listener's name.
         name: Arc<str>,
     },
+    /// A client whose Hello cannot name its zone has named it later.
+    ClientZone {
+        /// The connection.
+        connection: ConnectionId,
+        /// Empty: none.
+        zone: Arc<str>,
+    },
     /// The client has proved with SCRAM that it knows a user's password.
     PasswordProved {
         /// The connection.
@@ -212,6 +219,7 @@ impl Input {
             Self::FrameReceived { connection, .. }
             | Self::ClientCertificate { connection, .. }
             | Self::HttpListener { connection, .. }
+            | Self::ClientZone { connection, .. }
             | Self::PasswordProved { connection, .. }
             | Self::BytesReceived { connection }
             | Self::TypedConnection { connection }

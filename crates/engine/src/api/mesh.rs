@@ -212,6 +212,11 @@ pub(crate) enum Message {
         term: Term,
         node: NodeId,
     },
+    /// A follower on this node cannot serve a partition's readers at the moment.
+    HandedBack {
+        partition: PartitionId,
+        node: NodeId,
+    },
     /// A partition, or the catalog, has this leader.
     LeaderIs {
         partition: PartitionId,
@@ -334,6 +339,7 @@ impl fmt::Debug for MeshFrame {
             }
             Message::Compacted(partition, report) => write!(f, "partition {partition}: {report:?}"),
             Message::Lagging { from, partition, .. } => write!(f, "partition {partition} lags behind node {from}"),
+            Message::HandedBack { partition, node } => write!(f, "node {node} hands back the readers of {partition}"),
             Message::Resigned { partition, node, .. } => write!(f, "node {node} no longer leads partition {partition}"),
             Message::LeaderIs { partition, term, node } => {
                 write!(f, "partition {partition} is led by node {node} in term {term}")

@@ -90,6 +90,7 @@ impl Properties {
             | Request::ReadActivity(_)
             | Request::ArchivePartition(_)
             | Request::MarkTransaction(_)
+            | Request::ReadIndex(_)
             | Request::InspectNode(_) => LOCAL,
             Request::CreateTopic(_)
             | Request::DeleteTopic(_)

@@ -159,6 +159,11 @@ impl Link {
         matches!(&self.state, State::Up(up) if up.confirmed > since)
     }
 
+    /// Whether the link is up, and has received data at this time or later.
+    pub(super) fn was_heard_since(&self, since: MonoTime) -> bool {
+        matches!(&self.state, State::Up(up) if up.last_received >= since)
+    }
+
     /// Whether the peer responds, but too late for a leader lease.
     pub(super) fn is_slow(&self) -> bool {
         matches!(&self.state, State::Up(up) if up.confirmed >= up.confirmed_quickly.plus_ms(SLOW_AFTER_MS))

@@ -16,6 +16,7 @@ mod link_log;
 mod outbound;
 mod proof;
 mod send_queue;
+mod zone_traffic;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,6 +157,14 @@ impl Peers {
         self.inbound.contains_key(&connection) || self.links.values().any(|link| link.connection() == Some(connection))
     }
 
+    /// The node at the other end of a connection, if that is known.
+    fn node_on(&self, connection: ConnectionId) -> Option<NodeId> {
+        match self.inbound.get(&connection) {
+            Some(inbound) => inbound.node(),
+            None => self.links.values().find(|link| link.connection() == Some(connection)).map(|link| link.node),
+        }
+    }
+
     /// The largest frame that the peer may send on a connection.
     pub(crate) fn frame_limit(&self, connection: ConnectionId) -> u32 {
         match self.inbound.get(&connection) {
@@ -185,6 +194,11 @@ impl Peers {
     /// Whether a node is reachable and not shutting down.
     pub(crate) fn is_serving(&self, node: NodeId) -> bool {
         self.links.get(&replication(node)).is_some_and(Link::is_serving)
+    }
+
+    /// Whether a serving node has sent anything since this time.
+    pub(crate) fn is_serving_since(&self, node: NodeId, since: MonoTime) -> bool {
+        self.links.get(&replication(node)).is_some_and(|link| link.is_serving() && link.was_heard_since(since))
     }
 
     pub(crate) fn status(&self, node: NodeId) -> Option<PeerStatus<'_>> {
@@ -276,7 +290,10 @@ impl Peers {
             },
             Input::DialFailed { link, why } => self.links.get_mut(&link)?.dial_failed(env, outbox, why),
             Input::FrameReceived { connection, frame } => {
-                return self.frame(env, outbox, raft, view, connection, frame);
+                let (sender, bytes) = (self.node_on(connection), frame.size());
+                let event = self.frame(env, outbox, raft, view, connection, frame);
+                sender.into_iter().for_each(|node| zone_traffic::count(env, outbox, node, bytes, event.as_ref()));
+                return event;
             }
             // Part of a frame is a sign of life, however long the rest takes.
             Input::BytesReceived { connection } => match self.inbound.get_mut(&connection) {

@@ -24,6 +24,18 @@ impl Peers {
         link.map(|link| link.send(outbox, Place::Back, frame, [])).is_some()
     }
 
+    /// Like [`Self::send`], for a small frame that may overtake all others.
+    pub(crate) fn send_ahead(&mut self, outbox: &mut Outbox, node: NodeId, frame: OutFrame) -> bool {
+        /// No Raft group has this id.
+        const NO_FLOW: u64 = u64::MAX;
+        let Some(link) = self.links.get_mut(&replication(node)).filter(|link| link.has_control_capacity()) else {
+            return false;
+        };
+        let place = link.queue().expect("the link is up").place(NO_FLOW, frame.size());
+        link.send(outbox, place, frame, []);
+        true
+    }
+
     /// Whether [`Self::send`] would succeed.
     pub(crate) fn has_capacity(&self, node: NodeId) -> bool {
         self.links.get(&replication(node)).is_some_and(Link::has_capacity)

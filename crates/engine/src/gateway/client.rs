@@ -6,8 +6,8 @@ use lockgate_catalog::features::LASTING_FAULTS;
 use lockgate_wire::proto::{self, Advice, ForwardEnd};
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, NodeId, PartitionId, SubscriptionId};
 
-use super::errors::{at_limit, complete, has_moved, lost, unavailable};
-use super::lane::{Lane, Pending};
+use super::errors::{at_limit, complete, handed_back, has_moved, lost, unavailable};
+use super::lane::{Lane, LaneKey, Pending};
 use super::pool::{Pool, share};
 use super::relay::Relay;
 use super::upstream::{OPEN, RECONCILE, Sent, State, Upstream};
@@ -25,9 +25,9 @@ use crate::session::Session;
 
 #[derive(Default)]
 pub(super) struct Client {
-    lanes: BTreeMap<PartitionId, Lane>,
+    lanes: BTreeMap<LaneKey, Lane>,
     /// The lanes that may have waiting requests or be empty. Thousands of others may only hold a long poll.
-    active: BTreeSet<PartitionId>,
+    active: BTreeSet<LaneKey>,
     /// At most one per owner. A client has few.
     upstreams: Vec<Upstream>,
     last_sequence: u64,
@@ -57,28 +57,28 @@ impl Client {
     }
 
     pub(super) fn has_lane(&self, partition: PartitionId) -> bool {
-        self.lanes.contains_key(&partition)
+        self.lanes.contains_key(&LaneKey { partition, follower: None })
     }
 
     pub(super) fn relays(&self, partition: PartitionId, subscription: SubscriptionId) -> bool {
         let is_waiting = |lane: &Lane| lane.waiting.iter().any(|pending| pending.subscribes(subscription));
         self.upstreams.iter().any(|upstream| upstream.relays.id_of(subscription).is_some())
-            || self.lanes.get(&partition).is_some_and(is_waiting)
+            || self.lanes.range(LaneKey::all_of(partition)).any(|(_, lane)| is_waiting(lane))
     }
 
-    pub(super) fn submit(&mut self, env: &Env, origin: Origin, partition: PartitionId, request: Request) {
+    pub(super) fn submit(&mut self, env: &Env, origin: Origin, lane: LaneKey, request: Request) {
         self.last_sequence += 1;
         let (sequence, since) = (self.last_sequence, env.now.mono);
-        let pending = Pending { sequence, origin, partition, request, since, moved_from: None };
-        self.lanes.entry(partition).or_default().waiting.push_back(pending);
-        self.active.insert(partition);
+        let pending = Pending { sequence, origin, lane, request, since, moved_from: None };
+        self.lanes.entry(lane).or_default().waiting.push_back(pending);
+        self.active.insert(lane);
     }
 
     pub(super) fn credit(&mut self, partition: PartitionId, subscription: SubscriptionId, bytes: u64) {
         if let Some((upstream, id)) = self.find_relay(subscription) {
             return upstream.relays.grant(id, bytes);
         }
-        let mut waiting = self.lanes.get_mut(&partition).into_iter().flat_map(|lane| &mut lane.waiting);
+        let mut waiting = self.lanes.range_mut(LaneKey::all_of(partition)).flat_map(|(_, lane)| &mut lane.waiting);
         if let Some(Pending { request: Request::Subscribe(body), .. }) =
             waiting.find(|one| one.subscribes(subscription))
         {
@@ -95,10 +95,9 @@ impl Client {
     ) {
         if let Some((upstream, id)) = self.find_relay(subscription) {
             upstream.unsubscribe(cx, id, departure);
-        } else if let Some(lane) = self.lanes.get_mut(&partition)
-            && let Some(at) = lane.waiting.iter().position(|pending| pending.subscribes(subscription))
-            && let Some(pending) = lane.waiting.remove(at)
-        {
+        } else if let Some(pending) = self.lanes.range_mut(LaneKey::all_of(partition)).find_map(|(_, lane)| {
+            lane.waiting.remove(lane.waiting.iter().position(|pending| pending.subscribes(subscription))?)
+        }) {
             let message = format!("subscription {subscription} ended before it started");
             complete(cx.env, cx.outbox, pending.origin, Err(Error::new(ErrorKind::SubscriptionNotFound, message)));
         }
@@ -126,15 +125,15 @@ impl Client {
         }
         let mut progress = Progress::default();
         let upstreams = &mut self.upstreams;
-        self.active.retain(|partition| {
-            let lane = self.lanes.get_mut(partition).expect("an active lane exists");
+        self.active.retain(|lane_key| {
+            let lane = self.lanes.get_mut(lane_key).expect("an active lane exists");
             loop {
                 let step = next_step(cx, pool, (key, session), upstreams, lane);
                 progress.is_starved |= matches!(step, Step::Starve);
                 let Some(pending) = lane.waiting.pop_front_if(|_| !matches!(step, Step::Wait | Step::Starve)) else {
                     let is_waiting = !lane.waiting.is_empty();
                     if lane.is_empty() {
-                        self.lanes.remove(partition);
+                        self.lanes.remove(lane_key);
                     }
                     return is_waiting;
                 };
@@ -145,7 +144,7 @@ impl Client {
                             (upstreams[at].owner, lane.in_flight + 1, true);
                         upstreams[at].send(cx, pool, pending);
                     }
-                    Step::Reject(error) => complete(cx.env, cx.outbox, pending.origin, Err(error)),
+                    Step::Reject(error) => pending.complete(cx.env, cx.outbox, Err(error)),
                     _ => released.push((pending.origin, pending.request)),
                 }
             }
@@ -235,15 +234,15 @@ impl Client {
             },
             _ => {}
         }
-        let Some(lane) = self.lanes.get_mut(&pending.partition) else {
+        let Some(lane) = self.lanes.get_mut(&pending.lane) else {
             return impossible("a forwarded request has no lane");
         };
-        self.active.insert(pending.partition);
+        self.active.insert(pending.lane);
         if outcome.as_ref().is_err_and(has_moved) {
             return lane.moved(env, outbox, pending, may_retry);
         }
         lane.completed(env, outbox, pending.sequence);
-        complete(env, outbox, pending.origin, outcome);
+        pending.complete(env, outbox, outcome);
     }
 
     /// The owner has rejected the session, so nothing was sent on it.
@@ -279,11 +278,11 @@ impl Client {
             if let Some(id) = relay {
                 upstream.unsubscribe(cx, id, Departure::Interrupted);
             }
-            if let Some(lane) = self.lanes.get_mut(&pending.partition) {
+            if let Some(lane) = self.lanes.get_mut(&pending.lane) {
                 lane.completed(cx.env, cx.outbox, pending.sequence);
-                self.active.insert(pending.partition);
+                self.active.insert(pending.lane);
             }
-            complete(cx.env, cx.outbox, pending.origin, Err(error));
+            pending.complete(cx.env, cx.outbox, Err(error));
         }
     }
 
@@ -321,26 +320,28 @@ impl Client {
     }
 
     fn reject_waiting_for(&mut self, cx: &mut Context<'_>, owner: NodeId, error: &Error) {
-        for (partition, lane) in &mut self.lanes {
-            if leader(cx, *partition) == Some(owner) {
-                lane.waiting
-                    .drain(..)
-                    .for_each(|pending| complete(cx.env, cx.outbox, pending.origin, Err(error.clone())));
+        for (key, lane) in &mut self.lanes {
+            if key.follower.or_else(|| leader(cx, key.partition)) == Some(owner) {
+                lane.waiting.drain(..).for_each(|pending| pending.complete(cx.env, cx.outbox, Err(error.clone())));
             }
         }
     }
 
-    /// Ends the relays whose partitions have a new leader. The old one may be cut off, and unable to end them.
-    pub(super) fn close_moved_relays(&mut self, cx: &mut Context<'_>) {
-        let (view, router) = (cx.view, cx.router);
-        for upstream in &mut self.upstreams {
-            let owner = upstream.owner;
-            let has_moved = |relay: &Relay| {
-                view.assignment(relay.partition)
-                    .and_then(|one| router.next_hop(one))
-                    .is_some_and(|leader| leader != owner)
+    /// Ends the relays that belong on another node now, and the reads at followers that have become unusable. Their owner
+    /// may be cut off, and unable to end them.
+    pub(super) fn follow_routes(&mut self, cx: &mut Context<'_>, pool: &mut Pool, key: SessionKey, session: &Session) {
+        let (env, view, router) = (cx.env, cx.view, cx.router);
+        for at in 0..self.upstreams.len() {
+            self.fail_in_flight(cx, pool, at, |Pending { lane, .. }| {
+                lane.follower.filter(|node| !router.followers.is_usable(env, lane.partition, *node)).map(handed_back)
+            });
+            let owner = self.upstreams[at].owner;
+            let has_moved = |relay @ &Relay { partition, .. }: &Relay| {
+                let follower = || router.follower_for(env, partition, Requester::of_read(env, key, session, partition));
+                let leader = || router.next_hop(view.assignment(partition)?);
+                (!relay.has_leases()).then(follower).flatten().or_else(leader).is_some_and(|node| node != owner)
             };
-            upstream.close_relays(cx, has_moved, "no longer leads it");
+            self.upstreams[at].close_relays(cx, has_moved, "is no longer its leader or its nearest replica");
         }
     }
 
@@ -379,11 +380,11 @@ impl Client {
                 }
             }
         }
-        for partition in &self.active {
-            let lane = self.lanes.get_mut(partition).expect("an active lane exists");
+        for key in &self.active {
+            let lane = self.lanes.get_mut(key).expect("an active lane exists");
             while let Some(pending) = lane.waiting.pop_front_if(|pending| is_late(pending)) {
                 let message = "the request was not forwarded within routing.forward_timeout_ms; retry";
-                complete(cx.env, cx.outbox, pending.origin, Err(Error::new(ErrorKind::Overloaded, message)));
+                pending.complete(cx.env, cx.outbox, Err(Error::new(ErrorKind::Overloaded, message)));
             }
         }
     }
@@ -435,8 +436,19 @@ fn next_step(
     if session.identity.unauthenticated_since().is_some() {
         return Step::Reject(session.identity.authentication_error());
     }
-    let requester = Requester::new(key, session, Properties::must_forward(&first.request, first.partition));
-    let owner = match cx.router.route(cx.view, first.partition, requester) {
+    let LaneKey { partition, follower } = first.lane;
+    let requester = match &first.request {
+        Request::Fetch(_) | Request::Subscribe(proto::Subscribe { work: None, .. }) => {
+            Requester::of_read(cx.env, key, session, partition)
+        }
+        request => Requester::new(key, session, Properties::must_forward(request, partition)),
+    };
+    let route = match follower {
+        None => cx.router.route(cx.view, partition, requester),
+        Some(node) if cx.router.followers.is_usable(cx.env, partition, node) => Route::Gateway(node),
+        Some(node) => Route::Reject(handed_back(node)),
+    };
+    let owner = match route {
         Route::Reject(error) => return Step::Reject(error),
         Route::ForwardingDisabled(owner) => return Step::Reject(unavailable(owner, "does not support forwarding")),
         Route::Gateway(owner) if first.moved_from == Some(owner) => {

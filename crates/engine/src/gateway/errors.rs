@@ -15,6 +15,13 @@ pub(super) fn unavailable(owner: NodeId, why: &str) -> Error {
     Error::new(ErrorKind::LeaderUnknown, message)
 }
 
+/// 503 for a read that a follower cannot serve.
+pub(super) fn handed_back(follower: NodeId) -> Error {
+    let message =
+        format!("the partition's follower on node {follower} cannot serve reads now; retry, to read from the leader");
+    Error::new(ErrorKind::LeaderUnknown, message)
+}
+
 /// 503 at one of the `routing.*` limits.
 pub(super) fn at_limit(outbox: &mut Outbox, limit: ForwardLimit, value: u64) -> Error {
     outbox.metrics.forward.rejections[limit as usize] += 1;
@@ -41,7 +48,7 @@ pub(super) fn has_moved(error: &Error) -> bool {
 }
 
 pub(super) fn owner_moved(subscription: SubscriptionId, owner: NodeId, why: &str) -> Closed {
-    let message = format!("the subscription ended: the partition's leader, node {owner}, {why}; subscribe again");
+    let message = format!("the subscription ended: node {owner}, which served it, {why}; subscribe again");
     Closed::new(subscription, CloseReason::OwnerMoved, &Error::new(ErrorKind::LeaderUnknown, message))
 }
 

@@ -3,21 +3,41 @@
 //! A lane has requests in flight at one owner at a time. When the route changes, later requests wait until those have
 //! completed. A request that the owner rejected because it moved gets one more attempt, unless a later request may have
 //! been applied meanwhile.
+//!
+//! Reads from a follower have a lane of their own, so that a long poll there delays no write. They get no second attempt.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
+use lockgate_wire::proto::Advice;
 use lockgate_wire::{MonoTime, NodeId, PartitionId, SubscriptionId};
 
-use super::errors::{complete, unavailable};
-use crate::api::{Origin, Request};
+use super::errors::{complete, handed_back, has_moved, unavailable};
+use crate::api::mesh::Message;
+use crate::api::{Origin, Outcome, Request};
 use crate::runtime::{Env, Outbox};
+
+/// Identifies a lane of a session.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LaneKey {
+    pub(crate) partition: PartitionId,
+    /// The node whose follower serves its reads. `None`: its requests go to the leader.
+    pub(crate) follower: Option<NodeId>,
+}
+
+impl LaneKey {
+    /// All lanes of a partition.
+    pub(super) fn all_of(partition: PartitionId) -> RangeInclusive<Self> {
+        Self { partition, follower: None }..=Self { partition, follower: Some(NodeId(u32::MAX)) }
+    }
+}
 
 /// A request that the gateway has accepted.
 pub(super) struct Pending {
     /// Its position among the session's requests.
     pub(super) sequence: u64,
     pub(super) origin: Origin,
-    pub(super) partition: PartitionId,
+    pub(super) lane: LaneKey,
     pub(super) request: Request,
     /// When it was queued, or sent.
     pub(super) since: MonoTime,
@@ -26,6 +46,19 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    /// Completes it. After a follower's retriable error, the client's next attempt goes to the leader.
+    pub(super) fn complete(self, env: &Env, outbox: &mut Outbox, mut outcome: Outcome) {
+        if let (Some(node), Err(error)) = (self.lane.follower, &mut outcome)
+            && error.advice() != Advice::Terminal
+        {
+            outbox.local.push_back(Message::HandedBack { partition: self.lane.partition, node });
+            if has_moved(error) {
+                *error = handed_back(node);
+            }
+        }
+        complete(env, outbox, self.origin, outcome);
+    }
+
     pub(super) fn subscribes(&self, subscription: SubscriptionId) -> bool {
         matches!(&self.request, Request::Subscribe(body) if body.subscription_id == subscription.0)
     }
@@ -52,15 +85,19 @@ impl Lane {
         self.in_flight -= 1;
         self.applied = self.applied.max(sequence);
         while let Some(overtaken) = self.waiting.pop_front_if(|pending| pending.sequence < sequence) {
-            complete(env, outbox, overtaken.origin, Err(unavailable(self.owner, "was not serving it")));
+            overtaken.complete(env, outbox, Err(unavailable(self.owner, "was not serving it")));
         }
     }
 
     /// The owner has rejected a request in flight because it does not serve the partition.
     pub(super) fn moved(&mut self, env: &Env, outbox: &mut Outbox, mut pending: Pending, may_retry: bool) {
         self.in_flight -= 1;
-        if !may_retry || pending.moved_from.is_some() || pending.sequence < self.applied {
-            return complete(env, outbox, pending.origin, Err(unavailable(self.owner, "no longer serves it")));
+        if !may_retry
+            || pending.lane.follower.is_some()
+            || pending.moved_from.is_some()
+            || pending.sequence < self.applied
+        {
+            return pending.complete(env, outbox, Err(unavailable(self.owner, "no longer serves it")));
         }
         (pending.moved_from, pending.since) = (Some(self.owner), env.now.mono);
         let at = self.waiting.partition_point(|waiting| waiting.sequence < pending.sequence);

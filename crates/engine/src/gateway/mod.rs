@@ -18,6 +18,7 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{Error, Frame, MonoTime, NodeId, PartitionId, SubscriptionId, proto};
 
 use self::client::Client;
+pub(crate) use self::lane::LaneKey;
 use self::pool::Pool;
 use crate::api::Departure;
 use crate::api::metrics::ShardMetrics;
@@ -81,8 +82,8 @@ impl Gateway {
     }
 
     /// Queues an admitted request. It is sent in this round if possible.
-    pub(crate) fn submit(&mut self, env: &Env, origin: Origin, partition: PartitionId, request: Request) {
-        self.clients.entry(origin.key()).or_default().submit(env, origin, partition, request);
+    pub(crate) fn submit(&mut self, env: &Env, origin: Origin, lane: LaneKey, request: Request) {
+        self.clients.entry(origin.key()).or_default().submit(env, origin, lane, request);
         self.runnable.insert(origin.key());
     }
 
@@ -178,7 +179,7 @@ impl Gateway {
         }
     }
 
-    /// A leader, a gateway or an address has changed.
+    /// A leader, a usable follower, a gateway or an address has changed.
     pub(crate) fn routes_changed(&mut self) {
         self.have_routes_changed = !self.clients.is_empty();
     }
@@ -202,7 +203,7 @@ impl Gateway {
         for key in starved.into_iter().chain(runnable) {
             let Some((client, session)) = self.clients.get_mut(&key).zip(cx.sessions.get(key)) else { continue };
             if recheck {
-                client.close_moved_relays(cx);
+                client.follow_routes(cx, &mut self.pool, key, session);
             }
             if is_sweep {
                 client.expire(cx, &mut self.pool);

@@ -15,6 +15,7 @@ use super::pool::Pool;
 use super::relay::{Relay, Relays};
 use crate::api::Departure;
 use crate::api::body_parts::Assembler;
+use crate::api::mesh::Message;
 use crate::api::output::Level;
 use crate::api::{Closed, Outcome, Push, Reply, Request, Response, SessionKey, SessionRef, native};
 use crate::config::limits::{DELIVER_BELOW_BYTES, FORWARD_CREDIT_BATCH_BYTES, FORWARD_SEND_WINDOW_BYTES};
@@ -183,7 +184,7 @@ impl Upstream {
         let request_id = self.last_request;
         let (frame, relay) = match &pending.request {
             Request::Subscribe(body) => {
-                let body = self.relays.create(pending.partition, body);
+                let body = self.relays.create(pending.lane.partition, body);
                 (OutFrame::request(request_id, &body), Some(body.subscription_id))
             }
             request => (request.encode(request_id), None),
@@ -213,7 +214,11 @@ impl Upstream {
                 outbox.replies.extend(delivery.map(|delivery| Reply::Deliver { session: self.client, delivery }));
             }
             Push::Closed(closed) => {
-                if let Some(Relay { subscription, .. }) = self.relays.remove(closed.subscription.0) {
+                if let Some(Relay { subscription, partition, .. }) = self.relays.remove(closed.subscription.0) {
+                    // If a follower has handed it back, the client's next Subscribe should not go there first.
+                    if has_moved(&closed.error) {
+                        outbox.local.push_back(Message::HandedBack { partition, node: self.owner });
+                    }
                     self.relay_closed(outbox, Closed { subscription, ..closed });
                 }
             }

@@ -8,6 +8,7 @@ mod apply_queue;
 mod archive;
 mod completion;
 mod files;
+mod follower_reads;
 mod memory;
 mod pressure;
 pub(crate) mod replicas;
@@ -32,6 +33,7 @@ use self::apply_queue::ApplyQueue;
 use self::archive::Archiver;
 pub(crate) use self::completion::Completion;
 use self::files::Files;
+use self::follower_reads::{FollowerReads, ReadingFollowers};
 use self::memory::MemoryShare;
 use self::retention_rules::RetentionRules;
 use self::schedule::MaintenanceSchedule;
@@ -55,6 +57,9 @@ pub(crate) struct Partition {
     pub(crate) log: Log,
     pub(crate) damaged: Damaged,
     readers: Readers,
+    /// Only while it serves readers without being the leader.
+    follower_reads: Option<Box<FollowerReads>>,
+    reading_followers: ReadingFollowers,
     state: State,
     pub(crate) unapplied: ApplyQueue,
     clock: AppendClock,
@@ -95,6 +100,8 @@ impl Partition {
             log,
             damaged: Damaged::default(),
             readers: Readers::default(),
+            follower_reads: None,
+            reading_followers: ReadingFollowers::default(),
             state,
             unapplied: ApplyQueue::default(),
             footprint: Footprint::default(),
@@ -274,6 +281,7 @@ impl Partition {
 
     /// The leadership has ended. Proposed requests have an unknown outcome, and queued ones are rejected.
     pub(crate) fn stepped_down(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        self.hand_back(env, outbox, "has stopped");
         self.unapplied.serving = None;
         self.replica.step_down(raft);
         let refusal = self.replica.refusal();

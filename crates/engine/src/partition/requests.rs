@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use lockgate_backup::store;
 use lockgate_consensus::{Entry, EntryKind};
+use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, LogIndex, SubscriptionId, Term};
 
 use super::Partition;
@@ -11,12 +12,13 @@ use super::snapshot_transfer::Source;
 use super::staging::check_stage;
 use crate::api::jobs::JobResult;
 use crate::api::mesh::AccessChanges;
-use crate::api::output::{FileToken, ObjectToken};
+use crate::api::output::{FileToken, Level, ObjectToken};
 use crate::api::{
     Departures, Origin, Outcome, PartitionRequest, Precondition, ReaderId, Resubscribe, ServiceRequest, SessionRef,
     StreamRequest,
 };
 use crate::assertions::impossible;
+use crate::log::readers::hand_back;
 use crate::log::{Fetched, ReadFailure};
 use crate::replica::Phase;
 use crate::runtime::{Env, Outbox, Raft, Ticket};
@@ -43,7 +45,10 @@ impl Partition {
         if !self.replica.meets(env, raft, needs.precondition) {
             return outbox.reject(origin, &self.replica.refusal());
         }
-        let is_of_client = matches!(request, PartitionRequest::Service(_) | PartitionRequest::Stream(_));
+        let is_of_client = matches!(
+            request,
+            PartitionRequest::Service(_) | PartitionRequest::Stream(_) | PartitionRequest::ReadIndex(_)
+        );
         if let Some(error) = self.restore_refusal(env).filter(|_| is_of_client) {
             return outbox.reject(origin, &error);
         }
@@ -51,8 +56,20 @@ impl Partition {
             PartitionRequest::Archive(step) => {
                 self.with_archiver(env, outbox, raft, |archiver, leader| archiver.handle(leader, origin, *step));
             }
+            PartitionRequest::FollowerRead(read) => self.hold_read(env, outbox, raft, origin, read),
+            PartitionRequest::Stream(credit @ StreamRequest::Credit { .. }) if self.follower_reads.is_some() => {
+                self.hold_read(env, outbox, raft, origin, credit);
+            }
+            PartitionRequest::ReadIndex(follower) => {
+                let outcome =
+                    self.reading_followers.confirm(raft, &self.replica, &self.log, self.state.index, follower);
+                outbox.reply(origin, outcome.map(Into::into));
+            }
             PartitionRequest::Stream(request) => {
                 if let StreamRequest::Unsubscribe { subscription } = request {
+                    self.follower_reads
+                        .iter_mut()
+                        .for_each(|held| held.unsubscribe(outbox, origin.session(), subscription));
                     self.deliveries()
                         .into_iter()
                         .for_each(|service| service.unsubscribe(origin.session(), subscription));
@@ -82,6 +99,29 @@ impl Partition {
                     self.readers.copy(origin, request.replica, from, source.chunk_bytes(env, request.replica));
                 }
             }
+        }
+    }
+
+    fn hold_read(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, origin: Origin, read: StreamRequest) {
+        // It may have been elected since the read was routed.
+        let unfitness = self.unfitness_for_readers(env, raft).filter(|_| !self.replica.may_be_read(env, raft));
+        let reads = self.follower_reads.get_or_insert_default();
+        reads.hold(env, outbox, origin, read);
+        match unfitness {
+            Some(why) => self.hand_back(env, outbox, why),
+            None => reads.ask_leader(env, outbox, &self.replica),
+        }
+    }
+
+    /// Sends a follower's readers back to the leader.
+    pub(super) fn hand_back(&mut self, env: &Env, outbox: &mut Outbox, why: &str) {
+        let Some(reads) = self.follower_reads.take() else { return };
+        self.readers.follow(&self.log, None);
+        if reads.holds_reads() || !self.readers.is_empty() {
+            let error = hand_back(env, outbox, self.id, why);
+            outbox.log(Level::Debug, error.message.as_str());
+            reads.end(outbox, &error);
+            self.readers.end_all(outbox, CloseReason::OwnerMoved, &error);
         }
     }
 
@@ -118,6 +158,7 @@ impl Partition {
         if entries.is_empty() {
             return impossible("a commit has no entries");
         }
+        self.reading_followers.committed(env, raft, &self.replica);
         self.unapplied.extend(entries);
         self.apply_queued(env, outbox, raft);
     }
@@ -316,6 +357,8 @@ impl Partition {
     pub(crate) fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
         self.service.iter_mut().for_each(|service| service.sessions_detached(env, outbox, departures));
         self.readers.sessions_detached(outbox, departures);
+        let is_gone = |origin: &Origin| departures.contains_key(&origin.session());
+        self.follower_reads.iter_mut().for_each(|held| held.sessions_detached(outbox, is_gone));
     }
 
     pub(crate) fn delivery_dropped(&mut self, session: SessionRef, subscription: SubscriptionId) {
@@ -331,6 +374,7 @@ impl Partition {
         undelivered_tag: Option<u64>,
     ) {
         self.readers.unsubscribe(outbox, session, subscription);
+        self.follower_reads.iter_mut().for_each(|held| held.unsubscribe(outbox, session, subscription));
         self.deliveries()
             .into_iter()
             .for_each(|service| service.interrupt(env, (session, subscription), undelivered_tag));
@@ -340,6 +384,7 @@ impl Partition {
     pub(crate) fn stop_waiting(&mut self, env: &Env, outbox: &mut Outbox, sessions: &AccessChanges) {
         let is_theirs = |origin: &Origin| sessions.contains_key(&origin.session());
         self.readers.stop_waiting(env.now.mono, is_theirs);
+        self.follower_reads.iter_mut().for_each(|held| held.stop_waiting(is_theirs));
         self.service.iter_mut().for_each(|service| service.stop_waiting(outbox, &is_theirs));
     }
 
@@ -351,6 +396,12 @@ impl Partition {
         ticket: Ticket,
         outcome: &Outcome,
     ) {
+        if let Some(reads) = self.follower_reads.as_mut().filter(|reads| reads.awaits(ticket)) {
+            if let Some(confirmation) = reads.responded(env, outcome) {
+                self.readers.follow(&self.log, Some(confirmation));
+            }
+            return reads.ask_leader(env, outbox, &self.replica);
+        }
         self.with_service(env, outbox, raft, |service, leader| service.rpc_done(leader, ticket, outcome));
     }
 
@@ -365,6 +416,7 @@ impl Partition {
     ) {
         if let Err(failure) = self.readers.read_done(&self.log, read, result) {
             let error = self.read_failed(env, outbox, raft, failure);
+            self.hand_back(env, outbox, "cannot read its log");
             self.readers.fail(outbox, read.0, &error);
         }
     }

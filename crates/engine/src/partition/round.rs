@@ -57,6 +57,7 @@ impl Partition {
 
     /// Serves the readers for which something has changed. Without a lease they wait until the leadership is certain.
     pub(crate) fn run_readers(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, inspection: &mut Inspection) {
+        self.run_follower_reads(env, outbox, raft);
         self.lacks_lease = self.replica.is_serving() && !self.replica.may_be_read(env, raft);
         if self.lacks_lease {
             // Lagging replicas still get their chunks: no other replica may be able to lead with a lease.
@@ -68,13 +69,52 @@ impl Partition {
             let open = if self.log.end() > fence.offset { fence.version } else { fence.version.saturating_sub(1) };
             self.readers.raise_partitioning_version(open);
             let epoch = self.replica.leads_in().unwrap_or(self.state.term).0 as u32;
+            let delivered_bytes = outbox.metrics.delivered_bytes;
             self.readers.run(env, outbox, inspection, self.id, &self.log, epoch);
+            if self.follower_reads.is_some() {
+                outbox.metrics.zones.follower_read_bytes += outbox.metrics.delivered_bytes - delivered_bytes;
+            }
         }
         let source = Source { replica: &self.replica, log: &self.log, state: &self.state };
         self.sender.send_chunks(env, outbox, raft, source, &mut self.readers);
         if self.lacks_lease {
             self.replica.yield_for_lease(env, raft);
         }
+    }
+
+    /// Passes a follower's confirmed reads on to the readers.
+    fn run_follower_reads(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        let Some(reads) = &mut self.follower_reads else { return };
+        let leads = self.replica.may_be_read(env, raft);
+        let ready = reads.release(env, &self.log, self.state.index, leads);
+        reads.ask_leader(env, outbox, &self.replica);
+        let failure = reads.failure(env.now.mono);
+        if leads {
+            self.follower_reads = None;
+            self.readers.follow(&self.log, None);
+        }
+        for (origin, read) in ready {
+            self.with_stream(env, outbox, raft, |stream, cx| stream.handle(cx, origin, read));
+        }
+        if let Some(why) = self.unfitness_for_readers(env, raft).or(failure.as_deref()) {
+            self.hand_back(env, outbox, why);
+        }
+    }
+
+    /// Starts the regular check of a follower that has readers. Returns whether it needs a visit.
+    pub(super) fn check_follower(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) -> bool {
+        let Some(reads) = &mut self.follower_reads else { return false };
+        if self.readers.is_empty() && !reads.holds_reads() {
+            self.follower_reads = None;
+            self.readers.follow(&self.log, None);
+            return false;
+        }
+        if raft.host.is_quiesced(self.replica.group) {
+            return self.unfitness_for_readers(env, raft).is_some();
+        }
+        reads.check(env);
+        reads.ask_leader(env, outbox, &self.replica);
+        true
     }
 
     pub(crate) fn run_service(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {
@@ -256,7 +296,14 @@ impl Partition {
     }
 
     /// A leader reports that a replica lags. Returns whether a snapshot transfer has started.
-    pub(crate) fn start_transfer(&mut self, env: &Env, raft: &mut Raft, node: NodeId, replica: ReplicaId) -> bool {
+    pub(crate) fn start_transfer(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        node: NodeId,
+        replica: ReplicaId,
+    ) -> bool {
         // The leader repeats its message, so the transfer starts once the stage is empty.
         let starts = self.receiver.should_start(&self.replica, node, replica)
             && self.unapplied.is_empty()
@@ -264,6 +311,7 @@ impl Partition {
             && !self.spares_disk(env)
             && self.staging.empty(env, raft, &self.replica, &mut self.log, &mut self.files);
         if starts {
+            self.hand_back(env, outbox, "is being rebuilt");
             self.receiver.start(&mut self.files, self.id, node);
         }
         starts

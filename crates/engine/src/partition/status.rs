@@ -51,6 +51,7 @@ impl Partition {
             (is_busy || was_used).then(|| self.schedule.deadline(is_busy)),
             self.readers.deadline().into_iter().chain(service).min().filter(|_| !self.lacks_lease),
             self.archiver.as_ref().and_then(|archiver| archiver.deadline(now)),
+            self.follower_reads.as_ref().and_then(|reads| reads.deadline()),
             self.files.deadline(&self.log),
             self.receiver.deadline(),
             self.memory.deadline(),
@@ -85,6 +86,23 @@ impl Partition {
         let is_restoring = self.state.archive.is_restoring() || env.view.backups.is_restoring(self.id.topic);
         is_restoring
             .then(|| Error::new(ErrorKind::Recovering, format!("partition {} is being restored; retry later", self.id)))
+    }
+
+    /// Why it cannot serve readers as a follower, as far as it knows without its leader.
+    pub(super) fn unfitness_for_readers(&self, env: &Env, raft: &Raft) -> Option<&'static str> {
+        let is_moving = self.replica.placed.as_ref().is_some_and(|(assignment, _)| {
+            assignment.is_transient(self.replica.id) || !is_placed(&assignment.replicas, self.replica.id)
+        });
+        let reasons = [
+            (!env.has_follower_reads(), "serves no readers, because routing.follower_reads is off"),
+            (env.is_stopping, "is shutting down"),
+            (self.replica.is_failed() || raft.host.is_poisoned(), "has failed"),
+            (self.damaged.is_of_log(&self.log), "has a damaged log"),
+            (self.receiver.is_unfinished(), "is being rebuilt"),
+            (self.restore_refusal(env).is_some(), "is being restored"),
+            (is_moving, "is moving"),
+        ];
+        reasons.into_iter().find_map(|(applies, why)| applies.then_some(why))
     }
 
     /// What holds up its uploads. The coordinator reports the failures of a restore.

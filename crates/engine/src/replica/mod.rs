@@ -228,7 +228,7 @@ impl Replica {
 
     /// Its first entry of this term is applied.
     pub(crate) fn serve(&mut self, now: MonoTime, raft: &mut Raft, term: Term) {
-        // Followers serve no clients, and the next leader applies everything first.
+        // The next leader applies everything first, and a follower that serves readers is told separately.
         raft.host.skip_commit_broadcast(self.group);
         // The previous leader may have been changing the membership.
         (self.is_changing, self.held_up_since) = (true, None);

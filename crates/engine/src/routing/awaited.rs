@@ -91,6 +91,7 @@ mod tests {
             http_listener: None,
             gateway: None,
             signals_lease_loss: false,
+            zone: None,
             details: None,
         };
         let (mut awaited, view, at) = (AwaitedTopics::default(), ClusterView::default(), |ms| MonoTime(0).plus_ms(ms));

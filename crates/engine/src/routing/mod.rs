@@ -1,10 +1,11 @@
 //! Where a request goes, and which address a client is given. [`Router::route`] and [`Router::client_address`] are the
-//! only places that decide either.
+//! only places that decide either. [`Router::follower_for`] then diverts reads of streams to a nearer replica.
 
 mod announce;
 mod awaited;
 mod describe;
 mod detours;
+mod followers;
 mod leaders;
 mod mesh;
 mod rendezvous;
@@ -22,6 +23,7 @@ use self::awaited::AwaitedTopics;
 use self::describe::Descriptions;
 pub(crate) use self::describe::undescribed;
 pub(crate) use self::detours::Detours;
+use self::followers::{Followers, has_follower_reads};
 pub(crate) use self::leaders::Leaders;
 use self::mesh::MeshSlots;
 use crate::api::mesh::Message;
@@ -64,6 +66,13 @@ impl<'a> Requester<'a> {
             gateway: session.client.gateway,
         }
     }
+
+    /// For a read of a stream. A client that has come to a broker of its own zone for that is not redirected.
+    pub(crate) fn of_read(env: &Env, key: SessionKey, session: &'a Session, partition: PartitionId) -> Self {
+        let is_in_zone = session.client.zone.as_deref() == Some(env.zone()) && !env.node.is_private();
+        let is_served = || env.view.topic(partition.topic).is_some_and(|topic| has_follower_reads(env, topic));
+        Self::new(key, session, is_in_zone && is_served())
+    }
 }
 
 /// A shard's routing state.
@@ -83,6 +92,9 @@ pub(crate) struct Router {
     pub(crate) descriptions: Descriptions,
     pub(crate) awaited: AwaitedTopics,
     pub(crate) detours: Detours,
+    pub(crate) followers: Followers,
+    /// A client that has named its zone follows topologies, which then depend on all replicas and brokers.
+    has_zoned_clients: bool,
 }
 
 impl Router {
@@ -101,6 +113,8 @@ impl Router {
             descriptions: Descriptions::default(),
             awaited: AwaitedTopics::default(),
             detours: Detours::default(),
+            followers: Followers::default(),
+            has_zoned_clients: false,
         }
     }
 
@@ -195,6 +209,19 @@ impl Router {
                 Route::Reject(Error::new(ErrorKind::LeaderUnknown, message))
             }
         }
+    }
+
+    /// The node whose follower serves a read of a stream, instead of a leader to which it would be forwarded. A forwarded
+    /// read has been sent here for this node's replica.
+    pub(crate) fn follower_for(&self, env: &Env, partition: PartitionId, requester: Requester<'_>) -> Option<NodeId> {
+        let topic = env.view.topic(partition.topic).filter(|topic| has_follower_reads(env, topic))?;
+        let assignment = topic.partitions.get(partition.partition as usize)?;
+        let leader = self.routed_leader(assignment).filter(|leader| *leader != self.node.node)?;
+        if requester.is_forwarded {
+            return self.followers.own(env, assignment);
+        }
+        let is_forwarded = || matches!(self.route(&env.view, partition, requester), Route::Gateway(_));
+        self.followers.nearest(env, assignment, leader).filter(|_| is_forwarded())
     }
 
     /// The addresses that a client of this listener is given for a partition. Empty: it stays on its connection.
@@ -349,12 +376,19 @@ impl Router {
             public.filter(|(_, known)| Some(rank(known)) == best).map(|(node, _)| *node).collect();
         let has_private = |view: &ClusterView| view.nodes.values().any(|known| known.is_private);
         let has_changed = gateways != self.gateways || !Arc::ptr_eq(&view.nodes, &before.nodes);
-        let uses_gateways = self.is_forced(view) || has_private(view) || has_private(before);
+        let uses_gateways = self.is_forced(view) || has_private(view) || has_private(before) || self.has_zoned_clients;
         // Clients must learn of new brokers before the ones that they know are removed.
         let has_other_members = view.has_features(MEMBERSHIP) && !view.nodes.keys().eq(before.nodes.keys());
         self.changed.extend(has_other_members.then_some(BROKER_LIST));
-        if (has_changed && uses_gateways) || has_other_members || was_forced != self.is_forced(view) {
+        let has_other_readers = self.has_zoned_clients && view.settings != before.settings;
+        if (has_changed && uses_gateways)
+            || has_other_members
+            || has_other_readers
+            || was_forced != self.is_forced(view)
+        {
             self.changed.extend(view.topics().map(|topic| topic.id));
+        } else if self.has_zoned_clients {
+            self.changed.extend(view.changed_topics(before).map(|topic| topic.id));
         }
         let is_without = gateways.is_empty() && view.is_initialised();
         self.no_gateway_since = is_without.then(|| self.no_gateway_since.unwrap_or(env.now.mono));

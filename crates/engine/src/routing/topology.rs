@@ -6,9 +6,10 @@ use lockgate_catalog::settings::{MinAck, MultiPartition};
 use lockgate_catalog::view::{Assignment, ClusterView, Growth, TopicView};
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::name::TopicName;
-use lockgate_wire::{Error, ErrorKind, TopicId, proto};
+use lockgate_wire::{Error, ErrorKind, NodeId, TopicId, proto};
 use prost::Message as _;
 
+use super::followers::{has_follower_reads, reader_among};
 use super::{Router, addresses};
 use crate::admission::{check_open, find_topic};
 use crate::api::{Push, SessionKey};
@@ -19,7 +20,7 @@ use crate::session::{BROKER_LIST, Listener, Session, Sessions};
 impl Router {
     /// The response to Topology. The session follows these topics from now on.
     pub(crate) fn topology(
-        &self,
+        &mut self,
         env: &Env,
         outbox: &mut Outbox,
         view: &ClusterView,
@@ -29,6 +30,7 @@ impl Router {
         let max = env.node.limits.listing_bytes();
         session.interests.reserve(names.len(), view);
         session.interests.follows_brokers = true;
+        self.has_zoned_clients |= session.client.zone.is_some();
         let (mut topics, mut bytes) = (Vec::with_capacity(names.len()), 0);
         for name in names {
             let permitted = TopicName::parse(name).and_then(|name| match name.as_str() {
@@ -41,7 +43,7 @@ impl Router {
                     if env.node.peers.is_some() {
                         session.interests.follow(topic.id);
                     }
-                    self.topic_topology(view, &session.listener, topic)
+                    self.topic_topology(env, session, topic)
                 }
                 Err(error) => {
                     outbox.metrics.access_forbidden += u64::from(error.kind == ErrorKind::Forbidden);
@@ -76,12 +78,34 @@ impl Router {
         std::iter::once(here).chain(others.filter(|broker| !broker.endpoints.is_empty())).collect()
     }
 
+    /// The public brokers of a zone that a listener's clients can address without reaching another zone.
+    fn brokers_in(&self, view: &ClusterView, zone: &str, listener: &str) -> Vec<NodeId> {
+        let elsewhere = view.nodes.iter().filter(|(_, known)| known.zone != zone);
+        let foreign: Vec<&String> = elsewhere.flat_map(|(node, _)| addresses(view, *node, listener)).collect();
+        let is_addressable = |node: NodeId| {
+            let own = addresses(view, node, listener);
+            !own.is_empty() && own.iter().all(|address| !foreign.contains(&address))
+        };
+        let is_there = |node: &NodeId| view.nodes.get(node).is_some_and(|known| known.zone == zone);
+        let gateways = self.gateways.iter().copied().filter(is_there);
+        gateways.filter(|node| is_addressable(*node) && self.forbidden_region(view, *node).is_none()).collect()
+    }
+
     /// A topic with the partitions that accept publishes.
-    fn topic_topology(&self, view: &ClusterView, listener: &Listener, topic: &TopicView) -> proto::TopicTopology {
+    fn topic_topology(&self, env: &Env, session: &Session, topic: &TopicView) -> proto::TopicTopology {
+        let (view, listener) = (&*env.view, &session.listener);
+        let zone = session.client.zone.as_deref().filter(|_| has_follower_reads(env, topic));
+        let in_zone = zone.map(|zone| self.brokers_in(view, zone, &listener.name)).unwrap_or_default();
         let partition = |assignment: &Arc<Assignment>| {
             let (id, leader) = (assignment.partition, self.routed_leader(assignment));
             let endpoints = leader.map(|leader| self.client_address(view, id, leader, &listener.name));
+            let reader = leader.and_then(|leader| reader_among(view, assignment, leader, &in_zone));
+            let foreign_reader = reader.filter(|node| *node != self.node.node);
             proto::PartitionTopology {
+                read_node: reader.map_or(0, |node| node.0),
+                read_endpoints: foreign_reader
+                    .map(|node| addresses(view, node, &listener.name).to_vec())
+                    .unwrap_or_default(),
                 partition: id.partition,
                 leader_node: leader.map_or(0, |leader| leader.0),
                 generation: assignment.generation.0,
@@ -124,7 +148,7 @@ impl Router {
             let is_visible = |topic: &&Arc<TopicView>| topic.is_system() || session.identity.may_view(topic);
             let (mut frames, mut bytes) = (Vec::<Vec<_>>::new(), 0);
             for topic in topics.iter().filter_map(|topic| view.topic(*topic)).filter(is_visible) {
-                let topic = self.topic_topology(view, &session.listener, topic);
+                let topic = self.topic_topology(env, session, topic);
                 let size = topic.encoded_len();
                 sent += size;
                 match frames.last_mut().filter(|_| bytes + size <= max) {
@@ -151,23 +175,23 @@ impl Router {
     }
 
     /// Sends a client a topic's partitions, once per partitioning version. A gateway does this for its own clients.
-    pub(crate) fn push_partitions(&self, view: &ClusterView, sessions: &mut Sessions, key: SessionKey, topic: TopicId) {
-        let Some((topic, session)) = view.topic(topic).zip(sessions.get_mut(key)) else { return };
+    pub(crate) fn push_partitions(&self, env: &Env, sessions: &mut Sessions, key: SessionKey, topic: TopicId) {
+        let Some((topic, session)) = env.view.topic(topic).zip(sessions.get_mut(key)) else { return };
         if !key.is_forwarded() && session.interests.learn_partitioning(topic.id, topic.partitioning_version) {
-            let topic = Some(self.topic_topology(view, &session.listener, topic));
+            let topic = Some(self.topic_topology(env, session, topic));
             sessions.push(key, Push::PartitionsAdded(proto::PartitionsAdded { topic }));
         }
     }
 
     /// Tells the subscribers of every topic that has more partitions than it had `before`.
-    pub(crate) fn push_expansions(&self, view: &ClusterView, before: &ClusterView, sessions: &mut Sessions) {
+    pub(crate) fn push_expansions(&self, env: &Env, before: &ClusterView, sessions: &mut Sessions) {
         let is_expanded = |topic: &&Arc<TopicView>| {
             before.topic(topic.id).is_some_and(|old| old.partitioning_version < topic.partitioning_version)
         };
-        for topic in view.changed_topics(before).filter(is_expanded) {
+        for topic in env.view.changed_topics(before).filter(is_expanded) {
             let readers = sessions.iter_mut().filter(|(_, session)| session.subscriptions.reads(topic.id));
             for key in readers.map(|(key, _)| key).collect::<Vec<_>>() {
-                self.push_partitions(view, sessions, key, topic.id);
+                self.push_partitions(env, sessions, key, topic.id);
             }
         }
     }

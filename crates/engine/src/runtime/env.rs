@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::features::{LASTING_FAULTS, MEMBERSHIP};
+use lockgate_catalog::defaults::FOLLOWER_READ_DEFAULTS;
+use lockgate_catalog::features::{FOLLOWER_READS, LASTING_FAULTS, MEMBERSHIP};
 use lockgate_catalog::view::{Assignment, ClusterView};
 use lockgate_wire::WallMs;
 use lockgate_wire::proto::AmqpConnection;
@@ -196,6 +197,23 @@ impl Env {
     /// Whether these features may be used.
     pub(crate) fn has_features(&self, features: u64) -> bool {
         self.node.uses_all_features() || self.features & features == features
+    }
+
+    /// Whether followers serve the readers of streams.
+    pub(crate) fn has_follower_reads(&self) -> bool {
+        self.view.has_features(FOLLOWER_READS)
+            && self.node.limits.routing.follower_reads.unwrap_or(self.view.defaults_version >= FOLLOWER_READ_DEFAULTS)
+    }
+
+    /// Whether another node has this one's region and zone.
+    pub(crate) fn shares_zone(&self, node: NodeId) -> bool {
+        let own = self.node.peers.as_ref().map(|peers| (&peers.member.profile.region, &peers.zone));
+        self.view.nodes.get(&node).is_none_or(|other| own == Some((&other.profile.region, &other.zone)))
+    }
+
+    /// This node's zone; empty if it has none.
+    pub(crate) fn zone(&self) -> &str {
+        self.node.peers.as_ref().map_or("", |peers| &peers.zone)
     }
 
     /// Whether every node stores entries of any size.

@@ -6,7 +6,7 @@
 use lockgate_catalog::access::{Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES};
-use lockgate_wire::name::{check_client_id, shown};
+use lockgate_wire::name::{check_client_id, check_zone, shown};
 use lockgate_wire::op::{ACCEPTS_GAPS, ACCEPTS_LONG_BODIES, ALWAYS_FORWARD, ROUTES_PUBLISHES, SWITCHES_PRINCIPAL};
 use lockgate_wire::proto::{self, HelloOutcome};
 use lockgate_wire::{Error, ErrorKind, ShardId};
@@ -48,6 +48,7 @@ impl Sessions {
             theirs => theirs,
         };
         session.client.id = shown(&hello.client_id);
+        session.client.set_zone(&hello.zone);
         if let Some(port) = hello.source_port {
             session.client.is_direct =
                 !session.client.is_proxied && session.client.address.ends_with(&format!(":{port}"));
@@ -277,6 +278,7 @@ fn check_hello(env: &Env, hello: &proto::Hello) -> Result<u32, Error> {
     let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
     check_client_id(&hello.client_id)?;
     check_client_id(&hello.client_name)?;
+    check_zone(&hello.zone)?;
     let limits = &env.node.limits;
     let (theirs, ours) = (hello.max_frame_bytes, limits.common_frame_bytes());
     if theirs != 0 && theirs < ours {

@@ -57,10 +57,16 @@ pub(crate) struct Client {
     pub(crate) gateway: Option<lockgate_wire::NodeId>,
     /// Its workers stop their jobs when they lose contact, so their leases should last until then.
     pub(crate) signals_lease_loss: bool,
+    /// The zone from whose brokers it wants to read.
+    pub(crate) zone: Option<Box<str>>,
     pub(crate) details: Option<Box<proto::ClientDetails>>,
 }
 
 impl Client {
+    pub(crate) fn set_zone(&mut self, zone: &str) {
+        self.zone = (!zone.is_empty()).then(|| zone.into());
+    }
+
     /// Its IP address.
     pub(crate) fn host(&self) -> String {
         self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host).trim_matches(['[', ']']).into()
@@ -142,6 +148,7 @@ impl Session {
                 http_listener: None,
                 gateway: None,
                 signals_lease_loss: false,
+                zone: None,
                 details: None,
             },
             listener,

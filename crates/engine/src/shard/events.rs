@@ -193,7 +193,7 @@ impl Shard {
             events.into_iter().flatten().for_each(|event| self.peer_event(event));
         }
         self.sessions.follow_exclusive_queues(&self.env, &mut self.outbox, &before);
-        self.router.push_expansions(&self.view, &before, &mut self.sessions);
+        self.router.push_expansions(&self.env, &before, &mut self.sessions);
     }
 
     /// The node's configuration is its own, overridden by the catalog's settings.

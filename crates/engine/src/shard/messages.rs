@@ -100,6 +100,11 @@ impl Shard {
                 replicas.lagging(env, outbox, raft, partition, from, replica);
             }
             Message::Resigned { partition, term, node } => self.router.resigned(outbox, partition, term, node, false),
+            Message::HandedBack { partition, node } => {
+                if self.router.followers.handed_back(env.now.mono, partition, node) {
+                    self.gateway.routes_changed();
+                }
+            }
             Message::LeaderIs { partition, term, node } => self.leader_is(partition, (term, node), false),
             Message::DescribeFor { origin, partition } => {
                 let description = Some(replicas.describe(env, raft, view, partition));
@@ -310,7 +315,8 @@ impl Shard {
         events.into_iter().for_each(|event| self.peer_event(event));
         if let Some(peers) = &mut self.peers {
             self.router.announcer.catch_up(&mut self.outbox, peers, || led(&self.replicas, self.metadata.as_ref()));
-            if self.router.tick_detours(&self.env, &mut self.outbox, peers) {
+            let has_other_followers = self.router.followers.tick(&self.env, peers);
+            if self.router.tick_detours(&self.env, &mut self.outbox, peers) || has_other_followers {
                 self.gateway.routes_changed();
             }
         }
@@ -328,6 +334,7 @@ impl Shard {
         }
         self.check_fitness();
         self.inspect_replicas();
+        self.replicas.check_followers(&self.env, &mut self.outbox, &self.raft);
         self.check_isolation();
         for command in std::mem::take(&mut self.outbox.reports) {
             self.notify(METADATA_SHARD, Message::OfNode(command));

@@ -186,6 +186,11 @@ impl Shard {
                     session.client.http_listener = Some(name);
                 }
             }
+            Input::ClientZone { connection, zone } => {
+                if let Some(session) = sessions.get_mut(SessionKey::direct(connection)) {
+                    session.client.set_zone(&zone);
+                }
+            }
             Input::PasswordProved { connection, user } => {
                 sessions.password_proved(SessionKey::direct(connection), &self.view, &user);
             }

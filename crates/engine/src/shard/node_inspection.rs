@@ -11,7 +11,7 @@ use lockgate_wire::{Error, ErrorKind, NodeId, Reason};
 use prost::Message as _;
 
 use crate::api::mesh::Message;
-use crate::api::metrics::{LATENCY_BOUNDS_US, Latencies};
+use crate::api::metrics::{LATENCY_BOUNDS_US, Latencies, ZonePurpose};
 use crate::api::{NodeRequest, Origin, Outcome, ReplyTo, Request, Response, not_enabled};
 use crate::assertions::impossible;
 use crate::cluster::Peers;
@@ -186,6 +186,10 @@ pub(crate) fn part(
         forwarded_requests: metrics.forward.operations.iter().sum(),
         forwarded_bytes: metrics.forward.bytes_sent + metrics.forward.bytes_received,
         rejected_requests: metrics.refused,
+        cross_zone_bytes: ZonePurpose::ALL
+            .map(|purpose| (purpose.name().into(), metrics.zones.received_bytes[purpose as usize]))
+            .into(),
+        follower_read_bytes: metrics.zones.follower_read_bytes,
         latency_bounds_us: LATENCY_BOUNDS_US.into(),
         publish_latencies: latencies.buckets.into(),
         impairments,
@@ -227,6 +231,10 @@ fn merge(sum: &mut InspectNodeOk, other: InspectNodeOk) {
     sum.forwarded_requests += other.forwarded_requests;
     sum.forwarded_bytes += other.forwarded_bytes;
     sum.rejected_requests += other.rejected_requests;
+    for (purpose, bytes) in other.cross_zone_bytes {
+        *sum.cross_zone_bytes.entry(purpose).or_default() += bytes;
+    }
+    sum.follower_read_bytes += other.follower_read_bytes;
     sum.connection_count += other.connection_count;
     sum.amqp_connections = sum.amqp_connections.zip(other.amqp_connections).map(|(sum, other)| sum + other);
     sum.has_more_connections |= other.has_more_connections;

@@ -95,7 +95,7 @@ impl Shard {
                 self.apply_access();
             }
             self.sessions.close_dispossessed(&self.env, &mut self.outbox, &view);
-            self.router.push_expansions(&self.view, &view, &mut self.sessions);
+            self.router.push_expansions(&self.env, &view, &mut self.sessions);
         }
         if self.relocation.sessions.is_closed(&self.env, connection) {
             self.sessions.disconnect(&self.env, &mut self.outbox, connection);

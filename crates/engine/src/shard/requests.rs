@@ -3,7 +3,7 @@
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, Ack};
-use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, PartitionId, SubscriptionId, TopicId};
+use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, NodeId, Op, PartitionId, SubscriptionId, TopicId};
 
 use super::Shard;
 use crate::admission::{Admission, Admitted, Query, Source};
@@ -14,6 +14,7 @@ use crate::api::{
 };
 use crate::config::placement::METADATA_SHARD;
 use crate::frontend;
+use crate::gateway::LaneKey;
 use crate::metadata::{Queries, reports_view, unchecked_change};
 use crate::quota::{Context, Deferred, Quotas};
 use crate::routing::{Requester, Route};
@@ -236,9 +237,16 @@ impl Shard {
             // The response sets the position.
             self.sessions.track_position(origin.key(), id, 0, !body.filter.is_empty());
         }
-        match self.route(origin.key(), partition, Properties::must_forward(request, partition)) {
+        let purpose = match admitted.is_stream_read() {
+            true => Purpose::StreamRead,
+            false => Purpose::Other { must_forward: Properties::must_forward(request, partition) },
+        };
+        match self.route(origin.key(), partition, purpose) {
             Ok(Destination::Replica) => self.serve(origin, partition, admitted),
-            Ok(Destination::Gateway) => self.gateway.submit(&self.env, origin, partition, request.clone()),
+            Ok(Destination::Follower) => self.serve(origin, partition, admitted.for_follower()),
+            Ok(Destination::Gateway { follower }) => {
+                self.gateway.submit(&self.env, origin, LaneKey { partition, follower }, request.clone());
+            }
             Err(error) => self.outbox.reject(origin, &error),
         }
         Ok(())
@@ -247,21 +255,32 @@ impl Shard {
     /// Sends the topic's partitions to a client that uses an older partitioning.
     fn check_partitioning(&mut self, key: SessionKey, topic: TopicId, version: u32) {
         if self.view.topic(topic).is_some_and(|topic| version < topic.partitioning_version) {
-            self.router.push_partitions(&self.view, &mut self.sessions, key, topic);
+            self.router.push_partitions(&self.env, &mut self.sessions, key, topic);
         }
     }
 
-    fn route(&mut self, key: SessionKey, partition: PartitionId, must_forward: bool) -> Result<Destination, Error> {
+    fn route(&mut self, key: SessionKey, partition: PartitionId, purpose: Purpose) -> Result<Destination, Error> {
         let Some(session) = self.peers.as_ref().and_then(|_| self.sessions.get_mut(key)) else {
             return Ok(Destination::Replica);
         };
         session.uses_partitions = true;
-        if self.gateway.is_busy(key, partition) {
-            return Ok(Destination::Gateway);
+        let requester = match purpose {
+            Purpose::StreamRead => Requester::of_read(&self.env, key, session, partition),
+            Purpose::Other { must_forward } => Requester::new(key, session, must_forward),
+        };
+        // A read sees only what is committed, so it need not keep its place among the session's other requests.
+        if purpose == Purpose::StreamRead
+            && let Some(node) = self.router.follower_for(&self.env, partition, requester)
+        {
+            let is_own = node == self.env.node.node;
+            return Ok(if is_own { Destination::Follower } else { Destination::Gateway { follower: Some(node) } });
         }
-        match self.router.route(&self.view, partition, Requester::new(key, session, must_forward)) {
+        if self.gateway.is_busy(key, partition) {
+            return Ok(Destination::Gateway { follower: None });
+        }
+        match self.router.route(&self.view, partition, requester) {
             Route::Local => Ok(Destination::Replica),
-            Route::Gateway(_) => Ok(Destination::Gateway),
+            Route::Gateway(_) => Ok(Destination::Gateway { follower: None }),
             Route::ForwardingDisabled(owner) => {
                 Err(self.router.forwarding_disabled(&self.env, &mut self.outbox, partition, owner))
             }
@@ -292,13 +311,13 @@ impl Shard {
     /// Runs the gateway, and serves the requests whose partitions have moved here while they waited.
     pub(super) fn forward(&mut self) {
         for (origin, request) in self.with_gateway(|gateway, cx| gateway.run(cx)) {
-            self.admit_and_serve(origin, &request);
+            self.admit_and_serve(origin, &request, std::convert::identity);
         }
     }
 
-    fn admit_and_serve(&mut self, origin: Origin, request: &Request) {
+    fn admit_and_serve(&mut self, origin: Origin, request: &Request, adapt: fn(PartitionRequest) -> PartitionRequest) {
         match self.admission(origin.key()).map(|mut admission| admit(&mut admission, request)) {
-            Some(Ok(Admitted::Partition(partition, request))) => self.serve(origin, partition, request),
+            Some(Ok(Admitted::Partition(partition, request))) => self.serve(origin, partition, adapt(request)),
             Some(Err(error)) => self.outbox.reject(origin, &error),
             _ => self.outbox.done(origin),
         }
@@ -365,7 +384,8 @@ impl Shard {
         let (session, partition, subscription) =
             (self.sessions.reference(&self.env, key), resubscribe.partition, resubscribe.subscription);
         self.sessions.track_position(key, subscription, entry.next_offset, !entry.filter.is_empty());
-        match self.route(key, partition, false) {
+        let purpose = if entry.work.is_none() { Purpose::StreamRead } else { Purpose::Other { must_forward: false } };
+        match self.route(key, partition, purpose) {
             Ok(Destination::Replica) if entry.work.is_none() => {
                 self.notify_shard_of(partition, Message::Resubscribe { session, resubscribe });
             }
@@ -384,8 +404,11 @@ impl Shard {
                 self.sessions.charge(origin);
                 self.sessions.get_mut(key).into_iter().for_each(|session| session.subscriptions.unsettle(subscription));
                 match destination {
-                    Destination::Gateway => self.gateway.submit(&self.env, origin, partition, request),
-                    Destination::Replica => self.admit_and_serve(origin, &request),
+                    Destination::Gateway { follower } => {
+                        self.gateway.submit(&self.env, origin, LaneKey { partition, follower }, request);
+                    }
+                    Destination::Replica => self.admit_and_serve(origin, &request, std::convert::identity),
+                    Destination::Follower => self.admit_and_serve(origin, &request, PartitionRequest::for_follower),
                 }
             }
             Err(error) => self.sessions.end_subscription(key, Closed::by(subscription, &error)),
@@ -520,5 +543,20 @@ impl Shard {
 /// The component that gets a request for a partition.
 enum Destination {
     Replica,
-    Gateway,
+    /// This node's replica, although it does not lead.
+    Follower,
+    /// It forwards the request to this follower, or else to the leader.
+    Gateway {
+        follower: Option<NodeId>,
+    },
+}
+
+/// What routing depends on in a request.
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    /// A Fetch, or a Subscribe without a work group.
+    StreamRead,
+    Other {
+        must_forward: bool,
+    },
 }

@@ -10,6 +10,7 @@ use super::Shard;
 use crate::admission::{Admission, Admitted, Identity, Source};
 use crate::api::mesh::Message;
 use crate::api::{Origin, Outcome, Reply, ReplyTo, Request, native};
+use crate::cluster::Peers;
 use crate::partition::Completion;
 use crate::runtime::{Requester, Ticket};
 use crate::session::admit;
@@ -47,7 +48,9 @@ impl Shard {
         let via = self.relay_for(ticket, leader);
         let (body, to) = (proto::AskLeader { relay: via.is_some() }, via.unwrap_or(leader));
         let frame = OutFrame::new(FrameKind::Request, ticket.0, &body, request.encode(ticket.0).into_pieces());
-        if self.peers.as_mut().is_some_and(|peers| peers.send(&mut self.outbox, to, frame)) {
+        // Readers wait for that request, so it must not queue behind replication.
+        let send = if matches!(request, Request::ReadIndex(_)) { Peers::send_ahead } else { Peers::send };
+        if self.peers.as_mut().is_some_and(|peers| send(peers, &mut self.outbox, to, frame)) {
             self.outbox.leader_rpc.sent_to(ticket, to);
         } else {
             self.rpc_done(ticket, Err(unreachable(leader)));

@@ -17,6 +17,7 @@ mod cursors;
 mod damaged_replicas;
 mod external;
 mod failing_disks;
+mod follower_reads;
 mod forwarding;
 mod founding;
 mod gaps;

@@ -11,6 +11,7 @@ mod quotas;
 mod resources;
 mod table;
 mod transactions;
+mod zones;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ use self::quotas::QUOTA_METRICS;
 use self::resources::RESOURCE_METRICS;
 use self::table::BROKER_METRICS;
 use self::transactions::TRANSACTION_METRICS;
+use self::zones::ZONE_METRICS;
 use super::process::Process;
 use crate::driver::handshake::Refusal;
 use crate::status::{NodeStatus, Published, ShardStatus};
@@ -45,6 +47,7 @@ pub const METRICS: &[Metric] = &{
         BROKER_METRICS,
         GROUP_METRICS,
         TRANSACTION_METRICS,
+        ZONE_METRICS,
         CACHE_METRICS,
         QUOTA_METRICS,
         CERTIFICATE_METRICS,

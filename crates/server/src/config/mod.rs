@@ -443,6 +443,10 @@ impl Config {
                 delivery_bytes: Limits::default().delivery_bytes.min(frame_bytes / 2),
                 routing: RoutingLimits {
                     force_gateway: values.word("broker.force_gateway") == "on",
+                    follower_reads: match values.word("routing.follower_reads") {
+                        "auto" => None,
+                        word => Some(word == "on"),
+                    },
                     max_upstream_sessions: values.number("routing.max_upstream_sessions") as u32,
                     max_upstream_sessions_per_owner: values.number("routing.max_upstream_sessions_per_owner") as u32,
                     max_inflight_forward_bytes: values.number("routing.max_inflight_forward_bytes"),

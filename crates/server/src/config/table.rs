@@ -274,6 +274,7 @@ pub const SETTINGS: &[Setting] = &[
         "",
         "Regions, besides its own, to which this broker forwards and redirects clients; if empty, all regions.",
     ),
+    runtime("routing.follower_reads"),
     runtime("routing.max_upstream_sessions"),
     runtime("routing.max_upstream_sessions_per_owner"),
     runtime("routing.max_inflight_forward_bytes"),

@@ -24,6 +24,13 @@ impl Cluster {
                 self.record(Observation::Forwards { node: NodeId(shard_ref.node as u32 + 1) });
             }
             self.forwarding.gateway_sent(tunnel, &nested)
+        } else if is_of(frame, Op::AskLeader) {
+            let nested = Frame::nested(frame.to_bytes()).and_then(|outer| Frame::nested(outer.payload));
+            if side == 0 && nested.is_ok_and(|nested| nested.op() == Some(Op::ReadIndex)) {
+                self.faults.count("follower reads");
+                self.record(Observation::Forwards { node: NodeId(shard_ref.node as u32 + 1) });
+            }
+            Ok(())
         } else if is_of(frame, Op::Publish) {
             let Ok(response) = Frame::nested(frame.to_bytes()) else { return };
             self.forwarding.broker_responded(connection, &response)

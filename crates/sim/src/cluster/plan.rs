@@ -48,6 +48,7 @@ const APPEND_TIMES: u64 = 0x7374_616d_7073;
 const WORKERS: u64 = 0x77_6f72_6b65_7273;
 const LASTING: u64 = 0x6c_6173_7469_6e67;
 const LAYOUTS: u64 = 0x6c61_796f_7574;
+const ZONES: u64 = 0x7a_6f6e_6573;
 
 /// The parameters that a seed fixes.
 pub(super) struct Plan {
@@ -144,6 +145,11 @@ impl Plan {
         }
         nodes.iter_mut().for_each(|node| node.journal.allocates_on_demand = allocates_on_demand(seed));
         nodes.iter_mut().for_each(|node| (node.journal.sharing, node.journal.is_paced) = draw_scheduling(seed));
+        // Half of the clusters have zones, whose followers serve the clients and the gateways there.
+        let zones = *Rng::new(seed ^ ZONES).pick(&[0, 0, 2, 3]);
+        for (index, peers) in nodes.iter_mut().filter_map(|node| node.peers.as_mut()).enumerate() {
+            peers.zone = index.checked_rem(zones).map(|zone| format!("zone-{zone}")).unwrap_or_default();
+        }
         let mut plan = Self {
             nodes,
             layout: Layout::default(),

@@ -137,7 +137,9 @@ impl LibraryClient {
         let now = clock(environment);
         let credentials = Some(Credentials::ApiKey(super::admin_key().reveal().into()));
         let config = ClientConfig { credentials, ..ClientConfig::with_seeds(&self.seeds)? };
-        let core = self.core.insert(Core::new(&config, now, self.rng.draw())?);
+        let seed = self.rng.draw();
+        let core = self.core.insert(Core::new(&config, now, seed)?);
+        core.set_zone(&super::zone(seed))?;
         let config = ProducerConfig {
             linger: Duration::from_millis(self.rng.magnitude(0..=50)),
             batch_records: self.rng.magnitude(1..=100) as usize,

@@ -265,3 +265,8 @@ pub fn node_oracles(topics: Vec<TopicPlan>, rng: &mut Rng) -> Vec<Box<dyn Actor>
     }
     actors
 }
+
+/// The zone that a client names. A third of them name none.
+fn zone(number: u64) -> String {
+    Some(number % 3).filter(|zone| *zone < 2).map(|zone| format!("zone-{zone}")).unwrap_or_default()
+}

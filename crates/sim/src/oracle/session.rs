@@ -167,6 +167,7 @@ impl Session {
             heartbeat_ms,
             resume,
             source_port: None,
+            zone: super::zone(connection),
         };
         self.request(&hello, Vec::new(), now);
     }

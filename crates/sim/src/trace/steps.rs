@@ -30,7 +30,10 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::ClientCertificate { .. } | Input::PasswordProved { .. } | Input::ProxiedConnection { .. } => {
             unreachable!("the simulator has no TLS, SASL or PROXY protocol")
         }
-        Input::TypedConnection { .. } | Input::HttpListener { .. } | Input::Request { .. } => {
+        Input::TypedConnection { .. }
+        | Input::HttpListener { .. }
+        | Input::ClientZone { .. }
+        | Input::Request { .. } => {
             unreachable!("simulated clients send frames")
         }
         Input::BytesReceived { connection } => {

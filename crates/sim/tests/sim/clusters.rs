@@ -9,7 +9,7 @@ use lockgate_sim::{Counts, shrink};
 /// The seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults and cluster variants that must each occur in at least one of the seeds.
-const REQUIRED_FAULTS: [&str; 56] = [
+const REQUIRED_FAULTS: [&str; 57] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -32,6 +32,7 @@ const REQUIRED_FAULTS: [&str; 56] = [
     "private brokers",
     "shared addresses",
     "forced gateways",
+    "follower reads",
     "group workloads",
     "Kafka workloads",
     "Redis workloads",

@@ -258,6 +258,8 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         MarkTransactionOk,
         ListProducers,
         ListProducersOk,
+        ReadIndex,
+        ReadIndexOk,
         AskLeader,
         AskLeaderOk,
         NodeHeartbeat,

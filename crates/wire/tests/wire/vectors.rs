@@ -204,6 +204,7 @@ fn check_message(v: &FrameVector) {
             v,
             proto::Hello {
                 source_port: None,
+                zone: String::new(),
                 client_id: text(f, "client_id"),
                 client_name: text(f, "client_name"),
                 features: number(f, "features"),

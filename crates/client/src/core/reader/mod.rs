@@ -6,6 +6,7 @@ mod fences;
 mod item;
 mod partition;
 mod status;
+mod zone;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -4,7 +4,8 @@
 //! again, at the position, so that across connections nothing is skipped and nothing comes twice. The broker is never granted more
 //! than the window: what was granted and is not delivered, plus what was delivered and is not taken by the caller.
 //!
-//! The subscription is at the partition's leader. When another broker leads, it begins there, at the position.
+//! The subscription is at the partition's leader, or at a broker in the client's zone. When that changes, it continues at the
+//! other broker, at the position.
 
 use bytes::Bytes;
 use lockgate_wire::batch::{BatchHeader, split};
@@ -15,6 +16,7 @@ use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Offset, Op, Ou
 use super::Terms;
 use super::item::{Chunk, Taken};
 use super::status::Status;
+use super::zone::{ZONE_PAUSE_MS, ZoneChoice};
 use crate::core::context::{Context, Owner, is_about_leader};
 use crate::core::ids::Way;
 use crate::core::retry::Backoff;
@@ -35,6 +37,7 @@ pub(super) struct Partition {
     state: State,
     /// Where the subscription is, or was last.
     at: Option<Way>,
+    zone: ZoneChoice,
     /// The pause is for want of a leader.
     waits_for_leader: bool,
     start: proto::StartPosition,
@@ -87,6 +90,7 @@ impl Partition {
             place,
             state: State::Waiting,
             at: None,
+            zone: ZoneChoice::default(),
             waits_for_leader: false,
             start,
             position: None,
@@ -128,7 +132,7 @@ impl Partition {
         if credit_bytes == 0 && self.partitioning_version <= terms.topic.partitioning_version {
             return;
         }
-        let way = context.way(Some(terms.partition(self.number)));
+        let way = self.zone.way(context, terms.partition(self.number));
         if !context.brokers.takes_work(way) {
             self.last = context.brokers.rejection(way).or(self.last.take());
             return;
@@ -162,8 +166,34 @@ impl Partition {
         match self.state {
             // It was armed for something earlier.
             State::Paused(until) if until > context.now.mono => self.wake_at(context, terms, until),
-            State::Active => self.make_whole(context, terms),
+            State::Active => {
+                self.make_whole(context, terms);
+                self.return_to_zone(context, terms);
+            }
             _ => self.subscribe(context, terms),
+        }
+    }
+
+    /// Moves an active subscription to the client's zone, or tries again later.
+    fn return_to_zone(&mut self, context: &mut Context, terms: &Terms) {
+        let id = terms.partition(self.number);
+        if !self.at.is_some_and(|way| ZoneChoice::is_outside(context, id, way)) {
+            return;
+        }
+        let way = self.zone.way(context, id);
+        if self.is_at(way) || !context.brokers.takes_work(way) {
+            return self.wake_at(context, terms, context.now.mono.plus_ms(ZONE_PAUSE_MS));
+        }
+        self.leave(context);
+        self.state = State::Waiting;
+        self.tell_state(context, terms, SubscriptionState::Lost { reason: "it moves to the client's zone".into() });
+        self.subscribe(context, terms);
+    }
+
+    /// Makes sure that [`Self::return_to_zone`] runs.
+    fn watch_zone(&mut self, context: &mut Context, terms: &Terms) {
+        if self.at.is_some_and(|way| ZoneChoice::is_outside(context, terms.partition(self.number), way)) {
+            self.wake_at(context, terms, context.now.mono.plus_ms(ZONE_PAUSE_MS));
         }
     }
 
@@ -179,7 +209,7 @@ impl Partition {
     pub(super) fn list(&mut self, context: &mut Context, terms: &Terms, way: Way) -> Option<proto::ListedSubscription> {
         let next = self.position.filter(|_| self.state == State::Waiting)?;
         let credit_bytes = Some(self.free_bytes(terms)).filter(|bytes| *bytes > 0)?;
-        if context.way(Some(terms.partition(self.number))) != way {
+        if self.zone.way(context, terms.partition(self.number)) != way {
             return None;
         }
         context.subscribed(self.subscription, way, terms.key, self.place);
@@ -242,16 +272,16 @@ impl Partition {
             State::Waiting => {}
             State::Paused(_) => {
                 // Whoever leads now has refused nothing.
-                let way = context.way(Some(terms.partition(self.number)));
+                let way = self.zone.way(context, terms.partition(self.number));
                 if self.is_at(way) && !self.waits_for_leader {
                     return;
                 }
                 self.state = State::Waiting;
             }
             State::Active | State::Asked | State::Listed => {
-                let way = context.way(Some(terms.partition(self.number)));
+                let way = self.zone.way(context, terms.partition(self.number));
                 if self.is_at(way) {
-                    return;
+                    return self.watch_zone(context, terms);
                 }
                 self.leave(context);
                 self.state = State::Waiting;
@@ -510,6 +540,7 @@ impl Partition {
     /// Tries again: at once at another broker if one is named, else after a pause.
     fn put_off(&mut self, context: &mut Context, terms: &Terms, error: Error, items: &mut Vec<Taken>) {
         let reason = error.to_string();
+        self.at.into_iter().for_each(|way| self.zone.failed(context, terms.partition(self.number), way));
         let refused = match self.at {
             Some(way) => context.refused(terms.partition(self.number), way, error),
             None => Err(error),
@@ -552,6 +583,7 @@ impl Partition {
             self.tell_state(context, terms, SubscriptionState::Active { link });
         }
         self.status.subscribed(items);
+        self.watch_zone(context, terms);
     }
 
     fn tell_lost(&mut self, context: &mut Context, terms: &Terms, reason: String, items: &mut Vec<Taken>) {

@@ -11,6 +11,7 @@ mod producer_model;
 mod reader;
 mod throttling;
 mod worker;
+mod zones;
 
 use std::collections::{BTreeMap, VecDeque};
 

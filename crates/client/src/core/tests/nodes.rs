@@ -11,6 +11,8 @@ pub(super) struct Nodes {
     pub(super) cluster: &'static [u8],
     /// The leader of each partition of the one topic; 0 is none.
     pub(super) leaders: Vec<u32>,
+    /// The broker that serves readers in the client's zone; 0 is none.
+    pub(super) zone_reader: u32,
     pub(super) count: u32,
     pub(super) dead: BTreeSet<u32>,
     /// What those tell that hear nothing new.
@@ -42,6 +44,7 @@ impl Nodes {
             version: 1,
             cluster: b"one",
             leaders: leaders.to_vec(),
+            zone_reader: 0,
             count,
             dead: BTreeSet::new(),
             cut_off: BTreeMap::new(),
@@ -61,6 +64,8 @@ impl Nodes {
             partition,
             leader_node: *leader,
             endpoints: endpoints(*leader),
+            read_node: self.zone_reader,
+            read_endpoints: endpoints(self.zone_reader),
             ..Default::default()
         };
         let topic = proto::TopicTopology {

@@ -7,6 +7,7 @@ mod latencies;
 mod sample;
 mod shard_moves;
 mod transactions;
+mod zones;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub(crate) use self::sample::Traffic;
 pub use self::sample::{GroupTopic, Lag, OwnerMetrics, QueueDepth, Resources, Sample};
 pub use self::shard_moves::ShardMoveMetrics;
 pub use self::transactions::{OpenTransactions, TransactionMetrics, UnfinishedTransactions};
+pub use self::zones::{ZoneMetrics, ZonePurpose};
 
 /// A snapshot of a shard's metrics. Fields are counters since startup unless marked otherwise.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -240,6 +242,8 @@ pub struct ShardMetrics {
     pub requests_cut_off: u64,
     /// Forwarding, as a gateway and as an owner.
     pub forward: ForwardMetrics,
+    /// Traffic between zones.
+    pub zones: ZoneMetrics,
     /// Work groups on the partitions that this shard leads.
     pub work: WorkMetrics,
     /// Consumer groups that this shard coordinates.

@@ -127,6 +127,8 @@ impl Default for WorkLimits {
 pub struct RoutingLimits {
     /// Topologies name a gateway for every partition, and public brokers never redirect.
     pub force_gateway: bool,
+    /// Whether followers serve the readers of streams. `None`: as the cluster's defaults say.
+    pub follower_reads: Option<bool>,
     /// Upstream sessions. A request that needs one more is rejected with `overloaded`.
     pub max_upstream_sessions: u32,
     /// The same for one owner.
@@ -147,6 +149,7 @@ impl Default for RoutingLimits {
     fn default() -> Self {
         Self {
             force_gateway: false,
+            follower_reads: None,
             max_upstream_sessions: 1 << 19,
             max_upstream_sessions_per_owner: 65_536,
             max_inflight_forward_bytes: 256 << 20,

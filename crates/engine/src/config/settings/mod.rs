@@ -240,6 +240,19 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         limits.cluster.replace_after_ms: u64,
         "The replicas of a node that has been down for this long are rebuilt on other nodes."
     ),
+    RuntimeSetting {
+        name: "routing.follower_reads",
+        kind: Plain::Choice(&["auto", "off", "on"]),
+        default: "auto",
+        help: "Serves the readers of streams from the nearest replica instead of the leader. auto is on, except in clusters created before 0.6.0.",
+        get: |node| {
+            PlainValue::Word(node.limits.routing.follower_reads.map_or("auto", |on| if on { "on" } else { "off" }))
+        },
+        set: |node, value| {
+            node.limits.routing.follower_reads =
+                (value != PlainValue::Word("auto")).then_some(value == PlainValue::Word("on"));
+        },
+    },
     number!(
         "routing.forward_timeout_ms",
         Plain::Millis { min: 100, max: 600_000 },

@@ -3,9 +3,10 @@
 use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::batch::marker;
 use lockgate_wire::filter::FILTERED_BYTES_MAX;
-use lockgate_wire::proto::{self, CloseReason, Isolation};
-use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, PartitionId, ProducerId, Term};
+use lockgate_wire::proto::{self, Isolation};
+use lockgate_wire::{Error, LogIndex, Offset, PartitionId, ProducerId, Term};
 
+use super::bounds::Bounds;
 use super::inspection::{Inspection, Place};
 use super::payload::payload;
 use super::{Chunk, Copy, Fetch, Next, Subscription};
@@ -19,6 +20,20 @@ use crate::runtime::{Env, FileOwner, Outbox, Read};
 /// The longest that a Kafka client's fetch waits once the partition's bounds may have changed.
 const REPORT_BOUNDS_MS: u64 = 250;
 
+/// What readers are served from.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    pub(super) log: &'a Log,
+    pub(super) bounds: Bounds,
+}
+
+impl Source<'_> {
+    /// A follower may still have records that its leader has deleted.
+    fn poll(self, scan: &mut Scan) -> Found {
+        if scan.next() < self.bounds.start { Found::OutOfRange } else { scan.poll_records(self.log) }
+    }
+}
+
 pub(super) fn start_read(outbox: &mut Outbox, partition: PartitionId, id: ReaderId, scan: &mut Scan, read: Read) {
     outbox.metrics.cold_reads += 1;
     let token = outbox.read(FileOwner::Read(partition, id), read);
@@ -27,15 +42,7 @@ pub(super) fn start_read(outbox: &mut Outbox, partition: PartitionId, id: Reader
 
 /// The error for an offset outside the log.
 pub(crate) fn out_of_range(partition: PartitionId, log: &Log, offset: Offset) -> Error {
-    let message = format!(
-        "offset {offset} of partition {partition} is outside the retained range, {} to {}",
-        log.start(),
-        log.end()
-    );
-    let mut error = Error::new(ErrorKind::OffsetOutOfRange, message);
-    error.details.earliest_offset = Some(log.start().0);
-    error.details.high_watermark = Some(log.end().0);
-    error
+    Bounds::of(log, None).out_of_range(partition, offset)
 }
 
 pub(super) fn deliver(
@@ -43,7 +50,7 @@ pub(super) fn deliver(
     outbox: &mut Outbox,
     inspection: &mut Inspection,
     (partition, id): (PartitionId, ReaderId),
-    log: &Log,
+    source @ Source { log, bounds }: Source<'_>,
     reader: &mut Subscription,
     partitioning_version: u32,
 ) -> Next {
@@ -52,14 +59,14 @@ pub(super) fn deliver(
         return Next::Keep;
     }
     // Without credit there is no read-ahead either, but a deleted offset is reported at once.
-    if reader.credit <= 0 && reader.scan.next() >= log.start() {
+    if reader.credit <= 0 && reader.scan.next() >= bounds.start {
         outbox.metrics.credit_waits += u64::from(reader.scan.next() < log.end());
         return Next::Keep;
     }
     // The first read stays small, since the reader may want only a few records.
     let usable = if reader.catches_up.is_some() { reader.window as usize / 2 } else { 0 };
     reader.scan.read_at_once(env.catch_up_share().min(usable.max(READ_AHEAD_BYTES)));
-    match reader.scan.poll_records(log) {
+    match source.poll(&mut reader.scan) {
         Found::End => {
             (reader.has_caught_up, reader.catches_up) = (true, None);
             // The log ends in markers or aborted batches, and the reader has to learn that it is past them.
@@ -75,8 +82,7 @@ pub(super) fn deliver(
             Next::Keep
         }
         Found::OutOfRange => {
-            let error = out_of_range(partition, log, reader.scan.next());
-            let closed = Closed::new(subscription, CloseReason::Error, &error);
+            let closed = Closed::by(subscription, &bounds.refusal(env, outbox, partition, reader.scan.next()));
             outbox.replies.push_back(Reply::Closed { session, closed });
             Next::Drop
         }
@@ -161,11 +167,11 @@ pub(super) fn serve_fetch(
     env: &Env,
     outbox: &mut Outbox,
     partition: PartitionId,
-    log: &Log,
+    source @ Source { log, bounds }: Source<'_>,
     id: ReaderId,
     fetch: &mut Fetch,
 ) -> Next {
-    let batches = match fetch.scan.poll_records(log) {
+    let batches = match source.poll(&mut fetch.scan) {
         Found::Reading => return Next::Keep,
         Found::Read(op) => {
             if matches!(op, Read::Remote(_)) {
@@ -184,7 +190,8 @@ pub(super) fn serve_fetch(
         }
         Found::End => Vec::new(),
         Found::OutOfRange => {
-            outbox.reject(fetch.origin, &out_of_range(partition, log, fetch.scan.next()));
+            let error = bounds.refusal(env, outbox, partition, fetch.scan.next());
+            outbox.reject(fetch.origin, &error);
             return Next::Drop;
         }
         Found::Batches => fetch.scan.take_records(log, fetch.max_bytes),
@@ -193,11 +200,11 @@ pub(super) fn serve_fetch(
     log.count_traffic(payload.bytes);
     let body = proto::FetchOk {
         next_offset: fetch.scan.next().0,
-        earliest_offset: log.start().0,
-        high_watermark: log.end().0,
+        earliest_offset: bounds.start.0,
+        high_watermark: bounds.end.0,
         append_time_ms: payload.append_times,
         has_gaps: fetch.scan.has_gaps,
-        stable_offset: log.stable_offset().map(|offset| offset.0),
+        stable_offset: bounds.stable_offset().map(|offset| offset.0),
     };
     outbox.respond(fetch.origin, Response::Fetch(body, payload.pieces));
     Next::Drop

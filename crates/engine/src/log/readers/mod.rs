@@ -5,6 +5,7 @@
 //! the reader granted. A batch larger than the credit is delivered only when nothing is outstanding, so that no batch
 //! is too big to be read.
 
+mod bounds;
 mod deliver;
 mod inspection;
 mod lag;
@@ -21,8 +22,9 @@ use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, CloseReason, Isolation};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, SubscriptionId};
 
+pub(crate) use self::bounds::{Bounds, hand_back};
 pub(crate) use self::deliver::out_of_range;
-use self::deliver::{deliver, read_chunk, serve_fetch, start_read};
+use self::deliver::{Source, deliver, read_chunk, serve_fetch, start_read};
 pub(crate) use self::inspection::Inspection;
 pub(crate) use self::lag::LagProbe;
 pub(crate) use self::matching::Matching;
@@ -113,9 +115,28 @@ pub(crate) struct Readers {
     chunks: Vec<Chunk>,
     /// Read failures that have been logged. Each is logged once per process, however often it recurs.
     logged: BTreeSet<String>,
+    /// The leader's last confirmation, while a follower serves these readers.
+    leader: Option<Box<proto::ReadIndexOk>>,
 }
 
 impl Readers {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.readers.is_empty()
+    }
+
+    pub(crate) fn bounds(&self, log: &Log) -> Bounds {
+        Bounds::of(log, self.leader.as_deref())
+    }
+
+    /// Shows readers the leader's bounds from now on, or with `None` the log's own.
+    pub(crate) fn follow(&mut self, log: &Log, leader: Option<proto::ReadIndexOk>) {
+        let start = self.bounds(log).start;
+        self.leader = leader.map(Box::new);
+        if self.bounds(log).start > start {
+            self.wake_all();
+        }
+    }
+
     pub(crate) fn is_runnable(&self) -> bool {
         !self.runnable.is_empty()
     }
@@ -164,7 +185,7 @@ impl Readers {
         let Subscribe { origin, subscription, credit, filter } = subscribe;
         let body = proto::SubscribeOk {
             next_offset: next.0,
-            earliest_offset: log.start().0,
+            earliest_offset: self.bounds(log).start.0,
             high_watermark: log.readable_end(Isolation::Records).0,
             leader_epoch: epoch,
         };
@@ -369,15 +390,16 @@ impl Readers {
     ) {
         self.wake_due(env.now.mono);
         let version = self.partitioning_version;
+        let source = Source { log, bounds: self.bounds(log) };
         let mut later = Vec::new();
         // A completed search may start a subscription, which is served at once.
         while let Some(id) = self.runnable.pop_first() {
             let Some(reader) = self.readers.get_mut(&id) else { continue };
             let next = match reader {
                 Reader::Subscription(subscription) => {
-                    deliver(env, outbox, inspection, (partition, id), log, subscription, version)
+                    deliver(env, outbox, inspection, (partition, id), source, subscription, version)
                 }
-                Reader::Fetch(fetch) => serve_fetch(env, outbox, partition, log, id, fetch),
+                Reader::Fetch(fetch) => serve_fetch(env, outbox, partition, source, id, fetch),
                 Reader::Matching(search) => search.run(env, outbox, inspection, partition, id, log),
                 Reader::Lag(probe) => probe.run(outbox, partition, id, log),
                 Reader::Copy(copy) => read_chunk(outbox, partition, log, id, copy, &mut self.chunks),
@@ -424,8 +446,8 @@ impl Readers {
     fn search_ended(&mut self, outbox: &mut Outbox, log: &Log, goal: Goal, found: Option<(Offset, i64)>, epoch: u32) {
         match goal {
             Goal::Subscribe(subscribe) => {
-                let next =
-                    found.map_or_else(|| log.readable_end(Isolation::Records), |(offset, _)| offset.max(log.start()));
+                let next = found.map_or_else(|| log.readable_end(Isolation::Records), |(offset, _)| offset);
+                let next = next.max(self.bounds(log).start);
                 self.subscribe(outbox, log, subscribe, next, epoch);
             }
             Goal::Offsets(origin) => outbox.respond(origin, offsets(log, found, epoch)),

@@ -3,6 +3,7 @@
 mod assignment;
 pub(crate) mod contradiction;
 mod departure;
+mod follower_watch;
 mod health;
 mod lag;
 mod lease;
@@ -20,6 +21,7 @@ use lockgate_storage::journal::{Sequence, SuspectGroups};
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, Term, proto};
 use rustc_hash::FxHashMap;
 
+use self::follower_watch::FollowerWatch;
 use self::health::Health;
 pub(crate) use self::health::{CatchUp, LeaderWatch};
 pub(crate) use self::lag::LagWatch;
@@ -35,7 +37,7 @@ use crate::api::{
 };
 use crate::assertions::impossible;
 use crate::log::JournaledEntry;
-use crate::log::readers::Inspection;
+use crate::log::readers::{Inspection, hand_back};
 use crate::recovery::Leftover;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::undescribed;
@@ -48,6 +50,7 @@ pub(crate) struct Replicas {
     pub(crate) partitions: Table<PartitionId, Partition>,
     groups: FxHashMap<GroupId, PartitionId>,
     schedule: Schedule,
+    followers: FollowerWatch,
     /// Sessions that were detached since the last round.
     detached: Departures,
     /// Partition directories that belong to no replica.
@@ -110,7 +113,11 @@ impl Replicas {
         request: PartitionRequest,
     ) {
         let Some(partition) = self.partitions.get_mut(&id) else {
-            return outbox.reject(origin, &not_here(&env.view, id));
+            let error = match request {
+                PartitionRequest::FollowerRead(_) => hand_back(env, outbox, id, "is not open"),
+                _ => not_here(&env.view, id),
+            };
+            return outbox.reject(origin, &error);
         };
         let is_publish = matches!(
             request,
@@ -165,6 +172,20 @@ impl Replicas {
     pub(crate) fn collect(&mut self, env: &Env, outbox: &mut Outbox) {
         self.end_detached(env, outbox);
         self.schedule.collect_due(env.now.mono);
+    }
+
+    /// Starts the checks of followers that serve readers, if they are due.
+    pub(crate) fn check_followers(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
+        if !self.followers.take_due(env.now.mono) {
+            return;
+        }
+        self.followers.partitions.retain(|id| {
+            let Some(partition) = self.partitions.get_mut(id) else { return false };
+            if partition.check_follower(env, outbox, raft) {
+                self.schedule.dirty.insert(*id);
+            }
+            partition.follower_reads.is_some()
+        });
     }
 
     pub(crate) fn end_detached(&mut self, env: &Env, outbox: &mut Outbox) {
@@ -309,6 +330,7 @@ impl Replicas {
         dirty.retain(|&id| {
             let Some(partition) = self.partitions.get(&id) else { return false };
             self.schedule.set_due(id, partition.deadline(env.now.mono));
+            self.followers.partitions.extend(partition.follower_reads.is_some().then_some(id));
             let has_work = partition.has_work(raft);
             if !has_work && partition.waits_for_journal(raft) {
                 self.schedule.until_written.insert(id);

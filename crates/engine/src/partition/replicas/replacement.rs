@@ -104,7 +104,7 @@ impl Replicas {
     ) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         self.schedule.dirty.insert(id);
-        if partition.start_transfer(env, raft, leader, replica) {
+        if partition.start_transfer(env, outbox, raft, leader, replica) {
             self.transfers.log_start(env, outbox, id, leader);
         }
     }

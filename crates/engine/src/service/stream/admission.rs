@@ -10,7 +10,7 @@ use lockgate_wire::name::check_cursor_name;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::search::{MAX_MATCHES, Matcher};
-use lockgate_wire::{Error, ErrorKind, Offset, PartitionId, ProducerId, WallMs};
+use lockgate_wire::{Error, ErrorKind, Offset, PartitionId, ProducerId, ReplicaId, TopicId, WallMs};
 
 use super::dedup::{ID_BYTES, PAIR_BYTES_MAX};
 use super::inspection::inspect;
@@ -83,6 +83,14 @@ pub(crate) fn fetch(admission: &mut Admission<'_>, body: &proto::Fetch) -> Resul
     let (max_bytes, max_wait_ms) = (admission.long_poll(body.max_bytes, body.max_wait_ms)?, body.max_wait_ms);
     let (offset, isolation) = (Offset(body.offset), isolation(body.isolation)?);
     Ok(stream(partition, StreamRequest::Fetch { offset, max_bytes, max_wait_ms, isolation }))
+}
+
+pub(crate) fn read_index(admission: &Admission<'_>, body: &proto::ReadIndex) -> Result<Admitted<'static>, Error> {
+    if admission.source != Source::Broker {
+        return Err(Error::new(ErrorKind::Forbidden, "only brokers send ReadIndex; use ListOffsets"));
+    }
+    let partition = PartitionId { topic: TopicId(body.topic_id), partition: body.partition };
+    Ok(Admitted::Partition(partition, PartitionRequest::ReadIndex(ReplicaId(body.replica))))
 }
 
 pub(crate) fn search(admission: &mut Admission<'_>, body: &proto::Search) -> Result<Admitted<'static>, Error> {

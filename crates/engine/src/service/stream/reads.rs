@@ -8,19 +8,24 @@ use crate::api::{Closed, Origin, ReaderId, Reply, Resubscribe, SessionRef, Start
 use crate::log::readers::{Goal, Search, Subscribe, offsets, out_of_range};
 
 pub(crate) fn subscribe(cx: &mut StreamContext<'_>, subscribe: Subscribe, start: Start) {
-    let (first, end) = (cx.log.start(), cx.log.readable_end(Isolation::Records));
+    let bounds = cx.readers.bounds(cx.log);
+    let first = bounds.start;
+    let end = cx.log.readable_end(Isolation::Records).max(first);
     let next = match start {
         Start::Earliest => first,
         Start::Latest => end,
         Start::Offset(offset) => offset,
         Start::Last(count) => Offset(cx.log.records_end().unwrap_or(end).0.saturating_sub(count)).max(first),
         Start::Cursor(name) => cx.state.stream.cursors.get(&name).map_or(first, |position| position.offset),
+        // The record may be among those that only the leader still has.
+        Start::Time(_) if first < cx.log.start() => first,
         Start::Time(time) => {
             return cx.readers.search(Search::new(cx.log, time, Isolation::Records, Goal::Subscribe(subscribe)));
         }
     };
-    if next < first || next > cx.log.end() {
-        return cx.outbox.reject(subscribe.origin, &out_of_range(cx.replica.partition, cx.log, next));
+    if next < first.max(cx.log.start()) || next > cx.log.end() {
+        let error = bounds.refusal(cx.env, cx.outbox, cx.replica.partition, next);
+        return cx.outbox.reject(subscribe.origin, &error);
     }
     let epoch = cx.term().0 as u32;
     cx.readers.subscribe(cx.outbox, cx.log, subscribe, next, epoch);

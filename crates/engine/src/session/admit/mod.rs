@@ -187,6 +187,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::ChangeTransaction(body) => transaction::change(admission, body)?,
         Request::ListTransactions(body) => transaction::list(admission, body)?,
         Request::MarkTransaction(body) => transaction::mark(admission, body)?,
+        Request::ReadIndex(body) => stream::read_index(admission, body)?,
         Request::ListProducers(body) => transaction::list_producers(admission, body)?,
         Request::Cache(body) => cache::execute(admission, body)?,
         Request::CacheTransaction(body) => cache::transact(admission, body)?,

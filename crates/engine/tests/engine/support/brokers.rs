@@ -112,6 +112,13 @@ impl Brokers {
         self.open(node, None).0
     }
 
+    pub fn connect_anonymously(&mut self, node: usize) -> Client {
+        let usual = self.key.take();
+        let client = self.connect_to(node);
+        self.key = usual;
+        client
+    }
+
     /// A new session on the node through which this layout reaches the partition.
     pub fn connect(&mut self, partition: (&str, u32)) -> Client {
         let node = self.entry(partition);
