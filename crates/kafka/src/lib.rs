@@ -109,6 +109,8 @@ pub enum ToEngine {
     Request(Request),
     /// The client has proved that it knows this user's password.
     PasswordProved(Arc<Principal>),
+    /// The client has named its rack; empty: none.
+    Zone(Arc<str>),
 }
 
 impl lockgate_tasks::Weight for ToEngine {}

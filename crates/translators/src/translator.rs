@@ -143,6 +143,7 @@ impl Translator for lockgate_kafka::Connection {
         Some(match self.next_request()? {
             (request_id, ToEngine::Request(request)) => Input::Request { connection, request_id, request },
             (_, ToEngine::PasswordProved(user)) => Input::PasswordProved { connection, user },
+            (_, ToEngine::Zone(zone)) => Input::ClientZone { connection, zone },
         })
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_wire::partitioner::murmur2;
-use lockgate_wire::{HostPort, proto};
+use lockgate_wire::{HostPort, NodeId, proto};
 
 use crate::context::Cx;
 use crate::errors::NativeResult;
@@ -18,6 +18,13 @@ const FIRST_VIRTUAL_ID: i32 = 1_000_000;
 pub(super) struct Broker {
     pub(super) id: i32,
     pub(super) address: HostPort,
+}
+
+impl Broker {
+    /// Its node's zone. A virtual broker has none.
+    pub(super) fn rack(&self, cx: &Cx) -> Option<String> {
+        Some(cx.view().nodes.get(&NodeId(self.id as u32))?.zone.clone()).filter(|zone| !zone.is_empty())
+    }
 }
 
 pub(super) struct Brokers {

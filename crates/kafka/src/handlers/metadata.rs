@@ -32,7 +32,7 @@ use crate::response::{Body, encode, text, topic_name};
 use crate::topics::{self, Namespace, Topic};
 
 /// Topics per native request. With 1024 partitions each, they still fit its response.
-const TOPICS_AT_ONCE: usize = 16;
+pub(super) const TOPICS_AT_ONCE: usize = 16;
 /// How long a request waits for elections. Kafka's new partitions have leaders at once, and some clients rely on that.
 const LEADER_WAIT_MS: u64 = 500;
 /// The same for partitions that the request has created.
@@ -82,8 +82,9 @@ pub(crate) async fn metadata(cx: &Cx, request: &mut Reader) -> Result<Body> {
             None => return Err(Fatal(error.message)),
         },
     };
-    let broker = |Broker { id, address }: &Broker| {
+    let broker = |broker @ Broker { id, address }: &Broker| {
         MetadataResponseBroker::default()
+            .with_rack(broker.rack(cx).map(text))
             .with_node_id(BrokerId(*id))
             .with_host(text(&address.host))
             .with_port(address.port.into())
@@ -230,8 +231,9 @@ pub(super) fn describe(
 }
 
 pub(crate) async fn describe_cluster(cx: &Cx, request: &mut Reader) -> Result<Body> {
-    let broker = |Broker { id, address }: &Broker| {
+    let broker = |broker @ Broker { id, address }: &Broker| {
         DescribeClusterBroker::default()
+            .with_rack(broker.rack(cx).map(text))
             .with_broker_id(BrokerId(*id))
             .with_host(text(&address.host))
             .with_port(address.port.into())

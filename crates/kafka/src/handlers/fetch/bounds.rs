@@ -16,6 +16,8 @@ const UNREACHED_MS: u64 = 100;
 pub(super) struct Lookups {
     /// Calls that missed their deadline. They count towards the limit, so that they cannot fill the session.
     late: BTreeMap<Key, TypedCall<proto::ListOffsetsOk>>,
+    /// The client may have been referred here, so another broker may lead.
+    pub(super) always_forward: bool,
 }
 
 impl Lookups {
@@ -57,6 +59,7 @@ impl Lookups {
                         topic_id: topic.id,
                         partition: key.1 as u32,
                         timestamp_ms: None,
+                        always_forward: self.always_forward,
                         ..Default::default()
                     };
                     calls.entry(key).or_insert_with(|| cx.call(request));

@@ -36,12 +36,18 @@ pub(super) struct Part {
     pub(super) records: Vec<Bytes>,
     pub(super) bytes: usize,
     pub(super) error: Option<Code>,
+    /// The broker from which the client should fetch it.
+    pub(super) preferred_broker: Option<i32>,
     /// It gets no further read in this request.
     is_finished: bool,
     polls: u32,
 }
 
 impl Part {
+    pub(super) fn referral(broker: i32) -> Self {
+        Self { preferred_broker: Some(broker), ..Self::default() }
+    }
+
     pub(super) fn has_content(&self) -> bool {
         self.bytes > 0 || self.error.is_some()
     }

@@ -5,13 +5,15 @@
 
 mod bounds;
 mod gather;
+mod rack;
 mod read_ahead;
 mod response;
 mod session;
 mod slots;
 
 use self::bounds::Lookups;
-use self::gather::Gather;
+use self::gather::{Gather, Part};
+use self::rack::Rack;
 use self::read_ahead::ReadAhead;
 use self::session::{Scope, Session};
 use self::slots::{Key, Slots};
@@ -35,6 +37,7 @@ pub(crate) struct Fetcher {
     slots: Slots,
     read_ahead: ReadAhead,
     lookups: Lookups,
+    rack: Rack,
 }
 
 pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
@@ -60,6 +63,10 @@ impl Fetcher {
             let _ = (partition.since(12, Reader::i32)?, partition.since(5, Reader::i64)?);
             Ok((offset as u64, size(partition.i32()?).max(1)))
         })?;
+        let forgotten =
+            request.since(7, |all| all.structs(|one| Ok((Address::read(one)?, one.array(Reader::i32)?))))?;
+        self.rack.set(cx, request.since(11, Reader::nullable_string)?.unwrap_or_default());
+        self.lookups.always_forward = self.rack.is_named();
         // What was read at the other level is useless. The client starts a new session.
         if self.slots.isolation != isolation {
             (self.session, self.slots) = Default::default();
@@ -83,25 +90,31 @@ impl Fetcher {
         if scope == Scope::Full {
             self.slots.drop_unlisted();
         } else {
-            for (address, indexes) in request.structs(|one| Ok((Address::read(one)?, one.array(Reader::i32)?)))? {
-                self.slots.forget(&address, &indexes);
-            }
+            forgotten.iter().for_each(|(address, indexes)| self.slots.forget(address, indexes));
         }
         self.read_ahead.requested(cx.clock.now(), &mut self.slots);
         self.slots.prepare(cx).await;
-        // What is held for a streaming client is as recent as its own prefetch, and is not worth a round trip.
-        if !self.read_ahead.is_streaming() {
-            self.lookups.discard_deleted(cx, &mut self.slots).await;
+        // Clients drop records that come with a referral, so such a response has none.
+        let mut parts = self.rack.refer(cx, &self.slots, &listed).await;
+        let refers = !parts.is_empty();
+        if !refers {
+            // What is held for a streaming client is as recent as its own prefetch, and is not worth a round trip.
+            if !self.read_ahead.is_streaming() {
+                self.lookups.discard_deleted(cx, &mut self.slots).await;
+            }
+            let gather = Gather::new(cx, &mut self.slots, size(min_bytes), size(max_bytes).max(1));
+            parts = gather.run((max_wait_ms.max(0) as u64).min(MAX_WAIT_MS)).await;
         }
-        let gather = Gather::new(cx, &mut self.slots, size(min_bytes), size(max_bytes).max(1));
-        let parts = gather.run((max_wait_ms.max(0) as u64).min(MAX_WAIT_MS)).await;
         if scope == Scope::Incremental {
-            let changed = parts.iter().filter(|(key, part)| part.has_content() || self.slots.has_new_bounds(**key));
+            let has_news =
+                |(key, part): &(&Key, &Part)| refers || part.has_content() || self.slots.has_new_bounds(**key);
+            let changed = parts.iter().filter(has_news);
             listed.retain(|key| self.slots.has_new_bounds(*key));
             listed.extend(changed.map(|(key, _)| *key));
             listed.sort_unstable();
             listed.dedup();
-        } else {
+        }
+        if scope == Scope::Full || refers {
             self.lookups.fill_in(cx, &mut self.slots, &listed, &parts).await;
         }
         let is_rejected = |code: &Code| !matches!(code, Code::NotLeaderOrFollower | Code::OffsetOutOfRange);
@@ -111,8 +124,9 @@ impl Fetcher {
         let out = response::begin(request, cx.throttle_ms.take(), Ok(if is_evicted { 0 } else { self.session.id() }));
         let body = response::finish(out, request.version, &mut self.slots, &listed, parts);
         if is_evicted {
-            *self = Self { lookups: std::mem::take(&mut self.lookups), ..Self::default() };
-        } else if !has_failed {
+            let Self { lookups, rack, .. } = std::mem::take(self);
+            *self = Self { lookups, rack, ..Self::default() };
+        } else if !has_failed && !refers {
             self.read_ahead.responded(cx, &mut self.slots, size(max_bytes));
         }
         Ok(body)

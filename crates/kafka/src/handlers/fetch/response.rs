@@ -68,10 +68,10 @@ fn write_partition(out: &mut Writer, version: i16, bounds: Option<Bounds>, part:
         [high_watermark, stable.unwrap_or(high_watermark), earliest].map(|offset| offset as i64)
     });
     offsets.into_iter().take(if version >= 5 { 3 } else { 2 }).for_each(|offset| out.bytes.put_i64(offset));
-    // The engine has removed the aborted batches, so the client needs no list of them. There is no preferred replica.
+    // The engine has removed the aborted batches, so the client needs no list of them.
     out.length(0);
     if version >= 11 {
-        out.bytes.put_i32(-1);
+        out.bytes.put_i32(part.preferred_broker.unwrap_or(-1));
     }
     out.length(part.bytes);
     write_batches(out, part.records.into());

@@ -114,6 +114,14 @@ impl Slots {
         !self.slots.values().any(|slot| slot.is_listed)
     }
 
+    pub(super) fn listed(&self) -> impl Iterator<Item = Key> {
+        self.slots.iter().filter(|(_, slot)| slot.is_listed).map(|(key, _)| *key)
+    }
+
+    pub(super) fn is_listed(&self, key: Key) -> bool {
+        self.slots.get(&key).is_some_and(|slot| slot.is_listed)
+    }
+
     pub(super) fn source(&self, topic: u64) -> &Source {
         &self.sources.by_number[&topic]
     }
