@@ -25,6 +25,8 @@ export interface ClientOptions {
   tlsKey?: string;
   tlsServerName?: string;
   quic?: boolean;
+  /** Streams are read from a broker with this `node.zone` where one has a replica. */
+  zone?: string;
   clientId?: string;
   /** How long a call is retried. Default: 30 s. */
   timeoutMs?: number;

@@ -27,6 +27,8 @@ class ClientOptions(TypedDict, total=False):
     tls_key: File | None
     tls_server_name: str | None
     quic: bool | None
+    # Streams are read from a broker with this `node.zone` where one has a replica.
+    zone: str | None
     client_id: str
     timeout: Duration
     connect_timeout: Duration

@@ -37,6 +37,7 @@ impl Connection {
         options.tls_key = arguments.take("tls_key")?;
         options.tls_server_name = arguments.take("tls_server_name")?;
         options.quic = arguments.take("quic")?;
+        options.zone = arguments.take("zone")?;
         arguments.assign("client_id", &mut config.client_id)?;
         arguments.assign("timeout", &mut config.call_timeout)?;
         arguments.assign("connect_timeout", &mut config.connect_timeout)?;

@@ -30,6 +30,9 @@ pub(crate) struct Global {
         default_value = lockgate_client::DEFAULT_ADDRESS
     )]
     pub(crate) server: Vec<HostPort>,
+    /// This client's zone; streams are read from a broker with that node.zone where one has a replica
+    #[arg(long, global = true, env = "LOCKGATE_ZONE", help_heading = CONNECTION, value_name = "ZONE")]
+    pub(crate) zone: Option<String>,
     /// API key or token; prefer the environment variable, which other users cannot see
     #[arg(long, global = true, env = "LOCKGATE_API_KEY", help_heading = CONNECTION, hide_env_values = true, value_name = "KEY")]
     pub(crate) api_key: Option<String>,

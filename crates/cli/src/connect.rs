@@ -82,17 +82,18 @@ async fn log_in_within(limit: Duration, global: &Global) -> Result<(Client, Clie
     let Login { credentials, fallback, key_file } = credentials::select(global)?;
     let mut config = ClientConfig { credentials, tls: global.tls.config(), ..client_config(global.server.clone()) };
     let mut attempts = 0;
+    let zone = global.zone.as_deref().unwrap_or_default();
     let attempt = || {
         attempts += 1;
         if attempts == 2 {
             output::note(global, format!("no broker is reachable; waiting for up to {} s", limit.as_secs()));
         }
-        Client::connect(config.clone())
+        Client::connect_in_zone(config.clone(), zone)
     };
     let client = match wait_for_broker(limit, attempt).await {
         Err(ClientError::Refused(error)) if error.kind == ErrorKind::Unauthenticated && fallback.is_some() => {
             config.credentials = fallback;
-            Client::connect(config.clone()).await
+            Client::connect_in_zone(config.clone(), zone).await
         }
         result => result,
     }?;

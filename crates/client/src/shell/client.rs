@@ -99,7 +99,16 @@ impl Client {
     /// [`ClientError::Refused`] if the credentials are invalid; [`ClientError::InvalidArgument`] for an invalid
     /// configuration or unusable TLS files.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
-        Self::connect_to(&Bytes::new(), config, None).await
+        Self::connect_in_zone(config, "").await
+    }
+
+    /// Like [`connect`](Self::connect), for a client in the zone that brokers name in `node.zone`. Its readers get
+    /// streams from a broker in that zone where one has a replica. An empty zone stands for none.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect).
+    pub async fn connect_in_zone(config: ClientConfig, zone: &str) -> Result<Self, ClientError> {
+        Self::connect_to(&Bytes::new(), config, zone, None).await
     }
 
     /// Like [`connect`](Self::connect), but opens every connection through `connector`, without TLS of its own.
@@ -107,7 +116,7 @@ impl Client {
     /// # Errors
     /// As [`connect`](Self::connect).
     pub async fn connect_with(config: ClientConfig, connector: Arc<dyn Connector>) -> Result<Self, ClientError> {
-        Self::connect_to(&Bytes::new(), config, Some(connector)).await
+        Self::connect_to(&Bytes::new(), config, "", Some(connector)).await
     }
 
     /// A client inside a broker. It makes calls only, and opens no producers, readers or workers.
@@ -171,11 +180,13 @@ impl Client {
     async fn connect_to(
         cluster: &Bytes,
         config: ClientConfig,
+        zone: &str,
         connector: Option<Arc<dyn Connector>>,
     ) -> Result<Self, ClientError> {
         let started = Instant::now();
         let mut core = Core::new(&config, read_clocks(started), seed())?;
         core.look_for(cluster);
+        core.set_zone(zone)?;
         let tls = config.tls.as_ref().map(Tls::new).transpose()?;
         let (told, connected) = oneshot::channel();
         let shared = Shared::new(core, started, config.max_frame_bytes, (tls, connector), told);
@@ -202,7 +213,8 @@ impl Client {
         let connect_timeout = share.saturating_mul(seeds.len() as u32).min(in_all);
         let config = ClientConfig { seeds, connect_timeout, credentials, ..own.clone() };
         let cluster = self.cluster();
-        let client = Self::connect_to(&cluster, config, self.inner.shared.connector.clone()).await?;
+        let zone = self.inner.shared.look(|state| state.core.zone().to_owned());
+        let client = Self::connect_to(&cluster, config, &zone, self.inner.shared.connector.clone()).await?;
         self.inner.shared.with(|state, _| {
             let beside = state.beside.as_mut().ok_or(ClientError::Closed)?;
             beside.retain(|other| other.strong_count() > 0);

@@ -36,6 +36,8 @@ pub struct ConnectOptions {
     pub tls_server_name: Option<String>,
     /// As [`TlsConfig::quic`].
     pub quic: Option<bool>,
+    /// The client's zone, as for [`Client::connect_in_zone`].
+    pub zone: Option<String>,
 }
 
 impl Client {
@@ -75,6 +77,7 @@ impl ConnectOptions {
             tls_key: self.tls_key.or(file("TLS_KEY")),
             tls_server_name: self.tls_server_name.or(text("TLS_SERVER_NAME")),
             quic: self.quic.or(flag("QUIC")),
+            zone: self.zone.or(text("ZONE")),
         }
     }
 
@@ -83,7 +86,8 @@ impl ConnectOptions {
     /// # Errors
     /// [`ClientError::InvalidArgument`] for conflicting options or an unreadable file; otherwise as [`Client::connect`].
     pub async fn connect(&self, config: ClientConfig) -> Result<Client, ClientError> {
-        let client = Client::connect(self.apply(config).await?).await?;
+        let client =
+            Client::connect_in_zone(self.apply(config).await?, self.zone.as_deref().unwrap_or_default()).await?;
         if let (Some(file), None, None) = (&self.api_key_file, &self.api_key, &self.user) {
             client.follow_key_file(file);
         }
