@@ -109,6 +109,7 @@ test("rates and percentiles come from differences, without nodes that restarted"
     published_records,
     publish_latencies,
     latency_bounds_us: [1000, 3000],
+    cross_zone_bytes: {},
   });
   const sample = difference(
     [reading(1, 1, 1000, 50, [50, 0, 0]), reading(2, 1, 1000, 0, [0, 0, 0])],

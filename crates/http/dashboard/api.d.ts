@@ -110,6 +110,8 @@ declare namespace Api {
     memory_pools: MemoryPool[];
     shards: ShardLoad[];
     planned_shard_moves: number;
+    cross_zone_bytes: Record<string, number>;
+    follower_read_bytes: number;
   };
   type Rates = Record<"published_records" | "published_bytes" | "delivered_records" | "delivered_bytes", number>;
   type TopicActivity = { name: string; size_bytes: number; replica_bytes: number; rates: Rates; ready: number };

@@ -7,7 +7,10 @@ const INTERVAL_MS = 2000;
 const HISTORY_MS = 300_000;
 
 /** @typedef {Record<Api.Counter, number>} Rates Per second. */
-/** @typedef {{ time: number, isPartial: boolean, total: Rates, nodes: Map<number, Rates>, p50?: number, p99?: number }} Sample */
+/**
+ * @typedef {{ time: number, isPartial: boolean, total: Rates, nodes: Map<number, Rates>, crossZone: Map<string, number>,
+ *   p50?: number, p99?: number }} Sample
+ */
 /** @typedef {{ samples: Sample[], now?: Sample, counters: Api.NodeTraffic[], unavailable_nodes: number[] }} Traffic */
 
 /** @type {Api.Counter[]} */
@@ -63,11 +66,19 @@ export function difference(before, after, unavailable = []) {
     sum(steps, ({ now, then }) => (now.publish_latencies[at] ?? 0) - (then.publish_latencies[at] ?? 0)),
   );
   const total = rates((name) => sum([...nodes.values()], (node) => node[name]));
+  /** @type {Map<string, number>} */
+  const crossZone = new Map();
+  for (const { now, then, seconds } of steps)
+    for (const [purpose, bytes] of Object.entries(now.cross_zone_bytes)) {
+      const rate = Math.max(0, bytes - (then.cross_zone_bytes[purpose] ?? 0)) / seconds;
+      crossZone.set(purpose, (crossZone.get(purpose) ?? 0) + rate);
+    }
   return {
     time: Date.now(),
     isPartial: unavailable.length > 0 || steps.length < after.length,
     total,
     nodes,
+    crossZone,
     p50: percentile(bounds, counts, 0.5),
     p99: percentile(bounds, counts, 0.99),
   };

@@ -12,6 +12,7 @@ import { backupPoints } from "./backup-points.js";
 import { backupCard } from "./cluster-backup.js";
 import { clusterMap, nodeState } from "./cluster-map.js";
 import { shardTable } from "./cluster-shards.js";
+import { zoneCard } from "./cluster-zones.js";
 
 /** @param {Api.Node} node */
 function reachability({ is_reached, detour_node, unreached_why }) {
@@ -164,7 +165,7 @@ export function clusterPage(scope) {
   /** @type {Resource<Api.Cluster>} */
   const cluster = scope.poll(5000, (signal) => get("cluster", signal));
   const [nodeRows, resourceRows, moveRows] = [nodeTable(nodes.refresh), resourceTable(), moveTable()];
-  const shardRows = shardTable();
+  const [shardRows, zones] = [shardTable(), zoneCard()];
   /** @type {import("../lib/dom.js").View | undefined} */
   let points;
   return () => [
@@ -186,6 +187,7 @@ export function clusterPage(scope) {
       "Load by shard",
       loaded(traffic, ({ counters }) => shardRows.draw(counters)),
     ),
+    zones(traffic.data),
     card(
       "Replica moves",
       loaded(moves, ({ items, total }) =>

@@ -59,6 +59,10 @@ response! {
         /// As a gateway to other nodes.
         forwarded_requests: u64,
         forwarded_bytes: u64,
+        /// Received from brokers in other zones, by purpose. Empty for a broker before 0.6.0.
+        cross_zone_bytes: std::collections::BTreeMap<String, u64>,
+        /// The part of the delivered bytes that follower replicas have served.
+        follower_read_bytes: u64,
         rejected_requests: u64,
         /// The upper bounds of the latency buckets, in microseconds.
         latency_bounds_us: Vec<u64>,
