@@ -1,5 +1,6 @@
 """Clients that are configured for Sentinel or Cluster see one primary at the public address."""
 
+import signal
 import subprocess
 from contextlib import suppress
 
@@ -8,6 +9,7 @@ import redis
 
 from harness.caches import create_cache, leader
 from harness.clients import node_command, py_options
+from harness.resp import code
 from support import brokers
 from support.brokers import ENVIRONMENT
 from support.waiting import PATIENCE, until
@@ -84,3 +86,35 @@ def test_an_isolated_broker_disconnects_clients_that_can_fail_over(tmp_path):
             cluster.nodes[3].kill()
             client.send(b"INCR n\r\n")
             assert client.replies_until_closed() == []
+
+
+@pytest.mark.parametrize("cause", ["discovery", "balancer", "subscription"])
+def test_an_isolated_broker_keeps_a_connection_until_its_pop_has_a_result(tmp_path, cause):
+    # Each is a reason for an isolated broker to close a connection.
+    setup = {
+        "discovery": "SENTINEL GET-MASTER-ADDR-BY-NAME shop",
+        "balancer": "GET k",
+        "subscription": "SUBSCRIBE news",
+    }[cause]
+    nodes = brokers.founders(tmp_path, [{}] * 3, {})
+    if cause == "balancer":
+        # The CLI has to reach the shared address, so it is that of node 1.
+        for node in nodes.values():
+            node.settings["broker_advertise"] = nodes[1].address
+    with brokers.running(nodes, nodes[1].address) as cluster:
+        brokers.wait_formed(cluster)
+        cache = create_cache(cluster)
+        own = next(node for node in nodes.values() if node is not leader(cluster, cache))
+        others = [node for node in nodes.values() if node is not own]
+        with cache.through(own).connect(3) as worker, cache.through(own).connect(3) as canary:
+            assert worker.call("RPUSH", "jobs", "job") == 1
+            for client in (worker, canary):
+                assert not code(client.call(*setup.split()))
+            for node in others:
+                node.freeze()
+            worker.send(b"LPOP jobs\r\n")
+            canary.send(b"INCR n\r\n" * (cause == "discovery"))
+            canary.replies_until_closed()
+            for node in others:
+                node.process.send_signal(signal.SIGCONT)
+            assert worker.read() == b"job"

@@ -122,6 +122,8 @@ impl Waiter {
     /// Asks every partition once or, if it `waits`, until one has elements or the deadline has passed.
     pub(crate) async fn round(&mut self, runner: &Runner<'_>, waits: bool) -> Result<Woken, Error> {
         self.lanes.iter_mut().for_each(|lane| lane.state = State::Due(self.started));
+        // An earlier attempt has found nothing.
+        runner.io.with(|io| io.settle());
         runner.io.with(|io| io.is_blocked = waits);
         let woken = runner.io.until(|io| self.advance(io, waits).transpose()).await;
         runner.io.with(|io| io.is_blocked = false);

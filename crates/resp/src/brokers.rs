@@ -83,8 +83,10 @@ pub(crate) async fn find(io: &Shared, hello: &proto::HelloOk) -> Result<Vec<Brok
 
 /// Closes a connection whose command an isolated broker cannot run, if its cache has clients that can fail over. Some
 /// look for another broker only then. Their connections cannot be told from those of standalone clients.
+/// A connection stays while a pop may be applied, because only this broker can obtain the result.
 pub(crate) fn shed(io: &mut Io) {
-    if io.is_retrying.get() && io.tally.counters.as_ref().is_some_and(|counters| counters.has_failover.load(Relaxed)) {
+    let has_failover = io.tally.counters.as_ref().is_some_and(|counters| counters.has_failover.load(Relaxed));
+    if has_failover && io.is_retrying.get() && io.removals.get() == 0 {
         io.failure = Some("this broker is isolated, and the client may know another one".into());
     }
 }

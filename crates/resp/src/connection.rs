@@ -48,6 +48,8 @@ pub struct Connection {
     transferred_at: MonoTime,
     /// Their sizes, by request id.
     large_requests: BTreeMap<u64, usize>,
+    /// What [`Self::take_pending_removal`] has last returned.
+    has_pending_removal: bool,
 }
 
 impl Connection {
@@ -61,6 +63,7 @@ impl Connection {
             active_at: now.mono,
             transferred_at: now.mono,
             large_requests: BTreeMap::new(),
+            has_pending_removal: false,
         }
     }
 
@@ -207,7 +210,7 @@ impl Connection {
         }
         self.io.with(|io| io.tally.report(now.mono, io.is_blocked));
         self.io.with(|io| io.shares.others_bytes() > 0 && io.clock.has_reached(now.mono.plus_ms(RECOUNT_MS)));
-        if let Some(why) = self.io.with(|io| io.failure.take()) {
+        if let Some(why) = self.io.with(|io| io.failure.take_if(|_| io.removals.get() == 0)) {
             self.end = Some(End::Failed(why));
         }
     }
@@ -227,6 +230,12 @@ impl Connection {
     /// What listings show about it, if that has changed.
     pub fn take_details(&mut self) -> Option<ClientDetails> {
         self.io.with(|io| io.client.take_details())
+    }
+
+    /// Whether closing it could lose data that a command has removed, if that has changed.
+    pub fn take_pending_removal(&mut self) -> Option<bool> {
+        let is_pending = self.io.with(|io| io.removals.get() > 0);
+        (std::mem::replace(&mut self.has_pending_removal, is_pending) != is_pending).then_some(is_pending)
     }
 
     /// Whether its messages or its memory charge may have changed when its requests were taken.

@@ -52,6 +52,26 @@ pub(crate) enum Input {
     End,
 }
 
+/// What a failed request has done to data that only its reply would have carried.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Removal {
+    /// It removes none.
+    None,
+    Rejected,
+    /// This attempt or an earlier one may be applied.
+    Unknown,
+}
+
+impl Removal {
+    pub(crate) fn of(returns_data: bool, may_be_applied: bool) -> Self {
+        match (returns_data, may_be_applied) {
+            (false, _) => Self::None,
+            (true, false) => Self::Rejected,
+            (true, true) => Self::Unknown,
+        }
+    }
+}
+
 pub(crate) struct Io {
     pub(crate) now: Now,
     pub(crate) clock: Rc<Clock>,
@@ -72,6 +92,9 @@ pub(crate) struct Io {
     pub(crate) is_blocked: bool,
     /// The current command is resent under [`RESULT_RETRY`].
     pub(crate) awaits_result: Cell<bool>,
+    /// The current commands' requests that are in flight or may be applied, and whose replies may be the only copy of
+    /// what they remove. The broker does not close the connection by itself while there are any.
+    pub(crate) removals: Cell<u32>,
     /// A request of the current command has failed.
     pub(crate) is_retrying: Cell<bool>,
     /// The broker is shutting down.
@@ -98,7 +121,7 @@ pub(crate) struct Io {
     pub(crate) tracker: Tracker,
     /// A reply is written in part, so no message may follow.
     pub(crate) is_within_reply: bool,
-    /// Why the connection has to be closed, whatever the session is doing.
+    /// Why the connection has to be closed, as soon as it has no `removals`.
     pub(crate) failure: Option<String>,
     /// The client's address and the broker's.
     pub(crate) addresses: [String; 2],
@@ -124,6 +147,7 @@ impl Io {
             idle_source: None,
             is_blocked: false,
             awaits_result: Cell::default(),
+            removals: Cell::default(),
             is_retrying: Cell::default(),
             is_going_away: false,
             replies: Replies::default(),
@@ -199,10 +223,16 @@ impl Io {
         !self.may_reply() && self.parser.buffered_bytes() >= self.max_backlog()
     }
 
+    /// The requests so far have their results, and the client has its replies to them.
+    pub(crate) fn settle(&self) {
+        self.awaits_result.set(false);
+        self.removals.set(0);
+        self.is_retrying.set(false);
+    }
+
     /// During a shutdown no further command starts, so a client can send it again elsewhere.
     pub(crate) fn next_input(&mut self) -> Option<Input> {
-        self.awaits_result.set(false);
-        self.is_retrying.set(false);
+        self.settle();
         if self.is_going_away || self.client.is_killed || self.failure.is_some() {
             return Some(Input::End);
         }
@@ -229,6 +259,7 @@ impl Io {
     }
 
     fn stamped(&mut self, mut request: Request) -> Request {
+        self.removals.update(|count| count.saturating_add(is_removal(&request).into()));
         if let Err(why) = self.tracker.stamp(self.subscriber_id, &mut request) {
             self.failure = Some(why);
         }
@@ -276,11 +307,13 @@ impl Io {
 
     /// When to try again. `None`: never. The caller must be able to repeat the request safely.
     pub(crate) fn retry_at(&self, backoff: &mut Backoff, error: &Error) -> Option<MonoTime> {
-        self.resend_at(backoff, error, false)
+        self.resend_at(backoff, error, Removal::None)
     }
 
     /// As [`Self::retry_at`], but for longer if the request may have removed data that its client still waits for.
-    pub(crate) fn resend_at(&self, backoff: &mut Backoff, error: &Error, may_hold_data: bool) -> Option<MonoTime> {
+    pub(crate) fn resend_at(&self, backoff: &mut Backoff, error: &Error, removal: Removal) -> Option<MonoTime> {
+        let may_hold_data = removal == Removal::Unknown;
+        self.removals.update(|count| count.saturating_sub((removal == Removal::Rejected).into()));
         self.awaits_result.update(|already| already || may_hold_data);
         let policy = if may_hold_data && !self.has_input_ended { RESULT_RETRY } else { RETRY };
         backoff.failed(policy, self.now.mono).filter(|_| self.is_transient(error))
@@ -299,6 +332,14 @@ pub(crate) fn resent_after_ms(first_sent: MonoTime, now: MonoTime) -> u32 {
 /// Whether a write's result can be the only copy of what it has removed.
 pub(crate) fn takes_data(op: &CacheOp) -> bool {
     op.is_write() && op.returns_data()
+}
+
+fn is_removal(request: &Request) -> bool {
+    match request {
+        Request::Cache(request) => request.ops.iter().any(takes_data),
+        Request::CacheTransaction(request) => request.writer.is_some() && !request.write_only,
+        _ => false,
+    }
 }
 
 #[derive(Clone)]
@@ -360,17 +401,13 @@ impl Shared {
         let mut may_be_applied = false;
         loop {
             let request = request(may_be_applied.then(|| resent_after_ms(first_sent, clock.now()))).into();
-            let returns_data = match &request {
-                Request::Cache(request) => request.ops.iter().any(takes_data),
-                Request::CacheTransaction(request) => !request.write_only,
-                _ => false,
-            };
+            let returns_data = is_removal(&request);
             let error = match self.attempt(request).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             may_be_applied |= error.advice() == Advice::Unknown;
-            match self.with(|io| io.resend_at(&mut backoff, &error, may_be_applied && returns_data)) {
+            match self.with(|io| io.resend_at(&mut backoff, &error, Removal::of(returns_data, may_be_applied))) {
                 Some(at) => _ = clock.until(at, || false).await,
                 None if may_be_applied => return Err(Error::new(ErrorKind::OutcomeUnknown, error.message)),
                 None => return Err(error),

@@ -1,9 +1,9 @@
 //! SLOWLOG: a broker's slowest recent commands on one cache. It keeps no values, only each command's first argument.
 
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use lockgate_wire::proto::{self, check_topic};
@@ -26,6 +26,21 @@ struct Entry {
     words: Vec<Vec<u8>>,
     address: String,
     client_name: Vec<u8>,
+    /// The memory of the broker's slow logs, which includes this entry until it is dropped.
+    total_bytes: Arc<AtomicU64>,
+}
+
+impl Entry {
+    fn bytes(&self) -> u64 {
+        let words = self.words.capacity() * size_of::<Vec<u8>>() + self.words.iter().map(Vec::capacity).sum::<usize>();
+        (size_of::<Self>() + words + self.address.capacity() + self.client_name.capacity()) as u64
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.total_bytes.fetch_sub(self.bytes(), Relaxed);
+    }
 }
 
 pub(crate) struct SlowLog {
@@ -35,11 +50,12 @@ pub(crate) struct SlowLog {
     next_id: AtomicI64,
     /// The newest first.
     entries: Mutex<VecDeque<Entry>>,
+    total_bytes: Arc<AtomicU64>,
 }
 
 impl Default for SlowLog {
     fn default() -> Self {
-        Self { threshold_us: 10_000.into(), max_len: 128.into(), next_id: 0.into(), entries: Mutex::default() }
+        Self::new(Arc::default())
     }
 }
 
@@ -51,6 +67,12 @@ fn shortened(word: &[u8]) -> Vec<u8> {
 }
 
 impl SlowLog {
+    /// Its entries add their sizes to `total_bytes`.
+    pub(crate) fn new(total_bytes: Arc<AtomicU64>) -> Self {
+        let entries = Mutex::default();
+        Self { threshold_us: 10_000.into(), max_len: 128.into(), next_id: 0.into(), entries, total_bytes }
+    }
+
     fn entries(&self) -> MutexGuard<'_, VecDeque<Entry>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -83,15 +105,20 @@ pub(crate) fn finished(io: &mut Io, words: &[Bytes], waiting: usize) {
     shown.extend((words.len() > 2).then(|| format!("... ({} more arguments)", words.len() - 2).into()));
     shown.extend((commands > 1).then(|| format!("... ({} more pipelined commands)", commands - 1).into()));
     let mut entries = log.entries();
-    entries.push_front(Entry {
+    let entry = Entry {
         id: log.next_id.fetch_add(1, Relaxed),
         time_seconds: io.now.wall.0 / 1_000,
         duration_us,
         words: shown,
         address: io.addresses[0].clone(),
         client_name: shortened(io.client.name.as_bytes()),
-    });
-    entries.truncate(log.max_len.load(Relaxed) as usize);
+        total_bytes: log.total_bytes.clone(),
+    };
+    log.total_bytes.fetch_add(entry.bytes(), Relaxed);
+    let max_len = log.max_len.load(Relaxed) as usize;
+    entries.push_front(entry);
+    entries.truncate(max_len);
+    entries.shrink_to(2 * max_len);
 }
 
 /// Whether even a command that needs no request has to be logged.
@@ -127,7 +154,7 @@ pub(crate) async fn command(io: &Shared, cache: &str, arguments: &[Bytes]) -> Re
             if exists {
                 check_configure(io, cache).await?;
             }
-            log.entries().clear();
+            *log.entries() = VecDeque::new();
             io.reply(|replies| replies.status("OK"));
         }
         (name @ (b"get" | b"len" | b"reset"), _) => return Err(wrong_arity(&format!("slowlog|{}", quoted(name)))),

@@ -18,13 +18,19 @@ const MAX_CACHES: usize = 256;
 #[derive(Default)]
 pub struct ClientStats {
     caches: Mutex<BTreeMap<String, Arc<Counters>>>,
+    slow_log_bytes: Arc<AtomicU64>,
     clock: Option<fn() -> Duration>,
 }
 
 impl ClientStats {
-    /// `clock` times commands. It must be monotonic and cheap. A shard's own time stands still during a round.
+    /// `clock` times commands. It must be monotonic and cheap. A shard's own clock advances only between rounds.
     pub fn new(clock: fn() -> Duration) -> Self {
         Self { clock: Some(clock), ..Self::default() }
+    }
+
+    /// The memory of the entries in all slow logs.
+    pub fn slow_log_bytes(&self) -> u64 {
+        self.slow_log_bytes.load(Relaxed)
     }
 
     fn of(&self, cache: &str) -> Arc<Counters> {
@@ -32,7 +38,11 @@ impl ClientStats {
         if caches.len() >= MAX_CACHES && !caches.contains_key(cache) {
             caches.extract_if(.., |_, counters| Arc::strong_count(counters) == 1).next();
         }
-        let new = || Counters { calls: commands::all().map(|_| Calls::default()).collect(), ..Counters::default() };
+        let new = || Counters {
+            calls: commands::all().map(|_| Calls::default()).collect(),
+            slow_log: SlowLog::new(self.slow_log_bytes.clone()),
+            ..Counters::default()
+        };
         caches.entry(cache.into()).or_insert_with(|| new().into()).clone()
     }
 }

@@ -13,7 +13,7 @@ use lockgate_wire::proto::{self, CacheAction, CacheOk, CacheOp, CacheResult, Cac
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use crate::collections::missing_result;
-use crate::io::{Io, resent_after_ms, takes_data};
+use crate::io::{Io, Removal, resent_after_ms, takes_data};
 use crate::keyspace::Topic;
 use crate::reply::{Failure, Shape};
 
@@ -240,7 +240,8 @@ impl Wave {
         let is_write = lane.queue.range(..attempt.ops).any(|at| self.ops[*at].is_write());
         attempt.may_be_applied |= is_write && error.advice() == Advice::Unknown;
         let returns_data = lane.queue.range(..attempt.ops).any(|at| takes_data(&self.ops[*at]));
-        if let Some(at) = io.resend_at(&mut attempt.backoff, &error, attempt.may_be_applied && returns_data) {
+        if let Some(at) = io.resend_at(&mut attempt.backoff, &error, Removal::of(returns_data, attempt.may_be_applied))
+        {
             lane.attempt = Some(Attempt { state: State::Due(at), ..attempt });
             return;
         }

@@ -165,6 +165,7 @@ impl Translator for lockgate_resp::Connection {
 
     fn report(&mut self, shard: &mut Shard, connection: ConnectionId) {
         self.take_details().into_iter().for_each(|details| shard.describe_client(connection, details));
+        self.take_pending_removal().into_iter().for_each(|pending| shard.set_pending_removal(connection, pending));
     }
 
     fn observe(&mut self, shard: &Shard, _: ConnectionId) {

@@ -40,6 +40,8 @@ pub(crate) enum Pool {
     Compaction,
     /// Replicated state whose limits all replicas must agree on, so other pools give way to it.
     State,
+    /// What listings show about clients, and the slow logs. Their sizes are fixed limits, so other pools give way.
+    Monitoring,
 }
 
 /// What a shard can borrow from the others.
@@ -58,7 +60,7 @@ impl Resource {
 }
 
 /// Each pool with its name, and its floor in percent of what the caches leave.
-const POOLS: [(Pool, &str, u64); 15] = [
+const POOLS: [(Pool, &str, u64); 16] = [
     (Pool::Caches, "caches", 0),
     (Pool::Connections, "connections", 16),
     (Pool::Requests, "requests", 3),
@@ -74,6 +76,7 @@ const POOLS: [(Pool, &str, u64); 15] = [
     (Pool::Scripts, "scripts", 0),
     (Pool::Compaction, "compaction", 2),
     (Pool::State, "state", 2),
+    (Pool::Monitoring, "monitoring", 0),
 ];
 
 /// A value for each pool.
@@ -253,6 +256,28 @@ impl Drop for Footprint {
     fn drop(&mut self) {
         if let Some(registry) = self.0.as_ref().map(|held| held.0.clone()) {
             self.set_all(&registry, &Usage::default());
+        }
+    }
+}
+
+/// One connection's part of [`Pool::Monitoring`], until it is dropped. Most are too small for a [`Footprint`].
+#[derive(Default)]
+pub(crate) struct MonitoringCharge(Option<(Arc<Registry>, u64)>);
+
+impl MonitoringCharge {
+    pub(crate) fn set(&mut self, registry: &Arc<Registry>, bytes: usize) {
+        let (registry, recorded) = self.0.get_or_insert_with(|| (registry.clone(), 0));
+        let change = (bytes as u64).wrapping_sub(std::mem::replace(recorded, bytes as u64));
+        if change != 0 {
+            registry.used[Pool::Monitoring].fetch_add(change, Relaxed);
+        }
+    }
+}
+
+impl Drop for MonitoringCharge {
+    fn drop(&mut self) {
+        if let Some((registry, bytes)) = &self.0 {
+            registry.used[Pool::Monitoring].fetch_sub(*bytes, Relaxed);
         }
     }
 }

@@ -91,8 +91,10 @@ mod tests {
             http_listener: None,
             gateway: None,
             signals_lease_loss: false,
-            zone: None,
             details: None,
+            details_memory: Default::default(),
+            has_pending_removal: false,
+            zone: None,
         };
         let (mut awaited, view, at) = (AwaitedTopics::default(), ClusterView::default(), |ms| MonoTime(0).plus_ms(ms));
         for (name, count, pause_ms, logged) in [("burst", 100, 1, 0), ("rare", 2, 9_000, 0), ("steady", 10, 1_000, 1)] {

@@ -12,6 +12,7 @@ use super::subscriptions::SubscriptionTable;
 use crate::admission::Identity;
 use crate::api::mesh::Message;
 use crate::api::{Departure, Incoming, Serial, SessionKey, Subscriptions};
+use crate::config::memory_pools::MonitoringCharge;
 use crate::runtime::Env;
 
 /// Separates a forwarded session's client address from its gateway's id.
@@ -60,6 +61,9 @@ pub(crate) struct Client {
     /// The zone from whose brokers it wants to read.
     pub(crate) zone: Option<Box<str>>,
     pub(crate) details: Option<Box<proto::ClientDetails>>,
+    pub(crate) details_memory: MonitoringCharge,
+    /// Its translator waits for a result that may be the only copy of removed data.
+    pub(crate) has_pending_removal: bool,
 }
 
 impl Client {
@@ -150,6 +154,8 @@ impl Session {
                 signals_lease_loss: false,
                 zone: None,
                 details: None,
+                details_memory: Default::default(),
+                has_pending_removal: false,
             },
             listener,
             phase: Phase::Handshake,

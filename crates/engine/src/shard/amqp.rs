@@ -47,7 +47,18 @@ impl Shard {
     /// Updates what listings show about a translated connection.
     pub fn describe_client(&mut self, connection: ConnectionId, details: proto::ClientDetails) {
         if let Some(session) = self.sessions.get_mut(SessionKey::direct(connection)) {
+            let texts = [&details.name, &details.library, &details.user, &details.namespace].map(String::capacity);
+            let channels = details.channels.capacity() * size_of::<proto::ChannelDetails>();
+            let bytes = size_of_val(&details) + texts.iter().sum::<usize>() + channels;
+            session.client.details_memory.set(self.env.memory(), bytes);
             session.client.details = Some(Box::new(details));
+        }
+    }
+
+    /// Keeps an isolated node from closing a translated connection, which would lose data that a request has removed.
+    pub fn set_pending_removal(&mut self, connection: ConnectionId, is_pending: bool) {
+        if let Some(session) = self.sessions.get_mut(SessionKey::direct(connection)) {
+            session.client.has_pending_removal = is_pending;
         }
     }
 

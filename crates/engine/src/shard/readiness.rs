@@ -41,7 +41,7 @@ fn slowness(&HealthReport { env, view, .. }: &HealthReport<'_>, peers: &Peers) -
 }
 
 /// A load balancer moves only new connections. So an isolated node closes those that could reach another one at the same
-/// address. Administrative connections stay, for a recovery.
+/// address. Administrative connections stay, for a recovery. So does one whose pop may be applied, until it has the result.
 pub(super) fn shed_clients(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, reason: String) {
     let is_shared = |listener: &str| {
         let others = env.view.nodes.iter().filter(|(node, _)| **node != env.node.node);
@@ -53,7 +53,7 @@ pub(super) fn shed_clients(env: &Env, outbox: &mut Outbox, sessions: &mut Sessio
         // routing lease.
         let needs_leaders =
             matches!(session.protocol, "kafka" | "amqp") || (session.uses_partitions && session.protocol != "http");
-        !key.is_forwarded() && needs_leaders && is_shared(&session.listener.name)
+        !key.is_forwarded() && needs_leaders && !session.client.has_pending_removal && is_shared(&session.listener.name)
     });
     let error = Error::new(ErrorKind::ConnectionLost, reason);
     for key in movable.map(|(key, _)| key).collect::<Vec<_>>() {

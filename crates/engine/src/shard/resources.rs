@@ -26,6 +26,8 @@ pub(super) struct Resources {
     /// The memory that belongs to no partition.
     footprint: Footprint,
     next_division: MonoTime,
+    /// Measures the slow logs, which all shards share.
+    slow_log_bytes: Option<fn() -> u64>,
     pub(super) watermarks: Watermarks,
 }
 
@@ -33,6 +35,12 @@ impl Shard {
     /// Enables transactions and scripts in caches.
     pub fn with_interpreter(mut self, interpreter: impl Interpreter + 'static) -> Self {
         self.env.executor.get_mut().interpreter = Some(Box::new(interpreter));
+        self
+    }
+
+    /// Counts the node's slow logs against its memory. `measure` must be cheap.
+    pub fn with_slow_logs(mut self, measure: fn() -> u64) -> Self {
+        self.status.resources.slow_log_bytes = (self.env.shard == METADATA_SHARD).then_some(measure);
         self
     }
 
@@ -56,7 +64,7 @@ impl Shard {
 
     /// The measurements of the disk cause a round every second, so this needs no deadline.
     pub(super) fn divide_memory(&mut self) {
-        let (env, Resources { footprint, next_division, .. }) = (&self.env, &mut self.status.resources);
+        let (env, Resources { footprint, next_division, slow_log_bytes, .. }) = (&self.env, &mut self.status.resources);
         if env.now.mono < *next_division {
             return;
         }
@@ -67,6 +75,7 @@ impl Shard {
         footprint.set(pools, Pool::Logs, retained as u64);
         footprint.set(pools, Pool::Reads, (readers * CATCH_UP_READS * env.catch_up_share()) as u64);
         footprint.set(pools, Pool::Publishes, self.sessions.publish_bytes());
+        footprint.set(pools, Pool::Monitoring, slow_log_bytes.map_or(0, |measure| measure()));
         let caches = limits.cache_memory.totals();
         pools.set_used(Pool::Caches, caches.state_bytes + caches.incoming_bytes);
         pools.set_used(Pool::Connections, limits.connection_memory.used_bytes());

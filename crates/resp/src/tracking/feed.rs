@@ -143,7 +143,13 @@ pub(crate) fn advance(io: &mut Io) {
     let Some(mut feed) = io.tracker.feed.take_if(|_| !io.is_going_away) else { return };
     match feed.advance(io) {
         Ok(()) => io.tracker.feed = Some(feed),
-        Err(error) => disconnect(io, &error),
+        Err(error) => {
+            // The connection stays open until a pop has its result, and the client must not use its copies meanwhile.
+            if io.removals.get() > 0 && !io.is_within_reply {
+                feed.write(io, None);
+            }
+            disconnect(io, &error);
+        }
     }
 }
 

@@ -41,6 +41,11 @@ pub(super) fn redis_clients(cache: &str, limit: usize, now: MonoTime) -> Vec<Str
     DIRECTORY.with(|directory| directory.list(cache, limit, now))
 }
 
+/// The memory of all caches' slow logs.
+pub(super) fn slow_log_bytes() -> u64 {
+    CLIENT_STATS.slow_log_bytes()
+}
+
 /// What runs Redis transactions in the partitions that a shard leads.
 pub(super) fn interpreter() -> Interpreter {
     Interpreter::new(thread_cpu_time).with_scripts(SCRIPTS.clone()).with_microclock(MICROCLOCK.clone())

@@ -166,6 +166,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
     let peers = Peers::new(setup.id, &setup.node, setup.dialler);
     let shard = Shard::start(setup.node.clone(), setup.id, recovered, setup.seed, now, &mut out)
         .with_interpreter(frontends::interpreter())
+        .with_slow_logs(frontends::slow_log_bytes)
         .with_redis_clients(frontends::redis_clients);
     let shard_loop = ShardLoop {
         id: setup.id,
