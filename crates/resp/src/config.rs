@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use lockgate_wire::cache::DATABASES;
 use lockgate_wire::key_events::EventFlags;
-use lockgate_wire::proto::{AlterTopic, AlterTopicOk, InspectNode, InspectNodeOk, Topology, TopologyOk};
+use lockgate_wire::proto::{
+    AlterTopic, AlterTopicOk, DescribeTopicOk, InspectNode, InspectNodeOk, Topology, TopologyOk,
+};
 use lockgate_wire::{Error, glob, value};
 
 use crate::commands::{is, quoted, unknown_subcommand, wrong_arity};
@@ -33,20 +35,30 @@ pub(crate) async fn command(io: &Shared, cache: &str, arguments: &[Bytes]) -> Re
     }
 }
 
+fn setting<'a>(topic: &'a DescribeTopicOk, name: &str) -> &'a str {
+    let found = topic.settings.iter().find(|setting| setting.name == name && setting.value != "none");
+    found.map_or("", |setting| setting.value.as_str())
+}
+
+/// The limit of all partitions together. `None`: each leader derives its own from its memory.
+pub(crate) fn configured_max_bytes(topic: &DescribeTopicOk) -> Option<u64> {
+    value::size(setting(topic, "max_bytes")).map(|bytes| bytes.saturating_mul(topic.partitions.len() as u64))
+}
+
+pub(crate) fn eviction_policy(topic: &DescribeTopicOk) -> &'static str {
+    POLICIES.into_iter().find(|(_, own)| *own == setting(topic, "eviction")).unwrap_or(POLICIES[0]).0
+}
+
 async fn get(io: &Shared, cache: &str, patterns: &[Bytes]) -> Result<(), Failure> {
     // StackExchange.Redis asks this before it probes for Sentinel and Cluster. Its older versions send no library name.
     let probes = matches!(patterns, [name] if is(name, "slave-read-only") || is(name, "replica-read-only"));
     io.with(|io| io.client.has_probed |= probes);
     let topic = keyspace::describe(io, cache).await?;
-    let setting = |name: &str| {
-        let found = topic.settings.iter().find(|setting| setting.name == name && setting.value != "none");
-        found.map_or("", |setting| setting.value.as_str())
-    };
-    let max_bytes = match value::size(setting("max_bytes")) {
-        Some(bytes) => Some(bytes.saturating_mul(topic.partitions.len() as u64)),
+    let setting = |name| setting(&topic, name);
+    let max_bytes = match configured_max_bytes(&topic) {
+        Some(bytes) => Some(bytes),
         None => info::max_bytes(io, cache).await,
     };
-    let (policy, _) = POLICIES.into_iter().find(|(_, own)| *own == setting("eviction")).unwrap_or(POLICIES[0]);
     let counters = io.with(|io| io.tally.counters.clone()).unwrap_or_default();
     let all: [(&str, &str); 12] = [
         ("appendfsync", if setting("fsync").starts_with("interval") { "everysec" } else { "always" }),
@@ -55,7 +67,7 @@ async fn get(io: &Shared, cache: &str, patterns: &[Bytes]) -> Result<(), Failure
         ("databases", &DATABASES.to_string()),
         ("hll-sparse-max-bytes", &MAX_SPARSE_BYTES.to_string()),
         ("maxmemory", &max_bytes.unwrap_or_default().to_string()),
-        ("maxmemory-policy", policy),
+        ("maxmemory-policy", eviction_policy(&topic)),
         ("notify-keyspace-events", setting("notify_keyspace_events")),
         ("save", ""),
         (slowlog::THRESHOLD, &counters.slow_log.threshold_us.load(Relaxed).to_string()),

@@ -11,6 +11,7 @@ use lockgate_wire::{Error, ErrorKind};
 
 use crate::commands::{SYNTAX_ERROR, integer, is, unknown_subcommand, wrong_arity};
 use crate::composite::Ran;
+use crate::config::{configured_max_bytes, eviction_policy};
 use crate::errors::Summary;
 use crate::interpreter::{Execution, Stop};
 use crate::io::Shared;
@@ -44,6 +45,11 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     let is_whole = shows_counts && totals.missing == 0;
     let missing = format!("lockgate_missing_partitions:{}\r\n", totals.missing);
     let stats = known(shows_counts, counts + &known(is_whole, totals.stats()) + &missing);
+    let memory = match is_whole {
+        true => totals.memory(),
+        false if shows_counts && is_wanted("memory") => memory_settings(io, topic_name).await,
+        false => String::new(),
+    };
     let mut commands = BTreeSet::from_iter(errors.by_command.keys().map(String::as_str));
     commands.extend(calls.keys());
     let by_command = commands.into_iter().map(|command| {
@@ -67,7 +73,7 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     let all = [
         ("Server", server),
         ("Clients", known(shows_counts, format!("connected_clients:{connected}\r\nblocked_clients:{blocked}\r\n"))),
-        ("Memory", known(is_whole, totals.memory())),
+        ("Memory", memory),
         ("Persistence", "loading:0\r\n".into()),
         ("Stats", stats),
         ("Replication", "role:master\r\nconnected_slaves:0\r\n".into()),
@@ -78,6 +84,16 @@ pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, 
     ];
     let wanted = all.into_iter().filter(|(name, _)| is_wanted(name));
     wanted.map(|(name, fields)| format!("# {name}\r\n{fields}")).collect::<Vec<_>>().join("\r\n")
+}
+
+/// The fields of the section Memory that need no leader.
+async fn memory_settings(io: &Shared, topic_name: &str) -> String {
+    let deadline = io.with(|io| io.now.mono.plus_ms(WAIT_MS));
+    let found = io.gather::<proto::DescribeTopicOk>(vec![proto::DescribeTopic { name: topic_name.into() }], deadline);
+    let Some(topic) = found.await.pop() else { return String::new() };
+    let limit = |max| format!("maxmemory:{max}\r\nmaxmemory_human:{}\r\n", with_unit(max));
+    let limit = configured_max_bytes(&topic).map(limit).unwrap_or_default();
+    format!("{limit}maxmemory_policy:{}\r\n", eviction_policy(&topic))
 }
 
 /// The limit that the leaders apply, if all of them respond.
