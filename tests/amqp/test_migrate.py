@@ -136,6 +136,17 @@ def test_verify_finds_differences_and_follow_copies_additions(migration, theirs,
 
 
 @on_rabbitmq
+def test_a_changed_description_is_reported_and_copied(migration, theirs, ours):
+    subject = f"description of vhost `{theirs.endpoint.vhost}`"
+    for description in ("Orders", ""):
+        theirs.call("PUT", "vhosts/VHOST", {"description": description, "tags": ""})
+        assert subject in migration.run("verify").warnings
+        migration.run("copy").succeeded()
+        assert ours.get("vhosts/VHOST")["description"] == description
+        assert subject not in migration.run("verify").warnings
+
+
+@on_rabbitmq
 def test_follow_retries_a_conflict_that_is_resolved_on_lockgate(migration, theirs, ours):
     migration.run("copy").succeeded()
     theirs.call("DELETE", "queues/VHOST/safe")

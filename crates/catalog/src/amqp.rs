@@ -28,7 +28,7 @@ pub use self::listing::{Listed, list};
 pub use self::pattern::Pattern;
 pub use self::permissions::{Permissions, authorize_publish, exchange_resource};
 pub use self::policy::{
-    DECLARATIONS, DEFAULT_QUEUE_TYPE, METADATA_KEYS, Policies, Policy, check_policy, policy_features,
+    DECLARATIONS, DEFAULT_QUEUE_TYPE, METADATA_KEYS, METADATA_POLICY, Policies, Policy, check_policy, policy_features,
 };
 pub use self::queue::{FirstTtl, QueueDeclaration, find_queue, topic_name};
 pub use self::route::{Envelope, Route, check_publish, route};

@@ -179,6 +179,7 @@ impl AmqpChange {
         let effect = self.effect_in_log(view)?;
         if let Effect::SetPolicy(new) = &effect {
             policy::check_supported(new)?;
+            policy::check_name_is_free(&view.amqp.policies, new)?;
         }
         Ok(effect)
     }

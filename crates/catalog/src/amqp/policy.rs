@@ -22,6 +22,8 @@ use crate::settings::{self, TopicLimits};
 pub const DECLARATIONS: &str = "declarations";
 /// The type of a new, lasting queue whose declaration names none.
 pub const DEFAULT_QUEUE_TYPE: &str = "default-queue-type";
+/// The operator policy that has the [`METADATA_KEYS`]. Its name is reserved for that.
+pub const METADATA_POLICY: &str = "amq.vhost-metadata";
 /// Texts that have no effect.
 pub const METADATA_KEYS: [&str; 2] = ["description", "tags"];
 const TARGETS: [&str; 7] = ["all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges", DECLARATIONS];
@@ -52,6 +54,25 @@ pub(super) fn check_supported(policy: &AmqpPolicy) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Keeps a virtual host's own properties and an ordinary operator policy from replacing each other.
+pub(super) fn check_name_is_free(policies: &Policies, new: &AmqpPolicy) -> Result<(), Error> {
+    let is_property = |policy: &AmqpPolicy| policy.apply_to == DECLARATIONS;
+    let replaces_other_kind = || {
+        policies
+            .get(&new.namespace, true, &new.name)
+            .is_some_and(|old| is_property(&old.definition) != is_property(new))
+    };
+    let problem = match new.name.as_str() {
+        _ if !new.is_operator => return Ok(()),
+        METADATA_POLICY if !is_property(new) => "its name is reserved for the virtual host's description; use another",
+        DEFAULT_QUEUE_TYPE if replaces_other_kind() => {
+            "the virtual host's default queue type is stored under this name; give the policy for queues another"
+        }
+        _ => return Ok(()),
+    };
+    Err(invalid(format!("invalid {}: {problem}", described("operator policy", &new.namespace, &new.name))))
 }
 
 /// The cluster features without which some node would refuse one of its keys.

@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use lockgate_amqp::text::arguments_to_json;
-use lockgate_catalog::amqp::DECLARATIONS;
+use lockgate_catalog::amqp::{DECLARATIONS, DEFAULT_QUEUE_TYPE, METADATA_POLICY};
 use lockgate_wire::proto::AmqpPolicy;
 use serde_json::{Value, json};
 
@@ -28,6 +28,8 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str], is_operator:
             amqp.set_policy(fields::policy(&call.body, call.namespace(vhost)?, name, is_operator)?).await?;
             Ok(stored(!found.is_empty()))
         }
+        // These store the virtual host's own properties, which this API does not show as policies.
+        ("DELETE", [_, DEFAULT_QUEUE_TYPE | METADATA_POLICY]) if is_operator && found.is_empty() => Err(not_found()),
         ("DELETE", [vhost, name]) => {
             // Also if none is listed, so that a caller who may not see it is refused.
             amqp.delete_policy(&call.namespace(vhost)?, name, is_operator).await?;

@@ -1,11 +1,9 @@
 //! The description and the tags of a virtual host. Like its default queue type, they are stored in an operator policy.
 
-use lockgate_catalog::amqp::{DECLARATIONS, METADATA_KEYS, Policies};
+use lockgate_catalog::amqp::{DECLARATIONS, METADATA_KEYS, METADATA_POLICY, Policies};
 use lockgate_client::{Client, ClientError};
 use lockgate_wire::proto;
 use serde_json::{Value, json};
-
-pub(super) const POLICY: &str = "vhost-metadata";
 
 /// In the order of [`METADATA_KEYS`]. The tags are separated by commas.
 #[derive(PartialEq, Default)]
@@ -24,7 +22,25 @@ impl Metadata {
         Self(METADATA_KEYS.map(|key| policies.property(namespace, "", key).unwrap_or_default().into()))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// As [`Self::parse`]. `None`: the entry says nothing about it, as in the exports of older releases.
+    pub(super) fn stated(vhost: &Value) -> Option<Self> {
+        let is_stated = |key: &&str| vhost.get(key).or(vhost["metadata"].get(key)).is_some();
+        METADATA_KEYS.iter().any(is_stated).then(|| Self::parse(vhost))
+    }
+
+    /// As [`Self::stored`], for a client.
+    pub(super) async fn read(client: &Client, namespace: &str) -> Result<Self, ClientError> {
+        let policies = client.amqp().policies(Some(namespace)).await?;
+        let own = policies.iter().find(|one| one.is_operator && one.name == METADATA_POLICY);
+        Ok(Self(METADATA_KEYS.map(|key| own.and_then(|own| own.definition.get(key)?.as_text()).unwrap_or("").into())))
+    }
+
+    /// Stores it unless it is unchanged, which needs no right.
+    pub(super) async fn update(&self, client: &Client, namespace: &str) -> Result<(), ClientError> {
+        if *self == Self::read(client, namespace).await? { Ok(()) } else { self.store(client, namespace).await }
+    }
+
+    fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
@@ -35,11 +51,11 @@ impl Metadata {
 
     pub(super) async fn store(&self, client: &Client, namespace: &str) -> Result<(), ClientError> {
         if self.is_empty() {
-            return client.amqp().delete_policy(namespace, POLICY, true).await.map(drop);
+            return client.amqp().delete_policy(namespace, METADATA_POLICY, true).await.map(drop);
         }
         let policy = proto::AmqpPolicy {
             namespace: namespace.into(),
-            name: POLICY.into(),
+            name: METADATA_POLICY.into(),
             is_operator: true,
             apply_to: DECLARATIONS.into(),
             definition: METADATA_KEYS

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_amqp::text::arguments_to_table;
 use lockgate_catalog::ClusterView;
 use lockgate_catalog::access::check_user_name;
-use lockgate_catalog::amqp::{AmqpChange, DEFAULT_QUEUE_TYPE};
+use lockgate_catalog::amqp::{AmqpChange, DEFAULT_QUEUE_TYPE, METADATA_POLICY};
 use lockgate_client::{Client, ClientError};
 use lockgate_wire::Error;
 use lockgate_wire::amqp::vhost_of;
@@ -14,11 +14,12 @@ use lockgate_wire::proto::change_amqp::Change;
 use lockgate_wire::proto::{ChangeAmqp, Principal, PrincipalKind};
 use serde_json::{Value, json};
 
-use super::report::{Report, label};
+use super::report::{Omission, Report, label};
 use super::users::{self, TOPIC_PERMISSIONS_REFUSAL};
 use super::{Definition, Export, LIMITS_REFUSAL, Parser, Target, binding_types, is_predeclared};
 use crate::management::accounts::{self, GUEST, GUEST_REFUSAL};
 use crate::management::fields::{self, invalid, text};
+use crate::management::vhost_metadata::Metadata;
 use crate::management::vhosts;
 
 /// Sections and the kinds of their entries, in the order of an import.
@@ -124,10 +125,32 @@ impl Export {
                 None => report.differs(definition.describe(), MISSING, COPY_AGAIN),
             }
         }
+        self.compare_descriptions(client, &parser, &mut report).await?;
         if report.users > 0 {
             self.compare_users(client, &parser, &mut report).await?;
         }
         Ok(report)
+    }
+
+    /// A difference is not a failure, because it affects no client and an import skips what it may not store.
+    async fn compare_descriptions(
+        &self,
+        client: &Client,
+        parser: &Parser<'_>,
+        report: &mut Report,
+    ) -> Result<(), ClientError> {
+        for (at, entry) in self.section("vhosts").iter().enumerate() {
+            let namespace = text(entry, "name", None).and_then(|name| parser.namespace_of(name));
+            let Some((namespace, wanted)) = namespace.ok().zip(Metadata::stated(entry)) else { continue };
+            if Metadata::read(client, &namespace).await? != wanted {
+                report.unsupported.push(Omission {
+                    what: label("description of vhost", entry, at),
+                    reason: "Lockgate has another description or other tags".into(),
+                    remedy: Some("copy the definitions again, with a login that may set operator policies"),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Also returns the valid definitions.
@@ -284,7 +307,7 @@ pub(super) async fn list(client: &Client, namespace: Option<&str>) -> Result<Vec
     exchanges.retain(|one| !one.name.is_empty() && !one.name.starts_with("amq."));
     bindings.retain(|one| one.to_exchange || queues.contains_key(&(one.namespace.clone(), one.destination.clone())));
     let mut policies = amqp.policies(namespace).await?;
-    policies.retain(|one| !one.is_operator || one.name != crate::management::vhost_metadata::POLICY);
+    policies.retain(|one| !one.is_operator || one.name != METADATA_POLICY);
     let mut all = Vec::from_iter(policies.into_iter().map(Definition::Policy));
     all.extend(exchanges.into_iter().map(Definition::Exchange));
     all.extend(queues.into_values().map(Definition::Queue));

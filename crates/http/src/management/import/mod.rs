@@ -281,11 +281,10 @@ impl Import<'_> {
                 let outcome = self.client.amqp().set_policy(policy).await;
                 report.record(label("default queue type of vhost", entry, at), outcome)?;
             }
-            let metadata = super::vhost_metadata::Metadata::parse(entry);
-            if !metadata.is_empty() {
+            if let Some(metadata) = super::vhost_metadata::Metadata::stated(entry) {
                 // Every export describes its default virtual host, and an import must not need a right or a finalized
                 // upgrade only for that.
-                let outcome = metadata.store(self.client, &namespace).await;
+                let outcome = metadata.update(self.client, &namespace).await;
                 if !matches!(outcome, Err(ClientError::Refused(_))) {
                     report.record(label("description of vhost", entry, at), outcome)?;
                 }
