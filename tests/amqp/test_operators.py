@@ -5,6 +5,8 @@ from urllib.parse import quote
 import pika
 import pytest
 
+from harness.management import Api
+from support import brokers
 from support.waiting import until
 
 
@@ -71,6 +73,32 @@ def test_a_virtual_host_keeps_its_description(either):
     either.call("DELETE", "vhosts/VHOST")
     either.call("POST", "definitions", {"vhosts": [exported]})
     assert either.get("vhosts/VHOST")["metadata"] == expected
+
+
+@pytest.mark.parametrize("name", ["vhost-metadata", "amq.vhost-metadata", "default-queue-type"])
+def test_an_operator_policy_leaves_the_virtual_hosts_properties(api, name):
+    expected = {"description": "Orders", "tags": ["a"], "default_queue_type": "quorum"}
+    api.call("PUT", "vhosts/VHOST", expected)
+    path, is_free = f"operator-policies/VHOST/{name}", name == "vhost-metadata"
+    policy = {"pattern": "", "apply-to": "queues", "definition": {"max-length": 5}}
+    assert api.status("PUT", path, policy) == (201 if is_free else 400)
+    assert api.get("vhosts/VHOST")["metadata"] == expected
+    assert api.status("DELETE", path) == (204 if is_free else 404)
+    assert api.get("vhosts/VHOST")["metadata"] == expected
+
+
+def test_a_list_of_connections_is_complete_or_refused(tmp_path):
+    # The node must not be declared dead meanwhile.
+    with brokers.direct(tmp_path, cluster_node_timeout="600s") as cluster:
+        api = Api.of(cluster.nodes[1])
+        with connect(api, "near"):
+            await_fields(lambda: api.get("connections"), user_provided_name="near")
+            [near] = api.get("connections")
+            cluster.nodes[3].kill()
+            for path in ("connections", "channels"):
+                status, body = api.request("GET", path)
+                assert (status, "node 3" in str(body)) == (503, True), body
+            assert api.get(f"connections/{quote(near['name'])}")["user_provided_name"] == "near"
 
 
 def test_a_user_has_no_topic_permissions(either):

@@ -1,11 +1,15 @@
 """An operator finds slow commands and bad clients, and disconnects those."""
 
+import re
 import resource
+import subprocess
 from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
 import redis
+from hooks import metrics
+from launcher import BINARY
 
 from harness.caches import create_cache
 from harness.resp import code
@@ -110,11 +114,52 @@ def test_the_cli_finds_and_closes_a_client_beyond_the_first_page(single, cache):
         assert (clients[-1].replies_until_closed(), clients[0].call("PING")) == ([], "PONG")
 
 
-def test_a_partial_sum_is_left_out(tmp_path):
-    with brokers.direct(tmp_path) as cluster, redis.from_url(create_cache(cluster, 3).url()) as client:
-        totals = {"used_memory", "maxmemory", "keyspace_hits"}
-        assert totals <= client.info().keys()
-        cluster.nodes[2].kill()
-        cluster.nodes[3].kill()
-        until(lambda: client.info()["lockgate_missing_partitions"])
-        assert not totals & client.info().keys()
+def test_the_cli_closes_other_connections_while_a_node_is_frozen(tmp_path):
+    with brokers.direct(tmp_path) as cluster, ExitStack() as stack:
+        cache, cluster.address = create_cache(cluster), cluster.nodes[1].address
+        *_, healthy = (stack.enter_context(cache.through(cluster.nodes[node]).connect()) for node in (3, 3, 1))
+        until(lambda: len(cluster.json("connection", "list", "--protocol=redis")["connections"]) == 3)
+        ids = [one["id"] for one in cluster.json("connection", "list", "--protocol=redis")["connections"]]
+        cluster.nodes[3].freeze()
+        stack.callback(cluster.nodes[3].kill)
+        command = [BINARY, "--server", cluster.address, "--api-key", cache.password, "connection", "close", *ids[::-1]]
+        # Half of the client's default timeout.
+        result = subprocess.run(command, text=True, capture_output=True, env=brokers.ENVIRONMENT, timeout=15)
+        assert (result.returncode in (1, 3), result.stdout) == (True, "closed 1 connection\n")
+        assert "node 3 did not respond" in result.stderr
+        assert healthy.replies_until_closed() == []
+
+
+def test_the_slow_log_and_client_names_count_against_a_pool(tmp_path):
+    with brokers.single(tmp_path, shards_count=2) as cluster:
+        cache = create_cache(cluster)
+
+        def used():
+            return int(re.search(r'pool_bytes\{pool="monitoring"\} (\d+)', metrics(cluster.nodes[1]))[1])
+
+        with cache.connect() as client:
+            client.call("CLIENT", "SETNAME", "n" * 1000)
+            until(lambda: 1000 < used() < 2000, used)
+            client.call("CONFIG", "SET", "slowlog-log-slower-than", 0, "slowlog-max-len", 500)
+            for _ in range(1000):
+                client.call("GET", "k" * 128)
+            until(lambda: 500 * 256 < used() < 500 * 1024, used)
+            client.call("CONFIG", "SET", "slowlog-log-slower-than", -1)
+            client.call("SLOWLOG", "RESET")
+        until(lambda: used() == 0, used)
+
+
+def test_a_partial_sum_is_left_out_and_the_settings_stay(tmp_path):
+    with brokers.direct(tmp_path) as cluster:
+        default, limited = create_cache(cluster, 3), create_cache(cluster, 3, max_bytes="2MiB", eviction="evict_lru")
+        with redis.from_url(default.url()) as client, redis.from_url(limited.url()) as other:
+            totals = {"used_memory", "maxmemory", "keyspace_hits"}
+            settings = {"maxmemory": 6 << 20, "maxmemory_human": "6.00M", "maxmemory_policy": "allkeys-lru"}
+            assert totals <= client.info().keys()
+            assert settings.items() <= other.info().items()
+            cluster.nodes[2].kill()
+            cluster.nodes[3].kill()
+            until(lambda: client.info()["lockgate_missing_partitions"])
+            info = client.info()
+            assert (totals & info.keys(), info["maxmemory_policy"]) == (set(), "noeviction")
+            assert other.info("memory") == settings

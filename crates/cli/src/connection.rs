@@ -1,9 +1,10 @@
 //! `lockgate connection`: finds and disconnects clients.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand, ValueEnum};
-use lockgate_client::{ClientConnectionId, ConnectionAdmin};
+use lockgate_client::{ClientConnectionId, ClientError, ConnectionAdmin};
 use lockgate_wire::proto::ConnectionSummary;
 use serde_json::{Value, json};
 
@@ -92,20 +93,45 @@ async fn list(connections: &ConnectionAdmin, args: &List, global: &Global) -> Re
         || output::table(header, all.items.iter().map(|(id, one)| row(*id, one))),
         || json!({ "connections": items(), "unavailable_nodes": all.unavailable_nodes }),
     )?;
-    require_none(&all.unavailable_nodes, "the list lacks the connections of nodes that did not respond")
+    require_none(
+        &all.unavailable_nodes,
+        "the list lacks connections of nodes that did not respond, or run 0.5.0 and have more than 1,000",
+    )
 }
 
 async fn close(connections: &ConnectionAdmin, ids: &[ClientConnectionId], global: &Global) -> Result<(), Failure> {
     let mut missing = Vec::<&ClientConnectionId>::new();
+    let mut closed = 0;
+    let mut silent = BTreeSet::new();
+    let mut unknown = false;
     for id in ids {
-        missing.extend((!connections.close(*id).await?).then_some(id));
+        // Each further request to that node would wait as long.
+        if silent.contains(&id.node()) {
+            continue;
+        }
+        match connections.close(*id).await {
+            Ok(true) => closed += 1,
+            Ok(false) => missing.push(id),
+            Err(error @ (ClientError::Unavailable { .. } | ClientError::OutcomeUnknown { .. })) => {
+                unknown |= error.outcome_unknown();
+                silent.insert(id.node());
+            }
+            Err(error) => return Err(error.into()),
+        }
     }
-    let closed = (ids.len() - missing.len()) as u64;
     output::confirm(
         global,
         || format!("closed {}", output::count(closed, "connection")),
         || json!({ "closed": closed }),
     )?;
+    if !silent.is_empty() {
+        let nodes = Vec::from_iter(silent.iter().map(|node| format!("node {node}"))).join(" and ");
+        let what = format!(
+            "{nodes} did not respond, so the connections there may still be open; check `lockgate cluster status`, and \
+             retry"
+        );
+        return Err(Failure::Incomplete { what, unknown });
+    }
     require_none(&missing, "these connections are not open")
 }
 

@@ -14,6 +14,8 @@ use crate::error::ClientError;
 
 /// How long a node may take for one page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a node may take to close a connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Identifies a connection in the cluster. Its text is `NODE-INCARNATION-NUMBER`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -55,7 +57,7 @@ impl FromStr for ClientConnectionId {
 pub struct ConnectionList {
     /// By node, and then oldest first. A broker up to 0.5.0 lists at most 1,000.
     pub items: Vec<(ClientConnectionId, ConnectionSummary)>,
-    /// The nodes that are not known to have stopped, and did not respond.
+    /// The nodes that are not known to have stopped, and did not respond or could not list all of their connections.
     pub unavailable_nodes: Vec<u32>,
 }
 
@@ -89,6 +91,9 @@ impl ConnectionAdmin {
         {
             let id = CloseConnection { node_id, incarnation: report.incarnation, connection_id: 0 };
             let next = request.next_page(&report);
+            // A broker up to 0.5.0 has no further pages, and no count of AMQP connections.
+            let is_cut = report.amqp_connections.is_none() && report.connection_count > request.max_connections;
+            list.unavailable_nodes.extend(is_cut.then_some(node_id));
             let page = report.connections.into_iter().filter(|one| one.connection_id != 0);
             list.items.extend(
                 page.map(|one| (ClientConnectionId(CloseConnection { connection_id: one.connection_id, ..id }), one)),
@@ -100,8 +105,18 @@ impl ConnectionAdmin {
     }
 
     /// Closes a connection, and returns whether it was open. It needs the right to manage the cluster.
+    ///
+    /// # Errors
+    /// [`ClientError::Unavailable`] or [`ClientError::OutcomeUnknown`] if its node does not respond within 5 s.
     pub async fn close(&self, id: ClientConnectionId) -> Result<bool, ClientError> {
-        let CloseConnectionOk { existed } = self.client.call(&id.0, Resend::Never).await?;
-        Ok(existed)
+        let silent = |last| format!("node {} did not respond within {} s: {last}", id.node(), CLOSE_TIMEOUT.as_secs());
+        match self.client.request(&id.0, CLOSE_TIMEOUT, Resend::Never).await {
+            Ok((CloseConnectionOk { existed }, _)) => Ok(existed),
+            Err(ClientError::OutcomeUnknown { last }) => Err(ClientError::OutcomeUnknown { last: silent(last) }),
+            Err(ClientError::Unavailable { after, last }) => {
+                Err(ClientError::Unavailable { after, last: silent(last) })
+            }
+            Err(error) => Err(error),
+        }
     }
 }

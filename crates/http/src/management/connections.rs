@@ -42,10 +42,12 @@ pub(super) async fn route(call: &Call, method: &str, path: &[&str]) -> Result<Re
             admin.close(one.id).await?;
         }
     }
-    // A caller would take a missing connection for a closed one.
-    let needs_all = if is_named { all.is_empty() } else { method == "DELETE" };
-    if let Some(node) = unknown.first().filter(|_| needs_all) {
-        let message = format!("node {node} does not report its connections; retry, or use `lockgate connection close`");
+    // A caller would take a missing connection for a closed one, and RabbitMQ's lists cannot say that they are partial.
+    if let Some(node) = unknown.first().filter(|_| !is_named || all.is_empty()) {
+        let message = format!(
+            "the connections of node {node} are unknown, because it does not respond or runs 0.5.0; retry, or use \
+             `lockgate connection`, which shows a partial list"
+        );
         return Err(ApiError::new(ErrorKind::Recovering, message));
     }
     if is_named && all.is_empty() {
