@@ -34,6 +34,9 @@ from support.records import Record
 from support.waiting import PATIENCE, unique, until
 
 Config = Mapping[str, Any]
+# Seconds for a request that is repeated. librdkafka looks a coordinator up three times within half a second, and then
+# idles until this timeout. Kafka can need longer to create `__consumer_offsets`.
+ATTEMPT = 5
 
 
 class Stored(NamedTuple):
@@ -128,7 +131,7 @@ class Endpoint:
 
         def answered() -> list[Future[Any]]:
             futures = self.admin.list_offsets(
-                request, isolation_level=IsolationLevel.READ_UNCOMMITTED, request_timeout=5
+                request, isolation_level=IsolationLevel.READ_UNCOMMITTED, request_timeout=ATTEMPT
             )
             return [] if any(one.exception() for one in futures.values()) else [futures[key] for key in request]
 
@@ -190,7 +193,7 @@ class Endpoint:
         request = [ConsumerGroupTopicPartitions(group, [TopicPartition(topic, partition, offset, metadata)])]
 
         def accepted() -> bool:
-            future = self.admin.alter_consumer_group_offsets(request)[group]
+            future = self.admin.alter_consumer_group_offsets(request, request_timeout=ATTEMPT)[group]
             return not future.exception(PATIENCE) and not future.result().topic_partitions[0].error
 
         until(accepted)
@@ -199,7 +202,7 @@ class Endpoint:
         request = [ConsumerGroupTopicPartitions(group, [TopicPartition(topic, partition)])]
 
         def answered() -> Any:
-            future = self.admin.list_consumer_group_offsets(request)[group]
+            future = self.admin.list_consumer_group_offsets(request, request_timeout=ATTEMPT)[group]
             return not future.exception(PATIENCE) and future.result()
 
         offset: int = until(answered).topic_partitions[0].offset
