@@ -1,13 +1,19 @@
 """`finish` opens no topic on which a consumer would skip or repeat records, and `--force` reports what is missing."""
 
+import itertools
 import time
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+from launcher import free_address
 
-from harness.endpoint import binary, results, send
+from harness.endpoint import Endpoint, Lockgate, binary, results, send
 from harness.migration import Migration
+from harness.proxy import rewriting
 from harness.source import DAY_MS
 from harness.topics import repeating
+from support import brokers
 from support.records import Record
 from support.waiting import PATIENCE
 
@@ -35,6 +41,34 @@ def test_rejects_pending_offsets_of_a_group_with_members(move: Migration) -> Non
         move.finish(code=1).expect("error", group, "members")
     move.finish()
     assert move.target.committed(group, topic) == 9
+
+
+def test_rejects_offsets_that_only_a_second_response_has(tmp_path: Path, target: Lockgate) -> None:
+    offset_fetch, require_stable, address = b"\0\x09", b"\x01\0", free_address()
+    omissions: Iterator[bool] = iter(())
+
+    def omit(request: bytes) -> bytes:
+        """The source responds as for a group without offsets, up to the request that `finish` takes for the last."""
+        nonlocal omissions
+        if not (request.startswith(offset_fetch) and b"billing" in request and next(omissions, False)):
+            return request
+        if request.endswith(require_stable):
+            omissions = iter(())
+        return request.replace(b"billing", b"unknown")
+
+    with (
+        brokers.single(tmp_path / "source", broker_advertise=address) as source,
+        rewriting(address, source.address, omit),
+        Migration(tmp_path, Endpoint(address, source.nodes[1]), target) as move,
+    ):
+        topic = move.topic()
+        move.source.commit("billing", topic, 4)
+        move.run("copy")
+        move.source.commit("billing", topic, 9)
+        omissions = itertools.cycle((True, False))
+        move.finish(code=1).expect("error", "billing")
+        move.finish()
+        assert target.committed("billing", topic) == 9
 
 
 def test_rejects_unread_records_that_would_expire(move: Migration) -> None:

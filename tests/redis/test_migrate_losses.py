@@ -11,7 +11,20 @@ import pytest
 from reference.redis import Valkey
 
 from harness.caches import alter, create_cache
-from harness.migrations import FINISH, FOLLOW, STREAM, apply, between, contents, converge, key, transfer, transferred
+from harness.migrations import (
+    FINISH,
+    FOLLOW,
+    STREAM,
+    apply,
+    between,
+    contents,
+    converge,
+    key,
+    repeating,
+    transfer,
+    transferred,
+)
+from harness.resp import Connection
 from support.waiting import PATIENCE, until
 
 # K is a key of the command's type, and N a small number. Redis may reject a command.
@@ -91,6 +104,16 @@ def test_idle_times_are_compared_and_followed(migration, theirs, resp):
     assert not is_idle()
 
 
+def test_a_consumer_does_not_excuse_a_different_entry(migration, source, theirs, resp):
+    # The entry is beyond the first page of a comparison, which finds the difference of the groups.
+    for side, last in ((theirs, "original"), (resp, "altered")):
+        apply(side, "; ".join(f"XADD s {number} f v" for number in range(1, 1500)) + f"; XADD s 1500 f {last}")
+        apply(side, "XGROUP CREATE s g 0; XGROUP CREATE busy g 0 MKSTREAM")
+    apply(theirs, "XREADGROUP GROUP g a COUNT 1 STREAMS s >")
+    with repeating(source, "XREADGROUP GROUP g a STREAMS busy >"):
+        assert set(migration.run("verify").errors) == {key("s")}
+
+
 def test_a_full_server_is_retried(migration, theirs, resp):
     apply(theirs, "SET k 1; CONFIG SET maxclients 1")
     for result in (migration.run("copy"), transferred(migration, "import")):
@@ -109,16 +132,35 @@ def test_verify_waits_for_a_copier_that_reconnects(migration, theirs):
             migration.run("verify").succeeded()
 
 
-@pytest.mark.full
-def test_valkey_is_recognized(migration, resp, tmp_path):
+@pytest.fixture
+def valkey(tmp_path):
     if not shutil.which(Valkey.program):
         pytest.skip("install micromamba, or put valkey-server on PATH")
-    with Valkey(tmp_path / "valkey") as valkey:
-        migration = replace(migration, url=valkey.url)
-        assert "it is Valkey " in migration.run("check").warnings["Redis"]
-        change(Random(FIRST_SEED), resp, 300)
-        transferred(migration, "export").succeeded()
-        migration.run("verify").succeeded()
+    with Valkey(tmp_path / "valkey") as server:
+        yield server
+
+
+@pytest.mark.full
+def test_valkey_is_recognized(migration, resp, valkey):
+    migration = replace(migration, url=valkey.url)
+    assert "it is Valkey " in migration.run("check").warnings["Redis"]
+    change(Random(FIRST_SEED), resp, 300)
+    transferred(migration, "export").succeeded()
+    migration.run("verify").succeeded()
+
+
+@pytest.mark.full
+def test_a_pattern_excuses_only_the_field_ttls_of_other_keys(migration, valkey):
+    migration, pattern = replace(migration, url=valkey.url), ("--match", "bull:*")
+    with Connection(valkey.address) as theirs:
+        apply(theirs, "SET bull:text 1; HSET other f v; HEXPIRE other 5000 FIELDS 1 f")
+        # It takes several pages to scan.
+        apply(theirs, "HSET bull:hash " + " ".join(f"{number} v" for number in range(1000)))
+        copied = migration.run("copy", *pattern)
+        assert (copied.succeeded()["keys"], "database 0" in copied.warnings) == (2, True)
+        apply(theirs, "HEXPIRE bull:hash 5000 FIELDS 1 700")
+        for command in (["check"], ["verify"], FINISH):
+            assert "database 0" in migration.run(*command, *pattern).errors
 
 
 def test_a_forbidden_command_is_not_a_forbidden_key(migration, source, theirs):
