@@ -14,6 +14,7 @@ def properties(options):
         "instance": "group.instance.id",
         "protocol": "group.protocol",
         "assignor": "group.remote.assignor",
+        "rack": "client.rack",
         "ca": "ssl.ca.location",
         "mechanism": "sasl.mechanism",
     }

@@ -1,0 +1,106 @@
+"""Consumers read from the replica in their zone: behind a gateway without a setting, and otherwise with a rack."""
+
+import json
+import urllib.request
+
+import pytest
+
+from support.records import numbered, values
+from support.waiting import PATIENCE, unique, until
+from support.zones import zones
+
+RECORDS = numbered(0, 100, padding=1000)
+BYTES = sum(len(record.value) for record in RECORDS)
+CONSUMED = 'cross_zone_bytes_total{purpose="consume"}'
+
+
+@pytest.fixture(scope="module")
+def gateway(tmp_path_factory):
+    with zones(tmp_path_factory.mktemp("gateway"), has_gateway=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def addressed(tmp_path_factory):
+    with zones(tmp_path_factory.mktemp("addressed"), has_gateway=False) as cluster:
+        yield cluster
+
+
+def filled(cluster, leader):
+    topic = cluster.topic_led_by(leader)
+    cluster.write(topic, RECORDS)
+    cluster.sync()
+    return topic
+
+
+def count_over_http(cluster, topic):
+    topics = f"http://{cluster.address}/v1/tenants/default/namespaces/default/topics"
+    url = f"{topics}/{topic}/records?from=earliest&limit={len(RECORDS)}"
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {cluster.nodes[1].key}"})
+    with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+        return len(json.load(response)["items"])
+
+
+@pytest.mark.xdist_group("zones-gateway")
+def test_a_gateway_serves_every_protocol_from_its_replica_until_it_is_switched_off(gateway, clients):
+    topic = filled(gateway, leader=2)
+    readers = {
+        "native": lambda: len(gateway.read(topic)),
+        "kafka": lambda: len(clients.read("confluent-kafka", gateway, topic, len(RECORDS))),
+        "http": lambda: count_over_http(gateway, topic),
+    }
+
+    def traffic(read):
+        local, remote = gateway.served_by_follower(1), gateway.counter(CONSUMED)
+        assert read() == len(RECORDS)
+        return gateway.served_by_follower(1) - local, gateway.counter(CONSUMED) - remote
+
+    for protocol, read in readers.items():
+        local, remote = traffic(read)
+        assert local >= BYTES > 20 * remote, protocol
+    gateway.cli("settings", "set", "routing.follower_reads=off")
+    gateway.sync()
+    for protocol, read in readers.items():
+        local, remote = traffic(read)
+        assert (local, remote >= BYTES) == (0, True), protocol
+
+
+@pytest.mark.xdist_group("zones-addressed")
+@pytest.mark.parametrize(("zone", "follower"), [("a", None), ("b", 2), ("c", 3), ("elsewhere", None), (None, None)])
+def test_a_client_reads_from_the_broker_of_the_zone_that_it_names(addressed, clients, zone, follower):
+    topic = filled(addressed, leader=1)
+    readers = {
+        "native": lambda: addressed.read(topic, *(["--zone", zone] if zone else [])),
+        "kafka": lambda: clients.read("kcat", addressed, topic, len(RECORDS), **({"rack": zone} if zone else {})),
+    }
+    for protocol, read in readers.items():
+        before = {node: addressed.served_by_follower(node) for node in addressed.nodes}
+        assert values(read()) == values(RECORDS)
+        served = [node for node in addressed.nodes if addressed.served_by_follower(node) - before[node] >= BYTES]
+        assert served == ([follower] if follower else []), protocol
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("fault", ["cut", "kill-follower", "kill-leader"])
+def test_a_consumer_with_a_rack_reads_each_record_once_through_a_fault(tmp_path, clients, fault):
+    with zones(tmp_path, has_gateway=False, can_cut=True) as cluster:
+        topic, sent = cluster.topic_led_by(1), []
+        member = clients.member("confluent-kafka", cluster, topic, unique("group"), rack="b", quick=True)
+        cluster.address = cluster.nodes[3].address
+
+        def send_and_receive():
+            records = numbered(len(sent), len(sent) + 10)
+            cluster.write(topic, records)
+            sent.extend(records)
+            member.until(lambda: len(member.records()) >= len(sent))
+            return True
+
+        until(lambda: send_and_receive() and cluster.served_by_follower(2))
+        if fault == "cut":
+            cluster.links.cut_off.add(2)
+        else:
+            cluster.nodes[2 if fault == "kill-follower" else 1].kill()
+        send_and_receive()
+        cluster.links.cut_off.clear()
+        send_and_receive()
+        assert values(member.records()) == values(sent)
