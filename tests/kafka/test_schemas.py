@@ -138,9 +138,11 @@ def test_every_listing_decodes_before_it_cuts(cluster, mock):
     cluster.cli("topic", "create", f"{queue}-dead", "--kind", "queue")
     cluster.cli("topic", "create", queue, "--kind", "queue", f"--set=dead_letter={queue}-dead")
     record = json.dumps({"value_base64": base64.b64encode(text_record(mock, "aéz")).decode()})
-    cluster.cli("produce", queue, "--format", "json", stdin=f"{record}\n{record}\n")
-    cluster.cli("queue", "take", queue, "--max", 1, "--settle", "fail")
+    cluster.cli("produce", queue, "--format", "json", stdin=record)
     for route in ("records?", "records?order=time&", "records/search?", "groups/default/messages?", "dead-letters?"):
+        # Only now, because the queue removes a settled message at any time, even during a fetch.
+        if route == "dead-letters?":
+            cluster.cli("queue", "take", queue, "--max", 1, "--settle", "fail")
         query = f"{route}decode=true&max_value_bytes=3"
         decoded = until(lambda query=query: get(cluster, queue, query))[0]["value_decoded"]
         assert (decoded["text"], decoded["is_truncated"]) == ('"a', True), route

@@ -4,6 +4,7 @@ import datetime
 import decimal
 import json
 import subprocess
+import urllib.error
 import urllib.request
 import uuid
 
@@ -94,8 +95,12 @@ def lines(output):
 def get(cluster, topic, route, tenant="default"):
     url = f"{cluster.nodes[1].url}/v1/tenants/{tenant}/namespaces/default/topics/{topic}/{route}"
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {cluster.nodes[1].key}"})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE) as response:
-        return json.load(response)["items"]
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE) as response:
+            return json.load(response)["items"]
+    except urllib.error.HTTPError as error:
+        error.add_note(f"{url}: {error.read().decode()}")
+        raise
 
 
 def protobuf_class(files, name):
