@@ -34,7 +34,7 @@ use crate::topics::{self, Namespace, Topic};
 /// Topics per native request. With 1024 partitions each, they still fit its response.
 pub(super) const TOPICS_AT_ONCE: usize = 16;
 /// How long a request waits for elections. Kafka's new partitions have leaders at once, and some clients rely on that.
-const LEADER_WAIT_MS: u64 = 500;
+pub(super) const LEADER_WAIT_MS: u64 = 500;
 /// The same for partitions that the request has created.
 const FIRST_ELECTION_MS: u64 = 3_000;
 const LEADER_POLL_MS: u64 = 25;
@@ -156,7 +156,11 @@ async fn describe_topics(
 }
 
 /// Repeats the request until every partition has a leader, or until the deadline.
-async fn with_leaders(cx: &Cx, request: proto::Topology, deadline: MonoTime) -> NativeResult<proto::TopologyOk> {
+pub(super) async fn with_leaders(
+    cx: &Cx,
+    request: proto::Topology,
+    deadline: MonoTime,
+) -> NativeResult<proto::TopologyOk> {
     loop {
         let response: proto::TopologyOk = cx.call(request.clone()).await?;
         let now = cx.clock.now();

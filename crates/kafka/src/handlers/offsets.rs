@@ -5,17 +5,19 @@ use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionRe
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use kafka_protocol::messages::{DeleteRecordsResponse, ListOffsetsResponse};
 use lockgate_catalog::settings::Cleanup;
+use lockgate_wire::error::Advice;
+use lockgate_wire::group::OFFSETS_TOPIC;
 use lockgate_wire::op::Body as Native;
 use lockgate_wire::proto::Isolation;
 use lockgate_wire::typed::Request;
-use lockgate_wire::{TopicId, proto};
+use lockgate_wire::{ErrorKind, TopicId, proto};
 
 use super::offsets_topic::check_writable;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result, code};
 use crate::reader::{ByTopic, Reader};
 use crate::response::{Body, Writer, encode, topic_name};
-use crate::topics;
+use crate::topics::{self, ELECTION};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -29,6 +31,12 @@ async fn for_partitions<B: Into<Request>, A: Native>(
     requested: ByTopic<i64>,
     request: impl Fn(u64, u32, i64) -> B,
 ) -> ByTopic<(i64, Outcome<A>)> {
+    // Sarama does not wait for an election here, and Burrow exits if it starts during one.
+    let deadline = cx.clock.now().plus_ms(ELECTION.timeout_ms);
+    let awaits_election = |name: &str, error: &lockgate_wire::Error| {
+        let is_transient = error.advice() != Advice::Terminal && error.kind != ErrorKind::ShuttingDown;
+        name == OFFSETS_TOPIC && is_transient && cx.clock.now() < deadline
+    };
     let mut outcomes = Vec::new();
     for (name, partitions) in requested {
         let (topic, mut results) = (topics::find(cx, &name).await, Vec::new());
@@ -37,6 +45,10 @@ async fn for_partitions<B: Into<Request>, A: Native>(
         for (index, value, call) in calls {
             let result = match call {
                 Ok((topic, call)) => match call.await {
+                    Err(error) if awaits_election(&name, &error) => {
+                        let repeat = || cx.call::<B, A>(request(topic.id, index as u32, value));
+                        ELECTION.run(&cx.clock, repeat, |error| awaits_election(&name, error)).await
+                    }
                     Err(error) => Err(topics::revise(cx, &name, topic, error).await),
                     ok => ok,
                 },

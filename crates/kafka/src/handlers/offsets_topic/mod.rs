@@ -82,7 +82,11 @@ pub(super) async fn describe(
 ) -> Option<MetadataResponseTopic> {
     let id = cx.view().topic_by_name(GROUPS_TOPIC).map(|topic| topic_uuid(cx, topic.id.0)).filter(|_| is_enabled(cx));
     let is_named = names.remove(OFFSETS_TOPIC) | id.is_some_and(|id| ids.remove(&id));
-    if !is_named {
+    if is_named {
+        // The lookup reports a failure.
+        let request = proto::Topology { topics: vec![GROUPS_TOPIC.into()] };
+        _ = metadata::with_leaders(cx, request, cx.clock.now().plus_ms(metadata::LEADER_WAIT_MS)).await;
+    } else {
         let login = Authorized::load_if(cx, is_listing && id.is_some()).await?;
         login.may_view(&topics::full_name(cx, OFFSETS_TOPIC).await.ok()?).then_some(())?;
     }
