@@ -99,7 +99,7 @@ def test_topics_are_created_expanded_trimmed_and_deleted(cluster):
         ("no spaces", {}, KafkaError.TOPIC_EXCEPTION),
         ("wide", {"num_partitions": 5000}, KafkaError.INVALID_PARTITIONS),
         ("replicated", {"replication_factor": 3}, KafkaError.INVALID_REPLICATION_FACTOR),
-        ("__consumer_offsets", {}, KafkaError.TOPIC_EXCEPTION),
+        ("__transaction_state", {}, KafkaError.TOPIC_EXCEPTION),
         ("policy", {"config": {"cleanup.policy": "shred"}}, KafkaError.INVALID_CONFIG),
         ("unclean", {"config": {"unclean.leader.election.enable": "true"}}, KafkaError.INVALID_CONFIG),
         ("unknown", {"config": {"flush.often": "1"}}, KafkaError.INVALID_CONFIG),
@@ -339,6 +339,6 @@ def test_producers_create_topics_on_a_new_cluster(tmp_path, clients, layout):
         for topic in CLIENTS:
             assert (len(cluster.partitions(topic)), sorted(values(cluster.read(topic)))) == (3, values(records))
         with Wire(cluster.address) as wire:
-            assert wire.topic("__consumer_offsets", create=True).error_code == KafkaError.UNKNOWN_TOPIC_OR_PART
+            assert wire.topic("__transaction_state", create=True).error_code == KafkaError.UNKNOWN_TOPIC_OR_PART
             assert wire.topic("unwanted", create=False).error_code == KafkaError.UNKNOWN_TOPIC_OR_PART
         assert sorted(cluster.topics()) == sorted(CLIENTS)

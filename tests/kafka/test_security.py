@@ -174,7 +174,8 @@ def test_names_belong_to_the_namespace_of_the_login(secured, tenant):
         secured.topic(name=f"{tenant}/{namespace}/eu.orders")
     with Wire(secured.address) as default, Wire(secured.address) as shop:
         assert [default.login("$key", key).error_code, shop.login("$key:shop", key).error_code] == [0, 0]
-        assert [topic.name for topic in shop.call("Metadata", topics=None).topics] == ["eu.orders"]
+        listed = shop.call("Metadata", topics=None).topics
+        assert [topic.name for topic in listed if not topic.is_internal] == ["eu.orders"]
         assert shop.produce("eu.orders", batch([b"short"])).error_code == 0
         assert default.produce(f"{tenant}/shop/eu.orders", batch([b"full"])).error_code == 0
         assert default.topic(secured.topic(name="acme/shop/secret")).error_code == TOPIC_AUTHORIZATION_FAILED

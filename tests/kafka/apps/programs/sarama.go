@@ -1,4 +1,4 @@
-// Drives Sarama. Arguments: produce|consume ADDRESS TOPIC GROUP. Each line is one record's value.
+// Drives Sarama. Arguments: produce|consume|tail ADDRESS TOPIC GROUP. Each line is one record's value.
 package main
 
 import (
@@ -18,9 +18,12 @@ func main() {
 	role, addresses, topic, group := os.Args[1], os.Args[2:3], os.Args[3], os.Args[4]
 	sarama.Logger = log.Default()
 	config := sarama.NewConfig()
-	if role == "produce" {
+	switch role {
+	case "produce":
 		produce(config, addresses, topic)
-	} else {
+	case "tail":
+		tail(config, addresses, topic)
+	default:
 		consume(config, addresses, topic, group)
 	}
 }
@@ -65,6 +68,25 @@ func consume(config *sarama.Config, addresses []string, topic, group string) {
 	for {
 		retry(func() error { return member.Consume(context.Background(), []string{topic}, printer{}) })
 	}
+}
+
+// Reads every partition from its start without a group, and prints KEY:VALUE in hexadecimal.
+func tail(config *sarama.Config, addresses []string, topic string) {
+	consumer, err := sarama.NewConsumer(addresses, config)
+	check(err)
+	partitions, err := consumer.Partitions(topic)
+	check(err)
+	for _, partition := range partitions {
+		reader, err := consumer.ConsumePartition(topic, partition, sarama.OffsetOldest)
+		check(err)
+		go func() {
+			for message := range reader.Messages() {
+				fmt.Printf("%x:%x\n", message.Key, message.Value)
+			}
+			log.Fatal("a partition's offset is out of range")
+		}()
+	}
+	select {}
 }
 
 type printer struct{}
