@@ -35,6 +35,7 @@ def test_client_kill_closes_only_the_matching_clients_of_its_cache(cluster):
         assert admin.call("CLIENT", "KILL", address) == "OK"
         assert admin.call("CLIENT", "KILL", "TYPE", "pubsub") == 1
         assert admin.call("CLIENT", "KILL", "TYPE", "normal") == 1
+        assert len(admin.call("CLIENT", "LIST").splitlines()) == 1
         assert [one.replies_until_closed() for one in (by_id, by_address, subscriber, blocked)] == [[]] * 4
         assert admin.call("CLIENT", "KILL", address).text == "ERR No such client"
         assert (admin.call("RPUSH", "jobs", 1), admin.call("LLEN", "jobs")) == (1, 1)

@@ -210,6 +210,8 @@ impl Translators {
         if let Some(one) = self.connections.get_mut(&id) {
             one.connection.poll(now, limit);
             one.is_closing = true;
+            // Its socket lingers, but CLIENT LIST must not show it after CLIENT KILL.
+            one.connection.set_directory(Rc::default());
             one.send(id, sockets);
         }
     }
