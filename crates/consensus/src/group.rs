@@ -336,9 +336,10 @@ impl Group {
     }
 
     /// Sends the commit index only with the next append or heartbeat. Membership commits are still broadcast
-    /// immediately.
+    /// immediately. Both are subject to [`Self::commit_limit`].
     pub(crate) fn skip_commit_broadcast(&mut self) {
         self.node.skip_bcast_commit(true);
+        self.peers.iter_mut().for_each(|peers| peers.leading.limits_commit = true);
     }
 
     /// Whether all of this group's records in the buffered journal are synced.

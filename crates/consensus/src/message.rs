@@ -21,11 +21,17 @@ pub(crate) struct Piggyback {
     pub(crate) has_room: bool,
     /// Whether this replica is eligible to lead.
     pub(crate) would_lead: bool,
+    /// The highest commit index that may be announced.
+    pub(crate) commit_limit: Option<LogIndex>,
 }
 
 /// Converts an outgoing message; `None` for types that are never sent.
 pub(crate) fn to_wire(group: GroupId, mut message: eraftpb::Message, piggyback: Piggyback) -> Option<Envelope> {
     let at = |index, term| Position { index: LogIndex(index), term: Term(term) };
+    if let Some(limit) = piggyback.commit_limit.filter(|limit| limit.0 < message.commit) {
+        // A vote names the committed entry's term too, or no entry.
+        (message.commit, message.commit_term) = (if message.commit_term == 0 { limit.0 } else { 0 }, 0);
+    }
     let commit = LogIndex(message.commit);
     let body = match message.get_msg_type() {
         MessageType::MsgAppend => {

@@ -61,6 +61,13 @@ impl Group {
         is_due
     }
 
+    /// The highest commit index that the leader announces. Two followers can commit an entry that it has not yet written,
+    /// and so cannot apply. Their readers would then get offsets beyond the end of its log.
+    pub(crate) fn commit_limit(&self) -> Option<LogIndex> {
+        let limits = self.peers.as_deref()?.leading.limits_commit && self.node.raft.state == raft::StateRole::Leader;
+        limits.then_some(LogIndex(self.node.raft.raft_log.persisted))
+    }
+
     /// The leader's followers, in no particular order. Empty on a follower.
     pub(crate) fn followers(&self) -> impl Iterator<Item = Follower> {
         let (own, last) = (self.replica.0, self.node.raft.raft_log.last_index());

@@ -77,6 +77,8 @@ pub(super) struct LeaderState {
     pub(super) probes: BTreeMap<ReplicaId, Probe>,
     /// The last two samples of the commit index, older first.
     pub(super) committed: [LogIndex; 2],
+    /// Followers learn of a commit only once this replica can apply it too.
+    pub(super) limits_commit: bool,
     pub(super) implicit: ImplicitHeartbeat,
     /// The outstanding request to quiesce.
     pub(super) quiesce_request: Option<QuiesceRequest>,

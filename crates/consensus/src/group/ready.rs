@@ -137,10 +137,10 @@ impl Group {
     /// could lose. A leader's messages wait only for its term and vote: its own copy of an entry is just one of the
     /// quorum.
     fn send_or_hold(&mut self, messages: Vec<Message>, in_flight: &mut InFlight, journals: &impl Append) {
-        let would_lead = self.would_lead();
+        let (would_lead, commit_limit) = (self.would_lead(), self.commit_limit());
         let Some(peers) = self.peers.as_mut().filter(|_| !messages.is_empty()) else { return };
         let has_room = journals.has_space(self.durability);
-        let piggyback = Piggyback { sent: peers.now, everywhere: peers.everywhere, has_room, would_lead };
+        let piggyback = Piggyback { sent: peers.now, everywhere: peers.everywhere, has_room, would_lead, commit_limit };
         let envelopes = messages.into_iter().filter_map(|message| message::to_wire(self.id, message, piggyback));
         let is_leader = self.node.raft.state == StateRole::Leader;
         let ballot = self.in_flight.iter_mut().rev().find(|ready| ready.has_ballot);

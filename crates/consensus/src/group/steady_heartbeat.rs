@@ -55,6 +55,7 @@ impl Group {
         let peers = self.peers.as_deref().expect("a steady group has peers");
         for message in &messages {
             let (to, commit) = (ReplicaId(message.to), LogIndex(message.commit));
+            let commit = self.commit_limit().map_or(commit, |limit| commit.min(limit));
             let heartbeat = Message::Heartbeat { commit, everywhere: peers.everywhere, sent: peers.now };
             let node = peers.node_of(to).expect("each heartbeat has a route");
             outgoing.entry(node).or_default().push(self.envelope_to(to, heartbeat));
