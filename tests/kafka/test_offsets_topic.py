@@ -260,6 +260,12 @@ def test_a_login_sees_only_what_it_may_describe(tmp_path):
         until(lambda: reader.poll() and reader.positions == complete.positions)
         assert reader.state() == {("plain", "open", 0): Commit(2)}
 
+        # The monitor's group has no other topic that would protect it.
+        monitor = login("monitor", f"subscribe:topic:{TOPIC}")
+        commit(monitor, "monitor", TOPIC, 0)
+        deleted = [wire.call("DeleteGroups", groups_names=["monitor"]).results[0] for wire in (by_topic, admin)]
+        assert [result.error_code for result in deleted] == [KafkaError.GROUP_AUTHORIZATION_FAILED, 0]
+
 
 def test_small_fetches_page_through_many_groups(tmp_path):
     with brokers.single(tmp_path, shards_count=16) as cluster, Wire(cluster.address) as wire:

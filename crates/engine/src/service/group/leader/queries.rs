@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::{Action, Principal};
 use lockgate_catalog::view::{ClusterView, Growth};
+use lockgate_wire::group::OFFSETS_TOPIC;
 use lockgate_wire::proto::{self, GroupState};
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
 
@@ -23,7 +24,7 @@ pub(super) struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// A topic that this node's view does not have yet is not allowed. `__consumer_offsets` needs no grant.
+    /// A topic that this node's view does not have yet is not allowed. `__consumer_offsets` is left to the caller.
     fn allows(&self, action: Action, topics: &BTreeSet<u64>) -> bool {
         let Some(principal) = self.principal else { return true };
         topics.iter().all(|id| match self.view.topic(TopicId(*id)) {
@@ -45,7 +46,13 @@ impl Access<'_> {
         let Some(principal) = self.principal else { return Ok(()) };
         self.check_known(topics)?;
         let needed = if action == Action::View { Action::View } else { Action::Subscribe };
-        if principal.has_group_grant(action, group) || self.allows(needed, topics) {
+        // Otherwise every reader could take over the groups that read only `__consumer_offsets`.
+        let allows_offsets_topic = || {
+            let is_system = |id: &u64| self.view.topic(TopicId(*id)).is_some_and(|topic| topic.is_system());
+            let name = || group.split_inclusive('/').take(2).chain([OFFSETS_TOPIC]).collect::<String>();
+            needed == Action::View || !topics.iter().any(is_system) || principal.topic_rights(&name()).allow(needed)
+        };
+        if principal.has_group_grant(action, group) || (self.allows(needed, topics) && allows_offsets_topic()) {
             return Ok(());
         }
         let message = format!(

@@ -258,6 +258,10 @@ impl GroupLog {
         first_from(range.start)
     }
 
+    pub(super) fn has_groups(&self) -> bool {
+        !self.groups.is_empty()
+    }
+
     /// An estimate of its memory.
     pub(super) fn bytes(&self) -> usize {
         let group = |one: &Tracked| size_of::<Tracked>() + one.name.len() + size_of_val(&*one.slots);

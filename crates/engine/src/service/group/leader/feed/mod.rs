@@ -97,7 +97,9 @@ impl Feed {
     /// A namespace's log, with everything that is applied.
     fn open(&mut self, cx: &Leader<'_>, prefix: &str) -> &GroupLog {
         if self.logs.len() >= MAX_LOGS && !self.logs.contains_key(prefix) {
-            let oldest = self.logs.iter().min_by_key(|(_, (_, read_at))| *read_at).map(|(prefix, _)| prefix.clone());
+            // Any reader can open the logs of empty namespaces, so those go first.
+            let oldest = self.logs.iter().min_by_key(|(_, (log, read_at))| (log.has_groups(), *read_at));
+            let oldest = oldest.map(|(prefix, _)| prefix.clone());
             oldest.into_iter().for_each(|prefix| drop(self.logs.remove(&prefix)));
         }
         self.next_sweep.get_or_insert(cx.now().plus_ms(IDLE_MS));
