@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_wire::Offset;
-use lockgate_wire::batch::{DecodedBatch, MAX_DECOMPRESSED_BYTES, Record, decode};
+use lockgate_wire::batch::{BatchHeader, DecodedBatch, MAX_DECOMPRESSED_BYTES, Record, decode};
 use lockgate_wire::filter::Filter;
 
 use crate::error::ClientError;
@@ -158,4 +158,13 @@ impl Iterator for Unpacker {
     fn size_hint(&self) -> (usize, Option<usize>) {
         (0, self.records.size_hint().1)
     }
+}
+
+/// The first offset of a batch and the one after its last.
+pub(super) fn span(header: &BatchHeader) -> Result<(Offset, Offset), String> {
+    let base = u64::try_from(header.base_offset)
+        .map_err(|_| format!("a batch has the invalid base offset {}", header.base_offset))?;
+    let records =
+        u64::try_from(header.last_offset_delta).map_err(|_| "a batch has a negative record count".to_owned())? + 1;
+    Ok((Offset(base), Offset(base.saturating_add(records))))
 }

@@ -14,7 +14,7 @@ use lockgate_wire::proto::ReconcileOutcome;
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Offset, Op, OutFrame, proto};
 
 use super::Terms;
-use super::item::{Chunk, Taken};
+use super::item::{Chunk, Taken, span};
 use super::status::Status;
 use super::zone::{ZONE_PAUSE_MS, ZoneChoice};
 use crate::core::context::{Context, Owner, is_about_leader};
@@ -594,13 +594,4 @@ impl Partition {
             self.status.lost(reason, items);
         }
     }
-}
-
-/// The first offset of a batch and the one after its last.
-fn span(header: &BatchHeader) -> Result<(Offset, Offset), String> {
-    let base = u64::try_from(header.base_offset)
-        .map_err(|_| format!("a batch has the invalid base offset {}", header.base_offset))?;
-    let records =
-        u64::try_from(header.last_offset_delta).map_err(|_| "a batch has a negative record count".to_owned())? + 1;
-    Ok((Offset(base), Offset(base.saturating_add(records))))
 }
