@@ -127,6 +127,11 @@ impl Connection {
         self.cx.wall.set(now);
     }
 
+    /// Tells it whether its broker is isolated. Call it before a poll.
+    pub fn set_isolated(&mut self, is_isolated: bool) {
+        self.cx.is_isolated.set(is_isolated);
+    }
+
     /// A request has arrived, without its length.
     pub fn received(&mut self, request: Bytes, now: MonoTime) {
         let request = match self.large.take() {

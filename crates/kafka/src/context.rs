@@ -50,6 +50,8 @@ pub(crate) struct Context {
     pub(crate) offsets_topic_id: Cell<Option<u64>>,
     /// The member id that was last given out and has not joined yet.
     pub(crate) new_member: RefCell<Option<String>>,
+    /// The broker reaches neither most other brokers nor most partitions.
+    pub(crate) is_isolated: Cell<bool>,
     /// From when a metadata request may wait for elections.
     pub(crate) awaits_leaders_from: Cell<MonoTime>,
     /// From when a metadata request may ask leaders for their in-sync replicas.
@@ -83,6 +85,7 @@ impl Context {
             offset_watch: OffsetWatch::new(now).into(),
             offsets_topic_id: Cell::default(),
             new_member: RefCell::default(),
+            is_isolated: Cell::default(),
             awaits_leaders_from: now.into(),
             requests_reports_from: now.into(),
             throttle_ms: Cell::default(),

@@ -111,6 +111,8 @@ pub enum ToEngine {
     PasswordProved(Arc<Principal>),
     /// The client has named its rack; empty: none.
     Zone(Arc<str>),
+    /// Whether the client fetches without a pause.
+    Streaming(bool),
 }
 
 impl lockgate_tasks::Weight for ToEngine {}

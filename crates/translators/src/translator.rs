@@ -133,6 +133,10 @@ impl Translator for lockgate_kafka::Connection {
         Self::reserve(self, bytes, now);
     }
 
+    fn observe(&mut self, shard: &Shard, _: ConnectionId) {
+        self.set_isolated(shard.is_isolated());
+    }
+
     /// The driver applies the frame limit.
     fn poll(&mut self, now: Now, _: u32) {
         self.set_wall_time(now.wall);
@@ -144,6 +148,7 @@ impl Translator for lockgate_kafka::Connection {
             (request_id, ToEngine::Request(request)) => Input::Request { connection, request_id, request },
             (_, ToEngine::PasswordProved(user)) => Input::PasswordProved { connection, user },
             (_, ToEngine::Zone(zone)) => Input::ClientZone { connection, zone },
+            (_, ToEngine::Streaming(is_streaming)) => Input::ClientStreams { connection, is_streaming },
         })
     }
 

@@ -41,6 +41,8 @@ pub(crate) enum PartitionRequest {
     Stream(StreamRequest),
     /// A Subscribe or a Fetch that this node's replica serves although it does not lead.
     FollowerRead(StreamRequest),
+    /// The same from a streaming client, for which a recent confirmation is enough.
+    FollowerPrefetch(StreamRequest),
     /// A follower that serves readers asks how current it must be.
     ReadIndex(ReplicaId),
     Service(ServiceRequest),
@@ -198,7 +200,7 @@ impl PartitionRequest {
         match self {
             Self::Copy(_) => needs(Elected),
             Self::Archive(_) | Self::ReadIndex(_) => needs(ServingAndReadable),
-            Self::FollowerRead(_) => needs(Precondition::None),
+            Self::FollowerRead(_) | Self::FollowerPrefetch(_) => needs(Precondition::None),
             Self::Stream(request) => match request {
                 Stream::Publish { .. } | Stream::AppendMirror { .. } => new_work(Serving, 0),
                 Stream::Subscribe { .. } => new_work(Readable, 0),
@@ -258,9 +260,9 @@ impl PartitionRequest {
     }
 
     /// The same [read](Self::is_stream_read) for a follower.
-    pub(crate) fn for_follower(self) -> Self {
+    pub(crate) fn for_follower(self, is_streaming: bool) -> Self {
         let Self::Stream(read) = self else { unreachable!("a follower serves only reads of streams") };
-        Self::FollowerRead(read)
+        if is_streaming { Self::FollowerPrefetch(read) } else { Self::FollowerRead(read) }
     }
 
     /// The subscription that it starts, and its work group if it leases messages.

@@ -57,6 +57,13 @@ pub enum Input {
         /// Empty: none.
         zone: Arc<str>,
     },
+    /// A translated connection's client has started or stopped fetching without a pause.
+    ClientStreams {
+        /// The connection.
+        connection: ConnectionId,
+        /// Its fetches may be as old as its own prefetch.
+        is_streaming: bool,
+    },
     /// The client has proved with SCRAM that it knows a user's password.
     PasswordProved {
         /// The connection.
@@ -220,6 +227,7 @@ impl Input {
             | Self::ClientCertificate { connection, .. }
             | Self::HttpListener { connection, .. }
             | Self::ClientZone { connection, .. }
+            | Self::ClientStreams { connection, .. }
             | Self::PasswordProved { connection, .. }
             | Self::BytesReceived { connection }
             | Self::TypedConnection { connection }

@@ -337,7 +337,7 @@ impl Client {
             });
             let owner = self.upstreams[at].owner;
             let has_moved = |relay @ &Relay { partition, .. }: &Relay| {
-                let follower = || router.follower_for(env, partition, Requester::of_read(env, key, session, partition));
+                let follower = || router.follower_for(env, partition, key, session);
                 let leader = || router.next_hop(view.assignment(partition)?);
                 (!relay.has_leases()).then(follower).flatten().or_else(leader).is_some_and(|node| node != owner)
             };
@@ -437,12 +437,7 @@ fn next_step(
         return Step::Reject(session.identity.authentication_error());
     }
     let LaneKey { partition, follower } = first.lane;
-    let requester = match &first.request {
-        Request::Fetch(_) | Request::Subscribe(proto::Subscribe { work: None, .. }) => {
-            Requester::of_read(cx.env, key, session, partition)
-        }
-        request => Requester::new(key, session, Properties::must_forward(request, partition)),
-    };
+    let requester = Requester::new(key, session, Properties::must_forward(&first.request, partition));
     let route = match follower {
         None => cx.router.route(cx.view, partition, requester),
         Some(node) if cx.router.followers.is_usable(cx.env, partition, node) => Route::Gateway(node),

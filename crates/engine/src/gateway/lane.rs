@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use lockgate_wire::proto::Advice;
-use lockgate_wire::{MonoTime, NodeId, PartitionId, SubscriptionId};
+use lockgate_wire::{ErrorKind, MonoTime, NodeId, PartitionId, SubscriptionId};
 
 use super::errors::{complete, handed_back, has_moved, unavailable};
 use crate::api::mesh::Message;
@@ -50,6 +50,8 @@ impl Pending {
     pub(super) fn complete(self, env: &Env, outbox: &mut Outbox, mut outcome: Outcome) {
         if let (Some(node), Err(error)) = (self.lane.follower, &mut outcome)
             && error.advice() != Advice::Terminal
+            // That concerns this session, and must not move the follower's other readers.
+            && error.kind != ErrorKind::Overloaded
         {
             outbox.local.push_back(Message::HandedBack { partition: self.lane.partition, node });
             if has_moved(error) {

@@ -56,7 +56,14 @@ impl Partition {
             PartitionRequest::Archive(step) => {
                 self.with_archiver(env, outbox, raft, |archiver, leader| archiver.handle(leader, origin, *step));
             }
-            PartitionRequest::FollowerRead(read) => self.hold_read(env, outbox, raft, origin, read),
+            PartitionRequest::FollowerPrefetch(read)
+                if self.follower_reads.as_ref().is_some_and(|reads| reads.covers_prefetch(env, &self.log, &read)) =>
+            {
+                self.with_stream(env, outbox, raft, |stream, cx| stream.handle(cx, origin, read));
+            }
+            PartitionRequest::FollowerRead(read) | PartitionRequest::FollowerPrefetch(read) => {
+                self.hold_read(env, outbox, raft, origin, read);
+            }
             PartitionRequest::Stream(credit @ StreamRequest::Credit { .. }) if self.follower_reads.is_some() => {
                 self.hold_read(env, outbox, raft, origin, credit);
             }

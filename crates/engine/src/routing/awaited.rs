@@ -95,6 +95,7 @@ mod tests {
             details_memory: Default::default(),
             has_pending_removal: false,
             zone: None,
+            is_streaming: false,
         };
         let (mut awaited, view, at) = (AwaitedTopics::default(), ClusterView::default(), |ms| MonoTime(0).plus_ms(ms));
         for (name, count, pause_ms, logged) in [("burst", 100, 1, 0), ("rare", 2, 9_000, 0), ("steady", 10, 1_000, 1)] {

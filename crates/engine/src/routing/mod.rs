@@ -66,13 +66,6 @@ impl<'a> Requester<'a> {
             gateway: session.client.gateway,
         }
     }
-
-    /// For a read of a stream. A client that has come to a broker of its own zone for that is not redirected.
-    pub(crate) fn of_read(env: &Env, key: SessionKey, session: &'a Session, partition: PartitionId) -> Self {
-        let is_in_zone = session.client.zone.as_deref() == Some(env.zone()) && !env.node.is_private();
-        let is_served = || env.view.topic(partition.topic).is_some_and(|topic| has_follower_reads(env, topic));
-        Self::new(key, session, is_in_zone && is_served())
-    }
 }
 
 /// A shard's routing state.
@@ -211,12 +204,20 @@ impl Router {
         }
     }
 
-    /// The node whose follower serves a read of a stream, instead of a leader to which it would be forwarded. A forwarded
-    /// read has been sent here for this node's replica.
-    pub(crate) fn follower_for(&self, env: &Env, partition: PartitionId, requester: Requester<'_>) -> Option<NodeId> {
+    /// The node whose follower serves a read of a stream, instead of a leader to which it would be forwarded, or to which a
+    /// client of this zone would be redirected. A forwarded read has been sent here for this node's replica.
+    pub(crate) fn follower_for(
+        &self,
+        env: &Env,
+        partition: PartitionId,
+        key: SessionKey,
+        session: &Session,
+    ) -> Option<NodeId> {
         let topic = env.view.topic(partition.topic).filter(|topic| has_follower_reads(env, topic))?;
         let assignment = topic.partitions.get(partition.partition as usize)?;
         let leader = self.routed_leader(assignment).filter(|leader| *leader != self.node.node)?;
+        let is_in_zone = session.client.zone.as_deref() == Some(env.zone()) && !env.node.is_private();
+        let requester = Requester::new(key, session, is_in_zone);
         if requester.is_forwarded {
             return self.followers.own(env, assignment);
         }

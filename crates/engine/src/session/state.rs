@@ -60,6 +60,8 @@ pub(crate) struct Client {
     pub(crate) signals_lease_loss: bool,
     /// The zone from whose brokers it wants to read.
     pub(crate) zone: Option<Box<str>>,
+    /// It fetches without a pause, ahead of its application.
+    pub(crate) is_streaming: bool,
     pub(crate) details: Option<Box<proto::ClientDetails>>,
     pub(crate) details_memory: MonitoringCharge,
     /// Its translator waits for a result that may be the only copy of removed data.
@@ -153,6 +155,7 @@ impl Session {
                 gateway: None,
                 signals_lease_loss: false,
                 zone: None,
+                is_streaming: false,
                 details: None,
                 details_memory: Default::default(),
                 has_pending_removal: false,

@@ -186,6 +186,11 @@ impl Shard {
                     session.client.http_listener = Some(name);
                 }
             }
+            Input::ClientStreams { connection, is_streaming } => {
+                if let Some(session) = sessions.get_mut(SessionKey::direct(connection)) {
+                    session.client.is_streaming = is_streaming;
+                }
+            }
             Input::ClientZone { connection, zone } => {
                 if let Some(session) = sessions.get_mut(SessionKey::direct(connection)) {
                     session.client.set_zone(&zone);

@@ -243,7 +243,9 @@ impl Shard {
         };
         match self.route(origin.key(), partition, purpose) {
             Ok(Destination::Replica) => self.serve(origin, partition, admitted),
-            Ok(Destination::Follower) => self.serve(origin, partition, admitted.for_follower()),
+            Ok(Destination::Follower { is_streaming }) => {
+                self.serve(origin, partition, admitted.for_follower(is_streaming))
+            }
             Ok(Destination::Gateway { follower }) => {
                 self.gateway.submit(&self.env, origin, LaneKey { partition, follower }, request.clone());
             }
@@ -264,21 +266,18 @@ impl Shard {
             return Ok(Destination::Replica);
         };
         session.uses_partitions = true;
-        let requester = match purpose {
-            Purpose::StreamRead => Requester::of_read(&self.env, key, session, partition),
-            Purpose::Other { must_forward } => Requester::new(key, session, must_forward),
-        };
         // A read sees only what is committed, so it need not keep its place among the session's other requests.
         if purpose == Purpose::StreamRead
-            && let Some(node) = self.router.follower_for(&self.env, partition, requester)
+            && let Some(node) = self.router.follower_for(&self.env, partition, key, session)
         {
-            let is_own = node == self.env.node.node;
-            return Ok(if is_own { Destination::Follower } else { Destination::Gateway { follower: Some(node) } });
+            let own = Destination::Follower { is_streaming: session.client.is_streaming };
+            return Ok(if node == self.env.node.node { own } else { Destination::Gateway { follower: Some(node) } });
         }
         if self.gateway.is_busy(key, partition) {
             return Ok(Destination::Gateway { follower: None });
         }
-        match self.router.route(&self.view, partition, requester) {
+        let must_forward = purpose == Purpose::Other { must_forward: true };
+        match self.router.route(&self.view, partition, Requester::new(key, session, must_forward)) {
             Route::Local => Ok(Destination::Replica),
             Route::Gateway(_) => Ok(Destination::Gateway { follower: None }),
             Route::ForwardingDisabled(owner) => {
@@ -408,7 +407,9 @@ impl Shard {
                         self.gateway.submit(&self.env, origin, LaneKey { partition, follower }, request);
                     }
                     Destination::Replica => self.admit_and_serve(origin, &request, std::convert::identity),
-                    Destination::Follower => self.admit_and_serve(origin, &request, PartitionRequest::for_follower),
+                    Destination::Follower { .. } => {
+                        self.admit_and_serve(origin, &request, |read| read.for_follower(false))
+                    }
                 }
             }
             Err(error) => self.sessions.end_subscription(key, Closed::by(subscription, &error)),
@@ -544,7 +545,9 @@ impl Shard {
 enum Destination {
     Replica,
     /// This node's replica, although it does not lead.
-    Follower,
+    Follower {
+        is_streaming: bool,
+    },
     /// It forwards the request to this follower, or else to the leader.
     Gateway {
         follower: Option<NodeId>,

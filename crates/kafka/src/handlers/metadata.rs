@@ -38,7 +38,7 @@ pub(super) const LEADER_WAIT_MS: u64 = 500;
 /// The same for partitions that the request has created.
 const FIRST_ELECTION_MS: u64 = 3_000;
 const LEADER_POLL_MS: u64 = 25;
-/// After a wait in vain, the connection does not wait for this long, because its other requests wait too.
+/// After a wait that has timed out, the connection does not wait for this long, because its other requests wait too.
 const LEADER_WAIT_PAUSE_MS: u64 = 10_000;
 /// Kafka's endpoint types.
 const BROKER_ENDPOINT: i8 = 1;
@@ -82,6 +82,11 @@ pub(crate) async fn metadata(cx: &Cx, request: &mut Reader) -> Result<Body> {
             None => return Err(Fatal(error.message)),
         },
     };
+    // librdkafka asks the same broker again for as long as that responds.
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    if cx.is_isolated.get() && brokers.advertised.len() > 1 && partitions.any(|one| one.leader_id.0 < 0) {
+        return Err(Fatal("this broker is isolated, and another one may know the leaders".into()));
+    }
     let broker = |broker @ Broker { id, address }: &Broker| {
         MetadataResponseBroker::default()
             .with_rack(broker.rack(cx).map(text))

@@ -33,6 +33,7 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::TypedConnection { .. }
         | Input::HttpListener { .. }
         | Input::ClientZone { .. }
+        | Input::ClientStreams { .. }
         | Input::Request { .. } => {
             unreachable!("simulated clients send frames")
         }

@@ -30,7 +30,8 @@ pub(super) struct Source<'a> {
 impl Source<'_> {
     /// A follower may still have records that its leader has deleted.
     fn poll(self, scan: &mut Scan) -> Found {
-        if scan.next() < self.bounds.start { Found::OutOfRange } else { scan.poll_records(self.log) }
+        let is_deleted = (self.log.start()..self.bounds.start).contains(&scan.next());
+        if is_deleted { Found::OutOfRange } else { scan.poll_records(self.log) }
     }
 }
 
@@ -71,7 +72,7 @@ pub(super) fn deliver(
             (reader.has_caught_up, reader.catches_up) = (true, None);
             // The log ends in markers or aborted batches, and the reader has to learn that it is past them.
             if reader.scan.next() > reader.last.0 {
-                send(env, outbox, log, (partition, id), reader, &[], partitioning_version);
+                send(env, outbox, source, (partition, id), reader, &[], partitioning_version);
             }
             Next::Keep
         }
@@ -99,7 +100,7 @@ pub(super) fn deliver(
             let most = credit.min(env.node.limits.delivery_bytes as usize);
             // Progress is reported even if no batch matches, which also bounds the work per round.
             let batches = take_fitting(outbox, inspection, log, reader, most);
-            send(env, outbox, log, (partition, id), reader, &batches, partitioning_version);
+            send(env, outbox, source, (partition, id), reader, &batches, partitioning_version);
             if reader.credit > 0
                 && let Some(op) = reader.scan.read_ahead(log)
             {
@@ -133,7 +134,7 @@ fn take_fitting(
 fn send(
     env: &Env,
     outbox: &mut Outbox,
-    log: &Log,
+    Source { log, bounds }: Source<'_>,
     (partition, id): Place,
     reader: &mut Subscription,
     batches: &[StoredBatch],
@@ -153,7 +154,7 @@ fn send(
     let body = proto::Deliver {
         subscription_id: subscription.0,
         next_offset: reader.scan.next().0,
-        high_watermark: log.readable_end(Isolation::Records).0,
+        high_watermark: bounds.stable_offset().unwrap_or(bounds.end).0,
         append_time_ms: payload.append_times,
         partitioning_version,
         leases: None,

@@ -24,6 +24,8 @@ use crate::runtime::{Env, Outbox, Ticket};
 const HOLD_MS: u64 = 750;
 /// The pause after a request that has found no leader.
 const RETRY_MS: u64 = 50;
+/// How long a confirmation covers a streaming client's fetches of a backlog. Its own prefetch is older than that.
+const PREFETCH_MS: u64 = 20;
 
 /// See the module. It exists while a follower has readers. Their sessions' limits bound what it holds.
 #[derive(Default)]
@@ -31,6 +33,8 @@ pub(super) struct FollowerReads {
     /// In the order of arrival.
     held: VecDeque<Held>,
     in_flight: Option<Ticket>,
+    sent_at: MonoTime,
+    covers_prefetch_until: MonoTime,
     retry_at: MonoTime,
     /// Why the leader refuses to confirm.
     refusal: Option<String>,
@@ -102,6 +106,12 @@ impl FollowerReads {
         Some(credit)
     }
 
+    /// Whether the last confirmation is enough for a streaming client's read. The end of the log always needs a new one.
+    pub(super) fn covers_prefetch(&self, env: &Env, log: &Log, read: &StreamRequest) -> bool {
+        env.now.mono < self.covers_prefetch_until
+            && matches!(read, StreamRequest::Fetch { offset, isolation, .. } if *offset < log.readable_end(*isolation))
+    }
+
     /// Starts a check that this follower reaches its leader, and applies what that has applied.
     pub(super) fn check(&mut self, env: &Env) {
         self.held.push_back(Held { read: None, since: env.now.mono, stage: Stage::Unsent });
@@ -117,6 +127,7 @@ impl FollowerReads {
             return;
         }
         self.advance(Stage::Unsent, Stage::Sent);
+        self.sent_at = env.now.mono;
         let id = replica.partition;
         let request = proto::ReadIndex { topic_id: id.topic.0, partition: id.partition, replica: replica.id.0 };
         self.in_flight = Some(outbox.leader_rpc.send(env.now.mono, (id, id), request.into()));
@@ -140,6 +151,7 @@ impl FollowerReads {
         self.in_flight = None;
         if let Ok(Response::ReadIndex(confirmation)) = outcome {
             self.advance(Stage::Sent, Stage::Confirmed(LogIndex(confirmation.index)));
+            self.covers_prefetch_until = self.sent_at.plus_ms(PREFETCH_MS);
             return Some(*confirmation);
         }
         self.advance(Stage::Sent, Stage::Unsent);

@@ -114,7 +114,9 @@ impl Replicas {
     ) {
         let Some(partition) = self.partitions.get_mut(&id) else {
             let error = match request {
-                PartitionRequest::FollowerRead(_) => hand_back(env, outbox, id, "is not open"),
+                PartitionRequest::FollowerRead(_) | PartitionRequest::FollowerPrefetch(_) => {
+                    hand_back(env, outbox, id, "is not open")
+                }
                 _ => not_here(&env.view, id),
             };
             return outbox.reject(origin, &error);

@@ -233,7 +233,9 @@ impl Brokers {
     /// The error of one attempt at a fetch.
     fn fetch_error(&mut self, partition: (&str, u32), offset: u64) -> Error {
         let (request, client) = (self.fetch_request(partition, offset), self.connect(partition));
-        self.request(&client, &request, Bytes::new()).map(drop).unwrap_err()
+        let mut attempt = || self.request(&client, &request, Bytes::new()).map(drop).unwrap_err();
+        // A follower that cannot read leaves the reason to the leader.
+        Some(attempt()).filter(|error| !error.message.contains("follower")).unwrap_or_else(attempt)
     }
 
     fn fetch_all(&mut self, partition: (&str, u32)) -> Vec<Stored> {

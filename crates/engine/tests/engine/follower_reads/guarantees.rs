@@ -1,5 +1,7 @@
 //! A follower that lags shows nothing that its leader would not.
 
+use lockgate_engine::Input;
+
 use super::*;
 
 fn purge(s: &mut Stream, before: u64) {
@@ -72,6 +74,37 @@ fn an_uncommitted_record_stays_hidden() {
 }
 
 #[test]
+fn a_follower_delivers_nothing_beyond_its_leaders_log() {
+    let mut s = Stream::on_gateway();
+    s.subscribe(1, At::Offset(0), 1 << 20).unwrap();
+    let client = s.brokers.connect_to(s.leader);
+    s.brokers.cluster.node(s.leader).hold_journal = true;
+    let id = s.brokers.send(&client, &publish(s.topic, 0), batch(&["unwritten"]));
+    s.brokers.advance(500);
+    assert!(s.delivered().is_empty());
+    s.brokers.cluster.node(s.leader).release();
+    s.brokers.wait(&client, id).unwrap();
+    assert_eq!(s.delivered(), ["unwritten"]);
+}
+
+#[test]
+fn a_streaming_client_shares_confirmations_only_within_a_backlog() {
+    let mut s = Stream::on_gateway();
+    s.publish("first");
+    let streams = Input::ClientStreams { connection: s.reader.connection, is_streaming: true };
+    s.brokers.cluster.node(s.reader.node).input_of(s.reader.connection, streams);
+    s.fetch(0).unwrap();
+    let is_confirmed = |s: &mut Stream, offset| {
+        let before = s.cross_zone_bytes(ZonePurpose::Consume);
+        s.fetch(offset).unwrap();
+        s.cross_zone_bytes(ZonePurpose::Consume) > before
+    };
+    assert!(!is_confirmed(&mut s, 0) && is_confirmed(&mut s, 1));
+    s.brokers.advance(1_000);
+    assert!(is_confirmed(&mut s, 0));
+}
+
+#[test]
 fn a_subscription_starts_at_the_last_committed_cursor() {
     let mut s = Stream::on_gateway();
     ["first", "second"].into_iter().for_each(|value| s.publish(value));
@@ -84,14 +117,15 @@ fn a_subscription_starts_at_the_last_committed_cursor() {
 
 #[test]
 fn earlier_retention_on_a_follower_resets_no_reader() {
-    let settings = [("retention_ms", "3600000"), ("segment_ms", "1000")];
+    let settings = [("retention_ms", "120s"), ("segment_ms", "1000")];
     let mut s = Stream::of(brokers(3, as_gateway), &settings, 0);
     for value in ["first", "second"] {
         s.publish(value);
         s.brokers.advance(5_000);
     }
     s.brokers.cluster.wrong_clock = Some((s.follower, 2 * 3_600_000));
-    s.brokers.advance(30_000);
+    // A partition's time catches up with a wrong clock at twice the normal rate.
+    s.brokers.advance(80_000);
     assert_handed_back(s.fetch(0));
     assert_eq!(s.fetch(0).unwrap().1[0], "first");
     s.brokers.advance(3_000);

@@ -13,7 +13,11 @@ fn check_hand_back(new: fn() -> Stream, fault: fn(&mut Stream)) -> Stream {
         let start = s.brokers.now_ms();
         fault(&mut s);
         assert_eq!(s.ended().0, proto::CloseReason::OwnerMoved);
-        assert_handed_back(s.fetched(poll));
+        match s.fetched(poll) {
+            // The record has arrived just before.
+            Ok((_, values)) => assert_eq!(values, ["second"]),
+            error => assert_handed_back(error),
+        }
         let took_ms = s.brokers.now_ms() - start;
         assert!(took_ms <= HAND_BACK_MS, "{took_ms} ms after {idle_ms} ms without records");
         s
@@ -68,7 +72,8 @@ fn a_gateway_leaves_a_follower_that_is_silent() {
 fn a_follower_that_moves_away_hands_back() {
     let with_spare = |config: &mut NodeConfig| {
         as_gateway(config);
-        config.peers.as_mut().unwrap().member.profile.lacks_broker_role = false;
+        let peers = config.peers.as_mut().unwrap();
+        (peers.zone, peers.member.profile.lacks_broker_role) = (String::new(), false);
     };
     let mut s = Stream::of(brokers(4, with_spare), &[], 0);
     let described: proto::DescribeTopicOk = s.brokers.manage(&proto::DescribeTopic { name: "orders".into() }).unwrap();

@@ -128,6 +128,18 @@ fn a_client_is_given_the_broker_in_its_zone() {
 }
 
 #[test]
+fn a_client_that_is_handed_back_goes_to_the_leader_itself() {
+    // The link that has made the follower lag may be too slow to forward its reads.
+    let mut s = Stream::of(brokers(3, |_| {}), &[], 0);
+    let follower = s.follower;
+    enter(&mut s, follower, zone_of(follower));
+    s.starve_follower();
+    s.publish("first");
+    assert_handed_back(s.fetch(0));
+    assert_eq!(s.fetch(0).unwrap_err().kind, ErrorKind::NotLeader);
+}
+
+#[test]
 fn an_address_that_zones_share_is_given_for_none() {
     let shared = |config: &mut NodeConfig| {
         config.peers.as_mut().unwrap().listeners = [(String::new(), vec!["balancer:7400".into()])].into();

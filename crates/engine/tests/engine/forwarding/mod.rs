@@ -26,6 +26,8 @@ fn configs(visibilities: &[bool], shards: u16) -> Vec<NodeConfig> {
     let config = |(number, is_private): (usize, &bool)| {
         let mut config = member(number, visibilities.len(), shards);
         config.peers.as_mut().unwrap().exposure.is_private = *is_private;
+        // These tests follow reads to the leader. `follower_reads` covers the other routes.
+        config.limits.routing.follower_reads = Some(false);
         config
     };
     visibilities.iter().enumerate().map(config).collect()

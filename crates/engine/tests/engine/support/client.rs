@@ -62,6 +62,11 @@ impl Node {
         self.run();
     }
 
+    /// Gives an input to the connection's shard.
+    pub fn input_of(&mut self, connection: ConnectionId, input: Input) {
+        self.input(self.homes[&connection.0], input);
+    }
+
     /// Puts a frame into the connection's socket, which is read as far as it may be.
     pub fn send_frame(&mut self, connection: ConnectionId, frame: OutFrame) {
         self.unread.entry(connection.0).or_default().push_back(frame);

@@ -92,7 +92,7 @@ impl Fetcher {
         } else {
             forgotten.iter().for_each(|(address, indexes)| self.slots.forget(address, indexes));
         }
-        self.read_ahead.requested(cx.clock.now(), &mut self.slots);
+        self.read_ahead.requested(cx, &mut self.slots);
         self.slots.prepare(cx).await;
         // Clients drop records that come with a referral, so such a response has none.
         let mut parts = self.rack.refer(cx, &self.slots, &listed).await;
@@ -104,6 +104,7 @@ impl Fetcher {
             }
             let gather = Gather::new(cx, &mut self.slots, size(min_bytes), size(max_bytes).max(1));
             parts = gather.run((max_wait_ms.max(0) as u64).min(MAX_WAIT_MS)).await;
+            self.rack.note_failures(cx, &self.slots, &parts);
         }
         if scope == Scope::Incremental {
             let has_news =
@@ -124,8 +125,7 @@ impl Fetcher {
         let out = response::begin(request, cx.throttle_ms.take(), Ok(if is_evicted { 0 } else { self.session.id() }));
         let body = response::finish(out, request.version, &mut self.slots, &listed, parts);
         if is_evicted {
-            let Self { lookups, rack, .. } = std::mem::take(self);
-            *self = Self { lookups, rack, ..Self::default() };
+            (self.session, self.slots) = Default::default();
         } else if !has_failed && !refers {
             self.read_ahead.responded(cx, &mut self.slots, size(max_bytes));
         }

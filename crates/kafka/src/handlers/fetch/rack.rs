@@ -1,7 +1,10 @@
 //! `client.rack` (KIP-392): refers a consumer to the broker in its zone that serves a partition.
 //!
 //! A client that comes back has met an error there, or cannot reach that broker. It is served here for a while before it
-//! is referred again.
+//! is referred again. The exception is one that returns promptly with a later offset: kafka-python does after each response.
+//!
+//! Older librdkafka stays with a follower after an error, for up to five minutes. So a client that repeats a failed fetch
+//! is referred to the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +15,7 @@ use super::gather::Part;
 use super::slots::{Key, Slots};
 use crate::ToEngine;
 use crate::context::Cx;
-use crate::errors::NativeResult;
+use crate::errors::{Code, NativeResult};
 use crate::handlers::brokers::Brokers;
 use crate::handlers::metadata::TOPICS_AT_ONCE;
 use crate::topics;
@@ -21,6 +24,9 @@ use crate::topics;
 const REFRESH_MS: u64 = 5_000;
 /// The pause between two referrals of one partition.
 const REFER_AGAIN_MS: u64 = 30_000;
+
+/// A client that returns sooner than this, with a later offset, has been served by the other broker.
+const PROMPT_MS: u64 = 1_000;
 
 /// A topic's id and a partition.
 type PartitionKey = (u64, i32);
@@ -33,7 +39,11 @@ pub(super) struct Rack {
     topics: BTreeSet<u64>,
     /// Their partitions that another broker serves in this rack.
     preferred: BTreeMap<PartitionKey, i32>,
-    referred_at: BTreeMap<PartitionKey, MonoTime>,
+    /// When, and at which offset.
+    referred_at: BTreeMap<PartitionKey, (MonoTime, u64)>,
+    /// The brokers of their partitions' leaders, unless that is this one.
+    leaders: BTreeMap<PartitionKey, i32>,
+    failed_at: BTreeMap<PartitionKey, MonoTime>,
 }
 
 impl Rack {
@@ -60,18 +70,40 @@ impl Rack {
             self.next_refresh = now.plus_ms(REFRESH_MS);
             self.topics.clear();
             self.preferred.clear();
-            self.referred_at.retain(|_, at| now.ms_since(*at) < REFER_AGAIN_MS);
+            self.leaders.clear();
+            self.failed_at.retain(|_, at| now.ms_since(*at) < REFRESH_MS);
+            self.referred_at.retain(|_, (at, _)| now.ms_since(*at) < REFER_AGAIN_MS);
             keys = slots.listed().collect();
         }
         // The reads report the cause of an error.
         self.look_up(cx, slots, &keys).await.ok();
         let refer = |key: Key| {
-            let partition = (slots.source(key.0).topic.ok()?.id, key.1);
-            let broker = self.preferred.remove(&partition).filter(|_| !self.referred_at.contains_key(&partition))?;
-            self.referred_at.insert(partition, now);
+            let partition = partition_of(slots, key)?;
+            if self.failed_at.remove(&partition).is_some() {
+                return Some((key, Part::referral(*self.leaders.get(&partition)?)));
+            }
+            let (broker, offset) = (*self.preferred.get(&partition)?, slots.requested_offset(key)?);
+            if let Some((at, referred_offset)) = self.referred_at.get_mut(&partition)
+                && !(now.ms_since(*at) < PROMPT_MS && offset > *referred_offset)
+            {
+                // Its further progress is this broker's doing.
+                *referred_offset = u64::MAX;
+                return None;
+            }
+            self.referred_at.insert(partition, (now, offset));
             Some((key, Part::referral(broker)))
         };
+        keys.sort_unstable();
+        keys.dedup();
         keys.into_iter().filter(|key| slots.is_listed(*key)).filter_map(refer).collect()
+    }
+
+    /// Notes the partitions that this broker could not serve.
+    pub(super) fn note_failures(&mut self, cx: &Cx, slots: &Slots, parts: &BTreeMap<Key, Part>) {
+        if self.is_named() {
+            let failed = parts.iter().filter(|(_, part)| part.error == Some(Code::NotLeaderOrFollower));
+            self.failed_at.extend(failed.filter_map(|(key, _)| Some((partition_of(slots, *key)?, cx.clock.now()))));
+        }
     }
 
     async fn look_up(&mut self, cx: &Cx, slots: &Slots, keys: &[Key]) -> NativeResult<()> {
@@ -86,11 +118,20 @@ impl Rack {
             let topics = chunk.iter().map(|name| namespace.full(name)).collect();
             let response: proto::TopologyOk = cx.call(proto::Topology { topics }).await?;
             for topic in &response.topics {
-                let readers = topic.partitions.iter().map(|one| (one.partition, brokers.at(&one.read_endpoints).id));
-                let others = readers.filter(|(_, broker)| *broker != brokers.own.id);
-                self.preferred.extend(others.map(|(partition, broker)| ((topic.topic_id, partition as i32), broker)));
+                for one in &topic.partitions {
+                    let other = |endpoints: &[String]| {
+                        let broker = Some(brokers.at(endpoints).id).filter(|id| *id != brokers.own.id)?;
+                        Some(((topic.topic_id, one.partition as i32), broker))
+                    };
+                    self.preferred.extend(other(&one.read_endpoints));
+                    self.leaders.extend(other(&one.endpoints));
+                }
             }
         }
         Ok(())
     }
+}
+
+fn partition_of(slots: &Slots, (topic, index): Key) -> Option<PartitionKey> {
+    Some((slots.source(topic).topic.ok()?.id, index))
 }

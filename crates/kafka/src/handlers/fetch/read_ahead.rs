@@ -6,6 +6,7 @@ use lockgate_wire::MonoTime;
 
 use super::gather::MAX_READS;
 use super::slots::Slots;
+use crate::ToEngine;
 use crate::context::Cx;
 
 /// A prompt request arrives within this time of the last response.
@@ -32,7 +33,8 @@ impl Default for ReadAhead {
 
 impl ReadAhead {
     /// Call once the request's partitions are listed.
-    pub(super) fn requested(&mut self, now: MonoTime, slots: &mut Slots) {
+    pub(super) fn requested(&mut self, cx: &Cx, slots: &mut Slots) {
+        let (now, was_streaming) = (cx.clock.now(), self.is_streaming());
         if now.ms_since(self.responded_at) > STALE_MS {
             slots.cancel_read_ahead();
         }
@@ -43,6 +45,9 @@ impl ReadAhead {
         };
         let is_prompt = now.ms_since(self.responded_at) <= PROMPT_MS;
         self.prompt_requests = if is_prompt { self.prompt_requests.saturating_add(1) } else { 0 };
+        if self.is_streaming() != was_streaming {
+            cx.calls.notify(ToEngine::Streaming(!was_streaming));
+        }
     }
 
     /// Whether the client has been fetching without a pause.

@@ -118,6 +118,10 @@ impl Slots {
         self.slots.iter().filter(|(_, slot)| slot.is_listed).map(|(key, _)| *key)
     }
 
+    pub(super) fn requested_offset(&self, key: Key) -> Option<u64> {
+        self.slots.get(&key).map(|slot| slot.requested)
+    }
+
     pub(super) fn is_listed(&self, key: Key) -> bool {
         self.slots.get(&key).is_some_and(|slot| slot.is_listed)
     }
