@@ -7,11 +7,12 @@ import pytest
 
 from support.records import numbered, values
 from support.waiting import PATIENCE, unique, until
+from support.wire import Wire
 from support.zones import zones
 
 RECORDS = numbered(0, 100, padding=1000)
 BYTES = sum(len(record.value) for record in RECORDS)
-CONSUMED = 'cross_zone_bytes_total{purpose="consume"}'
+CONSUMED = 'lockgate_cross_zone_bytes_total{purpose="consume"}'
 
 
 @pytest.fixture(scope="module")
@@ -80,12 +81,28 @@ def test_a_client_reads_from_the_broker_of_the_zone_that_it_names(addressed, cli
         assert served == ([follower] if follower else []), protocol
 
 
+@pytest.mark.xdist_group("zones-addressed")
+def test_a_consumer_that_returns_after_each_response_is_referred_again(addressed):
+    topic = filled(addressed, leader=1)
+    with Wire(addressed.nodes[1].address) as wire:
+        referrals = [wire.fetch(topic, offset, rack_id="b").preferred_read_replica for offset in (0, 10, 10, 20)]
+    assert referrals == [2, 2, -1, -1]
+
+
 @pytest.mark.full
-@pytest.mark.parametrize("fault", ["cut", "kill-follower", "kill-leader"])
-def test_a_consumer_with_a_rack_reads_each_record_once_through_a_fault(tmp_path, clients, fault):
+@pytest.mark.parametrize(
+    ("client", "fault"),
+    # kcat's librdkafka 2.0 waits five minutes for a follower that has died.
+    [
+        ("kcat", "cut"),
+        ("kcat", "kill-leader"),
+        *(("confluent-kafka", f) for f in ("cut", "kill-follower", "kill-leader")),
+    ],
+)
+def test_a_consumer_with_a_rack_reads_each_record_once_through_a_fault(tmp_path, clients, client, fault):
     with zones(tmp_path, has_gateway=False, can_cut=True) as cluster:
         topic, sent = cluster.topic_led_by(1), []
-        member = clients.member("confluent-kafka", cluster, topic, unique("group"), rack="b", quick=True)
+        member = clients.member(client, cluster, topic, unique("group"), rack="b", quick=True, outage=True)
         cluster.address = cluster.nodes[3].address
 
         def send_and_receive():

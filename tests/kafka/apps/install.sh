@@ -54,6 +54,7 @@ require_applications() (
     build_java_client "$directory"
     build_sarama_client "$directory"
     build_go_program "$directory/franz" ./franz
+    build_go_program "$directory/franz-reader" ./franz-reader
     build_java_job "$directory" streams
     build_java_job "$directory" flink
 )

@@ -24,7 +24,8 @@ COMMANDS = {
         name: [*java(INSTALLED / f"{name}-jars", INSTALLED / f"{name}-classes"), "Count"]
         for name in ("streams", "flink")
     },
-    **{name: [INSTALLED / name] for name in ("sarama", "franz")},
+    **{name: [INSTALLED / name] for name in ("sarama", "franz", "franz-reader")},
+    "kcat": ["kcat"],
     "sharer": [*java(JARS[max(JARS)], INSTALLED / "classes"), "Sharer"],
     "librdkafka": [sys.executable, PROGRAMS / "with_librdkafka.py"],
 }

@@ -87,12 +87,12 @@ class Zones(Cluster):
 
     def counter(self, series: str, *nodes: int) -> int:
         """The sum of the series that start like this, on these nodes or on all."""
-        pattern = rf"^lockgate_{re.escape(series)}\S* (\d+)$"
+        pattern = rf"^{re.escape(series)}\S* (\d+)$"
         texts = [metrics(self.nodes[node]) for node in nodes or self.nodes]
         return sum(int(value) for text in texts for value in re.findall(pattern, text, re.MULTILINE))
 
     def served_by_follower(self, node: int) -> int:
-        return self.counter("follower_read_bytes_total", node)
+        return self.counter("lockgate_follower_read_bytes_total", node)
 
 
 @contextlib.contextmanager

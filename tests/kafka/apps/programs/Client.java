@@ -7,14 +7,20 @@ import java.util.Map;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Drives the Java client. Arguments: produce|consume ADDRESS TOPIC GROUP [PROTOCOL]. Each line is one value. */
+/**
+ * Drives the Java client. Arguments: produce|consume ADDRESS TOPIC GROUP [PROTOCOL], or read ADDRESS TOPIC RACK. Each
+ * line is one value.
+ */
 public class Client {
     public static void main(String[] arguments) throws IOException {
         if (arguments[0].equals("produce")) {
             produce(arguments[1], arguments[2]);
+        } else if (arguments[0].equals("read")) {
+            read(arguments[1], arguments[2], arguments[3]);
         } else {
             consume(arguments[1], arguments[2], arguments[3], arguments.length > 4 ? arguments[4] : "classic");
         }
@@ -33,15 +39,30 @@ public class Client {
         }
     }
 
+    /** Reads partition 0 without a group. An offset reset is an error. */
+    static void read(String address, String topic, String rack) {
+        Map<String, Object> config = Map.of("bootstrap.servers", address, "client.rack", rack, "auto.offset.reset", "none");
+        try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
+            var partition = new TopicPartition(topic, 0);
+            consumer.assign(List.of(partition));
+            consumer.seek(partition, 0);
+            print(consumer);
+        }
+    }
+
     static void consume(String address, String topic, String group, String protocol) {
         Map<String, Object> config = Map.of(
                 "bootstrap.servers", address, "group.id", group, "group.protocol", protocol,
                 "auto.offset.reset", "earliest");
         try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(topic));
-            while (true) {
-                consumer.poll(Duration.ofSeconds(1)).forEach(record -> System.out.println(record.value()));
-            }
+            print(consumer);
+        }
+    }
+
+    static void print(KafkaConsumer<String, String> consumer) {
+        while (true) {
+            consumer.poll(Duration.ofSeconds(1)).forEach(record -> System.out.println(record.value()));
         }
     }
 }
