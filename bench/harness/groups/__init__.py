@@ -25,6 +25,7 @@ from harness.groups import (
     valkey_streams,
     volumes,
     workers,
+    zones,
 )
 from harness.groups.peers import SWEEP
 
@@ -57,6 +58,7 @@ ALL = {
         isolation,
         shards,
         valkey_shards,
+        zones,
     )
     for group in module.GROUPS
 }
@@ -95,6 +97,7 @@ SOAK = (
     "amplification",
     "failover",
     "forward",
+    "zones",
     "queue",
     "cache-native",
     "compaction",

@@ -21,7 +21,9 @@ use crate::failure::Failure;
 use crate::output;
 use crate::units;
 
-const BROKER_SETTINGS: [(&str, &str); 4] = [
+const BROKER_SETTINGS: [(&str, &str); 5] = [
+    // The gateway would serve its readers itself.
+    ("LOCKGATE_ROUTING_FOLLOWER_READS", "off"),
     // Balancing would give the busy partitions to the public broker.
     ("LOCKGATE_PLACEMENT_BALANCE", "off"),
     ("LOCKGATE_SHARDS_COUNT", "1"),
