@@ -52,6 +52,8 @@ pub(crate) struct Context {
     pub(crate) new_member: RefCell<Option<String>>,
     /// The broker reaches neither most other brokers nor most partitions.
     pub(crate) is_isolated: Cell<bool>,
+    /// The last metadata response lacked a leader for that reason.
+    pub(crate) lacked_leaders: Cell<bool>,
     /// From when a metadata request may wait for elections.
     pub(crate) awaits_leaders_from: Cell<MonoTime>,
     /// From when a metadata request may ask leaders for their in-sync replicas.
@@ -86,6 +88,7 @@ impl Context {
             offsets_topic_id: Cell::default(),
             new_member: RefCell::default(),
             is_isolated: Cell::default(),
+            lacked_leaders: Cell::default(),
             awaits_leaders_from: now.into(),
             requests_reports_from: now.into(),
             throttle_ms: Cell::default(),

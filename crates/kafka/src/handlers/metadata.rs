@@ -84,7 +84,8 @@ pub(crate) async fn metadata(cx: &Cx, request: &mut Reader) -> Result<Body> {
     };
     // librdkafka asks the same broker again for as long as that responds.
     let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    if cx.is_isolated.get() && brokers.advertised.len() > 1 && partitions.any(|one| one.leader_id.0 < 0) {
+    let lacks_leaders = cx.is_isolated.get() && partitions.any(|one| one.leader_id.0 < 0);
+    if cx.lacked_leaders.replace(lacks_leaders) && lacks_leaders && brokers.advertised.len() > 1 {
         return Err(Fatal("this broker is isolated, and another one may know the leaders".into()));
     }
     let broker = |broker @ Broker { id, address }: &Broker| {

@@ -122,6 +122,19 @@ fn records_are_deleted_only_if_the_cleanup_policy_includes_delete() {
 }
 
 #[test]
+fn an_isolated_broker_disconnects_a_client_that_asks_for_leaders_again() {
+    let mut fixture = Fixture::new(Layout::Direct);
+    fixture.kafka_topic(1, &[]);
+    let client = fixture.connect(Protocol::Kafka, 0);
+    [1, 2].into_iter().for_each(|other| fixture.brokers.cluster.cut(0, other));
+    fixture.advance(6_000);
+    assert_eq!(fixture.call(client, &kafka::metadata("t")).topics[0].partitions[0].leader_id.0, -1);
+    fixture.send(client, &kafka::metadata("t"));
+    fixture.advance(3_000);
+    assert!(fixture.is_closed(client));
+}
+
+#[test]
 fn an_isolated_broker_serves_metadata_but_no_configs_or_users() {
     let mut fixture = Fixture::new(Layout::Direct);
     fixture.kafka_topic(1, &[]);
