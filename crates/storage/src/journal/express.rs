@@ -258,4 +258,36 @@ impl Express {
         }
         result.map(|()| copied)
     }
+
+    pub(super) fn synced_sequence(&self) -> u64 {
+        self.synced
+    }
+
+    /// `next` is the journal's next sequence, and `last_of` gives a group's last record.
+    pub(super) fn check_invariants(&self, next: u64, last_of: impl Fn(GroupId) -> Option<u64>) {
+        let Self { synced, head, needed, .. } = self;
+        for (group, Run { after, last, records, bytes }) in &self.runs {
+            assert_eq!(Some(*last), last_of(*group), "express: the run of group {group} ends with its last record");
+            assert_eq!(*bytes, records.iter().map(Pending::bytes).sum::<usize>(), "express: a run knows its size");
+            assert!(*bytes <= RECORDS_BYTES, "express: a run fits one write: {bytes} bytes of group {group}");
+            let mut previous = *after.max(synced);
+            assert!(previous < *last, "express: a run is not durable yet: up to {last}, after {previous}");
+            for Pending { header, .. } in records {
+                assert!(
+                    header.group == *group && previous < header.sequence && header.sequence <= *last,
+                    "express: a run has its group's records in order: {header:?} after {previous} in group {group}"
+                );
+                previous = header.sequence;
+            }
+        }
+        assert!(
+            needed.iter().is_sorted_by_key(|(position, _)| *position)
+                && needed.iter().all(|(position, last)| position <= head && *last < next),
+            "express: needed writes are in order, before position {head} and record {next}: {needed:?}"
+        );
+        if let Some((position, last)) = needed.front() {
+            assert!(last > synced, "express: a write is needed only until it is durable: {last}, synced {synced}");
+            assert!(head - position <= self.file_bytes, "express: no needed write is overwritten: {position}, {head}");
+        }
+    }
 }

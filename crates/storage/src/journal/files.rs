@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use lockgate_wire::MonoTime;
 
 use super::JournalConfig;
+use super::recovery::Current;
 use crate::disk::{DiskResult, Path};
 
 /// The last files below the limit, which publishes may not use. They hold the records that free space.
@@ -186,6 +187,10 @@ impl Files {
         self.lower_limit();
     }
 
+    pub(super) fn is_extended(&self) -> bool {
+        self.is_extended
+    }
+
     fn lower_limit(&mut self) {
         if !self.is_extended {
             self.max = (self.in_use.len() + RESERVE_FILES).clamp(self.configured_max, self.max);
@@ -271,5 +276,39 @@ impl Files {
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {
         self.retry_at
+    }
+
+    /// `current` is the file that the writer continues in, and `planned` the last record that a write has taken.
+    pub(super) fn check_invariants(&self, current: Option<&Current>, next_file: u64, planned: u64) {
+        let Self { in_use, needed, declaring, declared, max, configured_max, .. } = self;
+        // Damage may leave gaps in the numbers, or repeat one.
+        assert!(in_use.iter().is_sorted_by_key(|file| file.sequence), "journal: files are in order: {in_use:?}");
+        let newest = in_use.back();
+        if let Some(newest) = newest {
+            assert_eq!(newest.sequence + 1, next_file, "journal: the next file follows the newest");
+            assert_eq!(newest.last, planned, "journal: the newest file ends with the last planned record");
+            assert!(*needed <= newest.sequence, "journal: the newest file is not released: {needed}, {newest:?}");
+        }
+        if let Some(current) = current {
+            assert_eq!(
+                newest.map(|file| (file.sequence, &file.path, file.bytes)),
+                Some((current.sequence, &current.path, current.bytes)),
+                "journal: the current file is the newest in the list"
+            );
+        }
+        assert!(
+            declared <= declaring && declaring <= needed,
+            "journal: a release precedes its declaration, which precedes its sync: {needed}, {declaring}, {declared}"
+        );
+        assert!(
+            !self.removing || in_use.front().is_some_and(|oldest| oldest.sequence < *declared),
+            "journal: a file is removed only after a durable declaration: {declared}, {:?}",
+            in_use.front()
+        );
+        assert!(max >= configured_max, "journal: the limit is at least the configured one: {max}, {configured_max}");
+        for (sequence, excess) in &self.enlarged {
+            let bytes = in_use.iter().rfind(|file| file.sequence == *sequence).map(|file| file.bytes);
+            assert_eq!(bytes, Some(self.file_bytes + excess), "journal: enlarged file {sequence} has its listed size");
+        }
     }
 }

@@ -241,11 +241,16 @@ pub fn recover(
     };
     let rescued = express::recover(disk, config, &mut walk, &mut cuts)?;
     let is_last = |file: usize| file + 1 == inventory.files.len();
+    let mut files = in_use(kept.iter().chain(unused), walk.expected);
+    // A rewritten file has the configured size, whatever that of the file it replaced.
+    if let (Some(newest), Some(current)) = (files.back_mut(), &current) {
+        newest.bytes = current.bytes;
+    }
     Ok(Recovered {
         position: Position {
             next_sequence: walk.expected,
             next_file: last_number + 1,
-            files: in_use(kept.iter().chain(unused), walk.expected),
+            files,
             needed,
             gap_in: walk.gap_in,
             epoch: walk.epoch + 1,

@@ -4,6 +4,7 @@
 //! It confirms only the records of the finished write, never ones appended since. A failed write or sync poisons it
 //! permanently: the kernel may have dropped the bytes, so a later success would prove nothing.
 
+mod invariants;
 mod large;
 mod preallocation;
 
@@ -421,6 +422,11 @@ impl JournalWriter {
     /// Adds this many bytes to the configured limit. With 0, the limit falls back as files are reclaimed.
     pub fn extend_limit(&mut self, bytes: u64) {
         self.files.extend(bytes);
+    }
+
+    /// Whether bytes are [added to the limit](Self::extend_limit).
+    pub fn is_extended(&self) -> bool {
+        self.files.is_extended()
     }
 
     /// The limit in effect, in whole files.

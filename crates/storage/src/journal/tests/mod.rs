@@ -6,6 +6,7 @@ mod damage;
 mod express;
 mod files;
 mod format;
+mod invariants;
 mod large;
 mod overlap;
 mod recovery;
