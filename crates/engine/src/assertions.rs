@@ -8,3 +8,11 @@
 pub(crate) fn impossible(what: &str) {
     debug_assert!(false, "{what}");
 }
+
+/// Expects a check of invariants to panic, and to name this rule.
+#[cfg(test)]
+pub(crate) fn assert_violates(rule: &str, check: impl FnOnce()) {
+    let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).unwrap_err();
+    let message = panic.downcast_ref::<String>().unwrap();
+    assert!(message.contains(rule), "{message}");
+}

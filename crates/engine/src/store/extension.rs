@@ -4,6 +4,7 @@
 //! which comes after all of them, so a follower that stopped at its limit would block the partition for good. Raft's
 //! limit on each group's uncommitted bytes bounds the extension.
 
+use lockgate_storage::journal::JournalWriter;
 use lockgate_wire::MonoTime;
 
 use crate::api::output::Level;
@@ -54,5 +55,14 @@ impl Extension {
                 raft.journals.synced.extend_limit(0);
             }
         }
+    }
+
+    pub(super) fn check_invariants(&self, journal: &JournalWriter) {
+        let bytes = self.covered_bytes;
+        assert_eq!(
+            journal.is_extended(),
+            bytes > 0,
+            "reclaimer: the journal is extended exactly while uncommitted entries need it: {bytes} bytes"
+        );
     }
 }

@@ -71,6 +71,11 @@ impl Store {
             .min()
     }
 
+    pub(crate) fn check_invariants(&self, env: &Env, raft: &Raft) {
+        self.reclaimer.check_invariants(&raft.journals);
+        self.collector.check_invariants(env.shard, env.node.shards, env.now.mono);
+    }
+
     pub(crate) fn gauge(&self, env: &Env, outbox: &mut Outbox, raft: &Raft, replicas: &Replicas) {
         outbox.metrics.journal_poisoned = u64::from(raft.poison().is_some());
         outbox.metrics.disk_full = u64::from(is_disk_full(raft, replicas));

@@ -6,7 +6,7 @@
 //! another partition still pins.
 
 use lockgate_consensus::{ENTRY_HEAD_BYTES, Laggard};
-use lockgate_storage::journal::{JournalKind, Purpose, Sequence};
+use lockgate_storage::journal::{JournalKind, Journals, Purpose, Sequence};
 use lockgate_wire::replication::{Envelope, LogEntry, Message};
 use lockgate_wire::{GroupId, MonoTime};
 
@@ -102,6 +102,23 @@ impl Reclaimer {
 
     pub(super) fn deadline(&self, raft: &Raft, replicas: &Replicas) -> Option<MonoTime> {
         (!raft.host.is_poisoned() && wants_space(raft, replicas)).then_some(self.next_step)
+    }
+
+    pub(super) fn check_invariants(&self, journals: &Journals) {
+        for kind in JOURNALS {
+            let Some(decision) = self.decisions[journal_slot(kind)] else { continue };
+            let next = (journals.synced.next_sequence(), journals.buffered.next_sequence());
+            assert!(
+                decision.synced < next.0 && decision.buffered < next.1,
+                "reclaimer: a decision waits for records that exist: {decision:?}, and the next are {next:?}"
+            );
+            let awaited = if kind == JournalKind::Synced { decision.synced } else { decision.buffered };
+            assert!(
+                decision.floor.0 <= awaited.0 + 1,
+                "reclaimer: a decision releases only records that it waits for: {decision:?} in the {kind} journal"
+            );
+        }
+        self.extension.check_invariants(&journals.synced);
     }
 
     /// Keeps the journals in proportion to the caches, whose entries mostly overwrite each other.
@@ -335,7 +352,28 @@ fn body_bytes(entry: &LogEntry) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_storage::journal::{Draft, JournalConfig, JournalIdentity, JournalWriter, Position, RecordKind};
+    use lockgate_wire::{NodeId, ReplicaId, ShardId, Uid};
+
     use super::*;
+    use crate::assertions::assert_violates;
+
+    #[test]
+    fn the_check_notices_a_corrupt_reclaimer() {
+        let identity = JournalIdentity { cluster: Uid([7; 16]), node: NodeId(1), shard: ShardId(0) };
+        let [synced, buffered] =
+            JOURNALS.map(|kind| JournalWriter::new(JournalConfig::new(kind, "journal", identity), Position::first()));
+        let mut journals = Journals { synced, buffered };
+        let draft = Draft { group: GroupId(1), replica: ReplicaId(1), kind: RecordKind::Entry, body: Vec::new() };
+        let last = journals.synced.append(draft).unwrap();
+        let decision = Decision { floor: Sequence(2), synced: last, buffered: Sequence(0) };
+        let mut reclaimer = Reclaimer { decisions: [Some(decision), None], ..Reclaimer::default() };
+        reclaimer.check_invariants(&journals);
+        journals.synced.extend_limit(1);
+        assert_violates("is extended exactly while", || reclaimer.check_invariants(&journals));
+        reclaimer.decisions[0] = Some(Decision { floor: Sequence(3), ..decision });
+        assert_violates("releases only records that it waits for", || reclaimer.check_invariants(&journals));
+    }
 
     #[test]
     fn ten_thousand_partitions_are_written_down_in_a_third_of_a_minute_if_the_disk_can() {

@@ -154,6 +154,24 @@ impl Collector {
         }
     }
 
+    pub(super) fn check_invariants(&self, shard: ShardId, shards: u16, now: MonoTime) {
+        let Self { started, next_step, is_blocked, held_since, has_every_partition, .. } = self;
+        assert!(started.is_none() || shard == METADATA_SHARD, "collector: only shard 0 runs it, not shard {shard}");
+        assert!(
+            *started.max(held_since) <= Some(now),
+            "collector: its step and its hold began in the past: {started:?} and {held_since:?} at {now:?}"
+        );
+        assert!(
+            next_step.is_some() || (!is_blocked && held_since.is_none()),
+            "collector: a step is planned while it is blocked or holds files: {is_blocked}, {held_since:?}"
+        );
+        // It counts the answers, so one from elsewhere would stand in for a missing one.
+        assert!(
+            has_every_partition.keys().all(|from| from.0 < shards),
+            "collector: only the node's {shards} shards answer the roll call: {has_every_partition:?}"
+        );
+    }
+
     /// Files are also held during the first seconds of an ordinary start.
     fn warn_of_held(&mut self, env: &Env, outbox: &mut Outbox, held_bytes: u64) {
         let now = env.now.mono;
@@ -174,5 +192,24 @@ pub(crate) fn report_missing(outbox: &mut Outbox, id: PartitionId, result: DiskR
     // The partition's own error is already in the log.
     for line in String::from_utf8_lossy(&result.unwrap_or_default()).lines().take(NAMED_MAX) {
         outbox.log_about(Level::Error, About::default().of(id), format!("partition {id}: {line}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::assertions::assert_violates;
+
+    #[test]
+    fn the_check_notices_a_corrupt_collector() {
+        let (started, next_step) = (Some(MonoTime(5)), Some(MonoTime(4)));
+        let mut collector = Collector { started, next_step, is_blocked: true, ..Collector::default() };
+        collector.roll_called(ShardId(1), true);
+        let check = |collector: &Collector| collector.check_invariants(METADATA_SHARD, 2, MonoTime(9));
+        check(&collector);
+        collector.roll_called(ShardId(2), true);
+        assert_violates("answer the roll call", || check(&collector));
+        collector.next_step = None;
+        assert_violates("a step is planned", || check(&collector));
     }
 }
