@@ -149,6 +149,15 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
     pub(crate) fn frozen(&self) -> impl Iterator<Item = (K, V)> + use<K, V> {
         self.pages.clone().into_iter().flat_map(|page| (0..page.len()).map(move |at| page[at].clone()))
     }
+
+    /// `name` is for the messages.
+    pub(crate) fn check_invariants(&self, name: &str) {
+        let sizes = self.pages.iter().map(|page| page.len());
+        let odd = sizes.clone().find(|size| !(1..=PAGE_ENTRIES).contains(size));
+        assert_eq!(odd, None, "{name}: a page has 1 to {PAGE_ENTRIES} entries");
+        assert_eq!(self.len, sizes.sum::<usize>(), "{name}: the length is that of all pages");
+        assert!(self.iter().is_sorted_by(|(lower, _), (upper, _)| lower < upper), "{name}: keys ascend");
+    }
 }
 
 #[cfg(test)]

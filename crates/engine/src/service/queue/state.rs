@@ -3,6 +3,8 @@
 //! A backlog costs no memory: everything from `next` on is unsettled. Delays are not stored either, since they are in
 //! the records. The leader makes every decision, so applying needs neither settings nor a clock.
 
+mod invariants;
+
 use std::collections::BTreeMap;
 use std::iter::{from_fn, once};
 use std::ops::Range;
