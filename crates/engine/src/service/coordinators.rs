@@ -77,4 +77,8 @@ impl Service for Coordinators {
     fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {
         self.both().into_iter().for_each(|service| service.rpc_done(cx, ticket, outcome));
     }
+
+    fn check_invariants(&self, state: &State) {
+        self.transactions.check_invariants(state);
+    }
 }

@@ -117,6 +117,9 @@ pub(crate) trait Service: Send {
 
     /// A request that it sent to another partition's leader has its outcome.
     fn rpc_done(&mut self, _cx: &mut Leader<'_>, _ticket: Ticket, _outcome: &Outcome) {}
+
+    /// Panics if its fields contradict each other or the state. Only the simulator and tests call it.
+    fn check_invariants(&self, _state: &State) {}
 }
 
 /// The part of a [`Service`] that reads the log and delivers to subscriptions.

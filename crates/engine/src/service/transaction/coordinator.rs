@@ -221,4 +221,69 @@ impl Service for TransactionCoordinator {
             (None, _) => {}
         }
     }
+
+    fn check_invariants(&self, state: &State) {
+        for (at, id) in &self.visits {
+            let visit_at = self.tasks.get(id).and_then(|task| task.visit_at);
+            assert_eq!(visit_at, Some(*at), "transaction {id}: a visit is the next run of its task");
+        }
+        let scheduled = self.tasks.values().filter(|task| task.visit_at.is_some()).count();
+        assert_eq!(self.visits.len(), scheduled, "transactions: every scheduled task has a visit");
+        for (id, task) in &self.tasks {
+            let is_awaited = |ticket: &Ticket| matches!(self.senders.get(ticket), Some(Sender::Task(of)) if of == id);
+            task.check_invariants(id, state, is_awaited);
+        }
+        if self.is_started {
+            let unfinished = state.transactions.by_id.iter().filter(|(_, one)| one.record.is_unfinished());
+            let forgotten = unfinished.map(|(id, _)| id).find(|id| !self.tasks.contains_key(*id));
+            assert_eq!(forgotten, None, "transactions: every unfinished one has a task");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_wire::TopicId;
+    use lockgate_wire::proto::TransactionState;
+
+    use super::super::marks::{Marks, mark_of};
+    use super::super::state::{Record, TransactionChange};
+    use super::*;
+    use crate::assertions::assert_violates;
+    use crate::service::machine::Applying;
+
+    /// Corrupts a coordinator that is about to send a commit to two partitions.
+    fn assert_noticed(rule: &str, corrupt: fn(&mut TransactionCoordinator, &mut State)) {
+        let partitions = BTreeSet::from([0, 1].map(|partition| PartitionId { topic: TopicId(5), partition }));
+        let record = Record { number: 3, was_committed: true, ..Record::default() };
+        let record = record.in_state(TransactionState::Committing);
+        let added = partitions.iter().map(|id| (*id).into()).collect();
+        let mut state = State::default();
+        state
+            .transactions
+            .apply(&TransactionChange { id: "a".into(), record: Some(record), added }, Applying::default());
+        let mut coordinator = TransactionCoordinator { is_started: true, ..TransactionCoordinator::default() };
+        coordinator.visit("a", MonoTime(1)).marks.insert(Marks::new(mark_of("a", &record))).want(&partitions);
+        let check = |coordinator: &TransactionCoordinator, state: &State| {
+            state.transactions.check_invariants();
+            coordinator.check_invariants(state);
+        };
+        check(&coordinator, &state);
+        corrupt(&mut coordinator, &mut state);
+        assert_violates(rule, || check(&coordinator, &state));
+    }
+
+    #[test]
+    fn the_check_notices_a_corrupt_coordinator() {
+        assert_noticed("the total counts the partitions", |_, state| state.transactions.get_mut().partitions += 1);
+        assert_noticed("every scheduled task has a visit", |coordinator, _| coordinator.visits.clear());
+        assert_noticed("every unfinished one has a task", |coordinator, _| {
+            coordinator.visits.clear();
+            coordinator.tasks.clear();
+        });
+        assert_noticed("every partition gets the decision", |coordinator, _| {
+            let marks = coordinator.visit("a", MonoTime(2)).marks.as_mut().unwrap();
+            *marks = Marks::new(marks.mark.clone());
+        });
+    }
 }

@@ -120,4 +120,40 @@ impl Marks {
     pub(super) fn deadline(&self) -> Option<MonoTime> {
         (!self.failed.is_empty()).then_some(self.retry_at)
     }
+
+    /// `partitions` are those of the transaction, if this is still its mark. `is_awaited`: the coordinator passes this
+    /// ticket's outcome on. `is_scheduled`: the task has a next run.
+    pub(super) fn check_invariants(
+        &self,
+        partitions: Option<&BTreeSet<PartitionId>>,
+        is_awaited: impl Fn(&Ticket) -> bool,
+        is_scheduled: bool,
+    ) {
+        let Self { mark: TransactionMark { id, commits, .. }, confirmed, pending, unsent, in_flight, failed, .. } =
+            self;
+        let mut underway = unsent.iter().chain(in_flight.values()).chain(failed);
+        assert!(
+            underway.clone().count() == pending.len() && underway.all(|one| pending.contains(one)),
+            "transaction {id}: {pending:?} are each unsent, in flight or failed: {unsent:?}, {in_flight:?}, {failed:?}"
+        );
+        assert!(pending.is_disjoint(confirmed), "transaction {id}: none of {pending:?} is confirmed: {confirmed:?}");
+        let blamed = self.error.as_ref().map(|(partition, _)| partition);
+        assert!(blamed.is_none_or(|one| pending.contains(one)), "transaction {id}: the failed {blamed:?} is pending");
+        let count = in_flight.len();
+        assert!(count <= MAX_IN_FLIGHT, "transaction {id}: at most {MAX_IN_FLIGHT} marks are in flight: {count}");
+        assert!(in_flight.keys().all(is_awaited), "transaction {id}: each mark in flight has a sender: {in_flight:?}");
+        assert!(
+            is_scheduled || (failed.is_empty() && (unsent.is_empty() || count == MAX_IN_FLIGHT)),
+            "transaction {id}: a run is scheduled for the marks that wait: {unsent:?}, {failed:?}"
+        );
+        let Some(partitions) = partitions else { return };
+        assert!(
+            pending.iter().chain(confirmed).all(|one| partitions.contains(one)),
+            "transaction {id}: only logged partitions get marks: {pending:?} and {confirmed:?} of {partitions:?}"
+        );
+        assert!(
+            commits.is_none() || pending.len() + confirmed.len() == partitions.len(),
+            "transaction {id}: every partition gets the decision: {pending:?} and {confirmed:?} of {partitions:?}"
+        );
+    }
 }

@@ -5,6 +5,7 @@ use std::iter::once;
 use std::sync::Arc;
 
 use lockgate_wire::proto::{TransactionState, TransactionalProducer};
+use lockgate_wire::transactional_id::MAX_PARTITIONS;
 use lockgate_wire::{PartitionId, TopicId};
 use prost::Message;
 
@@ -126,6 +127,33 @@ pub(crate) struct Transactions {
 impl Transactions {
     pub(super) fn get(&self, id: &str) -> Option<&Transaction> {
         self.by_id.get(id).map(Arc::as_ref)
+    }
+
+    /// What holds on every replica, after every entry and every snapshot.
+    pub(crate) fn check_invariants(&self) {
+        self.by_id.check_invariants("transactions");
+        let partitions: usize = self.by_id.iter().map(|(_, one)| one.partitions.len()).sum();
+        assert_eq!(self.partitions, partitions, "transactions: the total counts the partitions of all");
+        for (id, one) in self.by_id.iter() {
+            let (record, count, last) = (&one.record, one.partitions.len(), self.last_producer_id);
+            let allowed = if record.is_unfinished() { 1..=MAX_PARTITIONS } else { 0..=0 };
+            assert!(allowed.contains(&count), "transaction {id}: it has {allowed:?} partitions: {count}, {record:?}");
+            assert!(
+                record.producer.id.max(record.writer.id) <= last,
+                "transaction {id}: no producer id is above the last one, {last}: {record:?}"
+            );
+            assert!(
+                (0..i32::from(i16::MAX)).contains(&record.producer.epoch),
+                "transaction {id}: an epoch is left to fence its producer: {record:?}"
+            );
+            let is_consistent = match record.state() {
+                TransactionState::Open => !record.was_committed && record.writer == record.producer,
+                TransactionState::Aborting => !record.was_committed,
+                TransactionState::Committing | TransactionState::Committed => record.was_committed,
+                _ => true,
+            };
+            assert!(is_consistent, "transaction {id}: its writer and outcome match its state: {record:?}");
+        }
     }
 
     fn put(&mut self, TransactionChange { id, record, added }: &TransactionChange) {

@@ -17,7 +17,7 @@ use crate::api::output::Level;
 use crate::api::{Origin, TRANSACTION_HOLD_MS, TransactionStep};
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::Leader;
-use crate::service::{Change, PROPOSE_AGAIN_MS};
+use crate::service::{Change, PROPOSE_AGAIN_MS, State};
 
 /// Requests per id. A producer has one per broker.
 const MAX_REQUESTS: usize = 256;
@@ -310,6 +310,40 @@ impl Task {
         if let Some(origin) = self.in_flight.and_then(|change| change.requester) {
             let message = "the coordinator stopped before the change was committed; repeat the request";
             outbox.reject(origin, &Error::new(ErrorKind::OutcomeUnknown, message));
+        }
+    }
+
+    /// `is_awaited`: the coordinator passes this ticket's outcome to this task.
+    pub(super) fn check_invariants(&self, id: &str, state: &State, is_awaited: impl Fn(&Ticket) -> bool) {
+        let (requests, adding) = (self.requests.len(), self.adding.len());
+        assert!(requests + adding <= MAX_REQUESTS, "transaction {id}: requests are bounded: {requests} and {adding}");
+        let mark = self.marks.as_ref().map(|marks| &marks.mark);
+        let is_open = mark.is_some_and(|mark| mark.commits.is_none());
+        assert!(mark.is_none_or(|mark| mark.id == id), "transaction {id}: the mark is its own: {mark:?}");
+        assert!(adding == 0 || is_open, "transaction {id}: partitions join only while it is open: {mark:?}");
+        assert!(
+            if self.timer.is_some() { mark.is_some() } else { !is_open },
+            "transaction {id}: it has a timer while open, and none once finished: {:?}, {mark:?}",
+            self.timer
+        );
+        if let Some(InFlight { index, .. }) = &self.in_flight {
+            let applied = state.index;
+            assert!(*index > applied, "transaction {id}: a change in flight is not applied: {index:?}, {applied:?}");
+        }
+        let stored = state.transactions.get(id).filter(|one| one.record.is_unfinished());
+        let phase = stored.map(|one| (one.record.number, one.record.is_ending()));
+        let is_current = phase == mark.map(|mark| (mark.number, mark.commits.is_some()));
+        let is_scheduled = self.visit_at.is_some();
+        let waits_for_time = adding > 0 || (!self.is_proposing() && (requests > 0 || self.timer.is_some()));
+        assert!(
+            is_scheduled || (is_current && !waits_for_time && !self.is_idle()),
+            "transaction {id}: a task without a next run waits only for a commit or a mark: {requests} requests, \
+             {adding} additions, timer {:?}, record {phase:?}, {mark:?}",
+            self.timer
+        );
+        if let Some(marks) = &self.marks {
+            let partitions = stored.filter(|_| is_current).map(|one| &one.partitions);
+            marks.check_invariants(partitions, is_awaited, is_scheduled);
         }
     }
 }
