@@ -18,6 +18,7 @@ mod offset_watch;
 mod pacing;
 mod reader;
 mod response;
+pub mod scram;
 mod throttle;
 mod topics;
 

@@ -5,11 +5,12 @@
 
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use lockgate_catalog::access::ScramMechanism;
 use lockgate_wire::error::Advice;
 use lockgate_wire::name::{DEFAULT_PART, check_tenant_name};
 use lockgate_wire::proto::{self, auth::Credential};
 
-use super::scram::{Exchange, Hash};
+use super::scram::Exchange;
 use crate::ToEngine;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
@@ -22,8 +23,8 @@ const KEY_USER: &str = "$key";
 
 const MECHANISMS: [(&str, Step); 4] = [
     ("PLAIN", Step::Plain),
-    ("SCRAM-SHA-256", Step::ScramFirst(Hash::Sha256)),
-    ("SCRAM-SHA-512", Step::ScramFirst(Hash::Sha512)),
+    ("SCRAM-SHA-256", Step::ScramFirst(ScramMechanism::Sha256)),
+    ("SCRAM-SHA-512", Step::ScramFirst(ScramMechanism::Sha512)),
     ("OAUTHBEARER", Step::Bearer),
 ];
 
@@ -31,7 +32,7 @@ const MECHANISMS: [(&str, Step); 4] = [
 enum Step {
     Plain,
     Bearer,
-    ScramFirst(Hash),
+    ScramFirst(ScramMechanism),
     ScramFinal(Box<Exchange>),
 }
 
@@ -130,8 +131,9 @@ async fn advance(cx: &Cx, message: Bytes) -> Result<Outcome<Bytes>> {
     let credential = match step {
         Step::Plain => plain(cx, message),
         Step::Bearer => bearer(cx, message),
-        Step::ScramFirst(hash) => {
-            return Ok(Exchange::start(cx, hash, message, |name| choose_user(cx, name)).map(|(exchange, response)| {
+        Step::ScramFirst(mechanism) => {
+            let started = Exchange::start(cx, mechanism, message, |name| choose_user(cx, name));
+            return Ok(started.map(|(exchange, response)| {
                 cx.login.borrow_mut().step = Some(Step::ScramFinal(Box::new(exchange)));
                 response.into()
             }));

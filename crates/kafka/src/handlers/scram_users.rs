@@ -16,15 +16,14 @@ use lockgate_wire::proto::{self, PrincipalKind};
 
 use super::operations::check_not_denied;
 use super::principals;
-use super::scram::Hash;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Outcome, Result, code, message};
 use crate::reader::Reader;
 use crate::response::{Body, encode, text};
+use crate::scram::Keys;
 
 /// Each mechanism with its number in Kafka's protocol.
-const MECHANISMS: [(i8, ScramMechanism, Hash); 2] =
-    [(1, ScramMechanism::Sha256, Hash::Sha256), (2, ScramMechanism::Sha512, Hash::Sha512)];
+const MECHANISMS: [(i8, ScramMechanism); 2] = [(1, ScramMechanism::Sha256), (2, ScramMechanism::Sha512)];
 /// Users that one request changes. Each takes a log entry.
 const MAX_ALTERED: usize = 10_000;
 
@@ -44,7 +43,7 @@ struct Secret {
 impl Alteration {
     /// The salted password is enough to log in, so only the keys derived from it reach the engine.
     fn change(&self) -> Outcome<proto::ProvisionPrincipal> {
-        let Some((_, mechanism, hash)) = MECHANISMS.into_iter().find(|row| row.0 == self.mechanism) else {
+        let Some((_, mechanism)) = MECHANISMS.into_iter().find(|row| row.0 == self.mechanism) else {
             let message = format!("unknown SCRAM mechanism {}; use SCRAM-SHA-256 or SCRAM-SHA-512", self.mechanism);
             return Err(Failure::new(Code::UnsupportedSaslMechanism, message));
         };
@@ -56,9 +55,15 @@ impl Alteration {
             let message = format!("a salted password of {length} bytes; {} needs {expected}", mechanism.name());
             return Err(Failure::new(Code::UnacceptableCredential, message));
         }
-        let (stored_key, server_key) = hash.keys(&secret.salted_password);
+        let keys = Keys::from_salted_password(mechanism, &secret.salted_password);
         let (iterations, salt) = (u32::try_from(secret.iterations).unwrap_or(0), secret.salt.clone());
-        Ok(proto::ProvisionPrincipal { iterations, salt, stored_key, server_key, ..change })
+        Ok(proto::ProvisionPrincipal {
+            iterations,
+            salt,
+            stored_key: keys.stored.into(),
+            server_key: keys.server.into(),
+            ..change
+        })
     }
 }
 
@@ -102,7 +107,7 @@ pub(crate) async fn alter(cx: &Cx, request: &mut Reader) -> Result<Body> {
 
 fn credentials(credential: &Credential) -> Vec<CredentialInfo> {
     let Credential::Password(verifiers) = credential else { return Vec::new() };
-    let described = MECHANISMS.into_iter().filter_map(|(number, mechanism, _)| {
+    let described = MECHANISMS.into_iter().filter_map(|(number, mechanism)| {
         let iterations = verifiers.verifier(mechanism)?.iterations.cast_signed();
         Some(CredentialInfo::default().with_mechanism(number).with_iterations(iterations))
     });

@@ -3,9 +3,10 @@
 use std::sync::LazyLock;
 
 use argon2::{Algorithm, Argon2, Params, Version};
-use lockgate_engine::access::{PasswordHash, ScramVerifier, Verifiers};
+use lockgate_engine::access::{PasswordHash, ScramMechanism, ScramVerifier, Verifiers};
 use lockgate_engine::{SecretJob, SecretResult};
-use ring::{digest, hmac, pbkdf2};
+use lockgate_kafka::scram;
+use ring::digest;
 use subtle::ConstantTimeEq;
 
 use super::verified_passwords::VerifiedPasswords;
@@ -75,12 +76,15 @@ fn protect(password: &str, iterations: u32) -> Result<Verifiers, String> {
     let salt = random_bytes::<SALT_BYTES>()?.to_vec();
     let mut hash = PasswordHash { memory_kib: MEMORY_KIB, passes: PASSES, salt, hash: Vec::new() };
     hash.hash = argon2id(password, &hash)?.to_vec();
-    let scram_sha512 = Some(scram(SHA_512, password, random_bytes::<SALT_BYTES>()?.to_vec(), iterations));
-    Ok(Verifiers {
-        hash,
-        scram: scram(SHA_256, password, random_bytes::<SALT_BYTES>()?.to_vec(), iterations),
-        scram_sha512,
-    })
+    let scram = scram_verifier(ScramMechanism::Sha256, password, iterations)?;
+    let scram_sha512 = Some(scram_verifier(ScramMechanism::Sha512, password, iterations)?);
+    Ok(Verifiers { hash, scram, scram_sha512 })
+}
+
+/// Computes a verifier with a new salt.
+fn scram_verifier(mechanism: ScramMechanism, password: &str, iterations: u32) -> Result<ScramVerifier, String> {
+    let iterations = iterations.try_into().expect("the count is at least 4,096");
+    Ok(scram::verifier(mechanism, password.as_bytes(), random_bytes::<SALT_BYTES>()?.to_vec(), iterations))
 }
 
 /// Hashes a password with the salt and parameters of `like`.
@@ -99,31 +103,6 @@ fn argon2id(password: &str, like: &PasswordHash) -> Result<[u8; HASH_BYTES], Str
 /// Compares in constant time.
 fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.ct_eq(other).into()
-}
-
-/// Computes the server's SCRAM verifier for a password (RFC 5802, section 3).
-fn scram(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: u32) -> ScramVerifier {
-    let (digest, rounds) = (hash.hmac.digest_algorithm(), iterations.try_into().expect("the count is at least 4,096"));
-    let mut salted = vec![0; digest.output_len()];
-    pbkdf2::derive(hash.pbkdf2, rounds, &salt, password.as_bytes(), &mut salted);
-    let stored_key = digest::digest(digest, &hash.sign(&salted, b"Client Key")).as_ref().to_vec();
-    ScramVerifier { iterations, salt, stored_key, server_key: hash.sign(&salted, b"Server Key") }
-}
-
-/// The hash function of a SCRAM mechanism.
-#[derive(Clone, Copy)]
-struct ScramHash {
-    pbkdf2: pbkdf2::Algorithm,
-    hmac: hmac::Algorithm,
-}
-
-static SHA_256: ScramHash = ScramHash { pbkdf2: pbkdf2::PBKDF2_HMAC_SHA256, hmac: hmac::HMAC_SHA256 };
-static SHA_512: ScramHash = ScramHash { pbkdf2: pbkdf2::PBKDF2_HMAC_SHA512, hmac: hmac::HMAC_SHA512 };
-
-impl ScramHash {
-    fn sign(self, key: &[u8], text: &[u8]) -> Vec<u8> {
-        hmac::sign(&hmac::Key::new(self.hmac, key), text).as_ref().to_vec()
-    }
 }
 
 #[cfg(test)]
@@ -154,18 +133,5 @@ mod tests {
             let imported = PasswordHash { salt: b"salt".into(), hash, ..PasswordHash::default() };
             assert_eq!(["guess", "secret"].map(|password| check(password, Some(&imported))), [Ok(false), Ok(true)]);
         }
-    }
-
-    /// The example of RFC 7677, section 3.
-    #[test]
-    fn the_scram_verifier_matches_the_rfc_example() {
-        let salt = vec![0x5b, 0x6d, 0x99, 0x68, 0x9d, 0x12, 0x35, 0x8e, 0xec, 0xa0, 0x4b, 0x14, 0x12, 0x36, 0xfa, 0x81];
-        let verifier = scram(SHA_256, "pencil", salt, 4096);
-        let auth_message = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
-                    s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let signature = SHA_256.sign(&verifier.server_key, auth_message.as_bytes());
-        // v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=
-        let expected = "eabae24d1062db75a9451ff0b6ea7e98c8546549ff741e672d3251b2397de46e";
-        assert_eq!(signature.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), expected);
     }
 }
