@@ -215,6 +215,15 @@ impl Partition {
         }
     }
 
+    fn check_invariants(&self) {
+        self.state.work.check_invariants();
+        self.state.transactions.check_invariants();
+        // A service learns of applied entries only under these conditions.
+        if self.replica.leads_in().is_some() && self.replica.topic().is_some() {
+            self.service.iter().for_each(|service| service.check_invariants(&self.state));
+        }
+    }
+
     /// Whether a backup needs the records that are settled or superseded.
     fn is_pinned(&self) -> bool {
         self.archiver.as_ref().is_some_and(|archiver| archiver.pins_records())

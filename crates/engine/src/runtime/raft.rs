@@ -50,6 +50,11 @@ impl Raft {
         }
     }
 
+    pub(crate) fn check_invariants(&self) {
+        self.journals.synced.check_invariants();
+        self.journals.buffered.check_invariants();
+    }
+
     /// Transfers a group's leadership if a follower is in sync and willing to take it.
     pub(crate) fn shed_leadership(&mut self, group: GroupId, is_fit: impl Fn(ReplicaId) -> bool) {
         let willing =

@@ -337,6 +337,14 @@ impl Shard {
         out.append(&mut self.outbox.outputs);
     }
 
+    /// Panics if the journals, their reclamation, a ledger or a transaction coordinator violates an invariant. It scans
+    /// their whole state, so only the simulator and tests call it.
+    pub fn check_invariants(&self) {
+        self.raft.check_invariants();
+        self.store.check_invariants(&self.env, &self.raft);
+        self.replicas.check_invariants();
+    }
+
     /// When a round is needed even without input.
     pub fn next_deadline(&self) -> Option<MonoTime> {
         let (env, outbox, raft, now, is_stopping) =

@@ -113,6 +113,7 @@ pub fn check_shard(
     closed: &mut bounds_hold::ClosedConnections,
     node: &NodeConfig,
 ) -> [(&'static str, Verdict); 2] {
+    shard.check_invariants();
     let connections: Vec<_> = shard.connections().collect();
     let metrics = shard.load();
     [

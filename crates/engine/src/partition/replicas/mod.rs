@@ -99,6 +99,10 @@ impl Replicas {
         self.wake(|_| true);
     }
 
+    pub(crate) fn check_invariants(&self) {
+        self.partitions.values().for_each(Partition::check_invariants);
+    }
+
     pub(crate) fn any_in_round(&self, matches: impl Fn(&Partition) -> bool) -> bool {
         self.schedule.dirty.iter().any(|id| self.partitions.get(id).is_some_and(&matches))
     }

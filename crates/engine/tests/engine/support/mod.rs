@@ -67,6 +67,7 @@ pub struct Node {
     objects: Vec<store::PendingObject>,
     next_connection: u64,
     next_request: u64,
+    rounds: u64,
     /// While set, these are kept back instead of carried out.
     pub hold_journal: bool,
     /// The journal writes of this shard are kept back.
@@ -159,6 +160,7 @@ impl Node {
             objects: Vec::new(),
             next_connection: 0,
             next_request: 0,
+            rounds: 0,
             hold_journal: false,
             hold_journal_of: None,
             hold_reads: false,
@@ -243,9 +245,15 @@ impl Node {
     }
 
     fn round(&mut self) {
+        self.rounds += 1;
+        // The check scans a shard's state, so a long test with much state can afford it only now and then.
+        let is_checked = self.rounds <= 1_000 || self.rounds.is_multiple_of(64);
         for shard in 0..self.shards.len() {
             let mut out = Vec::new();
             self.shards[shard].finish_round(self.now, &mut out);
+            if is_checked {
+                self.shards[shard].check_invariants();
+            }
             self.queue.extend(out.into_iter().map(|output| (shard, output)));
         }
     }
