@@ -12,7 +12,7 @@ use lockgate_storage::journal::{AppendRefused, Draft, JournalKind, Journals, Pur
 use lockgate_wire::{GroupId, LogIndex, MonoTime, NodeId, Offset, ReplicaId, Term};
 use rustc_hash::FxHashMap;
 
-use crate::group::{Confirmed, Group, Outgoing, Space};
+use crate::group::{Confirmed, Group, Outgoing, RaftNode, Space};
 use crate::live::{Base, LiveRecords};
 use crate::log::Log;
 use crate::record::{HardState, TERM_MAX};
@@ -278,7 +278,7 @@ impl Host {
         *on_device = up_to.max(*on_device);
         let (groups, confirmed, scheduled) = (&mut self.groups, self.confirmed, &mut self.scheduled);
         self.leaving_buffered.retain(|group| match groups.get_mut(group) {
-            Some(state) if state.may_leave_buffered(confirmed) => {
+            Some(state) if state.durability.may_leave_buffered(confirmed) => {
                 schedule(scheduled, state, *group);
                 false
             }
@@ -299,7 +299,7 @@ impl Host {
     /// until then wait.
     pub fn set_durability(&mut self, group: GroupId, durability: JournalKind) {
         if let Some(state) = self.groups.get_mut(&group)
-            && state.set_durability(durability)
+            && state.durability.request(durability)
             && !self.leaving_buffered.contains(&group)
         {
             self.leaving_buffered.push(group);
@@ -309,19 +309,20 @@ impl Host {
     /// Whether any group waits for a sync in order to leave the buffered journal. Its new entries are held until then.
     pub fn waits_to_leave_buffered(&self) -> bool {
         let mut leaving = self.leaving_buffered.iter().filter_map(|group| self.groups.get(group));
-        leaving.any(|state| state.waits_to_leave_buffered(self.confirmed))
+        leaving.any(|state| state.durability.waits_to_leave_buffered(self.confirmed))
     }
 
     /// Whether the group's new proposals are held back from the journals by a pending [switch](Self::set_durability).
     pub fn holds_proposals(&self, group: GroupId) -> bool {
-        self.groups.get(&group).is_some_and(|state| state.holds_proposals(self.confirmed))
+        self.groups.get(&group).is_some_and(|state| state.durability.holds_entries(&state.readies, self.confirmed))
     }
 
     /// Drops a group permanently. The next [`Host::advance`] writes its removal record, after which recovery no longer
     /// returns it.
     pub fn remove(&mut self, group: GroupId) {
         self.wake(group);
-        let open = self.groups.remove(&group).filter(Group::is_written).map(|state| state.replica());
+        let open =
+            self.groups.remove(&group).filter(|state| state.records.is_written()).map(|state| state.node.replica);
         let held = self.held.remove(&group).map(|(replica, _)| replica);
         let suspects = self.suspects.extract_if(suspects_of(group), |_| true).map(|(_, replica)| replica);
         self.removed.extend(open.or(held).into_iter().chain(suspects).map(|replica| (group, replica)));
@@ -335,20 +336,20 @@ impl Host {
         group: GroupId,
         journals: &mut impl Append,
     ) -> Result<Option<Sequence>, AppendRefused> {
-        self.groups.get_mut(&group).map(|state| state.mark_buffered(journals)).transpose()
+        self.groups.get_mut(&group).map(|state| state.records.mark_buffered(journals)).transpose()
     }
 
     /// Lets a restart know how far the group's log is committed, for groups whose files do not show that.
     pub fn record_commit(&mut self, group: GroupId, journals: &mut impl Append) {
-        if let Some(state) = self.groups.get_mut(&group) {
-            state.record_commit(journals);
+        if let Some(state) = self.groups.get_mut(&group).filter(|state| !state.is_retired) {
+            state.records.record_commit(&state.node, journals);
         }
     }
 
     /// Records that the engine's files durably hold the log and its state up to `base`, so recovery needs no earlier
     /// entry.
     pub fn mark_base(&mut self, group: GroupId, base: Base, journals: &mut impl Append) -> Result<(), AppendRefused> {
-        self.groups.get_mut(&group).map_or(Ok(()), |state| state.mark_base(base, journals))
+        self.groups.get_mut(&group).map_or(Ok(()), |state| state.records.mark_base(base, journals))
     }
 
     /// Records the applied index as the base after a snapshot transfer has extended the files beyond the log, up to
@@ -359,12 +360,14 @@ impl Host {
         next_offset: Offset,
         journals: &mut impl Append,
     ) -> Result<(), AppendRefused> {
-        self.groups.get_mut(&group).map_or(Ok(()), |state| state.mark_applied(next_offset, journals))
+        self.groups
+            .get_mut(&group)
+            .map_or(Ok(()), |state| state.records.mark_applied(&state.node, next_offset, journals))
     }
 
     /// The group's journaled entries from an index on. Applied ones may be missing.
     pub fn entries_from(&self, group: GroupId, from: LogIndex) -> impl Iterator<Item = Entry> {
-        self.groups.get(&group).into_iter().flat_map(move |state| state.log().entries_from(from))
+        self.groups.get(&group).into_iter().flat_map(move |state| state.node.store().entries_from(from))
     }
 
     /// Appends the group's unapplied entries in a range to the synced journal again, with their data.
@@ -374,7 +377,9 @@ impl Host {
         range: RangeInclusive<LogIndex>,
         journals: &mut impl Append,
     ) -> Result<(), AppendRefused> {
-        self.groups.get(&group).map_or(Ok(()), |state| state.live().rewrite((group, state.replica()), range, journals))
+        self.groups
+            .get(&group)
+            .map_or(Ok(()), |state| state.records.live.rewrite((group, state.node.replica), range, journals))
     }
 
     /// The oldest live record of a journal, if any. Not valid while a removal record is unwritten, since the removed
@@ -424,7 +429,7 @@ impl Host {
         journals: &mut impl Append,
     ) -> Result<u64, AppendRefused> {
         let (replica, live) = match (self.groups.get_mut(&group), self.held.get_mut(&group)) {
-            (Some(state), _) => (state.replica(), state.live_mut()),
+            (Some(state), _) => (state.node.replica, &mut state.records.live),
             (None, Some((replica, live))) => (*replica, live),
             (None, None) => return Ok(0),
         };
@@ -433,7 +438,7 @@ impl Host {
 
     fn all_live(&self) -> impl Iterator<Item = (GroupId, &LiveRecords)> {
         let held = self.held.iter().map(|(group, (_, live))| (*group, live));
-        self.groups.iter().map(|(group, state)| (*group, state.live())).chain(held)
+        self.groups.iter().map(|(group, state)| (*group, &state.records.live)).chain(held)
     }
 
     /// Handles a failed journal: all groups step down, and no more entries are accepted or committed. The next
@@ -446,7 +451,7 @@ impl Host {
         groups.sort_unstable_by_key(|(group, _)| **group);
         self.outgoing.clear();
         for (group, state) in groups {
-            let stepped_down = state.step_down().map(|term| Event::SteppedDown { group: *group, term });
+            let stepped_down = state.node.step_down().map(|term| Event::SteppedDown { group: *group, term });
             self.stepped_down.extend(stepped_down);
         }
     }
@@ -458,12 +463,12 @@ impl Host {
 
     /// A group's state, or `None` if it is not here.
     pub fn status(&self, group: GroupId) -> Option<GroupStatus> {
-        self.groups.get(&group).map(Group::status)
+        self.groups.get(&group).map(|state| state.node.status())
     }
 
     /// The term of a group's last committed entry, if it is here and that is known.
     pub fn committed_term(&self, group: GroupId) -> Option<Term> {
-        self.groups.get(&group).and_then(Group::committed_term)
+        self.groups.get(&group).and_then(|state| state.node.committed_term())
     }
 
     fn check_new(&self, group: GroupId, replica: ReplicaId) -> Result<(), ConsensusError> {
@@ -477,7 +482,7 @@ impl Host {
     }
 
     fn new_group(&self, ids: (GroupId, ReplicaId), log: Log, live: LiveRecords, durability: JournalKind) -> Group {
-        Group::new(ids, log, live, durability, &self.logger)
+        Group::new(RaftNode::new(ids.0, ids.1, log, &self.logger), live, durability)
     }
 
     /// Starts a group whose only voter is this replica.
@@ -487,7 +492,7 @@ impl Host {
     }
 
     fn add(&mut self, mut state: Group, group: GroupId) {
-        state.eligibility = self.eligibility;
+        state.candidacy.eligibility = self.eligibility;
         schedule(&mut self.scheduled, &mut state, group);
         self.groups.insert(group, state);
     }
@@ -507,10 +512,10 @@ impl Host {
             let Some(state) = self.groups.get_mut(group) else { continue };
             state.scheduled = false;
             let written = state.drain(self.confirmed, journals, events)?;
-            state.mark_lost(journals)?;
+            state.records.mark_lost(journals)?;
             state.flush_outbox(&mut self.outgoing);
-            if state.ticks != state.has_peers() {
-                state.ticks = state.has_peers();
+            if state.ticks != state.peers.is_some() {
+                state.ticks = state.peers.is_some();
                 if state.ticks {
                     self.ticking.insert(*group)
                 } else {

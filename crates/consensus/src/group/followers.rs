@@ -1,10 +1,11 @@
 //! Follower progress as the leader reports it for monitoring and for follower reads. No Raft decision depends on it.
 
 use lockgate_wire::{LogIndex, ReplicaId};
-use raft::ProgressState;
 use raft::eraftpb::ConfState;
 
-use super::Group;
+use super::RaftNode;
+use super::peers::Peers;
+use crate::Configuration;
 use crate::election::{LEASE_MS, TICK_MS};
 
 /// An in-sync follower has acknowledged a heartbeat sent within this time…
@@ -32,64 +33,49 @@ pub struct Follower {
     pub failed_transfer: Option<usize>,
 }
 
-impl Group {
-    /// Samples the commit index periodically. A follower is out of sync if it lacks the older of the last two samples.
-    pub(super) fn note_committed(&mut self) {
-        let committed = LogIndex(self.node.raft.raft_log.committed);
-        if let Some(peers) = self.peers.as_mut().filter(|peers| peers.ticks.is_multiple_of(IN_SYNC_TICKS)) {
-            let [_, last] = peers.leading.committed;
-            peers.leading.committed = [last, committed];
+/// A leader's last two samples of the commit index, older first.
+#[derive(Default)]
+pub(super) struct CommitSamples([LogIndex; 2]);
+
+impl CommitSamples {
+    /// Takes a sample, if one is due.
+    pub(super) fn tick(&mut self, node: &RaftNode, tick: u64) {
+        if tick.is_multiple_of(IN_SYNC_TICKS) {
+            self.0 = [self.0[1], LogIndex(node.raft.raft_log.committed)];
         }
     }
 
-    /// Whether this follower's log ends before the commit index that its leader last sent.
-    pub(crate) fn lacks_committed(&self) -> bool {
-        let committed = self.peers.as_deref().map_or(LogIndex(0), |peers| peers.leaders_commit);
-        self.leads.is_none() && committed.0 > self.node.raft.raft_log.last_index()
+    /// A follower that lacks this entry is out of sync.
+    pub(super) fn older(&self) -> LogIndex {
+        self.0[0]
     }
+}
 
-    /// Sends the commit index to a follower that lacks it. Returns whether there may be a message.
-    pub(crate) fn announce_commit(&mut self, to: ReplicaId) -> bool {
-        let raft = &mut self.node.raft;
-        let lacks_commit = raft.prs().get(to.0).is_some_and(|progress| {
-            progress.state == ProgressState::Replicate && progress.committed_index < raft.raft_log.committed
-        });
-        let is_due = lacks_commit && self.leads.is_some() && !self.is_quiesced;
-        if is_due {
-            raft.send_append(to.0);
+/// The followers of a leader whose own first entry is `first`, in no particular order.
+pub(super) fn followers(
+    node: &RaftNode,
+    peers: &Peers,
+    members: &Configuration,
+    first: LogIndex,
+) -> impl Iterator<Item = Follower> {
+    let last = node.last_index().0;
+    let needed = first.max(peers.leading.committed.older());
+    // A joint configuration needs both majorities, so a voter of only one side cannot stand in for another replica.
+    let configuration = node.raft.prs().conf().to_conf_state();
+    let votes = move |id: u64| {
+        let ConfState { voters, voters_outgoing, .. } = &configuration;
+        voters.contains(&id) && (voters_outgoing.is_empty() || voters_outgoing.contains(&id))
+    };
+    node.raft.prs().iter().filter(move |(id, _)| **id != node.replica.0).map(move |(id, progress)| {
+        let replica = ReplicaId(*id);
+        let matched = progress.matched;
+        Follower {
+            replica,
+            lag: (matched > 0).then(|| last.saturating_sub(matched)),
+            is_in_sync: votes(*id) && peers.responded_within(replica, IN_SYNC_MS) && matched >= needed.0,
+            would_lead: peers.would_lead(replica),
+            is_unreachable: peers.is_unreachable(members, replica),
+            failed_transfer: peers.leading.transfer.attempt(replica),
         }
-        is_due
-    }
-
-    /// The highest commit index that the leader announces. Two followers can commit an entry that it has not yet written,
-    /// and so cannot apply. Their readers would then get offsets beyond the end of its log.
-    pub(crate) fn commit_limit(&self) -> Option<LogIndex> {
-        let limits = self.peers.as_deref()?.leading.limits_commit && self.node.raft.state == raft::StateRole::Leader;
-        limits.then_some(LogIndex(self.node.raft.raft_log.persisted))
-    }
-
-    /// The leader's followers, in no particular order. Empty on a follower.
-    pub(crate) fn followers(&self) -> impl Iterator<Item = Follower> {
-        let (own, last) = (self.replica.0, self.node.raft.raft_log.last_index());
-        let peers = self.peers.as_deref().filter(|_| self.leads.is_some());
-        // An in-sync follower has at least the leader's first entry.
-        let needed = peers.map_or(self.leads_from, |peers| self.leads_from.max(peers.leading.committed[0]));
-        // A joint configuration needs both majorities, so a voter of only one side cannot stand in for another replica.
-        let configuration = self.node.raft.prs().conf().to_conf_state();
-        let votes = move |id: u64| {
-            let ConfState { voters, voters_outgoing, .. } = &configuration;
-            voters.contains(&id) && (voters_outgoing.is_empty() || voters_outgoing.contains(&id))
-        };
-        self.node.raft.prs().iter().filter(move |(id, _)| **id != own).filter_map(move |(id, progress)| {
-            let (replica, matched) = (ReplicaId(*id), progress.matched);
-            Some(Follower {
-                replica,
-                lag: (matched > 0).then(|| last.saturating_sub(matched)),
-                is_in_sync: votes(*id) && peers?.responded_within(replica, IN_SYNC_MS) && matched >= needed.0,
-                would_lead: peers?.would_lead(replica),
-                is_unreachable: self.is_unreachable(replica),
-                failed_transfer: peers?.leading.tried.iter().position(|tried| *tried == replica),
-            })
-        })
-    }
+    })
 }

@@ -5,10 +5,10 @@
 //! acknowledged a heartbeat sent at that time. With many moderately busy groups, heartbeats would otherwise be as
 //! numerous as appends.
 
-use lockgate_wire::{LogIndex, MonoTime, ReplicaId};
+use lockgate_wire::{LogIndex, MonoTime};
 use raft::ProgressState;
 
-use super::Group;
+use super::RaftNode;
 use crate::election::HEARTBEAT_TICKS;
 
 /// The longest postponement. Only real heartbeats carry leadership eligibility and let followers release entries.
@@ -27,24 +27,23 @@ impl ImplicitHeartbeat {
     pub(super) fn proposed(&mut self, index: LogIndex, tick: u64, at: MonoTime) {
         self.proposal = Some((index, tick, at));
     }
-}
 
-impl Group {
-    /// Called in each tick in which this leader's heartbeat is due. Returns whether it can wait for another tick.
-    pub(super) fn postpones_heartbeat(&mut self) -> bool {
-        let Some(peers) = self.peers.as_deref_mut() else { return false };
-        let (tick, progress) = (peers.ticks, self.node.raft.prs());
-        let followers = || progress.iter().filter(|(id, _)| **id != self.replica.0);
-        if tick >= peers.leading.implicit.postponed_until
-            && let Some((index, proposed_in, sent)) = peers.leading.implicit.proposal.take()
-            && followers().all(|(_, one)| one.matched >= index.0 && one.state == ProgressState::Replicate)
-        {
-            followers().for_each(|(id, _)| peers.record_heartbeat_ack(ReplicaId(*id), sent));
-            peers.leading.implicit.postponed_until = proposed_in + HEARTBEAT_TICKS as u64;
+    /// Once a postponement has ended and every follower has the last proposal, starts the next postponement. Returns the
+    /// time of the heartbeat that all followers have thereby acknowledged.
+    pub(super) fn take_acknowledged(&mut self, node: &RaftNode, tick: u64) -> Option<MonoTime> {
+        let (index, proposed_in, sent) = self.proposal.take_if(|_| tick >= self.postponed_until)?;
+        let mut followers = node.raft.prs().iter().filter(|(id, _)| **id != node.replica.0);
+        if !followers.all(|(_, one)| one.matched >= index.0 && one.state == ProgressState::Replicate) {
+            return None;
         }
-        let state = &mut peers.leading.implicit;
-        let postpones = tick < state.postponed_until && state.postponed_ticks < POSTPONED_TICKS_MAX;
-        state.postponed_ticks = if postpones { state.postponed_ticks + 1 } else { 0 };
+        self.postponed_until = proposed_in + HEARTBEAT_TICKS as u64;
+        Some(sent)
+    }
+
+    /// Called in each tick in which the heartbeat is due. Returns whether it can wait for another tick.
+    pub(super) fn postpones(&mut self, tick: u64) -> bool {
+        let postpones = tick < self.postponed_until && self.postponed_ticks < POSTPONED_TICKS_MAX;
+        self.postponed_ticks = if postpones { self.postponed_ticks + 1 } else { 0 };
         postpones
     }
 }

@@ -6,6 +6,8 @@ use lockgate_storage::journal::{JournalKind, Sequence};
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{LogIndex, Term};
 
+use super::RaftNode;
+use super::peers::Peers;
 use super::snapshot::Restored;
 
 /// The last record that each journal has confirmed.
@@ -57,19 +59,126 @@ impl InFlight {
     }
 }
 
+/// A group's unconfirmed readies, oldest first.
+#[derive(Default)]
+pub(crate) struct Readies {
+    in_flight: VecDeque<InFlight>,
+    /// The group has come from another host, and a restart may still find it there. None of its writes counts as
+    /// confirmed.
+    pub(crate) is_provisional: bool,
+    /// The last confirmed entry that is withheld from the library because a replacement is being written at its index;
+    /// 0 if none.
+    replaced: LogIndex,
+    /// The last persisted entry, until it is reported as an event.
+    pub(super) persisted: Option<(Term, LogIndex)>,
+}
+
+impl Readies {
+    pub(super) fn is_empty(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
+    pub(super) fn push(&mut self, ready: InFlight) {
+        self.in_flight.push_back(ready);
+    }
+
+    /// Forgets the readies of a retired replica, with their messages.
+    pub(super) fn clear(&mut self) {
+        self.in_flight.clear();
+    }
+
+    /// The number of the oldest ready.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        self.in_flight.front().map(|ready| ready.number)
+    }
+
+    pub(super) fn has_ballot(&self) -> bool {
+        self.in_flight.iter().any(|ready| ready.has_ballot)
+    }
+
+    /// The newest ready that changed the term or the vote.
+    pub(super) fn last_ballot(&mut self) -> Option<&mut InFlight> {
+        self.in_flight.iter_mut().rev().find(|ready| ready.has_ballot)
+    }
+
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.in_flight.iter().any(|ready| ready.restored.is_some())
+    }
+
+    /// Makes every ready wait for a record in the synced journal of another host.
+    pub(super) fn await_copy(&mut self, last: Sequence) {
+        self.in_flight.iter_mut().for_each(|ready| (ready.synced, ready.buffered) = (last, Sequence(0)));
+    }
+
+    /// Processes the journals' confirmations. Returns true if a ready or an entry became persisted.
+    pub(super) fn settle(
+        &mut self,
+        node: &mut RaftNode,
+        mut peers: Option<&mut Peers>,
+        journal: JournalKind,
+        confirmed: Confirmed,
+    ) -> bool {
+        let confirmed = if self.is_provisional { Confirmed::default() } else { confirmed };
+        let (mut number, mut last) = (None, self.replaced);
+        while let Some(mut ready) = self
+            .in_flight
+            .pop_front_if(|ready| ready.synced <= confirmed.synced && ready.buffered <= confirmed.buffered)
+        {
+            number = Some(ready.number);
+            last = ready.last.map_or(last, |(_, index)| index);
+            self.persisted = ready.last.or(self.persisted);
+            if let Some(peers) = &mut peers {
+                peers.events.restored = ready.restored.or(peers.events.restored.take());
+                if peers.outbox.is_empty() {
+                    peers.outbox = ready.messages;
+                } else {
+                    peers.outbox.append(&mut ready.messages);
+                }
+            }
+        }
+        // The library identifies entries by index and term alone, so it would mistake an entry that is being rewritten
+        // for this one. Withhold the confirmation until the rewriting ready is confirmed, which covers both.
+        if let Some(number) = number {
+            let is_void = is_replaced(self.in_flight.iter(), last);
+            self.replaced = if is_void { last } else { LogIndex(0) };
+            if !is_void {
+                node.on_persist_ready(number);
+                let restored = peers.and_then(|peers| peers.events.restored.as_ref()).map(|one| one.base.index);
+                if let Some(index) = restored.filter(|index| *index > node.delivered) {
+                    node.advance_apply_to(index.0);
+                    node.delivered = index;
+                }
+            }
+        }
+        // Withhold partial confirmations meanwhile too: a snapshot may precede them, and must be delivered first.
+        let part = confirmed_part(&self.in_flight, journal, confirmed)
+            .filter(|_| self.replaced == LogIndex(0) && !self.is_provisional);
+        part.is_some_and(|index| self.settle_part(node, index)) || number.is_some()
+    }
+
+    /// Marks the entries up to `index` of a partly confirmed ready as persisted. Returns true if that is progress.
+    fn settle_part(&mut self, node: &mut RaftNode, LogIndex(index): LogIndex) -> bool {
+        let log = &node.raft.raft_log;
+        let Ok(term) = log.term(index) else { return false };
+        let before = log.persisted;
+        node.raft.on_persist_entries(index, term);
+        let is_new = node.raft.raft_log.persisted > before;
+        if is_new {
+            self.persisted = Some((Term(term), LogIndex(index)));
+        }
+        is_new
+    }
+}
+
 /// The last confirmed entry of the oldest ready, if that is partly confirmed. `None` if a later ready rewrote the
 /// index, since the confirmation is then for a replaced entry.
-pub(super) fn confirmed_part(
-    in_flight: &VecDeque<InFlight>,
-    durability: JournalKind,
-    confirmed: Confirmed,
-) -> Option<LogIndex> {
+fn confirmed_part(in_flight: &VecDeque<InFlight>, durability: JournalKind, confirmed: Confirmed) -> Option<LogIndex> {
     let part = in_flight.front()?.confirmed_part(durability, confirmed)?;
     Some(part).filter(|part| !is_replaced(in_flight.iter().skip(1), *part))
 }
 
 /// Whether one of these readies rewrote the entry at `index`.
-pub(super) fn is_replaced<'a>(mut later: impl Iterator<Item = &'a InFlight>, index: LogIndex) -> bool {
+fn is_replaced<'a>(mut later: impl Iterator<Item = &'a InFlight>, index: LogIndex) -> bool {
     later.any(|ready| ready.first().is_some_and(|first| first <= index))
 }
 

@@ -4,21 +4,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId, Term};
+use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId};
 
+use super::RaftNode;
+use super::events::PendingEvents;
+use super::followers::CommitSamples;
 use super::implicit_heartbeat::ImplicitHeartbeat;
-use super::probe::Probe;
+use super::probe::Probes;
 use super::quiescence::QuiesceRequest;
-use super::snapshot::Restored;
+use super::snapshot::Snapshots;
+use super::suppression::SlowWrite;
+use super::takeover::Takeover;
+use super::transfer::Transfer;
+use crate::Configuration;
 use crate::election::{ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, LEASE_MS, SUPPRESSION_TICKS};
-use crate::{Configuration, Damage};
 
 /// The most replicas of a group that a node remembers.
 const PEERS_MAX: usize = 64;
+/// A voter that has acknowledged no heartbeat for this long is unreachable, and the group may quiesce without it.
+const UNREACHABLE_MS: u64 = 3_000;
+
+const _: () = assert!(UNREACHABLE_MS > LEASE_MS, "a follower that backs the lease is never unreachable");
 
 /// A replica's state about the other members.
 #[derive(Default)]
-pub(super) struct Peers {
+pub(crate) struct Peers {
     nodes: BTreeMap<ReplicaId, NodeId>,
     /// Ticks since the replica was opened.
     pub(super) ticks: u64,
@@ -30,21 +40,11 @@ pub(super) struct Peers {
     pub(super) everywhere: LogIndex,
     /// The commit index in the leader's last append.
     pub(super) leaders_commit: LogIndex,
-    /// The oldest in-flight ready at the last check for a slow write.
-    pub(super) writing: Option<u64>,
-    /// Pending event: a leadership transfer waits for the engine.
-    pub(super) transfer_deferred: bool,
-    /// Pending event: a leadership transfer was aborted.
-    pub(super) transfer_aborted: bool,
-    /// Pending event: this replica stepped down from this term.
-    pub(super) led: Option<Term>,
-    /// Pending event: this replica lost data.
-    pub(super) damage: Option<Damage>,
-    /// Pending event: a snapshot is durable.
-    pub(super) restored: Option<Box<Restored>>,
+    pub(super) slow_write: SlowWrite,
+    pub(super) events: PendingEvents,
     /// Messages that are ready to send.
     pub(super) outbox: Vec<Envelope>,
-    pub(super) takeover: Option<super::takeover::Takeover>,
+    pub(super) takeover: Option<Takeover>,
     pub(super) leading: LeaderState,
 }
 
@@ -59,24 +59,12 @@ pub(super) struct LeaderState {
     out_of_space: BTreeSet<ReplicaId>,
     /// Followers that last reported being ineligible to lead.
     ineligible: BTreeSet<ReplicaId>,
-    /// The transfer targets so far, most recent last.
-    pub(super) tried: Vec<ReplicaId>,
-    /// A target was asked to take over. It can win votes despite the lease, so the lease is forfeited.
-    pub(super) transfer_requested: bool,
-    /// The transfer's target, and the tick at which it is aborted. Proposals are rejected until then.
-    pub(super) transfer: Option<(ReplicaId, u64)>,
-    /// A transfer waits, and accepts proposals, until the engine has logged what the next leader needs.
-    pub(super) defers_transfer: bool,
+    pub(super) transfer: Transfer,
     /// The leader is about to step down.
     pub(super) resigns: bool,
-    /// The tick until which entries are retained for a follower that is receiving a snapshot.
-    pub(super) kept_until: u64,
-    /// The tick since which each follower's snapshot message is unacknowledged.
-    pub(super) installing: BTreeMap<ReplicaId, u64>,
-    /// The last probe sent to each follower whose log end is unknown.
-    pub(super) probes: BTreeMap<ReplicaId, Probe>,
-    /// The last two samples of the commit index, older first.
-    pub(super) committed: [LogIndex; 2],
+    pub(super) snapshots: Snapshots,
+    pub(super) probes: Probes,
+    pub(super) committed: CommitSamples,
     /// Followers learn of a commit only once this replica can apply it too.
     pub(super) limits_commit: bool,
     pub(super) implicit: ImplicitHeartbeat,
@@ -86,7 +74,7 @@ pub(super) struct LeaderState {
 
 impl Peers {
     /// Withholds votes after a restart, since the replica may have acknowledged a heartbeat just before it stopped.
-    pub(super) fn mark_restarted(&mut self) {
+    pub(crate) fn mark_restarted(&mut self) {
         self.votes_from = self.ticks + ELECTION_TICKS_MAX as u64;
     }
 
@@ -121,13 +109,13 @@ impl Peers {
         self.ticks < self.votes_from + SUPPRESSION_TICKS
     }
 
-    pub(super) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
+    pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         self.nodes.get(&replica).copied()
     }
 
     /// Records a replica's node. Returns false if another node is recorded, as replicas never move, or if the table is
     /// full.
-    pub(super) fn locate(&mut self, replica: ReplicaId, node: NodeId) -> bool {
+    pub(crate) fn locate(&mut self, replica: ReplicaId, node: NodeId) -> bool {
         match self.nodes.get(&replica) {
             Some(known) => *known == node,
             None => self.nodes.len() < PEERS_MAX && self.nodes.insert(replica, node).is_none(),
@@ -140,7 +128,7 @@ impl Peers {
         self.leading.seen.retain(|replica, _| is_kept(*replica));
         self.leading.out_of_space.retain(|replica| is_kept(*replica));
         self.leading.ineligible.retain(|replica| is_kept(*replica));
-        self.leading.probes.retain(|replica, _| is_kept(*replica));
+        self.leading.probes.keep(is_kept);
     }
 
     /// Records whether a follower's journal has space for publishes.
@@ -149,7 +137,7 @@ impl Peers {
             self.leading.out_of_space.insert(replica);
         } else if self.leading.out_of_space.remove(&replica) {
             // It can now accept the entries that it dropped, so resend them without backoff.
-            self.leading.probes.remove(&replica);
+            self.leading.probes.forget(replica);
         }
     }
 
@@ -174,7 +162,7 @@ impl Peers {
 
     /// Whether a majority has space, in both halves of a joint configuration. If this replica has none, only responsive
     /// followers count.
-    pub(super) fn quorum_has_space(&self, configuration: &Configuration, own: ReplicaId, own_has_space: bool) -> bool {
+    pub(crate) fn quorum_has_space(&self, configuration: &Configuration, own: ReplicaId, own_has_space: bool) -> bool {
         let is_full = |voter: &&ReplicaId| match **voter {
             voter if voter == own => !own_has_space,
             voter => self.is_out_of_space(voter) || (!own_has_space && !self.is_responsive(voter)),
@@ -210,6 +198,17 @@ impl Peers {
         *seen = sent.max(*seen);
     }
 
+    /// Records that a quiesced follower acknowledged the coalesced heartbeat sent at `sent`.
+    pub(crate) fn record_coalesced_ack(&mut self, from: ReplicaId, sent: MonoTime, now: MonoTime) {
+        self.now = now;
+        self.record_heartbeat_ack(from, sent);
+    }
+
+    /// Cancels the outstanding request to quiesce, because a follower that may have agreed has woken.
+    pub(crate) fn cancel_quiesce_request(&mut self) {
+        self.leading.quiesce_request = None;
+    }
+
     /// Whether a replica acknowledged a heartbeat within the lease duration.
     pub(super) fn is_responsive(&self, replica: ReplicaId) -> bool {
         self.responded_within(replica, LEASE_MS)
@@ -224,6 +223,18 @@ impl Peers {
     pub(super) fn is_silent(&self, replica: ReplicaId, ms: u64) -> bool {
         let seen = self.leading.seen.get(&replica).copied().unwrap_or_default();
         self.now >= seen.max(self.leading.silence_from).plus_ms(ms)
+    }
+
+    /// Whether the group may quiesce without this replica. A voter that hears no leader campaigns, which wakes the
+    /// group. A learner does not, and may not even exist until the leader contacts it.
+    pub(super) fn is_unreachable(&self, configuration: &Configuration, replica: ReplicaId) -> bool {
+        configuration.voters.contains(&replica) && self.is_silent(replica, UNREACHABLE_MS)
+    }
+
+    /// The highest commit index that the leader announces. Two followers can commit an entry that it has not yet written,
+    /// and so cannot apply. Their readers would then get offsets beyond the end of its log.
+    pub(super) fn commit_limit(&self, node: &RaftNode) -> Option<LogIndex> {
+        (self.leading.limits_commit && node.is_leader()).then_some(LogIndex(node.raft.raft_log.persisted))
     }
 
     /// The send time of the latest heartbeat that a majority acknowledged, in both halves of a joint configuration; 0
@@ -246,7 +257,7 @@ impl Peers {
     /// Whether the lease is valid: a majority follows this leader, and no other can have been elected.
     pub(super) fn has_lease(&self, configuration: &Configuration, own: ReplicaId, now: MonoTime) -> bool {
         let quorum_acked_at = self.quorum_acked_at(configuration, own);
-        !self.leading.transfer_requested && quorum_acked_at > MonoTime(0) && now < quorum_acked_at.plus_ms(LEASE_MS)
+        !self.leading.transfer.was_requested && quorum_acked_at > MonoTime(0) && now < quorum_acked_at.plus_ms(LEASE_MS)
     }
 }
 

@@ -4,11 +4,14 @@
 //! heartbeat response: ten times a second, even while the first copy is in flight, and forever if the follower drops it
 //! for lack of space.
 
+use std::collections::BTreeMap;
+
 use lockgate_wire::{MonoTime, ReplicaId};
 use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 
-use super::{Group, weight};
+use super::RaftNode;
+use super::leadership::weight;
 
 /// The backoff after a lost probe is one millisecond per this many bytes, so small entries are resent with the next
 /// heartbeat.
@@ -17,7 +20,7 @@ const BACKOFF_BYTES_PER_MS: u64 = 1_000;
 const BACKOFF_MS_MAX: u64 = 10_000;
 
 /// Entries sent to a follower in the probe state.
-pub(super) struct Probe {
+struct Probe {
     /// The first entry's index.
     first: u64,
     /// The total bytes of all probes that started at that index.
@@ -28,11 +31,14 @@ pub(super) struct Probe {
     heartbeat: Option<MonoTime>,
 }
 
-impl Group {
+/// The last probe that a leader sent to each follower whose log end is unknown.
+#[derive(Default)]
+pub(super) struct Probes(BTreeMap<ReplicaId, Probe>);
+
+impl Probes {
     /// Records the probes among a leader's outgoing messages.
-    pub(super) fn note_probes(&mut self, messages: &[Message]) {
-        let Some(peers) = self.peers.as_deref_mut().filter(|_| self.leads.is_some()) else { return };
-        let (now, probes) = (peers.now, &mut peers.leading.probes);
+    pub(super) fn note(&mut self, node: &RaftNode, messages: &[Message], now: MonoTime) {
+        let probes = &mut self.0;
         for message in messages {
             let to = ReplicaId(message.to);
             if message.get_msg_type() == MessageType::MsgHeartbeat {
@@ -42,7 +48,7 @@ impl Group {
                 continue;
             }
             let Some(first) = message.entries.first().map(|entry| entry.index) else { continue };
-            let progress = self.node.raft.prs().get(message.to);
+            let progress = node.raft.prs().get(message.to);
             if progress.is_none_or(|progress| progress.state != ProgressState::Probe) {
                 continue;
             }
@@ -54,24 +60,26 @@ impl Group {
 
     /// Whether it is too early to repeat the probe to a follower that acknowledged the heartbeat sent at `acked`. If
     /// so, the response must not reach the library, and only marks the follower as active.
-    pub(super) fn holds_probe(&mut self, replica: ReplicaId, acked: MonoTime) -> bool {
-        let Some(peers) = &self.peers else { return false };
-        let Some(progress) = self.node.raft.mut_prs().get_mut(replica.0) else { return false };
+    pub(super) fn holds(&self, node: &mut RaftNode, replica: ReplicaId, acked: MonoTime, now: MonoTime) -> bool {
+        let Some(progress) = node.raft.mut_prs().get_mut(replica.0) else { return false };
         let waits = progress.state == ProgressState::Probe && progress.paused;
-        let probe = peers.leading.probes.get(&replica).filter(|probe| waits && probe.first == progress.next_idx);
+        let probe = self.0.get(&replica).filter(|probe| waits && probe.first == progress.next_idx);
         let Some(probe) = probe else { return false };
         // A response to the probe would have arrived before this one.
         let was_lost = probe.heartbeat.is_some_and(|sent| sent <= acked);
         let backoff_ms = (probe.bytes / BACKOFF_BYTES_PER_MS).min(BACKOFF_MS_MAX);
-        let holds = !was_lost || peers.now < probe.sent.plus_ms(backoff_ms);
+        let holds = !was_lost || now < probe.sent.plus_ms(backoff_ms);
         progress.recent_active |= holds;
         holds
     }
 
-    /// Resets the backoff, because the transport and not the follower lost the last probe.
-    pub(super) fn forget_probe(&mut self, replica: ReplicaId) {
-        if let Some(peers) = &mut self.peers {
-            peers.leading.probes.remove(&replica);
-        }
+    /// Resets the backoff, because the transport lost the last probe or the follower has space again.
+    pub(super) fn forget(&mut self, replica: ReplicaId) {
+        self.0.remove(&replica);
+    }
+
+    /// Forgets former members.
+    pub(super) fn keep(&mut self, is_kept: impl Fn(ReplicaId) -> bool) {
+        self.0.retain(|replica, _| is_kept(*replica));
     }
 }

@@ -1,19 +1,17 @@
 //! Snapshots for followers that need compacted entries. The engine transfers the state out of band; this module only
 //! replaces the log.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use lockgate_storage::journal::{AppendRefused, Draft, JournalKind, RecordKind};
-use lockgate_wire::replication::Position;
-use lockgate_wire::{LogIndex, Offset, ReplicaId, Term};
-use raft::eraftpb::Snapshot;
+use std::collections::BTreeMap;
 
-use super::Group;
-use super::in_flight::InFlight;
+use bytes::{BufMut, Bytes, BytesMut};
+use lockgate_wire::replication::Position;
+use lockgate_wire::{LogIndex, ReplicaId};
+use raft::ProgressState;
+
+use super::RaftNode;
 use crate::election::SNAPSHOT_TICKS;
-use crate::host::Append;
-use crate::live::Base;
-use crate::record::{self, Installed};
-use crate::{Configuration, Event, message};
+use crate::live::{Base, LiveRecords};
+use crate::message;
 
 /// The size of this crate's prefix of a snapshot's data: the next offset.
 pub(crate) const OFFSET_BYTES: usize = 8;
@@ -25,77 +23,77 @@ pub(super) struct Restored {
     pub(super) data: Bytes,
 }
 
-impl Group {
-    /// Reports a follower that needs compacted entries.
-    pub(super) fn report_lagging(&mut self, events: &mut Vec<Event>) {
-        let lagging = self.node.mut_store().take_lagging();
-        events.extend(lagging.map(|to| Event::SnapshotNeeded { group: self.id, to }));
-    }
+/// The snapshots that a leader's followers are receiving.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    /// The tick until which entries are retained for a follower that is receiving a snapshot.
+    kept_until: u64,
+    /// The tick since which each follower's snapshot message is unacknowledged.
+    installing: BTreeMap<ReplicaId, u64>,
+}
 
-    pub(crate) fn tolerate_lag(&mut self, bytes: usize) {
-        self.node.mut_store().tolerate_lag(bytes);
+impl Snapshots {
+    pub(super) fn keeps_entries(&self, tick: u64) -> bool {
+        tick < self.kept_until
     }
 
     /// Retains the entries after `index` for a follower that is receiving a snapshot up to it.
-    pub(crate) fn retain_for_snapshot(&mut self, index: LogIndex, state_bytes: usize) {
-        if let Some(peers) = &mut self.peers {
-            peers.leading.kept_until = peers.ticks + SNAPSHOT_TICKS;
-            self.node.mut_store().retain_after(Some(index));
-            self.node.mut_store().keep_up_to(state_bytes);
-        }
+    pub(super) fn retain(&mut self, node: &mut RaftNode, index: LogIndex, state_bytes: usize, tick: u64) {
+        self.kept_until = tick + SNAPSHOT_TICKS;
+        node.mut_store().retain_after(Some(index));
+        node.mut_store().keep_up_to(state_bytes);
     }
 
-    /// Lets a follower that has received the state at `base` install it as a snapshot. Returns false if the log no
-    /// longer continues from `base`, the configuration has changed since, this replica does not lead, or `to` is no
-    /// member.
-    ///
-    /// The engine's state at `base` is committed, although after a restart this replica may not know that yet.
-    pub(crate) fn offer_snapshot(&mut self, to: ReplicaId, base: Base, data: &Bytes) -> bool {
-        let (store, live) = (self.node.store(), &self.live);
-        let is_here = store.sends_after().max(live.configured_at) <= base.index
-            && self.node.raft.raft_log.term(base.index.0) == Ok(base.term.0);
-        if !is_here || self.leads.is_none() || self.node.raft.prs().get(to.0).is_none() {
-            return false;
+    /// Releases the entries that no follower needs, and gives up on snapshot messages that have timed out: replication
+    /// to a follower pauses until it responds to one. Returns the last index that all replicas have.
+    pub(super) fn tick(&mut self, node: &mut RaftNode, tick: u64) -> LogIndex {
+        let mut everywhere = LogIndex(u64::MAX);
+        let mut lost = Vec::new();
+        let since = std::mem::take(&mut self.installing);
+        for (id, progress) in node.raft.prs().iter() {
+            everywhere = everywhere.min(LogIndex(progress.matched));
+            let replica = ReplicaId(*id);
+            let since = since.get(&replica).copied().unwrap_or(tick);
+            match progress.state {
+                ProgressState::Snapshot if since + SNAPSHOT_TICKS <= tick => lost.push(replica),
+                ProgressState::Snapshot => drop(self.installing.insert(replica, since)),
+                _ => {}
+            }
         }
-        let mut all = BytesMut::with_capacity(OFFSET_BYTES + data.len());
-        all.put_u64_le(base.next_offset.0);
-        all.put_slice(data);
-        let last = Position { index: base.index, term: base.term };
-        let snapshot = message::snapshot(last, &live.configuration, all.freeze());
-        self.node.mut_store().offer(to, snapshot);
-        self.node.raft.send_append(to.0);
-        true
-    }
-
-    /// Replaces the log with a snapshot.
-    pub(super) fn install(
-        &mut self,
-        snapshot: &Snapshot,
-        journals: &mut impl Append,
-        in_flight: &mut InFlight,
-    ) -> Result<(), AppendRefused> {
-        let metadata = snapshot.get_metadata();
-        let (index, term) = (LogIndex(metadata.index), Term(metadata.term));
-        let mut data = snapshot.data.clone();
-        let next_offset = Offset(data.get_u64_le());
-        let base = Base { index, term, next_offset };
-        let configuration = Configuration::from_library(metadata.get_conf_state());
-        let installed = Installed { base, written_in: self.written_in, configuration };
-        let (group, replica, body) = (self.id, self.replica, record::encode_installed(&installed));
-        let draft = Draft { group, replica, kind: RecordKind::SnapshotMark, body };
-        in_flight.synced = journals.append(JournalKind::Synced, draft)?;
-        in_flight.restored = Some(Box::new(Restored { base, data }));
-        self.live.install(installed, in_flight.synced);
-        self.node.mut_store().install(index.0, term.0);
-        Ok(())
-    }
-
-    /// Advances the applied index to a snapshot that has become durable.
-    pub(super) fn advance_to_snapshot(&mut self) {
-        let restored = self.peers.as_ref().and_then(|peers| peers.restored.as_ref());
-        if let Some(index) = restored.map(|restored| restored.base.index).filter(|index| *index > self.delivered) {
-            self.node.advance_apply_to(index.0);
-            self.delivered = index;
+        if !self.keeps_entries(tick) {
+            node.mut_store().retain_after(None);
         }
+        let applied = node.store().applied();
+        node.mut_store().retain(applied, everywhere);
+        lost.sort_unstable();
+        for replica in lost {
+            node.mut_store().withdraw(replica);
+            node.unreachable(replica, true);
+        }
+        everywhere
     }
+}
+
+/// Lets a follower that has received the state at `base` install it as a snapshot. Returns false if the log no longer
+/// continues from `base`, the configuration has changed since, this replica does not lead, or `to` is no member.
+///
+/// The engine's state at `base` is committed, although after a restart this replica may not know that yet.
+pub(crate) fn offer_snapshot(node: &mut RaftNode, live: &LiveRecords, to: ReplicaId, base: Base, data: &[u8]) -> bool {
+    let is_here = node.store().sends_after().max(live.configured_at) <= base.index
+        && node.raft.raft_log.term(base.index.0) == Ok(base.term.0);
+    if !is_here || !node.is_leader() || !node.has_member(to) {
+        return false;
+    }
+    let last = Position { index: base.index, term: base.term };
+    node.mut_store().offer(to, message::snapshot(last, &live.configuration, snapshot_data(base, data)));
+    node.raft.send_append(to.0);
+    true
+}
+
+/// The data of a snapshot message: this crate's prefix, and the engine's `data`.
+pub(super) fn snapshot_data(base: Base, data: &[u8]) -> Bytes {
+    let mut all = BytesMut::with_capacity(OFFSET_BYTES + data.len());
+    all.put_u64_le(base.next_offset.0);
+    all.put_slice(data);
+    all.freeze()
 }

@@ -11,46 +11,43 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_wire::replication::{self, Envelope};
+use lockgate_wire::replication::{Envelope, Message};
 use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId};
-use raft::eraftpb::{Message, MessageType};
-use raft::{INVALID_ID, StateRole};
+use raft::StateRole;
 
-use super::Group;
-use super::eligibility::Eligibility;
+use super::peers::Peers;
+use super::{RaftNode, Readies};
 
-impl Group {
-    /// The leader, if its node is sending a large message and this follower should wait for it. The wait is bounded,
-    /// since the leader may have left the group.
-    pub(super) fn sending_leader(&self, sending: &BTreeMap<NodeId, MonoTime>) -> Option<ReplicaId> {
-        let peers = self.peers.as_deref().filter(|peers| !sending.is_empty() && peers.may_suppress_election())?;
-        let (leader, role) = (ReplicaId(self.node.raft.leader_id), self.node.raft.state);
-        let node = peers.node_of(leader).filter(|_| role == StateRole::Follower)?;
-        sending.contains_key(&node).then_some(leader)
+/// The leader, if its node is sending a large message and this follower should wait for it. The wait is bounded, since
+/// the leader may have left the group.
+pub(super) fn sending_leader(
+    node: &RaftNode,
+    peers: &Peers,
+    sending: &BTreeMap<NodeId, MonoTime>,
+) -> Option<ReplicaId> {
+    if sending.is_empty() || !peers.may_suppress_election() || node.raft.state != StateRole::Follower {
+        return None;
     }
+    let leader = ReplicaId(node.raft.leader_id);
+    sending.contains_key(&peers.node_of(leader)?).then_some(leader)
+}
 
-    /// The leader, if this follower hears it but cannot respond because the same write has been in flight since the
-    /// last call. Excludes writes that may never complete, which make the replica ineligible.
-    pub(super) fn leader_awaiting_write(&mut self) -> Option<ReplicaId> {
-        let writing = self.in_flight.front().map(|ready| ready.number);
-        let peers = self.peers.as_deref_mut()?;
-        let is_slow = std::mem::replace(&mut peers.writing, writing) == writing && writing.is_some();
-        let raft = &self.node.raft;
-        let follows = raft.state == StateRole::Follower && raft.leader_id != INVALID_ID && peers.withholds_vote();
-        (is_slow && follows && self.eligibility == Eligibility::Eligible).then_some(ReplicaId(raft.leader_id))
-    }
+/// Notices a write that keeps a follower from responding.
+#[derive(Default)]
+pub(super) struct SlowWrite {
+    /// The oldest in-flight ready at the last check.
+    oldest: Option<u64>,
+}
 
-    /// Tells the leader that this replica follows it, without acknowledging any entry.
-    pub(super) fn send_keepalive(&mut self, leader: ReplicaId) {
-        let raft = &mut self.node.raft;
-        let (from, to, term, commit) = (self.replica.0, leader.0, raft.term, raft.raft_log.committed);
-        let mut message = Message { from, to, term, commit, ..Message::default() };
-        message.set_msg_type(MessageType::MsgAppendResponse);
-        raft.msgs.push(message);
+impl SlowWrite {
+    /// Whether the same write has been in flight since the last call.
+    pub(super) fn check(&mut self, readies: &Readies) -> bool {
+        let oldest = readies.oldest();
+        std::mem::replace(&mut self.oldest, oldest) == oldest && oldest.is_some()
     }
 }
 
 /// Whether a message only reports liveness, and so depends on no durable state.
 pub(super) fn is_keepalive(envelope: &Envelope) -> bool {
-    matches!(envelope.message, replication::Message::Appended { last: LogIndex(0), .. })
+    matches!(envelope.message, Message::Appended { last: LogIndex(0), .. })
 }

@@ -8,8 +8,7 @@
 use lockgate_wire::ReplicaId;
 use raft::eraftpb::{Message, MessageType};
 
-use super::Group;
-use super::eligibility::Eligibility;
+use super::RaftNode;
 use crate::election::TRANSFER_TICKS;
 
 /// An accepted request to take over.
@@ -22,27 +21,20 @@ pub(super) struct Takeover {
     until_tick: u64,
 }
 
-impl Group {
-    pub(super) fn keep_takeover(&mut self, leader: ReplicaId) {
-        let (term, last_index) = (self.node.raft.term, self.node.raft.raft_log.last_index());
-        if let Some(peers) = &mut self.peers {
-            peers.takeover = Some(Takeover { leader, term, last_index, until_tick: peers.ticks + TRANSFER_TICKS });
-        }
+impl Takeover {
+    pub(super) fn new(node: &RaftNode, leader: ReplicaId, tick: u64) -> Self {
+        Self { leader, term: node.raft.term, last_index: node.last_index().0, until_tick: tick + TRANSFER_TICKS }
     }
 
-    /// Campaigns for a kept request, if that is possible by now. A campaign raises the term, which ends the request.
-    pub(super) fn retry_takeover(&mut self) {
-        let (Some(peers), raft) = (&mut self.peers, &self.node.raft) else { return };
-        peers.takeover.take_if(|kept| {
-            kept.until_tick <= peers.ticks || (kept.term, kept.last_index) != (raft.term, raft.raft_log.last_index())
-        });
-        let Some(Takeover { leader, term, .. }) = peers.takeover else { return };
-        if self.may_campaign() && self.eligibility != Eligibility::Ineligible {
-            let mut request = Message { from: leader.0, to: self.replica.0, term, ..Message::default() };
-            request.set_msg_type(MessageType::MsgTimeoutNow);
-            let before = self.end();
-            drop(self.node.step(request));
-            self.stepped(before);
-        }
+    /// A campaign raises the term, which also ends the request.
+    pub(super) fn is_over(&self, node: &RaftNode, tick: u64) -> bool {
+        self.until_tick <= tick || (self.term, self.last_index) != (node.raft.term, node.last_index().0)
+    }
+
+    /// Delivers the request to the library again.
+    pub(super) fn campaign(self, node: &mut RaftNode) {
+        let mut request = Message { from: self.leader.0, to: node.replica.0, term: self.term, ..Message::default() };
+        request.set_msg_type(MessageType::MsgTimeoutNow);
+        drop(node.step(request));
     }
 }

@@ -167,7 +167,7 @@ impl Host {
                 let Some((group, to)) = next.or_else(|| followers.groups.first_key_value()) else { continue };
                 followers.carrier = *group;
                 let heartbeat = Message::Pulse { by: self.seed, at: remote.1, sent: now, heard: followers.last_notice };
-                let envelope = self.groups[group].envelope_to(*to, heartbeat);
+                let envelope = self.groups[group].node.envelope_to(*to, heartbeat);
                 self.outgoing.entry(remote.0).or_default().push(envelope);
             }
         }
@@ -202,7 +202,7 @@ impl Host {
         leaders.heard = quiescence.ticks;
         leaders.notices.retain(|(_, woken)| *woken != group);
         leaders.groups.insert(group);
-        let response = state.envelope_to(envelope.from, Message::Rests { at: leaders.number, sent });
+        let response = state.node.envelope_to(envelope.from, Message::Rests { at: leaders.number, sent });
         state.is_quiesced = true;
         quiescence.groups.insert(group, Role::Followed(remote, quiescence.ticks));
         self.ticking.remove(&group);
@@ -261,14 +261,14 @@ impl Host {
                 followers.last_notice = number.max(followers.last_notice);
             }
             // The follower may have agreed to a request that is still outstanding.
-            if let Some(state) = self.groups.get_mut(&group) {
-                state.cancel_quiesce_request();
+            if let Some(peers) = self.groups.get_mut(&group).and_then(|state| state.peers.as_mut()) {
+                peers.cancel_quiesce_request();
             }
             self.wake(group);
         }
         for (group, replica) in self.quiescence.followers.get(&remote).iter().flat_map(|followers| &followers.groups) {
-            if let Some(state) = self.groups.get_mut(group) {
-                state.record_coalesced_ack(*replica, sent, now);
+            if let Some(peers) = self.groups.get_mut(group).and_then(|state| state.peers.as_mut()) {
+                peers.record_coalesced_ack(*replica, sent, now);
             }
         }
     }

@@ -18,7 +18,7 @@ pub struct MovingGroup(GroupId, Box<Group>);
 impl Host {
     /// Keeps up to this many bytes of a group's entries in memory, so that it can leave after its next checkpoint.
     pub fn keep_tail(&mut self, group: GroupId, bytes: usize) {
-        if let Some(live) = self.groups.get_mut(&group).map(Group::live_mut) {
+        if let Some(live) = self.groups.get_mut(&group).map(|state| &mut state.records.live) {
             live.moving_bytes_max = bytes;
             live.applied(LogIndex(0));
         }
@@ -27,7 +27,7 @@ impl Host {
     /// Changes the tag that recovery returns for a group, once the returned record of the synced journal is durable.
     /// `None`: the group is not open, or the journal has failed.
     pub fn retag(&mut self, group: GroupId, tag: Bytes, journals: &mut impl Append) -> Option<Sequence> {
-        self.groups.get_mut(&group).filter(|_| !self.poisoned)?.retag(tag, journals).ok()
+        self.groups.get_mut(&group).filter(|_| !self.poisoned)?.records.retag(tag, journals).ok()
     }
 
     /// The bytes that another host would have to write for a group. `None`: it cannot leave now.
@@ -54,7 +54,7 @@ impl Host {
         self.ticking.remove(&group);
         let state = self.groups.remove(&group)?;
         // A kept tail stays, so that it can be carried forward if the new host fails.
-        self.hold_live(group, state.replica(), state.live().clone());
+        self.hold_live(group, state.node.replica, state.records.live.clone());
         Some(state)
     }
 
@@ -69,7 +69,7 @@ impl Host {
         let copied = self.write_moved(journals).and_then(|()| state.arrive(journals)).ok().filter(|_| !self.poisoned);
         if copied.is_none() {
             self.poison();
-            self.stepped_down.extend(state.step_down().map(|term| Event::SteppedDown { group, term }));
+            self.stepped_down.extend(state.node.step_down().map(|term| Event::SteppedDown { group, term }));
         }
         self.add(*state, group);
         copied
@@ -78,7 +78,7 @@ impl Host {
     /// Reports that a restart would find an arrived group here.
     pub fn confirm_arrival(&mut self, group: GroupId) {
         if let Some(state) = self.groups.get_mut(&group) {
-            state.is_provisional = false;
+            state.readies.is_provisional = false;
             state.settle(self.confirmed);
             schedule(&mut self.scheduled, state, group);
         }

@@ -12,7 +12,7 @@ use lockgate_wire::{GroupId, LogIndex, MonoTime, NodeId, ReplicaId, Term};
 
 use super::{Host, recovered_log, schedule, suspects_of};
 use crate::election::{LONG_MESSAGE_MS, SENDING_MS, TICK_MS};
-use crate::group::{Group, OFFSET_BYTES};
+use crate::group::{Group, OFFSET_BYTES, offer_snapshot};
 use crate::live::{Base, LiveRecords};
 use crate::log::{HOST_RETAINED_BYTES_MAX, Log};
 use crate::record::SNAPSHOT_TERM;
@@ -90,7 +90,7 @@ impl Host {
         let log = log.inspect_err(|_| self.hold_live(group, replica, live.clone()))?;
         let mut state = self.new_group((group, replica), log, live, durability);
         nodes.iter().for_each(|(replica, node)| state.locate(*replica, *node));
-        state.mark_restarted();
+        state.peers.get_or_insert_default().mark_restarted();
         self.add(state, group);
         Ok(())
     }
@@ -111,19 +111,19 @@ impl Host {
     pub fn replica(&self, group: GroupId) -> Option<ReplicaId> {
         let held = || self.held.get(&group).map(|(replica, _)| *replica);
         let suspect = || self.suspects.range(suspects_of(group)).next_back().map(|(_, replica)| *replica);
-        self.groups.get(&group).map(Group::replica).or_else(held).or_else(suspect)
+        self.groups.get(&group).map(|state| state.node.replica).or_else(held).or_else(suspect)
     }
 
     /// Whether this host has made no promise for the group: it has no replica, or one that has neither voted nor
     /// accepted an entry.
     pub fn is_pristine(&self, group: GroupId) -> bool {
         let state = self.groups.get(&group);
-        state.map_or_else(|| self.replica(group).is_none(), |state| state.status().term <= SNAPSHOT_TERM)
+        state.map_or_else(|| self.replica(group).is_none(), |state| state.node.status().term <= SNAPSHOT_TERM)
     }
 
     /// Whether this replica was elected and leads, whether it serves yet or not.
     pub fn is_leader(&self, group: GroupId) -> bool {
-        !self.poisoned && self.groups.get(&group).is_some_and(|state| state.status().role == Role::Leader)
+        !self.poisoned && self.groups.get(&group).is_some_and(|state| state.node.status().role == Role::Leader)
     }
 
     /// Records the node of a future member. Call it on all replicas, since any of them may lead next.
@@ -138,7 +138,7 @@ impl Host {
 
     /// How many of a leader's entries following `after` the replica already has. Those need no journal space.
     pub fn known_entries(&self, group: GroupId, after: LogIndex, entries: &[LogEntry]) -> usize {
-        self.groups.get(&group).map_or(0, |state| state.known_entries(after, entries))
+        self.groups.get(&group).map_or(0, |state| state.node.known_entries(after, entries))
     }
 
     /// Handles a message from a node. Messages that no correct replica could send are dropped.
@@ -240,12 +240,12 @@ impl Host {
     /// Limits each group to an equal share if all groups together retain too much. A follower that needs more gets a
     /// snapshot transfer.
     fn share_retained(&mut self) {
-        let kept = self.groups.values().map(Group::retained_bytes).filter(|bytes| *bytes > 0);
+        let kept = self.groups.values().map(|state| state.node.store().retained_bytes()).filter(|bytes| *bytes > 0);
         let (groups, bytes) = kept.fold((0_usize, 0_usize), |(groups, all), bytes| (groups + 1, all + bytes));
         self.retention.bytes = bytes.min(self.retention.max_bytes);
         if bytes > self.retention.max_bytes {
             let share = self.retention.max_bytes / groups;
-            self.groups.values_mut().for_each(|state| state.retain_at_most(share));
+            self.groups.values_mut().for_each(|state| state.node.mut_store().retain_at_most(share));
         }
     }
 
@@ -268,8 +268,8 @@ impl Host {
 
     /// Tells one follower the commit index now, instead of with the next append or heartbeat.
     pub fn announce_commit(&mut self, group: GroupId, to: ReplicaId) {
-        if let Some(state) = self.groups.get_mut(&group).filter(|_| !self.poisoned)
-            && state.announce_commit(to)
+        if let Some(state) = self.groups.get_mut(&group).filter(|state| !self.poisoned && !state.is_quiesced)
+            && state.node.announce_commit(to)
         {
             schedule(&mut self.scheduled, state, group);
         }
@@ -293,19 +293,20 @@ impl Host {
 
     /// The group's applied configuration, once a restart would find it too.
     pub fn durable_configuration(&self, group: GroupId) -> Option<&Configuration> {
-        let is_durable =
-            |state: &&Group| !state.is_provisional && state.is_configuration_durable(self.confirmed.synced);
+        let is_durable = |state: &&Group| {
+            !state.readies.is_provisional && state.records.is_configuration_durable(self.confirmed.synced)
+        };
         self.groups.get(&group).filter(is_durable).map(Group::configuration)
     }
 
     /// Whether a replica has no others, or is not open.
     pub fn is_sole(&self, group: GroupId) -> bool {
-        self.groups.get(&group).is_none_or(|state| state.configuration().is_only(state.replica()))
+        self.groups.get(&group).is_none_or(|state| state.configuration().is_only(state.node.replica))
     }
 
     /// The last entry of a replica's log.
     pub fn last_position(&self, group: GroupId) -> Option<Position> {
-        self.groups.get(&group).map(Group::last_position)
+        self.groups.get(&group).map(|state| state.node.end())
     }
 
     /// Takes one step towards making this replica its group's only member, without a majority. Committed entries that
@@ -317,7 +318,7 @@ impl Host {
 
     /// Sets the preferred leader, which campaigns first and wins among equal logs. Call it on all replicas.
     pub fn prefer(&mut self, group: GroupId, preferred: Option<ReplicaId>) {
-        self.with(group, |state| state.prefer(preferred));
+        self.with(group, |state| state.candidacy.prefer(&mut state.node, preferred));
     }
 
     /// Makes a new group's preferred leader campaign at its next tick instead of after an election timeout. It tries
@@ -325,7 +326,7 @@ impl Host {
     pub fn hasten_election(&mut self, group: GroupId) {
         const ATTEMPTS: u8 = 5;
         if let Some(state) = self.groups.get_mut(&group) {
-            state.eager_ticks = ATTEMPTS;
+            state.candidacy.eager_ticks = ATTEMPTS;
         }
     }
 
@@ -390,7 +391,7 @@ impl Host {
     pub fn set_eligibility(&mut self, eligibility: Eligibility) -> Eligibility {
         let before = std::mem::replace(&mut self.eligibility, eligibility);
         if before != eligibility {
-            self.groups.values_mut().for_each(|state| state.eligibility = eligibility);
+            self.groups.values_mut().for_each(|state| state.candidacy.eligibility = eligibility);
             // A quiesced group neither transfers leadership nor reports its eligibility.
             if [before, eligibility].contains(&Eligibility::Eligible) {
                 self.wake_all();
@@ -403,21 +404,24 @@ impl Host {
     /// its leader.
     pub fn set_avoids_leadership(&mut self, group: GroupId, avoids_leadership: bool) {
         // Wake a quiesced group only on a change.
-        if self.groups.get(&group).is_some_and(|state| state.avoids_leadership != avoids_leadership) {
-            self.with(group, |state| state.avoids_leadership = avoids_leadership);
+        if self.groups.get(&group).is_some_and(|state| state.candidacy.avoids_leadership != avoids_leadership) {
+            self.with(group, |state| state.candidacy.avoids_leadership = avoids_leadership);
         }
     }
 
     /// Whether a majority of the group's journals has space for publishes, given this one's state. Followers report
     /// theirs in their responses.
     pub fn quorum_has_space(&self, group: GroupId, own_has_space: bool) -> bool {
-        self.groups.get(&group).is_none_or(|state| state.quorum_has_space(own_has_space))
+        self.groups.get(&group).is_none_or(|state| {
+            let peers = state.peers.as_ref();
+            peers.is_none_or(|peers| peers.quorum_has_space(state.configuration(), state.node.replica, own_has_space))
+        })
     }
 
     /// Retains about `bytes` of entries for lagging followers, where a snapshot would cost far more.
     pub fn tolerate_lag(&mut self, group: GroupId, bytes: usize) {
         if let Some(state) = self.groups.get_mut(&group) {
-            state.tolerate_lag(bytes);
+            state.node.mut_store().tolerate_lag(bytes);
         }
     }
 
@@ -432,7 +436,7 @@ impl Host {
     /// Lets a follower that has durably received this leader's state at `base` install it as a snapshot; its engine
     /// then gets `data`. Returns false if the snapshot is outdated and a newer one is needed.
     pub fn offer_snapshot(&mut self, group: GroupId, to: ReplicaId, base: Base, data: &Bytes) -> bool {
-        self.with(group, |state| state.offer_snapshot(to, base, data)).unwrap_or(false)
+        self.with(group, |state| offer_snapshot(&mut state.node, &state.records.live, to, base, data)).unwrap_or(false)
     }
 
     /// Wakes a group, runs `act` on it, and schedules it for the next round.

@@ -22,7 +22,7 @@ fn a_lease_counts_from_the_heartbeat_that_a_majority_answered() {
     // A late response to an older heartbeat does not shorten the lease.
     peers.record_heartbeat_ack(ReplicaId(3), MonoTime(100));
     assert_eq!(peers.quorum_acked_at(&five, OWN), MonoTime(500));
-    peers.leading.transfer_requested = true;
+    peers.leading.transfer.was_requested = true;
     assert!(!peers.has_lease(&five, OWN, MonoTime(501)));
 }
 

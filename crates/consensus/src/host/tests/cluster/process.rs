@@ -51,7 +51,7 @@ pub(super) struct Process {
 impl Process {
     /// The id of the group's replica here.
     pub(super) fn replica(&self, group: GroupId) -> Option<ReplicaId> {
-        self.host.groups.get(&group).map(Group::replica)
+        self.host.groups.get(&group).map(|state| state.node.replica)
     }
 }
 

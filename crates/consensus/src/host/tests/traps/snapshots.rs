@@ -118,7 +118,7 @@ fn however_many_groups_lack_a_replica_what_they_keep_for_it_fits_one_bound() {
         settle(&mut host, &mut paper);
         host.applied(group, last);
     }
-    let kept = |host: &Host| host.groups.values().map(Group::retained_bytes).sum::<usize>();
+    let kept = |host: &Host| host.groups.values().map(|state| state.node.store().retained_bytes()).sum::<usize>();
     assert!(kept(&host) > 2 * HOST_RETAINED_BYTES_MAX - RETAINED_BYTES_MAX, "each is within its own bound");
     (1..=1_000 / TICK_MS).for_each(|tick| host.tick(MonoTime(1).plus_ms(tick * TICK_MS)));
     let left = kept(&host);
