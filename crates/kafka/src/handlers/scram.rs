@@ -31,7 +31,7 @@ impl Exchange {
             Rejection::OtherIdentity => rejected("a user cannot act as another one"),
         })?;
         // Only the subject of a certificate has characters that SCRAM escapes.
-        let name = user_of(first.login)?;
+        let name = user_of(&first.login)?;
         let user = cx.view().access.principal(PrincipalKind::User, &name).cloned();
         let verifier = user.as_ref().and_then(|user| match &user.credential {
             Credential::Password(verifiers) => verifiers.verifier(mechanism).cloned(),

@@ -21,8 +21,8 @@ pub(crate) enum Rejection {
 
 /// A client's first message.
 pub(crate) struct ClientFirst<'a> {
-    /// The login name as it was sent: `=2C` and `=3D` are not decoded.
-    pub(crate) login: &'a str,
+    /// The login name, without the escapes of `,` and `=`.
+    pub(crate) login: String,
     nonce: &'a str,
     header: &'a str,
     /// What follows the header.
@@ -39,6 +39,7 @@ impl<'a> ClientFirst<'a> {
         if !acts_as.is_empty() && attribute(acts_as, "a") != Some(login) {
             return Err(Rejection::OtherIdentity);
         }
+        let login = login.replace("=2C", ",").replace("=3D", "=");
         Ok(Self { login, nonce, header: &message[..message.len() - bare.len()], bare })
     }
 }

@@ -142,3 +142,11 @@ fn a_decoy_has_a_stable_salt_of_its_own_and_accepts_no_proof() {
         assert_eq!(server.verify(&last), None);
     }
 }
+
+#[test]
+fn the_server_reads_an_escaped_name() {
+    for name in ["CN=app,O=acme", "a=2C"] {
+        let (_, first) = Client::start(Sha256, name, "abc".into());
+        assert_eq!(ClientFirst::parse(&first).ok().unwrap().login, name);
+    }
+}
