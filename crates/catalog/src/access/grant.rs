@@ -119,7 +119,7 @@ impl Grant {
             ("manage", Some("tenant"), Some(name)) => check_tenant_name(name)
                 .map(|()| Self { action: Action::Manage, object: Object::Tenant(name.to_owned()) }),
             ("manage", Some("namespace"), Some(name)) => {
-                let name = TopicName::parse(&format!("{name}/x"))?;
+                let name = TopicName::parse(&format!("{name}/x")).map_err(|error| invalid_namespace(name, &error))?;
                 Ok(Self {
                     action: Action::Manage,
                     object: Object::Namespace(format!("{}/{}", name.tenant(), name.namespace())),
@@ -428,6 +428,14 @@ impl fmt::Display for Grant {
             Object::Denied(_) => self.denied().map_or(Ok(()), |denied| write!(f, "{DENY_PREFIX}{denied}")),
         }
     }
+}
+
+fn invalid_namespace(name: &str, error: &Error) -> Error {
+    let message = format!(
+        "invalid namespace `{name}`; write TENANT/NAME with a-z A-Z 0-9 . _ - and no `*`, or grant manage:tenant:TENANT \
+         for all namespaces of a tenant"
+    );
+    Error::new(error.kind, message)
 }
 
 /// Validates and completes a pattern of topics or groups.

@@ -151,3 +151,9 @@ fn revoking_a_bundle_covers_its_operations() {
     assert!(grant("subscribe:topic:a").meets(&grant("read:group:g")));
     assert!(!grant("read:topic:a").meets(&grant("read:group:g")));
 }
+
+#[test]
+fn an_invalid_namespace_is_reported_as_it_was_written() {
+    let message = Grant::parse("manage:namespace:*/*").unwrap_err().message;
+    assert!(message.contains("`*/*`") && message.contains("manage:tenant:"), "{message}");
+}
