@@ -61,6 +61,10 @@ pub(super) fn description_text(group: &GroupDescription) -> String {
         sections
             .push(output::table(["TOPIC", "PARTITION", "OFFSET", "END", "LAG", "OWNER"], partitions.iter().map(row)));
     }
+    if partitions.iter().any(|progress| progress.high_watermark.is_none()) {
+        sections
+            .push("END is unknown if the partition is unavailable, or if this login may not read its topic.".into());
+    }
     sections.join("\n\n")
 }
 
