@@ -189,6 +189,14 @@ def test_a_slow_link_to_the_target_is_no_timeout(tmp_path: Path, source: Lockgat
         assert move.target.ends(topic) == [60]
 
 
+def test_the_check_names_the_grants_that_the_copier_lacks(move: Migration) -> None:
+    topic = move.topic()
+    act_as(move, "operator", "manage:cluster:*", "manage:topic:*")
+    assert f"subscribe:topic:default/default/{topic}" in move.run("check", "--no-acls", code=1).output
+    act_as(move, "mover", "manage:namespace:default/default")
+    move.run("check", "--no-acls")
+
+
 def test_a_publisher_can_neither_fill_nor_open_a_mirror(move: Migration) -> None:
     topic = move.topic()
     move.run("copy")

@@ -92,6 +92,7 @@ impl Checker<'_> {
                 REPLACE,
             ));
         }
+        self.target.map(|target| target.check_rights(&full.to_string())).transpose()?;
         if let Some(target) = self.target
             && let Counterpart::Missing = counterpart(target, name, original).await?
         {

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use lockgate_catalog::access::{Action, Grant};
 use lockgate_client::core::Resend;
 use lockgate_client::{Client, ClientError, ErrorKind};
 use lockgate_wire::name::{DEFAULT_PART, TopicName};
@@ -31,6 +32,8 @@ pub struct Target {
     pub(crate) is_anonymous: bool,
     /// The copier's, such as `user ann`.
     pub(crate) login: String,
+    /// Its grants, with those of its roles.
+    grants: Vec<Grant>,
     /// Whether applications need credentials. It starts as whether the copier has used some.
     pub requires_login: bool,
     pub(crate) timeout: Duration,
@@ -80,6 +83,7 @@ impl Target {
             namespace,
             is_anonymous: own.is_anonymous,
             login: own.description,
+            grants: own.grants.iter().filter_map(|text| Grant::parse(text).ok()).collect(),
             requires_login: !own.is_anonymous,
             timeout,
             appending: Cell::new(0),
@@ -88,6 +92,20 @@ impl Target {
 
     pub(crate) fn full_name(&self, topic: &str) -> String {
         format!("{}{topic}", self.namespace)
+    }
+
+    /// Fails if the copier's login could not fill a mirror of this full name, and read it back.
+    pub(crate) fn check_rights(&self, name: &str) -> Result<()> {
+        let denials = Vec::from_iter(self.grants.iter().filter_map(Grant::denied));
+        let covers = |grants: &[Grant], action| grants.iter().any(|grant| grant.topic_rights(name).allow(action));
+        let needed = [(Action::Publish, "publish"), (Action::Subscribe, "subscribe"), (Action::Configure, "manage")];
+        let lacking = needed.iter().filter(|(action, _)| !covers(&self.grants, *action) || covers(&denials, *action));
+        let grants = Vec::from_iter(lacking.map(|(_, word)| format!("{word}:topic:{name}")));
+        if self.is_anonymous || grants.is_empty() {
+            return Ok(());
+        }
+        let problem = format!("the copier's login, {}, lacks {}", self.login, grants.join(" "));
+        Err(Fault::lasting(problem, "grant that, or use the administrator key"))
     }
 
     /// A request waits behind the appends in flight.
