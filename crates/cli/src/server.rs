@@ -92,12 +92,14 @@ pub(crate) fn run(args: ServerArgs, global: &Global) -> Result<(), Failure> {
     let is_first_start = !key_file.exists();
     let prints_key = config.print_admin_key;
     let scheme = if config.admin_tls.is_some() { "https" } else { "http" };
-    let ready = |Addresses { client, admin, .. }: Addresses| {
+    let ready = |Addresses { client, admin, is_admin_key_invalid, .. }: Addresses| {
         // Nobody may read it: a server that serves does not end for that.
         drop(output::line(format!("lockgate is ready: clients {client}, admin {scheme}://{admin}, data {data_dir}")));
         if is_first_start && let Ok(key) = fs::read_to_string(&key_file) {
             let file = key_file.display();
-            drop(output::line(if prints_key {
+            drop(output::line(if is_admin_key_invalid {
+                format!("this cluster does not accept the key in {file}; use an existing user or API key")
+            } else if prints_key {
                 format!("admin API key (shown once, stored in {file}): {}", key.trim())
             } else {
                 format!("admin API key is stored in {file}")

@@ -3,10 +3,10 @@
 use std::fs;
 
 use super::joining::refusal;
-use crate::support::Scratch;
-use crate::support::bootstrap::ready;
+use crate::support::bootstrap::{self, NodeOptions, ready};
 use crate::support::members::{Member, Members, peer_address, server};
 use crate::support::says::assert_says;
+use crate::support::{LOCKGATE, Scratch};
 
 fn issue(members: &Members, node: u32) -> String {
     fs::write(members.clients.file("secret"), &members.secret).unwrap();
@@ -92,4 +92,22 @@ fn the_secret_is_rotated_in_rolling_restarts() {
     assert_eq!(members.run("consume t"), "a\n".repeat(6));
     assert_says(&refusal_of(&members, 4, &retired[0]), "different cluster secret");
     assert_says(&refusal_of(&members, 4, &retired[1]), "has not proved its identity");
+}
+
+#[test]
+fn a_founder_on_a_new_disk_does_not_print_a_revoked_admin_key() {
+    let mut members = Members::new(bootstrap::secret(&Scratch::new(), LOCKGATE));
+    let nodes = [(); 3].map(|()| Scratch::new());
+    let brokers = bootstrap::start(&nodes, &members.secret, |_| NodeOptions::default());
+    members.nodes.extend((1..).zip(brokers.into_iter().zip(nodes).map(|(broker, scratch)| Member { broker, scratch })));
+    members.settle();
+    assert_says(&members.broker(3).next_line(), "admin API key");
+    let grants = "--grant manage:cluster:* --grant view:cluster:*";
+    fs::write(members.clients.file("admin-key"), members.run(&format!("key create ops {grants}"))).unwrap();
+    members.run("key delete admin");
+    members.kill(3);
+    fs::remove_dir_all(members.nodes[&3].scratch.file("data")).unwrap();
+    members.run("node replace 3");
+    members.restart(3);
+    assert_says(&members.broker(3).next_line(), "this cluster does not accept the key");
 }

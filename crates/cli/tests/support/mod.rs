@@ -180,6 +180,8 @@ pub(crate) struct Broker {
     settings: Vec<(String, String)>,
     /// The line that said it was ready.
     pub(crate) ready: String,
+    /// What it prints after that line.
+    stdout: Option<std::sync::Mutex<BufReader<std::process::ChildStdout>>>,
 }
 
 impl Broker {
@@ -217,6 +219,13 @@ impl Broker {
     /// How it ended, if it has.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().unwrap()
+    }
+
+    /// Waits for the next line that it prints.
+    pub(crate) fn next_line(&self) -> String {
+        let mut line = String::new();
+        self.stdout.as_ref().unwrap().lock().unwrap().read_line(&mut line).unwrap();
+        line
     }
 
     /// What it logged, over all starts in its scratch directory.
@@ -297,7 +306,7 @@ impl Starting {
             .envs(settings.iter().cloned());
         let child = command.stdout(Stdio::piped()).stderr(log_file).spawn().unwrap();
         let (client, admin, ready) = (listen, String::new(), String::new());
-        Self(Some(Broker { child, client, admin, log, launcher, settings, ready }))
+        Self(Some(Broker { child, client, admin, log, launcher, settings, ready, stdout: None }))
     }
 
     pub(crate) fn pid(&self) -> Pid {
@@ -315,7 +324,9 @@ impl Starting {
     pub(crate) fn outcome(mut self) -> Result<Broker, (ExitStatus, String)> {
         let mut broker = self.0.take().unwrap();
         let mut line = String::new();
-        BufReader::new(broker.child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let mut stdout = BufReader::new(broker.child.stdout.take().unwrap());
+        stdout.read_line(&mut line).unwrap();
+        broker.stdout = Some(stdout.into());
         let addresses = line.strip_prefix("lockgate is ready: clients ").and_then(|rest| {
             let (client, rest) = rest.split_once(", admin http://")?;
             Some((client.to_owned(), rest.split_once(", data ")?.0.to_owned()))

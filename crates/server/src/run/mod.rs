@@ -41,6 +41,8 @@ pub struct Addresses {
     pub admin: SocketAddr,
     /// The peer port, if the node is a cluster member.
     pub peer: Option<SocketAddr>,
+    /// The administrator key that this start has stored is not accepted by the cluster.
+    pub is_admin_key_invalid: bool,
 }
 
 /// The supervisor's event channel.
@@ -90,7 +92,8 @@ fn run_node(
     if let Some(key) = cluster_key {
         node.report_secret_rotation(&key);
     }
-    let addresses = Addresses { client, admin: node.admin_address, peer };
+    let is_admin_key_invalid = node.has_created_invalid_key();
+    let addresses = Addresses { client, admin: node.admin_address, peer, is_admin_key_invalid };
     let peer_text = peer.map(|peer| format!(", other nodes {peer}")).unwrap_or_default();
     let message = format!("ready: clients {client}, admin {}{peer_text}", addresses.admin);
     node.status.events.record_node_event(Level::Info, "ready", &message);
