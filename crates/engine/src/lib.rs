@@ -12,6 +12,7 @@ mod config;
 mod frontend;
 mod gateway;
 mod log;
+mod memory;
 mod metadata;
 mod monitor;
 mod objects;
@@ -35,13 +36,10 @@ pub use api::metrics::*;
 pub use api::output::{About, EventKind, FileToken, Lane, Level, ObjectToken, Output, PeerLink, Standing};
 pub use api::progress::Progress;
 pub use api::secrets::{Password, SecretJob, SecretResult, SecretToken};
-pub use config::connection_memory::{ConnectionMemory, MemoryCharge};
 pub use config::credential::{NodeCredential, PeerSecret};
 pub use config::limits::{ClusterLimits, Limits, RoutingLimits, WorkLimits};
 pub use config::memory_budget::MemoryBudget;
-pub use config::memory_pools::MemoryPools;
 pub use config::placement::shard_of;
-pub use config::reservation::{QuicReservation, RequestReservation};
 pub use config::resume_key::ResumeKey;
 pub use config::{
     AccessSettings, ClusterSecret, DEFAULT_LISTENER, Exposure, FOLLOWER_DIRECTORY, Features, HTTP_LISTENER,
@@ -71,6 +69,10 @@ pub use lockgate_catalog::settings as topic_settings;
 pub use lockgate_catalog::view::ClusterView;
 /// A replica's Raft status.
 pub use lockgate_consensus::GroupStatus;
+pub use memory::NodeMemory;
+pub use memory::connections::MemoryCharge;
+pub use memory::pools::MemoryPools;
+pub use memory::reservation::{QuicReservation, RequestReservation};
 pub use recovery::repair::{Cut, Kept, Repair, RepairError, Repairs, Scope, Subject, catalog_view, repair};
 pub use recovery::resharding::{FollowError, MoveError, Moved, SetMismatch, find_set_mismatch, follow_shard_count};
 pub use recovery::set_aside;
@@ -78,4 +80,4 @@ pub use recovery::shard_file::SHARD_FILE;
 pub use recovery::{RecoveredShard, RecoveryError, RecoveryReport, recover};
 pub use relocation::MovingSession;
 pub use session::ConnectionUse;
-pub use shard::{SessionFacts, Shard};
+pub use shard::{Probe, SessionFacts, Shard, TranslatedConnection};

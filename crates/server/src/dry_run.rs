@@ -62,7 +62,7 @@ fn simulate_shard(data: &ReadDir, node: &NodeConfig, shard: ShardId, view: &Clus
         Ok(Some(mismatch)) => return failed(&mismatch),
         Err(error) => return failed(&error),
     }
-    let recovered = match recover(&disk, node, shard) {
+    let recovered = match recover(&disk, node, shard, &Default::default()) {
         Ok(recovered) => recovered,
         Err(error) => return failed(&error),
     };

@@ -50,7 +50,7 @@ pub(crate) fn start(status: Arc<NodeStatus>) -> io::Result<Sender<()>> {
     std::thread::Builder::new().name("trimmer".into()).spawn(move || {
         let mut trigger = Trigger::default();
         while dropped.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
-            if trigger.is_due(status.node.get().map_or(0, |node| node.limits.memory.cache_bytes())) {
+            if trigger.is_due(status.memory.pools.cache_bytes()) {
                 trim();
             }
         }

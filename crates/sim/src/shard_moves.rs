@@ -56,7 +56,7 @@ impl<T> ShardMoves<T> {
         }
         if self.move_at <= now.mono {
             self.move_at = now.mono.plus_ms(self.rng.below(2 * every_ms));
-            let groups: Vec<_> = shard.group_statuses().map(|(group, ..)| group).collect();
+            let groups: Vec<_> = shard.probe().group_statuses().map(|(group, ..)| group).collect();
             if !groups.is_empty() {
                 shard.move_replica(*self.rng.pick(&groups), ShardId(self.rng.below(shards.into()) as u16));
             }

@@ -228,7 +228,7 @@ impl Translators {
             let advances = std::mem::replace(&mut one.due, Due::Nothing) == Due::Advance;
             self.has_fed |= advances && one.advance(id, engine);
             one.send(id, sockets);
-            one.backlog.take_change().into_iter().for_each(|bytes| engine.shard.describe_backlog(id, bytes));
+            one.backlog.take_change().into_iter().for_each(|bytes| engine.shard.translated(id).describe_backlog(bytes));
             if let Some(end) = one.connection.end() {
                 let input = match end {
                     End::Graceful => Input::PeerEnded { connection: id },
@@ -284,11 +284,11 @@ impl Translated {
         }
         self.connection.observe(engine.shard, connection);
         let held = self.connection.held_bytes();
-        self.connection.set_allowance(engine.shard.hold(connection, held));
+        self.connection.set_allowance(engine.shard.translated(connection).hold(held));
         self.connection.poll(engine.now, engine.shard.frame_limit(connection));
         self.connection.report(engine.shard, connection);
         if self.connection.held_bytes() != held {
-            engine.shard.hold(connection, self.connection.held_bytes());
+            engine.shard.translated(connection).hold(self.connection.held_bytes());
         }
         while self.connection.has_requests() && engine.shard.may_read(connection) {
             let Some(input) = self.connection.next_input(connection) else { break };

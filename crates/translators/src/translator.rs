@@ -169,8 +169,10 @@ impl Translator for lockgate_resp::Connection {
     }
 
     fn report(&mut self, shard: &mut Shard, connection: ConnectionId) {
-        self.take_details().into_iter().for_each(|details| shard.describe_client(connection, details));
-        self.take_pending_removal().into_iter().for_each(|pending| shard.set_pending_removal(connection, pending));
+        self.take_details().into_iter().for_each(|details| shard.translated(connection).describe_client(details));
+        self.take_pending_removal()
+            .into_iter()
+            .for_each(|pending| shard.translated(connection).set_pending_removal(pending));
     }
 
     fn observe(&mut self, shard: &Shard, _: ConnectionId) {
@@ -185,7 +187,9 @@ impl Translator for lockgate_resp::Connection {
 
     fn read_directly(&mut self, shard: &mut Shard, now: Now, connection: ConnectionId) {
         if let Some(partition) = self.direct_partition() {
-            shard.read_directly(now, connection, partition, &mut |strings| Self::read_directly(self, strings));
+            shard
+                .translated(connection)
+                .read_directly(now, partition, &mut |strings| Self::read_directly(self, strings));
         }
     }
 
@@ -224,10 +228,10 @@ impl Translator for lockgate_amqp::Connection {
     }
 
     fn report(&mut self, shard: &mut Shard, connection: ConnectionId) {
-        self.take_details().into_iter().for_each(|details| shard.describe_client(connection, details));
-        shard.count_unroutable(self.take_unroutable());
+        self.take_details().into_iter().for_each(|details| shard.translated(connection).describe_client(details));
+        shard.translated(connection).count_unroutable(self.take_unroutable());
         self.take_routed(|namespace, exchange, published, routed| {
-            shard.count_routed(namespace, exchange, published, routed)
+            shard.translated(connection).count_routed(namespace, exchange, published, routed)
         });
     }
 

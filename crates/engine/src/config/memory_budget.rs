@@ -1,28 +1,15 @@
-//! The memory for a node's cache replicas, and its division among them.
-//!
-//! The shards share one ledger instead of exchanging messages, because they already need it while they recover.
-
-use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+//! The limits on the memory of a node's cache replicas.
 
 /// What a process needs without any cache.
 const BASE_BYTES: u64 = 128 << 20;
-/// Eviction keeps this part of the budget free, so that other caches can grow.
-const HEADROOM_PART: u64 = 8;
-/// Evicting caches keep this part of the budget, however large the others are.
-const RESERVED_PART: u64 = 16;
-/// The eviction level is computed again once sizes have changed by this part of the budget.
-const CHURN_PART: u64 = 256;
 
-/// See the module. A clone has the same limits and an empty ledger: it configures another process.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// See the module.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemoryBudget {
     /// The setting `cache.max_memory_bytes`; 0: derived from the memory limit.
     pub max_bytes: u64,
     /// The memory limit of the process.
     pub process_bytes: u64,
-    ledger: SharedLedger,
 }
 
 impl Default for MemoryBudget {
@@ -32,9 +19,9 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// A budget of which nothing is used.
+    /// A budget from the setting and the process's limit.
     pub fn new(max_bytes: u64, process_bytes: u64) -> Self {
-        Self { max_bytes, process_bytes, ledger: SharedLedger::default() }
+        Self { max_bytes, process_bytes }
     }
 
     /// The memory that the whole process may use.
@@ -42,7 +29,7 @@ impl MemoryBudget {
         self.process_bytes
     }
 
-    fn usable_bytes(&self) -> u64 {
+    pub(crate) fn usable_bytes(&self) -> u64 {
         self.process_bytes - BASE_BYTES.min(self.process_bytes / 2)
     }
 
@@ -58,13 +45,6 @@ impl MemoryBudget {
         self.usable_bytes() / 4 * 3
     }
 
-    /// Whether the states are above the ceiling, or leave no space for the entries that they have yet to replay.
-    pub(crate) fn is_exhausted(&self, totals: Totals) -> bool {
-        // The allocator cannot reuse all the memory of replayed entries for keys at once.
-        let held = totals.state_bytes + totals.replay_bytes * 3 / 2;
-        totals.state_bytes > self.ceiling_bytes() || held > self.usable_bytes() / 8 * 7
-    }
-
     /// Why a replica is not held in memory, and the remedy.
     pub(crate) fn shortage(&self) -> String {
         format!(
@@ -74,224 +54,11 @@ impl MemoryBudget {
             self.process_bytes
         )
     }
-
-    pub(crate) fn totals(&self) -> Totals {
-        lock(&self.ledger.0).totals
-    }
-
-    pub(crate) fn open_account(&self) -> Account {
-        let mut ledger = lock(&self.ledger.0);
-        ledger.last_id += 1;
-        Account { ledger: self.ledger.0.clone(), id: ledger.last_id }
-    }
-}
-
-/// The memory of one replica.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Usage {
-    pub(crate) state_bytes: u64,
-    /// A snapshot that is being received, and will replace the state.
-    pub(crate) incoming_bytes: u64,
-    /// Recovered entries that are not applied yet.
-    pub(crate) replay_bytes: u64,
-    pub(crate) evicts: bool,
-}
-
-impl Usage {
-    /// What counts against the budget.
-    pub(crate) fn bytes(self) -> u64 {
-        self.state_bytes.max(self.incoming_bytes)
-    }
-}
-
-/// The sums over a node's replicas.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Totals {
-    pub(crate) replicas: u64,
-    pub(crate) state_bytes: u64,
-    pub(crate) incoming_bytes: u64,
-    /// What counts against the budget.
-    pub(crate) bytes: u64,
-    replay_bytes: u64,
-    evicting_replicas: u64,
-    evictable_bytes: u64,
-}
-
-impl Totals {
-    fn change(&mut self, usage: Usage, by: fn(u64, u64) -> u64) {
-        let evicts = u64::from(usage.evicts);
-        self.replicas = by(self.replicas, 1);
-        self.state_bytes = by(self.state_bytes, usage.state_bytes);
-        self.incoming_bytes = by(self.incoming_bytes, usage.incoming_bytes);
-        self.replay_bytes = by(self.replay_bytes, usage.replay_bytes);
-        self.bytes = by(self.bytes, usage.bytes());
-        self.evicting_replicas = by(self.evicting_replicas, evicts);
-        self.evictable_bytes = by(self.evictable_bytes, evicts * usage.bytes());
-    }
-
-    /// The size of the caches that reject writes instead of evicting.
-    pub(crate) fn fixed_bytes(self) -> u64 {
-        self.bytes - self.evictable_bytes
-    }
-
-    /// Whether eviction can no longer keep any headroom.
-    pub(crate) fn is_nearly_full(self, budget: u64) -> bool {
-        self.fixed_bytes() > budget - budget / HEADROOM_PART
-    }
-}
-
-/// The size that a replica may have.
-#[derive(Clone, Copy)]
-pub(crate) struct Limit {
-    /// With the memory that is free.
-    pub(crate) now: u64,
-    /// Once larger evicting replicas have given way. Followers report this: one that starts empty would otherwise make its
-    /// leader evict keys that will fit.
-    pub(crate) share: u64,
-}
-
-/// A replica's row in the ledger, until it is dropped.
-pub(crate) struct Account {
-    ledger: Arc<Mutex<Ledger>>,
-    id: u64,
-}
-
-impl Account {
-    pub(crate) fn record(&self, usage: Usage) -> Totals {
-        let mut ledger = lock(&self.ledger);
-        ledger.set(self.id, Some(usage));
-        ledger.totals
-    }
-
-    /// The size that the replica may have. All replicas are offered the same free memory, so the writes in flight may
-    /// exceed the budget.
-    pub(crate) fn limit(&self, budget: u64) -> Limit {
-        let mut ledger = lock(&self.ledger);
-        let (usage, totals) = (ledger.rows.get(&self.id).copied().unwrap_or_default(), ledger.totals);
-        let reserved = if totals.evicting_replicas > 0 { budget / RESERVED_PART } else { 0 };
-        if usage.evicts {
-            let possible = usage.bytes() + budget.saturating_sub(totals.bytes);
-            let (level, least) = (ledger.level(budget), reserved / totals.evicting_replicas);
-            Limit { now: level.min(possible).max(least), share: level.max(least) }
-        } else {
-            let others = totals.fixed_bytes() - usage.bytes() + totals.evictable_bytes.max(reserved);
-            let left = budget.saturating_sub(others);
-            Limit { now: left, share: left }
-        }
-    }
-}
-
-impl Drop for Account {
-    fn drop(&mut self) {
-        lock(&self.ledger).set(self.id, None);
-    }
-}
-
-#[derive(Default)]
-struct Ledger {
-    rows: BTreeMap<u64, Usage>,
-    last_id: u64,
-    totals: Totals,
-    /// A budget and its eviction level.
-    level: Option<(u64, u64)>,
-    /// The sum of the changes since that was computed.
-    churn_bytes: u64,
-}
-
-impl Ledger {
-    fn set(&mut self, id: u64, new: Option<Usage>) {
-        let old = match new {
-            Some(usage) => self.rows.insert(id, usage),
-            None => self.rows.remove(&id),
-        };
-        old.into_iter().for_each(|usage| self.totals.change(usage, u64::saturating_sub));
-        new.into_iter().for_each(|usage| self.totals.change(usage, u64::saturating_add));
-        let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
-        self.churn_bytes +=
-            if old.evicts == new.evicts { old.bytes().abs_diff(new.bytes()) } else { old.bytes() + new.bytes() };
-    }
-
-    /// The max-min fair size of an evicting replica: smaller ones keep their keys, and larger ones share the rest.
-    fn level(&mut self, budget: u64) -> u64 {
-        if let Some((_, level)) = self.level.filter(|(of, _)| *of == budget && self.churn_bytes < budget / CHURN_PART) {
-            return level;
-        }
-        let mut sizes: Vec<u64> = self.rows.values().filter(|usage| usage.evicts).map(|usage| usage.bytes()).collect();
-        sizes.sort_unstable();
-        let mut left = (budget - budget / HEADROOM_PART).saturating_sub(self.totals.fixed_bytes());
-        let mut level = left;
-        for (sharing, size) in (1..=sizes.len() as u64).rev().zip(sizes) {
-            level = left / sharing;
-            left -= size.min(level);
-        }
-        (self.level, self.churn_bytes) = (Some((budget, level)), 0);
-        level
-    }
-}
-
-fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
-    ledger.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// No part of a configuration's value.
-#[derive(Default)]
-struct SharedLedger(Arc<Mutex<Ledger>>);
-
-impl Clone for SharedLedger {
-    fn clone(&self) -> Self {
-        Self::default()
-    }
-}
-
-impl PartialEq for SharedLedger {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for SharedLedger {}
-
-impl fmt::Debug for SharedLedger {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ledger")
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn limits<const N: usize>(replicas: [(u64, bool); N]) -> [u64; N] {
-        let budget = MemoryBudget::default();
-        let accounts = replicas.map(|(state_bytes, evicts)| {
-            let account = budget.open_account();
-            account.record(Usage { state_bytes, evicts, ..Usage::default() });
-            account
-        });
-        let limits = accounts.each_ref().map(|account| account.limit(1_600).now);
-        drop(accounts);
-        assert_eq!((budget.totals().replicas, budget.totals().bytes), (0, 0));
-        limits
-    }
-
-    #[test]
-    fn the_largest_evicting_replicas_give_way_and_none_is_starved() {
-        assert_eq!(limits([(0, true)]), [1_400]);
-        assert_eq!(limits([(100, true), (700, true), (700, true)]), [200, 650, 650]);
-        assert_eq!(limits([(1_000, true), (500, false)]), [900, 600]);
-        assert_eq!(limits([(0, true), (1_500, false)]), [100, 1_500]);
-        assert_eq!(limits([(1_000, false), (1_000, false)]), [600, 600]);
-    }
-
-    #[test]
-    fn an_empty_replica_beside_a_full_one_is_promised_a_fair_share() {
-        let budget = MemoryBudget::default();
-        let (full, empty) = (budget.open_account(), budget.open_account());
-        full.record(Usage { state_bytes: 1_400, evicts: true, ..Usage::default() });
-        empty.record(Usage { evicts: true, ..Usage::default() });
-        let limit = empty.limit(1_600);
-        assert!(limit.now == 200 && limit.share >= 700);
-    }
 
     #[test]
     fn the_budget_stays_below_the_ceiling_whatever_is_set() {

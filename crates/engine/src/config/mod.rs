@@ -1,12 +1,9 @@
 //! The configuration that a shard receives at startup.
 
-pub(crate) mod connection_memory;
 pub(crate) mod credential;
 pub mod limits;
 pub(crate) mod memory_budget;
-pub(crate) mod memory_pools;
 pub(crate) mod placement;
-pub(crate) mod reservation;
 pub(crate) mod resume_key;
 pub mod settings;
 

@@ -3,7 +3,6 @@
 use lockgate_wire::MonoTime;
 
 use crate::api::output::Level;
-use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::REPEAT_WARNING_MS;
 use crate::runtime::{Env, Outbox};
 use crate::session::{Phase, Sessions};
@@ -21,7 +20,7 @@ pub(super) struct Eviction {
 impl Eviction {
     /// Closes the connections with the most unread bytes. Those that have read most of a response finish it.
     pub(super) fn run(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
-        let (now, memory) = (env.now.mono, MemoryCharge::direct(&env.own.limits));
+        let (now, memory) = (env.now.mono, env.connection_charge());
         let is_exceeded = || memory.is_exceeded();
         self.exceeded_since = is_exceeded().then(|| self.exceeded_since.unwrap_or(now));
         if self.exceeded_since.is_none_or(|since| now.ms_since(since) < EXCEEDED_MS && !env.memory().is_overcommitted())

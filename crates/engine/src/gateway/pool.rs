@@ -13,7 +13,7 @@ use crate::api::output::Level;
 use crate::api::shared_payloads::{Decoder, Payloads};
 use crate::assertions::impossible;
 use crate::config::limits::{FORWARD_FAIL_FAST_MS, REPEAT_WARNING_MS};
-use crate::config::memory_pools::Resource;
+use crate::memory::pools::Resource;
 use crate::runtime::{Env, Outbox};
 
 #[derive(Default)]

@@ -9,7 +9,7 @@ use lockgate_backup::store::{Failure, Operation, Outcome, Request};
 use lockgate_wire::MonoTime;
 
 use crate::api::output::ObjectToken;
-use crate::config::memory_pools::{Footprint, Pool, Resource};
+use crate::memory::pools::{Footprint, Pool, Resource};
 use crate::runtime::{Env, ObjectOwner, Outbox};
 
 /// How long an unused object stays.

@@ -8,7 +8,7 @@ use lockgate_catalog::features::CACHE_LIMITS;
 use lockgate_catalog::settings::Eviction;
 use lockgate_wire::{MonoTime, OutFrame, ReplicaId, proto};
 
-use crate::config::memory_budget::{Account, Limit, Totals, Usage};
+use crate::memory::caches::{Account, Limit, Totals, Usage};
 use crate::replica::{Replica, is_placed};
 use crate::runtime::{Env, Outbox};
 use crate::service::keeps_data_in_state;
@@ -90,7 +90,7 @@ impl MemoryShare {
         if is_current && self.limit.is_some() {
             return;
         }
-        let account = self.account.get_or_insert_with(|| env.own.limits.cache_memory.open_account());
+        let account = self.account.get_or_insert_with(|| env.memory.caches.open_account());
         let usage = Usage { state_bytes, incoming_bytes, replay_bytes: 0, evicts };
         (self.totals, self.recorded) = (account.record(usage), (usage, now));
         self.limit = Some(account.limit(budget));
@@ -142,7 +142,7 @@ impl MemoryShare {
     /// Whether the node's states are above the ceiling, and this is one of the larger ones.
     pub(super) fn is_exhausted(&self, env: &Env) -> bool {
         let Totals { state_bytes, replicas, .. } = self.totals;
-        env.node.limits.cache_memory.is_exhausted(self.totals) && self.recorded.0.state_bytes >= state_bytes / replicas
+        self.totals.exhausts(&env.node.limits.cache_memory) && self.recorded.0.state_bytes >= state_bytes / replicas
     }
 
     /// Whether the incoming snapshot has to be dropped. The next transfer is then postponed.
@@ -166,7 +166,7 @@ impl MemoryShare {
 
 /// Describes a node whose caches reject writes, or soon will.
 pub(super) fn budget_impairment(env: &Env) -> Option<String> {
-    let (totals, budget) = (env.own.limits.cache_memory.totals(), env.node.limits.cache_memory.bytes());
+    let (totals, budget) = (env.memory.caches.totals(), env.node.limits.cache_memory.bytes());
     totals.is_nearly_full(budget).then(|| {
         format!(
             "caches without eviction use {} of {budget} bytes (cache.max_memory_bytes), and reject writes at that \

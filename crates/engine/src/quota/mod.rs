@@ -30,7 +30,7 @@ use crate::api::{Cost, Delivery, Incoming, Metered, Origin, Outcome, Priority, P
 use crate::assertions::impossible;
 use crate::cluster::Peers;
 use crate::config::limits::READ_RATE_PART;
-use crate::config::memory_pools::Pool;
+use crate::memory::pools::Pool;
 use crate::partition::replicas::Replicas;
 use crate::runtime::{Env, Outbox};
 use crate::session::{Sessions, admit};

@@ -10,8 +10,8 @@ use lockgate_wire::{LogIndex, PartitionId};
 
 use super::state::{Restored, restore};
 use super::{RecoveredFiles, RecoveryError, RecoveryReport, staged};
-use crate::config::memory_budget::MemoryBudget;
 use crate::config::{copying_file, partition_directory};
+use crate::memory::caches::CacheMemory;
 use crate::service::entry::{self, Content};
 
 /// The errno of a device read failure.
@@ -51,12 +51,12 @@ pub(crate) fn recover_files(
     group: &mut RecoveredGroup,
     beyond: Beyond,
     surveyed: Option<Survey>,
-    budget: &MemoryBudget,
+    caches: &CacheMemory,
     report: &mut RecoveryReport,
 ) -> Result<RecoveredFiles, RecoveryError> {
     let last = group.last_index();
     let mut survey = survey(disk, id, group, beyond, surveyed)?;
-    let (Restored { account, state }, checkpoints) = restore(disk, id, budget, report)?;
+    let (Restored { account, state }, checkpoints) = restore(disk, id, caches, report)?;
     // A snapshot transfer begins with an empty stage.
     if beyond != Beyond::Copied {
         staged::restore(disk, &mut survey, group, state.index).map_err(|error| RecoveryError::Segments(id, error))?;

@@ -14,8 +14,8 @@ use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, ShardId};
 use super::files::{is_being_copied, is_unreadable, segment_config};
 use super::state::Replays;
 use super::{RecoveryError, RecoveryReport, Tag, journal_end, shard_file};
-use crate::config::memory_budget::MemoryBudget;
 use crate::config::{NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory};
+use crate::memory::caches::CacheMemory;
 
 /// Beyond this many bytes of entries that precede their group's bootstrap record, checkpoints identify the groups.
 const UNIDENTIFIED_BYTES: usize = 8 << 20;
@@ -41,11 +41,11 @@ pub(crate) fn read_journals(
     disk: &dyn Disk,
     node: &NodeConfig,
     shard: ShardId,
-    budget: &MemoryBudget,
+    caches: &CacheMemory,
 ) -> Result<ReadJournals, RecoveryError> {
     let mut journals = Journals {
         disk,
-        budget,
+        caches,
         replays: Replays::default(),
         groups: Recovery::new(),
         marked: BTreeSet::new(),
@@ -160,7 +160,7 @@ impl ReadJournals {
 /// Both journals of a shard while they are read.
 struct Journals<'a> {
     disk: &'a dyn Disk,
-    budget: &'a MemoryBudget,
+    caches: &'a CacheMemory,
     replays: Replays,
     groups: Recovery,
     /// Groups whose entries may have gone to the buffered journal.
@@ -244,7 +244,7 @@ impl Journals<'_> {
             self.groups.keep_from(group, replica, from);
         }
         if kind == RecordKind::Entry {
-            self.replays.charge(self.budget, &mut self.groups, (group, replica));
+            self.replays.charge(self.caches, &mut self.groups, (group, replica));
         }
         Ok(())
     }

@@ -38,14 +38,16 @@ use self::files::{Beyond, is_being_copied, recover_files, taken_for_damage};
 pub(crate) use self::follower::{CHANGES_PREFIX, Copy, Recovered};
 use self::journals::{ReadJournals, read_journals};
 pub(crate) use self::refusals::{UNLESS_OTHERS_HAVE_IT, assigned, files_do_not_go_with, not_in_journal};
-use crate::config::memory_budget::{Account, MemoryBudget};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
 use crate::config::{METADATA_DIRECTORY, NodeConfig, partition_directory};
+use crate::memory::NodeMemory;
+use crate::memory::caches::{Account, CacheMemory};
 use crate::service::State;
 use crate::service::stream::Found;
 
 /// A shard's recovered state.
 pub struct RecoveredShard {
+    pub(crate) memory: NodeMemory,
     pub(crate) synced: Position,
     pub(crate) buffered: Position,
     pub(crate) metadata: Option<RecoveredMetadata>,
@@ -336,11 +338,17 @@ impl Tag {
     }
 }
 
-/// Recovers a shard's state from `disk`.
-pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<RecoveredShard, RecoveryError> {
+/// Recovers a shard's state from `disk`. All shards of a running node need the same `memory`.
+pub fn recover(
+    disk: &dyn Disk,
+    node: &NodeConfig,
+    shard: ShardId,
+    memory: &NodeMemory,
+) -> Result<RecoveredShard, RecoveryError> {
+    let caches = CacheMemory { budget: node.limits.cache_memory, ledger: memory.caches.clone() };
     let home = |id| if id == CATALOG { METADATA_SHARD } else { shard_of(id, node.shards) };
     let set_aside = set_aside::recover(disk, |report| report.last_shard(node).unwrap_or(home(report.id())) == shard)?;
-    let mut read = read_journals(disk, node, shard, &node.limits.cache_memory)?;
+    let mut read = read_journals(disk, node, shard, &caches)?;
     let (of_catalog, suspects): (Vec<_>, Vec<_>) =
         read.take_suspects().into_iter().partition(|suspect| suspect.group == METADATA_GROUP);
     let (mut metadata, mut lost_catalog) = (None, None);
@@ -366,7 +374,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
                 Err(why) => lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, [replica].into(), why)?),
             }
         } else {
-            partitions.push(recover_partition(disk, group, &node.limits.cache_memory, &mut read)?);
+            partitions.push(recover_partition(disk, group, &caches, &mut read)?);
         }
     }
     // A node that joined with a full disk may have replicas although it could never store its view.
@@ -401,6 +409,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
     }
     let leftover = leftover.into_iter().map(|(id, has_logs)| (id, Leftover::examine(disk, id, has_logs))).collect();
     Ok(RecoveredShard {
+        memory: memory.clone(),
         synced: read.synced.position,
         buffered: read.buffered.position,
         metadata,
@@ -422,7 +431,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
 fn recover_partition(
     disk: &dyn Disk,
     mut group: RecoveredGroup,
-    budget: &MemoryBudget,
+    caches: &CacheMemory,
     read: &mut ReadJournals,
 ) -> Result<RecoveredPartition, RecoveryError> {
     let tag = Tag::decode(group.tag.clone()).ok_or_else(|| {
@@ -438,12 +447,12 @@ fn recover_partition(
     });
     let beyond = read.undecided.remove(&group.group).map_or(beyond, Err);
     let is_copied = matches!(beyond, Ok(Beyond::Copied));
-    let (replay, beyond) = match read.replays.take(tag.partition, budget, (group.group, group.replica)) {
+    let (replay, beyond) = match read.replays.take(tag.partition, caches, (group.group, group.replica)) {
         Ok(replay) => (replay, beyond),
         Err(error) => (None, Err(error)),
     };
     let files = beyond
-        .and_then(|beyond| recover_files(disk, tag.partition, &mut group, beyond, surveyed, budget, &mut read.report));
+        .and_then(|beyond| recover_files(disk, tag.partition, &mut group, beyond, surveyed, caches, &mut read.report));
     let can_be_replaced = group.configuration.members().count() > 2;
     let files = files.map_err(|why| if can_be_replaced { taken_for_damage(tag.partition, why) } else { why });
     // A replicated log receives only committed entries. A leader that knows this commit index can catch up lagging

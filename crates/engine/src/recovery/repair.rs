@@ -36,9 +36,9 @@ use super::refusals::assigned;
 use super::resharding::{SetMismatch, find_set_mismatch};
 use super::staged::{drop_stale, forget_replaced};
 use super::{RecoveryError, RecoveryReport, Tag, directories, recover};
-use crate::config::memory_budget::MemoryBudget;
 use crate::config::placement::METADATA_SHARD;
 use crate::config::{NodeConfig, partition_directory};
+use crate::memory::caches::CacheMemory;
 use crate::service::entry;
 
 /// The partitions for which data loss may be accepted.
@@ -221,7 +221,7 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
     if let Some(mismatch) = find_set_mismatch(disk, node)? {
         return Err(RepairError::JournalSet(mismatch));
     }
-    let mut read = read_journals(disk, node, shard, &MemoryBudget::default())?;
+    let mut read = read_journals(disk, node, shard, &CacheMemory::default())?;
     let suspects = read.take_suspects();
     let damage = read.report.damage.clone();
     if suspects.is_empty() && !read.synced.suspects.has_gap() {
@@ -392,7 +392,7 @@ fn plan(
         &mut left,
         Beyond::Cut,
         None,
-        &MemoryBudget::default(),
+        &CacheMemory::default(),
         &mut RecoveryReport::default(),
     )?;
     left.check(files.applied.0, files.applied.1)?;
@@ -431,7 +431,7 @@ fn newest_checkpoint(disk: &dyn Disk, id: PartitionId) -> Result<(Base, String),
 /// The catalog as startup would recover it. Changes nothing. If the catalog lost data, no shard is repaired, because
 /// the node would not start.
 pub fn catalog_view(disk: &dyn Disk, node: &NodeConfig) -> Result<ClusterView, RepairError> {
-    let recovered = recover(&DryRun::new(disk)?, node, METADATA_SHARD);
+    let recovered = recover(&DryRun::new(disk)?, node, METADATA_SHARD, &Default::default());
     let recovered = recovered
         .and_then(|found| found.lost_catalog.as_ref().map_or(Ok(()), |lost| Err(lost.why.clone())).map(|()| found));
     let recovered = recovered.map_err(|error| match error {

@@ -167,7 +167,8 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
     let (mut moved, mut removed) = (Moved::default(), BTreeSet::new());
     let mut cut_off: BTreeMap<ShardId, Draft> = BTreeMap::new();
     for shard in (0..from.shards).map(ShardId) {
-        let recovered = recover(disk, from, shard).map_err(|error| MoveError::Recovery(shard, error))?;
+        let recovered =
+            recover(disk, from, shard, &Default::default()).map_err(|error| MoveError::Recovery(shard, error))?;
         if let Some(lost) = recovered.lost_catalog {
             return Err(MoveError::Recovery(shard, lost.why));
         }

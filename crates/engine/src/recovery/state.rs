@@ -8,8 +8,8 @@ use lockgate_storage::disk::{Disk, DiskError};
 use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId};
 
 use super::{RecoveryError, RecoveryReport};
-use crate::config::memory_budget::{Account, MemoryBudget, Usage};
 use crate::config::partition_directory;
+use crate::memory::caches::{Account, CacheMemory, Usage};
 use crate::service::{State, entry};
 
 #[derive(Default)]
@@ -20,24 +20,24 @@ pub(super) struct Restored {
 }
 
 impl Restored {
-    fn add(&mut self, id: PartitionId, budget: &MemoryBudget, chunk: &[u8]) -> Result<(), RecoveryError> {
+    fn add(&mut self, id: PartitionId, caches: &CacheMemory, chunk: &[u8]) -> Result<(), RecoveryError> {
         let malformed = || RecoveryError::Malformed(format!("partition {id}: its checkpoint cannot be read"));
         self.state.restore(chunk).ok_or_else(malformed)?;
         let usage = Usage { state_bytes: self.state.data_bytes(), evicts: true, ..Usage::default() };
         if usage.state_bytes == 0 {
             return Ok(());
         }
-        if budget.is_exhausted(self.account.get_or_insert_with(|| budget.open_account()).record(usage)) {
-            return Err(out_of_memory(id, budget));
+        if self.account.get_or_insert_with(|| caches.ledger.open_account()).record(usage).exhausts(&caches.budget) {
+            return Err(out_of_memory(id, caches));
         }
         Ok(())
     }
 }
 
 /// As after a disk error, nothing is lost and the next start may succeed.
-fn out_of_memory(id: PartitionId, budget: &MemoryBudget) -> RecoveryError {
+fn out_of_memory(id: PartitionId, caches: &CacheMemory) -> RecoveryError {
     let path = partition_directory(id);
-    DiskError { stage: "load", path, errno: DiskError::ENOMEM, message: budget.shortage() }.into()
+    DiskError { stage: "load", path, errno: DiskError::ENOMEM, message: caches.budget.shortage() }.into()
 }
 
 /// The memory of the entries that caches have to replay after their checkpoints.
@@ -55,20 +55,20 @@ impl Replays {
     /// Charges the entry that was just read. If it does not fit, its replica is not loaded.
     pub(super) fn charge(
         &mut self,
-        budget: &MemoryBudget,
+        caches: &CacheMemory,
         groups: &mut Recovery,
         (group, replica): (GroupId, ReplicaId),
     ) {
         let last = groups.last_entry(group, replica);
         let Some(last) = last.filter(|last| entry::changes_data(&last.context, &last.data)) else { return };
-        let start = || Replay { account: Some(budget.open_account()), last: LogIndex(0), bytes: 0 };
+        let start = || Replay { account: Some(caches.ledger.open_account()), last: LogIndex(0), bytes: 0 };
         let replay = self.0.entry((group, replica)).or_insert_with(start);
         if last.index <= replay.last {
             return;
         }
         (replay.last, replay.bytes) = (last.index, replay.bytes + last.data.len() as u64);
         let usage = Usage { replay_bytes: replay.bytes, ..Usage::default() };
-        if replay.account.take_if(|account| budget.is_exhausted(account.record(usage))).is_some() {
+        if replay.account.take_if(|account| account.record(usage).exhausts(&caches.budget)).is_some() {
             groups.discard_data(group, replica);
         } else {
             groups.detach_last_entry(group, replica);
@@ -79,10 +79,10 @@ impl Replays {
     pub(super) fn take(
         &mut self,
         id: PartitionId,
-        budget: &MemoryBudget,
+        caches: &CacheMemory,
         ids: (GroupId, ReplicaId),
     ) -> Result<Option<Account>, RecoveryError> {
-        self.0.remove(&ids).map(|replay| replay.account.ok_or_else(|| out_of_memory(id, budget))).transpose()
+        self.0.remove(&ids).map(|replay| replay.account.ok_or_else(|| out_of_memory(id, caches))).transpose()
     }
 }
 
@@ -90,7 +90,7 @@ impl Replays {
 pub(super) fn restore(
     disk: &dyn Disk,
     id: PartitionId,
-    budget: &MemoryBudget,
+    caches: &CacheMemory,
     report: &mut RecoveryReport,
 ) -> Result<(Restored, Vec<LogIndex>), RecoveryError> {
     let directory = partition_directory(id);
@@ -99,7 +99,7 @@ pub(super) fn restore(
     };
     let loaded = checkpoint::fold_newest(disk, &directory, start, |result, chunk| {
         if let Ok(restored) = result
-            && let Err(error) = restored.add(id, budget, &chunk)
+            && let Err(error) = restored.add(id, caches, &chunk)
         {
             *result = Err(error);
         }

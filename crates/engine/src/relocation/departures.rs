@@ -9,7 +9,7 @@ use lockgate_wire::{GroupId, MonoTime, PartitionId, ReplicaId, ShardId};
 use super::arrivals::MovingReplica;
 use super::{Context, Step, announce};
 use crate::api::output::{About, Lane, Level};
-use crate::config::memory_pools::Pool;
+use crate::memory::pools::Pool;
 use crate::recovery::{Tag, shard_file};
 use crate::runtime::{FileOwner, Movable};
 

@@ -21,7 +21,9 @@ use super::shares::Shares;
 use crate::api::SessionRef;
 use crate::config::NodeConfig;
 use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS, FLUSH_BYTES, VIEW_LEASE_MS};
-use crate::config::memory_pools::{Pool, Registry, Resource};
+use crate::memory::NodeMemory;
+use crate::memory::connections::MemoryCharge;
+use crate::memory::pools::{Pool, Registry, Resource};
 
 const SATURATED_SLOWDOWN: u64 = 4;
 
@@ -31,6 +33,7 @@ pub(crate) struct Env {
     pub(crate) node: Arc<NodeConfig>,
     /// The node's own configuration.
     pub(crate) own: Arc<NodeConfig>,
+    pub(crate) memory: NodeMemory,
     /// Whether this node's view of topic settings may be stale: it may have used a newer view before it restarted, or
     /// it cannot decode later catalog entries.
     pub(crate) is_behind: bool,
@@ -74,14 +77,11 @@ pub(crate) struct Env {
 }
 
 impl Env {
-    pub(crate) fn new(node: Arc<NodeConfig>, shard: ShardId, now: Now) -> Self {
-        node.limits.memory.divide(
-            node.limits.cache_memory.process_bytes(),
-            node.limits.cache_memory.bytes(),
-            node.shards,
-        );
+    pub(crate) fn new(node: Arc<NodeConfig>, memory: NodeMemory, shard: ShardId, now: Now) -> Self {
+        memory.pools.divide(node.limits.cache_memory.process_bytes(), node.limits.cache_memory.bytes(), node.shards);
         Self {
-            shares: Shares::new(&node),
+            shares: Shares::new(&memory.pools, node.shards),
+            memory,
             own: node.clone(),
             node,
             is_behind: false,
@@ -222,7 +222,12 @@ impl Env {
     }
 
     pub(crate) fn memory(&self) -> &Arc<Registry> {
-        &self.own.limits.memory
+        &self.memory.pools
+    }
+
+    /// An empty charge against the memory of this node's own connections.
+    pub(crate) fn connection_charge(&self) -> MemoryCharge {
+        MemoryCharge::direct(&self.own.limits, &self.memory)
     }
 
     /// This shard's part of a pool's current limit.

@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::config::NodeConfig;
-use crate::config::memory_pools::{Registry, Resource};
+use crate::memory::pools::{Registry, Resource};
 
 /// See the module.
 pub(crate) struct Shares {
@@ -15,8 +14,8 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
-    pub(super) fn new(node: &NodeConfig) -> Self {
-        Self { registry: Arc::clone(&node.limits.memory), shards: node.shards.into(), borrows: Default::default() }
+    pub(super) fn new(registry: &Arc<Registry>, shards: u16) -> Self {
+        Self { registry: Arc::clone(registry), shards: shards.into(), borrows: Default::default() }
     }
 
     /// This shard's share of a limit on a resource.

@@ -17,8 +17,8 @@ use crate::api::jobs::JobResult;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::output::FileToken;
 use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
-use crate::config::memory_pools::Usage;
 use crate::log::{Fetched, Log, ReadFailure};
+use crate::memory::pools::Usage;
 use crate::replica::Replica;
 use crate::runtime::{Env, Outbox, Raft, Ticket, journal_slot};
 

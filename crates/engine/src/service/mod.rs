@@ -44,7 +44,7 @@ use self::stream::{
     Stream, Tombstones,
 };
 use self::transaction::{TransactionChange, TransactionItem, Transactions};
-use crate::config::memory_pools::{Pool, Usage};
+use crate::memory::pools::{Pool, Usage};
 
 optional_machines!(Ledgers, Groups, Cache, Archived, Transactions);
 

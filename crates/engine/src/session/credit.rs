@@ -6,9 +6,9 @@ use lockgate_wire::typed::MAX_LONG_POLLS;
 
 use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, SessionKey};
-use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::Limits;
-use crate::config::memory_pools::Pool;
+use crate::memory::connections::MemoryCharge;
+use crate::memory::pools::Pool;
 use crate::runtime::Env;
 
 /// A session is not read while this much waits for quotas. Below that, its other requests overtake.

@@ -45,8 +45,8 @@ pub(crate) use self::subscriptions::Delivered;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Level;
 use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey, SessionRef};
-use crate::config::connection_memory::MemoryCharge;
 use crate::config::limits::CLOSE_FLUSH_MS;
+use crate::memory::connections::MemoryCharge;
 use crate::runtime::brokers;
 use crate::runtime::{Env, Outbox, Table};
 
@@ -115,8 +115,8 @@ impl Sessions {
 
     pub(crate) fn attach(&mut self, env: &Env, key: SessionKey, mut session: Session) {
         session.credit.memory = match key.is_forwarded() {
-            true => MemoryCharge::forwarded(&env.own.limits, brokers(&env.view).count()),
-            false => MemoryCharge::direct(&env.own.limits),
+            true => MemoryCharge::forwarded(&env.own.limits, &env.memory, brokers(&env.view).count()),
+            false => env.connection_charge(),
         };
         self.attached.insert(key, session);
     }

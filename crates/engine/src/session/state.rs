@@ -12,7 +12,7 @@ use super::subscriptions::SubscriptionTable;
 use crate::admission::Identity;
 use crate::api::mesh::Message;
 use crate::api::{Departure, Incoming, Serial, SessionKey, Subscriptions};
-use crate::config::memory_pools::MonitoringCharge;
+use crate::memory::pools::MonitoringCharge;
 use crate::runtime::Env;
 
 /// Separates a forwarded session's client address from its gateway's id.

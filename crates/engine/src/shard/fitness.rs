@@ -8,11 +8,14 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use lockgate_catalog::features::LASTING_FAULTS;
+use lockgate_catalog::view::catalog_replica_parts;
 use lockgate_wire::proto::{self, Handicap};
 use lockgate_wire::{MonoTime, NodeId, OutFrame, PartitionId};
 
+use super::Core;
 use crate::cluster::Peers;
 use crate::config::limits::VIEW_LEASE_MS;
+use crate::config::placement::METADATA_GROUP;
 use crate::runtime::{Env, Outbox};
 
 const CHECK_MS: u64 = 250;
@@ -34,17 +37,35 @@ pub(super) struct Fitness {
     better: BTreeMap<NodeId, MonoTime>,
     /// A transfer needs a fully written log, and expires before a slow write ends. So these partitions renew theirs in
     /// every round, before they can propose more.
-    pub(super) yielding: Vec<PartitionId>,
+    yielding: Vec<PartitionId>,
     /// The peers with fewer slow links, and from when each takes over.
     faster: BTreeMap<NodeId, MonoTime>,
-    /// Those that were due at the last check, until the shard takes them. A slow link allows no transfer, so leaders
+    /// Those that were due at the last check, until they are taken. A slow link allows no transfer, so leaders
     /// without a lease step down instead.
-    pub(super) resigns_for: Vec<NodeId>,
+    resigns_for: Vec<NodeId>,
 }
 
 impl Fitness {
+    /// Gives up the leaderships that a peer should have. `write_ms` is the sustained time of a journal write.
+    pub(super) fn run(&mut self, core: &mut Core, write_ms: u32) {
+        let now = core.env.now.mono;
+        if let Some(peers) = core.peers.as_mut().filter(|_| !core.env.is_stopping)
+            && self.check(&mut core.env, &mut core.outbox, peers, write_ms)
+        {
+            self.yielding = core.replicas.partitions.keys().copied().collect();
+            core.raft.shed_leadership(METADATA_GROUP, |other| self.yields_to(now, catalog_replica_parts(other).0));
+        }
+        let mut yielding = std::mem::take(&mut self.yielding);
+        core.replicas.yield_leaderships(&core.env, &mut core.raft, &mut yielding, |node| self.yields_to(now, node));
+        self.yielding = yielding;
+        let faster = std::mem::take(&mut self.resigns_for);
+        if !faster.is_empty() {
+            core.raft.host.resign_for(now, &faster);
+        }
+    }
+
     /// Returns whether to yield the leaderships now. Pings to peers cause rounds often enough for the checks.
-    pub(super) fn check(&mut self, env: &mut Env, outbox: &mut Outbox, peers: &mut Peers, write_ms: u32) -> bool {
+    fn check(&mut self, env: &mut Env, outbox: &mut Outbox, peers: &mut Peers, write_ms: u32) -> bool {
         let now = env.now.mono;
         if now < self.next_check || !env.has_features(LASTING_FAULTS) {
             return false;
@@ -84,7 +105,7 @@ impl Fitness {
         self.better.values().any(|at| *at <= now)
     }
 
-    pub(super) fn yields_to(&self, now: MonoTime, peer: NodeId) -> bool {
+    fn yields_to(&self, now: MonoTime, peer: NodeId) -> bool {
         self.better.get(&peer).is_some_and(|at| *at <= now)
     }
 }

@@ -2,36 +2,52 @@
 //!
 //! Inputs are handled one by one. What they have in common is done once per round: publishes become proposals, all Raft
 //! groups share one journal write, and readers are served.
+//!
+//! The shard itself only dispatches: inputs, messages, events and replies. What it dispatches to borrows its [`Core`], and
+//! cannot call back.
 
+mod access;
 mod amqp;
+mod catalog;
+mod completions;
+mod core;
 mod deliveries;
+mod dispatch;
 mod events;
 mod fitness;
+mod intake;
+mod links;
 mod messages;
 mod node_inspection;
-mod objects;
 mod observation;
+mod probe;
 mod readiness;
 mod relocation;
+mod replica_watch;
 mod replies;
-mod requests;
 mod resources;
 mod rpc;
 mod shutdown;
 mod status;
+mod translated;
 mod watermarks;
 
 use std::sync::Arc;
 
-use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::Host;
 use lockgate_storage::journal::{JournalKind, JournalWriter, Journals};
+use lockgate_wire::transaction::Interpreter;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, Now, ShardId};
 
-pub use self::amqp::SessionFacts;
+use self::core::Core;
+use self::intake::Intake;
+use self::node_inspection::NodeInspections;
+pub use self::probe::Probe;
 use self::shutdown::{Action, Parts, Shutdown};
 use self::status::Status;
+pub use self::translated::{SessionFacts, TranslatedConnection};
 use crate::api::input::Input;
+use crate::api::jobs::{Job, JobResult};
 use crate::api::mesh::Message;
 use crate::api::output::Output;
 use crate::api::{Incoming, SessionKey};
@@ -39,8 +55,9 @@ use crate::cluster::Peers;
 use crate::config::NodeConfig;
 use crate::config::placement::METADATA_SHARD;
 use crate::frontend::Frontend;
-use crate::gateway::{self, Gateway};
-use crate::metadata::{self, Metadata, Refresh};
+use crate::gateway::Gateway;
+use crate::memory::connections::MemoryCharge;
+use crate::metadata::Metadata;
 use crate::monitor::Monitor;
 use crate::objects::Objects;
 use crate::partition::Completion;
@@ -51,28 +68,14 @@ use crate::recovery::set_aside::SetAside;
 use crate::relocation::{Inventory, Relocation, Step};
 use crate::routing::Router;
 use crate::runtime::{Env, Outbox, Raft};
-use crate::session::{Authenticator, Listener, Sessions};
+use crate::session::{Listener, Sessions};
 use crate::store::{Ended, Store};
 
 /// One shard: the partitions, connections and journals of one thread.
 pub struct Shard {
-    env: Env,
-    outbox: Outbox,
-    raft: Raft,
-    view: Arc<ClusterView>,
+    core: Core,
     frontend: Frontend,
-    sessions: Sessions,
-    authenticator: Authenticator,
-    refresh: Refresh,
-    quotas: Quotas,
-    router: Router,
-    gateway: Gateway,
-    /// `None` on a standalone node.
-    peers: Option<Peers>,
-    replicas: Replicas,
-    relocation: Relocation,
-    /// On shard 0 only.
-    metadata: Option<Metadata>,
+    intake: Intake,
     store: Store,
     objects: Objects,
     monitor: Monitor,
@@ -97,7 +100,7 @@ impl Shard {
         };
         // Each shard of a node gets its own sequence.
         let host = Host::new(seed ^ u64::from(shard.0) << 48);
-        let env = Env::new(node.clone(), shard, now);
+        let env = Env::new(node.clone(), recovered.memory, shard, now);
         let (mut outbox, mut raft) = (Outbox::new(&env), Raft::new(host, journals, now.mono));
         outbox.metrics.recovery_leftovers = recovered.report.findings.len() as u64;
         outbox.metrics.recovery_damages = recovered.report.damage.len() as u64;
@@ -117,22 +120,25 @@ impl Shard {
         recovered.disowned.into_iter().for_each(|(group, replica)| raft.host.disown_replica(group, replica));
         replicas.open(&env, &mut outbox, &mut raft, recovered.partitions, recovered.suspects);
         peers.iter().filter_map(Peers::presumed_view).for_each(|view| replicas.presume_fences(&view));
-        let mut shard = Shard {
+        let core = Core {
             env,
             outbox,
             raft,
             view: Arc::default(),
-            frontend: Frontend::default(),
             sessions: Sessions::default(),
-            authenticator: Authenticator::default(),
-            refresh: Refresh::default(),
             quotas: Quotas::default(),
             router: Router::new(node),
             gateway: Gateway::default(),
             peers,
             replicas,
-            metadata,
             relocation: Relocation::default(),
+            metadata,
+            inspections: NodeInspections::default(),
+        };
+        let mut shard = Shard {
+            core,
+            frontend: Frontend::default(),
+            intake: Intake::default(),
             store: Store::default(),
             objects: Objects::default(),
             monitor: Monitor::default(),
@@ -145,9 +151,27 @@ impl Shard {
         shard
     }
 
+    /// Enables transactions and scripts in caches.
+    pub fn with_interpreter(mut self, interpreter: impl Interpreter + 'static) -> Self {
+        self.core.env.executor.get_mut().interpreter = Some(Box::new(interpreter));
+        self
+    }
+
+    /// Counts the node's slow logs against its memory. `measure` must be cheap.
+    pub fn with_slow_logs(mut self, measure: fn() -> u64) -> Self {
+        self.status.resources.slow_log_bytes = (self.core.env.shard == METADATA_SHARD).then_some(measure);
+        self
+    }
+
+    /// Sets what lists this shard's Redis clients, given a cache's full name, a limit and the time.
+    pub fn with_redis_clients(mut self, list: crate::monitor::ListClients) -> Self {
+        self.monitor.redis_clients = Some(list);
+        self
+    }
+
     /// Handles one input. Its immediate effects are in `out`; the rest comes with [`Shard::finish_round`].
     pub fn handle(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
-        self.env.now = now;
+        self.core.env.now = now;
         match input.connection().filter(|connection| self.is_peer(*connection)) {
             Some(link) => {
                 if let Input::Written { bytes, .. } = input {
@@ -158,12 +182,17 @@ impl Shard {
             None => self.input(input),
         }
         self.settle();
-        out.append(&mut self.outbox.outputs);
+        out.append(&mut self.core.outbox.outputs);
     }
 
     fn input(&mut self, input: Input) {
-        let (env, outbox, raft, sessions, connections) =
-            (&self.env, &mut self.outbox, &mut self.raft, &mut self.sessions, &mut self.frontend.connections);
+        let (env, outbox, raft, sessions, connections) = (
+            &self.core.env,
+            &mut self.core.outbox,
+            &mut self.core.raft,
+            &mut self.core.sessions,
+            &mut self.frontend.connections,
+        );
         match input {
             Input::ConnectionOpened { connection, peer, endpoints, listener } => {
                 let endpoints = if env.node.hides(&listener) { Arc::default() } else { endpoints };
@@ -197,11 +226,11 @@ impl Shard {
                 }
             }
             Input::PasswordProved { connection, user } => {
-                sessions.password_proved(SessionKey::direct(connection), &self.view, &user);
+                sessions.password_proved(SessionKey::direct(connection), &self.core.view, &user);
             }
             Input::FrameReceived { connection, frame } => {
                 connections.received(connection, env.now.mono);
-                self.frame(SessionKey::direct(connection), frame);
+                self.intake.frame(&mut self.core, SessionKey::direct(connection), frame);
             }
             Input::TypedConnection { connection } => {
                 connections.received(connection, env.now.mono);
@@ -211,7 +240,11 @@ impl Shard {
                     .for_each(|session| session.is_typed = true);
             }
             Input::Request { connection, request_id, request } => {
-                self.typed_request(SessionKey::direct(connection), Incoming::typed(request_id, request));
+                self.intake.typed_request(
+                    &mut self.core,
+                    SessionKey::direct(connection),
+                    Incoming::typed(request_id, request),
+                );
             }
             Input::BytesReceived { connection } => connections.received(connection, env.now.mono),
             Input::FrameStalled { connection } => connections.frame_stalled(env, outbox, sessions, connection),
@@ -221,7 +254,7 @@ impl Shard {
             }
             Input::Written { connection, bytes } => {
                 connections.written(connection, env.now.mono);
-                self.sent(SessionKey::direct(connection), bytes);
+                deliveries::sent(&mut self.core, SessionKey::direct(connection), bytes);
             }
             Input::ConnectionClosed { connection } => match connections.closed(outbox, sessions, connection) {
                 true => self.detach(SessionKey::direct(connection)),
@@ -232,22 +265,29 @@ impl Shard {
             Input::Mesh { from, frame } => self.mesh(from, frame.0),
             Input::JournalWritten { journal, offset, result, device_us } => {
                 let write = Ended { offset, result, device_us };
-                self.store.journals.written(env, outbox, raft, &mut self.replicas, journal, write);
+                self.store.journals.written(env, outbox, raft, &mut self.core.replicas, journal, write);
                 if let Some(report) = raft.device.take_report(env.now.mono) {
                     self.notify(METADATA_SHARD, Message::DeviceUse(report));
                 }
             }
             Input::FileDone { token, result } => self.file_done(token, result),
-            Input::SecretDone { token, result } => self.secret_done(token, result),
-            Input::DatabaseDone(result) => self.with_metadata(|metadata, cx| metadata.database_done(cx, result)),
-            Input::ObjectDone { token, outcome } => self.object_done(token, outcome),
+            Input::SecretDone { token, result } => self.intake.secret_done(&mut self.core, token, result),
+            Input::DatabaseDone(result) => self.core.with_metadata(|metadata, cx| metadata.database_done(cx, result)),
+            Input::ObjectDone { token, outcome } => {
+                completions::object_done(&mut self.core, &mut self.objects, token, outcome)
+            }
             Input::JobDone(result) => {
-                self.replicas.complete(env, outbox, raft, result.partition, Completion::Job(result))
+                self.core.replicas.complete(env, outbox, raft, result.partition, Completion::Job(result))
             }
             Input::View(view) => self.apply_view(view),
-            Input::DiskSpace { capacity_bytes, free_bytes } => self.measure(capacity_bytes, free_bytes),
+            Input::DiskSpace { capacity_bytes, free_bytes } => {
+                if !self.shutdown.has_begun() {
+                    self.store.collector.measured(&self.core.env, capacity_bytes);
+                    self.status.resources.measure(&mut self.core, capacity_bytes, free_bytes);
+                }
+            }
             Input::Tick => {}
-            Input::Flush => self.replicas.flush(env),
+            Input::Flush => self.core.replicas.flush(env),
             Input::Sample { time, resources } => self.sample(time, resources),
             Input::Stop => self.stop(),
         }
@@ -263,42 +303,57 @@ impl Shard {
     /// The first phase of [`Shard::finish_round`]: proposals are written. If its outputs are carried out before the
     /// second phase, the device works during the rest of the round.
     pub fn write(&mut self, now: Now, out: &mut Vec<Output>) {
-        self.env.now = now;
-        self.divide_memory();
-        self.replicas.inspection.begin_round();
-        self.frontend.connections.sweep(&self.env, &mut self.outbox, &mut self.sessions);
-        self.sessions.tick(&self.env, &mut self.outbox);
-        if self.sessions.expiry.take_due(now) {
-            self.apply_access();
+        self.core.env.now = now;
+        self.status.resources.divide_memory(&mut self.core);
+        self.core.replicas.inspection.begin_round();
+        self.frontend.connections.sweep(&self.core.env, &mut self.core.outbox, &mut self.core.sessions);
+        self.core.sessions.tick(&self.core.env, &mut self.core.outbox);
+        if self.core.sessions.expiry.take_due(now) {
+            access::apply(&mut self.core);
         }
-        if let Some(rationed) = self.sessions.rationed.take_due(now.mono) {
-            rationed.into_iter().for_each(|key| self.sent(key, 0));
+        if let Some(rationed) = self.core.sessions.rationed.take_due(now.mono) {
+            rationed.into_iter().for_each(|key| deliveries::sent(&mut self.core, key, 0));
         }
-        self.refresh_for_logins();
-        self.store.journals.update_eligibility(&self.env, &mut self.outbox, &mut self.raft, self.shutdown.has_begun());
-        self.raft.host.tick(now.mono);
+        self.intake.refresh_for_logins(&mut self.core);
+        self.store.journals.update_eligibility(
+            &self.core.env,
+            &mut self.core.outbox,
+            &mut self.core.raft,
+            self.shutdown.has_begun(),
+        );
+        self.core.raft.host.tick(now.mono);
         self.advance_relocation();
         self.tick_cluster();
-        self.tick_amqp();
-        self.tick_quotas();
-        self.frontend.tunnels.fill_links(&mut self.outbox);
+        amqp::tick(&mut self.core);
+        self.intake.tick_quotas(&mut self.core);
+        self.frontend.tunnels.fill_links(&mut self.core.outbox);
         self.drain_tunnels();
-        self.forward();
-        self.tick_objects();
-        self.route_leader_rpcs();
-        self.replicas.collect(&self.env, &mut self.outbox);
-        self.replicas.propose(&self.env, &mut self.outbox, &mut self.raft);
+        dispatch::forward(&mut self.core);
+        completions::tick_objects(&mut self.core, &mut self.objects);
+        rpc::route(&mut self.core);
+        self.core.replicas.collect(&self.core.env, &mut self.core.outbox);
+        self.core.replicas.propose(&self.core.env, &mut self.core.outbox, &mut self.core.raft);
         if self.shutdown.follows_leaders(now.mono) {
-            self.replicas.advance_transfers(&self.env, &mut self.outbox);
+            self.core.replicas.advance_transfers(&self.core.env, &mut self.core.outbox);
         }
         if !self.shutdown.has_begun() {
-            let mut discarded = self.replicas.discard_departed(&self.env, &mut self.outbox, &mut self.raft, &self.view);
-            discarded.extend(contradiction::advance(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas));
+            let mut discarded = self.core.replicas.discard_departed(
+                &self.core.env,
+                &mut self.core.outbox,
+                &mut self.core.raft,
+                &self.core.view,
+            );
+            discarded.extend(contradiction::advance(
+                &self.core.env,
+                &mut self.core.outbox,
+                &mut self.core.raft,
+                &mut self.core.replicas,
+            ));
             discarded.into_iter().for_each(|id| self.store.scrubber.forget(id));
         }
-        self.raft.advance_groups(&mut self.outbox);
-        self.store.journals.start_early_writes(&self.env, &mut self.outbox, &mut self.raft);
-        out.append(&mut self.outbox.outputs);
+        self.core.raft.advance_groups(&mut self.core.outbox);
+        self.store.journals.start_early_writes(&self.core.env, &mut self.core.outbox, &mut self.core.raft);
+        out.append(&mut self.core.outbox.outputs);
     }
 
     /// The second phase: what the last writes made durable is applied and acknowledged. If the responses are sent
@@ -307,69 +362,68 @@ impl Shard {
         self.run_groups();
         self.publish_view();
         self.report_fences();
-        let controller = self.metadata.as_mut().map(|metadata| &mut metadata.controller);
-        self.store.write(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas, controller);
+        let controller = self.core.metadata.as_mut().map(|metadata| &mut metadata.controller);
+        self.store.write(
+            &self.core.env,
+            &mut self.core.outbox,
+            &mut self.core.raft,
+            &mut self.core.replicas,
+            controller,
+        );
         // A client learns of a new leader before the rejection that makes it look for one.
-        self.router.push_updates(&self.env, &self.view, &mut self.sessions);
-        self.router.report_leaders(&self.env, &mut self.outbox);
+        self.core.router.push_updates(&self.core.env, &self.core.view, &mut self.core.sessions);
+        self.core.router.report_leaders(&self.core.env, &mut self.core.outbox);
         self.settle();
-        out.append(&mut self.outbox.outputs);
+        out.append(&mut self.core.outbox.outputs);
     }
 
     /// The third phase: readers, segments and scheduling. Inputs between the phases may need another round.
     pub fn maintain(&mut self, out: &mut Vec<Output>) {
         let is_draining = self.shutdown.is_draining();
-        self.forward();
-        self.replicas.maintain(&self.env, &mut self.outbox, &mut self.raft, is_draining);
-        self.with_metadata(|metadata, cx| metadata.maintain(cx, is_draining));
-        self.report_view();
+        dispatch::forward(&mut self.core);
+        self.core.replicas.maintain(&self.core.env, &mut self.core.outbox, &mut self.core.raft, is_draining);
+        self.core.with_metadata(|metadata, cx| metadata.maintain(cx, is_draining));
+        self.status.report_view(&mut self.core);
         self.call_roll();
         self.reject_failed_logins();
         // Before paused connections resume, or they would take all the capacity that this round has freed.
-        self.tick_quotas();
+        self.intake.tick_quotas(&mut self.core);
         if self.may_scrub() {
-            self.store.scrubber.run(&self.env, &mut self.outbox, &self.raft, &self.replicas);
+            self.store.scrubber.run(&self.core.env, &mut self.core.outbox, &self.core.raft, &self.core.replicas);
         }
         self.settle();
-        self.frontend.connections.resume(&self.env, &mut self.outbox, &self.sessions);
-        self.replicas.reschedule(&self.env, &self.raft);
+        self.frontend.connections.resume(&self.core.env, &mut self.core.outbox, &self.core.sessions);
+        self.core.replicas.reschedule(&self.core.env, &self.core.raft);
         self.advance_shutdown();
-        out.append(&mut self.outbox.outputs);
-    }
-
-    /// Panics if the journals, their reclamation, a ledger or a transaction coordinator violates an invariant. It scans
-    /// their whole state, so only the simulator and tests call it.
-    pub fn check_invariants(&self) {
-        self.raft.check_invariants();
-        self.store.check_invariants(&self.env, &self.raft);
-        self.replicas.check_invariants();
+        out.append(&mut self.core.outbox.outputs);
     }
 
     /// When a round is needed even without input.
     pub fn next_deadline(&self) -> Option<MonoTime> {
         let (env, outbox, raft, now, is_stopping) =
-            (&self.env, &self.outbox, &self.raft, self.env.now.mono, self.shutdown.has_begun());
-        let has_work =
-            self.router.updates.has_next(&self.sessions) || self.replicas.has_publishes() || !outbox.reports.is_empty();
+            (&self.core.env, &self.core.outbox, &self.core.raft, self.core.env.now.mono, self.shutdown.has_begun());
+        let has_work = self.core.router.updates.has_next(&self.core.sessions)
+            || self.core.replicas.has_publishes()
+            || !outbox.reports.is_empty();
         [
             (has_work || !outbox.unused_queues.is_empty() || !outbox.sealed_queues.is_empty()).then_some(now),
             raft.host.next_tick(),
-            self.replicas.inspection.deadline(),
+            self.core.replicas.inspection.deadline(),
             outbox.leader_rpc.deadline(now),
-            self.replicas.transfers.pacer.deadline(&env.node).filter(|_| !is_stopping),
-            self.frontend.deadline(env, &self.sessions),
-            self.sessions.deadline(),
-            self.sessions.expiry.deadline(env.now),
-            self.authenticator.deadline(),
-            self.quotas.deadline(now),
-            self.gateway.deadline(now),
-            self.peers.as_ref().and_then(Peers::deadline),
-            self.replicas.deadline(),
-            self.relocation.deadline(),
-            self.metadata.as_ref().and_then(|metadata| metadata.deadline(env, &self.view, is_stopping)),
-            self.store.deadline(env, raft, &self.replicas, self.may_scrub()),
+            self.core.replicas.transfers.pacer.deadline(&env.node).filter(|_| !is_stopping),
+            self.frontend.deadline(env, &self.core.sessions),
+            self.core.sessions.deadline(),
+            self.core.sessions.expiry.deadline(env.now),
+            self.intake.authenticator.deadline(),
+            self.core.quotas.deadline(now),
+            self.core.gateway.deadline(now),
+            self.core.peers.as_ref().and_then(Peers::deadline),
+            self.core.replicas.deadline(),
+            self.core.relocation.deadline(),
+            self.core.metadata.as_ref().and_then(|metadata| metadata.deadline(env, &self.core.view, is_stopping)),
+            self.store.deadline(env, raft, &self.core.replicas, self.may_scrub()),
             self.objects.deadline(env, outbox),
-            self.next_inspection(),
+            self.status.replicas.deadline(&self.core),
             self.shutdown.deadline(),
         ]
         .iter()
@@ -382,56 +436,50 @@ impl Shard {
     /// [`Output::ResumeReading`].
     pub fn may_read(&mut self, connection: ConnectionId) -> bool {
         // Links between nodes are always read.
-        self.is_peer(connection) || self.frontend.connections.may_read(&self.env, &self.sessions, connection)
+        self.is_peer(connection) || self.frontend.connections.may_read(&self.core.env, &self.core.sessions, connection)
     }
 
     /// The largest frame that the connection may send now.
     pub fn frame_limit(&self, connection: ConnectionId) -> u32 {
-        if let Some(peers) = self.peers.as_ref().filter(|peers| peers.knows(connection)) {
+        if let Some(peers) = self.core.peers.as_ref().filter(|peers| peers.knows(connection)) {
             return peers.frame_limit(connection);
         }
-        let limits = &self.env.node.limits;
-        match self.sessions.get(SessionKey::direct(connection)) {
+        let limits = &self.core.env.node.limits;
+        match self.core.sessions.get(SessionKey::direct(connection)) {
             Some(session) if session.was_authenticated => limits.max_frame_bytes,
             _ => limits.max_frame_bytes_before_hello,
         }
     }
 
+    /// The interface for the frontend of a connection that does not speak the native protocol.
+    pub fn translated(&mut self, connection: ConnectionId) -> TranslatedConnection<'_> {
+        TranslatedConnection { core: &mut self.core, monitor: &mut self.monitor, key: SessionKey::direct(connection) }
+    }
+
+    /// An empty charge against the node's connection memory, for responses outside the shards.
+    pub fn connection_memory(&self) -> MemoryCharge {
+        self.core.env.connection_charge()
+    }
+
+    /// Runs a job on this thread, for a host without workers.
+    pub fn run_job(&mut self, job: Job) -> Option<JobResult> {
+        job.run(self.core.env.executor.get_mut().interpreter.as_mut().map(|one| &mut **one as &mut dyn Interpreter))
+    }
+
+    /// Panics if the journals, their reclamation, a ledger or a transaction coordinator violates an invariant. It scans
+    /// their whole state, so only the simulator and tests call it.
+    pub fn check_invariants(&self) {
+        self.core.raft.check_invariants();
+        self.store.check_invariants(&self.core.env, &self.core.raft);
+        self.core.replicas.check_invariants();
+    }
+
     fn is_peer(&self, connection: ConnectionId) -> bool {
-        self.peers.as_ref().is_some_and(|peers| peers.knows(connection))
+        self.core.peers.as_ref().is_some_and(|peers| peers.knows(connection))
     }
 
     fn may_scrub(&self) -> bool {
         self.status.is_ready && !self.shutdown.has_begun()
-    }
-
-    /// Acts on the metadata component, if this is shard 0.
-    fn with_metadata(&mut self, act: impl FnOnce(&mut Metadata, &mut metadata::Context<'_>)) {
-        if let Some(metadata) = &mut self.metadata {
-            let (env, outbox, raft, view, peers, leaders) =
-                (&self.env, &mut self.outbox, &mut self.raft, &*self.view, self.peers.as_mut(), &self.router.leaders);
-            act(
-                metadata,
-                &mut metadata::Context {
-                    env,
-                    outbox,
-                    raft,
-                    view,
-                    peers,
-                    leaders,
-                    detours: &self.router.detours,
-                    is_stopping: self.shutdown.has_begun(),
-                },
-            );
-        }
-    }
-
-    /// Acts on the gateway. A standalone node forwards nothing.
-    fn with_gateway<T: Default>(&mut self, act: impl FnOnce(&mut Gateway, &mut gateway::Context<'_>) -> T) -> T {
-        let Some(peers) = &mut self.peers else { return T::default() };
-        let (env, outbox, view, router, sessions) =
-            (&self.env, &mut self.outbox, &*self.view, &self.router, &self.sessions);
-        act(&mut self.gateway, &mut gateway::Context { env, outbox, view, router, sessions, peers })
     }
 
     /// When the drain timeout expires; `None` before a shutdown.
@@ -443,19 +491,20 @@ impl Shard {
         if self.shutdown.has_begun() {
             return;
         }
-        self.shutdown.begin(&self.env);
-        self.env.is_stopping = true;
-        match &mut self.peers {
-            Some(peers) => peers.announce_shutdown(&self.env, &mut self.outbox),
+        self.shutdown.begin(&self.core.env);
+        self.core.env.is_stopping = true;
+        match &mut self.core.peers {
+            Some(peers) => peers.announce_shutdown(&self.core.env, &mut self.core.outbox),
             None => self.drain(),
         }
     }
 
     fn advance_shutdown(&mut self) {
-        let (sessions, replicas, store) = (&self.sessions, &mut self.replicas, &mut self.store);
-        let is_moving = !self.relocation.is_idle() || self.outbox.locations.held_partitions().next().is_some();
-        let mut parts = Parts { is_moving, sessions, replicas, metadata: self.metadata.as_ref(), store };
-        match self.shutdown.advance(&self.env, &mut self.outbox, &mut self.raft, &mut parts) {
+        let (sessions, replicas, store) = (&self.core.sessions, &mut self.core.replicas, &mut self.store);
+        let is_moving =
+            !self.core.relocation.is_idle() || self.core.outbox.locations.held_partitions().next().is_some();
+        let mut parts = Parts { is_moving, sessions, replicas, metadata: self.core.metadata.as_ref(), store };
+        match self.shutdown.advance(&self.core.env, &mut self.core.outbox, &mut self.core.raft, &mut parts) {
             None => return,
             Some(Action::Wait) => {}
             Some(Action::Drain) => self.drain(),
@@ -465,29 +514,34 @@ impl Shard {
     }
 
     fn drain(&mut self) {
-        self.shutdown.begin_drain(self.env.now.mono);
-        self.env.uploads.is_stopped = true;
-        self.sessions.drain(&self.env);
+        self.shutdown.begin_drain(self.core.env.now.mono);
+        self.core.env.uploads.is_stopped = true;
+        self.core.sessions.drain(&self.core.env);
         let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down; retry on another one");
-        self.with_gateway(|gateway, cx| gateway.cancel_reads(cx, &error));
-        self.replicas.wake(|_| true);
+        self.core.with_gateway(|gateway, cx| gateway.cancel_reads(cx, &error));
+        self.core.replicas.wake(|_| true);
     }
 
     fn end(&mut self) {
         // A shard that is not as far may still send requests. They are rejected before they reach a journal.
-        self.replicas.partitions.for_each(|partition| partition.replica.shut());
-        self.raft.host.poison();
+        self.core.replicas.partitions.for_each(|partition| partition.replica.shut());
+        self.core.raft.host.poison();
         self.run_groups();
         self.settle();
-        let flush_ms = self.shutdown.flush_ms(self.env.now.mono);
-        self.sessions.close_all(&mut self.outbox, flush_ms);
+        let flush_ms = self.shutdown.flush_ms(self.core.env.now.mono);
+        self.core.sessions.close_all(&mut self.core.outbox, flush_ms);
         self.settle();
-        if let Some(peers) = &mut self.peers {
-            self.frontend.tunnels.flush_links(&mut self.outbox);
-            peers.close_inbound_forward_links(&mut self.outbox, flush_ms);
+        if let Some(peers) = &mut self.core.peers {
+            self.frontend.tunnels.flush_links(&mut self.core.outbox);
+            peers.close_inbound_forward_links(&mut self.core.outbox, flush_ms);
         }
-        self.store.journals.end(&mut self.raft);
+        self.store.journals.end(&mut self.core.raft);
         self.shutdown.begin_end();
-        self.store.journals.start_writes(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas);
+        self.store.journals.start_writes(
+            &self.core.env,
+            &mut self.core.outbox,
+            &mut self.core.raft,
+            &mut self.core.replicas,
+        );
     }
 }

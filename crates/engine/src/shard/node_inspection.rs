@@ -7,9 +7,10 @@ use std::sync::Arc;
 use lockgate_catalog::access::Principal;
 use lockgate_catalog::features::{self, INSPECTION, MONITORING, REDIS_STREAMS, SHARD_MOVES};
 use lockgate_wire::proto::{CacheInspection, InspectNode, InspectNodeOk, Severity};
-use lockgate_wire::{Error, ErrorKind, NodeId, Reason};
+use lockgate_wire::{Error, ErrorKind, NodeId, Reason, ShardId};
 use prost::Message as _;
 
+use super::Core;
 use crate::api::mesh::Message;
 use crate::api::metrics::{LATENCY_BOUNDS_US, Latencies, ZonePurpose};
 use crate::api::{NodeRequest, Origin, Outcome, ReplyTo, Request, Response, not_enabled};
@@ -19,6 +20,12 @@ use crate::config::limits::GATHERS;
 use crate::monitor;
 use crate::runtime::{Env, Outbox};
 use crate::session::Sessions;
+
+/// Starts an inspection. This shard adds its part like every other, in response to a message.
+pub(super) fn start(core: &mut Core, origin: Origin, request: NodeRequest) -> Result<(), Error> {
+    let principal = core.sessions.get(origin.key()).and_then(|session| session.identity.principal().cloned());
+    core.inspections.start(&core.env, &mut core.outbox, core.peers.as_mut(), Requester { origin, principal }, &request)
+}
 
 /// The inspections that wait for shards or for another node, by id.
 #[derive(Default)]
@@ -53,15 +60,15 @@ struct Gather {
 }
 
 impl NodeInspections {
-    /// Asks the other shards, or relays the request. Returns the id under which this shard has to add its own part.
-    pub(crate) fn start(
+    /// Asks all shards, or relays the request.
+    fn start(
         &mut self,
         env: &Env,
         outbox: &mut Outbox,
         peers: Option<&mut Peers>,
         requester: Requester,
         request: &NodeRequest,
-    ) -> Result<Option<u64>, Error> {
+    ) -> Result<(), Error> {
         let (node, feature, max_connections) = match request {
             NodeRequest::Inspect(body) if body.rebalance_shards && !env.has_features(SHARD_MOVES) => {
                 return Err(not_enabled(SHARD_MOVES, ErrorKind::NotSupported));
@@ -89,8 +96,10 @@ impl NodeInspections {
         let id = self.last;
         if is_local {
             self.local.insert(id, Gather { requester, missing: env.node.shards, max_connections, sum: None });
-            outbox.broadcast(|| Message::Inspect { gather: id, request: request.clone().into() });
-            return Ok(Some(id));
+            for shard in (0..env.node.shards).map(ShardId) {
+                outbox.send(shard, Message::Inspect { gather: id, request: request.clone().into() });
+            }
+            return Ok(());
         }
         if !env.view.nodes.contains_key(&node) || matches!(requester.origin.reply_to, ReplyTo::Peer(_)) {
             return Err(Error::new(ErrorKind::InvalidRequest, format!("node {node} is not a member of the cluster")));
@@ -104,7 +113,7 @@ impl NodeInspections {
             return Err(unreachable(node));
         }
         self.remote.insert(id, (node, requester));
-        Ok(None)
+        Ok(())
     }
 
     /// Adds a shard's part. The last one completes the request.

@@ -1,114 +1,125 @@
-//! What a host can read from a shard: metrics, health and progress.
+//! What a host can read from a shard: its view, metrics, health and progress.
+
+use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
-use lockgate_consensus::GroupStatus;
 use lockgate_wire::proto::Severity;
-use lockgate_wire::{GroupId, MonoTime, ReplicaId, Term};
+use lockgate_wire::{ConnectionId, MonoTime, WallMs, proto};
 
+use super::replica_watch::is_catalog_leaderless;
 use super::status::HealthReport;
-use super::{Shard, readiness};
-use crate::api::metrics::ShardMetrics;
+use super::{Probe, SessionFacts, Shard, node_inspection, readiness};
+use crate::api::metrics::{Resources, Sample, ShardMetrics};
 use crate::api::progress::Progress;
-use crate::config::memory_pools::Pool;
-use crate::config::placement::METADATA_GROUP;
+use crate::api::{NodeRequest, Response, SessionKey};
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
+use crate::memory::pools::Pool;
 use crate::metadata::wanted_replicas;
-use crate::session::ConnectionUse;
 
 impl Shard {
+    /// The view that this shard's responses describe.
+    pub fn view(&self) -> &Arc<ClusterView> {
+        &self.core.view
+    }
+
+    /// Until then, [`Shard::view`] has every confirmed change of AMQP's definitions. Afterwards it must not route.
+    pub fn routing_lease_end(&self) -> MonoTime {
+        self.core.env.routing_lease_end()
+    }
+
+    /// Identifies a connection of this shard in the cluster.
+    pub fn connection_address(&self, connection: ConnectionId) -> proto::AmqpConnection {
+        self.core.env.connection_address(self.core.sessions.reference(&self.core.env, SessionKey::direct(connection)))
+    }
+
+    /// Describes a connection's session.
+    pub fn session_facts(&self, connection: ConnectionId) -> Option<SessionFacts> {
+        let session = self.core.sessions.get(SessionKey::direct(connection))?;
+        Some(SessionFacts {
+            principal: session.identity.principal().cloned(),
+            address: session.client.address.clone(),
+            has_certificate: session.client.certificate.is_some(),
+        })
+    }
+
     /// The current counters and gauges.
     pub fn metrics(&mut self) -> ShardMetrics {
-        let is_leader = self.metadata.as_ref().is_some_and(|metadata| metadata.controller.leads_in().is_some());
-        let members = self.raft.host.configuration(METADATA_GROUP).filter(|_| is_leader);
-        let catalog = members.map(|members| (METADATA_GROUP, wanted_replicas(&self.view, members)));
-        self.replicas.health().gauge(
-            &self.env,
-            &mut self.outbox,
-            &self.raft,
-            &self.view,
-            &self.router.leaders,
+        let is_leader = self.core.metadata.as_ref().is_some_and(|metadata| metadata.controller.leads_in().is_some());
+        let members = self.core.raft.host.configuration(METADATA_GROUP).filter(|_| is_leader);
+        let catalog = members.map(|members| (METADATA_GROUP, wanted_replicas(&self.core.view, members)));
+        self.core.replicas.health().gauge(
+            &self.core.env,
+            &mut self.core.outbox,
+            &self.core.raft,
+            &self.core.view,
+            &self.core.router.leaders,
             catalog,
         );
-        self.metadata.iter().for_each(|metadata| metadata.gauge(&self.env, &mut self.outbox, &self.view));
-        self.store.gauge(&self.env, &mut self.outbox, &self.raft, &self.replicas);
-        self.outbox.metrics.catalog_leaderless = u64::from(self.health().is_catalog_leaderless());
+        self.core
+            .metadata
+            .iter()
+            .for_each(|metadata| metadata.gauge(&self.core.env, &mut self.core.outbox, &self.core.view));
+        self.store.gauge(&self.core.env, &mut self.core.outbox, &self.core.raft, &self.core.replicas);
+        self.core.outbox.metrics.catalog_leaderless = u64::from(is_catalog_leaderless(&self.core));
         self.load().clone()
     }
 
     /// The metrics with current counters, damage, and gauges of connections, sessions and links. The gauges of replicas
     /// and journals, which cost far more, are those of the last [`Shard::metrics`].
     pub fn load(&mut self) -> &ShardMetrics {
-        let metrics = &mut self.outbox.metrics;
+        let metrics = &mut self.core.outbox.metrics;
         self.frontend.gauge(metrics);
-        self.sessions.gauge(metrics);
-        self.router.mesh.gauge(metrics);
-        self.gateway.gauge(metrics);
-        self.peers.iter().for_each(|peers| peers.gauge(metrics));
-        if self.metadata.is_some() {
-            metrics.forward.public_brokers = if self.peers.is_some() { self.router.public_brokers() as u64 } else { 1 };
+        self.core.sessions.gauge(metrics);
+        self.core.router.mesh.gauge(metrics);
+        self.core.gateway.gauge(metrics);
+        self.core.peers.iter().for_each(|peers| peers.gauge(metrics));
+        if self.core.metadata.is_some() {
+            metrics.forward.public_brokers =
+                if self.core.peers.is_some() { self.core.router.public_brokers() as u64 } else { 1 };
         }
-        metrics.publish_in_flight_max_bytes = self.env.publish_share().min(self.env.memory_share(Pool::Publishes));
+        metrics.publish_in_flight_max_bytes =
+            self.core.env.publish_share().min(self.core.env.memory_share(Pool::Publishes));
         metrics.sample = self.monitor.sample.clone();
-        metrics.view_version = self.view.version;
-        metrics.damaged_places = self.replicas.partitions.values().map(|one| one.damaged_places().0 as u64).sum();
+        metrics.view_version = self.core.view.version;
+        metrics.damaged_places = self.core.replicas.partitions.values().map(|one| one.damaged_places().0 as u64).sum();
         metrics
     }
 
     /// How far the shard has applied the catalog and its replicas' logs.
     pub fn progress(&self) -> Progress {
         Progress {
-            view_version: self.view.version,
+            view_version: self.core.view.version,
             is_view_open: self.status.unreported_view.is_none(),
-            applied: self.group_statuses().map(|(group, status, _)| (group, status.applied)).collect(),
-            is_flushing: self.replicas.partitions.values().any(|partition| partition.files.is_flush_requested()),
+            applied: self.probe().group_statuses().map(|(group, status, _)| (group, status.applied)).collect(),
+            is_flushing: self.core.replicas.partitions.values().any(|partition| partition.files.is_flush_requested()),
         }
     }
 
-    /// What each session currently uses.
-    pub fn connections(&self) -> impl Iterator<Item = ConnectionUse> + '_ {
-        self.sessions.uses()
-    }
-
-    /// The progress of each running replica, the catalog's included, with the term of its last committed entry if that
-    /// is known. For comparing nodes.
-    pub fn group_statuses(&self) -> impl Iterator<Item = (GroupId, GroupStatus, Option<Term>)> + '_ {
-        let (host, catalog) = (&self.raft.host, self.metadata.as_ref().map(|_| METADATA_GROUP));
-        let groups = self.replicas.partitions.values().map(|partition| partition.replica.group).chain(catalog);
-        groups.filter_map(move |group| Some((group, host.status(group)?, host.committed_term(group))))
-    }
-
-    /// Whether a replica here would serve a read at this time. For comparing nodes.
-    pub fn has_leader_lease(&self, group: GroupId, now: MonoTime) -> bool {
-        self.raft.host.has_lease(group, now)
-    }
-
-    /// The leader that this shard reports for a partition. For comparing nodes.
-    pub fn known_leader(&self, partition: lockgate_wire::PartitionId) -> Option<lockgate_wire::NodeId> {
-        self.router.leaders.of(partition)
-    }
-
-    /// The synced journal's limit in effect, and the uncommitted bytes that may extend it. For checking the bounds.
-    pub fn journal_limit_and_uncommitted_bytes(&self) -> (u64, u64) {
-        (self.raft.journals.synced.limit_bytes(), self.raft.host.uncommitted_tails_bytes())
-    }
-
-    /// The view by whose rules the shard may have deleted data in its last round. For comparing nodes.
-    pub fn deleting_view(&self) -> Option<&ClusterView> {
-        self.env.may_delete().then_some(&self.view)
-    }
-
-    /// A running replica's id, and the voters of its group as far as it has applied the log. For comparing nodes.
-    pub fn group_voters(&self, group: GroupId) -> Option<(ReplicaId, impl Iterator<Item = ReplicaId> + '_)> {
-        let configuration = self.raft.host.configuration(group)?;
-        Some((
-            self.raft.host.replica(group)?,
-            configuration.voters.iter().chain(&configuration.voters_outgoing).copied(),
-        ))
+    pub(super) fn sample(&mut self, time: WallMs, resources: Resources) {
+        let (env, outbox, raft) = (&self.core.env, &mut self.core.outbox, &mut self.core.raft);
+        let mut sample = Sample { resources, max_series: env.node.limits.max_series as usize, ..Sample::default() };
+        if !self.shutdown.has_begun() {
+            self.core.replicas.partitions.for_each(|partition| partition.sample(env, outbox, raft, &mut sample));
+        }
+        sample.leaderless =
+            self.core.replicas.health().awaiting_leader(&self.core.router.leaders).map(|id| id.topic).collect();
+        sample.nodes = env.view.nodes.len() as u32;
+        self.monitor.moved_topics.retain(|id| env.view.topic(*id).is_some());
+        self.monitor.exchanges.forget_deleted(&env.view);
+        self.monitor.record(env.now.mono, time, sample, outbox.traffic.drain().collect());
     }
 
     /// Updates the node's problems that only its host can see, such as an expired certificate. Shard 0 reports them.
     pub fn sample_host_problems(&mut self, read: impl FnOnce() -> Vec<(Severity, String)>) {
-        if self.metadata.is_some() {
+        if self.core.metadata.is_some() {
             self.status.host_problems = read();
+        }
+    }
+
+    /// Updates the node's Redis errors for inspections. Only shard 0 reads them.
+    pub fn sample_redis_errors(&mut self, read: impl FnOnce() -> Vec<proto::RedisError>) {
+        if self.core.env.shard.0 == 0 {
+            self.monitor.redis_errors = read();
         }
     }
 
@@ -120,40 +131,67 @@ impl Shard {
     /// Describes the replicas that are still catching up after a restart. Clients are served meanwhile. It ends after
     /// [`CATCH_UP_MS`](crate::limits::CATCH_UP_MS) at the latest, and does not recur.
     pub fn catching_up(&self) -> Option<String> {
-        self.status.catch_up.describe(&self.env)
+        self.status.replicas.catch_up.describe(&self.core.env)
     }
 
     /// Whether this node has lost most brokers and partitions, as of the last check.
     pub fn is_isolated(&self) -> bool {
-        self.status.is_isolated
+        self.status.isolation.is_isolated
     }
 
     /// Why this node cannot serve its clients.
     pub fn unreadiness(&self) -> Option<String> {
-        let metadata = self.metadata.as_ref()?;
-        let peers = self.peers.as_ref().filter(|_| self.status.is_ready);
+        let metadata = self.core.metadata.as_ref()?;
+        let peers = self.core.peers.as_ref().filter(|_| self.status.is_ready);
         peers
-            .and_then(|peers| readiness::obstacle(&self.health(), peers))
-            .or_else(|| metadata.database_unreadiness(&self.env, self.status.is_ready))
+            .and_then(|peers| readiness::obstacle(&self.core, peers))
+            .or_else(|| metadata.database_unreadiness(&self.core.env, self.status.is_ready))
+    }
+
+    /// This shard's part of the response.
+    pub(super) fn inspect_shard(&mut self, request: &NodeRequest) -> Response {
+        match request {
+            NodeRequest::Inspect(body) if body.cache_id != 0 => {
+                let is_unready = self.unreadiness().is_some();
+                node_inspection::cache_part(&self.core.env, self.monitor.redis_clients, body, is_unready).into()
+            }
+            NodeRequest::Inspect(body) => {
+                let Resources { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes } =
+                    self.monitor.sample.resources;
+                let mut part = self.health().inspection(body);
+                let balancer = &mut self.core.relocation.balancer;
+                if body.rebalance_shards && self.core.env.shard == METADATA_SHARD {
+                    balancer.rebalance(&self.core.env, &self.core.outbox.locations, |_| true);
+                }
+                part.planned_shard_moves = balancer.pending(&self.core.env, &self.core.outbox.locations) as u32;
+                part.shards.push(self.core.relocation.load.describe(
+                    &self.core.env,
+                    &self.core.replicas,
+                    part.connection_count,
+                ));
+                part.memory_pools = self.core.env.memory().describe();
+                part.redis_errors.clone_from(&self.monitor.redis_errors);
+                proto::InspectNodeOk { memory_bytes, memory_limit_bytes, volume_bytes, volume_free_bytes, ..part }
+                    .into()
+            }
+            NodeRequest::Activity(body) => self.monitor.report(body).into(),
+            NodeRequest::Close(body) => {
+                let id = ConnectionId(body.connection_id);
+                let existed = body.incarnation == self.core.env.node.incarnation
+                    && (self.core.sessions.disconnect(&self.core.env, &mut self.core.outbox, id)
+                        || self.core.relocation.sessions.close_in_transit(&self.core.env, id));
+                proto::CloseConnectionOk { existed }.into()
+            }
+        }
     }
 
     pub(super) fn health(&self) -> HealthReport<'_> {
-        let Self { env, outbox, raft, frontend, sessions, router, replicas, store, objects, status, .. } = self;
-        let (peers, metadata) = (self.peers.as_ref(), self.metadata.as_ref());
-        HealthReport {
-            env,
-            outbox,
-            raft,
-            view: &self.view,
-            frontend,
-            sessions,
-            router,
-            peers,
-            replicas,
-            metadata,
-            store,
-            objects,
-            status,
-        }
+        let Self { core, frontend, store, objects, status, .. } = self;
+        HealthReport { core, frontend, store, objects, status }
+    }
+
+    /// The inner state, for checks.
+    pub fn probe(&self) -> Probe<'_> {
+        Probe { core: &self.core }
     }
 }

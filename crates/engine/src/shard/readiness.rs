@@ -2,7 +2,8 @@
 
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, proto};
 
-use super::status::HealthReport;
+use super::Core;
+use super::replica_watch::is_catalog_leaderless;
 use crate::api::{Departure, Push};
 use crate::cluster::Peers;
 use crate::config::limits::CATCH_UP_MS;
@@ -14,23 +15,46 @@ const STALE_MS: u64 = 6_000;
 /// Together with a load balancer's checks, this has to fit into the silence grace of the clients' leases.
 const ISOLATED_MS: u64 = 3_000;
 /// Until its checks fail, a load balancer can send a client back several times. Each return costs up to this.
-pub(super) const ISOLATION_CHECK_MS: u64 = 500;
+const ISOLATION_CHECK_MS: u64 = 500;
+
+/// Whether this node has lost most brokers and partitions.
+#[derive(Default)]
+pub(super) struct Isolation {
+    next_check: MonoTime,
+    /// As of the last check.
+    pub(super) is_isolated: bool,
+}
+
+impl Isolation {
+    /// Requests and connection attempts cause rounds often enough that this needs no deadline.
+    pub(super) fn check(&mut self, core: &mut Core) {
+        if core.env.now.mono < self.next_check || core.env.is_stopping {
+            return;
+        }
+        self.next_check = core.env.now.mono.plus_ms(ISOLATION_CHECK_MS);
+        let reason = core.peers.as_ref().and_then(|peers| isolation(core, peers));
+        self.is_isolated = reason.is_some();
+        if let Some(reason) = reason {
+            shed_clients(&core.env, &mut core.outbox, &mut core.sessions, reason);
+        }
+    }
+}
 
 /// Why this node cannot serve its clients, with the remedy.
-pub(super) fn obstacle(shard: &HealthReport<'_>, peers: &Peers) -> Option<String> {
+pub(super) fn obstacle(core: &Core, peers: &Peers) -> Option<String> {
     if let Some((node, why)) = peers.rejection() {
         return Some(format!("most nodes reject this one; node {node}: {why}"));
     }
-    let is_stale = shard.env.stale_view_ms().is_some_and(|ms| ms >= STALE_MS);
+    let is_stale = core.env.stale_view_ms().is_some_and(|ms| ms >= STALE_MS);
     // Clients of the only gateway are better off with the topics that it knows.
-    if is_stale && !shard.is_catalog_leaderless() && shard.router.public_brokers() > 1 {
+    if is_stale && !is_catalog_leaderless(core) && core.router.public_brokers() > 1 {
         return Some("this node reaches the controller but does not apply the catalog; check its disk".into());
     }
-    isolation(shard, peers).or_else(|| slowness(shard, peers))
+    isolation(core, peers).or_else(|| slowness(core, peers))
 }
 
 /// A gateway behind slow links is not ready only while another one has faster links.
-fn slowness(&HealthReport { env, view, .. }: &HealthReport<'_>, peers: &Peers) -> Option<String> {
+fn slowness(Core { env, view, .. }: &Core, peers: &Peers) -> Option<String> {
     let others = || brokers(view).filter(|node| *node != env.node.node);
     let slow = peers.slow_links().filter(|slow| others().any(|node| node == *slow)).count();
     let is_better = |node: NodeId| {
@@ -42,7 +66,7 @@ fn slowness(&HealthReport { env, view, .. }: &HealthReport<'_>, peers: &Peers) -
 
 /// A load balancer moves only new connections. So an isolated node closes those that could reach another one at the same
 /// address. Administrative connections stay, for a recovery. So does one whose pop may be applied, until it has the result.
-pub(super) fn shed_clients(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, reason: String) {
+fn shed_clients(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, reason: String) {
     let is_shared = |listener: &str| {
         let others = env.view.nodes.iter().filter(|(node, _)| **node != env.node.node);
         let mut addresses = others.filter_map(|(_, known)| known.listeners.get(listener)).flatten();
@@ -64,7 +88,7 @@ pub(super) fn shed_clients(env: &Env, outbox: &mut Outbox, sessions: &mut Sessio
     }
 }
 
-pub(super) fn isolation(&HealthReport { env, view, router, .. }: &HealthReport<'_>, peers: &Peers) -> Option<String> {
+fn isolation(Core { env, view, router, .. }: &Core, peers: &Peers) -> Option<String> {
     // The first node to start after an outage waits for the others.
     let limit_ms = if env.view_lease_end == MonoTime(0) { CATCH_UP_MS } else { ISOLATED_MS };
     let is_lost = |node: &NodeId| {

@@ -5,30 +5,31 @@ use std::sync::Arc;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, GroupId, Now, PartitionId, ShardId};
 
-use super::Shard;
+use super::{Core, Shard, access, links};
 use crate::api::mesh::Message;
 use crate::api::output::Output;
 use crate::api::{Departure, SessionKey, SessionRef};
 use crate::config::placement::METADATA_SHARD;
-use crate::relocation::{Context, Load, MovingReplica, MovingSession, Relocation, Step, announce};
+use crate::relocation::{Context, Load, MovingReplica, MovingSession, Step, announce};
 use crate::runtime::Movable;
 
 impl Shard {
     /// Reports the CPU time of the shard's thread, about every second and before a round. Without that, no replica moves
     /// by itself.
     pub fn report_load(&mut self, now: Now, busy_percent: u32) {
-        self.env.now = now;
-        self.relocation.load = self
+        self.core.env.now = now;
+        self.core.relocation.load = self
+            .core
             .with_relocation(|relocation, cx| Load::measure(cx, busy_percent, relocation.departures.obstacle.take()));
-        self.notify(METADATA_SHARD, Step::Load(Box::new(self.relocation.load.clone())).into());
+        self.notify(METADATA_SHARD, Step::Load(Box::new(self.core.relocation.load.clone())).into());
         self.settle();
     }
 
     /// Starts to move a partition's replica to another shard, if that is possible now. Call it before a round.
     pub fn move_replica(&mut self, group: GroupId, to: ShardId) {
-        assert!(to.0 < self.env.node.shards, "there is no shard {to}");
-        if let Some(id) = self.replicas.partition_of(group) {
-            self.with_relocation(|relocation, cx| relocation.move_replica(cx, id, to));
+        assert!(to.0 < self.core.env.node.shards, "there is no shard {to}");
+        if let Some(id) = self.core.replicas.partition_of(group) {
+            self.core.with_relocation(|relocation, cx| relocation.move_replica(cx, id, to));
         }
     }
 
@@ -41,86 +42,86 @@ impl Shard {
         may_move: &dyn Fn(ConnectionId, ShardId) -> bool,
         out: &mut Vec<Output>,
     ) -> Vec<MovingSession> {
-        if self.relocation.sessions.is_idle() {
+        if self.core.relocation.sessions.is_idle() {
             return Vec::new();
         }
         let may_move = |key: SessionKey, to| {
-            !self.env.is_stopping
-                && !self.gateway.serves(key)
-                && !self.quotas.delays(key)
+            !self.core.env.is_stopping
+                && !self.core.gateway.serves(key)
+                && !self.core.quotas.delays(key)
                 && may_move(key.connection(), to)
         };
         let mut moving = Vec::new();
-        for (key, to) in self.relocation.sessions.advance(&self.env, &mut self.outbox, &mut self.sessions, may_move) {
-            let reads = self.quotas.take_reads(key);
-            self.with_quotas(|quotas, cx| quotas.detached(cx, key));
+        for (key, to) in self.core.relocation.sessions.advance(
+            &self.core.env,
+            &mut self.core.outbox,
+            &mut self.core.sessions,
+            may_move,
+        ) {
+            let reads = self.core.quotas.take_reads(key);
+            self.core.with_quotas(|quotas, cx| quotas.detached(cx, key));
             let connection = key.connection();
             let transport = self.frontend.connections.take_out(connection);
             moving.push(MovingSession {
                 connection,
                 to,
-                session: self.sessions.take_out(key),
+                session: self.core.sessions.take_out(key),
                 transport,
                 reads,
-                view: self.view.clone(),
+                view: self.core.view.clone(),
             });
         }
         self.settle();
-        self.frontend.connections.resume(&self.env, &mut self.outbox, &self.sessions);
-        out.append(&mut self.outbox.outputs);
+        self.frontend.connections.resume(&self.core.env, &mut self.core.outbox, &self.core.sessions);
+        out.append(&mut self.core.outbox.outputs);
         moving
     }
 
     /// Whether a connection is paused only because it is about to move. It may still send Close.
     pub fn is_releasing(&self, connection: ConnectionId) -> bool {
-        self.sessions.get(SessionKey::direct(connection)).is_some_and(|session| session.affinity.is_leaving)
+        self.core.sessions.get(SessionKey::direct(connection)).is_some_and(|session| session.affinity.is_leaving)
     }
 
     /// Takes over another shard's session, like an input.
     pub fn adopt_session(&mut self, now: Now, moving: MovingSession, out: &mut Vec<Output>) {
         let MovingSession { connection, session, transport, reads, view, .. } = moving;
-        self.env.now = now;
+        self.core.env.now = now;
         self.catch_up_with(&view);
         let key = SessionKey::direct(connection);
         if session.needs_barrier() {
             let moved = Movable::Session(SessionRef { shard: session.first_shard, key });
-            announce(&self.env, &mut self.outbox, || Step::Release(moved));
+            announce(&self.core.env, &mut self.core.outbox, || Step::Release(moved));
         }
-        self.quotas.take_in(key, &session, reads);
-        self.sessions.take_in(key, session);
+        self.core.quotas.take_in(key, &session, reads);
+        self.core.sessions.take_in(key, session);
         self.frontend.connections.take_in(connection, transport);
-        self.outbox.metrics.shard_moves.connections += 1;
-        if view.version < self.view.version {
-            if view.access != self.view.access {
-                self.apply_access();
+        self.core.outbox.metrics.shard_moves.connections += 1;
+        if view.version < self.core.view.version {
+            if view.access != self.core.view.access {
+                access::apply(&mut self.core);
             }
-            self.sessions.close_dispossessed(&self.env, &mut self.outbox, &view);
-            self.router.push_expansions(&self.env, &view, &mut self.sessions);
+            self.core.sessions.close_dispossessed(&self.core.env, &mut self.core.outbox, &view);
+            self.core.router.push_expansions(&self.core.env, &view, &mut self.core.sessions);
         }
-        if self.relocation.sessions.is_closed(&self.env, connection) {
-            self.sessions.disconnect(&self.env, &mut self.outbox, connection);
+        if self.core.relocation.sessions.is_closed(&self.core.env, connection) {
+            self.core.sessions.disconnect(&self.core.env, &mut self.core.outbox, connection);
         }
-        if self.sessions.is_draining {
+        if self.core.sessions.is_draining {
             let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down; connect to another one");
-            self.sessions.abort(&mut self.outbox, key, &error);
+            self.core.sessions.abort(&mut self.core.outbox, key, &error);
         }
         self.settle();
-        out.append(&mut self.outbox.outputs);
+        out.append(&mut self.core.outbox.outputs);
     }
 
     fn catch_up_with(&mut self, view: &Arc<ClusterView>) {
-        if view.version > self.view.version {
+        if view.version > self.core.view.version {
             self.apply_view(view.clone());
         }
     }
 
-    pub(super) fn with_relocation<T>(&mut self, act: impl FnOnce(&mut Relocation, &mut Context<'_>) -> T) -> T {
-        let Self { env, outbox, raft, replicas, relocation, .. } = self;
-        act(relocation, &mut Context { env, outbox, raft, replicas })
-    }
-
     pub(super) fn relocation_step(&mut self, from: ShardId, step: Step) {
-        let Self { env, outbox, raft, replicas, relocation, .. } = self;
+        let Core { env, outbox, raft, replicas, relocation, .. } = &mut self.core;
         let cx = &mut Context { env, outbox, raft, replicas };
         match step {
             Step::Inventory(inventory) => relocation.census.add(env, outbox, *inventory),
@@ -153,7 +154,7 @@ impl Shard {
             Step::Drained(id) => self.replica_left(id, None),
             Step::Release(moved) => {
                 outbox.locations.release(moved, from).into_iter().for_each(|message| self.notify(from, message));
-                let detached = std::mem::take(&mut self.relocation.detached);
+                let detached = std::mem::take(&mut self.core.relocation.detached);
                 detached.into_iter().for_each(|(session, departure)| self.announce_detached(session, departure));
             }
             Step::Committed(id) => relocation.departures.committed(cx, id),
@@ -161,24 +162,25 @@ impl Shard {
     }
 
     fn replica_left(&mut self, id: PartitionId, replica: Option<Box<MovingReplica>>) {
-        let Some(replica) = self.relocation.arrivals.reported(&self.env, id, replica) else { return };
+        let Some(replica) = self.core.relocation.arrivals.reported(&self.core.env, id, replica) else { return };
         self.catch_up_with(&replica.view);
-        self.with_relocation(|relocation, cx| relocation.arrivals.install(cx, *replica));
-        self.store.journals.intervals_changed(&self.env, &self.replicas);
+        self.core.with_relocation(|relocation, cx| relocation.arrivals.install(cx, *replica));
+        self.store.journals.intervals_changed(&self.core.env, &self.core.replicas);
         // A peer may have reconnected while no shard had it.
-        let term = self.replicas.partitions.get(&id).and_then(|one| one.leads_in()).filter(|_| self.peers.is_some());
-        term.into_iter().for_each(|term| self.announce_leadership(id, term));
+        let term =
+            self.core.replicas.partitions.get(&id).and_then(|one| one.leads_in()).filter(|_| self.core.peers.is_some());
+        term.into_iter().for_each(|term| links::announce_leadership(&mut self.core, id, term));
     }
 
     pub(super) fn advance_relocation(&mut self) {
-        if self.relocation.is_idle() {
+        if self.core.relocation.is_idle() {
             return;
         }
-        self.with_relocation(|relocation, cx| relocation.arrivals.advance(cx));
-        self.replicas.end_detached(&self.env, &mut self.outbox);
+        self.core.with_relocation(|relocation, cx| relocation.arrivals.advance(cx));
+        self.core.replicas.end_detached(&self.core.env, &mut self.core.outbox);
         self.run_groups();
         self.settle();
-        let left = self.with_relocation(|relocation, cx| relocation.departures.advance(cx));
+        let left = self.core.with_relocation(|relocation, cx| relocation.departures.advance(cx));
         self.monitor.moved_topics.extend(left.iter().map(|id| id.topic));
         left.into_iter().for_each(|id| self.store.scrubber.forget(id));
         self.settle();
@@ -186,17 +188,17 @@ impl Shard {
 
     /// The announcement of a session's end may wait for a replica's barrier, and that for the session's.
     pub(super) fn cancel_session_move(&mut self, session: SessionRef) {
-        if self.relocation.sessions.detached(session.key) {
-            (0..self.env.node.shards)
+        if self.core.relocation.sessions.detached(session.key) {
+            (0..self.core.env.node.shards)
                 .for_each(|shard| self.notify(ShardId(shard), Step::Release(Movable::Session(session)).into()));
         }
     }
 
     pub(super) fn announce_detached(&mut self, session: SessionRef, departure: Departure) {
-        if self.outbox.locations.held_partitions().next().is_some() {
-            return self.relocation.detached.push((session, departure));
+        if self.core.outbox.locations.held_partitions().next().is_some() {
+            return self.core.relocation.detached.push((session, departure));
         }
-        (0..self.env.node.shards)
+        (0..self.core.env.node.shards)
             .for_each(|shard| self.notify(ShardId(shard), Message::Detached { session, departure }));
     }
 }

@@ -160,7 +160,7 @@ fn a_follower_extends_its_journal_for_entries_that_wait_for_it() {
     let node = rig.cluster.node(follower);
     assert!(node.logs.iter().any(|line| line.contains("may exceed journal.max_bytes")));
     assert_eq!((node.metrics(0).journal_at_bound, node.metrics(0).partitions_leaderless), (0, 0));
-    assert!(node.config.journal.max_bytes >= node.shards[0].journal_limit_and_uncommitted_bytes().0);
+    assert!(node.config.journal.max_bytes >= node.shards[0].probe().journal_limit_and_uncommitted_bytes().0);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn the_files_of_a_replica_that_gives_way_stay_until_the_journal_says_durably_tha
     });
     assert!(is_tried, "{:#?}", rig.cluster.node(hurt).logs);
     let node = rig.cluster.node(hurt);
-    let found = recover(&node.disk.copy(), &node.config, ShardId(0)).unwrap();
+    let found = recover(&node.disk.copy(), &node.config, ShardId(0), &Default::default()).unwrap();
     let unknown: Vec<PartitionId> = found.unknown().collect();
     assert_eq!(unknown, [PartitionId { topic: rig.topic.into(), partition: 0 }], "a start would miss what is gone");
 

@@ -1,7 +1,6 @@
 //! The broker-wide memory for unread responses.
 
 use bytes::Bytes;
-use lockgate_engine::ConnectionMemory;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, TopicKind};
 
@@ -14,8 +13,7 @@ const BATCHES: u64 = 3;
 /// A topic with a backlog of nearly half the budget.
 fn backlog(layout: Layout) -> (Brokers, u64) {
     let mut brokers = Brokers::with(layout, |config| {
-        (config.limits.connection_memory, config.limits.delivery_bytes) =
-            (ConnectionMemory::new(BUDGET as u64), 200_000);
+        (config.limits.connection_memory_bytes, config.limits.delivery_bytes) = (BUDGET as u64, 200_000);
     });
     let (topic, records) = (brokers.create("t", TopicKind::Stream, PARTITIONS, &[]), batch(&[&"x".repeat(200_000)]));
     for partition in (0..BATCHES).flat_map(|_| 0..PARTITIONS) {

@@ -47,7 +47,7 @@ fn segment_files(node: &Node) -> Vec<String> {
 
 /// What a start says of the only partition; nothing is refused but that.
 fn refusal(disk: &FaultyDisk) -> Option<RecoveryError> {
-    let recovered = recover(disk, &config(1), ShardId(0)).unwrap();
+    let recovered = recover(disk, &config(1), ShardId(0), &Default::default()).unwrap();
     recovered.refused().next().map(|(_, error)| error.clone())
 }
 
@@ -211,7 +211,7 @@ fn no_start_misses_the_files_of_a_topic_that_was_deleted_while_its_batch_was_bei
         node.disk.cut_after(calls);
         node.release();
         node.disk.heal();
-        let recovered = recover(&node.disk.copy(), &config(2), ShardId(1)).unwrap();
+        let recovered = recover(&node.disk.copy(), &config(2), ShardId(1), &Default::default()).unwrap();
         assert_eq!(recovered.refused().next(), None, "after {calls} calls");
         if node.disk.files(&format!("partitions/{topic}-")).is_empty() {
             return;
@@ -363,7 +363,7 @@ fn a_start_without_the_newest_journal_file_truncates_nothing() {
     let disk = node.disk.copy();
     let newest = disk.files("shards/0/journal/").into_iter().rfind(|path| path.ends_with(".journal")).unwrap();
     disk.remove(&newest).unwrap();
-    let error = recover(&disk, &node.config, ShardId(0)).err().unwrap();
+    let error = recover(&disk, &node.config, ShardId(0), &Default::default()).err().unwrap();
     assert!(matches!(error, RecoveryError::JournalEndMissing { .. }), "{error}");
     disk.memory.set_file(&newest, node.disk.memory.file(&newest).unwrap());
     let mut node = Node::start_at(disk, (*node.config).clone(), node.now);

@@ -86,7 +86,7 @@ fn leaders_stay_and_report_their_missing_leases_if_all_links_are_slow() {
     let client = brokers.connect_to(0);
     let leaders = |brokers: &mut Brokers| -> Vec<Option<NodeId>> {
         let ids = (0..PARTITIONS).map(|partition| PartitionId { topic: TopicId(topic), partition });
-        ids.map(|id| brokers.cluster.node(0).shards[0].known_leader(id)).collect()
+        ids.map(|id| brokers.cluster.node(0).shards[0].probe().known_leader(id)).collect()
     };
     let before = leaders(&mut brokers);
     assert_eq!(writable(&mut brokers, &client, topic), PARTITIONS);
@@ -222,7 +222,7 @@ fn a_node_that_is_cut_off_from_the_new_leader_forgets_the_former_one() {
             brokers.manage::<_, proto::ChangeNodeOk>(&drain).unwrap();
         }
         brokers.advance(10_000);
-        let known = [0, 1, 2].map(|node| brokers.cluster.node(node).shards[0].known_leader(id));
+        let known = [0, 1, 2].map(|node| brokers.cluster.node(node).shards[0].probe().known_leader(id));
         assert!(known[0].is_some() && !known.contains(&Some(NodeId(1))), "{restarts}: {known:?}");
     }
 }
@@ -353,7 +353,8 @@ fn a_drain_under_writes_avoids_a_slow_follower() {
         brokers.advance(40);
     }
     let drained = &brokers.cluster.node(2).shards[0];
-    let mut leaders = (0..24).map(|partition| drained.known_leader(PartitionId { topic: TopicId(more), partition }));
+    let mut leaders =
+        (0..24).map(|partition| drained.probe().known_leader(PartitionId { topic: TopicId(more), partition }));
     assert!(leaders.all(|leader| leader != Some(NodeId(3))));
 }
 

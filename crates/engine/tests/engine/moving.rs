@@ -296,7 +296,7 @@ fn a_partition_that_does_not_serve_is_not_moved() {
     let error = follow(&node.disk, &node.config, &with(3, 1)).unwrap_err();
     assert!(matches!(error, FollowError::Move(MoveError::Refused(refused, _)) if refused == id), "{error}");
     assert!(error.to_string().contains("is unavailable"), "{error}");
-    let found = recover(&node.disk, &node.config, lockgate_engine::shard_of(id, 2)).unwrap();
+    let found = recover(&node.disk, &node.config, lockgate_engine::shard_of(id, 2), &Default::default()).unwrap();
     assert_eq!(found.refused().map(|(id, _)| id).collect::<Vec<_>>(), [id]);
 }
 

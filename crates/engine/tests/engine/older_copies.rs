@@ -25,7 +25,7 @@ fn an_older_journal_keeps_the_checkpoint_of_a_later_catalog_replica() {
     let mut rig = crate::suspects::Rig::new(&[]);
     rig.node.stop();
     let path = write_checkpoint(&rig.node.disk, "metadata", LATER_REPLICA);
-    let error = recover(&rig.node.disk, &rig.node.config, ShardId(0)).err().unwrap();
+    let error = recover(&rig.node.disk, &rig.node.config, ShardId(0), &Default::default()).err().unwrap();
     assert!(matches!(error, RecoveryError::CatalogReplaced { .. }), "{error}");
     assert!(rig.node.disk.memory.file(&path).is_some());
 }

@@ -77,7 +77,7 @@ fn a_start_that_ends_before_it_has_told_of_a_loss_leaves_that_to_the_next_one() 
     publish(&mut node, topic, 3..5);
     node.disk.lose_unsynced();
     // It has mended the journals, and gets no further.
-    recover(&node.disk, &node.config, ShardId(0)).unwrap();
+    recover(&node.disk, &node.config, ShardId(0), &Default::default()).unwrap();
     let mut node = reboot(node);
     assert_eq!(told(&mut node).map(|(from, _)| from), Some(3));
     // What it said was not synced either.

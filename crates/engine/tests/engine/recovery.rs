@@ -324,7 +324,7 @@ fn a_partition_with_data_and_without_its_journal_is_refused_and_others_serve() {
     node.disk.remove_directory("shards/1").unwrap();
     node.disk.remove_directory("journal-ends").unwrap();
     let lost = [0, 1].map(|shard| {
-        let found = recover(&node.disk.copy(), &node.config, ShardId(shard)).unwrap();
+        let found = recover(&node.disk.copy(), &node.config, ShardId(shard), &Default::default()).unwrap();
         (found.has_lost_journals(), found.unknown().next().is_some())
     });
     assert_eq!(lost, [(false, false), (true, true)]);
@@ -395,7 +395,9 @@ fn a_data_directory_without_its_catalog_does_not_start_as_a_new_one() {
     node.stop();
     node.disk.remove_directory("shards").unwrap();
     node.disk.remove_directory("journal-ends").unwrap();
-    let error = lockgate_engine::recover(&node.disk, &config(1), lockgate_wire::ShardId(0)).map(drop).unwrap_err();
+    let error = lockgate_engine::recover(&node.disk, &config(1), lockgate_wire::ShardId(0), &Default::default())
+        .map(drop)
+        .unwrap_err();
     assert_eq!(error, lockgate_engine::RecoveryError::JournalMissing);
 }
 
@@ -542,7 +544,7 @@ fn a_directory_that_another_shard_removes_while_this_one_starts_is_no_failure() 
     let topic = node.create_topic(c, "orders", 1, &[]);
     let owner = lockgate_engine::shard_of(lockgate_wire::PartitionId { topic: topic.into(), partition: 0 }, 2);
     node.disk.fail("list", &format!("partitions/{topic}-0"), DiskError::ENOENT);
-    assert_eq!(recover(&node.disk, &node.config, ShardId(1 - owner.0)).map(drop), Ok(()));
+    assert_eq!(recover(&node.disk, &node.config, ShardId(1 - owner.0), &Default::default()).map(drop), Ok(()));
 }
 
 #[test]

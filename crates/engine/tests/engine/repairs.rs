@@ -141,7 +141,7 @@ fn a_repair_that_ends_anywhere_refuses_or_keeps_what_is_left_and_is_done_again()
         let is_done = repair(&disk, &config, ShardId(1), Scope::Alone).is_ok();
         disk.heal();
         // Whatever there is of it, a start gets through.
-        let started = recover(&disk.copy(), &config, ShardId(1));
+        let started = recover(&disk.copy(), &config, ShardId(1), &Default::default());
         assert!(started.is_ok(), "cut after {calls} calls: {:?}", started.err());
         repair(&disk, &config, ShardId(1), Scope::Alone).unwrap();
         let mut node = Node::start(disk, (*config).clone());
@@ -411,7 +411,7 @@ fn a_catalog_that_may_have_lost_something_is_not_repaired() {
     for _ in 0..2 {
         let error = repair(&node.disk, &node.config, ShardId(0), Scope::Alone).unwrap_err();
         assert!(matches!(error, RepairError::Catalog(_)), "{error}");
-        assert!(recover(&node.disk, &node.config, ShardId(0)).is_err());
+        assert!(recover(&node.disk, &node.config, ShardId(0), &Default::default()).is_err());
     }
 }
 

@@ -153,7 +153,7 @@ fn a_catalog_whose_checkpoints_are_damaged_refuses_the_start_if_the_journal_does
     assert!(node.metrics(0).journal.files_freed > 2);
     turn_checkpoints(&node, "metadata");
     for _ in 0..2 {
-        let refused = recover(&node.disk, &node.config, ShardId(0)).err().unwrap();
+        let refused = recover(&node.disk, &node.config, ShardId(0), &Default::default()).err().unwrap();
         assert!(matches!(refused, RecoveryError::CatalogBehind(_)), "{refused}");
         assert!(refused.to_string().contains("are older than the journal requires"), "{refused}");
     }

@@ -180,7 +180,7 @@ fn the_recovery_of_a_former_shard_leaves_a_checkpoint_in_progress_alone() {
     let path = format!("partitions/{topic}-0/state.{:020}.new", 9);
     FileOp::ReplaceSector { path: path.as_str().into(), bytes: "a".into() }.execute(&node.disk).unwrap();
     for (shard, is_kept) in [(1 - to, true), (to, false)] {
-        lockgate_engine::recover(&node.disk, &node.config, ShardId(shard as u16)).unwrap();
+        lockgate_engine::recover(&node.disk, &node.config, ShardId(shard as u16), &Default::default()).unwrap();
         assert_eq!(node.disk.read(&path, 0, 1).is_ok(), is_kept);
     }
 }
@@ -255,7 +255,7 @@ fn a_replica_that_was_deleted_after_its_move_is_not_reported_as_failed() {
     let _: proto::DeleteTopicOk = node.ask(client, &proto::DeleteTopic { name: "orders".into() });
     node.advance(1_000);
     assert!(node.disk.files("/shard").is_empty());
-    let recovered = lockgate_engine::recover(&node.disk, &node.config, ShardId(1)).unwrap();
+    let recovered = lockgate_engine::recover(&node.disk, &node.config, ShardId(1), &Default::default()).unwrap();
     assert_eq!((recovered.refused().next(), recovered.replicas().count()), (None, 0));
 }
 

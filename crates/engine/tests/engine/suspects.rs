@@ -231,7 +231,7 @@ fn a_catalog_that_may_have_lost_something_refuses_the_start() {
     node.advance(100);
     damage(&node, &before, &after, "shards/0/journal/");
     for _ in 0..2 {
-        let refusal = recover(&node.disk, &node.config, ShardId(0)).err().unwrap();
+        let refusal = recover(&node.disk, &node.config, ShardId(0), &Default::default()).err().unwrap();
         assert!(matches!(refusal, RecoveryError::Journal(journal::RecoveryError::Damage(_))), "{refusal}");
         assert!(refusal.to_string().contains("restore the data directory from a backup"), "{refusal}");
     }

@@ -31,7 +31,7 @@ impl Node for ApiNode {
     }
 
     fn request_memory(&self) -> Reserve {
-        let mut reservation = self.status.node.get().map(|node| RequestReservation::new(&node.limits.memory));
+        let mut reservation = self.status.pools().map(RequestReservation::new);
         Box::new(move |bytes| reservation.as_mut().is_none_or(|reservation| reservation.admits(bytes, bytes)))
     }
 

@@ -34,11 +34,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lockgate_engine::WorkLimits;
 use lockgate_engine::{
     AccessSettings, ClusterLimits, JournalSettings, Limits, MemoryBudget, NodeConfig, ResumeKey, RoutingLimits,
     ScrubSettings, Sharing,
 };
-use lockgate_engine::{ConnectionMemory, WorkLimits};
 use lockgate_wire::{HostPort, NodeId};
 
 use crate::cpus::{Cpu, Placement, Topology};
@@ -416,7 +416,7 @@ impl Config {
                 every_ms: values.number("scrub.every"),
             },
             limits: Limits {
-                connection_memory: ConnectionMemory::new(values.number("limits.connection_memory_bytes")),
+                connection_memory_bytes: values.number("limits.connection_memory_bytes"),
                 cache_memory: MemoryBudget::new(values.number("cache.max_memory_bytes"), machine.memory_bytes),
                 work: WorkLimits { script_timeout_ms: values.number("cache.script_timeout"), ..WorkLimits::default() },
                 disk_min_free_bytes: values.number("disk.min_free_bytes"),

@@ -129,8 +129,7 @@ impl QuicEndpoint {
         }
         let counted = CountGuard::new(&self.shared, |shared| &shared.status.quic_connections);
         let [wanted, least] = [CONNECTION_BYTES, SMALL_CONNECTION_BYTES].map(|bytes| 2 * u64::from(bytes));
-        let windows =
-            self.shared.status.node.get().map(|node| QuicReservation::new(&node.limits.memory, wanted, least));
+        let windows = self.shared.status.pools().map(|pools| QuicReservation::new(pools, wanted, least));
         let connecting = tls_of(&self.certificate).and_then(|crypto| {
             let mut config = self.config.clone();
             // New connections use the current certificate.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use lockgate_engine::{Input, MemoryPools, NodeConfig, Output, Shard};
+use lockgate_engine::{Input, MemoryPools, Output, Shard};
 use lockgate_translators::{Engine, Translators};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, Now, ShardId};
@@ -28,7 +28,6 @@ pub(super) struct EngineHandler<'a> {
     pub(super) status: &'a Arc<NodeStatus>,
     pub(super) peers: &'a mut Peers,
     pub(super) candidates: &'a mut FxHashMap<ConnectionId, Candidate>,
-    pub(super) node: &'a NodeConfig,
     pub(super) translators: &'a mut Translators,
     pub(super) http: &'a mut HttpRelays,
     pub(super) id: ShardId,
@@ -73,7 +72,7 @@ impl Handler for EngineHandler<'_> {
             || self.translators.reserve(connection, bytes, self.now.mono)
     }
     fn memory(&self) -> Option<&MemoryPools> {
-        Some(&self.node.limits.memory)
+        Some(&self.status.memory.pools)
     }
     fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>) {
         self.candidates.entry(connection).and_modify(|candidate| candidate.certificate = Some(names.clone()));

@@ -137,7 +137,7 @@ impl std::error::Error for ShardError {}
 pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
     setup.placement.enter(setup.id);
     let begin = Instant::now();
-    let recovered = recover(&*setup.disk, &setup.node, setup.id).map_err(ShardError::Recovery)?;
+    let recovered = recover(&*setup.disk, &setup.node, setup.id, &setup.status.memory).map_err(ShardError::Recovery)?;
     let RecoveryReport { journal_records, journal_bytes, ended_cleanly, findings, damage } = &recovered.report;
     for finding in findings {
         tracing::warn!(shard = setup.id.0, "{finding}");
@@ -308,7 +308,6 @@ impl<D: Driver> ShardLoop<D> {
             status: &self.status,
             peers: &mut self.peers,
             candidates: &mut self.candidates,
-            node: &self.node,
             translators: &mut self.translators,
             http: &mut self.http,
             id: self.id,

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lockgate_engine::MemoryCharge;
 use lockgate_engine::catalog_limits::MAX_NODE_ID;
-use lockgate_engine::{LATENCY_BOUNDS_US, Latencies, NodeConfig, ShardMetrics, Standing, latency_bucket};
+use lockgate_engine::{
+    LATENCY_BOUNDS_US, Latencies, MemoryPools, NodeConfig, NodeMemory, ShardMetrics, Standing, latency_bucket,
+};
 use lockgate_http::History;
 use lockgate_resp::ErrorStats;
 use lockgate_wire::{ConnectionId, NodeId, ShardId};
@@ -50,8 +52,9 @@ pub(crate) struct NodeStatus {
     pub(crate) history: History,
     /// Set by the first shard that runs.
     pub(crate) connection_memory: OnceLock<MemoryCharge>,
-    /// The configuration that the shards share, with its memory pools.
+    /// Likewise the configuration that the shards share.
     pub(crate) node: OnceLock<Arc<NodeConfig>>,
+    pub(crate) memory: NodeMemory,
     /// Incremented by every start of the node.
     pub(crate) incarnation: u64,
     pub(crate) events: Events,
@@ -136,6 +139,11 @@ pub(crate) struct LoopMetrics {
 }
 
 impl NodeStatus {
+    /// The memory pools, once a running shard has given them their limits.
+    pub(crate) fn pools(&self) -> Option<&MemoryPools> {
+        self.connection_memory.get().map(|_| &self.memory.pools)
+    }
+
     pub(crate) fn new(shards: u16, incarnation: u64) -> Self {
         Self {
             incarnation,
@@ -148,6 +156,7 @@ impl NodeStatus {
             history: History::default(),
             connection_memory: OnceLock::new(),
             node: OnceLock::new(),
+            memory: NodeMemory::default(),
             shards: (0..shards).map(|_| ShardStatus::default()).collect(),
             running_token: Arc::default(),
             last_connection: AtomicU64::new(0),

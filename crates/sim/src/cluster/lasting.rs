@@ -213,8 +213,10 @@ fn serves_most_alone(cluster: &Cluster, node: usize) -> bool {
 fn is_leader(cluster: &Cluster, fault: Fault, node: NodeId, assignment: &Assignment) -> bool {
     let index = node.0 as usize - 1;
     let has_lease = |index: usize| cluster.machines[index].leads(assignment.group, cluster.now);
-    let claims =
-        cluster.machines[index].shards.iter().any(|slot| slot.shard.known_leader(assignment.partition) == Some(node));
+    let claims = cluster.machines[index]
+        .shards
+        .iter()
+        .any(|slot| slot.shard.probe().known_leader(assignment.partition) == Some(node));
     has_lease(index) || (claims && index != fault.node && !(0..cluster.machines.len()).any(has_lease))
 }
 
@@ -234,7 +236,7 @@ fn check_signals(cluster: &Cluster, fault: Fault, node: usize) -> Verdict {
         if is_affected && shards.iter().all(|slot| slot.shard.impairments().is_empty()) {
             return Err(format!("node {node} reports no impairment"));
         }
-        for known in shards.iter().map(|slot| slot.shard.known_leader(assignment.partition)) {
+        for known in shards.iter().map(|slot| slot.shard.probe().known_leader(assignment.partition)) {
             let is_right = match known {
                 Some(leader) => is_leader(cluster, fault, leader, assignment),
                 None => is_isolated || !cluster.plan.layout.is_public(node),

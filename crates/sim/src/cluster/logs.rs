@@ -27,7 +27,8 @@ impl Cluster {
         for machine in &self.machines {
             for shard in machine.shards.iter().map(|slot| &slot.shard) {
                 let now = machine.read_clock(self.now).mono;
-                let held = shard.group_statuses().filter(|(group, ..)| shard.has_leader_lease(*group, now));
+                let held =
+                    shard.probe().group_statuses().filter(|(group, ..)| shard.probe().has_leader_lease(*group, now));
                 leases.extend(held.map(|(group, status, _)| (group, status.term)));
             }
         }
@@ -38,8 +39,8 @@ impl Cluster {
     pub(super) fn check_logs_of(&mut self, node: usize) {
         let mut verdict = Ok(());
         for shard in self.machines[node].shards.iter().map(|slot| &slot.shard) {
-            for (group, status, term) in shard.group_statuses() {
-                let Some((replica, voters)) = shard.group_voters(group) else { continue };
+            for (group, status, term) in shard.probe().group_statuses() {
+                let Some((replica, voters)) = shard.probe().group_voters(group) else { continue };
                 self.fences.reached(group, replica, status.term);
                 // A recovery may commit entries that the fenced majority has overwritten.
                 let era = status.term.0 / RECOVERY_TERMS;

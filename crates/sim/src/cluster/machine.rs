@@ -141,7 +141,7 @@ impl Machine {
     }
 
     pub(super) fn leads(&self, group: lockgate_wire::GroupId, now: Time) -> bool {
-        self.shards.iter().any(|slot| slot.shard.has_leader_lease(group, self.clock.reading(now)))
+        self.shards.iter().any(|slot| slot.shard.probe().has_leader_lease(group, self.clock.reading(now)))
     }
 
     pub(super) fn is_down(&self) -> bool {

@@ -56,7 +56,7 @@ pub(super) fn record_drops(cluster: &mut Cluster, node: usize) {
         return;
     }
     for shard in 0..cluster.machines[node].shards.len() {
-        let drops = cluster.machines[node].shards[shard].shard.dropped_messages();
+        let drops = cluster.machines[node].shards[shard].shard.probe().dropped_messages();
         cluster.record(Observation::Accounting(AccountingEvent::Counted(drops)));
         for reason in DropReason::ALL {
             (0..drops[reason as usize]).for_each(|_| cluster.faults.count(drop_counted_as(reason)));

@@ -191,7 +191,7 @@ impl Cluster {
         }
         shard.finish_round(now, &mut outputs);
         frontends.run(&mut Engine { shard, now, out: &mut outputs });
-        if let Some(view) = shard.deleting_view() {
+        if let Some(view) = shard.probe().deleting_view() {
             let verdict = self.confirmations.check(&self.catalog, NodeId(shard_ref.node as u32 + 1), view);
             self.enforce(deletions_follow_confirmed_settings::NAME, verdict);
         }

@@ -63,7 +63,7 @@ impl Cluster {
             self.catalog_advances(view);
         }
         let machine = &self.machines[node];
-        let votes = machine.shards[0].shard.group_statuses().any(|(group, ..)| group == CATALOG_GROUP);
+        let votes = machine.shards[0].shard.probe().group_statuses().any(|(group, ..)| group == CATALOG_GROUP);
         let is_durable = !votes && !machine.is_damaged && !view.is_voter(id);
         let published = Published { process: machine.process, version: view.version, is_durable };
         let verdict = self.views.last.check(id, published);

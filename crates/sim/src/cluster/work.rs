@@ -88,7 +88,7 @@ impl Cluster {
         let files = machine.disk.count_files(&journal.directory);
         let slot = &mut machine.shards[shard_ref.shard];
         let found = slot.found_files.entry(kind).or_insert(files);
-        let (limit, uncommitted) = slot.shard.journal_limit_and_uncommitted_bytes();
+        let (limit, uncommitted) = slot.shard.probe().journal_limit_and_uncommitted_bytes();
         if kind == JournalKind::Synced && limit > journal.max_bytes.max(*found * journal.file_bytes) && uncommitted > 0
         {
             self.faults.count("extended journals");

@@ -114,7 +114,7 @@ pub fn check_shard(
     node: &NodeConfig,
 ) -> [(&'static str, Verdict); 2] {
     shard.check_invariants();
-    let connections: Vec<_> = shard.connections().collect();
+    let connections: Vec<_> = shard.probe().connections().collect();
     let metrics = shard.load();
     [
         (bounds_hold::NAME, bounds_hold::check(metrics, &connections, closed, node)),

@@ -51,9 +51,10 @@ impl<'a> OfflineNode<'a> {
         // An unexposed node needs no credentials, so a copy from before the first key existed can be read.
         let access = AccessSettings { is_exposed: false, ..config.access.clone() };
         let config = &Arc::new(NodeConfig { access, ..NodeConfig::clone(config) });
+        let memory = lockgate_engine::NodeMemory::default();
         let mut recovered = Vec::new();
         for shard in (0..config.shards).map(ShardId) {
-            recovered.push(recover(disk, config, shard).map_err(|error| format!("shard {shard}: {error}"))?);
+            recovered.push(recover(disk, config, shard, &memory).map_err(|error| format!("shard {shard}: {error}"))?);
         }
         let mut node =
             Self { disk, shards: Vec::new(), now, todo: VecDeque::new(), received: Vec::new(), next_request: 0 };

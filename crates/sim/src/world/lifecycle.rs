@@ -59,8 +59,9 @@ impl From<DiskError> for StartError {
 
 /// Recovers every shard of a node from its disk.
 pub(crate) fn recover_shards(disk: &SimDisk, node: &NodeConfig) -> Result<Vec<RecoveredShard>, StartError> {
+    let memory = lockgate_engine::NodeMemory::default();
     let recovered = (0..node.shards).map(|shard| {
-        recover(disk, node, ShardId(shard)).map_err(|error| StartError {
+        recover(disk, node, ShardId(shard), &memory).map_err(|error| StartError {
             text: format!("shard {shard}: {error}"),
             is_disk_error: error.disk().is_some(),
             has_no_journal: error == lockgate_engine::RecoveryError::JournalMissing,

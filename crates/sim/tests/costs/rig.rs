@@ -70,10 +70,11 @@ fn config() -> NodeConfig {
 impl Rig {
     pub(crate) fn start() -> Self {
         let (disk, config) = (MemoryDisk::new(), Arc::new(config()));
+        let memory = lockgate_engine::NodeMemory::default();
         let process = Process::new(config.node);
         let mut outputs = Vec::from_iter((0..SHARDS).map(|_| Vec::new()));
         let start = |(id, out): (ShardId, &mut Vec<Output>)| {
-            let shard = Shard::start(config.clone(), id, recover(&disk, &config, id).unwrap(), 1, NOW, out);
+            let shard = Shard::start(config.clone(), id, recover(&disk, &config, id, &memory).unwrap(), 1, NOW, out);
             (shard.with_interpreter(interpreter()), Frontends::new(process.clone()))
         };
         let shards = (0..SHARDS).map(ShardId).zip(&mut outputs).map(start).collect();

@@ -6,9 +6,7 @@ use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_wire::frame;
 
 pub use self::cluster::*;
-use super::connection_memory::ConnectionMemory;
 use super::memory_budget::MemoryBudget;
-use super::memory_pools::MemoryPools;
 
 /// The bounds of one node. The server fills them from its settings; the defaults are those of the documentation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,9 +74,8 @@ pub struct Limits {
     /// The memory of all cache replicas. At the bound, keys are evicted or writes are rejected.
     pub cache_memory: MemoryBudget,
     /// The memory of all unread responses. Toward the bound responses shrink or wait; at it, slow connections are closed.
-    pub connection_memory: ConnectionMemory,
-    /// The division of the node's memory. The limits above cap their pools.
-    pub memory: MemoryPools,
+    /// 0: derived from the memory limit.
+    pub connection_memory_bytes: u64,
     /// The CPU time of caches.
     pub work: WorkLimits,
     /// The first disk watermark; 0: derived from the volume's size.
@@ -193,8 +190,7 @@ impl Default for Limits {
             compaction_memory_bytes: 384 << 20,
             backup: Default::default(),
             cache_memory: MemoryBudget::default(),
-            connection_memory: ConnectionMemory::default(),
-            memory: MemoryPools::default(),
+            connection_memory_bytes: 0,
             work: WorkLimits::default(),
             disk_min_free_bytes: 0,
             delivery_bytes: 1 << 20,

@@ -14,9 +14,9 @@ use lockgate_wire::{GroupId, PartitionId, ReplicaId};
 use super::Replicas;
 use crate::api::output::Lane;
 use crate::assertions::impossible;
-use crate::config::memory_pools::Pool;
 use crate::config::partition_directory;
 use crate::config::placement::shard_of;
+use crate::memory::pools::Pool;
 use crate::partition::Partition;
 use crate::recovery::set_aside::SetAside;
 use crate::recovery::{
@@ -474,13 +474,13 @@ mod tests {
         let topic = view.topics().next().unwrap();
         let assignment = &topic.partitions[0];
 
-        let recovered = recover(&MemoryDisk::new(), &node, METADATA_SHARD).unwrap();
+        let recovered = recover(&MemoryDisk::new(), &node, METADATA_SHARD, &Default::default()).unwrap();
         let now = Now { mono: MonoTime(1_000), wall: time };
         let journals = Journals {
             synced: JournalWriter::new(node.journal(METADATA_SHARD, JournalKind::Synced), recovered.synced),
             buffered: JournalWriter::new(node.journal(METADATA_SHARD, JournalKind::Buffered), recovered.buffered),
         };
-        let env = Env::new(Arc::new(node), METADATA_SHARD, now);
+        let env = Env::new(Arc::new(node), Default::default(), METADATA_SHARD, now);
         let (mut outbox, mut raft) = (Outbox::new(&env), Raft::new(Host::new(1), journals, env.now.mono));
         let old = assignment.replicas[0].replica;
         raft.host.suspect(assignment.group, old);

@@ -55,7 +55,7 @@ impl Health<'_> {
         metrics.unflushed_bytes = partitions.clone().map(|partition| partition.log.unflushed_bytes()).sum();
         metrics.reset_service_gauges();
         if env.shard == METADATA_SHARD {
-            metrics.cache.memory_bytes = env.own.limits.cache_memory.totals().bytes;
+            metrics.cache.memory_bytes = env.memory.caches.totals().bytes;
             metrics.cache.memory_limit_bytes = env.node.limits.cache_memory.bytes();
         }
         let (mut topics, mut unreported) = (BTreeMap::new(), TopicMetrics::default());

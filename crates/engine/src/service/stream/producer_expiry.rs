@@ -12,7 +12,7 @@ use super::context::StreamContext;
 use super::state::EvictProducers;
 use crate::api::output::{About, Level};
 use crate::config::limits::FORGET_PRODUCERS_AFTER_MS;
-use crate::config::memory_pools::Pool;
+use crate::memory::pools::Pool;
 use crate::replica::Phase;
 use crate::runtime::Env;
 use crate::service::{Change, State, entry};

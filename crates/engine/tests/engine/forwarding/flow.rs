@@ -84,7 +84,8 @@ fn a_confirmation_overtakes_the_backlog_of_other_sessions_on_a_congested_link() 
     d.cluster.node(OWNER).set_hold_peers_written(true);
     clients.iter().for_each(|client| d.cluster.node(GATEWAY).credit(*client, 7, 1 << 30));
     d.cluster.run();
-    let backlog = d.cluster.node(OWNER).shards[0].connections().map(|one| one.outgoing_bytes as usize).sum::<usize>();
+    let backlog =
+        d.cluster.node(OWNER).shards[0].probe().connections().map(|one| one.outgoing_bytes as usize).sum::<usize>();
     assert!(backlog <= readers * 4 * DELIVER_BELOW_BYTES, "{backlog} bytes");
 
     let id = d.send_publish("urgent");

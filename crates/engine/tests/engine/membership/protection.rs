@@ -64,7 +64,7 @@ fn a_broker_that_missed_a_confirmed_change_deletes_nothing() {
         expiring_record(&mut cluster);
         unreachable.for_each(|node| cluster.cut(node, 3));
         let _: proto::AlterTopicOk = cluster.call(1, &retention("1d"));
-        assert!(cluster.node(3).shards[0].deleting_view().is_none());
+        assert!(cluster.node(3).shards[0].probe().deleting_view().is_none());
         cluster.advance(60_000);
         assert_eq!(has_deleted(&mut cluster), [false; 3]);
     }
@@ -85,10 +85,10 @@ fn a_broker_that_lost_its_catalog_renews_no_view_lease() {
     cluster.restart(emptied);
     cluster.advance(10_000);
     assert_eq!(cluster.version(emptied), 0);
-    assert!(cluster.node(stale).shards[0].deleting_view().is_none());
+    assert!(cluster.node(stale).shards[0].probe().deleting_view().is_none());
 
     cluster.heal();
-    cluster.until(|cluster| cluster.node(stale).shards[0].deleting_view().is_some());
+    cluster.until(|cluster| cluster.node(stale).shards[0].probe().deleting_view().is_some());
 }
 
 #[test]

@@ -183,8 +183,9 @@ impl Node {
             events: Vec::new(),
             standings: BTreeMap::new(),
         };
+        let memory = lockgate_engine::NodeMemory::default();
         for shard in 0..config.shards {
-            let recovered = recover(&node.disk, &config, ShardId(shard)).unwrap();
+            let recovered = recover(&node.disk, &config, ShardId(shard), &memory).unwrap();
             node.logs.extend(recovered.report.findings.iter().chain(&recovered.report.damage).cloned());
             let mut out = Vec::new();
             let started = Shard::start(config.clone(), ShardId(shard), recovered, 42, now, &mut out);
@@ -230,7 +231,7 @@ impl Node {
 
     /// What a start of this shard on a copy of the disk would find.
     pub fn recovery_report(&self, shard: u16) -> RecoveryReport {
-        recover(&self.disk.copy(), &self.config, ShardId(shard)).unwrap().report
+        recover(&self.disk.copy(), &self.config, ShardId(shard), &Default::default()).unwrap().report
     }
 
     pub fn input(&mut self, shard: usize, input: Input) {

@@ -8,7 +8,7 @@ impl Node {
     /// The shard that has a partition's replica.
     pub fn shard_with(&self, topic: u64, partition: u32) -> usize {
         let group = self.view.assignment(PartitionId { topic: TopicId(topic), partition }).unwrap().group;
-        let has_it = |shard: &usize| self.shards[*shard].group_statuses().any(|(other, ..)| other == group);
+        let has_it = |shard: &usize| self.shards[*shard].probe().group_statuses().any(|(other, ..)| other == group);
         let [shard] = (0..self.shards.len()).filter(has_it).collect::<Vec<_>>()[..] else {
             panic!("not on exactly one shard")
         };

@@ -7,7 +7,7 @@ use super::*;
 
 fn drops(q: &mut Queue) -> Vec<(DropReason, u64)> {
     let shards = &q.brokers.cluster.node(0).shards;
-    let count = |reason| (reason, shards.iter().map(|shard| shard.dropped_messages()[reason as usize]).sum());
+    let count = |reason| (reason, shards.iter().map(|shard| shard.probe().dropped_messages()[reason as usize]).sum());
     DropReason::ALL.into_iter().map(count).filter(|(_, count)| *count > 0).collect()
 }
 
@@ -67,5 +67,5 @@ fn the_deletion_of_a_queue_without_a_majority_is_counted() {
     q.advance(40_000);
     q.brokers.manage::<_, proto::DeleteTopicOk>(&proto::DeleteTopic { name }).unwrap();
     let shards = q.brokers.cluster.nodes.iter().flatten().flat_map(|node| &node.shards);
-    assert_eq!(shards.map(|shard| shard.dropped_messages()[DropReason::QueueDeleted as usize]).sum::<u64>(), 1);
+    assert_eq!(shards.map(|shard| shard.probe().dropped_messages()[DropReason::QueueDeleted as usize]).sum::<u64>(), 1);
 }

@@ -10,7 +10,7 @@ use super::{Metric, Snapshot, Source};
 use crate::admin::process::resident_bytes;
 
 fn pools(snapshot: &Snapshot) -> impl Iterator<Item = MemoryPool> {
-    snapshot.status.node.get().into_iter().flat_map(|node| node.limits.memory.describe())
+    snapshot.status.pools().into_iter().flat_map(|pools| pools.describe())
 }
 
 pub(super) const RESOURCE_METRICS: &[Metric] = &[

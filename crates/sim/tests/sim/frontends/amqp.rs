@@ -302,7 +302,7 @@ fn unroutable_publishes_are_counted_unless_they_are_returned() {
     fixture.write(peer.client, &out);
     fixture.advance(100);
     let shards = fixture.brokers.cluster.node(0).shards.iter();
-    assert_eq!(shards.map(|shard| shard.dropped_messages()[DropReason::Unroutable as usize]).sum::<u64>(), 2);
+    assert_eq!(shards.map(|shard| shard.probe().dropped_messages()[DropReason::Unroutable as usize]).sum::<u64>(), 2);
 }
 
 #[test]

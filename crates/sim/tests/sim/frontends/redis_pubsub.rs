@@ -129,7 +129,7 @@ fn subscribers_miss_nothing_through_a_planned_leader_change() {
         assert_all_receive(&mut fixture, publisher, subscribers, 500);
         let follower = fixture.brokers.cluster.node((leader + 1) % 3);
         let hub = follower.view.topics().find(|topic| !topic.is_system()).unwrap().partitions[0].partition;
-        assert!(follower.shards[0].known_leader(hub).is_some_and(|known| known != node_id(leader)));
+        assert!(follower.shards[0].probe().known_leader(hub).is_some_and(|known| known != node_id(leader)));
         fixture.advance(60_000);
         assert_all_receive(&mut fixture, publisher, subscribers, 1);
     }

@@ -15,7 +15,7 @@ use super::block::{Block, Scope};
 use crate::api::Origin;
 use crate::api::jobs::{JobLane, JobResult, JobToken};
 use crate::api::metrics::CacheMetrics;
-use crate::config::memory_pools::{Footprint, Pool};
+use crate::memory::pools::{Footprint, Pool};
 use crate::runtime::executor::no_interpreter;
 use crate::service::Change;
 use crate::service::cache::state::{CacheChange, Draft, Staged, Trail};

@@ -10,7 +10,6 @@ use super::faults::Requester;
 use crate::api::Origin;
 use crate::api::jobs::{JobLane, JobResult, JobToken};
 use crate::api::metrics::CacheMetrics;
-use crate::config::connection_memory::MemoryCharge;
 use crate::service::cache::state::PlannedRead;
 use crate::service::leader::Leader;
 
@@ -48,7 +47,7 @@ impl LongReads {
             return;
         }
         let held_ms = cx.now().ms_since(*self.held_since.get_or_insert(cx.now()));
-        if held_ms < MAX_HELD_MS && MemoryCharge::direct(&cx.env.own.limits).is_exceeded() {
+        if held_ms < MAX_HELD_MS && cx.env.connection_charge().is_exceeded() {
             return;
         }
         self.held_since = None;

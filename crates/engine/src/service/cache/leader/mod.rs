@@ -47,7 +47,7 @@ use crate::api::metrics::{CacheMetrics, ShardMetrics, TopicMetrics};
 use crate::api::{CacheRequest, Departures, Origin, ServiceRequest};
 use crate::assertions::impossible;
 use crate::config::limits::SHARED_ENTRY_BYTES;
-use crate::config::memory_pools::{Pool, Usage};
+use crate::memory::pools::{Pool, Usage};
 use crate::runtime::executor::Venue;
 use crate::runtime::{Env, Outbox};
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS, Round, Service};

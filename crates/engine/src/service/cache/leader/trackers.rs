@@ -12,7 +12,7 @@ use lockgate_wire::proto::{CacheOp, Listen, ListenOk, Tracking};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use crate::api::{Departures, Origin, SessionRef};
-use crate::config::memory_pools::Pool;
+use crate::memory::pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::cache::state::Event;
 use crate::service::leader::Leader;

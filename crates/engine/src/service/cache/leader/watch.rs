@@ -8,7 +8,7 @@ use lockgate_wire::cache::RESPONSE_BYTES;
 use lockgate_wire::proto::{CacheEvent, CacheEventKind, WatchCache, WatchCacheOk};
 
 use crate::api::Origin;
-use crate::config::memory_pools::Pool;
+use crate::memory::pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::cache::state::Event;
 use crate::service::leader::Leader;

@@ -32,7 +32,7 @@ use crate::api::Departures;
 use crate::api::metrics::{Sample, ShardMetrics, TopicMetrics};
 use crate::api::{GroupOp, GroupRequest, Origin, Outcome, Response, ServiceRequest};
 use crate::assertions::impossible;
-use crate::config::memory_pools::{Footprint, Pool};
+use crate::memory::pools::{Footprint, Pool};
 use crate::runtime::Env;
 use crate::runtime::{Outbox, Ticket};
 use crate::service::leader::{Leader, Round, Service};

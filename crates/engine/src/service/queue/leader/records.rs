@@ -10,8 +10,8 @@ use lockgate_wire::{MonoTime, Offset};
 use super::message::record_bytes;
 use crate::api::output::FileToken;
 use crate::config::limits::{CATCH_UP_BYTES_MIN, RETRY_FILE_MS};
-use crate::config::memory_pools::Pool;
 use crate::log::{Fetched, Found, Log, ReadFailure, Scan};
+use crate::memory::pools::Pool;
 use crate::runtime::{Env, FileOwner};
 use crate::service::leader::Leader;
 

@@ -11,7 +11,7 @@ use super::expansion::unsettled_keys;
 use super::survey;
 use crate::api::metrics::{QueueDepth, WorkGauges};
 use crate::api::{DescribeWork, Origin};
-use crate::config::memory_pools::Pool;
+use crate::memory::pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::State;
 use crate::service::leader::Leader;

@@ -25,7 +25,7 @@ pub(super) use self::index::Index;
 use self::index::{MATCH_STEPS, Match};
 use crate::api::metrics::Traffic;
 use crate::api::{Origin, SessionRef};
-use crate::config::memory_pools::Pool;
+use crate::memory::pools::Pool;
 use crate::runtime::Outbox;
 use crate::service::leader::Leader;
 

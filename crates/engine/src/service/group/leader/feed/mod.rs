@@ -15,7 +15,7 @@ use self::log::{GroupLog, MAX_INDEX};
 use self::records::Page;
 use super::queries::Access;
 use crate::api::Origin;
-use crate::config::memory_pools::{Footprint, Pool};
+use crate::memory::pools::{Footprint, Pool};
 use crate::runtime::Outbox;
 use crate::service::leader::Leader;
 

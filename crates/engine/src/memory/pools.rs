@@ -100,23 +100,9 @@ impl<T> IndexMut<Pool> for ByPool<T> {
 /// Bytes in each pool.
 pub(crate) type Usage = ByPool<u64>;
 
-/// A node's pools. A clone is empty: it configures another process.
-#[derive(Default, Debug)]
+/// A handle to a node's pools.
+#[derive(Clone, Default, Debug)]
 pub struct MemoryPools(Arc<Registry>);
-
-impl Clone for MemoryPools {
-    fn clone(&self) -> Self {
-        Self::default()
-    }
-}
-
-impl PartialEq for MemoryPools {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for MemoryPools {}
 
 impl Deref for MemoryPools {
     type Target = Arc<Registry>;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::memory_pools::{MemoryPools, Pool, Registry};
+use super::pools::{MemoryPools, Pool, Registry};
 
 /// A request up to this size may exceed the pool's limit by the floor, so it never waits for larger ones.
 const ORDINARY_BYTES: u64 = 2 << 20;

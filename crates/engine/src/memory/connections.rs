@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::limits::Limits;
-use super::memory_pools::{Pool, Registry};
+use super::NodeMemory;
+use super::pools::{Pool, Registry};
+use crate::config::limits::Limits;
 
 const DEFAULT_BYTES: u64 = 512 << 20;
 /// The default is at most this part of the process's memory.
@@ -19,41 +20,20 @@ const MIN_ALLOWANCE_BYTES: usize = 128 << 10;
 /// Charges are rounded down to this, so that small responses touch no memory that the shards share.
 const UNIT_BYTES: usize = 16 << 10;
 
-/// The setting and its counters. A clone has new counters: it configures another process.
-#[derive(Default, Debug)]
-pub struct ConnectionMemory {
-    /// `limits.connection_memory_bytes`; 0: derived from the memory limit.
-    max_bytes: u64,
+/// A handle to what a node's connections hold.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ConnectionMemory {
     direct: Arc<AtomicUsize>,
     /// Responses of this node that gateways have not passed on.
     forwarded: Arc<AtomicUsize>,
 }
 
 impl ConnectionMemory {
-    /// A budget of which nothing is used.
-    pub fn new(max_bytes: u64) -> Self {
-        Self { max_bytes, ..Self::default() }
-    }
-
     /// What this node's own connections hold.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.direct.load(Ordering::Relaxed) as u64
     }
 }
-
-impl Clone for ConnectionMemory {
-    fn clone(&self) -> Self {
-        Self::new(self.max_bytes)
-    }
-}
-
-impl PartialEq for ConnectionMemory {
-    fn eq(&self, other: &Self) -> bool {
-        self.max_bytes == other.max_bytes
-    }
-}
-
-impl Eq for ConnectionMemory {}
 
 /// What one connection or response holds of the budget, until it is dropped.
 #[derive(Default, Debug)]
@@ -67,23 +47,23 @@ pub struct MemoryCharge {
 }
 
 impl MemoryCharge {
-    pub(crate) fn direct(limits: &Limits) -> Self {
-        let max_bytes = match limits.connection_memory.max_bytes {
+    pub(crate) fn direct(limits: &Limits, memory: &NodeMemory) -> Self {
+        let max_bytes = match limits.connection_memory_bytes {
             0 => DEFAULT_BYTES.min(limits.cache_memory.process_bytes() / PROCESS_PART),
             bytes => bytes,
         };
         Self {
-            total: limits.connection_memory.direct.clone(),
+            total: memory.connections.direct.clone(),
             max_bytes: max_bytes as usize,
-            pools: Some(Arc::clone(&limits.memory)),
+            pools: Some(Arc::clone(&memory.pools)),
             bytes: 0,
         }
     }
 
     /// All `owners` together must not send a gateway more than one budget.
-    pub(crate) fn forwarded(limits: &Limits, owners: usize) -> Self {
-        let max_bytes = Self::direct(limits).max_bytes / owners.max(1);
-        Self { total: limits.connection_memory.forwarded.clone(), max_bytes, pools: None, bytes: 0 }
+    pub(crate) fn forwarded(limits: &Limits, memory: &NodeMemory, owners: usize) -> Self {
+        let max_bytes = Self::direct(limits, memory).max_bytes / owners.max(1);
+        Self { total: memory.connections.forwarded.clone(), max_bytes, pools: None, bytes: 0 }
     }
 
     /// Another charge against the same budget.
