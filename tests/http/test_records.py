@@ -2,6 +2,7 @@
 
 import base64
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -182,6 +183,22 @@ def test_a_purged_offset_is_reported_with_the_readable_range(api):
         assert failure(response) == (410, "offset_out_of_range")
         assert {"earliest_offset": 2, "high_watermark": 5}.items() <= response.json()["error"].items()
     assert api.post(f"{topic}/partitions/0/purge") == {"earliest_offset": 5}
+
+
+def test_a_read_from_the_earliest_record_follows_concurrent_purges(api):
+    topic = api.create_topic()
+    for _ in range(30):
+        api.publish(topic, *"abcdefghij")
+
+    def purge():
+        for before in range(1, 300):
+            api.post(f"{topic}/partitions/0/purge", before=before)
+
+    with ThreadPoolExecutor(1) as pool:
+        purging = pool.submit(purge)
+        while not purging.done():
+            assert api.items(f"{topic}/records", limit=1)
+        purging.result()
 
 
 def test_cursors_move_backwards_only_by_force(api):

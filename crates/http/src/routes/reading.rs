@@ -9,9 +9,9 @@ use futures_util::stream::{self, StreamExt};
 use lockgate_catalog::access::quota::Quota;
 use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_client::{ClientError, Fetched, Start, Topic};
-use lockgate_wire::Offset;
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode, split};
 use lockgate_wire::name::shown;
+use lockgate_wire::{ErrorKind, Offset};
 use utoipa_axum::routes;
 
 use super::merge::Merge;
@@ -160,13 +160,21 @@ async fn fetch(mut session: Session, Path(path): Path<TopicPath>, Query(read): Q
         records: Vec::new(),
         bytes: 0,
     };
-    scan.locate(&session, &from, given).await?;
-    match read.order {
-        Some(Order::Time) if is_newest => {
-            return Err(ApiError::invalid("order=time reads forward; use another `from` than newest"));
+    if is_newest && matches!(read.order, Some(Order::Time)) {
+        return Err(ApiError::invalid("order=time reads forward; use another `from` than newest"));
+    }
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    loop {
+        scan.locate(&session, &from, &given).await?;
+        let outcome = match read.order {
+            Some(Order::Time) => scan.merge(&session).await,
+            None => scan.read(&session).await,
+        };
+        match outcome {
+            // Records were deleted since the start was located. That is an error only for an offset that was given.
+            Err(error) if error.is(ErrorKind::OffsetOutOfRange) && tokio::time::Instant::now() < deadline => {}
+            outcome => break outcome?,
         }
-        Some(Order::Time) => scan.merge(&session).await?,
-        None => scan.read(&session).await?,
     }
     if scan.records.is_empty() && !wait.is_zero() && !scan.ranges.is_empty() {
         session.is_reusable = false;
@@ -198,8 +206,13 @@ struct Scan {
 }
 
 impl Scan {
-    async fn locate(&mut self, session: &Session, from: &Start, given: BTreeMap<u32, Offset>) -> Result<()> {
-        let (topic, count, given) = (&self.topic, self.partitions.len(), &given);
+    /// Finds each partition's range, and discards what an earlier attempt has read.
+    async fn locate(&mut self, session: &Session, from: &Start, given: &BTreeMap<u32, Offset>) -> Result<()> {
+        self.ranges.clear();
+        self.unavailable.clear();
+        self.records.clear();
+        self.bytes = 0;
+        let (topic, count) = (&self.topic, self.partitions.len());
         let ranges = stream::iter(self.partitions.clone()).map(|partition| async move {
             let from = given.get(&partition).map_or_else(|| from.clone(), |offset| Start::Offset(*offset));
             (partition, if_available(count, range(session, topic, partition, from)).await)
