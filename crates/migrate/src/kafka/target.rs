@@ -94,13 +94,25 @@ impl Target {
         format!("{}{topic}", self.namespace)
     }
 
-    /// Fails if the copier's login could not fill a mirror of this full name, and read it back.
+    /// Fails if the copier's login could not fill, read and trim a mirror of this full name.
     pub(crate) fn check_rights(&self, name: &str) -> Result<()> {
-        let denials = Vec::from_iter(self.grants.iter().filter_map(Grant::denied));
-        let covers = |grants: &[Grant], action| grants.iter().any(|grant| grant.topic_rights(name).allow(action));
-        let needed = [(Action::Publish, "publish"), (Action::Subscribe, "subscribe"), (Action::Configure, "manage")];
-        let lacking = needed.iter().filter(|(action, _)| !covers(&self.grants, *action) || covers(&denials, *action));
-        let grants = Vec::from_iter(lacking.map(|(_, word)| format!("{word}:topic:{name}")));
+        const NEEDED: [(&str, &[Action]); 3] = [
+            ("publish", &[Action::Publish]),
+            ("subscribe", &[Action::Subscribe]),
+            ("manage", &[Action::Configure, Action::Delete]),
+        ];
+        let covers = |grant: &Grant, action: Action| grant.topic_rights(name).allow(action);
+        let is_obstacle = |rule: &&Grant| {
+            let mut actions = NEEDED.iter().flat_map(|(_, actions)| *actions);
+            rule.denied().is_some_and(|denied| actions.any(|action| covers(&denied, *action)))
+        };
+        if let Some(rule) = self.grants.iter().find(is_obstacle) {
+            let problem = format!("the copier's login, {}, has the Deny rule {rule}", self.login);
+            return Err(Fault::lasting(problem, "revoke that rule, or use the administrator key"));
+        }
+        let is_granted = |action: &Action| self.grants.iter().any(|grant| covers(grant, *action));
+        let lacking = NEEDED.iter().filter(|(_, actions)| !actions.iter().all(is_granted));
+        let grants = Vec::from_iter(lacking.map(|(word, _)| format!("{word}:topic:{name}")));
         if self.is_anonymous || grants.is_empty() {
             return Ok(());
         }
