@@ -38,7 +38,7 @@ use self::link::{FrameOutcome, Link, Unreachable};
 pub(crate) use self::outbound::replicate;
 use self::proof::check_revoked;
 use crate::api::input::Input;
-use crate::api::metrics::ShardMetrics;
+use crate::api::metrics::ReplicationMetrics;
 use crate::api::output::{About, Level, Output, PeerLink, Standing};
 use crate::config::PeerSettings;
 use crate::config::limits::{PEER_CALLERS_UNPROVEN, PEER_PING_MS};
@@ -451,7 +451,7 @@ impl Peers {
         links.chain(self.inbound.values().map(Inbound::expires_at)).min()
     }
 
-    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
+    pub(crate) fn gauge(&self, metrics: &mut ReplicationMetrics) {
         (metrics.peers, metrics.peers_reached) = (self.nodes().count() as u64, self.reachable().count() as u64);
     }
 }

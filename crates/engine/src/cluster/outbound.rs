@@ -102,7 +102,7 @@ impl Peers {
                 OutFrame::new(FrameKind::Response, origin.request_id, &proto::AskLeaderOk {}, frame.into_pieces())
             }
             Some(Op::CopyLog) if inbound.unwritten_bytes() < TRANSFERS_UNWRITTEN_BYTES => {
-                outbox.metrics.replicas_copied_bytes +=
+                outbox.metrics.replication.copied_bytes +=
                     frame.payload.iter().map(|piece| piece.len() as u64).sum::<u64>();
                 frame
             }

@@ -7,7 +7,7 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, OutFrame, proto};
 
 use super::eviction::Eviction;
 use super::rejections::Rejections;
-use crate::api::metrics::ShardMetrics;
+use crate::api::metrics::ConnectionMetrics;
 use crate::api::output::{Level, Output};
 use crate::api::{Departure, SessionKey};
 use crate::assertions::impossible;
@@ -117,7 +117,7 @@ impl Connections {
         (address, listener): (Arc<str>, Listener),
     ) {
         let now = env.now.mono;
-        outbox.metrics.connections_opened += 1;
+        outbox.metrics.connection.opened += 1;
         let connection = Connection {
             first_received: None,
             last_received: now,
@@ -164,9 +164,9 @@ impl Connections {
         match session.filter(|session| session.phase != Phase::Closed) {
             // The HTTP API abandons a long poll by closing its session.
             Some(session) if session.is_typed && session.departure == Departure::Closed => {
-                outbox.metrics.connections_left += 1
+                outbox.metrics.connection.left += 1
             }
-            Some(_) => outbox.metrics.connections_lost += 1,
+            Some(_) => outbox.metrics.connection.lost += 1,
             None => {}
         }
         self.open.remove(&id).is_some()
@@ -323,9 +323,9 @@ impl Connections {
         (!self.open.is_empty() || self.rejections.is_recent()).then_some(self.next_sweep)
     }
 
-    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
-        metrics.connections = self.open.len() as u64;
-        metrics.connections_paused = self.paused.len() as u64;
+    pub(super) fn gauge(&self, metrics: &mut ConnectionMetrics) {
+        metrics.open = self.open.len() as u64;
+        metrics.paused = self.paused.len() as u64;
     }
 }
 
@@ -338,28 +338,28 @@ fn time_out(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: Sessio
         Timeout::Unused => {
             // A typed session ends without a native frame, which another protocol's client would misread.
             session.is_typed = true;
-            (&mut outbox.metrics.connections_no_hello, format!("nothing received within {} ms", unused_timeout_ms(env)))
+            (&mut outbox.metrics.connection.no_hello, format!("nothing received within {} ms", unused_timeout_ms(env)))
         }
-        Timeout::Revoked => (&mut outbox.metrics.connections_no_hello, session.identity.authentication_error().message),
+        Timeout::Revoked => (&mut outbox.metrics.connection.no_hello, session.identity.authentication_error().message),
         Timeout::Authentication if session.was_authenticated && session.phase == Phase::Open => {
             let (ms, cause) = (limits.hello_timeout_ms, session.identity.authentication_error().message);
-            (&mut outbox.metrics.connections_no_hello, format!("no authentication within {ms} ms: {cause}"))
+            (&mut outbox.metrics.connection.no_hello, format!("no authentication within {ms} ms: {cause}"))
         }
         Timeout::Authentication => {
             let what = if session.phase == Phase::Handshake { "Hello" } else { "authentication" };
-            (&mut outbox.metrics.connections_no_hello, format!("no {what} within {} ms", limits.hello_timeout_ms))
+            (&mut outbox.metrics.connection.no_hello, format!("no {what} within {} ms", limits.hello_timeout_ms))
         }
         Timeout::Heartbeat => {
             let ms = session.heartbeat_ms;
-            (&mut outbox.metrics.connections_dead, format!("nothing received for three heartbeats of {ms} ms"))
+            (&mut outbox.metrics.connection.dead, format!("nothing received for three heartbeats of {ms} ms"))
         }
         Timeout::Send => {
             let (bytes, ms) = (session.credit.unsent_bytes, limits.send_stall_ms);
-            (&mut outbox.metrics.connections_stalled, format!("it read none of {bytes} pending bytes for {ms} ms"))
+            (&mut outbox.metrics.connection.stalled, format!("it read none of {bytes} pending bytes for {ms} ms"))
         }
         Timeout::Frame => {
             let message = format!("a partially received frame stalled for {FRAME_STALL_MS} ms");
-            (&mut outbox.metrics.connections_half_frame, message)
+            (&mut outbox.metrics.connection.half_frame, message)
         }
     };
     *counter += 1;

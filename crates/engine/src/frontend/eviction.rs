@@ -46,7 +46,7 @@ impl Eviction {
         while is_exceeded()
             && let Some((_, key)) = holders.pop()
         {
-            outbox.metrics.connections_stalled += sessions.evict(key);
+            outbox.metrics.connection.stalled += sessions.evict(key);
         }
     }
 }

@@ -99,8 +99,8 @@ impl Frontend {
     }
 
     pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
-        self.connections.gauge(metrics);
-        self.tunnels.gauge(metrics);
+        self.connections.gauge(&mut metrics.connection);
+        self.tunnels.gauge(&mut metrics.forward);
     }
 }
 

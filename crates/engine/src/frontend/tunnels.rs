@@ -14,7 +14,7 @@ use prost::Message;
 
 use super::egress::{Address, Egress, Envelope, Messages};
 use crate::api::Departure;
-use crate::api::metrics::ShardMetrics;
+use crate::api::metrics::ForwardMetrics;
 use crate::api::output::Level;
 use crate::api::{Origin, ReplyTo, SessionKey, body_parts, native, shared_payloads};
 use crate::config::limits::{FORWARD_SEND_WINDOW_BYTES, FORWARD_UNWRITTEN_BYTES, TUNNELS_MAX};
@@ -258,7 +258,7 @@ impl Tunnels {
         self.ended.pop()
     }
 
-    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
-        metrics.forward.owned_sessions = self.open.len() as u64;
+    pub(super) fn gauge(&self, metrics: &mut ForwardMetrics) {
+        metrics.owned_sessions = self.open.len() as u64;
     }
 }

@@ -410,7 +410,7 @@ impl Client {
             );
         }
         for Pending { origin, .. } in self.lanes.into_values().flat_map(|lane| lane.waiting) {
-            cx.outbox.metrics.publish_lost += u64::from(origin.publish && origin.request_id == 0);
+            cx.outbox.metrics.publish.lost += u64::from(origin.publish && origin.request_id == 0);
             cx.outbox.done(origin);
         }
     }

@@ -65,6 +65,6 @@ pub(super) fn complete(env: &Env, outbox: &mut Outbox, origin: Origin, outcome: 
     if let (Ok(_), Some((_, since))) = (&outcome, origin.timed) {
         outbox.metrics.forward.confirm_latency.record_us(env.now.mono.us_since(since));
     }
-    outbox.metrics.publish_lost += u64::from(outcome.is_err() && origin.publish && origin.request_id == 0);
+    outbox.metrics.publish.lost += u64::from(outcome.is_err() && origin.publish && origin.request_id == 0);
     outbox.reply(Origin { timed: None, ..origin }, outcome);
 }

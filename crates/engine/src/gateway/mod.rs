@@ -21,7 +21,7 @@ use self::client::Client;
 pub(crate) use self::lane::LaneKey;
 use self::pool::Pool;
 use crate::api::Departure;
-use crate::api::metrics::ShardMetrics;
+use crate::api::metrics::ForwardMetrics;
 use crate::api::{Origin, Request, SessionKey};
 use crate::cluster::Peers;
 use crate::config::limits::SWEEP_EVERY_MS;
@@ -231,7 +231,7 @@ impl Gateway {
         Some(if self.have_routes_changed || !self.runnable.is_empty() { now } else { self.next_sweep })
     }
 
-    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
+    pub(crate) fn gauge(&self, metrics: &mut ForwardMetrics) {
         self.pool.gauge(metrics);
     }
 }

@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 use super::Context;
 use super::errors::{at_limit, unavailable};
 use crate::api::SessionKey;
-use crate::api::metrics::{ForwardLimit, ShardMetrics};
+use crate::api::metrics::{ForwardLimit, ForwardMetrics};
 use crate::api::output::Level;
 use crate::api::shared_payloads::{Decoder, Payloads};
 use crate::assertions::impossible;
@@ -137,11 +137,11 @@ impl Pool {
         self.owners.extract_if(.., is_idle).for_each(|(node, _)| cx.peers.close_forward_link(cx.outbox, node));
     }
 
-    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
-        metrics.forward.sessions = self.sessions.len() as u64;
-        for (node, owner) in &mut metrics.forward.owners {
+    pub(super) fn gauge(&self, metrics: &mut ForwardMetrics) {
+        metrics.sessions = self.sessions.len() as u64;
+        for (node, owner) in &mut metrics.owners {
             owner.sessions = self.owners.get(&NodeId(*node)).map_or(0, |known| known.sessions.into());
         }
-        metrics.forward.in_flight_bytes = self.in_flight_bytes;
+        metrics.in_flight_bytes = self.in_flight_bytes;
     }
 }

@@ -244,7 +244,7 @@ pub(super) fn gauge(
     let out_of_sync = planner.map_or(0, |planner| planner.liveness.out_of_sync(now, view));
     metrics.under_replicated = of_plan(|plan| plan.under_replicated) + u64::from(out_of_sync);
     metrics.moves_in_flight = of_plan(|plan| plan.moves_in_flight);
-    outbox.metrics.topics_growing = view.topics().filter(|topic| topic.growing().is_some()).count() as u64;
+    outbox.metrics.partition.topics_growing = view.topics().filter(|topic| topic.growing().is_some()).count() as u64;
 }
 
 /// Logs what a new view has changed about the nodes. The leader also counts the changes.

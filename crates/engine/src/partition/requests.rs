@@ -202,7 +202,7 @@ impl Partition {
                     return self.unload(env, outbox, raft);
                 }
             }
-            outbox.metrics.entries_applied += 1;
+            outbox.metrics.partition.entries_applied += 1;
             self.stream.pipeline.applied(outbox, Destination { id: self.id, log_start: self.log.start() }, index, term);
         }
         // Not the state's index: a checkpoint may have it beyond what the log has handed out since the start.

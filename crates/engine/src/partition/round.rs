@@ -69,10 +69,10 @@ impl Partition {
             let open = if self.log.end() > fence.offset { fence.version } else { fence.version.saturating_sub(1) };
             self.readers.raise_partitioning_version(open);
             let epoch = self.replica.leads_in().unwrap_or(self.state.term).0 as u32;
-            let delivered_bytes = outbox.metrics.delivered_bytes;
+            let delivered_bytes = outbox.metrics.reads.delivered_bytes;
             self.readers.run(env, outbox, inspection, self.id, &self.log, epoch);
             if self.follower_reads.is_some() {
-                outbox.metrics.zones.follower_read_bytes += outbox.metrics.delivered_bytes - delivered_bytes;
+                outbox.metrics.zones.follower_read_bytes += outbox.metrics.reads.delivered_bytes - delivered_bytes;
             }
         }
         let source = Source { replica: &self.replica, log: &self.log, state: &self.state };
@@ -213,7 +213,7 @@ impl Partition {
         }
         let (policy, keep_from) = self.retention.of_segments(env, raft, (&self.replica, topic), &self.log, &self.state);
         let has_expired = self.files.retain(raft, &self.replica, &mut self.log, (&policy, keep_from), time);
-        outbox.metrics.segments_expired += u64::from(has_expired);
+        outbox.metrics.logs.segments_expired += u64::from(has_expired);
     }
 
     fn plan_compaction(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {

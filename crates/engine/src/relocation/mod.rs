@@ -125,7 +125,7 @@ impl Context<'_> {
             && !raft.host.is_poisoned()
             && !raft.journals.synced.is_full()
             && !replicas.may_have_lost_data(raft)
-            && outbox.metrics.recovery_damages == 0
+            && outbox.metrics.journals.recovery_damages == 0
     }
 }
 

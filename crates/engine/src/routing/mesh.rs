@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use lockgate_wire::ShardId;
 
 use crate::api::mesh::Message;
-use crate::api::metrics::ShardMetrics;
+use crate::api::metrics::MeshMetrics;
 use crate::api::{Origin, PartitionRequest, SessionKey, StreamRequest};
 use crate::runtime::{Env, Movable, Outbox};
 use crate::session::{Session, Sessions};
@@ -121,8 +121,8 @@ impl MeshSlots {
         cancelled
     }
 
-    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
-        metrics.mesh_requests = self.in_flight.iter().copied().map(u64::from).sum();
-        metrics.mesh_parked = self.waiting.iter().map(|waiting| waiting.len() as u64).sum();
+    pub(crate) fn gauge(&self, metrics: &mut MeshMetrics) {
+        metrics.requests = self.in_flight.iter().copied().map(u64::from).sum();
+        metrics.parked = self.waiting.iter().map(|waiting| waiting.len() as u64).sum();
     }
 }

@@ -46,7 +46,7 @@ impl Router {
                     self.topic_topology(env, session, topic)
                 }
                 Err(error) => {
-                    outbox.metrics.access_forbidden += u64::from(error.kind == ErrorKind::Forbidden);
+                    outbox.metrics.requests.access_forbidden += u64::from(error.kind == ErrorKind::Forbidden);
                     proto::TopicTopology { name: name.into(), error: Some(error.to_proto()), ..Default::default() }
                 }
             };

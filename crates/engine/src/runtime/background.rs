@@ -192,7 +192,7 @@ impl<D> Background<D> {
             }
             Err(error) => error,
         };
-        outbox.metrics.file_failures += 1;
+        outbox.metrics.disk.file_failures += 1;
         if error.is_full() {
             raft.shrink_journals();
         }

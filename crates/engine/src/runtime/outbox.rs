@@ -84,8 +84,8 @@ impl Outbox {
 
     pub(crate) fn count_delivery(&mut self, topic: TopicId, records: u64, bytes: usize) {
         if records > 0 {
-            self.metrics.delivered_records += records;
-            self.metrics.delivered_bytes += bytes as u64;
+            self.metrics.reads.delivered_records += records;
+            self.metrics.reads.delivered_bytes += bytes as u64;
             let traffic = self.traffic.entry(topic).or_default();
             traffic.delivered_records += records;
             traffic.delivered_bytes += bytes as u64;
@@ -116,7 +116,7 @@ impl Outbox {
     /// Counts a rejection, for callers that send the response later.
     pub(crate) fn count_refusal(&mut self, origin: Origin, error: &Error) {
         self.metrics.refused(error.kind, origin.publish);
-        self.metrics.publish_lost += u64::from(origin.publish && origin.request_id == 0);
+        self.metrics.publish.lost += u64::from(origin.publish && origin.request_id == 0);
     }
 
     /// Completes a request that wants no response, only releasing its charge.
@@ -133,7 +133,7 @@ impl Outbox {
     }
 
     pub(crate) fn send_mesh(&mut self, to: ShardId, message: Message) {
-        self.metrics.mesh_frames += 1;
+        self.metrics.mesh.frames += 1;
         self.outputs.push(Output::Mesh { to, frame: MeshFrame(message) });
     }
 
@@ -189,7 +189,7 @@ impl Outbox {
         work: impl FnOnce(Option<&mut dyn Interpreter>) -> T + Send + 'static,
     ) -> JobToken {
         self.next_token += 1;
-        self.metrics.worker_jobs += 1;
+        self.metrics.partition.worker_jobs += 1;
         let token = JobToken(self.next_token);
         let job =
             Job { lane, owner: Some((partition, token)), work: Box::new(|interpreter| Box::new(work(interpreter))) };

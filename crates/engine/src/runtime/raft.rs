@@ -153,7 +153,7 @@ impl Raft {
 
     /// Reports Raft messages that could not be sent, so that their senders retransmit what is still needed.
     pub(crate) fn undelivered(&mut self, outbox: &mut Outbox, envelopes: &[Envelope]) {
-        outbox.metrics.peer_messages_lost += envelopes.len() as u64;
+        outbox.metrics.replication.peer_messages_lost += envelopes.len() as u64;
         self.host.undelivered(envelopes);
     }
 

@@ -338,7 +338,7 @@ impl Authenticator {
     ) -> Option<(Origin, Error, bool)> {
         self.deadline().filter(|at| *at <= env.now.mono)?;
         let (_, (_, origin, login)) = self.rejections.pop_first()?;
-        outbox.metrics.access_invalid += 1;
+        outbox.metrics.requests.access_invalid += 1;
         let address =
             sessions.get(origin.key()).map_or("a closed connection".into(), |session| session.client.address.clone());
         sessions.audit.login_failed(env, outbox, login.principal.as_ref().map(ToString::to_string), &address);
@@ -419,7 +419,7 @@ fn end_authentication(sessions: &mut Sessions, origin: Origin) {
 }
 
 fn malformed(outbox: &mut Outbox, what: &str) -> Error {
-    outbox.metrics.access_malformed += 1;
+    outbox.metrics.requests.access_malformed += 1;
     Error::new(
         ErrorKind::Unauthenticated,
         format!("{what}; a key has the form lg_NAME_SECRET, as shown when it was created"),

@@ -133,11 +133,12 @@ impl Totals {
     }
 
     pub(super) fn gauge<'a>(parts: impl Iterator<Item = &'a Self>, metrics: &mut ShardMetrics) {
-        (metrics.unanswered_requests, metrics.charged_bytes, metrics.publish_in_flight_bytes) = (0, 0, 0);
+        (metrics.session.unanswered_requests, metrics.session.charged_bytes, metrics.publish.in_flight_bytes) =
+            (0, 0, 0);
         for part in parts {
-            metrics.unanswered_requests += part.requests;
-            metrics.charged_bytes += part.charged_bytes;
-            metrics.publish_in_flight_bytes += part.publish_bytes;
+            metrics.session.unanswered_requests += part.requests;
+            metrics.session.charged_bytes += part.charged_bytes;
+            metrics.publish.in_flight_bytes += part.publish_bytes;
         }
     }
 }

@@ -182,7 +182,7 @@ impl Sessions {
             max_unanswered_bytes: u32::try_from(limits.unanswered_bytes).unwrap_or(u32::MAX),
             resume_token: token,
         };
-        outbox.metrics.hellos[outcome as usize] += 1;
+        outbox.metrics.session.hellos[outcome as usize] += 1;
         self.respond(env, outbox, hello, response);
     }
 

@@ -263,7 +263,7 @@ impl Sessions {
             let is_native = !session.is_typed && !key.is_forwarded();
             let outcome = if is_native { subscriptions::fit_memory(outcome, &session.credit) } else { outcome };
             match (&outcome, origin.timed, origin.subscription) {
-                (Ok(_), Some((ack, since)), _) => outbox.metrics.publish_acknowledged(ack, since, env.now.mono),
+                (Ok(_), Some((ack, since)), _) => outbox.metrics.publish.acknowledged(ack, since, env.now.mono),
                 (Ok(Response::Subscribe(ok)), _, Some(id)) => session.subscriptions.started(id, ok.next_offset),
                 (Err(_), _, Some(subscription)) => drop(session.subscriptions.remove(subscription)),
                 _ => {}
@@ -326,7 +326,7 @@ impl Sessions {
             let outcome = Ok(proto::CloseOk {}.into());
             self.send(key, Outgoing::Response { op: Op::Close.number(), request_id, outcome });
         }
-        outbox.metrics.connections_left += self.close_transport(key, CLOSE_FLUSH_MS);
+        outbox.metrics.connection.left += self.close_transport(key, CLOSE_FLUSH_MS);
     }
 
     /// Sends the reason and closes the session's transport.
@@ -336,7 +336,7 @@ impl Sessions {
         let closed = self.close_transport(key, CLOSE_FLUSH_MS);
         // Timeouts have their own counters.
         if error.kind != ErrorKind::ConnectionLost {
-            outbox.metrics.connections_at_fault += closed;
+            outbox.metrics.connection.at_fault += closed;
         }
     }
 
@@ -349,7 +349,7 @@ impl Sessions {
         session.is_typed |= session.phase == Phase::Handshake;
         let Client { address, id, .. } = &session.client;
         outbox.log(Level::Info, format!("connection from {address} (client '{id}') closed by an operator"));
-        outbox.metrics.connections_by_operator += 1;
+        outbox.metrics.connection.by_operator += 1;
         if let Some((serial, _)) = session.release() {
             // A library worker relies on its leases until it has signalled their loss.
             if !session.client.signals_lease_loss {
@@ -402,7 +402,7 @@ impl Sessions {
     pub(crate) fn close_all(&mut self, outbox: &mut Outbox, flush_ms: u32) {
         for key in self.attached.keys().copied().collect::<Vec<_>>() {
             self.end_subscriptions_for_shutdown(key, true);
-            outbox.metrics.connections_shut_down += self.close_transport(key, flush_ms);
+            outbox.metrics.connection.shut_down += self.close_transport(key, flush_ms);
         }
     }
 
@@ -505,9 +505,9 @@ impl Sessions {
     }
 
     pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
-        self.registry.gauge(metrics);
+        self.registry.gauge(&mut metrics.session);
         Totals::gauge(self.all_totals(), metrics);
-        metrics.subscriptions = self.attached.values().map(|session| session.subscriptions.len() as u64).sum();
-        metrics.outgoing_bytes = self.attached.values().map(|session| session.credit.unsent_bytes as u64).sum();
+        metrics.session.subscriptions = self.attached.values().map(|session| session.subscriptions.len() as u64).sum();
+        metrics.session.outgoing_bytes = self.attached.values().map(|session| session.credit.unsent_bytes as u64).sum();
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use lockgate_wire::MonoTime;
 use rustc_hash::FxHashMap;
 
-use crate::api::metrics::ShardMetrics;
+use crate::api::metrics::SessionMetrics;
 use crate::api::{Origin, Serial, SessionKey, SessionRef, Subscriptions};
 use crate::config::limits::{DORMANT_SESSION_BYTES, DORMANT_SUBSCRIPTION_BYTES};
 use crate::runtime::{Env, Outbox};
@@ -97,7 +97,7 @@ impl Registry {
             (None, Some(subscriptions)) => self.make_dormant(env, outbox, serial, subscriptions),
             (_, None) => {
                 self.places.remove(&serial);
-                outbox.metrics.sessions_closed += 1;
+                outbox.metrics.session.closed += 1;
             }
         }
         waiting.map(|to| (to, None))
@@ -109,14 +109,14 @@ impl Registry {
         self.places.insert(serial, Place::Dormant { until, subscriptions });
         self.expiries.insert((until, serial));
         while self.dormant_bytes > env.node.limits.dormant_bytes_per_shard && self.remove_oldest() {
-            outbox.metrics.sessions_evicted += 1;
+            outbox.metrics.session.evicted += 1;
         }
         self.expire(env, outbox);
     }
 
     pub(super) fn expire(&mut self, env: &Env, outbox: &mut Outbox) {
         while self.deadline().is_some_and(|until| until <= env.now.mono) && self.remove_oldest() {
-            outbox.metrics.sessions_lost += 1;
+            outbox.metrics.session.lost += 1;
         }
     }
 
@@ -133,10 +133,10 @@ impl Registry {
         self.expiries.first().map(|(until, _)| *until)
     }
 
-    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
-        metrics.sessions_dormant = self.expiries.len() as u64;
-        metrics.sessions_dormant_bytes = self.dormant_bytes;
-        metrics.sessions = self.places.len() as u64 - metrics.sessions_dormant;
+    pub(super) fn gauge(&self, metrics: &mut SessionMetrics) {
+        metrics.dormant = self.expiries.len() as u64;
+        metrics.dormant_bytes = self.dormant_bytes;
+        metrics.attached = self.places.len() as u64 - metrics.dormant;
     }
 }
 

@@ -141,7 +141,7 @@ impl Core {
                 // Shards assume the default one before the census, and once they know of a deletion.
                 let shards = [outbox.locations.of(partition), shard_of(partition, env.node.shards)];
                 if !shards.contains(&env.shard) && view.assignment(partition).is_some() {
-                    outbox.metrics.mesh_misrouted += 1;
+                    outbox.metrics.mesh.misrouted += 1;
                     outbox.bug("a mesh frame is for a partition of another shard");
                 }
                 replicas.handle(env, outbox, raft, origin, partition, request);

@@ -59,7 +59,8 @@ impl Shard {
             _ => (None, None),
         };
         // A sole replica leads without an election.
-        self.core.outbox.metrics.elections_won += u64::from(serving.is_some() && !self.core.raft.host.is_sole(group));
+        self.core.outbox.metrics.replication.elections_won +=
+            u64::from(serving.is_some() && !self.core.raft.host.is_sole(group));
         let (partition, serving) = if group == METADATA_GROUP {
             if let Event::Damaged { damage: damage @ Damage::Overwritten { .. }, .. } = event {
                 catalog::contradicted(&mut self.core, damage.to_string());

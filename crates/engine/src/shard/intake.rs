@@ -85,7 +85,7 @@ impl Intake {
         let is_exempt = matches!(Op::from_number(incoming.op), Some(Op::Hello | Op::Auth | Op::Ping | Op::Close));
         let admitted = if admission.identity.unauthenticated_since().is_some() && !is_exempt {
             let error = admission.identity.authentication_error();
-            core.outbox.metrics.access_missing += 1;
+            core.outbox.metrics.requests.access_missing += 1;
             Err(error)
         } else {
             incoming

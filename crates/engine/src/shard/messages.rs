@@ -122,7 +122,7 @@ impl Shard {
                 frame.into_iter().for_each(|frame| self.intake.frame(&mut self.core, key, frame));
             }
             // The sender may assume another shard count.
-            PeerEvent::Replicas { shard, .. } if shard.0 >= env.node.shards => outbox.metrics.mesh_misrouted += 1,
+            PeerEvent::Replicas { shard, .. } if shard.0 >= env.node.shards => outbox.metrics.mesh.misrouted += 1,
             PeerEvent::Replicas { from, shard, envelopes } => self.route_envelopes(from, shard, envelopes),
             PeerEvent::ControllerRequest { from, relayed } => catalog::relayed_request(&mut self.core, from, &relayed),
             PeerEvent::Heartbeat { .. }

@@ -102,8 +102,8 @@ impl Shard {
         let host = Host::new(seed ^ u64::from(shard.0) << 48);
         let env = Env::new(node.clone(), recovered.memory, shard, now);
         let (mut outbox, mut raft) = (Outbox::new(&env), Raft::new(host, journals, now.mono));
-        outbox.metrics.recovery_leftovers = recovered.report.findings.len() as u64;
-        outbox.metrics.recovery_damages = recovered.report.damage.len() as u64;
+        outbox.metrics.journals.recovery_leftovers = recovered.report.findings.len() as u64;
+        outbox.metrics.journals.recovery_damages = recovered.report.damage.len() as u64;
         let mut peers = node.peers.clone().map(|settings| Peers::new(&env, &Arc::new(settings), seed));
         let metadata = (shard == METADATA_SHARD).then(|| {
             Metadata::open(

@@ -180,7 +180,7 @@ pub(crate) fn part(
 ) -> InspectNodeOk {
     let metrics = &outbox.metrics;
     let mut latencies = Latencies::default();
-    [&metrics.publish_quorum, &metrics.publish_leader].into_iter().for_each(|part| latencies.add(part));
+    [&metrics.publish.quorum, &metrics.publish.leader].into_iter().for_each(|part| latencies.add(part));
     let (severities, reasons, impairments) = impairments
         .map(|(severity, reason, message)| (severity as i32, reason.map_or("", Reason::name).to_owned(), message))
         .collect();
@@ -188,13 +188,13 @@ pub(crate) fn part(
         node_id: env.node.node.0,
         incarnation: env.node.incarnation,
         time_ms: env.now.wall.0,
-        published_records: metrics.publish_records.iter().sum(),
-        published_bytes: metrics.publish_bytes.iter().sum(),
-        delivered_records: metrics.delivered_records,
-        delivered_bytes: metrics.delivered_bytes,
+        published_records: metrics.publish.records.iter().sum(),
+        published_bytes: metrics.publish.bytes.iter().sum(),
+        delivered_records: metrics.reads.delivered_records,
+        delivered_bytes: metrics.reads.delivered_bytes,
         forwarded_requests: metrics.forward.operations.iter().sum(),
         forwarded_bytes: metrics.forward.bytes_sent + metrics.forward.bytes_received,
-        rejected_requests: metrics.refused,
+        rejected_requests: metrics.requests.refused,
         cross_zone_bytes: ZonePurpose::ALL
             .map(|purpose| (purpose.name().into(), metrics.zones.received_bytes[purpose as usize]))
             .into(),

@@ -60,7 +60,7 @@ impl Shard {
             .iter()
             .for_each(|metadata| metadata.gauge(&self.core.env, &mut self.core.outbox, &self.core.view));
         self.store.gauge(&self.core.env, &mut self.core.outbox, &self.core.raft, &self.core.replicas);
-        self.core.outbox.metrics.catalog_leaderless = u64::from(is_catalog_leaderless(&self.core));
+        self.core.outbox.metrics.replication.catalog_leaderless = u64::from(is_catalog_leaderless(&self.core));
         self.load().clone()
     }
 
@@ -70,18 +70,19 @@ impl Shard {
         let metrics = &mut self.core.outbox.metrics;
         self.frontend.gauge(metrics);
         self.core.sessions.gauge(metrics);
-        self.core.router.mesh.gauge(metrics);
-        self.core.gateway.gauge(metrics);
-        self.core.peers.iter().for_each(|peers| peers.gauge(metrics));
+        self.core.router.mesh.gauge(&mut metrics.mesh);
+        self.core.gateway.gauge(&mut metrics.forward);
+        self.core.peers.iter().for_each(|peers| peers.gauge(&mut metrics.replication));
         if self.core.metadata.is_some() {
             metrics.forward.public_brokers =
                 if self.core.peers.is_some() { self.core.router.public_brokers() as u64 } else { 1 };
         }
-        metrics.publish_in_flight_max_bytes =
+        metrics.publish.in_flight_max_bytes =
             self.core.env.publish_share().min(self.core.env.memory_share(Pool::Publishes));
         metrics.sample = self.monitor.sample.clone();
         metrics.view_version = self.core.view.version;
-        metrics.damaged_places = self.core.replicas.partitions.values().map(|one| one.damaged_places().0 as u64).sum();
+        metrics.logs.damaged_places =
+            self.core.replicas.partitions.values().map(|one| one.damaged_places().0 as u64).sum();
         metrics
     }
 

@@ -90,7 +90,7 @@ impl Resources {
             return;
         }
         let shortage = watermarks.shortage();
-        (core.outbox.metrics.disk_stopped_topics, core.outbox.metrics.is_disk_full) =
+        (core.outbox.metrics.disk.stopped_topics, core.outbox.metrics.disk.stops_all_topics) =
             (shortage.topic_ids.len() as u64, shortage.is_full);
         match (shortage == proto::DiskShortage::default(), shortage == before) {
             (true, true) => return,

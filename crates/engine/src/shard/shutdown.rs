@@ -149,7 +149,7 @@ impl Shutdown {
 
     fn warn_of_drain_timeout(&self, env: &Env, outbox: &mut Outbox, parts: &Parts<'_>) {
         let (requests, ms) = (parts.sessions.requests_in_flight(), env.node.limits.drain_ms);
-        outbox.metrics.requests_cut_off = requests;
+        outbox.metrics.requests.cut_off = requests;
         let left = if requests > 0 {
             format!("requests abandoned with an unknown outcome: {requests}")
         } else {

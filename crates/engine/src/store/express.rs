@@ -37,7 +37,7 @@ pub(crate) fn finished(
     replicas.journal_written();
     match raft.journals.synced.express.finished(result.map(drop), env.now.mono) {
         Ok(copied) => {
-            outbox.metrics.express_writes += u64::from(!copied.is_empty());
+            outbox.metrics.journals.express_writes += u64::from(!copied.is_empty());
             copied.into_iter().for_each(|(group, up_to)| raft.host.persisted_early(group, up_to));
         }
         Err(error) if outbox.should_log(env, &error) => {

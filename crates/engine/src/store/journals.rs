@@ -224,7 +224,7 @@ impl JournalIo {
             return self.sync_next_file(env, outbox, raft);
         }
         if let Some(began) = self.sync.began() {
-            outbox.metrics.buffered_syncs.record_us(env.now.mono.us_since(began));
+            outbox.metrics.journals.buffered_syncs.record_us(env.now.mono.us_since(began));
         }
         // A write without records needs a sync too: the file that it releases waits for it.
         self.sync.ended(raft.journals.buffered.needs_sync().then_some(replicas.sync_interval_ms.unwrap_or(0)));

@@ -77,15 +77,15 @@ impl Store {
     }
 
     pub(crate) fn gauge(&self, env: &Env, outbox: &mut Outbox, raft: &Raft, replicas: &Replicas) {
-        outbox.metrics.journal_poisoned = u64::from(raft.poison().is_some());
-        outbox.metrics.disk_full = u64::from(is_disk_full(raft, replicas));
-        outbox.metrics.journal_stalled = u64::from(raft.writing_ms(env) >= JOURNAL_STALL_MS);
-        outbox.metrics.journal_at_bound = u64::from(bound_impairments(env, raft).count() > 0);
+        outbox.metrics.journals.poisoned = u64::from(raft.poison().is_some());
+        outbox.metrics.disk.full = u64::from(is_disk_full(raft, replicas));
+        outbox.metrics.journals.stalled = u64::from(raft.writing_ms(env) >= JOURNAL_STALL_MS);
+        outbox.metrics.journals.at_bound = u64::from(bound_impairments(env, raft).count() > 0);
         let (metrics, journals) = (&mut outbox.metrics, &raft.journals);
-        metrics.journal_files = journals.synced.files() as u64;
-        metrics.buffered_journal_files = journals.buffered.files() as u64;
-        metrics.journal = journals.synced.counters();
-        metrics.buffered_journal = journals.buffered.counters();
+        metrics.journals.synced_files = journals.synced.files() as u64;
+        metrics.journals.buffered_files = journals.buffered.files() as u64;
+        metrics.journals.synced = journals.synced.counters();
+        metrics.journals.buffered = journals.buffered.counters();
     }
 
     pub(crate) fn impairments(&self, env: &Env, raft: &Raft, replicas: &Replicas) -> Vec<String> {

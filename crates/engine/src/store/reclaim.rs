@@ -282,7 +282,7 @@ fn empty_oldest(
     }
     for group in to_carry.iter().take(CARRIED_AT_ONCE) {
         // A journal that has failed or is ending reports that itself.
-        outbox.metrics.journal_carried +=
+        outbox.metrics.journals.carried +=
             raft.host.carry(*group, kind, end, &mut raft.journals).or(Err(Pinned::Briefly))?;
     }
     let last = |kind| Sequence(raft.journals.get(kind).next_sequence().0 - 1);

@@ -67,7 +67,7 @@ impl Scrubber {
 
     pub(crate) fn read_done(&mut self, outbox: &mut Outbox, replicas: &mut Replicas, result: DiskResult<Bytes>) {
         self.is_reading = false;
-        outbox.metrics.scrub_bytes += result.as_ref().map_or(0, Bytes::len) as u64;
+        outbox.metrics.logs.scrub_bytes += result.as_ref().map_or(0, Bytes::len) as u64;
         // The partition may have been deleted meanwhile.
         if let Some((id, scrub)) = &mut self.at
             && let Some(partition) = replicas.partitions.get_mut(id)

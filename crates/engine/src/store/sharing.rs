@@ -137,7 +137,7 @@ impl Collector {
         match result.map(|bytes| Report::decode(&bytes)) {
             Ok(Report { bytes, dead_bytes, held_bytes, has_more }) => {
                 self.warn_of_held(env, outbox, held_bytes);
-                (outbox.metrics.shared_bytes, outbox.metrics.shared_dead_bytes) = (bytes, dead_bytes);
+                (outbox.metrics.disk.shared_bytes, outbox.metrics.disk.shared_dead_bytes) = (bytes, dead_bytes);
                 if has_more {
                     // It leaves the device to clients for at least half of the time.
                     self.next_step = Some(MonoTime(now.0 + took * env.background_slowdown()));

@@ -172,7 +172,7 @@ fn who_may_not_learns_nothing_and_who_may_is_served() {
         refusal(change(&mut node, c, "shop", &["manage:cluster:*"], &[]).map(|()| proto::PingOk {})),
         ErrorKind::Forbidden
     );
-    assert!(node.metrics(1).access_forbidden >= 9);
+    assert!(node.metrics(1).requests.access_forbidden >= 9);
 }
 
 #[test]
@@ -233,9 +233,9 @@ fn a_change_of_grants_is_one_word_to_a_shard_however_many_connections_it_concern
     for _ in 0..100 {
         connect_as(&mut node, 0, &key);
     }
-    let before = node.metrics(0).mesh_frames;
+    let before = node.metrics(0).mesh.frames;
     change(&mut node, admin, "reader", &["publish:topic:orders"], &[]).unwrap();
-    let words = node.metrics(0).mesh_frames - before;
+    let words = node.metrics(0).mesh.frames - before;
     assert!(words < 10, "{words} frames to the other shard");
 }
 
@@ -289,7 +289,7 @@ fn a_wrong_password_an_unknown_user_and_a_wrong_key_are_refused_alike_and_late()
     let c = node.connect(0);
     assert_eq!(refusal(node.try_ask::<_, proto::AuthOk>(c, &with_key("lg_root"))), ErrorKind::Unauthenticated);
     let metrics = node.metrics(0);
-    assert_eq!((metrics.access_invalid, metrics.access_malformed), (4, 1));
+    assert_eq!((metrics.requests.access_invalid, metrics.requests.access_malformed), (4, 1));
 }
 
 #[test]
@@ -339,7 +339,7 @@ fn little_is_kept_for_who_has_not_said_who_speaks_and_takes_no_answers() {
         node.send_and_run(c, &proto::ListTopics::default(), Bytes::new());
     }
     let most = u64::from(node.config.limits.max_frame_bytes_before_hello);
-    let kept = node.metrics(0).outgoing_bytes;
+    let kept = node.metrics(0).session.outgoing_bytes;
     assert!((most..most + 1_000).contains(&kept), "{kept} bytes");
 }
 

@@ -29,13 +29,13 @@ fn the_same_assignment_does_not_retry_a_failed_open() {
     let (node, topic) = with_a_record();
     node.disk.fail("read", &format!("partitions/{topic}-0/"), EIO);
     let mut node = node.crash();
-    assert_eq!(node.metrics(0).partitions_failed, 1);
+    assert_eq!(node.metrics(0).partition.failed, 1);
     // Another attempt would succeed, and the next view brings the assignment again.
     node.disk.heal();
     let c = node.connect(0);
     node.create_topic(c, "later", 1, &[]);
     node.advance(5_000);
-    assert_eq!(node.metrics(0).partitions_failed, 1);
+    assert_eq!(node.metrics(0).partition.failed, 1);
     assert!(node.publish(c, topic, 0, batch(&["refused"])).is_err());
     check_next_start(node, topic);
 }

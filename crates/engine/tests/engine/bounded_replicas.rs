@@ -61,7 +61,7 @@ fn copying() -> (Rig, usize, usize) {
     rig.restart(away);
     loop {
         rig.cluster.until(|cluster| cluster.node(leader).held() > 0);
-        let copied = rig.cluster.node(leader).metrics(0).replicas_copied_bytes as usize;
+        let copied = rig.cluster.node(leader).metrics(0).replication.copied_bytes as usize;
         if copied + READ_AHEAD_BYTES > MISSED * large(0).len() {
             return (rig, leader, away);
         }
@@ -121,7 +121,7 @@ fn unconfirmed_entries_are_carried_forward(at_bound: fn(&mut Node, ConnectionId,
         drop(rig.cluster.node(leader).publish(connection, alone, here, large(number)));
         rig.cluster.advance(25);
     }
-    assert_eq!(rig.cluster.node(leader).metrics(0).journal_at_bound, 1);
+    assert_eq!(rig.cluster.node(leader).metrics(0).journals.at_bound, 1);
     at_bound(rig.cluster.node(leader), connection, (alone, here));
     rig.cluster.node(leader).disk.heal();
     rig.cluster.advance(2_000);
@@ -129,7 +129,7 @@ fn unconfirmed_entries_are_carried_forward(at_bound: fn(&mut Node, ConnectionId,
         rig.cluster.node(leader).publish(connection, alone, here, large(number)).expect("there is room");
         rig.cluster.advance(25);
     }
-    let journal = rig.cluster.node(leader).metrics(0).journal;
+    let journal = rig.cluster.node(leader).metrics(0).journals.synced;
     assert!(journal.files_freed > 10, "{journal:?}");
 
     // It lives on, also after a start: with another node it is a majority that has it.
@@ -159,7 +159,7 @@ fn a_follower_extends_its_journal_for_entries_that_wait_for_it() {
     assert_eq!(rig.read(leader, 0).len(), UNCONFIRMED);
     let node = rig.cluster.node(follower);
     assert!(node.logs.iter().any(|line| line.contains("may exceed journal.max_bytes")));
-    assert_eq!((node.metrics(0).journal_at_bound, node.metrics(0).partitions_leaderless), (0, 0));
+    assert_eq!((node.metrics(0).journals.at_bound, node.metrics(0).partition.leaderless), (0, 0));
     assert!(node.config.journal.max_bytes >= node.shards[0].probe().journal_limit_and_uncommitted_bytes().0);
 }
 
@@ -195,7 +195,7 @@ fn a_journal_full_of_what_was_overruled_takes_in_what_counts_instead() {
     for number in 0..80 {
         rig.cluster.node(old).send_and_run(rig.connections[old], &publish(rig.topic, 0), large(number));
     }
-    assert_eq!(rig.cluster.node(old).metrics(0).journal_at_bound, 1);
+    assert_eq!(rig.cluster.node(old).metrics(0).journals.at_bound, 1);
     // Another one leads.
     rig.cluster.advance(5_000);
     fill_replicated(&mut rig, others[0], 0, 3);
@@ -230,7 +230,7 @@ fn a_log_that_is_copied_for_long_keeps_no_file_of_the_journal() {
     let (mut rig, leader, away) = copying();
     fill_replicated(&mut rig, leader, 1, 150);
     let metrics = rig.cluster.node(away).metrics(0);
-    assert!(metrics.journal_at_bound == 0 && metrics.journal.files_freed > 5, "{:?}", metrics.journal);
+    assert!(metrics.journals.at_bound == 0 && metrics.journals.synced.files_freed > 5, "{:?}", metrics.journals.synced);
     // What it has of the log it has after a crash too.
     rig.cluster.kill(away);
     rig.cluster.node(leader).release();
@@ -266,7 +266,7 @@ fn a_replica_whose_segments_were_not_synced_is_replaced_when_the_journal_wants_r
     rig.wait_for_sync(leader);
     fill_replicated(&mut rig, leader, 0, 150);
     let metrics = rig.cluster.node(hurt).metrics(0);
-    assert_eq!((metrics.partitions_unsynced, metrics.journal_at_bound), (0, 0));
+    assert_eq!((metrics.partition.unsynced, metrics.journals.at_bound), (0, 0));
     assert_eq!(rig.read_from(hurt, 0).len(), 60 + 150 + 1);
 }
 
@@ -349,10 +349,10 @@ fn a_replica_whose_files_cannot_be_removed_either_keeps_no_file_of_the_journal()
     rig.cluster.node(hurt).disk.fail("remove_directory", "partitions/", EIO);
     fill_replicated(&mut rig, leader, 0, RECORDS);
     rig.wait_for(hurt, 1, "remove_directory of partitions/");
-    rig.cluster.until(|cluster| cluster.node(hurt).metrics(0).journal_at_bound == 0);
+    rig.cluster.until(|cluster| cluster.node(hurt).metrics(0).journals.at_bound == 0);
     // Others are written to again, for longer than the journal is.
     fill_replicated(&mut rig, leader, 1, RECORDS);
-    assert_eq!(rig.cluster.node(hurt).metrics(0).journal_at_bound, 0);
+    assert_eq!(rig.cluster.node(hurt).metrics(0).journals.at_bound, 0);
     rig.cluster.node(hurt).disk.heal();
     rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
@@ -371,9 +371,9 @@ fn no_replica_is_given_up_for_the_bound_of_a_journal_that_has_nothing_of_it() {
         drop(rig.cluster.node(hurt).publish(connection, alone, here, large(number)));
         rig.cluster.advance(25);
     }
-    assert_eq!(rig.cluster.node(hurt).metrics(0).journal_at_bound, 1, "the buffered one");
+    assert_eq!(rig.cluster.node(hurt).metrics(0).journals.at_bound, 1, "the buffered one");
     // Half of the synced one.
-    while rig.cluster.node(hurt).metrics(0).journal_files < FILES / 2 {
+    while rig.cluster.node(hurt).metrics(0).journals.synced_files < FILES / 2 {
         fill_replicated(&mut rig, leader, 0, 1);
     }
     rig.cluster.advance(10_000);
@@ -411,7 +411,7 @@ fn a_deleted_topic_does_not_begin_again_by_an_older_catalog_when_the_journal_has
     rig.cluster.node(2).hold_journal_of = Some(0);
     let busy = on_second_shard(rig.topic).partition;
     fill_replicated(&mut rig, 0, busy, 200);
-    assert!(rig.cluster.node(2).metrics(1).journal.files_freed >= FILES);
+    assert!(rig.cluster.node(2).metrics(1).journals.synced.files_freed >= FILES);
     rig.cluster.kill(2);
     [0, 1].into_iter().for_each(|other| rig.cluster.cut(2, other));
     rig.cluster.restart(2);

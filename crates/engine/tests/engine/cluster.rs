@@ -165,7 +165,7 @@ fn a_node_that_was_away_for_long_gets_what_it_lacks_and_counts_again() {
     // Without the third node this one is needed.
     cluster.kill(other);
     assert_eq!(publish_one(&mut cluster, "last"), 21);
-    let copied: u64 = (0..2).map(|shard| cluster.node(leader).metrics(shard).replicas_copied_bytes).sum();
+    let copied: u64 = (0..2).map(|shard| cluster.node(leader).metrics(shard).replication.copied_bytes).sum();
     assert!(copied >= 20 * 500_000, "{copied}");
 
     cluster.kill(leader);
@@ -326,7 +326,7 @@ fn a_link_that_comes_and_goes_has_a_few_lines_a_minute_and_the_last_one_is_true(
 #[test]
 fn late_word_of_an_attempt_to_connect_ends_no_connection_that_there_is() {
     let mut cluster = Cluster::new(3, 1);
-    let reached = |cluster: &mut Cluster| cluster.node(0).metrics(0).peers_reached;
+    let reached = |cluster: &mut Cluster| cluster.node(0).metrics(0).replication.peers_reached;
     cluster.until(|cluster| reached(cluster) == 2);
     let link = lockgate_engine::PeerLink { node: NodeId(2), class: proto::LinkClass::Replication };
     cluster.node(0).input(0, Input::DialFailed { link, why: "nobody is there".into() });
@@ -413,7 +413,7 @@ fn followers_of_a_partition_hear_what_is_committed_with_a_heartbeat_if_nothing_e
     let mut rig = Rig::new(Cluster::new(3, 1), 1);
     let leader = rig.leader(0, 0);
     let others = [1, 2].map(|step| (leader + step) % 3);
-    let applied = |rig: &mut Rig| others.map(|other| rig.cluster.node(other).metrics(0).entries_applied);
+    let applied = |rig: &mut Rig| others.map(|other| rig.cluster.node(other).metrics(0).partition.entries_applied);
     rig.publish(leader, 0, "a");
     rig.cluster.advance(300);
     let before = applied(&mut rig);

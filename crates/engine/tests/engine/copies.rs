@@ -60,7 +60,7 @@ fn copy_pieces(rig: &mut Rig, leader: usize, away: usize, pieces: usize) {
 }
 
 fn copied_bytes(rig: &mut Rig, leader: usize) -> usize {
-    rig.cluster.node(leader).metrics(0).replicas_copied_bytes as usize
+    rig.cluster.node(leader).metrics(0).replication.copied_bytes as usize
 }
 
 /// What a replica has, which counts, are these numbered records.
@@ -94,9 +94,9 @@ fn while_a_disk_is_full_partitions_wait_for_their_logs_and_not_with_them_in_memo
     let mut rig = with_lost_disk(24);
     rig.cluster.node(2).disk.fail("grow", ".log", DiskError::ENOSPC);
     replace_third(&mut rig);
-    rig.cluster.until(|cluster| cluster.node(2).metrics(0).unflushed_bytes > 0);
+    rig.cluster.until(|cluster| cluster.node(2).metrics(0).logs.unflushed_bytes > 0);
     rig.cluster.advance(3 * TRANSFER_STALL_MS);
-    let in_memory = rig.cluster.node(2).metrics(0).unflushed_bytes as usize / batch(&["first"]).len();
+    let in_memory = rig.cluster.node(2).metrics(0).logs.unflushed_bytes as usize / batch(&["first"]).len();
     assert!((1..=2 * TRANSFERS_AT_ONCE).contains(&in_memory), "{in_memory}, from two nodes");
     rig.cluster.node(2).disk.heal();
     rig.wait_for_sync(0);
@@ -244,7 +244,7 @@ fn a_leader_has_no_more_of_its_logs_on_their_way_than_a_bound_and_the_rest_is_as
     rig.cluster.node(leader).set_hold_peers_written(true);
     rig.restart(away);
     rig.cluster
-        .until(|cluster| cluster.node(leader).metrics(0).replicas_copied_bytes >= TRANSFERS_UNWRITTEN_BYTES as u64);
+        .until(|cluster| cluster.node(leader).metrics(0).replication.copied_bytes >= TRANSFERS_UNWRITTEN_BYTES as u64);
     rig.cluster.advance(3_000);
     let copied = copied_bytes(&mut rig, leader);
     assert!(copied < TRANSFERS_UNWRITTEN_BYTES + TRANSFER_CHUNK_BYTES, "{copied} of {}", VALUES * VALUE_BYTES);

@@ -217,7 +217,7 @@ fn repairs_a_sealed_segment(damage: Damage) {
     rig.cluster.advance(3_000);
     let leader = rig.leader(0, 0);
     let hurt = (leader + 1) % 3;
-    assert!(rig.cluster.node(hurt).metrics(0).journal.files_freed > 5, "more than a segment has");
+    assert!(rig.cluster.node(hurt).metrics(0).journals.synced.files_freed > 5, "more than a segment has");
     rig.cluster.kill(hurt);
     let (disk, _) = rig.cluster.down(hurt);
     let path = disk.files(INDEX).first().expect("a sealed segment").replace(INDEX, SEGMENT);

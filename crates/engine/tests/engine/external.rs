@@ -171,7 +171,7 @@ fn check_deletion_during_a_write(mut node: Node, topic: u64, other: u64) {
     node.answer(c, deleted).unwrap().unwrap();
     assert!(node.answer(c, sent).is_some());
     node.advance(6_000);
-    assert_eq!(node.metrics(1).journal_poisoned, 0, "{:?}", node.logs);
+    assert_eq!(node.metrics(1).journals.poisoned, 0, "{:?}", node.logs);
     assert_eq!(node.disk.files(&format!("partitions/{topic}-")), Vec::<String>::new());
     node.publish(c, other, on_shard_1(other), batch(&["goes on"])).unwrap();
 }
@@ -240,11 +240,11 @@ fn an_interval_topic_that_mostly_gets_large_batches_loses_none_with_the_power() 
         assert_eq!(say(&mut node, topic, &large("b")), Ok(offset));
     }
     // A small one among them sends nobody back to the buffered journal.
-    let buffered = node.metrics(0).buffered_journal.records;
+    let buffered = node.metrics(0).journals.buffered.records;
     assert_eq!(say(&mut node, topic, "small"), Ok(5));
     node.advance(1_100);
     assert_eq!(say(&mut node, topic, &large("c")), Ok(6));
-    assert_eq!(node.metrics(0).buffered_journal.records, buffered);
+    assert_eq!(node.metrics(0).journals.buffered.records, buffered);
     let before = values(&mut node, topic, 0);
     assert_eq!(before.len(), 7);
     node.disk.lose_unsynced();
@@ -262,11 +262,11 @@ fn an_interval_topic_that_gets_small_batches_again_syncs_them_by_its_interval() 
     }
     let kept = values(&mut node, topic, 0);
     node.advance(1_100);
-    let synced = node.metrics(0).journal.records;
+    let synced = node.metrics(0).journals.synced.records;
     for offset in 6..9 {
         assert_eq!(say(&mut node, topic, "later"), Ok(offset));
     }
-    assert_eq!(node.metrics(0).journal.records, synced);
+    assert_eq!(node.metrics(0).journals.synced.records, synced);
     node.advance(5_000); // The segments have them, the device has no record of them.
     node.disk.lose_unsynced();
     let mut node = node.crash();

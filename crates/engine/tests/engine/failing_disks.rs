@@ -134,7 +134,7 @@ fn a_follower_whose_disk_is_full_holds_up_nobody() {
     let full = (leader + 1) % 3;
     rig.cluster.node(full).disk.fail("grow", "", DiskError::ENOSPC);
     (0..VALUES).for_each(|number| rig.publish(leader, 0, &large(number)));
-    assert_eq!(rig.cluster.node(full).metrics(0).journal_poisoned, 0);
+    assert_eq!(rig.cluster.node(full).metrics(0).journals.poisoned, 0);
     catches_up(rig, full);
 }
 

@@ -153,7 +153,7 @@ fn a_topic_takes_publishes_again_although_the_word_of_a_fence_was_lost() {
     let (_, away) = (0..).zip(homes(&mut rig)).find(is_apart).expect("there are enough for all nodes and shards");
     rig.cluster.node(away).hold_journal_of = Some(1);
     let growing = grow(&mut rig, catalog, 20);
-    rig.cluster.until(|cluster| cluster.node(away).metrics(0).topics_growing == 1);
+    rig.cluster.until(|cluster| cluster.node(away).metrics(0).partition.topics_growing == 1);
     // Now its fence becomes durable. The way to the catalog's leader breaks at that moment, and is there again at once.
     rig.cluster.cut(away, catalog);
     rig.cluster.node(away).release();

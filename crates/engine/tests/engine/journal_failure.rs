@@ -50,7 +50,7 @@ fn after_a_failed_sync_what_was_under_way_is_unknown_what_is_new_refused_and_rea
     let error =
         node.try_ask::<_, proto::CreateTopicOk>(c, &proto::CreateTopic { name: "x".into(), ..Default::default() });
     assert_eq!(error.unwrap_err().kind.code(), 503);
-    assert_eq!(node.metrics(0).journal_poisoned, 1);
+    assert_eq!(node.metrics(0).journals.poisoned, 1);
     assert!(
         node.logs.iter().any(|line| line.contains("made to fail") && line.contains("restarted")),
         "{:?}",
@@ -79,7 +79,7 @@ fn one_shards_failed_journal_leaves_the_other_shards_alone() {
         }
     }
     assert!((1..8).contains(&served));
-    assert_eq!((node.metrics(0).journal_poisoned, node.metrics(1).journal_poisoned), (0, 1));
+    assert_eq!((node.metrics(0).journals.poisoned, node.metrics(1).journals.poisoned), (0, 1));
     // Topics can still be made: the failed shard says that it has taken them, and serves none of its partitions.
     let more = node.create_topic(c, "more", 8, &[]);
     let answers: Vec<bool> = (0..8).map(|p| node.publish(c, more, p, batch(&["a"])).is_ok()).collect();
@@ -133,7 +133,7 @@ fn without_room_for_the_next_journal_file_publishes_get_507_and_resume_by_themse
     node.disk.heal();
     node.advance(2_000);
     assert_eq!(node.publish(c, topic, 0, batch(&["x"])).unwrap().base_offset, taken as u64);
-    assert_eq!(node.metrics(0).journal_poisoned, 0);
+    assert_eq!(node.metrics(0).journals.poisoned, 0);
     node.assert_idle();
     let mut node = node.crash();
     let c = node.connect(0);
@@ -157,7 +157,7 @@ fn a_deleted_topic_gives_its_room_back_though_the_journal_has_none_to_say_that_i
     assert_eq!(refused.map(|error| error.kind), Some(ErrorKind::StorageFull));
     let _: proto::DeleteTopicOk = node.ask(c, &proto::DeleteTopic { name: "many".into() });
     assert_eq!(node.disk.files(&format!("partitions/{many}-")), Vec::<String>::new());
-    assert_eq!(node.metrics(0).disk_full, 1);
+    assert_eq!(node.metrics(0).disk.full, 1);
     node.disk.heal();
     node.advance(2_000);
     let mut node = node.crash();
@@ -217,7 +217,7 @@ fn nothing_spins_while_a_journal_write_takes_long_and_the_disk_is_full() {
     let request = loop {
         node.hold_journal = true;
         let request = node.send_and_run(c, &crate::support::publish(topic, 0), batch(&[&value]));
-        if node.metrics(0).disk_full == 1 {
+        if node.metrics(0).disk.full == 1 {
             break request;
         }
         node.release();
@@ -264,7 +264,7 @@ fn a_buffered_journal_whose_sync_fails_stops_its_shard() {
     node.advance(500);
     let error = node.publish(c, topic, 0, batch(&["b"])).unwrap_err();
     assert_eq!(error.kind, ErrorKind::StorageFailed);
-    assert_eq!(node.metrics(0).journal_poisoned, 1);
+    assert_eq!(node.metrics(0).journals.poisoned, 1);
 }
 
 #[test]
@@ -275,14 +275,14 @@ fn a_disk_that_does_not_answer_is_told_of_until_it_does() {
     node.hold_journal = true;
     let waiting = node.send_and_run(c, &publish(topic, 0), batch(&["a"]));
     node.advance(4_000);
-    assert_eq!((node.metrics(0).journal_stalled, node.shards[0].impairments()), (0, Vec::new()));
+    assert_eq!((node.metrics(0).journals.stalled, node.shards[0].impairments()), (0, Vec::new()));
     node.advance(2_000);
-    assert_eq!(node.metrics(0).journal_stalled, 1);
+    assert_eq!(node.metrics(0).journals.stalled, 1);
     let words = node.shards[0].impairments();
     assert!(words.iter().any(|words| words.contains("a journal write has been stalled")), "{words:?}");
     node.release();
     assert!(node.answer(c, waiting).expect("the disk answers again").is_ok());
-    assert_eq!((node.metrics(0).journal_stalled, node.shards[0].impairments()), (0, Vec::new()));
+    assert_eq!((node.metrics(0).journals.stalled, node.shards[0].impairments()), (0, Vec::new()));
 }
 
 #[test]
@@ -338,15 +338,15 @@ fn others_lead_what_a_node_led_whose_disk_writes_over_what_is_there_and_makes_no
         rig.cluster.node(stuck).send(connection, &publish(topic, 0), batch(&[&value]));
         rig.cluster.advance(10);
     }
-    assert_eq!(rig.cluster.node(stuck).metrics(0).journal_stalled, 0, "its disk may be slow");
+    assert_eq!(rig.cluster.node(stuck).metrics(0).journals.stalled, 0, "its disk may be slow");
     rig.cluster.advance(JOURNAL_STALL_MS + 3_000);
-    assert_eq!(rig.cluster.node(stuck).metrics(0).journal_stalled, 1);
+    assert_eq!(rig.cluster.node(stuck).metrics(0).journals.stalled, 1);
     assert_ne!(rig.leader(by, 0), stuck);
     rig.publish(by, 0, "b");
 
     rig.cluster.node(stuck).release();
     rig.wait_for_sync(by);
-    assert_eq!(rig.cluster.node(stuck).metrics(0).journal_stalled, 0);
+    assert_eq!(rig.cluster.node(stuck).metrics(0).journals.stalled, 0);
 }
 
 #[test]
@@ -377,7 +377,7 @@ fn a_machine_that_stood_still_does_not_blame_its_disk() {
     node.send_and_run(connection, &publish(topic, 0), batch(&["a"]));
     let blames = |rig: &mut Rig| {
         let node = rig.cluster.node(leader);
-        node.metrics(0).journal_stalled == 1 || node.logs.iter().any(|line| line.contains("journal write stalled"))
+        node.metrics(0).journals.stalled == 1 || node.logs.iter().any(|line| line.contains("journal write stalled"))
     };
     rig.cluster.now.mono = rig.cluster.now.mono.plus_ms(8 * JOURNAL_STALL_MS);
     rig.cluster.advance(JOURNAL_STALL_MS - 1_000);

@@ -31,7 +31,7 @@ fn writable(brokers: &mut Brokers, client: &Client, topic: u64) -> u32 {
 
 fn elections(brokers: &mut Brokers) -> u64 {
     let shards = brokers.cluster.nodes.iter_mut().flatten().flat_map(|node| &mut node.shards);
-    shards.map(|shard| shard.metrics().elections_won).sum()
+    shards.map(|shard| shard.metrics().replication.elections_won).sum()
 }
 
 /// Each journal write of these nodes takes `ms`, under load.

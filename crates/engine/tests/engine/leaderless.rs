@@ -32,8 +32,8 @@ fn what_nobody_leads_for_long_is_told_by_error_log_metric_and_health_until_it_is
     let asked = node.send_and_run(connection, &body, batch(&["a"]));
     let refusal = node.answer(connection, asked).expect("it is told at once").unwrap_err();
     assert_eq!(refusal.kind, ErrorKind::LeaderUnknown, "{refusal}");
-    let leaderless: u64 = (0..2).map(|shard| node.metrics(shard).partitions_leaderless).sum();
-    assert_eq!((leaderless, node.metrics(0).catalog_leaderless), (u64::from(PARTITIONS), 1));
+    let leaderless: u64 = (0..2).map(|shard| node.metrics(shard).partition.leaderless).sum();
+    assert_eq!((leaderless, node.metrics(0).replication.catalog_leaderless), (u64::from(PARTITIONS), 1));
     for shard in &node.shards {
         let words = shard.impairments();
         assert!(words.len() == 1 && node.logs.contains(&words[0]), "health has the log's words: {words:?}");
@@ -78,7 +78,7 @@ fn leaders_that_come_and_go_are_told_of_once_and_again_when_they_stay() {
         rig.cluster.heal();
         rig.cluster.until(|cluster| {
             let metrics = cluster.node(0).metrics(0);
-            metrics.partitions_leaderless + metrics.catalog_leaderless == 0
+            metrics.partition.leaderless + metrics.replication.catalog_leaderless == 0
         });
         // Long enough for a look, and too short to rely on.
         rig.cluster.advance(REPLACE_EVERY_MS);

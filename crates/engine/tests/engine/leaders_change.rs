@@ -46,14 +46,14 @@ fn a_copy_that_breaks_off_goes_on_from_another_leader() {
     rig.cluster.node(away).release();
     rig.cluster.node(away).hold_background = true;
     rig.cluster.run();
-    let copied = rig.cluster.node(leader).metrics(0).replicas_copied_bytes;
+    let copied = rig.cluster.node(leader).metrics(0).replication.copied_bytes;
     assert!((1..(VALUES * BYTES) as u64).contains(&copied), "{copied}");
 
     rig.cluster.kill(leader);
     rig.cluster.node(away).release();
     // Nothing is committed without it.
     rig.publish(other, 0, "and more");
-    let rest = rig.cluster.node(other).metrics(0).replicas_copied_bytes;
+    let rest = rig.cluster.node(other).metrics(0).replication.copied_bytes;
     assert!(
         rest > 0 && copied + rest < (VALUES * BYTES + 2 * BYTES) as u64,
         "{copied} and {rest}: only the last batch comes twice"
@@ -181,7 +181,7 @@ fn a_replica_that_copied_more_than_the_next_leader_has_applied_goes_on_with_that
 
     // The leader dies when it has given all of its log, and before the copy takes the place of a Raft log.
     rig.cluster.until(|cluster| {
-        let copied = cluster.node(leader).metrics(0).replicas_copied_bytes as usize;
+        let copied = cluster.node(leader).metrics(0).replication.copied_bytes as usize;
         if copied < VALUES * BYTES {
             cluster.node(away).release();
             cluster.node(away).hold_background = true;
@@ -218,7 +218,7 @@ fn a_reader_above_a_new_leaders_commit_mark_is_not_told_that_it_is_out_of_range(
         for node in others {
             asked.push((node, cluster.node(node).send_and_run(rig.connections[node], &fetch, Bytes::new())));
         }
-        let is_served = others.into_iter().any(|node| cluster.node(node).metrics(0).partitions_serving == 1);
+        let is_served = others.into_iter().any(|node| cluster.node(node).metrics(0).partition.serving == 1);
         for node in others {
             cluster.release_links(node);
             cluster.hold_links(node);
@@ -371,7 +371,7 @@ fn topology(cluster: &mut Cluster, client: ConnectionId, name: &str) -> proto::T
 /// All that the second node leads can be reached again at once.
 fn find_second(cluster: &mut Cluster) {
     cluster.break_calls(0, 1);
-    cluster.until(|cluster| cluster.node(0).metrics(0).peers_reached == 2);
+    cluster.until(|cluster| cluster.node(0).metrics(0).replication.peers_reached == 2);
 }
 
 /// The topics of whose leaders a client was told, in the frames that they came in.
@@ -400,7 +400,7 @@ fn whoever_takes_nothing_is_told_once_of_all_new_leaders_and_many_others_do_not_
     let (mut cluster, clients, led) = followed_by(50);
     let (stuck, others) = clients.split_first().expect("there are some");
     cluster.node(0).set_hold_written_of(*stuck);
-    while cluster.node(0).metrics(0).outgoing_bytes < DELIVER_BELOW_BYTES as u64 {
+    while cluster.node(0).metrics(0).session.outgoing_bytes < DELIVER_BELOW_BYTES as u64 {
         topology(&mut cluster, *stuck, "orders-0");
     }
     for _ in 0..3 {
@@ -412,7 +412,7 @@ fn whoever_takes_nothing_is_told_once_of_all_new_leaders_and_many_others_do_not_
         }
     }
     let node = cluster.node(0);
-    let bytes = node.metrics(0).outgoing_bytes as usize;
+    let bytes = node.metrics(0).session.outgoing_bytes as usize;
     node.input(0, Input::Written { connection: *stuck, bytes });
     let next = node.shards[0].next_deadline();
     assert!(next.is_some_and(|at| at <= node.now.mono), "what it took may be told in the middle of a round");

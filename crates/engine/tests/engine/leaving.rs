@@ -29,7 +29,7 @@ fn at_home(partitions: u32) -> Rig {
 
 /// How often a node that is up has begun to lead something.
 fn elections(rig: &mut Rig) -> u64 {
-    rig.cluster.nodes.iter_mut().flatten().map(|node| node.metrics(0).elections_won).sum()
+    rig.cluster.nodes.iter_mut().flatten().map(|node| node.metrics(0).replication.elections_won).sum()
 }
 
 /// Nobody waits for the answer.

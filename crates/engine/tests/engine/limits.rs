@@ -26,8 +26,8 @@ fn at_the_bound_of_unanswered_requests_a_connection_is_not_read_until_one_is_ans
     node.hold_journal = true;
     let ids: Vec<u64> =
         (0..10).map(|i| node.send_and_run(c, &publish(topic, i % 2), batch(&[&i.to_string()]))).collect();
-    assert_eq!((node.unread(c), node.metrics(0).unanswered_requests), (7, 3));
-    assert_eq!(node.metrics(0).connections_paused, 1);
+    assert_eq!((node.unread(c), node.metrics(0).session.unanswered_requests), (7, 3));
+    assert_eq!(node.metrics(0).connection.paused, 1);
     node.release();
     assert_eq!(node.unread(c), 0);
     assert!(ids.into_iter().all(|id| node.answer(c, id).unwrap().is_ok()));
@@ -74,7 +74,7 @@ fn a_client_that_takes_no_answers_is_not_read_beyond_its_bound() {
         node.send_and_run(c, &fetch, Bytes::new());
     }
     assert!(node.unread(c) >= 5, "{} unread", node.unread(c));
-    assert!(node.metrics(0).outgoing_bytes < 15_000);
+    assert!(node.metrics(0).session.outgoing_bytes < 15_000);
     node.set_hold_written(false);
     assert_eq!(node.unread(c), 0);
     node.assert_idle();
@@ -127,7 +127,7 @@ fn publishers_that_wait_at_the_publish_memory_are_told_of_with_the_bound_and_how
         node.send_and_run(a, &publish(topic, 1), batch(&[&value]));
     }
     node.send_and_run(b, &publish(topic, 0), batch(&["b"]));
-    assert_eq!(node.metrics(0).connections_paused, 2);
+    assert_eq!(node.metrics(0).connection.paused, 2);
     node.advance(BACKPRESSURE_REPORTED_AFTER_MS - 100);
     assert_eq!(told_of_waits(&node), (Vec::new(), Vec::new()), "so far they are only slowed down");
     node.advance(200);
@@ -207,7 +207,7 @@ fn a_publisher_that_is_read_now_and_then_and_a_reader_that_takes_nothing_are_not
         node.hold_journal = true;
         node.send_and_run(c, &publish(topic, 0), batch(&["a"]));
         node.send_and_run(c, &publish(topic, 0), batch(&["b"]));
-        assert_eq!(node.metrics(0).connections_paused, 1);
+        assert_eq!(node.metrics(0).connection.paused, 1);
         node.advance(BACKPRESSURE_REPORTED_AFTER_MS / 2);
         node.release();
     }
@@ -224,7 +224,7 @@ fn a_publisher_that_is_read_now_and_then_and_a_reader_that_takes_nothing_are_not
         node.send_and_run(reader, &fetch, Bytes::new());
     }
     node.advance(2 * BACKPRESSURE_REPORTED_AFTER_MS);
-    assert_eq!(node.metrics(0).connections_paused, 1, "the reader");
+    assert_eq!(node.metrics(0).connection.paused, 1, "the reader");
     assert_eq!(told_of_waits(&node), (Vec::new(), Vec::new()));
 }
 
@@ -268,7 +268,7 @@ fn a_session_has_so_many_subscriptions_and_no_more() {
     node.subscribe(c, 7, (topic, 4), At::Latest(true), 1).unwrap();
     let _: proto::UnsubscribeOk = node.ask(c, &proto::Unsubscribe { subscription_id: 1 });
     node.subscribe(c, 6, (topic, 5), At::Latest(true), 1).unwrap();
-    assert_eq!(node.metrics(0).subscriptions, 5);
+    assert_eq!(node.metrics(0).session.subscriptions, 5);
     node.disconnect(c);
     node.assert_idle();
 }
@@ -327,7 +327,7 @@ fn a_batch_that_makes_a_larger_frame_than_a_client_takes_ends_its_subscription_o
         node.subscribe(c, id + 1, (topic, partition), At::Offset(1), 1 << 20).unwrap();
         assert_eq!(node.delivered(c), [(id + 1, 1, "small".to_owned())]);
     }
-    assert_eq!(node.metrics(0).subscriptions, 2);
+    assert_eq!(node.metrics(0).session.subscriptions, 2);
     node.disconnect(c);
     node.assert_idle();
 }
@@ -418,9 +418,9 @@ fn the_ends_of_logs_share_their_memory() {
         node.publish(c, first, 0, batch(&[&value])).unwrap();
     }
     node.advance(3_000);
-    assert!((20_000..=40_000).contains(&node.metrics(0).tail_bytes));
+    assert!((20_000..=40_000).contains(&node.metrics(0).logs.tail_bytes));
     let more = node.create_topic(c, "more", 9, &[]);
-    assert!(node.metrics(0).tail_bytes <= 4_000, "the first gives up what is above its share");
+    assert!(node.metrics(0).logs.tail_bytes <= 4_000, "the first gives up what is above its share");
     for partition in 0..9 {
         for _ in 0..10 {
             node.publish(c, more, partition, batch(&[&value])).unwrap();
@@ -428,7 +428,11 @@ fn the_ends_of_logs_share_their_memory() {
     }
     node.advance(3_000);
     let metrics = node.metrics(0);
-    assert!(metrics.tail_bytes <= 40_000 && metrics.unflushed_bytes == 0, "{} bytes", metrics.tail_bytes);
+    assert!(
+        metrics.logs.tail_bytes <= 40_000 && metrics.logs.unflushed_bytes == 0,
+        "{} bytes",
+        metrics.logs.tail_bytes
+    );
 }
 
 #[test]
@@ -436,9 +440,9 @@ fn a_new_topic_is_no_work_for_partitions_that_have_nothing_to_give_up() {
     let mut node = Node::new(1);
     let c = node.connect(0);
     node.create_topic(c, "orders", 500, &[]);
-    let before = node.metrics(0).partitions_maintained;
+    let before = node.metrics(0).partition.maintained;
     node.create_topic(c, "more", 1, &[]);
-    let looks = node.metrics(0).partitions_maintained - before;
+    let looks = node.metrics(0).partition.maintained - before;
     assert!(looks < 100, "{looks} looks");
 }
 
@@ -456,13 +460,13 @@ fn batches_behind_others_are_looked_after_with_their_flush_and_not_one_by_one() 
     node.advance(3_000);
     // The first after a flush says when the next one is.
     node.publish(c, topic, 0, batch(&[&value])).unwrap();
-    let before = node.metrics(0).partitions_maintained;
+    let before = node.metrics(0).partition.maintained;
     node.publish(c, topic, 0, batch(&[&value])).unwrap();
     let metrics = node.metrics(0);
-    assert_eq!(metrics.partitions_maintained, before);
-    assert!(metrics.tail_bytes <= 4_000, "{} bytes stay in memory", metrics.tail_bytes);
+    assert_eq!(metrics.partition.maintained, before);
+    assert!(metrics.logs.tail_bytes <= 4_000, "{} bytes stay in memory", metrics.logs.tail_bytes);
     node.advance(3_000);
-    assert_eq!(node.metrics(0).unflushed_bytes, 0);
+    assert_eq!(node.metrics(0).logs.unflushed_bytes, 0);
     assert_eq!(node.read_all(c, topic, 0, 0).len(), 12);
 }
 
@@ -477,9 +481,9 @@ fn partitions_that_are_due_together_are_looked_after_in_several_rounds() {
     node.now.mono = node.now.mono.plus_ms(RETENTION_EVERY_MS);
     let mut looks = Vec::new();
     while looks.len() < 10 && node.shards[0].next_deadline().is_some_and(|at| at <= node.now.mono) {
-        let before = node.metrics(0).partitions_maintained;
+        let before = node.metrics(0).partition.maintained;
         node.shards[0].finish_round(node.now, &mut Vec::new());
-        looks.push(node.metrics(0).partitions_maintained - before);
+        looks.push(node.metrics(0).partition.maintained - before);
     }
     assert!(looks.iter().all(|count| *count <= MAINTAINED_PER_ROUND as u64), "{looks:?}");
     assert!(looks.len() < 10 && looks.iter().sum::<u64>() >= 1_224, "{looks:?}");
@@ -495,9 +499,9 @@ fn partitions_in_which_nothing_happens_are_seldom_looked_after_until_something_d
         node.publish(c, topic, partition, batch(&["a"])).unwrap();
     }
     node.advance(10_000);
-    let before = node.metrics(0).partitions_maintained;
+    let before = node.metrics(0).partition.maintained;
     node.advance(60_000);
-    let looks = node.metrics(0).partitions_maintained - before;
+    let looks = node.metrics(0).partition.maintained - before;
     assert!(looks <= 10 * u64::from(PARTITIONS), "{looks} looks in a minute");
     // Nobody waits for the next one.
     let set = [("retention_ms".to_owned(), "1s".to_owned())].into();
@@ -527,7 +531,7 @@ fn subscriptions_that_are_behind_share_their_memory_and_all_of_them_get_on() {
         node.subscribe(c, 1 + u64::from(partition), (topic, partition), At::Earliest(true), 4 << 20).unwrap();
     }
     // Each partition has a megabyte, and a connection is given that much to send, and one delivery more for each subscription.
-    let outgoing = node.metrics(0).outgoing_bytes;
+    let outgoing = node.metrics(0).session.outgoing_bytes;
     assert!(outgoing < 2 << 20, "{outgoing} bytes");
     node.set_hold_written(false);
     assert_eq!(node.delivered(c).len(), PARTITIONS as usize * RECORDS);

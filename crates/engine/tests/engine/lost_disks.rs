@@ -58,7 +58,7 @@ fn a_node_whose_disk_is_lost_comes_back_with_an_empty_one_once_that_is_said() {
 #[test]
 fn replicas_of_a_lost_disk_count_as_lagging_also_between_the_old_ones_leaving_and_the_new_ones_joining() {
     let lagging =
-        |cluster: &mut Cluster| (0..2).map(|node| cluster.node(node).metrics(0).replicas_lagging).sum::<u64>();
+        |cluster: &mut Cluster| (0..2).map(|node| cluster.node(node).metrics(0).replication.lagging).sum::<u64>();
     let mut rig = Rig::new(Cluster::new(3, 1), 1);
     rig.cluster.kill(2);
     rig.cluster.wipe(2);
@@ -160,7 +160,7 @@ fn who_lost_its_disk_gives_no_second_vote_in_the_term_in_which_it_voted() {
     rig.cluster.restart(voter);
     rig.cluster.restart(old);
     rig.cluster.advance(5_000);
-    assert_eq!(rig.cluster.node(old).metrics(0).elections_won, 0, "it lacks what was confirmed");
+    assert_eq!(rig.cluster.node(old).metrics(0).replication.elections_won, 0, "it lacks what was confirmed");
     rig.restart(new);
     assert_eq!(rig.read(new, 0), ["first", "second"]);
 }

@@ -284,13 +284,13 @@ fn one_question_is_for_all_who_fail_to_sign_in_and_the_next_one_waits() {
     node.release();
     let guessers: Vec<ConnectionId> = (0..20).map(|_| node.connect(1)).collect();
     // A question crosses to the first shard, and nothing else does.
-    let before = node.metrics(1).mesh_frames;
+    let before = node.metrics(1).mesh.frames;
     let guess = with_key(ApiKey::new("eve", [1; 32]).reveal());
     let mut asked = Vec::new();
     for at_once in guessers.chunks(10) {
         asked.extend(at_once.iter().map(|guesser| (*guesser, node.send(*guesser, &guess, Bytes::new()))));
         node.run();
-        assert_eq!(node.metrics(1).mesh_frames - before, 1);
+        assert_eq!(node.metrics(1).mesh.frames - before, 1);
     }
     rig.cluster.advance(WRONG_CREDENTIAL_MS);
     for (guesser, id) in asked {

@@ -107,29 +107,29 @@ fn a_replica_that_is_away_is_not_in_sync_and_what_nobody_leads_is_counted() {
         cluster.nodes.iter_mut().flatten().map(|node| read(node.metrics(0))).sum::<u64>()
     };
     // Those of the partition and of the catalog.
-    cluster.until(|cluster| in_sync(cluster).len() == 3 && sum(cluster, |metrics| metrics.replicas_in_sync) == 4);
-    assert_eq!(sum(&mut cluster, |metrics| metrics.replicas_lagging + metrics.partitions_leaderless), 0);
+    cluster.until(|cluster| in_sync(cluster).len() == 3 && sum(cluster, |metrics| metrics.replication.in_sync) == 4);
+    assert_eq!(sum(&mut cluster, |metrics| metrics.replication.lagging + metrics.partition.leaderless), 0);
 
     cluster.kill(away);
-    cluster.until(|cluster| in_sync(cluster).len() == 2 && sum(cluster, |metrics| metrics.replicas_lagging) == 2);
+    cluster.until(|cluster| in_sync(cluster).len() == 2 && sum(cluster, |metrics| metrics.replication.lagging) == 2);
     assert!(!in_sync(&mut cluster).contains(&(away as u32 + 1)));
-    let lacked = sum(&mut cluster, |metrics| metrics.replicas_lag_entries);
+    let lacked = sum(&mut cluster, |metrics| metrics.replication.lag_entries);
     let _: proto::PublishOk = cluster.ask(leader, connections[leader], &publish(topic, 0), batch(&["a"])).unwrap();
-    assert_eq!(sum(&mut cluster, |metrics| metrics.replicas_lag_entries), lacked + 1);
+    assert_eq!(sum(&mut cluster, |metrics| metrics.replication.lag_entries), lacked + 1);
     let metrics = cluster.node(leader).metrics(0);
-    assert!(metrics.peer_messages_lost > 0);
-    assert_eq!((metrics.peers, metrics.peers_reached), (2, 1));
+    assert!(metrics.replication.peer_messages_lost > 0);
+    assert_eq!((metrics.replication.peers, metrics.replication.peers_reached), (2, 1));
 
     cluster.cut(leader, other);
-    cluster.until(|cluster| sum(cluster, |metrics| metrics.partitions_leaderless) == 2);
-    cluster.until(|cluster| sum(cluster, |metrics| metrics.catalog_leaderless) == 2);
+    cluster.until(|cluster| sum(cluster, |metrics| metrics.partition.leaderless) == 2);
+    cluster.until(|cluster| sum(cluster, |metrics| metrics.replication.catalog_leaderless) == 2);
     let words = cluster.node(leader).shards[0].impairments();
     assert!(words.iter().any(|words| words.contains("; the catalog has no leader: ")), "{words:?}");
     cluster.heal();
     cluster.restart(away);
     cluster.until(|cluster| {
-        let leaderless = sum(cluster, |metrics| metrics.partitions_leaderless + metrics.catalog_leaderless);
-        sum(cluster, |metrics| metrics.replicas_in_sync) == 4 && leaderless == 0
+        let leaderless = sum(cluster, |metrics| metrics.partition.leaderless + metrics.replication.catalog_leaderless);
+        sum(cluster, |metrics| metrics.replication.in_sync) == 4 && leaderless == 0
     });
 }
 

@@ -113,7 +113,7 @@ fn publishes_to_many_partitions_wait_for_the_journal_and_go_with_its_next_write(
     let mut node = Node::new(1);
     let c = node.connect(0);
     let topic = node.create_topic(c, "orders", 20, &[]);
-    let before = node.metrics(0).journal.writes;
+    let before = node.metrics(0).journals.synced.writes;
     node.hold_journal = true;
     let ids: Vec<u64> =
         (0..20).map(|partition| node.send_and_run(c, &publish(topic, partition), batch(&["a"]))).collect();
@@ -121,7 +121,7 @@ fn publishes_to_many_partitions_wait_for_the_journal_and_go_with_its_next_write(
     for id in ids {
         assert!(node.answer(c, id).expect("nothing else happens to its partition").is_ok());
     }
-    assert_eq!(node.metrics(0).journal.writes - before, 2, "the first had the journal for itself");
+    assert_eq!(node.metrics(0).journals.synced.writes - before, 2, "the first had the journal for itself");
     node.assert_idle();
 }
 
@@ -186,8 +186,8 @@ fn publishes_are_counted_by_their_level() {
     }
     let bytes = two.len() as u64;
     let metrics = node.metrics(0);
-    assert_eq!((metrics.publish_requests, metrics.publish_records), ([1, 2, 3], [2, 4, 6]));
-    assert_eq!(metrics.publish_bytes, [bytes, 2 * bytes, 3 * bytes]);
+    assert_eq!((metrics.publish.requests, metrics.publish.records), ([1, 2, 3], [2, 4, 6]));
+    assert_eq!(metrics.publish.bytes, [bytes, 2 * bytes, 3 * bytes]);
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_lost_publish_that_wanted_no_answer_is_counted() {
     let id = node.send(c, &stale, batch(&["a"]));
     node.run();
     assert!(node.answer(c, id).is_none());
-    assert_eq!(node.metrics(0).publish_lost, 1);
+    assert_eq!(node.metrics(0).publish.lost, 1);
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn small_batches_that_share_an_entry_never_make_one_that_the_journal_refuses() {
     for id in ids {
         assert!(node.answer(c, id).unwrap().is_ok());
     }
-    assert_eq!(node.metrics(0).journal_poisoned, 0);
+    assert_eq!(node.metrics(0).journals.poisoned, 0);
 }
 
 #[test]
@@ -328,7 +328,7 @@ fn the_time_from_a_publish_to_its_answer_and_to_its_delivery_is_counted_by_level
     node.publish(c, topic, 0, batch(&["before anybody reads"])).unwrap();
     node.advance(5_000);
     node.subscribe(c, 1, (topic, 0), proto::start_position::At::Earliest(true), 1 << 20).unwrap();
-    assert_eq!(node.metrics(0).delivery.count(), 0, "what was there before is no news");
+    assert_eq!(node.metrics(0).reads.delivery.count(), 0, "what was there before is no news");
     let counted = [(Ack::Quorum, 10), (Ack::Leader, 20), (Ack::None, 40)];
     for (ack, ms) in counted {
         node.hold_journal = true;
@@ -338,9 +338,13 @@ fn the_time_from_a_publish_to_its_answer_and_to_its_delivery_is_counted_by_level
     }
     let metrics = node.metrics(0);
     // One was answered at once, before anybody read.
-    assert_eq!((metrics.publish_quorum.count(), metrics.publish_quorum.sum_us), (2, 10_000));
-    assert_eq!((metrics.publish_leader.count(), metrics.publish_leader.sum_us), (1, 20_000));
-    assert_eq!((metrics.delivery.count(), metrics.delivery.sum_us), (3, 73_000), "whole milliseconds, begun ones too");
+    assert_eq!((metrics.publish.quorum.count(), metrics.publish.quorum.sum_us), (2, 10_000));
+    assert_eq!((metrics.publish.leader.count(), metrics.publish.leader.sum_us), (1, 20_000));
+    assert_eq!(
+        (metrics.reads.delivery.count(), metrics.reads.delivery.sum_us),
+        (3, 73_000),
+        "whole milliseconds, begun ones too"
+    );
 }
 
 #[test]
@@ -354,8 +358,8 @@ fn while_the_journal_writes_a_partitions_first_publish_is_proposed_and_those_beh
     node.release();
     assert!(ids.into_iter().all(|id| node.answer(c, id).unwrap().is_ok()));
     let after = node.metrics(0);
-    assert_eq!(after.entries_applied - before.entries_applied, 3);
-    assert_eq!(after.journal.writes - before.journal.writes, 2, "who has waited misses no write");
+    assert_eq!(after.partition.entries_applied - before.partition.entries_applied, 3);
+    assert_eq!(after.journals.synced.writes - before.journals.synced.writes, 2, "who has waited misses no write");
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn an_offset_outside_of_the_log_is_refused_with_what_there_is() {
     // The refused subscription's id and place are free.
     node.subscribe(c, 1, (topic, 0), At::Offset(19), ALL).unwrap();
     assert_eq!(first_of(&mut node, c, 1), Some(19));
-    assert_eq!(node.metrics(0).subscriptions, 1);
+    assert_eq!(node.metrics(0).session.subscriptions, 1);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn without_credit_nothing_is_delivered_and_nothing_is_read() {
     let topic = half_cold(&mut node, c);
     node.subscribe(c, 1, (topic, 0), At::Earliest(true), 0).unwrap();
     node.advance(1_000);
-    assert_eq!((node.delivered(c).len(), node.metrics(0).cold_reads), (0, 0));
+    assert_eq!((node.delivered(c).len(), node.metrics(0).reads.cold_reads), (0, 0));
     node.credit(c, 1, ALL);
     assert_eq!(node.delivered(c).len(), 20);
 }
@@ -169,7 +169,7 @@ fn a_batch_larger_than_a_delivery_is_delivered_whole_from_memory_and_from_segmen
         node.subscribe(c, 1, (topic, 0), At::Earliest(true), 4 << 20).unwrap();
         let sizes: Vec<usize> = node.delivered(c).into_iter().map(|(_, _, value)| value.len()).collect();
         assert_eq!(sizes, [5, 1_500_000, 4]);
-        assert_eq!(node.metrics(0).cold_reads > 0, cold);
+        assert_eq!(node.metrics(0).reads.cold_reads > 0, cold);
     }
 }
 
@@ -288,7 +288,7 @@ fn a_second_subscription_to_a_partition_replaces_the_first() {
         node.publish(c, topic, partition, batch(&["a"])).unwrap();
         assert_eq!(node.delivered(c), [(second, 0, "a".into())]);
     }
-    let live: u64 = (0..2).map(|shard| node.metrics(shard).subscriptions).sum();
+    let live: u64 = (0..2).map(|shard| node.metrics(shard).session.subscriptions).sum();
     assert_eq!(live, 2);
     node.disconnect(c);
     node.assert_idle();
@@ -401,7 +401,7 @@ fn the_next_read_of_a_segment_is_under_way_while_a_connection_takes_what_the_las
         node.set_hold_written(true);
         node.subscribe(c, 1, (topic, 0), At::Earliest(true), ALL).unwrap();
         // A delivery has three records, and a connection is given two deliveries to send.
-        assert_eq!((node.delivered(c).len(), node.metrics(0).cold_reads), (6, reads));
+        assert_eq!((node.delivered(c).len(), node.metrics(0).reads.cold_reads), (6, reads));
         node.set_hold_written(false);
         assert_eq!(node.delivered(c).len(), 6);
         node.assert_idle();
@@ -594,7 +594,7 @@ fn a_filter_leaves_out_batches_in_which_nothing_fits_and_the_position_moves_on()
     assert_eq!(look(&mut node), (5, vec![0, 1]), "a batch comes whole");
     node.publish(c, topic, 0, batch_of(&["c"])).unwrap();
     assert_eq!(look(&mut node), (6, vec![0, 1]), "nothing fits, and it is told where the subscription stands");
-    assert_eq!(node.metrics(0).filtered_records + node.metrics(1).filtered_records, 4);
+    assert_eq!(node.metrics(0).reads.filtered_records + node.metrics(1).reads.filtered_records, 4);
     let long = proto::Subscribe { filter: [("type".to_owned(), "x".repeat(257))].into(), subscription_id: 2, ..body };
     let error = node.try_ask::<_, proto::SubscribeOk>(c, &long).unwrap_err();
     assert_eq!((error.kind, error.details.limit), (ErrorKind::InvalidRequest, Some(256)));

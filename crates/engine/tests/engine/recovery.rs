@@ -50,7 +50,7 @@ fn nothing_is_found_after_an_orderly_stop_and_what_was_cut_is_said_after_a_crash
     let mut node = node.crash();
     assert!(node.logs.iter().any(|line| line.contains(&torn) && line.contains("truncated")), "{:?}", node.logs);
     let found = node.metrics(usize::from(shard.0));
-    assert!(found.recovery_leftovers > 0 && found.recovery_damages == 0, "{:?}", node.logs);
+    assert!(found.journals.recovery_leftovers > 0 && found.journals.recovery_damages == 0, "{:?}", node.logs);
     let c = node.connect(0);
     assert_eq!(node.read_all(c, topic, 0, 0), values(0..12));
     assert_eq!(node.publish(c, topic, 0, batch(&["12"])).unwrap().base_offset, 12);
@@ -186,7 +186,7 @@ fn a_checkpoint_of_an_interval_topic_is_never_ahead_of_the_synced_journal() {
         let mut node = node.crash();
         let c = node.connect(0);
         assert_eq!(node.read_all(c, topic, 0, 0), values(0..10));
-        assert_eq!(node.metrics(0).partitions_failed, 0);
+        assert_eq!(node.metrics(0).partition.failed, 0);
     }
 }
 
@@ -249,7 +249,7 @@ fn an_always_topic_whose_journal_lost_synced_entries_is_refused_and_others_serve
     assert_eq!(error.unwrap_err().kind, ErrorKind::LogDamaged);
     assert_eq!(node.read_all(c, other, 0, 0), values(0..10));
     fill(&mut node, c, other, 10..12);
-    assert_eq!((node.metrics(0).partitions_failed, node.metrics(0).partitions_serving), (1, 1));
+    assert_eq!((node.metrics(0).partition.failed, node.metrics(0).partition.serving), (1, 1));
     let impairments = node.shards[0].impairments();
     assert!(impairments.iter().any(|words| words.contains("partition 1-0 failed")), "{impairments:?}");
     let described: proto::DescribeTopicOk = node.ask(c, &proto::DescribeTopic { name: "orders".into() });
@@ -257,7 +257,7 @@ fn an_always_topic_whose_journal_lost_synced_entries_is_refused_and_others_serve
     // It stays refused, and its files stay as they are.
     let files = node.disk.files(&format!("partitions/{topic}-"));
     let mut node = node.restart();
-    assert_eq!(node.metrics(0).partitions_failed, 1);
+    assert_eq!(node.metrics(0).partition.failed, 1);
     assert_eq!(node.disk.files(&format!("partitions/{topic}-")), files);
 }
 
@@ -564,10 +564,10 @@ fn a_start_on_a_full_disk_serves_what_never_got_a_directory_and_makes_it_once_th
         node.advance(5_000);
     }
     assert_eq!(node.disk.files("partitions/"), Vec::<String>::new());
-    assert_eq!(node.metrics(0).disk_full, 1);
+    assert_eq!(node.metrics(0).disk.full, 1);
     node.disk.heal();
     node.advance(5_000);
-    assert_eq!((node.disk.files(".log").len(), node.metrics(0).disk_full), (1, 0));
+    assert_eq!((node.disk.files(".log").len(), node.metrics(0).disk.full), (1, 0));
     let mut node = node.crash();
     let c = node.connect(0);
     assert_eq!(node.read_all(c, topic, 0, 0), values(0..15));

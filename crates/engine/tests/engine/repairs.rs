@@ -300,7 +300,7 @@ fn fill_the_journal(rig: &mut Rig) -> PartitionId {
         rig.node.publish(rig.c, topic, id.partition, batch(&[&"x".repeat(500_000)])).unwrap();
         rig.node.advance(25);
     }
-    assert!(rig.node.metrics(1).journal.files_freed > 2);
+    assert!(rig.node.metrics(1).journals.synced.files_freed > 2);
     id
 }
 

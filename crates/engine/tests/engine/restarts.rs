@@ -164,7 +164,7 @@ fn a_start_syncs_what_may_have_become_always_before_it_until_that_is_known() {
         rig.cluster.heal();
         rig.cluster.advance(5_000);
         publish(&mut rig, own, &mut expected);
-        let buffered = [0, 1].map(|shard| rig.cluster.node(own).metrics(shard).buffered_journal.records);
+        let buffered = [0, 1].map(|shard| rig.cluster.node(own).metrics(shard).journals.buffered.records);
         assert_eq!(buffered == [0, 0], becomes_always, "{buffered:?}");
     }
 }

@@ -47,7 +47,7 @@ fn reconcile(
 
 fn dormant(node: &mut Node) -> (u64, u64) {
     let shards: Vec<_> = (0..node.shards.len()).map(|shard| node.metrics(shard)).collect();
-    (shards.iter().map(|m| m.sessions_dormant).sum(), shards.iter().map(|m| m.sessions_dormant_bytes).sum())
+    (shards.iter().map(|m| m.session.dormant).sum(), shards.iter().map(|m| m.session.dormant_bytes).sum())
 }
 
 #[test]
@@ -94,13 +94,13 @@ fn who_comes_back_too_late_or_has_closed_begins_anew() {
     node.advance(4_999);
     assert_eq!(dormant(&mut node).0, 1);
     node.advance(1);
-    assert_eq!((dormant(&mut node), node.metrics(1).sessions_lost), ((0, 0), 1));
+    assert_eq!((dormant(&mut node), node.metrics(1).session.lost), ((0, 0), 1));
     let (d, hello) = node.resume(0, &shown);
     assert_eq!(hello.outcome(), HelloOutcome::ResumeNotFound);
     assert_ne!(identity(&hello), shown);
 
     let _: proto::CloseOk = node.ask(d, &proto::Close {});
-    assert_eq!((dormant(&mut node), node.metrics(0).sessions_closed), ((0, 0), 1));
+    assert_eq!((dormant(&mut node), node.metrics(0).session.closed), ((0, 0), 1));
     assert_eq!(node.resume(1, &identity(&hello)).1.outcome(), HelloOutcome::ResumeNotFound);
 }
 
@@ -201,7 +201,7 @@ fn another_nodes_session_and_a_changed_token_are_rejected() {
     for shown in wrong {
         assert_eq!(node.resume(0, &shown).1.outcome(), HelloOutcome::ResumeRejected);
     }
-    assert_eq!(node.metrics(0).hellos, [2, 0, 0, 0, 3]);
+    assert_eq!(node.metrics(0).session.hellos, [2, 0, 0, 0, 3]);
     assert!(node.closed.is_empty(), "whose session it is notices nothing");
 }
 
@@ -278,7 +278,7 @@ fn when_too_much_is_dormant_the_session_that_has_waited_longest_ends() {
         node.advance(1);
     }
     assert_eq!(dormant(&mut node), (3, 768));
-    assert_eq!(node.metrics(0).sessions_evicted, 1);
+    assert_eq!(node.metrics(0).session.evicted, 1);
     let outcomes: Vec<_> = sessions.iter().map(|(_, shown)| node.resume(0, shown).1.outcome()).collect();
     use HelloOutcome::{ResumeNotFound, Resumed};
     assert_eq!(outcomes, [ResumeNotFound, Resumed, Resumed, Resumed]);
@@ -296,7 +296,7 @@ fn a_subscribe_that_wants_no_answer_is_told_when_it_is_refused() {
         node.run();
         let (id, _, error) = node.ended(c).unwrap();
         assert_eq!((id, error.kind), (1, ErrorKind::OffsetOutOfRange));
-        assert_eq!(node.metrics(shard).subscriptions, 0);
+        assert_eq!(node.metrics(shard).session.subscriptions, 0);
     }
 }
 

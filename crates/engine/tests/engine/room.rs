@@ -68,7 +68,7 @@ fn until_refused(node: &mut Node, c: ConnectionId, topic: u64) -> (usize, Error)
 fn a_journal_lets_its_files_go_and_every_start_finds_what_was_in_them() {
     let (mut node, c, topic) = started(3);
     fill(&mut node, c, topic, 3, 300);
-    assert!(node.metrics(0).journal.files_freed > 10, "{:?}", node.metrics(0).journal);
+    assert!(node.metrics(0).journals.synced.files_freed > 10, "{:?}", node.metrics(0).journals.synced);
     for crash in [true, false, true] {
         node = if crash { node.crash() } else { node.restart() };
         let c = node.connect(0);
@@ -113,7 +113,7 @@ fn turn_checkpoints(node: &Node, directory: &str) {
 fn a_partition_whose_checkpoints_are_damaged_is_refused_if_the_journal_does_not_reach_back() {
     let (mut node, c, topic) = started(2);
     fill(&mut node, c, topic, 2, 100);
-    assert!(node.metrics(0).journal.files_freed > 2);
+    assert!(node.metrics(0).journals.synced.files_freed > 2);
     turn_checkpoints(&node, "partitions/1-0");
     for _ in 0..2 {
         node = node.crash();
@@ -137,7 +137,7 @@ fn a_refused_partition_of_which_the_journal_has_nothing_keeps_no_file_of_it() {
     let c = node.connect(0);
     assert_eq!(node.publish(c, topic, 0, large(0)).unwrap_err().kind, ErrorKind::LogDamaged);
     fill(&mut node, c, other, 1, 150);
-    assert!(node.metrics(0).journal.files_freed > 2, "{:?}", node.metrics(0).journal);
+    assert!(node.metrics(0).journals.synced.files_freed > 2, "{:?}", node.metrics(0).journals.synced);
     assert_eq!(count(&mut node, c, other, 1), 300);
 }
 
@@ -150,7 +150,7 @@ fn a_catalog_whose_checkpoints_are_damaged_refuses_the_start_if_the_journal_does
         node.advance(25);
     }
     fill(&mut node, c, topic, 1, 100);
-    assert!(node.metrics(0).journal.files_freed > 2);
+    assert!(node.metrics(0).journals.synced.files_freed > 2);
     turn_checkpoints(&node, "metadata");
     for _ in 0..2 {
         let refused = recover(&node.disk, &node.config, ShardId(0), &Default::default()).err().unwrap();
@@ -168,11 +168,11 @@ fn partitions_with_little_are_carried_and_hold_nobody_up() {
     for partition in 0..100 {
         node.publish(c, idle, partition, batch(&["little"])).unwrap();
     }
-    let checkpoints = node.metrics(0).checkpoints;
+    let checkpoints = node.metrics(0).partition.checkpoints;
     fill(&mut node, c, hot, 1, 200);
     let metrics = node.metrics(0);
-    assert!(metrics.journal.files_freed > 10 && metrics.journal_carried > 100, "{metrics:?}");
-    assert!(metrics.checkpoints - checkpoints < 100, "nobody with little is written down");
+    assert!(metrics.journals.synced.files_freed > 10 && metrics.journals.carried > 100, "{metrics:?}");
+    assert!(metrics.partition.checkpoints - checkpoints < 100, "nobody with little is written down");
     let mut node = node.crash();
     let c = node.connect(0);
     assert_eq!((count(&mut node, c, idle, 100), count(&mut node, c, hot, 1)), (100, 200));
@@ -185,7 +185,7 @@ fn a_topic_that_is_synced_by_interval_lets_files_go_too() {
     let settings = [("max_batch_bytes", "64KiB"), ("fsync", "interval(1m)")];
     let topic = node.create_topic(c, "orders", 2, &settings);
     fill(&mut node, c, topic, 2, 200);
-    assert!(node.metrics(0).buffered_journal.files_freed > 10, "{:?}", node.metrics(0));
+    assert!(node.metrics(0).journals.buffered.files_freed > 10, "{:?}", node.metrics(0));
     assert!(node.disk.files("shards/0/buffered/").len() as u64 <= FILES + 1);
     let mut node = node.crash();
     let c = node.connect(0);
@@ -201,7 +201,7 @@ fn at_the_bound_publishes_get_507_with_its_name_and_go_on_by_themselves() {
     assert_eq!((error.kind, error.kind.code()), (ErrorKind::StorageFull, 507));
     assert_eq!(error.details.limit, Some(FILES * FILE_BYTES));
     assert!(error.message.contains("journal.max_bytes = 1572864"), "{error}");
-    assert_eq!(node.metrics(0).journal_at_bound, 1);
+    assert_eq!(node.metrics(0).journals.at_bound, 1);
     assert!(node.shards[0].impairments().iter().any(|words| words.contains("journal.max_bytes")));
     assert_eq!(count(&mut node, c, topic, 1), published, "what was taken is read");
     let commit = proto::CommitCursor { topic_id: topic, partition: 0, name: "mine".into(), offset: 3, force: false };
@@ -209,14 +209,14 @@ fn at_the_bound_publishes_get_507_with_its_name_and_go_on_by_themselves() {
     let told = |node: &Node| node.logs.iter().filter(|line| line.contains("rejects publishes")).count();
     assert_eq!(told(&node), 1, "{:?}", node.logs);
     // Standing at the bound costs nothing: neither files nor records.
-    let (before, records) = (files(&node), node.metrics(0).journal.records);
+    let (before, records) = (files(&node), node.metrics(0).journals.synced.records);
     node.advance(60_000);
-    assert_eq!((files(&node), node.metrics(0).journal.records), (before, records));
+    assert_eq!((files(&node), node.metrics(0).journals.synced.records), (before, records));
     assert_eq!(told(&node), 2, "once a minute");
 
     node.disk.heal();
     node.advance(2_000);
-    assert_eq!((node.metrics(0).journal_at_bound, node.shards[0].impairments()), (0, Vec::new()));
+    assert_eq!((node.metrics(0).journals.at_bound, node.shards[0].impairments()), (0, Vec::new()));
     fill(&mut node, c, topic, 1, 100);
     let mut node = node.crash();
     let c = node.connect(0);
@@ -274,7 +274,7 @@ fn a_segment_that_retention_removes_on_a_full_disk_before_it_was_synced_is_no_fa
     assert!(node.disk.memory.file("partitions/1-0/00000000000000000000.log").is_none(), "it made room");
     node.disk.heal();
     node.advance(2_000);
-    assert_eq!((node.metrics(0).partitions_unsynced, node.shards[0].impairments()), (0, Vec::new()), "{:?}", node.logs);
+    assert_eq!((node.metrics(0).partition.unsynced, node.shards[0].impairments()), (0, Vec::new()), "{:?}", node.logs);
     fill(&mut node, c, topic, 1, 100);
 }
 
@@ -283,7 +283,7 @@ fn a_failed_sync_of_segments_keeps_the_journals_files_until_a_restart_and_is_tol
     let (mut node, c, topic) = started(1);
     node.disk.fail("sync", ".log", EIO);
     let mut number = 0;
-    while node.metrics(0).partitions_unsynced == 0 {
+    while node.metrics(0).partition.unsynced == 0 {
         node.publish(c, topic, 0, large(number)).unwrap();
         node.advance(25);
         number += 1;
@@ -291,7 +291,7 @@ fn a_failed_sync_of_segments_keeps_the_journals_files_until_a_restart_and_is_tol
     // A sync that succeeds now proves nothing.
     node.disk.heal();
     let (more, error) = until_refused(&mut node, c, topic);
-    assert_eq!((error.kind, node.metrics(0).journal.files_freed), (ErrorKind::StorageFull, 0));
+    assert_eq!((error.kind, node.metrics(0).journals.synced.files_freed), (ErrorKind::StorageFull, 0));
     assert!(node.shards[0].impairments().iter().any(|words| words.contains("restart the broker")));
     assert_says(&node.logs.join("\n"), "a sync of the segments of partition P failed: …");
     let mut node = node.crash();
@@ -304,7 +304,7 @@ fn a_failed_sync_of_segments_keeps_the_journals_files_until_a_restart_and_is_tol
 /// Publishes until the journal has so many files. Gives how many records that took.
 fn fill_files(node: &mut Node, c: ConnectionId, topic: u64, files: u64) -> usize {
     let mut published = 0;
-    while node.metrics(0).journal_files < files {
+    while node.metrics(0).journals.synced_files < files {
         node.publish(c, topic, 0, large(published)).unwrap();
         published += 1;
     }
@@ -330,11 +330,11 @@ fn what_is_written_down_behind_a_seal_whose_sync_failed_lets_no_file_go() {
     node.advance(100);
     node.disk.fail("sync", ".log", EIO);
     node.release_upkeep();
-    assert_eq!(node.metrics(0).partitions_unsynced, 1);
+    assert_eq!(node.metrics(0).partition.unsynced, 1);
     node.disk.heal();
     node.release();
     let (more, error) = until_refused(&mut node, c, topic);
-    assert_eq!((error.kind, node.metrics(0).journal.files_freed), (ErrorKind::StorageFull, 0));
+    assert_eq!((error.kind, node.metrics(0).journals.synced.files_freed), (ErrorKind::StorageFull, 0));
     let mut node = node.crash();
     let c = node.connect(0);
     assert_eq!(count(&mut node, c, topic, 1), published + more);
@@ -367,7 +367,7 @@ fn a_segment_is_not_sealed_on_the_word_of_a_sync_that_came_behind_one_that_faile
     node.disk.fail_once("sync", ".log", EIO);
     node.release();
     node.advance(2_000);
-    assert_eq!(node.metrics(0).partitions_unsynced, 1, "{:?}", node.logs);
+    assert_eq!(node.metrics(0).partition.unsynced, 1, "{:?}", node.logs);
     assert_eq!(node.disk.files(".index"), Vec::<String>::new());
 }
 
@@ -427,7 +427,7 @@ fn a_seal_that_failed_once_is_made_again() {
     }
     node.disk.fail("write", ".index.new", EIO);
     node.advance(40_000);
-    assert!(node.metrics(0).file_failures > 0);
+    assert!(node.metrics(0).disk.file_failures > 0);
     node.disk.heal();
     node.advance(40_000);
     assert_eq!(node.disk.files(".index").len(), 1, "{:?}", node.logs);

@@ -108,7 +108,7 @@ fn a_leader_that_is_damaged_while_another_replica_is_replaced_has_its_turn_after
     let (connection, replace) = (rig.connections[leader], proto::ReplaceNode { node_id: lost as u32 + 1 });
     let _: proto::ReplaceNodeOk = rig.cluster.ask(leader, connection, &replace, bytes::Bytes::new()).unwrap();
     rig.restart(lost);
-    rig.cluster.until(|cluster| cluster.node(leader).metrics(0).replicas_copied_bytes >= 4_000_000);
+    rig.cluster.until(|cluster| cluster.node(leader).metrics(0).replication.copied_bytes >= 4_000_000);
     // It has everything, and does not vote yet.
     rig.cluster.cut(leader, lost);
     rot(&mut rig, leader);

@@ -50,15 +50,15 @@ fn a_pass(node: &mut Node) {
 
 /// Into the middle of a pass.
 fn into_a_pass(node: &mut Node) {
-    let mut read = node.metrics(0).scrub_bytes;
+    let mut read = node.metrics(0).logs.scrub_bytes;
     let mut rests = 0;
     while rests < 10 {
         node.advance(1_000);
-        let now = node.metrics(0).scrub_bytes;
+        let now = node.metrics(0).logs.scrub_bytes;
         rests = if now == read { rests + 1 } else { 0 };
         read = now;
     }
-    while node.metrics(0).scrub_bytes < read + (3 << 20) {
+    while node.metrics(0).logs.scrub_bytes < read + (3 << 20) {
         node.advance(100);
     }
 }
@@ -82,18 +82,18 @@ fn impairments(node: &Node) -> Vec<String> {
 fn a_turned_bit_in_a_sealed_segment_is_found_in_the_time_that_the_rate_says_and_told_once() {
     let (mut node, c, topic, files) = sealed();
     a_pass(&mut node);
-    assert_eq!((told(&node).len(), node.metrics(0).damaged_places, impairments(&node).len()), (0, 0, 0));
+    assert_eq!((told(&node).len(), node.metrics(0).logs.damaged_places, impairments(&node).len()), (0, 0, 0));
     turn_a_bit(&node, &files[3]);
     let bytes: u64 = files.iter().map(|file| node.disk.memory.file(file).unwrap().len() as u64).sum();
     // The pass may just be past it: that one, a rest, and another.
     node.advance(2 * bytes * 1_000 / RATE + EVERY_MS + 1_000);
-    assert_eq!((told(&node).len(), node.metrics(0).damaged_places), (1, 1), "{:?}", node.logs);
+    assert_eq!((told(&node).len(), node.metrics(0).logs.damaged_places), (1, 1), "{:?}", node.logs);
     assert!(told(&node)[0].contains(&files[3]) && told(&node)[0].contains("at byte "), "{:?}", told(&node));
     assert!(impairments(&node)[0].contains(&files[3]), "{:?}", impairments(&node));
     for _ in 0..5 {
         a_pass(&mut node);
     }
-    assert_eq!((told(&node).len(), node.metrics(0).damaged_places), (1, 1), "{:?}", node.logs);
+    assert_eq!((told(&node).len(), node.metrics(0).logs.damaged_places), (1, 1), "{:?}", node.logs);
 
     // Everything but the place is served.
     assert_eq!(node.publish(c, topic, 0, batch(&["more"])).unwrap().base_offset, 120);
@@ -113,9 +113,9 @@ fn a_scrub_keeps_its_rate_reads_all_of_it_and_rests_after_a_pass() {
     let pass: u64 = files.iter().map(|file| size(file) + size(&file.replace(".log", ".index"))).sum();
     let mut seconds = Vec::new();
     for _ in 0..150 {
-        let before = node.metrics(0).scrub_bytes;
+        let before = node.metrics(0).logs.scrub_bytes;
         node.advance(1_000);
-        seconds.push(node.metrics(0).scrub_bytes - before);
+        seconds.push(node.metrics(0).logs.scrub_bytes - before);
     }
     assert!(seconds.iter().all(|bytes| *bytes <= RATE + READ_BYTES), "{seconds:?}");
     // Of those that are cut off by the beginning and the end nothing can be said.
@@ -137,20 +137,20 @@ fn one_read_is_under_way_at_a_time_and_a_late_one_is_not_made_up_for() {
     node.hold_background = true;
     node.advance(EVERY_MS + 60_000);
     assert_eq!(node.held(), 1);
-    let before = node.metrics(0).scrub_bytes;
+    let before = node.metrics(0).logs.scrub_bytes;
     node.release();
     node.advance(1_000);
-    assert!(node.metrics(0).scrub_bytes - before <= RATE + 2 * READ_BYTES);
+    assert!(node.metrics(0).logs.scrub_bytes - before <= RATE + 2 * READ_BYTES);
 }
 
 /// A turned bit in this segment is found only once nothing fails any more.
 fn nothing_is_read_until_the_disk_heals(mut node: Node, segment: &str) {
     turn_a_bit(&node, segment);
-    let before = node.metrics(0).scrub_bytes;
+    let before = node.metrics(0).logs.scrub_bytes;
     for _ in 0..4 {
         a_pass(&mut node);
     }
-    assert_eq!((node.metrics(0).scrub_bytes, told(&node).len()), (before, 0));
+    assert_eq!((node.metrics(0).logs.scrub_bytes, told(&node).len()), (before, 0));
     node.disk.heal();
     a_pass(&mut node);
     a_pass(&mut node);
@@ -163,7 +163,7 @@ fn a_scrub_gives_way_while_the_disk_is_full_and_goes_on_by_itself() {
     node.disk.fail("grow", "partitions/", ENOSPC);
     node.publish(c, topic, 0, batch(&["waits"])).unwrap();
     node.advance(2_000);
-    assert_eq!(node.metrics(0).disk_full, 1);
+    assert_eq!(node.metrics(0).disk.full, 1);
     nothing_is_read_until_the_disk_heals(node, &files[1]);
 }
 
@@ -190,7 +190,7 @@ fn a_scrub_gives_way_while_a_journal_wants_room_and_goes_on_by_itself() {
             break;
         }
     }
-    assert_eq!(node.metrics(0).journal_at_bound, 1);
+    assert_eq!(node.metrics(0).journals.at_bound, 1);
     node.advance(1_000);
     nothing_is_read_until_the_disk_heals(node, &files[1]);
 }
@@ -203,12 +203,12 @@ fn a_stop_reads_no_further() {
     node.hold_journal = true;
     node.send_and_run(c, &publish(topic, 0), batch(&["late"]));
     node.begin_stop();
-    let before = node.metrics(0).scrub_bytes;
+    let before = node.metrics(0).logs.scrub_bytes;
     node.advance(5_000);
-    assert_eq!((node.stopped, node.metrics(0).scrub_bytes), (0, before));
+    assert_eq!((node.stopped, node.metrics(0).logs.scrub_bytes), (0, before));
     node.release();
     node.stop();
-    assert_eq!(node.metrics(0).scrub_bytes, before);
+    assert_eq!(node.metrics(0).logs.scrub_bytes, before);
 }
 
 #[test]
@@ -218,15 +218,15 @@ fn damage_that_retention_removes_is_over_before_the_next_pass() {
     let (mut node, c, topic, files) = sealed_with(config, &[("retention_bytes", "8MiB")]);
     turn_a_bit(&node, &files[0]);
     node.advance(10 * EVERY_MS);
-    assert_eq!((told(&node).len(), node.metrics(0).damaged_places, impairments(&node).len()), (1, 1, 1));
+    assert_eq!((told(&node).len(), node.metrics(0).logs.damaged_places, impairments(&node).len()), (1, 1, 1));
     let value = "x".repeat(50_000);
-    let read = node.metrics(0).scrub_bytes;
+    let read = node.metrics(0).logs.scrub_bytes;
     for _ in 0..120 {
         node.publish(c, topic, 0, batch(&[&value])).unwrap();
         node.advance(500);
     }
-    assert!(node.disk.memory.file(&files[0]).is_none() && node.metrics(0).scrub_bytes == read);
-    assert_eq!((node.metrics(0).damaged_places, impairments(&node)), (0, Vec::new()));
+    assert!(node.disk.memory.file(&files[0]).is_none() && node.metrics(0).logs.scrub_bytes == read);
+    assert_eq!((node.metrics(0).logs.damaged_places, impairments(&node)), (0, Vec::new()));
     for _ in 0..3 {
         node.advance(10 * EVERY_MS);
     }
@@ -251,7 +251,7 @@ fn a_topic_that_is_deleted_under_a_read_is_no_damage_and_hides_none_of_others() 
     directory.iter().for_each(|file| node.disk.memory.remove(file).unwrap());
     node.release();
     node.answer(c, delete).unwrap().unwrap();
-    assert_eq!((told(&node).len(), node.metrics(0).damaged_places), (0, 0), "{:?}", told(&node));
+    assert_eq!((told(&node).len(), node.metrics(0).logs.damaged_places), (0, 0), "{:?}", told(&node));
     // The same pass goes on with the others, from their beginning.
     turn_a_bit(&node, &format!("partitions/{other}-0/{:020}.log", 0));
     node.advance(5_000);
@@ -266,11 +266,11 @@ fn a_place_that_is_good_again_is_forgotten_and_told_anew_when_it_is_not() {
         turn_a_bit(&node, &files[2]);
         a_pass(&mut node);
         a_pass(&mut node);
-        assert_eq!((told(&node).len(), node.metrics(0).damaged_places), (times, 1));
+        assert_eq!((told(&node).len(), node.metrics(0).logs.damaged_places), (times, 1));
         node.disk.memory.set_file(&files[2], good.clone());
         a_pass(&mut node);
         a_pass(&mut node);
-        assert_eq!((node.metrics(0).damaged_places, impairments(&node)), (0, Vec::new()));
+        assert_eq!((node.metrics(0).logs.damaged_places, impairments(&node)), (0, Vec::new()));
     }
 }
 
@@ -285,7 +285,7 @@ fn a_damaged_seal_is_told_as_what_no_reader_needs_and_a_start_makes_it_anew() {
     let mut node = node.crash();
     node.advance(60_000);
     a_pass(&mut node);
-    assert_eq!((told(&node).len(), node.metrics(0).damaged_places), (0, 0));
+    assert_eq!((told(&node).len(), node.metrics(0).logs.damaged_places), (0, 0));
     let c = node.connect(0);
     assert_eq!(node.read_all(c, topic, 0, 0).len(), 120);
 }
@@ -296,7 +296,7 @@ fn a_disk_that_cannot_read_a_segment_is_told_and_the_partition_serves() {
     node.disk.fail("read", &files[2], EIO);
     a_pass(&mut node);
     a_pass(&mut node);
-    let places = node.metrics(0).damaged_places;
+    let places = node.metrics(0).logs.damaged_places;
     assert!((1..=4).contains(&places) && told(&node).len() as u64 == places, "{:?}", told(&node));
     assert!(told(&node)[0].contains("(errno 5)"), "{:?}", told(&node));
     assert_eq!(node.publish(c, topic, 0, batch(&["more"])).unwrap().base_offset, 120);
@@ -307,5 +307,5 @@ fn a_scrub_that_is_off_reads_nothing() {
     let off = NodeConfig { scrub: ScrubSettings { bytes_per_second: 0, every_ms: 1 }, ..scrubbing() };
     let (mut node, ..) = sealed_with(off, &[]);
     a_pass(&mut node);
-    assert_eq!(node.metrics(0).scrub_bytes, 0);
+    assert_eq!(node.metrics(0).logs.scrub_bytes, 0);
 }

@@ -137,7 +137,7 @@ fn heartbeats_are_sent_and_a_silent_client_is_dead_after_three() {
     node.advance(300);
     assert!(is_closed(&node, c));
     assert_eq!(node.connection_error(c).kind, ErrorKind::ConnectionLost);
-    assert_eq!(node.metrics(0).connections_dead, 1);
+    assert_eq!(node.metrics(0).connection.dead, 1);
     node.assert_idle();
 }
 
@@ -171,11 +171,11 @@ fn a_client_that_takes_nothing_is_closed_and_holds_nobody_up() {
     for _ in 0..10 {
         node.publish(c, topic, 0, batch(&[&value])).unwrap();
     }
-    let waiting: u64 = (0..2).map(|shard| node.metrics(shard).outgoing_bytes).sum();
+    let waiting: u64 = (0..2).map(|shard| node.metrics(shard).session.outgoing_bytes).sum();
     assert!((1..2_500_000).contains(&waiting), "{waiting} bytes wait for a client that takes nothing");
     node.advance(31_000);
     assert!(is_closed(&node, slow) && !is_closed(&node, c));
-    assert_eq!(node.metrics(0).connections_stalled, 1);
+    assert_eq!(node.metrics(0).connection.stalled, 1);
     node.assert_idle();
 }
 
@@ -188,14 +188,14 @@ fn a_client_that_does_not_go_on_with_its_frame_is_told_and_closed() {
     let error = node.connection_error(c);
     assert_eq!(error.kind, ErrorKind::ConnectionLost);
     assert!(error.message.contains("for 30000 ms"), "{error}");
-    assert_eq!(node.metrics(0).connections_half_frame, 1);
+    assert_eq!(node.metrics(0).connection.half_frame, 1);
     // What is closed already is not closed again, whatever the server still tells of it.
     let (now, mut out) = (node.now, Vec::new());
     for _ in 0..2 {
         node.shards[0].handle(now, Input::FrameStalled { connection: other }, &mut out);
     }
     assert_eq!(out.iter().filter(|output| matches!(output, Output::Close { .. })).count(), 1);
-    assert_eq!(node.metrics(0).connections_half_frame, 2);
+    assert_eq!(node.metrics(0).connection.half_frame, 2);
 }
 
 #[test]
@@ -266,13 +266,13 @@ fn a_connection_that_goes_gives_back_everything_it_held() {
         node.send(c, &proto::CreateTopic { name: "other".into(), ..Default::default() }, Bytes::new());
         node.run();
         let busy = node.metrics(home);
-        assert!(busy.charged_bytes > 0 && busy.publish_in_flight_bytes > 0 && busy.mesh_requests > 0);
+        assert!(busy.session.charged_bytes > 0 && busy.publish.in_flight_bytes > 0 && busy.mesh.requests > 0);
         node.disconnect(c);
         node.release();
         node.assert_idle();
         let c = node.connect(home);
         assert_eq!(node.read_all(c, topic, 3, 0).len(), 2, "what was published is in the log");
-        assert_eq!(node.metrics(home).connections, 1);
+        assert_eq!(node.metrics(home).connection.open, 1);
     }
 }
 
@@ -296,7 +296,7 @@ fn connections_that_break_together_cost_no_more_looks_at_partitions_than_one() {
         };
         node.send_and_run(*reader, &fetch, Bytes::new());
     }
-    let looks = |node: &mut Node| (0..2).map(|shard| node.metrics(shard).partitions_maintained).sum::<u64>();
+    let looks = |node: &mut Node| (0..2).map(|shard| node.metrics(shard).partition.maintained).sum::<u64>();
     let before = looks(&mut node);
     for (number, reader) in readers.into_iter().enumerate() {
         node.input(number % 2, Input::ConnectionClosed { connection: reader });
@@ -310,10 +310,10 @@ fn connections_that_break_together_cost_no_more_looks_at_partitions_than_one() {
 #[test]
 fn who_was_never_let_in_costs_other_shards_nothing() {
     let mut node = Node::new(2);
-    let before = node.metrics(0).mesh_frames;
+    let before = node.metrics(0).mesh.frames;
     let c = node.connect_raw(0);
     node.disconnect(c);
-    assert_eq!(node.metrics(0).mesh_frames, before);
+    assert_eq!(node.metrics(0).mesh.frames, before);
 }
 
 #[test]

@@ -146,7 +146,7 @@ fn one_busy_shard_gets_half_of_the_nodes_publish_limit() {
         node.send_and_run(client, &publish(topic, 0), batch(&[&"x".repeat(10_000)]));
         node.advance(10);
     }
-    let bytes = node.metrics(0).publish_in_flight_bytes;
+    let bytes = node.metrics(0).publish.in_flight_bytes;
     assert!((800_000..900_000).contains(&bytes), "{bytes}");
 }
 

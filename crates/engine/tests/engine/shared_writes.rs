@@ -18,14 +18,14 @@ fn publish_backlog(fsync: &str, before_release: fn(&Node)) -> (Node, u64, u64) {
     // The partition leaves the buffered journal.
     node.publish(c, topic, 0, large.clone()).unwrap();
     node.advance(3_000);
-    let before = node.metrics(0).journal.syncs;
+    let before = node.metrics(0).journals.synced.syncs;
     node.hold_journal = true;
     let mut requests = vec![node.send_and_run(c, &publish(topic, 0), batch(&["in flight"]))];
     requests.extend((1..BATCHES).map(|_| node.send_and_run(c, &publish(topic, 0), large.clone())));
     before_release(&node);
     node.release();
     requests.into_iter().for_each(|id| drop(node.answer(c, id).unwrap().unwrap()));
-    let syncs = node.metrics(0).journal.syncs - before;
+    let syncs = node.metrics(0).journals.synced.syncs - before;
     (node, topic, syncs)
 }
 
@@ -63,11 +63,11 @@ fn small_cache_writes_share_one_entry_per_journal_write() {
     let proto::CreateTopicOk { topic_id, .. } = node.ask(c, &create);
     let put = proto::Cache { topic_id, ops: vec![CacheOp::new(CacheAction::Put, "key".into())], ..Default::default() };
     let _: proto::CacheOk = node.ask(c, &put);
-    let before = node.metrics(0).journal;
+    let before = node.metrics(0).journals.synced;
     node.hold_journal = true;
     let requests: Vec<_> = (0..20).map(|_| node.send_and_run(c, &put, Bytes::new())).collect();
     node.release();
     requests.into_iter().for_each(|id| drop(node.answer(c, id).unwrap().unwrap()));
-    let after = node.metrics(0).journal;
+    let after = node.metrics(0).journals.synced;
     assert_eq!((after.records - before.records, after.writes - before.writes), (2, 2));
 }

@@ -60,7 +60,7 @@ fn a_start_after_a_stop_has_nothing_to_replay() {
         assert!(report.ended_cleanly, "{report:?}");
         assert_eq!(report.findings, Vec::<String>::new());
         let mut node = node.crash();
-        let applied: u64 = (0..2).map(|shard| node.metrics(shard).entries_applied).sum();
+        let applied: u64 = (0..2).map(|shard| node.metrics(shard).partition.entries_applied).sum();
         assert!(applied <= 4, "only first entries of a term and the last of each segment, not {applied}");
         let c = node.connect(1);
         assert_eq!(node.read_all(c, topic, 1, 0).len(), 20);
@@ -161,7 +161,7 @@ fn a_stop_ends_in_time_although_an_answer_never_comes() {
     let words =
         "the drain took too long (shutdown.drain_timeout = 2000 ms): requests abandoned with an unknown outcome: 1";
     assert!(node.logs.iter().any(|line| line == words), "{:?}", node.logs);
-    assert_eq!(node.metrics(0).requests_cut_off, 1);
+    assert_eq!(node.metrics(0).requests.cut_off, 1);
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn a_node_that_stops_begins_to_lead_nothing_that_another_one_can() {
         } else {
             rig.cluster.kill(leader);
         }
-        rig.cluster.until(|cluster| cluster.node(other).metrics(0).partitions_serving == 1);
+        rig.cluster.until(|cluster| cluster.node(other).metrics(0).partition.serving == 1);
         assert_eq!(rig.cluster.node(stops).stopped, 0, "it could have been elected");
     }
 }
@@ -273,7 +273,7 @@ fn a_node_writes_nothing_down_for_its_next_start_before_others_lead() {
     let others = [1, 2].map(|step| (leader + step) % 3);
     others.into_iter().for_each(|other| rig.cluster.node(other).hold_journal = true);
     rig.cluster.node(leader).send_and_run(connection, &body, batch(&["under way"]));
-    let checkpoints = |rig: &mut Rig| rig.cluster.node(leader).metrics(0).checkpoints;
+    let checkpoints = |rig: &mut Rig| rig.cluster.node(leader).metrics(0).partition.checkpoints;
     let before = checkpoints(&mut rig);
     rig.cluster.node(leader).begin_stop();
     rig.cluster.node(leader).send_and_run(connection, &body, batch(&["held"]));

@@ -105,7 +105,7 @@ fn old_records_are_read_from_segments() {
     node.advance(5_000);
     let expected: Vec<_> = (0..50).map(|i| (i, i.to_string())).collect();
     assert_eq!(node.read_all(c, topic, 0, 0), expected);
-    assert!(node.shards[0].metrics().cold_reads > 0);
+    assert!(node.shards[0].metrics().reads.cold_reads > 0);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_jump_of_the_wall_clock_makes_nothing_old() {
     }
     node.advance(60_000);
     assert_eq!(node.read_all(c, topic, 0, 0).len(), 201);
-    assert_eq!(node.metrics(0).segments_expired, 0);
+    assert_eq!(node.metrics(0).logs.segments_expired, 0);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn append_times_go_on_after_everything_expired_and_the_clock_fell() {
     for _ in 0..30 {
         node.advance(5_000);
     }
-    assert!(node.metrics(0).segments_expired > 0);
+    assert!(node.metrics(0).logs.segments_expired > 0);
     node.stop();
     node.now.wall.0 -= 3_600_000;
     let mut node = node.crash();
@@ -171,7 +171,7 @@ fn nobody_is_told_of_a_start_that_a_crash_could_take_back() {
     for _ in 0..30 {
         node.advance(5_000);
     }
-    assert!(node.metrics(0).segments_expired > 0, "the start was to move");
+    assert!(node.metrics(0).logs.segments_expired > 0, "the start was to move");
     assert_eq!(node.read_all(c, topic, 0, 0), [(0, "a".into())]);
     // What comes meanwhile is not removed with it.
     assert_eq!(node.publish(c, topic, 0, batch(&["b"])).unwrap().base_offset, 1);

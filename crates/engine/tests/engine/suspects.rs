@@ -111,7 +111,7 @@ fn who_may_have_lost_something_is_refused_at_every_start_and_everybody_else_goes
     for _ in 0..3 {
         assert_eq!(rig.refused(), rig.here);
         assert!(rig.node.logs.iter().any(|line| line.contains("is damaged at offset")), "{:?}", rig.node.logs);
-        assert_eq!([0, 1].map(|shard| rig.node.metrics(shard).recovery_damages > 0), [false, true]);
+        assert_eq!([0, 1].map(|shard| rig.node.metrics(shard).journals.recovery_damages > 0), [false, true]);
         let other = (0..PARTITIONS).find(|partition| !rig.here.contains(partition)).unwrap();
         assert_eq!(rig.first_value(other).as_deref(), Some("first"));
         rig = rig.crash();
@@ -188,7 +188,7 @@ fn the_journals_keep_everything_until_the_suspect_topic_is_deleted() {
     let (on_it, elsewhere) = ((0..).find(|p| is_here(*p)).unwrap(), (0..).find(|p| !is_here(*p)).unwrap());
     let refused = (0..200).find_map(|_| publish(&mut rig, on_it).err()).expect("the journal is at its bound");
     assert_eq!(refused.kind, ErrorKind::StorageFull, "{refused}");
-    assert_eq!(rig.node.metrics(1).journal.files_freed, 0);
+    assert_eq!(rig.node.metrics(1).journals.synced.files_freed, 0);
     publish(&mut rig, elsewhere).unwrap();
 
     rig = rig.crash();
@@ -198,7 +198,7 @@ fn the_journals_keep_everything_until_the_suspect_topic_is_deleted() {
     for _ in 0..100 {
         publish(&mut rig, on_it).unwrap();
     }
-    assert!(rig.node.metrics(1).journal.files_freed > 0);
+    assert!(rig.node.metrics(1).journals.synced.files_freed > 0);
     // The damage went with the files.
     let rig = rig.crash();
     assert!(!rig.node.logs.iter().any(|line| line.contains("damaged")), "{:?}", rig.node.logs);

@@ -265,7 +265,7 @@ fn retention_by_age_removes_what_is_old_and_keeps_offsets() {
     node.advance(7_000);
     assert_eq!(offsets(&mut node, c, topic), (5, 5));
     assert_eq!(node.disk.files(".log").len(), 0);
-    assert!(node.metrics(0).segments_expired > 0);
+    assert!(node.metrics(0).logs.segments_expired > 0);
     for orderly in [false, true] {
         node = if orderly { node.restart() } else { node.crash() };
         let c = node.connect(0);
@@ -371,7 +371,7 @@ fn readers_of_a_deleted_topic_are_told_and_its_files_go() {
     assert_eq!(node.answer(c, waits).unwrap().unwrap_err().kind, ErrorKind::TopicNotFound);
     assert!(node.answer(c, under_way).is_some(), "one way or the other");
     assert_eq!(node.disk.files(&format!("partitions/{topic}-")), Vec::<String>::new());
-    assert_eq!((node.metrics(0).partitions, node.metrics(1).partitions), (0, 0));
+    assert_eq!((node.metrics(0).partition.count, node.metrics(1).partition.count), (0, 0));
     node.assert_idle();
 }
 
@@ -409,7 +409,7 @@ fn a_thousand_partitions_are_open_after_a_restart() {
     for orderly in [false, true] {
         node = if orderly { node.restart() } else { node.crash() };
         let c = node.connect(1);
-        let serving: u64 = (0..2).map(|shard| node.metrics(shard).partitions_serving).sum();
+        let serving: u64 = (0..2).map(|shard| node.metrics(shard).partition.serving).sum();
         assert_eq!(serving, 1_000);
         assert_eq!(node.read_all(c, topic, 900, 0).len(), 1);
     }
@@ -447,7 +447,7 @@ fn an_old_partition_that_does_not_serve_and_holds_up_a_growing_topic_is_told_of(
         assert!(!is_told(&node), "it may still come");
         node.advance(2_000);
         assert!(is_told(&node));
-        assert_eq!(node.metrics(0).topics_growing, 1);
+        assert_eq!(node.metrics(0).partition.topics_growing, 1);
         let impairments = node.shards[0].impairments();
         assert!(impairments.iter().any(|words| words.contains("(1, partition 1)")), "{impairments:?}");
         node = node.crash();
@@ -456,7 +456,7 @@ fn an_old_partition_that_does_not_serve_and_holds_up_a_growing_topic_is_told_of(
     let _: proto::DeleteTopicOk = node.ask(c, &proto::DeleteTopic { name: "orders".into() });
     node.advance(EXPANSION_WAIT_MS + 1_000);
     assert_eq!(node.shards[0].impairments(), Vec::<String>::new());
-    assert_eq!(node.metrics(0).topics_growing, 0);
+    assert_eq!(node.metrics(0).partition.topics_growing, 0);
 }
 
 #[test]
@@ -472,7 +472,7 @@ fn a_purge_makes_room_on_a_full_disk_whatever_waits_for_it() {
     node.disk.fail("grow", ".log", ENOSPC);
     fill(&mut node);
     node.advance(3_000);
-    assert_eq!(node.metrics(0).disk_full, 1, "segments wait for room");
+    assert_eq!(node.metrics(0).disk.full, 1, "segments wait for room");
     let segments = node.disk.files(".log").len();
     let _: proto::PurgeOk = node.ask(c, &proto::Purge { topic_id: topic, partition: 0, before: Some(30) });
     node.advance(3_000);

@@ -139,8 +139,8 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
     for (shard, requests) in status.shards.iter().zip([3, 4]) {
         let mut published =
             Published { io: LoopMetrics { rounds: 10, ..LoopMetrics::default() }, ..Published::default() };
-        published.engine.publish_requests = [requests, 0, 1];
-        published.engine.journal.writes = 1;
+        published.engine.publish.requests = [requests, 0, 1];
+        published.engine.journals.synced.writes = 1;
         Arc::make_mut(&mut published.engine.sample).resources.volume_bytes = 1;
         published.engine.view_version = requests;
         shard.published.store(Arc::new(published));

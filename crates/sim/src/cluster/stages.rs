@@ -414,7 +414,7 @@ impl Cluster {
     fn is_publishing(&mut self) -> bool {
         let mut shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
         self.now < self.published_at + LAST_PUBLISH
-            || shards.any(|slot| slot.shard.metrics().publish_in_flight_bytes > 0)
+            || shards.any(|slot| slot.shard.metrics().publish.in_flight_bytes > 0)
     }
 
     pub(super) fn is_damaged(&self) -> bool {

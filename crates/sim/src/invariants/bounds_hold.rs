@@ -48,14 +48,14 @@ pub fn check(
     let requests_max = u64::from(limits.unanswered_requests);
     // A request is admitted while any capacity remains, so the last one may overshoot by a frame.
     let charged_max = limits.unanswered_bytes + frame;
-    closed.peers = closed.peers.max(metrics.peers as usize);
+    closed.peers = closed.peers.max(metrics.replication.peers as usize);
     let check = |connection| check_connection(connection, node, closed.peers, requests_max, charged_max);
     connections.iter().try_for_each(check)?;
     closed
         .follow(connections, (requests_max + resubscribes(node, limits.subscriptions_per_session.into()), charged_max));
     let sum = |of: fn(&ConnectionUse) -> u64| connections.iter().map(of).sum::<u64>();
-    let requests = metrics.unanswered_requests.checked_sub(sum(|c| c.unanswered_requests.into()));
-    let charged = metrics.charged_bytes.checked_sub(sum(|c| c.charged_bytes));
+    let requests = metrics.session.unanswered_requests.checked_sub(sum(|c| c.unanswered_requests.into()));
+    let charged = metrics.session.charged_bytes.checked_sub(sum(|c| c.charged_bytes));
     let (Some(requests), Some(charged)) = (requests, charged) else {
         return Err("connections hold more than their shard counts".into());
     };
@@ -69,16 +69,16 @@ pub fn check(
     let mesh_max = (others + u64::from(metrics.shard_moves.steps > 0))
         * (u64::from(limits.mesh_requests) + connections.len() as u64);
     let bounds = [
-        ("connections", metrics.connections, u64::from(limits.connections_per_shard)),
+        ("connections", metrics.connection.open, u64::from(limits.connections_per_shard)),
         ("requests of closed connections", requests, closed.left.0),
         ("charged bytes of closed connections", charged, closed.left.1),
-        ("publish bytes in flight", metrics.publish_in_flight_bytes, publish_max),
-        ("outgoing bytes", metrics.outgoing_bytes, sum(|c| c.outgoing_bytes)),
-        ("mesh requests", metrics.mesh_requests, mesh_max),
-        ("parked requests", metrics.mesh_parked, connections.len() as u64),
-        ("bytes of dormant sessions", metrics.sessions_dormant_bytes, limits.dormant_bytes_per_shard),
-        ("internal errors", metrics.internal_errors, 0),
-        ("misrouted mesh frames", metrics.mesh_misrouted, 0),
+        ("publish bytes in flight", metrics.publish.in_flight_bytes, publish_max),
+        ("outgoing bytes", metrics.session.outgoing_bytes, sum(|c| c.outgoing_bytes)),
+        ("mesh requests", metrics.mesh.requests, mesh_max),
+        ("parked requests", metrics.mesh.parked, connections.len() as u64),
+        ("bytes of dormant sessions", metrics.session.dormant_bytes, limits.dormant_bytes_per_shard),
+        ("internal errors", metrics.requests.internal_errors, 0),
+        ("misrouted mesh frames", metrics.mesh.misrouted, 0),
     ];
     closed.left = (closed.left.0.min(requests), closed.left.1.min(charged));
     within(&bounds)
@@ -132,16 +132,16 @@ fn within(bounds: &[(&str, u64, u64)]) -> Verdict {
 /// Checks that a shard holds nothing once all responses and deliveries are sent.
 pub fn check_drained(metrics: &ShardMetrics) -> Verdict {
     let gauges = [
-        ("publish bytes in flight", metrics.publish_in_flight_bytes),
-        ("unanswered requests", metrics.unanswered_requests),
-        ("charged bytes", metrics.charged_bytes),
-        ("outgoing bytes", metrics.outgoing_bytes),
-        ("mesh requests", metrics.mesh_requests),
-        ("parked requests", metrics.mesh_parked),
+        ("publish bytes in flight", metrics.publish.in_flight_bytes),
+        ("unanswered requests", metrics.session.unanswered_requests),
+        ("charged bytes", metrics.session.charged_bytes),
+        ("outgoing bytes", metrics.session.outgoing_bytes),
+        ("mesh requests", metrics.mesh.requests),
+        ("parked requests", metrics.mesh.parked),
         ("forwarded bytes in flight", metrics.forward.in_flight_bytes),
-        ("paused connections", metrics.connections_paused),
-        ("dormant sessions", metrics.sessions_dormant),
-        ("bytes of dormant sessions", metrics.sessions_dormant_bytes),
+        ("paused connections", metrics.connection.paused),
+        ("dormant sessions", metrics.session.dormant),
+        ("bytes of dormant sessions", metrics.session.dormant_bytes),
     ];
     match gauges.iter().find(|(_, value)| *value > 0) {
         Some((name, value)) => Err(format!("{name}: {value} are left")),
@@ -197,8 +197,17 @@ mod tests {
         }
     }
 
+    fn with(change: impl FnOnce(&mut ShardMetrics)) -> ShardMetrics {
+        let mut metrics = ShardMetrics::default();
+        change(&mut metrics);
+        metrics
+    }
+
     fn metrics(unanswered_requests: u64, charged_bytes: u64) -> ShardMetrics {
-        ShardMetrics { unanswered_requests, charged_bytes, ..ShardMetrics::default() }
+        with(|one| {
+            one.session.unanswered_requests = unanswered_requests;
+            one.session.charged_bytes = charged_bytes;
+        })
     }
 
     #[test]
@@ -232,25 +241,26 @@ mod tests {
     #[test]
     fn a_shard_beyond_a_bound_is_found() {
         let verdict = |metrics: ShardMetrics| check(&metrics, &[], &mut ClosedConnections::default(), &node());
-        let fine = ShardMetrics { mesh_requests: 1_024, connections: 10_000, ..ShardMetrics::default() };
+        let fine = with(|one| {
+            one.mesh.requests = 1_024;
+            one.connection.open = 10_000;
+        });
         assert_eq!(verdict(fine), Ok(()));
-        assert!(verdict(ShardMetrics { mesh_requests: 1_025, ..ShardMetrics::default() }).is_err());
-        assert!(verdict(ShardMetrics { connections: 10_001, ..ShardMetrics::default() }).is_err());
-        assert!(
-            verdict(ShardMetrics { publish_in_flight_bytes: (768 << 20) + 101, ..ShardMetrics::default() }).is_err()
-        );
-        assert!(verdict(ShardMetrics { mesh_parked: 1, ..ShardMetrics::default() }).is_err());
-        assert!(verdict(ShardMetrics { sessions_dormant_bytes: (16 << 20) + 1, ..ShardMetrics::default() }).is_err());
-        assert!(verdict(ShardMetrics { outgoing_bytes: 1, ..ShardMetrics::default() }).is_err());
-        assert!(verdict(ShardMetrics { internal_errors: 1, ..ShardMetrics::default() }).is_err());
-        assert!(verdict(ShardMetrics { mesh_misrouted: 1, ..ShardMetrics::default() }).is_err());
+        assert!(verdict(with(|one| one.mesh.requests = 1_025)).is_err());
+        assert!(verdict(with(|one| one.connection.open = 10_001)).is_err());
+        assert!(verdict(with(|one| one.publish.in_flight_bytes = (768 << 20) + 101)).is_err());
+        assert!(verdict(with(|one| one.mesh.parked = 1)).is_err());
+        assert!(verdict(with(|one| one.session.dormant_bytes = (16 << 20) + 1)).is_err());
+        assert!(verdict(with(|one| one.session.outgoing_bytes = 1)).is_err());
+        assert!(verdict(with(|one| one.requests.internal_errors = 1)).is_err());
+        assert!(verdict(with(|one| one.mesh.misrouted = 1)).is_err());
     }
 
     #[test]
     fn resources_held_while_idle_are_found() {
         assert_eq!(check_drained(&ShardMetrics::default()), Ok(()));
-        assert!(check_drained(&ShardMetrics { outgoing_bytes: 1, ..ShardMetrics::default() }).is_err());
-        assert!(check_drained(&ShardMetrics { mesh_requests: 1, ..ShardMetrics::default() }).is_err());
-        assert!(check_drained(&ShardMetrics { sessions_dormant: 1, ..ShardMetrics::default() }).is_err());
+        assert!(check_drained(&with(|one| one.session.outgoing_bytes = 1)).is_err());
+        assert!(check_drained(&with(|one| one.mesh.requests = 1)).is_err());
+        assert!(check_drained(&with(|one| one.session.dormant = 1)).is_err());
     }
 }

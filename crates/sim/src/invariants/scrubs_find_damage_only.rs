@@ -9,7 +9,7 @@ pub const NAME: &str = "scrubs_find_damage_only";
 
 /// Checks that a shard's scrub has found nothing.
 pub fn check(metrics: &ShardMetrics) -> Verdict {
-    match metrics.damaged_places {
+    match metrics.logs.damaged_places {
         0 => Ok(()),
         places => Err(format!("the scrub found {places} damaged places on an intact disk")),
     }
@@ -22,6 +22,8 @@ mod tests {
     #[test]
     fn reported_damage_is_a_violation() {
         assert_eq!(check(&ShardMetrics::default()), Ok(()));
-        assert!(check(&ShardMetrics { damaged_places: 1, ..ShardMetrics::default() }).is_err());
+        let mut damaged = ShardMetrics::default();
+        damaged.logs.damaged_places = 1;
+        assert!(check(&damaged).is_err());
     }
 }

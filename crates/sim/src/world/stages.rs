@@ -98,13 +98,13 @@ impl World {
     fn storage_has_failed(&mut self) -> bool {
         self.node.shards.iter_mut().any(|slot| {
             let metrics = slot.shard.metrics();
-            metrics.journal_poisoned + metrics.partitions_unsynced + metrics.partitions_failed > 0
+            metrics.journals.poisoned + metrics.partition.unsynced + metrics.partition.failed > 0
         })
     }
 
     /// Whether a shard rejects publishes because its journal cannot release its files.
     fn journals_are_at_bound(&mut self) -> bool {
-        self.node.shards.iter_mut().any(|slot| slot.shard.metrics().journal_at_bound > 0)
+        self.node.shards.iter_mut().any(|slot| slot.shard.metrics().journals.at_bound > 0)
     }
 
     /// Describes a resource that an idle shard still holds. Connections that died silently must time out first.

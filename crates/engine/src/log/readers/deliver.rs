@@ -36,7 +36,7 @@ impl Source<'_> {
 }
 
 pub(super) fn start_read(outbox: &mut Outbox, partition: PartitionId, id: ReaderId, scan: &mut Scan, read: Read) {
-    outbox.metrics.cold_reads += 1;
+    outbox.metrics.reads.cold_reads += 1;
     let token = outbox.read(FileOwner::Read(partition, id), read);
     scan.started(token);
 }
@@ -61,7 +61,7 @@ pub(super) fn deliver(
     }
     // Without credit there is no read-ahead either, but a deleted offset is reported at once.
     if reader.credit <= 0 && reader.scan.next() >= bounds.start {
-        outbox.metrics.credit_waits += u64::from(reader.scan.next() < log.end());
+        outbox.metrics.reads.credit_waits += u64::from(reader.scan.next() < log.end());
         return Next::Keep;
     }
     // The first read stays small, since the reader may want only a few records.
@@ -91,7 +91,7 @@ pub(super) fn deliver(
             let nothing_outstanding = reader.credit == reader.window;
             let credit = usize::try_from(reader.credit).unwrap_or(0);
             if reader.scan.first_bytes(log) > credit && !nothing_outstanding {
-                outbox.metrics.credit_waits += 1;
+                outbox.metrics.reads.credit_waits += 1;
                 return Next::Keep;
             }
             if reader.filter.is_some() && !inspection.has_turn((partition, id), env.now.mono) {
@@ -124,7 +124,7 @@ fn take_fitting(
     let mut capacity = FILTERED_BYTES_MAX;
     batches.retain(|stored| {
         let fits = filter.fits_some(&stored.batch, &mut capacity);
-        outbox.metrics.filtered_records += if fits { 0 } else { u64::from(stored.count) };
+        outbox.metrics.reads.filtered_records += if fits { 0 } else { u64::from(stored.count) };
         fits
     });
     inspection.charge(FILTERED_BYTES_MAX - capacity);
@@ -145,7 +145,7 @@ fn send(
     };
     if let Some(oldest) = batches.first().filter(|_| reader.has_caught_up) {
         let ms = u64::try_from(env.now.wall.0.saturating_sub(oldest.append_time.0)).unwrap_or(0);
-        outbox.metrics.delivery.record_us(ms.saturating_add(1).saturating_mul(1_000));
+        outbox.metrics.reads.delivery.record_us(ms.saturating_add(1).saturating_mul(1_000));
     }
     let payload = payload(outbox, partition.topic, batches);
     reader.credit = reader.credit.saturating_sub_unsigned(payload.bytes as u64);

@@ -159,7 +159,7 @@ impl Matching {
     }
 
     fn respond(&mut self, outbox: &mut Outbox, partition: PartitionId, log: &Log) {
-        outbox.metrics.searched_bytes += self.response.scanned_bytes;
+        outbox.metrics.reads.searched_bytes += self.response.scanned_bytes;
         let payload = payload(outbox, partition.topic, &self.batches);
         let body = proto::SearchOk {
             next_offset: self.remaining.start.0,

@@ -148,7 +148,7 @@ impl Checkpoints {
             return self.staged.take();
         }
         if let Some((Done::Checkpointed(base), _)) = done {
-            outbox.metrics.checkpoints += 1;
+            outbox.metrics.partition.checkpoints += 1;
             self.checkpointing = false;
             // A checkpoint covers the replayed entries only once replay is complete.
             self.is_behind_base &= !is_caught_up;

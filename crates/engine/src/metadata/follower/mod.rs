@@ -196,7 +196,7 @@ impl Follower {
     /// be the deletion that frees space.
     pub(super) fn file_done(&mut self, env: &Env, outbox: &mut Outbox, result: DiskResult<Bytes>) {
         if let Err(error) = self.store.finished(outbox, result) {
-            outbox.metrics.file_failures += 1;
+            outbox.metrics.disk.file_failures += 1;
             if outbox.should_log(env, &error) {
                 let message = format!("cannot store the view: {error}; this node will need a controller to restart");
                 outbox.log_about(Level::Error, About::disk(&error), message);

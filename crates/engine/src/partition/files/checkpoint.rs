@@ -292,7 +292,7 @@ impl Checkpointer {
                 None
             }
             Progress::Written(bytes) => {
-                outbox.metrics.checkpoints += 1;
+                outbox.metrics.partition.checkpoints += 1;
                 self.checkpoint_bytes = bytes;
                 self.checkpointed(queue, id, log)
             }
@@ -308,7 +308,7 @@ impl Checkpointer {
     }
 
     fn failed(&mut self, env: &Env, outbox: &mut Outbox, id: PartitionId, error: DiskError) {
-        outbox.metrics.file_failures += 1;
+        outbox.metrics.disk.file_failures += 1;
         if self.error.as_ref().is_none_or(|last| last.errno != error.errno) && outbox.should_log(env, &error) {
             let message = format!("{error}; the checkpoint will be retried, no data is lost");
             outbox.log_about(Level::Error, About::disk(&error).of(id), message);

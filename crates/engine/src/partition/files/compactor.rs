@@ -192,9 +192,9 @@ impl Compactor {
         let (stepped, now) = (pass.stepped(&mut log.segments), env.now.mono);
         let cost = stepped.cost * env.background_slowdown();
         self.next = MonoTime(self.next.0 + cost * 1_000_000_000 / env.node.limits.compaction_bytes_per_second);
-        outbox.metrics.compaction_freed_bytes += stepped.freed;
+        outbox.metrics.logs.compaction_freed_bytes += stepped.freed;
         if let Some(error) = stepped.error {
-            outbox.metrics.compaction_failures += 1;
+            outbox.metrics.logs.compaction_failures += 1;
             self.next = now.plus_ms(RETRY_MS);
             let message = format!("partition {id} cannot be compacted, and grows until a retry succeeds: {error}");
             if self.error.replace(message.clone()).is_none() {
@@ -202,7 +202,7 @@ impl Compactor {
             }
         }
         if let Some(is_complete) = stepped.ended {
-            outbox.metrics.compactions += u64::from(is_complete);
+            outbox.metrics.logs.compactions += u64::from(is_complete);
             log.compactions += 1;
             self.error.take_if(|_| is_complete);
             (self.pass, self.next) =

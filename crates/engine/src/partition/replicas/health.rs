@@ -42,17 +42,18 @@ impl Health<'_> {
         leaders: &Leaders,
         catalog: Option<(GroupId, Vec<ReplicaId>)>,
     ) {
-        outbox.metrics.clock_skew_ms = self.largest_clock_skew(env.now).map_or(0, |(_, ms)| ms.unsigned_abs());
+        outbox.metrics.partition.clock_skew_ms =
+            self.largest_clock_skew(env.now).map_or(0, |(_, ms)| ms.unsigned_abs());
         let (metrics, host, partitions) = (&mut outbox.metrics, &raft.host, self.partitions.values());
         let count = |matches: fn(&Partition) -> bool| partitions.clone().filter(|p| matches(p)).count() as u64;
-        metrics.partitions = partitions.len() as u64;
-        metrics.partitions_unsynced = count(Partition::needs_restart);
-        metrics.replicas_set_aside = self.set_aside.count() as u64;
-        metrics.partitions_serving = count(|partition| partition.replica.is_serving());
-        metrics.partitions_failed = count(|partition| partition.replica.is_failed());
-        metrics.partitions_leaderless = self.leaderless(leaders).count() as u64;
-        metrics.tail_bytes = partitions.clone().map(|partition| partition.log.tail_bytes()).sum();
-        metrics.unflushed_bytes = partitions.clone().map(|partition| partition.log.unflushed_bytes()).sum();
+        metrics.partition.count = partitions.len() as u64;
+        metrics.partition.unsynced = count(Partition::needs_restart);
+        metrics.replication.set_aside = self.set_aside.count() as u64;
+        metrics.partition.serving = count(|partition| partition.replica.is_serving());
+        metrics.partition.failed = count(|partition| partition.replica.is_failed());
+        metrics.partition.leaderless = self.leaderless(leaders).count() as u64;
+        metrics.logs.tail_bytes = partitions.clone().map(|partition| partition.log.tail_bytes()).sum();
+        metrics.logs.unflushed_bytes = partitions.clone().map(|partition| partition.log.unflushed_bytes()).sum();
         metrics.reset_service_gauges();
         if env.shard == METADATA_SHARD {
             metrics.cache.memory_bytes = env.memory.caches.totals().bytes;
@@ -65,7 +66,7 @@ impl Health<'_> {
                 .gauge(metrics, topic.map_or(&mut unreported, |topic| topics.entry(topic.name.clone()).or_default()));
         }
         metrics.topics = topics;
-        (metrics.replicas_in_sync, metrics.replicas_lagging, metrics.replicas_lag_entries) = (0, 0, 0);
+        (metrics.replication.in_sync, metrics.replication.lagging, metrics.replication.lag_entries) = (0, 0, 0);
         let led = partitions.filter(|partition| partition.replica.is_serving()).filter_map(|p| view.assignment(p.id));
         let led = led.map(|one| {
             (
@@ -83,11 +84,11 @@ impl Health<'_> {
             // A replaced replica leaves before its successor joins, and counts as lagging in between.
             let places = wanted.iter().filter(|replica| host.replica(group) != Some(**replica)).count();
             let in_sync = host.followers(group).filter(|one| one.is_in_sync && wanted.contains(&one.replica)).count();
-            metrics.replicas_in_sync += in_sync as u64;
-            metrics.replicas_lagging += (places
+            metrics.replication.in_sync += in_sync as u64;
+            metrics.replication.lagging += (places
                 .max(host.followers(group).filter(|one| !is_moving(group, one.replica)).count())
                 - in_sync) as u64;
-            metrics.replicas_lag_entries += host.followers(group).filter_map(|follower| follower.lag).sum::<u64>();
+            metrics.replication.lag_entries += host.followers(group).filter_map(|follower| follower.lag).sum::<u64>();
         }
     }
 

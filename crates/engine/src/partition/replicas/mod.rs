@@ -197,7 +197,7 @@ impl Replicas {
     pub(crate) fn end_detached(&mut self, env: &Env, outbox: &mut Outbox) {
         if !self.detached.is_empty() {
             let detached = std::mem::take(&mut self.detached);
-            outbox.metrics.partitions_maintained += self.partitions.len() as u64;
+            outbox.metrics.partition.maintained += self.partitions.len() as u64;
             self.partitions.for_each(|partition| partition.sessions_detached(env, outbox, &detached));
             self.wake(Partition::has_runnable_service);
         }
@@ -321,7 +321,7 @@ impl Replicas {
 
     /// Serves readers and maintains the partitions in the round.
     pub(crate) fn maintain(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_draining: bool) {
-        outbox.metrics.partitions_maintained += self.schedule.dirty.len() as u64;
+        outbox.metrics.partition.maintained += self.schedule.dirty.len() as u64;
         for id in &self.schedule.dirty {
             let Some(partition) = self.partitions.get_mut(id) else { continue };
             partition.run_readers(env, outbox, raft, &mut self.inspection);

@@ -69,7 +69,7 @@ impl Deferred {
                 Effect::Purge { before, origin } => {
                     let purged = cx.log.purge(before);
                     if let Some(origin) = origin {
-                        cx.outbox.metrics.purged_records += purged;
+                        cx.outbox.metrics.logs.purged_records += purged;
                         cx.outbox.respond(origin, PurgeOk { earliest_offset: cx.log.start().0 });
                     }
                 }

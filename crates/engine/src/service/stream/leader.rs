@@ -264,14 +264,14 @@ impl StreamService {
     }
 
     fn publish(&mut self, cx: &mut StreamContext<'_>, partitioning_version: u32, origin: Origin, publish: Publish) {
-        cx.outbox.metrics.publish_requests[publish.ack as usize] += 1;
+        cx.outbox.metrics.publish.requests[publish.ack as usize] += 1;
         if let Some(producer) = publish.header.producer() {
             let max = producer_limit(cx.env);
             match self.check_producer(cx, &producer, &publish.header, max) {
                 Check::Append => {}
                 Check::InFlight(serial) => return self.pipeline.join(serial, origin),
                 Check::Duplicate(Remembered { base_offset, append_time, .. }) => {
-                    cx.outbox.metrics.publish_duplicates += 1;
+                    cx.outbox.metrics.publish.duplicates += 1;
                     let repeats = recall(&cx.state.stream.dedup, &publish.ids, base_offset);
                     let stamp = Stamp {
                         base_offset,

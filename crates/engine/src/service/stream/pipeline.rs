@@ -383,12 +383,12 @@ impl Pipeline {
                 acknowledge_appended(outbox, origin, partition, &done);
             }
             for origin in &done.resends {
-                outbox.metrics.publish_duplicates += 1;
+                outbox.metrics.publish.duplicates += 1;
                 respond(outbox, *origin, partition, &done, true);
             }
             if let Some((change, repeats)) = done.dedup.as_deref() {
                 self.deduplicator.applied(change);
-                outbox.metrics.dedup_repeats += repeats.len() as u64;
+                outbox.metrics.publish.dedup_repeats += repeats.len() as u64;
             }
         }
         release_memory(&mut self.proposed);
@@ -444,8 +444,8 @@ fn acknowledge_appended(outbox: &mut Outbox, origin: Origin, partition: Destinat
 }
 
 fn count_appended(outbox: &mut Outbox, partition: Destination, Proposed { ack, stamp, .. }: &Proposed, records: u32) {
-    outbox.metrics.publish_records[*ack as usize] += u64::from(records);
-    outbox.metrics.publish_bytes[*ack as usize] += u64::from(stamp.bytes);
+    outbox.metrics.publish.records[*ack as usize] += u64::from(records);
+    outbox.metrics.publish.bytes[*ack as usize] += u64::from(stamp.bytes);
     let traffic = outbox.traffic.entry(partition.id.topic).or_default();
     traffic.published_records += u64::from(records);
     traffic.published_bytes += u64::from(stamp.bytes);

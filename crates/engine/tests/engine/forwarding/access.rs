@@ -115,5 +115,5 @@ fn a_revoked_permission_ends_a_forwarded_subscription_on_both_brokers() {
     let _: proto::ChangeGrantsOk = d.cluster.ask(GATEWAY, admin, &change, Bytes::new()).unwrap();
     assert_eq!(d.ended().2.kind, ErrorKind::Forbidden);
     let _: proto::PublishOk = d.cluster.ask(GATEWAY, admin, &publish(d.topic, d.partition), batch(&["a"])).unwrap();
-    assert_eq!((d.delivered().len(), d.cluster.node(OWNER).metrics(0).subscriptions), (0, 0));
+    assert_eq!((d.delivered().len(), d.cluster.node(OWNER).metrics(0).session.subscriptions), (0, 0));
 }

@@ -48,7 +48,7 @@ fn forwarding_starts_when_the_last_node_is_upgraded_and_then_excludes_older_buil
     d.cluster.down(2).1.peers.as_mut().unwrap().features = RELEASED;
     d.cluster.restart(2);
     d.cluster.advance(3_000);
-    assert_eq!(d.cluster.node(GATEWAY).metrics(0).peers_reached, 1);
+    assert_eq!(d.cluster.node(GATEWAY).metrics(0).replication.peers_reached, 1);
 }
 
 #[test]

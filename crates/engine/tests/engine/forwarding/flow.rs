@@ -36,7 +36,7 @@ fn a_client_that_stops_reading_stops_only_its_own_upstream_session() {
     }
     // Longer than any timeout between brokers.
     d.cluster.advance(4_000);
-    let held = d.cluster.node(GATEWAY).metrics(0).outgoing_bytes as usize;
+    let held = d.cluster.node(GATEWAY).metrics(0).session.outgoing_bytes as usize;
     assert!(held <= DELIVER_BELOW_BYTES + FORWARD_RECEIVE_WINDOW_BYTES + (2 << 20), "{held} bytes");
     assert_eq!(d.metrics(GATEWAY).sessions_resumed, 0);
 

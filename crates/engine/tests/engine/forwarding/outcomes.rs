@@ -277,7 +277,7 @@ fn a_subscribe_pending_on_a_lost_link_gives_503_and_can_be_retried() {
     assert_not_applied(&d.wait(id).unwrap_err(), "lost its connection");
     d.subscribe(7, 1 << 20);
     assert_eq!(d.delivered(), ["a"]);
-    assert_eq!(d.cluster.node(OWNER).metrics(0).subscriptions, 1);
+    assert_eq!(d.cluster.node(OWNER).metrics(0).session.subscriptions, 1);
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn a_subscription_that_ended_during_an_outage_is_not_resumed() {
     d.publish("a").unwrap();
     d.cluster.run();
     assert_eq!(d.cluster.node(GATEWAY).delivered(d.client), [(8, 0, "a".to_owned())]);
-    assert_eq!(d.cluster.node(OWNER).metrics(0).subscriptions, 1);
+    assert_eq!(d.cluster.node(OWNER).metrics(0).session.subscriptions, 1);
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn a_closed_session_is_released_at_once_and_a_broken_one_keeps_its_grace() {
         d.cluster.node(GATEWAY).disconnect(d.client);
         d.cluster.run();
         let owner = d.cluster.node(OWNER).metrics(0);
-        assert_eq!((owner.forward.owned_sessions, owner.subscriptions, owner.sessions_dormant), (0, 0, kept));
+        assert_eq!((owner.forward.owned_sessions, owner.session.subscriptions, owner.session.dormant), (0, 0, kept));
         d.assert_idle();
     }
 }

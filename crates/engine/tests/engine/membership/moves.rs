@@ -111,7 +111,7 @@ fn a_new_leader_with_a_stale_view_does_not_add_the_replica_of_a_cancelled_move_a
         [stale, leader].into_iter().for_each(|node| cluster.restart(node));
         (0..50).any(|_| {
             cluster.advance(100);
-            cluster.node(stale).metrics(0).partitions_serving == 1
+            cluster.node(stale).metrics(0).partition.serving == 1
         })
     });
     assert!(has_led);

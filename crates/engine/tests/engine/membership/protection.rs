@@ -33,7 +33,7 @@ fn expiring_record(cluster: &mut Cluster) {
 }
 
 fn has_deleted(cluster: &mut Cluster) -> [bool; 3] {
-    [1, 2, 3].map(|node| cluster.node(node).metrics(0).segments_expired > 0)
+    [1, 2, 3].map(|node| cluster.node(node).metrics(0).logs.segments_expired > 0)
 }
 
 #[test]

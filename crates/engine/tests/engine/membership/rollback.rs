@@ -203,6 +203,6 @@ fn compacted_records_are_not_exported_as_lost() {
     let _: proto::AlterTopicOk = cluster.call(1, &proto::AlterTopic { name: TOPIC.into(), set, if_version: None });
     cluster.advance(30_000);
     let node = cluster.node(0);
-    assert!((0..node.shards.len()).any(|shard| node.metrics(shard).compaction_freed_bytes > 0));
+    assert!((0..node.shards.len()).any(|shard| node.metrics(shard).logs.compaction_freed_bytes > 0));
     assert_eq!(exported(&mut cluster, 0, &report), ["lost"]);
 }

@@ -177,7 +177,7 @@ impl Story {
             ["disk", "fails", "sync", "of", path] => self.node().disk.fail("sync", path, EIO),
             ["disk", "fails", "write", "of", path] => self.node().disk.fail("write", path, EIO),
             ["journal", "freed", files] => {
-                let freed = self.node().metrics(0).journal.files_freed;
+                let freed = self.node().metrics(0).journals.synced.files_freed;
                 assert!(freed >= files.parse().expect("a number"), "{freed} files were freed");
             }
             ["journal", "damaged", _] => self.turn_a_bit("shards/", line.values()[0]),

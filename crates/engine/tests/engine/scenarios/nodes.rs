@@ -52,7 +52,9 @@ impl Story {
                 self.cluster.cut_behind = Some((self.at, self.names[other], message(what)))
             }
             ["is", "cut"] => self.cluster.until(|cluster| cluster.cut_behind.is_none()),
-            ["won", "nothing"] => assert_eq!(self.node().metrics(0).elections_won, 0, "elections since its start"),
+            ["won", "nothing"] => {
+                assert_eq!(self.node().metrics(0).replication.elections_won, 0, "elections since its start")
+            }
             ["heal"] => self.cluster.heal(),
             ["dies"] => {
                 self.cluster.kill(self.at);

@@ -415,12 +415,17 @@ impl Node {
     pub fn assert_idle(&mut self) {
         for shard in 0..self.shards.len() {
             let m = self.metrics(shard);
-            let gauges = [m.charged_bytes, m.unanswered_requests, m.publish_in_flight_bytes, m.mesh_requests];
+            let gauges =
+                [m.session.charged_bytes, m.session.unanswered_requests, m.publish.in_flight_bytes, m.mesh.requests];
             assert_eq!(gauges, [0; 4], "shard {shard}: charged, unanswered, publishing, mesh");
-            assert_eq!((m.mesh_parked, m.outgoing_bytes, m.connections_paused), (0, 0, 0), "shard {shard}");
-            let sessions = m.connections + m.forward.owned_sessions;
-            assert!(sessions > 0 || m.subscriptions == 0, "shard {shard}: {} subscriptions", m.subscriptions);
-            assert_eq!((m.internal_errors, m.mesh_misrouted), (0, 0), "shard {shard}");
+            assert_eq!((m.mesh.parked, m.session.outgoing_bytes, m.connection.paused), (0, 0, 0), "shard {shard}");
+            let sessions = m.connection.open + m.forward.owned_sessions;
+            assert!(
+                sessions > 0 || m.session.subscriptions == 0,
+                "shard {shard}: {} subscriptions",
+                m.session.subscriptions
+            );
+            assert_eq!((m.requests.internal_errors, m.mesh.misrouted), (0, 0), "shard {shard}");
         }
     }
 

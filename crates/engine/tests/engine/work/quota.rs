@@ -77,7 +77,7 @@ fn a_stream_whose_retention_fits_the_quota_is_never_refused() {
 }
 
 fn compactions(q: &mut Queue) -> u64 {
-    q.brokers.cluster.node(0).shards.iter_mut().map(|shard| shard.metrics().compactions).sum()
+    q.brokers.cluster.node(0).shards.iter_mut().map(|shard| shard.metrics().logs.compactions).sum()
 }
 
 #[test]

@@ -169,7 +169,7 @@ pub(super) const BREAKDOWN_METRICS: &[Metric] = &[
         |s| Some(s.backlogs.omitted),
     ),
     super::table::counter("lockgate_search_bytes_total", "Bytes of batches that record searches examined.", |p| {
-        p.engine.searched_bytes
+        p.engine.reads.searched_bytes
     }),
     by(
         "shard",
@@ -179,16 +179,16 @@ pub(super) const BREAKDOWN_METRICS: &[Metric] = &[
         |s| shards(s, |p| Seconds(p.io.round_times.sum_us as f64 / 1e6)),
     ),
     by("shard", Gauge, "lockgate_shard_connections", "A shard's client connections.", |s| {
-        shards(s, |p| Number(p.engine.connections))
+        shards(s, |p| Number(p.engine.connection.open))
     }),
     by("shard", Gauge, "lockgate_shard_leaders", "Partitions that a shard leads.", |s| {
-        shards(s, |p| Number(p.engine.partitions_serving))
+        shards(s, |p| Number(p.engine.partition.serving))
     }),
     by("shard", Counter, "lockgate_shard_publish_bytes_total", "Bytes published to them.", |s| {
-        shards(s, |p| Number(p.engine.publish_bytes.iter().sum()))
+        shards(s, |p| Number(p.engine.publish.bytes.iter().sum()))
     }),
     by("shard", Counter, "lockgate_shard_delivery_bytes_total", "Bytes delivered or fetched from them.", |s| {
-        shards(s, |p| Number(p.engine.delivered_bytes))
+        shards(s, |p| Number(p.engine.reads.delivered_bytes))
     }),
     by(
         "owner",

@@ -109,7 +109,7 @@ pub(super) const CLUSTER_METRICS: &[Metric] = &[
     gauge(
         "lockgate_replicas_set_aside",
         "Replicas with acknowledged data that their leader lacks, until the operator removes their directories.",
-        |p| p.engine.replicas_set_aside,
+        |p| p.engine.replication.set_aside,
     ),
     gauge("lockgate_moves_in_flight", "On the catalog leader: replica moves in flight.", |p| {
         p.engine.cluster.moves_in_flight
@@ -150,7 +150,7 @@ fn age(snapshot: &Snapshot, read: fn(&ClusterMetrics) -> u64) -> Duration {
 }
 
 fn clock_skew(snapshot: &Snapshot) -> Duration {
-    Duration::from_millis(snapshot.shards.iter().map(|shard| shard.engine.clock_skew_ms).max().unwrap_or(0))
+    Duration::from_millis(snapshot.shards.iter().map(|shard| shard.engine.partition.clock_skew_ms).max().unwrap_or(0))
 }
 
 fn nodes(published: &Published) -> Vec<(String, u64)> {

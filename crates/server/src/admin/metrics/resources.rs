@@ -34,12 +34,12 @@ pub(super) const RESOURCE_METRICS: &[Metric] = &[
     gauge(
         "lockgate_disk_stopped_topics",
         "Topics that this node's disk has no space for; a partition stops if its majority needs the node.",
-        |p| p.engine.disk_stopped_topics,
+        |p| p.engine.disk.stopped_topics,
     ),
-    gauge("lockgate_disk_growth_stopped", "1 if that holds for all topics.", |p| p.engine.is_disk_full.into()),
+    gauge("lockgate_disk_growth_stopped", "1 if that holds for all topics.", |p| p.engine.disk.stops_all_topics.into()),
     counter(
         "lockgate_worker_jobs_total",
         "Long scripts, reads and log entries of caches that ran on a worker thread.",
-        |p| p.engine.worker_jobs,
+        |p| p.engine.partition.worker_jobs,
     ),
 ];

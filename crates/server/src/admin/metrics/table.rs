@@ -69,47 +69,47 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         "lockgate_publish_requests_total",
         "Publish requests accepted.",
         &[
-            ("quorum", |p| p.engine.publish_requests[Ack::Quorum as usize]),
-            ("leader", |p| p.engine.publish_requests[Ack::Leader as usize]),
-            ("none", |p| p.engine.publish_requests[Ack::None as usize]),
+            ("quorum", |p| p.engine.publish.requests[Ack::Quorum as usize]),
+            ("leader", |p| p.engine.publish.requests[Ack::Leader as usize]),
+            ("none", |p| p.engine.publish.requests[Ack::None as usize]),
         ],
     ),
     publishes(
         "lockgate_publish_records_total",
         "Records appended.",
         &[
-            ("quorum", |p| p.engine.publish_records[Ack::Quorum as usize]),
-            ("leader", |p| p.engine.publish_records[Ack::Leader as usize]),
-            ("none", |p| p.engine.publish_records[Ack::None as usize]),
+            ("quorum", |p| p.engine.publish.records[Ack::Quorum as usize]),
+            ("leader", |p| p.engine.publish.records[Ack::Leader as usize]),
+            ("none", |p| p.engine.publish.records[Ack::None as usize]),
         ],
     ),
     publishes(
         "lockgate_publish_bytes_total",
         "Bytes of batches appended.",
         &[
-            ("quorum", |p| p.engine.publish_bytes[Ack::Quorum as usize]),
-            ("leader", |p| p.engine.publish_bytes[Ack::Leader as usize]),
-            ("none", |p| p.engine.publish_bytes[Ack::None as usize]),
+            ("quorum", |p| p.engine.publish.bytes[Ack::Quorum as usize]),
+            ("leader", |p| p.engine.publish.bytes[Ack::Leader as usize]),
+            ("none", |p| p.engine.publish.bytes[Ack::None as usize]),
         ],
     ),
     counter("lockgate_publish_duplicates_total", "Duplicate publishes that received their original response.", |p| {
-        p.engine.publish_duplicates
+        p.engine.publish.duplicates
     }),
-    counter("lockgate_publish_refused_total", "Publish requests rejected.", |p| p.engine.publish_refused),
+    counter("lockgate_publish_refused_total", "Publish requests rejected.", |p| p.engine.publish.refused),
     counter("lockgate_publish_lost_total", "Publishes without acknowledgement that were lost.", |p| {
-        p.engine.publish_lost
+        p.engine.publish.lost
     }),
-    gauge("lockgate_publish_in_flight_bytes", "Bytes of in-flight publishes.", |p| p.engine.publish_in_flight_bytes),
+    gauge("lockgate_publish_in_flight_bytes", "Bytes of in-flight publishes.", |p| p.engine.publish.in_flight_bytes),
     gauge(
         "lockgate_publish_in_flight_max_bytes",
         "Limit on in-flight publish bytes; a shard that reaches its share stops reading from publishers.",
-        |p| p.engine.publish_in_flight_max_bytes,
+        |p| p.engine.publish.in_flight_max_bytes,
     ),
     latencies(
         "lockgate_publish_seconds",
         Some("level"),
         "Time from accepting a publish to its response.",
-        &[("leader", |_, p| p.engine.publish_leader), ("quorum", |_, p| p.engine.publish_quorum)],
+        &[("leader", |_, p| p.engine.publish.leader), ("quorum", |_, p| p.engine.publish.quorum)],
     ),
     Metric {
         name: "lockgate_access_rejected_total",
@@ -117,79 +117,84 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         label: Some("reason"),
         help: "Requests and credentials rejected by access control.",
         source: Source::Labelled(&[
-            ("missing", |p| p.engine.access_missing),
-            ("malformed", |p| p.engine.access_malformed),
-            ("invalid", |p| p.engine.access_invalid),
-            ("forbidden", |p| p.engine.access_forbidden),
+            ("missing", |p| p.engine.requests.access_missing),
+            ("malformed", |p| p.engine.requests.access_malformed),
+            ("invalid", |p| p.engine.requests.access_invalid),
+            ("forbidden", |p| p.engine.requests.access_forbidden),
         ]),
     },
-    counter("lockgate_delivery_records_total", "Records delivered or fetched.", |p| p.engine.delivered_records),
-    counter("lockgate_delivery_bytes_total", "Bytes of batches delivered or fetched.", |p| p.engine.delivered_bytes),
-    counter("lockgate_delivery_filtered_records_total", "Records skipped by subscription filters.", |p| {
-        p.engine.filtered_records
+    counter("lockgate_delivery_records_total", "Records delivered or fetched.", |p| p.engine.reads.delivered_records),
+    counter("lockgate_delivery_bytes_total", "Bytes of batches delivered or fetched.", |p| {
+        p.engine.reads.delivered_bytes
     }),
-    counter("lockgate_delivery_cold_reads_total", "Reads from segments.", |p| p.engine.cold_reads),
+    counter("lockgate_delivery_filtered_records_total", "Records skipped by subscription filters.", |p| {
+        p.engine.reads.filtered_records
+    }),
+    counter("lockgate_delivery_cold_reads_total", "Reads from segments.", |p| p.engine.reads.cold_reads),
     counter("lockgate_delivery_credit_waits_total", "Times a subscription had data available but no credit.", |p| {
-        p.engine.credit_waits
+        p.engine.reads.credit_waits
     }),
     latencies(
         "lockgate_delivery_seconds",
         None,
         "Time from append to delivery for caught-up subscriptions, rounded up to whole milliseconds.",
-        &[("", |_, p| p.engine.delivery)],
+        &[("", |_, p| p.engine.reads.delivery)],
     ),
     journal(
         "lockgate_journal_writes_total",
         "Journal writes completed.",
-        &[("synced", |p| p.engine.journal.writes), ("buffered", |p| p.engine.buffered_journal.writes)],
+        &[("synced", |p| p.engine.journals.synced.writes), ("buffered", |p| p.engine.journals.buffered.writes)],
     ),
     journal(
         "lockgate_journal_records_total",
         "Records in completed journal writes; divide by syncs for the group commit size.",
-        &[("synced", |p| p.engine.journal.records), ("buffered", |p| p.engine.buffered_journal.records)],
+        &[("synced", |p| p.engine.journals.synced.records), ("buffered", |p| p.engine.journals.buffered.records)],
     ),
     journal(
         "lockgate_journal_bytes_total",
         "Bytes in completed journal writes, including padding.",
-        &[("synced", |p| p.engine.journal.bytes), ("buffered", |p| p.engine.buffered_journal.bytes)],
+        &[("synced", |p| p.engine.journals.synced.bytes), ("buffered", |p| p.engine.journals.buffered.bytes)],
     ),
     counter("lockgate_journal_express_writes_total", "Writes that let small records overtake bulk writes.", |p| {
-        p.engine.express_writes
+        p.engine.journals.express_writes
     }),
     counter("lockgate_journal_external_records_total", "Always 0, since no record bypasses the journal.", |_| 0),
     counter("lockgate_journal_external_bytes_total", "Always 0, since no data bypasses the journal.", |_| 0),
     journal(
         "lockgate_journal_syncs_total",
         "Journal syncs, with or without a write.",
-        &[("synced", |p| p.engine.journal.syncs), ("buffered", |p| p.engine.buffered_journal.syncs)],
+        &[("synced", |p| p.engine.journals.synced.syncs), ("buffered", |p| p.engine.journals.buffered.syncs)],
     ),
     journal(
         "lockgate_journal_files_opened_total",
         "Journal files opened.",
-        &[("synced", |p| p.engine.journal.files), ("buffered", |p| p.engine.buffered_journal.files)],
+        &[("synced", |p| p.engine.journals.synced.files), ("buffered", |p| p.engine.journals.buffered.files)],
     ),
     journal(
         "lockgate_journal_files_freed_total",
         "Journal files freed because they were no longer needed.",
-        &[("synced", |p| p.engine.journal.files_freed), ("buffered", |p| p.engine.buffered_journal.files_freed)],
+        &[
+            ("synced", |p| p.engine.journals.synced.files_freed),
+            ("buffered", |p| p.engine.journals.buffered.files_freed),
+        ],
     ),
     journal_gauge(
         "lockgate_journal_files",
         "Journal files in use.",
-        &[("synced", |p| p.engine.journal_files), ("buffered", |p| p.engine.buffered_journal_files)],
+        &[("synced", |p| p.engine.journals.synced_files), ("buffered", |p| p.engine.journals.buffered_files)],
     ),
     counter(
         "lockgate_journal_carried_total",
         "Live journal records rewritten so that older files could be freed.",
-        |p| p.engine.journal_carried,
+        |p| p.engine.journals.carried,
     ),
     gauge("lockgate_journal_at_bound", "Shards rejecting publishes because a journal is at its size limit.", |p| {
-        p.engine.journal_at_bound
+        p.engine.journals.at_bound
     }),
     gauge(
         "lockgate_partitions_unsynced",
         "Partitions whose segment sync failed; their journal files are retained until a restart.",
-        |p| p.engine.partitions_unsynced,
+        |p| p.engine.partition.unsynced,
     ),
     latencies(
         "lockgate_journal_write_seconds",
@@ -201,14 +206,14 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         "lockgate_journal_sync_seconds",
         None,
         "Sync latency of the buffered journal.",
-        &[("", |_, p| p.engine.buffered_syncs)],
+        &[("", |_, p| p.engine.journals.buffered_syncs)],
     ),
-    gauge("lockgate_disk_full", "Shards waiting for free disk space.", |p| p.engine.disk_full),
+    gauge("lockgate_disk_full", "Shards waiting for free disk space.", |p| p.engine.disk.full),
     gauge("lockgate_journal_stalled", "Shards with a journal write stalled for five seconds or more.", |p| {
-        p.engine.journal_stalled
+        p.engine.journals.stalled
     }),
     gauge("lockgate_journal_poisoned", "Failed journals, which reject writes until a restart.", |p| {
-        p.engine.journal_poisoned
+        p.engine.journals.poisoned
     }),
     Metric {
         name: "lockgate_recovery_findings",
@@ -217,75 +222,83 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         help: "Findings of the last startup recovery that a graceful shutdown does not leave: crash remnants and \
              journal corruption.",
         source: Source::Labelled(&[
-            ("crash", |p| p.engine.recovery_leftovers),
-            ("damage", |p| p.engine.recovery_damages),
+            ("crash", |p| p.engine.journals.recovery_leftovers),
+            ("damage", |p| p.engine.journals.recovery_damages),
         ]),
     },
-    gauge("lockgate_partitions", "Partitions with a replica on this node.", |p| p.engine.partitions),
-    gauge("lockgate_partitions_serving", "Partitions that this node serves as leader.", |p| {
-        p.engine.partitions_serving
-    }),
-    gauge("lockgate_partitions_failed", "Partitions whose local replica has failed.", |p| p.engine.partitions_failed),
+    gauge("lockgate_partitions", "Partitions with a replica on this node.", |p| p.engine.partition.count),
+    gauge("lockgate_partitions_serving", "Partitions that this node serves as leader.", |p| p.engine.partition.serving),
+    gauge("lockgate_partitions_failed", "Partitions whose local replica has failed.", |p| p.engine.partition.failed),
     gauge("lockgate_partitions_leaderless", "Partitions with a local replica and no known leader.", |p| {
-        p.engine.partitions_leaderless
+        p.engine.partition.leaderless
     }),
-    gauge("lockgate_catalog_leaderless", "1 while this node knows no catalog leader.", |p| p.engine.catalog_leaderless),
+    gauge("lockgate_catalog_leaderless", "1 while this node knows no catalog leader.", |p| {
+        p.engine.replication.catalog_leaderless
+    }),
     gauge(
         "lockgate_replicas_in_sync",
         "Responsive, caught-up followers of the partitions that this node leads, including the catalog.",
-        |p| p.engine.replicas_in_sync,
+        |p| p.engine.replication.in_sync,
     ),
     gauge(
         "lockgate_replicas_lagging",
         "Followers of this node that are unresponsive, have lagged for a second or more, or have not joined yet.",
-        |p| p.engine.replicas_lagging,
+        |p| p.engine.replication.lagging,
     ),
     gauge("lockgate_replicas_lag_entries", "Total known lag of this node's followers, in log entries.", |p| {
-        p.engine.replicas_lag_entries
+        p.engine.replication.lag_entries
     }),
     counter(
         "lockgate_replicas_copied_bytes_total",
         "Bytes sent in snapshot transfers to replicas that lagged beyond the leader's in-memory log.",
-        |p| p.engine.replicas_copied_bytes,
+        |p| p.engine.replication.copied_bytes,
     ),
     counter(
         "lockgate_elections_won_total",
         "Leader elections won by replicas on this node, including the catalog.",
-        |p| p.engine.elections_won,
+        |p| p.engine.replication.elections_won,
     ),
-    gauge("lockgate_tail_bytes", "Bytes of log tails cached in memory.", |p| p.engine.tail_bytes),
+    gauge("lockgate_tail_bytes", "Bytes of log tails cached in memory.", |p| p.engine.logs.tail_bytes),
     gauge("lockgate_unflushed_bytes", "Bytes of cached log tails not yet flushed to segments.", |p| {
-        p.engine.unflushed_bytes
+        p.engine.logs.unflushed_bytes
     }),
-    counter("lockgate_entries_applied_total", "Log entries applied.", |p| p.engine.entries_applied),
+    counter("lockgate_entries_applied_total", "Log entries applied.", |p| p.engine.partition.entries_applied),
     counter("lockgate_partitions_looked_after_total", "Partition visits by the shard event loops.", |p| {
-        p.engine.partitions_maintained
+        p.engine.partition.maintained
     }),
-    counter("lockgate_checkpoints_total", "Checkpoints written.", |p| p.engine.checkpoints),
-    counter("lockgate_segments_expired_total", "Segments removed by retention.", |p| p.engine.segments_expired),
-    counter("lockgate_compactions_total", "Complete compaction passes.", |p| p.engine.compactions),
-    counter("lockgate_compaction_failures_total", "Failed compaction steps.", |p| p.engine.compaction_failures),
-    counter("lockgate_compaction_freed_bytes_total", "Bytes compacted away.", |p| p.engine.compaction_freed_bytes),
-    counter("lockgate_dedup_repeats_total", "Records with a known deduplication id.", |p| p.engine.dedup_repeats),
-    counter("lockgate_dedup_evictions_total", "Deduplication ids forgotten early.", |p| p.engine.dedup_evictions),
-    gauge("lockgate_topics_growing", "Topics with a partition expansion in progress.", |p| p.engine.topics_growing),
-    counter("lockgate_purged_records_total", "Records deleted by purges.", |p| p.engine.purged_records),
-    counter("lockgate_scrub_bytes_total", "Bytes of sealed segments scrubbed.", |p| p.engine.scrub_bytes),
+    counter("lockgate_checkpoints_total", "Checkpoints written.", |p| p.engine.partition.checkpoints),
+    counter("lockgate_segments_expired_total", "Segments removed by retention.", |p| p.engine.logs.segments_expired),
+    counter("lockgate_compactions_total", "Complete compaction passes.", |p| p.engine.logs.compactions),
+    counter("lockgate_compaction_failures_total", "Failed compaction steps.", |p| p.engine.logs.compaction_failures),
+    counter("lockgate_compaction_freed_bytes_total", "Bytes compacted away.", |p| p.engine.logs.compaction_freed_bytes),
+    counter("lockgate_dedup_repeats_total", "Records with a known deduplication id.", |p| {
+        p.engine.publish.dedup_repeats
+    }),
+    counter("lockgate_dedup_evictions_total", "Deduplication ids forgotten early.", |p| {
+        p.engine.publish.dedup_evictions
+    }),
+    gauge("lockgate_topics_growing", "Topics with a partition expansion in progress.", |p| {
+        p.engine.partition.topics_growing
+    }),
+    counter("lockgate_purged_records_total", "Records deleted by purges.", |p| p.engine.logs.purged_records),
+    counter("lockgate_scrub_bytes_total", "Bytes of sealed segments scrubbed.", |p| p.engine.logs.scrub_bytes),
     gauge("lockgate_shared_file_bytes", "Length of the shared files that have left the journals, on shard 0.", |p| {
-        p.engine.shared_bytes
+        p.engine.disk.shared_bytes
     }),
     gauge(
         "lockgate_shared_file_dead_bytes",
         "The part that no log refers to, including holes that take no space.",
-        |p| p.engine.shared_dead_bytes,
+        |p| p.engine.disk.shared_dead_bytes,
     ),
-    gauge("lockgate_scrub_damaged_places", "Known corrupt locations in sealed segments.", |p| p.engine.damaged_places),
-    counter("lockgate_file_failures_total", "File operations that failed.", |p| p.engine.file_failures),
+    gauge("lockgate_scrub_damaged_places", "Known corrupt locations in sealed segments.", |p| {
+        p.engine.logs.damaged_places
+    }),
+    counter("lockgate_file_failures_total", "File operations that failed.", |p| p.engine.disk.file_failures),
     gauge("lockgate_file_ops_waiting", "File operations waiting for space in an I/O queue.", |p| p.io.file_ops_waiting),
-    counter("lockgate_mesh_frames_total", "Frames sent to other shards.", |p| p.engine.mesh_frames),
-    gauge("lockgate_mesh_requests", "In-flight requests to other shards.", |p| p.engine.mesh_requests),
+    counter("lockgate_mesh_frames_total", "Frames sent to other shards.", |p| p.engine.mesh.frames),
+    gauge("lockgate_mesh_requests", "In-flight requests to other shards.", |p| p.engine.mesh.requests),
     gauge("lockgate_mesh_requests_parked", "Requests waiting for a slot in the inter-shard mesh.", |p| {
-        p.engine.mesh_parked
+        p.engine.mesh.parked
     }),
     gauge("lockgate_mesh_frames_waiting", "Frames waiting for space in another shard's inbox.", |p| {
         p.io.mesh_frames_waiting
@@ -293,7 +306,7 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
     counter(
         "lockgate_mesh_misrouted_total",
         "Frames routed to a shard that does not host the partition; indicates a bug.",
-        |p| p.engine.mesh_misrouted,
+        |p| p.engine.mesh.misrouted,
     ),
     counter("lockgate_shard_replica_moves_total", "Replicas taken over from other shards.", |p| {
         p.engine.shard_moves.replicas
@@ -301,26 +314,26 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
     counter("lockgate_shard_connection_moves_total", "Connections taken over from other shards.", |p| {
         p.engine.shard_moves.connections
     }),
-    gauge("lockgate_connections", "Client connections.", |p| p.engine.connections),
+    gauge("lockgate_connections", "Client connections.", |p| p.engine.connection.open),
     gauge("lockgate_connections_paused", "Connections whose reads are currently paused.", |p| {
-        p.engine.connections_paused
+        p.engine.connection.paused
     }),
-    counter("lockgate_connections_opened_total", "Connections opened.", |p| p.engine.connections_opened),
+    counter("lockgate_connections_opened_total", "Connections opened.", |p| p.engine.connection.opened),
     Metric {
         name: "lockgate_connections_closed_total",
         kind: MetricKind::Counter,
         label: Some("reason"),
         help: "Connections closed.",
         source: Source::Labelled(&[
-            ("client", |p| p.engine.connections_left),
-            ("lost", |p| p.engine.connections_lost),
-            ("refused", |p| p.engine.connections_at_fault),
-            ("shutdown", |p| p.engine.connections_shut_down),
-            ("no_hello", |p| p.engine.connections_no_hello),
-            ("silent", |p| p.engine.connections_dead),
-            ("stalled", |p| p.engine.connections_stalled),
-            ("half_frame", |p| p.engine.connections_half_frame),
-            ("operator", |p| p.engine.connections_by_operator),
+            ("client", |p| p.engine.connection.left),
+            ("lost", |p| p.engine.connection.lost),
+            ("refused", |p| p.engine.connection.at_fault),
+            ("shutdown", |p| p.engine.connection.shut_down),
+            ("no_hello", |p| p.engine.connection.no_hello),
+            ("silent", |p| p.engine.connection.dead),
+            ("stalled", |p| p.engine.connection.stalled),
+            ("half_frame", |p| p.engine.connection.half_frame),
+            ("operator", |p| p.engine.connection.by_operator),
         ]),
     },
     Metric {
@@ -356,7 +369,7 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         "QUIC connections; each of their streams also counts as a client connection.",
         |s| s.status.quic_connections.load(Ordering::Relaxed) as u64,
     ),
-    minimum("lockgate_peers", "Other nodes in the cluster.", |p| p.engine.peers),
+    minimum("lockgate_peers", "Other nodes in the cluster.", |p| p.engine.replication.peers),
     gauge("lockgate_forward_sessions", "Upstream sessions that this broker has as a gateway.", |p| {
         p.engine.forward.sessions
     }),
@@ -437,11 +450,13 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
     gauge("lockgate_public_brokers", "Public brokers that are reachable and not draining, including this one.", |p| {
         p.engine.forward.public_brokers
     }),
-    minimum("lockgate_peers_reached", "Other nodes reachable from every shard.", |p| p.engine.peers_reached),
+    minimum("lockgate_peers_reached", "Other nodes reachable from every shard.", |p| {
+        p.engine.replication.peers_reached
+    }),
     counter(
         "lockgate_peer_messages_lost_total",
         "Replication messages dropped because the peer was unreachable or too slow.",
-        |p| p.engine.peer_messages_lost,
+        |p| p.engine.replication.peer_messages_lost,
     ),
     gauge("lockgate_peer_connections", "Connections with other nodes.", |p| p.io.peer_connections),
     node(
@@ -462,10 +477,10 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         "Accepts that failed for lack of file descriptors or memory.",
         |s| s.status.accept_failures.load(Ordering::Relaxed),
     ),
-    gauge("lockgate_sessions", "Sessions with a connection.", |p| p.engine.sessions),
-    gauge("lockgate_sessions_dormant", "Disconnected sessions waiting to be resumed.", |p| p.engine.sessions_dormant),
+    gauge("lockgate_sessions", "Sessions with a connection.", |p| p.engine.session.attached),
+    gauge("lockgate_sessions_dormant", "Disconnected sessions waiting to be resumed.", |p| p.engine.session.dormant),
     gauge("lockgate_sessions_dormant_bytes", "Bytes held by disconnected sessions.", |p| {
-        p.engine.sessions_dormant_bytes
+        p.engine.session.dormant_bytes
     }),
     Metric {
         name: "lockgate_sessions_opened_total",
@@ -473,11 +488,11 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         label: Some("outcome"),
         help: "Hello handshakes, by session outcome.",
         source: Source::Labelled(&[
-            ("new", |p| p.engine.hellos[0]),
-            ("resumed", |p| p.engine.hellos[1]),
-            ("resumed_after_restart", |p| p.engine.hellos[2]),
-            ("resume_not_found", |p| p.engine.hellos[3]),
-            ("resume_rejected", |p| p.engine.hellos[4]),
+            ("new", |p| p.engine.session.hellos[0]),
+            ("resumed", |p| p.engine.session.hellos[1]),
+            ("resumed_after_restart", |p| p.engine.session.hellos[2]),
+            ("resume_not_found", |p| p.engine.session.hellos[3]),
+            ("resume_rejected", |p| p.engine.session.hellos[4]),
         ]),
     },
     Metric {
@@ -486,23 +501,25 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         label: Some("reason"),
         help: "Sessions ended: closed by the client, lost when not resumed in time, or evicted for lack of capacity.",
         source: Source::Labelled(&[
-            ("closed", |p| p.engine.sessions_closed),
-            ("lost", |p| p.engine.sessions_lost),
-            ("evicted", |p| p.engine.sessions_evicted),
+            ("closed", |p| p.engine.session.closed),
+            ("lost", |p| p.engine.session.lost),
+            ("evicted", |p| p.engine.session.evicted),
         ]),
     },
-    gauge("lockgate_subscriptions", "Subscriptions.", |p| p.engine.subscriptions),
-    gauge("lockgate_requests_unanswered", "In-flight requests.", |p| p.engine.unanswered_requests),
+    gauge("lockgate_subscriptions", "Subscriptions.", |p| p.engine.session.subscriptions),
+    gauge("lockgate_requests_unanswered", "In-flight requests.", |p| p.engine.session.unanswered_requests),
     gauge("lockgate_outgoing_bytes", "Bytes of outgoing frames not yet passed to the kernel.", |p| {
-        p.engine.outgoing_bytes
+        p.engine.session.outgoing_bytes
     }),
     node(MetricKind::Gauge, "lockgate_connection_memory_bytes", "Unread responses, on all protocols.", |s| {
         s.status.connection_memory.get().map_or(0, |memory| memory.total_bytes() as u64)
     }),
-    gauge("lockgate_charged_bytes", "Bytes charged to connections for in-flight requests.", |p| p.engine.charged_bytes),
-    counter("lockgate_requests_refused_total", "Requests rejected, of any operation.", |p| p.engine.refused),
+    gauge("lockgate_charged_bytes", "Bytes charged to connections for in-flight requests.", |p| {
+        p.engine.session.charged_bytes
+    }),
+    counter("lockgate_requests_refused_total", "Requests rejected, of any operation.", |p| p.engine.requests.refused),
     counter("lockgate_internal_errors_total", "Internal errors returned; indicates a bug.", |p| {
-        p.engine.internal_errors
+        p.engine.requests.internal_errors
     }),
     minimum("lockgate_view_version", "Version of the cluster metadata applied by every shard.", |p| {
         p.engine.view_version
@@ -530,7 +547,7 @@ pub(super) const BROKER_METRICS: &[Metric] = &[
         label: Some("subsystem"),
         help: "Work abandoned at the shutdown deadline: in-flight requests and connections with unsent data.",
         source: Source::Labelled(&[
-            ("requests", |p| p.engine.requests_cut_off),
+            ("requests", |p| p.engine.requests.cut_off),
             ("connections", |p| p.io.connections_cut_off),
         ]),
     },

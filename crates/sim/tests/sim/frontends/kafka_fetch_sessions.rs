@@ -94,7 +94,14 @@ fn a_backlog_is_read_ahead_until_the_client_seeks() {
         let records = response.responses[0].partitions[0].records.clone().unwrap();
         assert_eq!((&records[..8], summary(&response)), (&offset.to_be_bytes()[..], vec![(0, Ok(1))]));
         fixture.brokers.advance(STEP_MS);
-        fixture.brokers.cluster.node(0).shards.iter_mut().map(|shard| shard.metrics().delivered_records).sum::<u64>()
+        fixture
+            .brokers
+            .cluster
+            .node(0)
+            .shards
+            .iter_mut()
+            .map(|shard| shard.metrics().reads.delivered_records)
+            .sum::<u64>()
     });
     assert_eq!([reads[0], reads[6], reads[9]], [1, 8, 11]);
 }

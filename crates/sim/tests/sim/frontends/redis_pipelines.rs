@@ -27,7 +27,7 @@ fn load(fixture: &mut Fixture, client: Client) -> String {
 }
 
 fn entries(fixture: &mut Fixture) -> u64 {
-    (0..2).map(|shard| fixture.brokers.cluster.node(0).metrics(shard).entries_applied).sum()
+    (0..2).map(|shard| fixture.brokers.cluster.node(0).metrics(shard).partition.entries_applied).sum()
 }
 
 /// Makes blocks take enough time that a pipeline needs several turns.

@@ -190,7 +190,7 @@ impl Records {
         match cursor.scan.poll_stable(cx.log) {
             Found::Batches => cursor.scan.take_or_gap(cx.log),
             Found::Read(op) => {
-                cx.outbox.metrics.cold_reads += 1;
+                cx.outbox.metrics.reads.cold_reads += 1;
                 cursor.read_bytes = (cursor.read_bytes * 2).min(max.max(CATCH_UP_BYTES_MIN));
                 cursor.scan.started(cx.outbox.read(FileOwner::Messages(cx.id), op));
                 None

@@ -107,7 +107,7 @@ impl Deduplicator {
                 .take(excess)
                 .take_while(|time| time.saturating_add_unsigned(*window_ms) <= *time_ms)
                 .count();
-        cx.outbox.metrics.dedup_evictions += evicted as u64;
+        cx.outbox.metrics.publish.dedup_evictions += evicted as u64;
         if evicted > 0 && self.next_warning <= cx.env.now.mono {
             self.next_warning = cx.env.now.mono.plus_ms(REPEAT_WARNING_MS);
             let id = cx.replica.partition;
