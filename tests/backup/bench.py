@@ -53,7 +53,11 @@ class Run:
     @contextlib.contextmanager
     def broker(self, url: str | None) -> Iterator[Node]:
         """A new broker, whose backups are off without a URL. Its data is deleted afterwards, unless the block fails."""
-        settings = {"backup_interval": f"{INTERVAL_SECONDS}s", "journal_file_bytes": "64MiB", "journal_sharing": "never"}
+        settings = {
+            "backup_interval": f"{INTERVAL_SECONDS}s",
+            "journal_file_bytes": "64MiB",
+            "journal_sharing": "never",
+        }
         with standalone(self.directory / unique("broker"), replace(self.access, url=url), **settings) as node:
             yield node
         node.wipe()
