@@ -3,8 +3,8 @@
 //! Inputs are handled one by one. What they have in common is done once per round: publishes become proposals, all Raft
 //! groups share one journal write, and readers are served.
 //!
-//! The shard itself only dispatches: inputs, messages, events and replies. What it dispatches to borrows its [`Core`], and
-//! cannot call back.
+//! The shard dispatches inputs, messages, events and replies, and orders moves between shards. The path of a request and
+//! the periodic checks borrow its [`Core`], and cannot call back.
 
 mod access;
 mod amqp;

@@ -1,4 +1,4 @@
-//! What a host can read from a shard: its view, metrics, health and progress.
+//! What a shard reports to its host and to inspections: its view, metrics, health and progress.
 
 use std::sync::Arc;
 
@@ -149,7 +149,7 @@ impl Shard {
             .or_else(|| metadata.database_unreadiness(&self.core.env, self.status.is_ready))
     }
 
-    /// This shard's part of the response.
+    /// Carries out this shard's part of a request about its node.
     pub(super) fn inspect_shard(&mut self, request: &NodeRequest) -> Response {
         match request {
             NodeRequest::Inspect(body) if body.cache_id != 0 => {
