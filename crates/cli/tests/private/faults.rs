@@ -30,9 +30,10 @@ struct Scenario<'a> {
 }
 
 impl<'a> Scenario<'a> {
-    fn start(network: &'a Network, public: &[usize]) -> Self {
+    fn start(network: &'a Network, public: &[usize], follower_reads: &str) -> Self {
         let capture = Capture::start(network);
         let deployment = Deployment::start(network, public);
+        deployment.run_as_admin(&["settings", "set", &format!("routing.follower_reads={follower_reads}")]);
         let topic = topic_led_by(|arguments| deployment.run_as_admin(arguments), "3", |leader| leader != GATEWAY);
         let mut workload = Workload::start(&deployment.clients, &topic, &|arguments| deployment.client(arguments));
         workload.wait_for_progress("no faults");
@@ -101,15 +102,25 @@ impl<'a> Scenario<'a> {
 
 #[test]
 fn clients_of_one_public_broker_survive_faults_and_never_learn_a_private_address() {
+    // The gateway serves the consumer from its own replica, and forwards only the producer.
+    survive_behind_one_public_broker("on", 1.0);
+}
+
+#[test]
+fn clients_of_one_public_broker_survive_faults_with_forwarded_reads() {
+    survive_behind_one_public_broker("off", 2.0);
+}
+
+fn survive_behind_one_public_broker(follower_reads: &str, forwarded_sessions: f64) {
     if !may_mount("private brokers behind HAProxy in network namespaces") {
         return;
     }
     let network = Network::create();
-    let mut scenario = Scenario::start(&network, &[GATEWAY]);
+    let mut scenario = Scenario::start(&network, &[GATEWAY], follower_reads);
     let owner = scenario.private_owner();
-    wait_until("the gateway and the owner count the sessions of the producer and the consumer", || {
-        scenario.deployment.metric(GATEWAY, "lockgate_forward_sessions") >= 2.0
-            && scenario.deployment.metric(owner, "lockgate_forwarded_sessions") >= 2.0
+    wait_until("the gateway and the owner count the forwarded sessions", || {
+        scenario.deployment.metric(GATEWAY, "lockgate_forward_sessions") >= forwarded_sessions
+            && scenario.deployment.metric(owner, "lockgate_forwarded_sessions") >= forwarded_sessions
     });
 
     for to_public in [false, true] {
@@ -138,7 +149,7 @@ fn clients_of_three_public_brokers_behind_one_address_survive_faults_and_never_l
         return;
     }
     let network = Network::create();
-    let mut scenario = Scenario::start(&network, &[1, 2, 3]);
+    let mut scenario = Scenario::start(&network, &[1, 2, 3], "on");
     for _ in 0..2 {
         let owner = scenario.owner();
         scenario.kill_owner(owner);
