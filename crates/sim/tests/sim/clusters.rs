@@ -261,6 +261,7 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "compaction workloads",
             "transaction workloads",
             "library workers",
+            "follower reads",
             // Only the order of the final shutdown.
             "exclusive queue outages",
         ];
