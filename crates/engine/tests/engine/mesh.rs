@@ -32,7 +32,7 @@ fn without_a_slot_a_request_waits_its_connection_is_not_read_and_both_go_on() {
         }
     }
     let metrics = node.metrics(0);
-    assert_eq!((metrics.mesh.requests, metrics.mesh.parked), (2, 3), "two under way, one of each connection waits");
+    assert_eq!((metrics.mesh.requests, metrics.mesh.parked), (2, 3), "two in flight, one of each connection waits");
     assert!(connections.iter().all(|c| node.unread(*c) > 0));
     node.release();
     assert!(ids.into_iter().all(|(c, id)| node.answer(c, id).unwrap().is_ok()));
