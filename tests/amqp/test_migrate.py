@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 from launcher import HOST, free_address
-from migrating import SECRET, Migration
+from migrating import SECRET, Migration, lacking
 from pika.spec import Basic
 from reference.rabbitmq import ManagedRabbitMQ
 
@@ -99,6 +99,15 @@ def test_definitions_are_copied_and_the_backlog_moves_there_and_back(migration, 
     until(lambda: theirs.get("queues/VHOST/jobs")["messages"] == 50)
     with Peer(theirs.endpoint) as peer:
         assert peer.channel().drain("jobs") == bodies
+
+
+@on_rabbitmq
+def test_check_names_the_grants_that_the_copier_lacks(migration):
+    result = migration.with_grants("view:cluster:*").run("check")
+    assert set(result.errors) == {"cache default/default/rabbitmq.migration", "users"}
+    allowed = migration.with_grants(*lacking(result.errors | result.warnings))
+    for command in ("check", "copy", "verify"):
+        allowed.run(command).succeeded()
 
 
 @on_rabbitmq

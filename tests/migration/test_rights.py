@@ -8,6 +8,7 @@ from harness.access import acl, acls, add_acls, add_user, create_login, delete_a
 from harness.migration import Migration
 from harness.source import DAY_MS, PASSWORD, Kafka
 from support.wire import Wire, batch
+from test_standby import act_as
 
 pytestmark = pytest.mark.full
 
@@ -40,6 +41,14 @@ def test_finish_needs_the_users_of_its_topics(move: Migration) -> None:
     create_login(move.target, "first")
     move.apply(move.finish(code=1).expect("error", "user ann"), PASSWORD)
     move.finish().expect("warning", "user bob")
+
+
+def test_check_needs_the_grants_on_the_state_cache(move: Migration) -> None:
+    topic = move.topic()
+    add_acls(move.source, acl("ann", "READ", "TOPIC", topic))
+    grants = [f"{action}:topic:{topic}" for action in ("publish", "subscribe", "manage")]
+    act_as(move, "mover", "manage:cluster:*", *grants)
+    move.run("check", code=1).expect("error", "publish:topic:default/default/kafka.migration")
 
 
 def test_revokes_only_what_was_copied(move: Migration) -> None:

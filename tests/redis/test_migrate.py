@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from launcher import HOST, free_address
-from migrating import SECRET
+from migrating import SECRET, lacking
 
 from apps.applications import HERE, running
 from harness.caches import alter, create_cache, leader
@@ -51,6 +51,17 @@ def test_a_followed_source_is_finished_without_another_scan(migration, theirs, r
     for again in (("copy",), FOLLOW, FINISH):
         assert migration.run(*again).succeeded()["state"] == "finished"
     assert resp.call("MGET", "k", "new") == [b"ours", b"ours"]
+
+
+def test_check_names_the_grants_that_the_copier_lacks(tmp_path, migration, theirs):
+    apply(theirs, "SET k 1")
+    with brokers.single(tmp_path) as cluster:
+        migration = replace(migration, server=cluster.address, key=cluster.nodes[1].key, options=("--cache", "new"))
+        errors = migration.with_grants("subscribe:topic:*").run("check").errors
+        assert set(errors) == {"cache new", "cache new.migration"}
+        allowed = migration.with_grants("subscribe:topic:*", *lacking(errors))
+        for command in (["check"], ["copy"], FINISH):
+            allowed.run(*command).succeeded()
 
 
 def test_finish_reports_and_repairs_changes_to_the_cache(migration, theirs, resp):

@@ -3,10 +3,12 @@
 import contextlib
 import json
 import os
+import re
 import subprocess
 import tempfile
+import uuid
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +18,11 @@ from timeouts import bound
 # The sources' passwords contain it, and no output may.
 SECRET = "s3cret"
 TIMEOUT = bound(90)
+
+
+def lacking(findings: dict[str, str]) -> list[str]:
+    """The grants that the findings say the copier lacks."""
+    return " ".join(re.findall(r"login, [^,]+, lacks ([^;]+);", " ".join(findings.values()))).split()
 
 
 @dataclass
@@ -70,6 +77,12 @@ class Migration:
     url: str
     options: tuple[object, ...] = ()
     password: str = ""
+
+    def with_grants(self, *grants: str) -> "Migration":
+        """The same migration with a new key that has only these grants."""
+        command = [BINARY, "--server", self.server, "--api-key", self.key, "key", "create", uuid.uuid4().hex]
+        command += [f"--grant={grant}" for grant in grants]
+        return replace(self, key=subprocess.check_output(command, env={}, text=True, timeout=TIMEOUT).strip())
 
     @contextlib.contextmanager
     def start(self, *arguments: object) -> Iterator[Running]:

@@ -8,6 +8,7 @@ mod finding;
 pub mod kafka;
 mod ledger;
 mod link;
+mod login;
 pub mod rabbitmq;
 pub mod redis;
 mod retry;

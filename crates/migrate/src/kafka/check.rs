@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_catalog::access::Action;
 use lockgate_client::core::MAX_PARTITIONS;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::proto::{self, check_topic::Change};
@@ -19,6 +20,9 @@ use crate::kafka::topics::select;
 use crate::kafka::{Report, Selection, SourceConfig, Target, TopicReport, TopicState, groups};
 use crate::retry::retry;
 use crate::{Finding, concurrently};
+
+/// A copier fills, reads, opens and trims its mirrors.
+const MIRROR_ACTIONS: [Action; 4] = [Action::Publish, Action::Subscribe, Action::Configure, Action::Delete];
 
 struct Checker<'a> {
     source: Source,
@@ -92,7 +96,7 @@ impl Checker<'_> {
                 REPLACE,
             ));
         }
-        self.target.map(|target| target.check_rights(&full.to_string())).transpose()?;
+        self.target.map(|target| target.login.check_topic(&full.to_string(), &MIRROR_ACTIONS)).transpose()?;
         if let Some(target) = self.target
             && let Counterpart::Missing = counterpart(target, name, original).await?
         {

@@ -6,16 +6,16 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lockgate_catalog::access::{Action, Grant};
 use lockgate_client::core::Resend;
 use lockgate_client::{Client, ClientError, ErrorKind};
-use lockgate_wire::name::{DEFAULT_PART, TopicName};
+use lockgate_wire::name::TopicName;
 use lockgate_wire::op::Body;
 use lockgate_wire::proto::{self, MirrorProgress};
 
 use crate::concurrently;
 use crate::fault::{Cause, Fault, Result};
 use crate::kafka::Selection;
+use crate::login::Login;
 
 /// For a check without a target.
 pub(crate) const DEFAULT_NAMESPACE: &str = "default/default/";
@@ -29,11 +29,7 @@ pub struct Target {
     pub(crate) client: Client,
     /// `TENANT/NAMESPACE/`.
     pub(crate) namespace: String,
-    pub(crate) is_anonymous: bool,
-    /// The copier's, such as `user ann`.
-    pub(crate) login: String,
-    /// Its grants, with those of its roles.
-    grants: Vec<Grant>,
+    pub(crate) login: Login,
     /// Whether applications need credentials. It starts as whether the copier has used some.
     pub requires_login: bool,
     pub(crate) timeout: Duration,
@@ -72,52 +68,17 @@ pub(crate) fn if_allowed<T>(result: Result<T>) -> Result<Option<T>> {
 impl Target {
     /// `namespace` is `NAMESPACE` in the login's tenant, or `TENANT/NAMESPACE`.
     pub async fn new(client: Client, namespace: &str, timeout: Duration) -> std::result::Result<Self, ClientError> {
-        let own = client.access().who_am_i().await?;
-        let tenant = if own.tenant.is_empty() { DEFAULT_PART } else { &own.tenant };
+        let login = Login::read(&client).await?;
+        let tenant = &login.tenant;
         let namespace =
             if namespace.contains('/') { format!("{namespace}/") } else { format!("{tenant}/{namespace}/") };
         TopicName::parse(&format!("{namespace}topic"))
             .map_err(|error| ClientError::InvalidArgument(format!("invalid namespace: {}", error.message)))?;
-        Ok(Self {
-            client,
-            namespace,
-            is_anonymous: own.is_anonymous,
-            login: own.description,
-            grants: own.grants.iter().filter_map(|text| Grant::parse(text).ok()).collect(),
-            requires_login: !own.is_anonymous,
-            timeout,
-            appending: Cell::new(0),
-        })
+        Ok(Self { client, namespace, requires_login: !login.is_anonymous, login, timeout, appending: Cell::new(0) })
     }
 
     pub(crate) fn full_name(&self, topic: &str) -> String {
         format!("{}{topic}", self.namespace)
-    }
-
-    /// Fails if the copier's login could not fill, read and trim a mirror of this full name.
-    pub(crate) fn check_rights(&self, name: &str) -> Result<()> {
-        const NEEDED: [(&str, &[Action]); 3] = [
-            ("publish", &[Action::Publish]),
-            ("subscribe", &[Action::Subscribe]),
-            ("manage", &[Action::Configure, Action::Delete]),
-        ];
-        let covers = |grant: &Grant, action: Action| grant.topic_rights(name).allow(action);
-        let is_obstacle = |rule: &&Grant| {
-            let mut actions = NEEDED.iter().flat_map(|(_, actions)| *actions);
-            rule.denied().is_some_and(|denied| actions.any(|action| covers(&denied, *action)))
-        };
-        if let Some(rule) = self.grants.iter().find(is_obstacle) {
-            let problem = format!("the copier's login, {}, has the Deny rule {rule}", self.login);
-            return Err(Fault::lasting(problem, "revoke that rule, or use the administrator key"));
-        }
-        let is_granted = |action: &Action| self.grants.iter().any(|grant| covers(grant, *action));
-        let lacking = NEEDED.iter().filter(|(_, actions)| !actions.iter().all(is_granted));
-        let grants = Vec::from_iter(lacking.map(|(word, _)| format!("{word}:topic:{name}")));
-        if self.is_anonymous || grants.is_empty() {
-            return Ok(());
-        }
-        let problem = format!("the copier's login, {}, lacks {}", self.login, grants.join(" "));
-        Err(Fault::lasting(problem, "grant that, or use the administrator key"))
     }
 
     /// A request waits behind the appends in flight.

@@ -8,6 +8,7 @@ mod marker;
 mod mover;
 mod outcome;
 mod queues;
+mod rights;
 mod source;
 mod target;
 
@@ -80,6 +81,7 @@ impl Job<'_> {
         let scope = target::scope(self.options, self.options.tenant.as_deref().unwrap_or(DEFAULT_PART));
         let mut outcome = Outcome::of(source.export.check(scope));
         outcome.findings.extend(check::run(&self.api).await?.into_iter().chain(source.differences()));
+        outcome.findings.extend(rights::check(self, &source, outcome.definitions.users > 0).await);
         outcome.backlog = Some(backlog::list(&self.api, Severity::Warning, &mut outcome.findings).await?);
         Ok(outcome)
     }

@@ -28,6 +28,11 @@ pub(super) fn scope<'a>(options: &Options, tenant: &'a str) -> management::Targe
     management::Target { tenant, vhost: "/", skips_users: options.skip_users, is_strict: true, suspends: true }
 }
 
+/// The cache with the ledger and the marker.
+pub(super) fn state_cache(tenant: &str) -> String {
+    format!("{tenant}/{DEFAULT_PART}/rabbitmq.migration")
+}
+
 /// The ledger's entry for a queue that has had consumers. They stop before the migration ends.
 fn consumed(id: &str) -> String {
     format!("consumed {id}")
@@ -45,7 +50,7 @@ impl<'a> Target<'a> {
             Some(tenant) => tenant.clone(),
             None => client.amqp().tenant().await?,
         };
-        let cache = format!("{tenant}/{DEFAULT_PART}/rabbitmq.migration");
+        let cache = state_cache(&tenant);
         let ledger = Ledger::read(&client, cache.clone(), address).await?;
         let marker = Marker::new(client.clone(), cache, address, options.source.timeout);
         Ok(Self { options, client, tenant, marker, ledger })

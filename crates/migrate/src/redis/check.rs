@@ -10,11 +10,12 @@ use super::losses::Losses;
 use super::progress::Progress;
 use super::session::{check_eviction, check_unused};
 use super::sizes::Sizes;
-use super::store::Store;
+use super::store::{Store, companion_name};
 use super::tracker::Tracker;
 use crate::DEFAULT_ITEM_BYTES;
 use crate::Finding;
-use crate::fault::Fault;
+use crate::fault::{Fault, Kind};
+use crate::login::Login;
 use crate::redis::client::{Redis, Reply, command, field};
 
 /// The version of Redis whose commands Lockgate has.
@@ -166,6 +167,13 @@ impl Check<'_> {
     /// Returns the capacity of the cache, if it exists.
     async fn target(&mut self, info: &Info, sizes: &mut Sizes) -> Result<Option<u64>, Fault> {
         let (job, link) = (self.job, self.job.link().await?);
+        let login = link.bounded(Login::read(&link.client)).await?;
+        for name in [job.options.cache.clone(), companion_name(&job.options.cache)] {
+            match login.check_cache(&link.client, &name).await {
+                Err(fault) if fault.kind == Kind::Lasting => self.findings.push(fault.finding(format!("cache {name}"))),
+                result => result?,
+            }
+        }
         let Some(cache) = find_cache(&link, &job.options.cache).await? else {
             let remedy = format!("run `lockgate topic create {} --kind cache`, and check again", job.options.cache);
             self.warn(job.cache_subject(), "it does not exist yet, so its capacity is unknown", remedy);

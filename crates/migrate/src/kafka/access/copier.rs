@@ -19,7 +19,7 @@ use crate::ledger::Ledger;
 use crate::{Deletions, Finding, Severity};
 
 /// In the target's namespace.
-const LEDGER_CACHE: &str = "kafka.migration";
+pub(super) const LEDGER_CACHE: &str = "kafka.migration";
 /// The ledger's entries for a principal, beside its grants.
 const HAS_SCRAM: &str = "scram";
 const WAS_DELETED: &str = "deleted";
@@ -91,7 +91,7 @@ impl AccessCopier<'_> {
         let nothing = Wanted::default();
         let wanted = self.plan.principals.get(holder).unwrap_or(&nothing);
         // The first user would lock an anonymous copier out.
-        let created = (holder.is_certificate() && !self.target.is_anonymous).then_some(&nothing.grants);
+        let created = (holder.is_certificate() && !self.target.login.is_anonymous).then_some(&nothing.grants);
         let Some(held) = held.or(created) else {
             self.report_missing(holder, wanted);
             return Ok(());
@@ -146,7 +146,7 @@ impl AccessCopier<'_> {
     async fn remove_user(&mut self, holder: &Holder, held: &Grants) -> Result<bool> {
         // With grants from elsewhere, it has other uses.
         let may_delete = self.plan.knows_users
-            && holder.subject() != self.target.login
+            && holder.subject() != self.target.login.description
             && held.iter().all(|grant| self.knows(holder, grant));
         if may_delete && self.purpose.deletes(self.deletions) {
             self.ledger.record([entry(holder, WAS_DELETED)]).await?;

@@ -131,7 +131,7 @@ impl Granted {
     async fn read(target: &Target) -> Result<Self> {
         let mut holders = principals(target).await?;
         holders.retain(|holder, grants| holder.kind == PrincipalKind::User || !grants.contains("manage:cluster:*"));
-        let own = holders.iter_mut().filter(|(holder, _)| holder.subject() == target.login);
+        let own = holders.iter_mut().filter(|(holder, _)| holder.subject() == target.login.description);
         own.for_each(|(_, grants)| grants.retain(|grant| !grant.starts_with("manage:")));
         let roles = target.client.access().list_roles().await?;
         let texts = holders.into_values().flatten().chain(roles.into_iter().flat_map(|role| role.grants));

@@ -6,6 +6,7 @@ use lockgate_kafka::import::{self, Acl};
 use lockgate_wire::name::DEFAULT_PART;
 use lockgate_wire::proto::PrincipalKind;
 
+use super::copier::LEDGER_CACHE;
 use super::{DENY, Grants, Holder, Outcome, principals};
 use crate::Finding;
 use crate::fault::Result;
@@ -88,7 +89,10 @@ impl Plan {
     /// What a copy would leave to the operator.
     pub(crate) async fn check(mut self, target: Option<&Target>) -> Result<Outcome> {
         let present = match target.filter(|_| !self.principals.is_empty()) {
-            Some(target) => principals(target).await?,
+            Some(target) => {
+                target.login.check_cache(&target.client, &target.full_name(LEDGER_CACHE)).await?;
+                principals(target).await?
+            }
             None => BTreeMap::new(),
         };
         let absent = self.principals.keys().filter(|holder| !present.contains_key(holder) && !holder.is_certificate());
