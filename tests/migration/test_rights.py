@@ -103,6 +103,18 @@ def test_reports_the_brokers_settings(move: Migration, kafka: Kafka) -> None:
     assert may_commit(move, group, topic)
 
 
+@pytest.mark.parametrize("through_role", [False, True])
+def test_an_administrator_is_no_application(move: Migration, through_role: bool) -> None:
+    topic = move.topic()
+    grants = ["manage:cluster:*", "publish:topic:*", "subscribe:topic:*"]
+    if through_role:
+        move.target.cluster.cli("role", "create", "operators", *(f"--grant={grant}" for grant in grants))
+        grants[0] = "assume:role:operators"
+    create_login(move.target, "ann", *grants)
+    move.apply(move.finish(code=1).expect("error", topic, "no ACL").replace("NAME", "ann"))
+    move.finish()
+
+
 def test_a_source_without_an_authorizer_revokes_nothing_and_needs_grants(move: Migration, kafka: Kafka) -> None:
     topic = move.topic()
     add_acls(kafka, copied := acl("ann", "READ", "TOPIC", topic))

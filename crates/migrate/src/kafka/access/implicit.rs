@@ -5,7 +5,6 @@
 
 use lockgate_catalog::access::{Action, Grant};
 use lockgate_kafka::import::Acl;
-use lockgate_wire::proto::PrincipalKind;
 
 use super::{DENY, principals};
 use crate::Finding;
@@ -24,6 +23,7 @@ const PREFIXED: i8 = 4;
 
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+const MANAGE_CLUSTER: &str = "manage:cluster:*";
 const SUBJECT: &str = "rights without ACLs";
 
 pub(super) fn applies(acl: &Acl, resource_type: i8, name: &str) -> bool {
@@ -123,17 +123,27 @@ async fn lockouts(audit: &Audit<'_>, target: &Target, cluster: &Cluster, mut acl
     Ok(findings)
 }
 
-/// What the target allows its users, keys and roles. The keys of cluster managers are not applications, and
-/// neither is the copier's login as a manager.
+/// What the target allows its applications. Administrators are not applications, so their grants count only where they
+/// name one topic or group. Nor is the copier's login an application as a manager.
 struct Granted(Vec<Grant>);
 
 impl Granted {
     async fn read(target: &Target) -> Result<Self> {
         let mut holders = principals(target).await?;
-        holders.retain(|holder, grants| holder.kind == PrincipalKind::User || !grants.contains("manage:cluster:*"));
-        let own = holders.iter_mut().filter(|(holder, _)| holder.subject() == target.login.description);
-        own.for_each(|(_, grants)| grants.retain(|grant| !grant.starts_with("manage:")));
-        let roles = target.client.access().list_roles().await?;
+        let mut roles = target.client.access().list_roles().await?;
+        let is_specific = |grant: &String| !grant.contains('*') && !grant.starts_with("manage:");
+        let mut administrative = vec![MANAGE_CLUSTER.to_owned()];
+        for role in roles.iter_mut().filter(|role| role.grants.iter().any(|grant| grant == MANAGE_CLUSTER)) {
+            administrative.push(format!("assume:role:{}", role.name));
+            role.grants.retain(is_specific);
+        }
+        for (holder, grants) in &mut holders {
+            if administrative.iter().any(|grant| grants.contains(grant)) {
+                grants.retain(is_specific);
+            } else if holder.subject() == target.login.description {
+                grants.retain(|grant| !grant.starts_with("manage:"));
+            }
+        }
         let texts = holders.into_values().flatten().chain(roles.into_iter().flat_map(|role| role.grants));
         Ok(Self(texts.filter_map(|text| Grant::parse(&text).ok()).filter(|grant| !grant.is_denial()).collect()))
     }
