@@ -35,9 +35,10 @@ def selectors(query):
 
 
 class Prometheus:
-    def __init__(self, network, pods):
+    def __init__(self, network, pods, ca_file):
         targets = [{"targets": [f"{p.address}:{p.port('admin')}"], "labels": {"instance": p.name}} for p in pods]
         job = {"job_name": "lockgate", "authorization": {"credentials": TOKEN}, "static_configs": targets}
+        job |= {"scheme": "https", "tls_config": {"ca_file": str(ca_file), "server_name": PUBLIC_HOST}}
         intervals = {"scrape_interval": "500ms", "evaluation_interval": "1s"}
         config = network.directory / "prometheus.json"
         config.write_text(json.dumps({"global": intervals, "rule_files": [str(RULES_FILE)], "scrape_configs": [job]}))
@@ -69,12 +70,12 @@ def monitored(tmp_path_factory):
         "brokers": {"replicas": 1},
         "privateBrokers": {"replicas": 2},
         "service": LOAD_BALANCER,
-        "tls": {"client": {"secretName": "tls"}, "peer": {"secretName": "tls"}},
+        "tls": {port: {"secretName": "tls"} for port in ("client", "peer", "admin")},
         "metrics": {"tokenSecretName": "metrics"},
     }
     with Network(directory) as network:
         release = Release(network, values, {"tls": certificate, "metrics": {"token": TOKEN}})
-        prometheus = Prometheus(network, release.pods.values())
+        prometheus = Prometheus(network, release.pods.values(), directory / "ca" / "ca.crt")
         mounts = {"/tls": (make_directory(directory / "tls", (0, 0), 0o755, certificate), False)}
         client = release.outside_client(options=["--tls-ca", "/tls/ca.crt"], mounts=mounts)
         client.wait_for_nodes(3)
