@@ -29,6 +29,20 @@ def test_prefetch_bounds_unacknowledged_deliveries(channel, queue):
     assert channel.inspect(queue) == (1, 1)
 
 
+def test_only_rabbitmq_exceeds_the_prefetch_of_a_reused_tag(layout, channel, queue):
+    fill(channel, queue, 4)
+    channel.call(Basic.Qos(prefetch_count=1))
+    tag = channel.consume(queue)
+    assert channel.event().body == b"0"
+    channel.call(Basic.Cancel(tag))
+    channel.consume(queue, consumer_tag=tag)
+    assert channel.event().body == b"1"
+    channel.send(Basic.Ack(2, multiple=True))
+    expected = [b"2", b"3"] if layout == "rabbitmq" else [b"2"]
+    assert [channel.event().body for _ in expected] == expected
+    assert (channel.inspect(queue), list(channel.events)) == ((2 - len(expected), 1), [])
+
+
 def test_closing_a_channel_requeues_what_is_unacknowledged(peer, channel, queue):
     fill(channel, queue, 3)
     consumer = peer.channel()

@@ -60,6 +60,7 @@ class Generator:
         self.unacked = {channel: [] for channel in QUEUE_CHANNELS}
         # For each channel with a consumer, whether that acknowledges its deliveries.
         self.acknowledging = {}
+        self.tags = dict.fromkeys(QUEUE_CHANNELS, "c")
 
     def pick(self, choices):
         return self.random.choice(list(choices))
@@ -165,12 +166,14 @@ class Generator:
         if self.chance(0.25):
             return Step(channel, Basic.Qos(prefetch_count=self.pick([0, 1, 2])))
         if channel not in self.acknowledging:
-            return Step(
-                channel, Basic.Consume(queue=queue, consumer_tag="c", no_ack=no_ack, exclusive=self.chance(0.2))
-            )
+            # RabbitMQ credits a cancelled consumer's deliveries to a new one with the same tag.
+            if self.unacked[channel]:
+                self.tags[channel] += "c"
+            flags = {"no_ack": no_ack, "exclusive": self.chance(0.2)}
+            return Step(channel, Basic.Consume(queue=queue, consumer_tag=self.tags[channel], **flags))
         if self.chance(0.3):
             return Step(CONTROL, Basic.Consume(queue=queue, consumer_tag="refused", exclusive=True))
-        return Step(channel, Basic.Cancel("c"))
+        return Step(channel, Basic.Cancel(self.tags[channel]))
 
     def settlement(self, tag):
         multiple, requeue = self.chance(0.3), self.chance(0.5)
