@@ -406,8 +406,9 @@ fn wait_for_data(watched: &mut Watched, topic_id: u64) {
 fn publish_to_another_shard(watched: &mut Watched, topic_id: u64) {
     let publish = proto::Publish { topic_id, partitioning_version: 1, ..proto::Publish::default() };
     let record = batch(None);
-    let mut connections: Vec<Raw> = (0..4).map(|_| without_heartbeats(&watched.broker.client)).collect();
-    watched.until(&["lockgate_mesh_requests"], |_, _| {
+    watched.until(&["lockgate_mesh_requests"], |_, broker| {
+        // Older connections have moved to the partition's shard.
+        let mut connections: Vec<Raw> = (0..4).map(|_| without_heartbeats(&broker.client)).collect();
         for raw in &mut connections {
             for _ in 1..AT_ONCE {
                 raw.request(&publish, &record);

@@ -16,7 +16,9 @@ use crate::support::{Broker, JOURNAL_AHEAD, Scratch, begin, bound, shown, termin
 pub(crate) const ONE_SHARD: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1"), JOURNAL_AHEAD];
 
 /// Two, to move partitions between.
-pub(crate) const TWO_SHARDS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "2"), JOURNAL_AHEAD];
+/// Partitions stay on their shards. A move syncs the segments, and [`Node::undo_flushes`] would then cut durable records.
+pub(crate) const TWO_SHARDS: &[(&str, &str)] =
+    &[("LOCKGATE_SHARDS_COUNT", "2"), ("LOCKGATE_SHARDS_BALANCING", "manual"), JOURNAL_AHEAD];
 
 /// Larger records are flushed for their size, and not only by a timer.
 const JOURNALED_BYTES: usize = 60_000;
