@@ -38,7 +38,11 @@ def as_map(flat):
 
 
 def stream(connection, name):
-    whole = as_map(connection.call("XINFO", "STREAM", name, "FULL", "COUNT", 0))
+    reply = connection.call("XINFO", "STREAM", name, "FULL", "COUNT", 0)
+    # A copier may have deleted it since its type was read.
+    if code(reply) and "no such key" in str(reply):
+        return None
+    whole = as_map(reply)
     groups = {
         group[b"name"]: (
             group[b"last-delivered-id"],
