@@ -90,6 +90,37 @@ def test_a_consumer_that_returns_after_each_response_is_referred_again(addressed
 
 
 @pytest.mark.full
+def test_a_follower_does_not_refer_to_a_dead_leader(tmp_path):
+    with zones(tmp_path, has_gateway=False, can_cut=True) as cluster:
+        topic = filled(cluster, leader=1)
+        with Wire(cluster.nodes[2].address) as wire:
+
+            def fetch():
+                part = wire.fetch(topic, rack_id="b")
+                assert part.preferred_read_replica != 1
+                return part
+
+            until(lambda: fetch().records)
+            # This delays the election until a fetch has failed.
+            cluster.links.cut_off.add(3)
+            cluster.nodes[1].kill()
+            until(lambda: fetch().error_code)
+            cluster.links.cut_off.clear()
+            until(lambda: fetch().records)
+
+
+@pytest.mark.full
+def test_an_isolated_follower_refers_a_new_connection_to_another_broker(tmp_path):
+    with zones(tmp_path, has_gateway=False, can_cut=True) as cluster:
+        topic = filled(cluster, leader=1)
+        cluster.links.cut_off.add(2)
+        with Wire(cluster.nodes[2].address) as wire:
+            until(lambda: wire.call("Metadata", 9, topics=[{"name": topic}]).topics[0].partitions[0].leader_id < 0)
+        with Wire(cluster.nodes[2].address) as wire:
+            until(lambda: wire.fetch(topic, rack_id="b").preferred_read_replica in (1, 3))
+
+
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("client", "fault"),
     # kcat's librdkafka 2.0 waits five minutes for a follower that has died.

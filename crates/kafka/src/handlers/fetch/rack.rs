@@ -3,13 +3,14 @@
 //! A client that comes back has met an error there, or cannot reach that broker. It is served here for a while before it
 //! is referred again. The exception is one that returns promptly with a later offset: kafka-python does after each response.
 //!
-//! Older librdkafka stays with a follower after an error, for up to five minutes. So a client that repeats a failed fetch
-//! is referred to the leader.
+//! Older librdkafka stays with the broker that it was referred to for up to five minutes, even after an error or that
+//! broker's death. So a client whose fetches keep failing is referred away, but not during an election: the leader that
+//! this broker remembers is then the one that has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_wire::name::check_zone;
-use lockgate_wire::{MonoTime, proto};
+use lockgate_wire::{MonoTime, NodeId, proto};
 
 use super::gather::Part;
 use super::slots::{Key, Slots};
@@ -28,8 +29,17 @@ const REFER_AGAIN_MS: u64 = 30_000;
 /// A client that returns sooner than this, with a later offset, has been served by the other broker.
 const PROMPT_MS: u64 = 1_000;
 
+/// A leader that is known this long after a fetch first failed has not died unnoticed.
+const ELECTION_MS: u64 = 2_000;
+
 /// A topic's id and a partition.
 type PartitionKey = (u64, i32);
+
+/// A series of failed fetches of one partition.
+struct Outage {
+    first: MonoTime,
+    last: MonoTime,
+}
 
 #[derive(Default)]
 pub(super) struct Rack {
@@ -43,7 +53,9 @@ pub(super) struct Rack {
     referred_at: BTreeMap<PartitionKey, (MonoTime, u64)>,
     /// The brokers of their partitions' leaders, unless that is this one.
     leaders: BTreeMap<PartitionKey, i32>,
-    failed_at: BTreeMap<PartitionKey, MonoTime>,
+    /// Where an isolated broker refers its clients, since it knows no leader. Any broker forwards their fetches.
+    fallback: Option<i32>,
+    outages: BTreeMap<PartitionKey, Outage>,
 }
 
 impl Rack {
@@ -66,12 +78,15 @@ impl Rack {
             return BTreeMap::new();
         }
         let (now, mut keys) = (cx.clock.now(), listed.to_vec());
-        if now >= self.next_refresh {
+        let is_lasting =
+            |outage: &mut Outage| cx.is_isolated.get() || outage.last.ms_since(outage.first) >= ELECTION_MS;
+        let failing = BTreeMap::from_iter(self.outages.extract_if(.., |_, outage| is_lasting(outage)));
+        if now >= self.next_refresh || !failing.is_empty() {
             self.next_refresh = now.plus_ms(REFRESH_MS);
             self.topics.clear();
             self.preferred.clear();
             self.leaders.clear();
-            self.failed_at.retain(|_, at| now.ms_since(*at) < REFRESH_MS);
+            self.outages.retain(|_, outage| now.ms_since(outage.last) < REFRESH_MS);
             self.referred_at.retain(|_, (at, _)| now.ms_since(*at) < REFER_AGAIN_MS);
             keys = slots.listed().collect();
         }
@@ -79,8 +94,9 @@ impl Rack {
         self.look_up(cx, slots, &keys).await.ok();
         let refer = |key: Key| {
             let partition = partition_of(slots, key)?;
-            if self.failed_at.remove(&partition).is_some() {
-                return Some((key, Part::referral(*self.leaders.get(&partition)?)));
+            if failing.contains_key(&partition) {
+                let fallback = self.fallback.filter(|_| cx.is_isolated.get());
+                return Some((key, Part::referral(self.leaders.get(&partition).copied().or(fallback)?)));
             }
             let (broker, offset) = (*self.preferred.get(&partition)?, slots.requested_offset(key)?);
             if let Some((at, referred_offset)) = self.referred_at.get_mut(&partition)
@@ -100,9 +116,16 @@ impl Rack {
 
     /// Notes the partitions that this broker could not serve.
     pub(super) fn note_failures(&mut self, cx: &Cx, slots: &Slots, parts: &BTreeMap<Key, Part>) {
-        if self.is_named() {
-            let failed = parts.iter().filter(|(_, part)| part.error == Some(Code::NotLeaderOrFollower));
-            self.failed_at.extend(failed.filter_map(|(key, _)| Some((partition_of(slots, *key)?, cx.clock.now()))));
+        if !self.is_named() {
+            return;
+        }
+        let now = cx.clock.now();
+        for (partition, part) in parts.iter().filter_map(|(key, part)| Some((partition_of(slots, *key)?, part))) {
+            if part.error == Some(Code::NotLeaderOrFollower) {
+                self.outages.entry(partition).or_insert(Outage { first: now, last: now }).last = now;
+            } else if part.bytes > 0 {
+                self.outages.remove(&partition);
+            }
         }
     }
 
@@ -114,6 +137,7 @@ impl Rack {
             return Ok(());
         }
         let (namespace, brokers) = (topics::namespace(cx).await?, Brokers::load(cx).await?);
+        self.fallback = fallback(cx, &brokers);
         for chunk in names.chunks(TOPICS_AT_ONCE) {
             let topics = chunk.iter().map(|name| namespace.full(name)).collect();
             let response: proto::TopologyOk = cx.call(proto::Topology { topics }).await?;
@@ -130,6 +154,15 @@ impl Rack {
         }
         Ok(())
     }
+}
+
+/// Another broker: if possible, one that was last seen running, and in another zone, since a whole zone may be cut off.
+fn fallback(cx: &Cx, brokers: &Brokers) -> Option<i32> {
+    let view = cx.view();
+    let zone = brokers.own.rack(cx);
+    let is_down = |id: i32| view.nodes.get(&NodeId(id as u32)).is_some_and(|node| !node.is_running());
+    let others = brokers.all().filter(|broker| broker.id != brokers.own.id);
+    others.min_by_key(|broker| (is_down(broker.id), broker.rack(cx) == zone)).map(|broker| broker.id)
 }
 
 fn partition_of(slots: &Slots, (topic, index): Key) -> Option<PartitionKey> {
