@@ -6,6 +6,7 @@ import time
 import confluent_kafka
 import pytest
 from confluent_kafka import KafkaError
+from launcher import shard_count
 
 from support import brokers
 from support.clients import CLIENTS
@@ -94,7 +95,7 @@ def test_it_cannot_be_changed(wire):
     assert wire.call("CreateTopics", topics=[new], **timeout).topics[0].error_code == KafkaError.TOPIC_ALREADY_EXISTS
     [described] = wire.call("DescribeConfigs", resources=[resource | {"configuration_keys": None}]).results
     assert {config.name: config.value for config in described.configs}["cleanup.policy"] == "compact"
-    assert len(wire.topic(TOPIC).partitions) == partitions == 8
+    assert len(wire.topic(TOPIC).partitions) == partitions == max(8, shard_count(1))
 
 
 def test_offsets_are_found_by_time_and_checked(tmp_path):
@@ -161,7 +162,8 @@ def test_a_group_reads_it_and_commits_its_position(single, wire, protocol):
             return seen
 
         until(lambda: read().get((watched, topic, 0)) == Commit(7))
-        until(lambda: group in read() and [one.partitions() for one in seen[group].members] == [{TOPIC: [*range(8)]}])
+        everything = {TOPIC: [*range(len(wire.topic(TOPIC).partitions))]}
+        until(lambda: group in read() and [one.partitions() for one in seen[group].members] == [everything])
         [position, *_] = [one for one in member.commit(asynchronous=False) if one.offset >= 0]
         assert member.committed([position], PATIENCE)[0].offset == position.offset
         until(lambda: (group, TOPIC, position.partition) in read())

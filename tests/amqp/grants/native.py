@@ -92,7 +92,8 @@ class Native:
     def __init__(self, address, key):
         self.socket, self.requests, self.received = connect(address), 0, bytearray()
         self.reader = self.socket.makefile("rb")
-        self.call("Hello", features=ALWAYS_FORWARD | ACCEPTS_GAPS)
+        # It sends no heartbeats, and is idle while other logins try their routes.
+        self.call("Hello", features=ALWAYS_FORWARD | ACCEPTS_GAPS, heartbeat_ms=300_000)
         self.call("Auth", api_key=key)
 
     def close(self):

@@ -6,6 +6,7 @@ import re
 import time
 from pathlib import Path
 
+from launcher import shard_count
 from pika.spec import Basic, Queue
 
 from support.waiting import concurrently
@@ -16,7 +17,8 @@ from .peer import Peer
 CONNECTIONS = 16
 # The journal may keep further files for reuse.
 SPARE_FILES = 32
-SPARE_DESCRIPTORS = 16
+# A shard opens its journal, that journal's end marker and its ballast when they are first used.
+SPARE_DESCRIPTORS = max(16, 3 * shard_count(1))
 
 
 def delete_explicitly(channel):
