@@ -59,7 +59,7 @@ pub(crate) async fn retry<T>(limit: Duration, mut step: impl AsyncFnMut() -> Res
     }
 }
 
-/// Like [`retry`] without a limit, for `copy --follow`. It reports the outage meanwhile.
+/// Retries transient faults without a limit, for `copy --follow`. It reports the outage meanwhile.
 pub async fn retry_until_interrupted<T>(host: &dyn Host, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let mut outage = Outage::default();
     let mut reported: Option<(Finding, Instant)> = None;

@@ -36,7 +36,7 @@ pub const TIMEOUT_MS: RangeInclusive<u64> = 100..=30_000;
 pub const DEFAULT_TIMEOUT: &str = "2s";
 /// A failed request is repeated after this many times the timeout. A schema with references may take as long.
 pub const RETRY_TIMEOUTS: u32 = 5;
-/// The unusable ids that one [`Decoder`](crate::Decoder) looks up per [`MISS_WINDOW`], for keys and for values. Binary
+/// The unusable ids that one [`Decoder`](crate::Decoder) looks up per `MISS_WINDOW`, for keys and for values. Binary
 /// keys such as big-endian numbers look like a different id in every record.
 pub const MAX_MISSES: u32 = 32;
 /// See [`MAX_MISSES`].
