@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { click, fillDialog, notified, shown, stated } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
-import { launch, startCluster, until } from "./support/server.js";
+import { launch, run, startCluster, until } from "./support/server.js";
 
 let servers;
 const fixture = useFixture(
@@ -16,6 +16,9 @@ const open = (t, route) => fixture.open(t, route, { key: fixture.server.key });
 
 test("a forwarded session names its gateway and its principal", async (t) => {
   const { api_key: key } = await fixture.server.api("POST", "api-keys", { name: "app", grants: ["subscribe:topic:*"] });
+  // Otherwise the gateway serves the consumer from its own replica.
+  const admin = { ...fixture.server.env, LOCKGATE_API_KEY: fixture.server.key };
+  await run(["settings", "set", "routing.follower_reads=off"], admin);
   await fixture.server.barrier();
   launch(["consume", "orders", "--follow"], { ...fixture.server.env, LOCKGATE_API_KEY: key });
   const page = await open(t, "connections");
