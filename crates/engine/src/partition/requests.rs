@@ -57,7 +57,7 @@ impl Partition {
                 self.with_archiver(env, outbox, raft, |archiver, leader| archiver.handle(leader, origin, *step));
             }
             PartitionRequest::FollowerPrefetch(read)
-                if self.follower_reads.as_ref().is_some_and(|reads| reads.covers_prefetch(env, &self.log, &read)) =>
+                if self.follower_reads.as_mut().is_some_and(|reads| reads.admits_prefetch(env, &self.log, &read)) =>
             {
                 self.with_stream(env, outbox, raft, |stream, cx| stream.handle(cx, origin, read));
             }

@@ -107,9 +107,17 @@ impl FollowerReads {
     }
 
     /// Whether the last confirmation is enough for a streaming client's read. The end of the log always needs a new one.
-    pub(super) fn covers_prefetch(&self, env: &Env, log: &Log, read: &StreamRequest) -> bool {
-        env.now.mono < self.covers_prefetch_until
-            && matches!(read, StreamRequest::Fetch { offset, isolation, .. } if *offset < log.readable_end(*isolation))
+    ///
+    /// Such a read renews a confirmation that is half used up, so that the client does not wait for the next one.
+    pub(super) fn admits_prefetch(&mut self, env: &Env, log: &Log, read: &StreamRequest) -> bool {
+        let now = env.now.mono;
+        let is_covered = now < self.covers_prefetch_until
+            && matches!(read, StreamRequest::Fetch { offset, isolation, .. } if *offset < log.readable_end(*isolation));
+        let is_renewing = self.in_flight.is_some() || self.next_request().is_some();
+        if is_covered && !is_renewing && now.plus_ms(PREFETCH_MS / 2) >= self.covers_prefetch_until {
+            self.check(env);
+        }
+        is_covered
     }
 
     /// Starts a check that this follower reaches its leader, and applies what that has applied.

@@ -105,6 +105,24 @@ fn a_streaming_client_shares_confirmations_only_within_a_backlog() {
 }
 
 #[test]
+fn a_streaming_client_does_not_wait_for_the_renewal_of_a_confirmation() {
+    let mut s = Stream::on_gateway();
+    s.publish("first");
+    let streams = Input::ClientStreams { connection: s.reader.connection, is_streaming: true };
+    s.brokers.cluster.node(s.reader.node).input_of(s.reader.connection, streams);
+    s.brokers.cluster.slow_links = (vec![s.leader], 1);
+    let mut waits = 0;
+    for _ in 0..100 {
+        let sent_ms = s.brokers.now_ms();
+        s.fetch(0).unwrap();
+        waits += u32::from(s.brokers.now_ms() > sent_ms);
+        s.brokers.advance(2);
+    }
+    // The first fetch has no confirmation yet, and a regular check that finds no reader discards the last one.
+    assert!((1..=2).contains(&waits), "{waits} fetches waited");
+}
+
+#[test]
 fn a_subscription_starts_at_the_last_committed_cursor() {
     let mut s = Stream::on_gateway();
     ["first", "second"].into_iter().for_each(|value| s.publish(value));
