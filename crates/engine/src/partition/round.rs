@@ -31,6 +31,10 @@ impl Partition {
         if is_storing {
             self.with_stream(env, outbox, raft, |stream, cx| stream.loss.record(cx));
         }
+        // Before the entries that start timers: a retry, or a key with a time to live.
+        if self.service.is_some() {
+            self.with_stream(env, outbox, raft, |_, cx| refresh_clock_offset(cx));
+        }
         self.run_archiver(env, outbox, raft);
         self.with_service(env, outbox, raft, |service, leader| service.propose(leader));
     }

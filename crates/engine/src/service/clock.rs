@@ -16,6 +16,8 @@ const STEADY_SLACK_MS: u64 = 2;
 
 /// Absolute times are converted to partition time with at most this error. Synchronized clocks differ by less.
 const OFFSET_TOLERANCE_MS: u64 = 1_000;
+/// Added to a logged lag, so that one that keeps growing does not take an entry in every round.
+const LAG_MARGIN_MS: i64 = 50;
 
 /// The append times of one partition under one leader.
 #[derive(Debug)]
@@ -69,7 +71,7 @@ impl AppendClock {
             return;
         }
         // A replica that is making the same correction already has the time.
-        if logged_offset_ms < 0 && offset_ms(self.stamp(now), now.wall) > logged_offset_ms / 2 {
+        if logged_offset_ms < 0 && self.stamp(now).0.saturating_sub(now.wall.0) > logged_offset_ms / 2 {
             self.last = continued.clamp(self.logged, self.last);
             (self.anchor, self.previous) = (Some((self.last, now.mono)), (now.mono, self.last.cmp(&now.wall)));
         }
@@ -132,9 +134,15 @@ impl AppendClock {
     }
 
     /// The offset from the wall clock that has to be logged before the next record, if the last one no longer holds.
+    ///
+    /// The next leader resumes from it, so the log must not understate a lag. Overstating one only extends delays.
     pub(crate) fn offset_to_propose(&mut self, now: Now, logged_ms: i64) -> Option<i64> {
-        let (known, offset) = (self.proposed_offset_ms.unwrap_or(logged_ms), offset_ms(self.stamp(now), now.wall));
-        (known.abs_diff(offset) > OFFSET_TOLERANCE_MS || (offset == 0 && known != 0)).then_some(offset)
+        let known = self.proposed_offset_ms.unwrap_or(logged_ms);
+        let exact = self.stamp(now).0.saturating_sub(now.wall.0);
+        let offset = if exact < 0 { exact.saturating_sub(LAG_MARGIN_MS) } else { for_conversion(exact) };
+        let understates_lag = exact < known.min(0);
+        (understates_lag || known.abs_diff(exact) > OFFSET_TOLERANCE_MS || (offset == 0 && known != 0))
+            .then_some(offset)
     }
 
     /// About how far the partition time is ahead of the wall clock. Only a steady clock stays behind it for long.
@@ -155,7 +163,12 @@ impl AppendClock {
 
 /// What converts a wall-clock time to partition time; 0 while the two agree.
 pub(crate) fn offset_ms(partition: WallMs, wall: WallMs) -> i64 {
-    if partition.0.abs_diff(wall.0) <= OFFSET_TOLERANCE_MS { 0 } else { partition.0.saturating_sub(wall.0) }
+    for_conversion(partition.0.saturating_sub(wall.0))
+}
+
+/// A small offset is ignored, because its correction soon ends and an absolute time is then met exactly.
+pub(crate) fn for_conversion(offset_ms: i64) -> i64 {
+    if offset_ms.unsigned_abs() <= OFFSET_TOLERANCE_MS { 0 } else { offset_ms }
 }
 
 fn later(wall: WallMs, ms: u64) -> WallMs {
@@ -253,6 +266,23 @@ mod tests {
         clock.keep_steady(now(0, 10_000_000));
         assert_eq!(clock.stamp(now(100_000, 0)), WallMs(10_090_000));
         assert_eq!(clock.stamp(now(101_000, 20_000_000)), WallMs(10_091_102));
+    }
+
+    #[test]
+    fn logs_a_growing_lag_in_steps_that_cover_it() {
+        let mut clock = AppendClock::after(WallMs(0));
+        clock.keep_steady(now(0, 0));
+        let (mut logged, mut entries) = (0, 0);
+        // The wall clock runs at twice the monotonic rate, and then at the same rate until the lag is gone.
+        for ms in 1..=12_000 {
+            let now = now(ms, (ms + ms.min(1_000)) as i64);
+            if let Some(offset) = clock.offset_to_propose(now, logged) {
+                (logged, entries) = (offset, entries + 1);
+            }
+            assert!(now.wall.0 + logged <= clock.stamp(now).0, "{logged} ms logged after {ms} ms");
+        }
+        assert_eq!(logged, 0);
+        assert!(entries <= 20, "{entries} entries");
     }
 
     #[test]

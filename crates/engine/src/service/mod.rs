@@ -322,6 +322,10 @@ impl State {
         self.cache.export(pass);
     }
 
+    pub(crate) fn has_expiring_keys(&self) -> bool {
+        self.cache.table.databases().iter().any(|database| database.expiring_keys > 0)
+    }
+
     /// Whether it holds deadlines in partition time, which must then advance steadily on every replica.
     pub(crate) fn has_deadlines(&self) -> bool {
         self.work.ids().next().is_some()

@@ -19,7 +19,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 }
 
 /// Seeds that once found a bug, with its description.
-const REGRESSIONS: [(u64, &str); 15] = [
+const REGRESSIONS: [(u64, &str); 16] = [
     (37, "the collector deleted the shared files of a partition whose directory was absent"),
     (124_852_480_491, "an unsynced segment that retention removed on a full disk counted as a failed sync"),
     (137_057_942_641, "a journal at its bound kept a spare file beside the one being created"),
@@ -41,6 +41,7 @@ const REGRESSIONS: [(u64, &str); 15] = [
     (840_495_720_947, "the simulator expected a subscription in a session that never had it"),
     (405_520_323_499, "the check was too strict: a partition was added while the clock was wrong"),
     (439_205_328_557, "a batch was acknowledged during a change of journal, and was unreadable until a sync"),
+    (24_869_491, "a restart ended a clock correction of less than a second, and a delay with it"),
 ];
 
 #[test]

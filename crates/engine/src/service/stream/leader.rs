@@ -6,9 +6,9 @@ use lockgate_catalog::TopicKind;
 use lockgate_consensus::ProposeError;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::batch::{BatchHeader, Producer};
-use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, Reason, proto};
+use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, Reason, WallMs, proto};
 
-use super::clock_log::{has_unsettled_messages, log_clock_offset};
+use super::clock_log::{has_timers, log_clock_offset};
 use super::context::StreamContext;
 use super::dedup::recall;
 use super::deferred::{Deferred, Effect, purge_refusal};
@@ -61,10 +61,11 @@ impl StreamService {
         self.fencing.lead();
         self.pipeline.lead_from(cx.log.end());
         // The clock continues from the log, so a wall clock that has jumped here makes nothing old.
-        cx.clock.applied(cx.log.last_append_time().max(cx.state.stream.append_time));
+        let logged = cx.state.stream.clock_offsets.latest();
+        cx.clock.applied(cx.log.last_append_time().max(cx.state.stream.append_time).max(WallMs(logged.time_ms)));
         cx.clock.proposed_offset_ms = None;
-        if has_unsettled_messages(cx) {
-            cx.clock.resume(cx.env.now, cx.state.stream.clock_offsets.at(u64::MAX));
+        if has_timers(cx) {
+            cx.clock.resume(cx.env.now, logged.offset_ms);
         }
         self.producer_expiry.leads_since = cx.env.now.mono;
         // Another leader may have overwritten the last marker.

@@ -98,6 +98,44 @@ fn a_restart_during_a_clock_correction_releases_nothing_early() {
     }
 }
 
+/// Each case leaves partition time less than a second further behind the wall clock than the log has recorded.
+#[test]
+fn a_restart_continues_a_small_clock_correction() {
+    let small: &[(i64, u64)] = &[(900, 1)];
+    let (nearly_finished, extended) = (&[(1_500, 6_000)], &[(HOUR_MS, 2_000), (900, 1)]);
+    for layout in [Layout::Standalone, Layout::Direct] {
+        for jumps in [small, nearly_finished, extended] {
+            let mut q = Queue::new(layout, &[]);
+            for (jump_ms, pause_ms) in jumps {
+                q.publish_records(&[with_header(record("pending"), header::DELAY, HOUR_MS)]).unwrap();
+                q.brokers.cluster.now.wall.0 += jump_ms;
+                q.advance(*pause_ms);
+            }
+            let start = q.brokers.now_ms();
+            q.publish_records(&[with_header(record("a"), header::DELAY, 4_000)]).unwrap();
+            q.brokers.crash_all(0);
+            let mut worker = q.worker(1);
+            q.await_delivery(&mut worker);
+            let waited = q.brokers.now_ms() - start;
+            assert!((3_600..=5_000).contains(&waited), "{waited} ms after {jumps:?}");
+        }
+    }
+}
+
+#[test]
+fn a_restart_just_after_a_clock_jump_keeps_the_delay_of_a_retry() {
+    let mut q = Queue::standalone(&[]);
+    let holder = q.member(0);
+    q.publish(&["a"]);
+    let held = q.lease(&holder, 1);
+    q.brokers.cluster.now.wall.0 += HOUR_MS;
+    q.advance(1);
+    q.retry_after(&holder, &held, 60_000);
+    q.brokers.crash_all(0);
+    let mut worker = q.worker(1);
+    assert!(q.await_delivery(&mut worker).1 >= 54_000);
+}
+
 #[test]
 fn a_partition_that_was_added_under_a_wrong_clock_releases_nothing_early() {
     let mut q = Queue::standalone(&[]);

@@ -163,6 +163,66 @@ fn a_cache_converts_absolute_expiry_times_and_the_skew_is_reported() {
 }
 
 #[test]
+fn a_small_clock_correction_does_not_advance_an_absolute_time() {
+    let mut q = Queue::standalone(&[]);
+    let mut worker = q.worker(1);
+    q.brokers.cluster.now.wall.0 += 900;
+    q.advance(1);
+    let (start, wall_ms) = (q.brokers.now_ms(), q.brokers.cluster.now.wall.0);
+    q.publish_records(&[with_header(record("a"), header::NOT_BEFORE, wall_ms + DELAY_MS as i64)]).unwrap();
+    q.await_delivery(&mut worker);
+    let waited = q.brokers.now_ms() - start;
+    assert!(ON_TIME.contains(&waited), "{waited}");
+}
+
+/// Stores a key for a minute, disturbs the brokers, and checks for how long the key lives in all.
+fn assert_ttl(layout: Layout, prepare: impl FnOnce(&mut Brokers), disturb: impl FnOnce(&mut Brokers)) {
+    let mut brokers = Brokers::new(layout);
+    let topic_id = brokers.create("keys", TopicKind::Cache, 1, &[]);
+    let execute = |brokers: &mut Brokers, action: proto::CacheAction, ttl_ms: Option<u64>| {
+        let expiry = ttl_ms.map(proto::cache_op::Expiry::TtlMs);
+        let ops = vec![proto::CacheOp { action: action as i32, key: "k".into(), expiry, ..Default::default() }];
+        let request = proto::Cache { topic_id, ops, ..Default::default() };
+        brokers.call::<_, proto::CacheOk>(("keys", 0), &request).unwrap().results.remove(0)
+    };
+    execute(&mut brokers, proto::CacheAction::Put, None);
+    prepare(&mut brokers);
+    let start = brokers.now_ms();
+    execute(&mut brokers, proto::CacheAction::Put, Some(60_000));
+    disturb(&mut brokers);
+    let left_ms = execute(&mut brokers, proto::CacheAction::Get, None).ttl_ms.expect("the key has not expired");
+    let lifetime_ms = brokers.now_ms() - start + left_ms;
+    assert!((54_000..=64_000).contains(&lifetime_ms), "{lifetime_ms}");
+}
+
+#[test]
+fn a_restart_during_a_clock_correction_expires_no_key_early() {
+    let jump = |brokers: &mut Brokers| {
+        brokers.cluster.now.wall.0 += HOUR_MS;
+        brokers.advance(15_000);
+    };
+    for layout in [Layout::Standalone, Layout::Direct] {
+        assert_ttl(layout, jump, |brokers| brokers.crash_all(0));
+        let disturb = |brokers: &mut Brokers| {
+            jump(brokers);
+            brokers.crash_all(0);
+        };
+        assert_ttl(layout, |_| {}, disturb);
+    }
+}
+
+#[test]
+fn a_new_leader_does_not_continue_the_correction_of_another_clock() {
+    let disturb = |brokers: &mut Brokers| {
+        brokers.advance(30_000);
+        brokers.cluster.wrong_clock = Some((brokers.leader(("keys", 0)), 25_000));
+        brokers.advance(11_000);
+        brokers.fail_over(("keys", 0));
+    };
+    assert_ttl(Layout::Direct, |_| {}, disturb);
+}
+
+#[test]
 fn messages_expire_without_any_worker() {
     let mut q = Queue::standalone(&[("message_ttl_ms", "10s")]);
     let expires = q.brokers.cluster.now.wall.0 + 4_000;
